@@ -39,7 +39,7 @@ sim-record:
 
 # A throw-away swarm on this machine, with a sample service.
 dev:
-    cargo run --release --bin swarmd -- dev
+    cargo run --bin swarmd -- dev
 
 # A worker has more to do than it can, and misses no heartbeat: five minutes.
 busy seconds='300':
