@@ -50,6 +50,7 @@ pub(crate) struct Progress {
     counted: BTreeSet<Instance>,
     failures: BTreeSet<(i64, TaskId)>,
     last_moved: Option<i64>,
+    last_advanced: Option<i64>,
 }
 
 #[derive(Debug)]
@@ -57,6 +58,31 @@ struct TrackedInstance {
     state: InstanceState,
     /// The uptime at `state.moved_at`, determined when that time was first seen.
     moved_at: Option<i64>,
+    failed: FailedAttempts,
+}
+
+/// How many new tasks were seen to end beside the old one. The task history may be too short to
+/// tell.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum FailedAttempts {
+    #[default]
+    None,
+    /// One, at this stored time.
+    One(i64),
+    /// Further attempts are no progress.
+    Several,
+}
+
+impl FailedAttempts {
+    fn after(self, state: &InstanceState) -> Self {
+        let is_outdated = matches!(state.phase, UpdatePhase::Outdated(_));
+        match (self, state.moved_at.filter(|_| is_outdated)) {
+            _ if state.phase == UpdatePhase::Replaced => Self::None,
+            (Self::None, Some(ended)) => Self::One(ended),
+            (Self::One(first), Some(ended)) if first != ended => Self::Several,
+            _ => self,
+        }
+    }
 }
 
 impl Progress {
@@ -69,15 +95,29 @@ impl Progress {
     ) {
         let known = self.remove(&instance);
         let Some(state) = state else { return };
+        let failed = known.as_ref().map(|known| known.failed).unwrap_or_default().after(&state);
         let known = known.filter(|known| known.state.moved_at == state.moved_at);
         let moved_at = match known {
             Some(known) => known.moved_at,
             None => state.moved_at.map(|stored| now.uptime_at(stored)),
         };
         self.last_moved = self.last_moved.max(moved_at);
-        let tracked = TrackedInstance { state, moved_at };
+        if failed != FailedAttempts::Several {
+            self.last_advanced = self.last_advanced.max(moved_at);
+        }
+        let tracked = TrackedInstance { state, moved_at, failed };
         self.index(&instance, &tracked, true);
         self.instances.insert(instance, tracked);
+    }
+
+    /// Forgets the failed attempts, when another update begins or a paused one continues.
+    pub(crate) fn forget_attempts(&mut self) {
+        self.instances.values_mut().for_each(|tracked| tracked.failed = FailedAttempts::None);
+    }
+
+    fn keeps_failing(&self, instance: &Instance) -> bool {
+        let tracked = self.instances.get(instance);
+        tracked.is_some_and(|tracked| tracked.failed == FailedAttempts::Several)
     }
 
     fn remove(&mut self, instance: &Instance) -> Option<TrackedInstance> {
@@ -101,7 +141,7 @@ impl Progress {
 
     /// Adds an instance to the sets that its state belongs to, or removes it from them.
     fn index(&mut self, instance: &Instance, tracked: &TrackedInstance, is_member: bool) {
-        let TrackedInstance { state, moved_at } = tracked;
+        let TrackedInstance { state, moved_at, .. } = tracked;
         match state.phase {
             UpdatePhase::Outdated(outdated) => {
                 put(&mut self.outdated, (*moved_at, outdated, instance.clone()), is_member);
@@ -135,7 +175,9 @@ impl Progress {
     /// Releases the instances whose delay has passed.
     pub(crate) fn release(&mut self, uptime: i64) {
         while self.next_release().is_some_and(|until| until <= uptime) {
-            self.holding.pop_first();
+            let released = self.holding.pop_first();
+            let released = released.filter(|(_, instance)| !self.keeps_failing(instance));
+            self.last_advanced = self.last_advanced.max(released.map(|(until, _)| until));
         }
     }
 
@@ -157,6 +199,13 @@ impl Progress {
     /// The uptime at which a new task was last created, ran or ended.
     pub(crate) fn last_moved(&self) -> Option<i64> {
         self.last_moved
+    }
+
+    /// The uptime since which the update stands still; `None` while a delay passes. Instances whose
+    /// new tasks keep failing do not count.
+    pub(crate) fn stands_still_since(&self, started_at: i64) -> Option<i64> {
+        let is_delayed = self.holding.iter().any(|(_, instance)| !self.keeps_failing(instance));
+        (!is_delayed).then(|| self.last_advanced.map_or(started_at, |at| at.max(started_at)))
     }
 
     /// The instances whose new task has no node although the old one keeps running.

@@ -143,6 +143,7 @@ impl ServiceUpdate {
         if self.basis != basis {
             self.basis = basis;
             self.stopped_first.clear();
+            self.progress.forget_attempts();
             self.rescan();
         }
         let status = service.update_status.as_ref();
@@ -279,9 +280,8 @@ impl ServiceUpdate {
     /// When the progress deadline passes. `None` while the delay of the update passes.
     fn passes_at(&self, deadline: Duration) -> Option<i64> {
         let (_, started_at) = self.started_at;
-        let moved = self.progress.last_moved().map_or(started_at, |moved| moved.max(started_at));
-        let passes_at = moved.saturating_add(nanoseconds(deadline));
-        self.progress.next_release().is_none().then_some(passes_at)
+        let since = self.progress.stands_still_since(started_at)?;
+        Some(since.saturating_add(nanoseconds(deadline)))
     }
 }
 

@@ -4,7 +4,11 @@ use std::sync::Arc;
 
 use protocol::{
     objects::{EarlierSpec, Service, Task, TaskState},
-    wire::{UpdateConfig, restart_policy::RestartCondition, update_config::FailureAction},
+    wire::{
+        UpdateConfig,
+        restart_policy::RestartCondition,
+        update_config::{FailureAction, UpdateOrder},
+    },
 };
 
 use super::{Cluster, Fate, RUNS, one_by_one, restarted, running, seconds, updated};
@@ -189,4 +193,28 @@ fn the_delay_of_an_update_may_be_longer_than_its_progress_deadline() {
         assert_eq!(cluster.timeline(), "0: 1, 30: 2");
         assert_eq!(cluster.status(), "Completed: update completed");
     });
+}
+
+#[test]
+fn new_tasks_that_keep_failing_beside_the_old_ones_are_no_progress() {
+    let fails: Fate = |task| if task.update_iteration == 0 { "running" } else { "failed" };
+    for delay in [0, 3] {
+        run(async |tree| {
+            let config = UpdateConfig {
+                parallelism: 2,
+                order: UpdateOrder::StartFirst.into(),
+                delay: Some(seconds(delay)),
+                progress_deadline: Some(seconds(20)),
+                ..on_failure(FailureAction::Pause, 1.0)
+            };
+            let service = updated(config, &restarted());
+            let cluster = Cluster::start(tree, &service, "1!:running@n1 2!:running@n1").await;
+            cluster.lead(tree, cluster.environment.clone());
+            cluster.act(19, fails).await;
+            assert_eq!(cluster.status(), "Updating: update in progress", "{delay}");
+            assert_eq!(cluster.act(6, fails).await, 2, "{delay}");
+            let paused = "Paused: update paused due to no progress for 20s";
+            assert_eq!(cluster.status(), paused, "{delay}");
+        });
+    }
 }
