@@ -93,7 +93,7 @@ fn history_limit(cluster: &Cluster) -> i64 {
 }
 
 /// How many tasks each instance keeps. A negative limit keeps all.
-fn retained_count(head: &View) -> usize {
+pub(crate) fn retained_count(head: &View) -> usize {
     let limit = head.default_cluster().map(|cluster| history_limit(cluster));
     usize::try_from(limit.unwrap_or(HISTORY_LIMIT_DEFAULT)).unwrap_or(usize::MAX)
 }

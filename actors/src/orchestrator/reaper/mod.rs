@@ -11,6 +11,7 @@ use actix::{Actor, AsyncContext, Context, Handler};
 use protocol::id::Id;
 
 use self::logic::ReapTarget;
+pub(super) use self::logic::retained_count;
 use crate::{
     reconciler::{
         KeyPage, ReconcileFn, Reconciler, TransactionCapacity, WorkQueue, process_queue,

@@ -10,6 +10,7 @@ use protocol::{
 };
 
 use super::super::{
+    reaper::retained_count,
     task::{is_wanted, replicas},
     time,
     updater::is_moving,
@@ -93,8 +94,10 @@ pub(crate) fn running<'v>(
 /// The running tasks of a service that may move. A slot whose task may have moved waits for an
 /// hour.
 pub(crate) fn movable(view: &View, service: &ServiceId, now: &Timestamp) -> Vec<Arc<Task>> {
-    let tasks = running(view, service);
-    tasks.filter(|task| age(task, now) >= STAY_MIN || is_first(view, task)).cloned().collect()
+    // With a shorter history, the restart of a task that has moved looks like a first task.
+    let has_history = retained_count(view) >= 2;
+    let may_move = |task: &Task| age(task, now) >= STAY_MIN || has_history && is_first(view, task);
+    running(view, service).filter(|task| may_move(task)).cloned().collect()
 }
 
 /// How many tasks of a service may still move in this minute. Those that an update or a move has

@@ -107,6 +107,18 @@ fn a_task_that_may_have_moved_stays_for_an_hour() {
 }
 
 #[test]
+fn without_a_task_history_every_task_stays_for_an_hour() {
+    for (history_limit, soon) in [(0, 0), (1, 0), (2, 1), (-1, 1)] {
+        let service = replicated();
+        let view = commit(&served(&service, "1:running@n1"), 0, |head| {
+            head.create(cluster(history_limit)).unwrap();
+        });
+        let count = |seconds| movable(&view, &service.id, &at(seconds)).len();
+        assert_eq!((count(10), count(HOUR + 10)), (soon, 1), "{history_limit}");
+    }
+}
+
+#[test]
 fn replaced_tasks_count_towards_the_limit_for_a_minute() {
     let service = replicated();
     let view = served(&service, "1#1:running@n1 2#1:running@n1 3:running@n1");
