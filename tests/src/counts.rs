@@ -57,6 +57,7 @@ pub const EXPECTED: &[&str] = &[
     "seen: service scaled",
     "seen: service updated",
     "seen: snapshot sent",
+    "seen: task left a drained node in its turn",
     "seen: token rotated",
     "seen: update paused",
     "seen: write acknowledged",

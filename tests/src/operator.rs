@@ -242,7 +242,7 @@ impl ServiceOperator {
     }
 
     /// Drains, pauses or activates a node that runs tasks, and moves it to any zone. Every second
-    /// drain has a deadline.
+    /// drain has a deadline, and most are paced.
     async fn change_node(&mut self, store: &Store) {
         let mut ids = self.cluster.fleet().ids();
         ids.push(WORKER.into());
@@ -260,6 +260,7 @@ impl ServiceOperator {
             let mut spec = (*node.spec).clone();
             spec.set_availability(availability);
             spec.drain_deadline = deadline;
+            spec.paced_drain = seconds % 4 != 0;
             spec.annotations = Some(labels(zone));
             let version = node.meta.version;
             nodes::update(head, id.as_str(), version, spec, &ManagerStatuses::new())

@@ -185,6 +185,20 @@ pub fn must_leave(view: &View, service: &Service, task: &Task) -> bool {
             .is_some_and(|node| task.must_move || node.spec.availability() == Availability::Drain)
 }
 
+/// Whether a running task on a drained node stops only in its turn, although its service has the
+/// order STOP_FIRST.
+pub fn stops_in_turn(service: &Service, task: &Task, node: &Node) -> bool {
+    let has_pace = service
+        .spec
+        .update
+        .is_some_and(|update| update.order() == UpdateOrder::StopFirst && update.parallelism > 0);
+    let condition = task.spec.restart.map(|restart| restart.condition());
+    has_pace
+        && node.spec.paced_drain
+        && node.spec.availability() == Availability::Drain
+        && condition != Some(RestartCondition::None)
+}
+
 /// Whether a node responds and accepts new tasks.
 pub fn is_healthy(node: &Node) -> bool {
     node.status.state() == State::Ready && node.spec.availability() == Availability::Active

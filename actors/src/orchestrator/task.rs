@@ -9,7 +9,7 @@ use protocol::{
     objects::{Node, Service, Task, TaskState, TaskStatus},
     wire::{
         Annotations, Driver, Endpoint, TaskSpec, node_spec::Availability, node_status,
-        service_spec::Mode, update_config::UpdateOrder,
+        restart_policy::RestartCondition, service_spec::Mode, update_config::UpdateOrder,
     },
 };
 
@@ -134,13 +134,22 @@ pub(super) fn starts_first(service: &Service) -> bool {
     service.spec.update.is_some_and(|update| update.order() == UpdateOrder::StartFirst)
 }
 
-/// Whether a task runs on a drained node until the updater has started another one elsewhere. The
-/// restart supervisor stops all other tasks of a drained node at once.
+/// Whether the update settings of a service stop old tasks first, and only some at a time. Without
+/// settings, nobody has asked for a pace.
+pub(super) fn stops_in_turns(service: &Service) -> bool {
+    !starts_first(service) && service.spec.update.is_some_and(|update| update.parallelism > 0)
+}
+
+/// Whether a task runs on a drained node until the updater replaces it. The restart supervisor
+/// stops all other tasks of a drained node at once.
 pub(super) fn is_leaving(task: &Task, service: &Service, node: Option<&Arc<Node>>) -> bool {
-    starts_first(service)
+    let Some(node) = node.filter(|node| is_drained(node) && !is_down(node)) else { return false };
+    let restart = task.spec.restart.as_ref();
+    let is_final = restart.is_some_and(|restart| restart.condition() == RestartCondition::None);
+    let has_turn = node.spec.paced_drain && stops_in_turns(service) && !is_final;
+    (starts_first(service) || has_turn)
         && replicas(service).is_some()
         && task.status.state == TaskState::RUNNING
-        && node.is_some_and(|node| is_drained(node) && !is_down(node))
 }
 
 /// Whether a task is still stopping, on a node that can stop it. A task that the scheduler has not

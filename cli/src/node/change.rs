@@ -103,10 +103,12 @@ impl NodeUpdate {
     }
 }
 
-/// Sets the availability. The deadline of an earlier drain does not apply to another one.
+/// Sets the availability. The deadline of an earlier drain does not apply to another one. Drains
+/// follow the update settings of services.
 fn set_availability(spec: &mut NodeSpec, availability: Availability) {
     if spec.availability() != availability {
         spec.drain_deadline = None;
+        spec.paced_drain = availability == Availability::Drain;
     }
     spec.set_availability(availability);
 }

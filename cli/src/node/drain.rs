@@ -49,7 +49,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The flags of `node drain`.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(crate) struct DrainOptions {
-    /// Stop the tasks that are left after this time, whatever the update order of their services is
+    /// Stop the tasks that are left after this time, whatever the update settings of their services are
     #[arg(long, allow_hyphen_values = true, value_parser = deadline)]
     deadline: Option<Duration>,
     /// Show what would happen to each task of the node, and change nothing
@@ -183,28 +183,39 @@ pub(super) fn effect(
     is_immediate: bool,
 ) -> (&'static str, &'static str) {
     let update = service.spec.as_ref().and_then(|spec| spec.update);
-    let starts_first = update.is_some_and(|update| update.order() == UpdateOrder::StartFirst);
+    let has_pace = update.is_some_and(|update| update.parallelism > 0);
+    let may_stay = is_running(task) && !is_job(service) && !is_immediate;
     let restart = task.spec.as_ref().and_then(|spec| spec.restart);
     let is_final = restart.is_some_and(|restart| restart.condition() == RestartCondition::None);
     if is_global(service) {
         ("STOP", "the service runs only on nodes that accept tasks")
-    } else if starts_first && is_running(task) && !is_job(service) && !is_immediate {
+    } else if starts_first(service) && may_stay {
         match is_held(task, service) {
             true => ("KEEP", "the update of the service is paused"),
             false => ("MOVE", "the task stops when another one runs elsewhere"),
         }
     } else if is_final {
         ("STOP", "the restart condition is none")
+    } else if has_pace && may_stay {
+        (
+            "REPLACE",
+            "the task stops in its turn, and another one starts elsewhere if a node has room",
+        )
     } else {
         ("REPLACE", "the task stops at once, and another one starts elsewhere if a node has room")
     }
 }
 
-/// Whether a task is outdated and its update is paused. It then stays until the update continues.
+fn starts_first(service: &Service) -> bool {
+    let update = service.spec.as_ref().and_then(|spec| spec.update);
+    update.is_some_and(|update| update.order() == UpdateOrder::StartFirst)
+}
+
+/// Whether a task stays until the paused update of its service continues.
 fn is_held(task: &Task, service: &Service) -> bool {
     let state = service.update_status.as_ref().map(|status| status.state());
     let is_paused = matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused));
-    is_paused && task.spec_version != service.spec_version
+    starts_first(service) && is_paused && task.spec_version != service.spec_version
 }
 
 /// Waits until no task runs on a drained node. Fails at the timeout and on Ctrl+C.

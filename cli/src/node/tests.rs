@@ -116,6 +116,15 @@ fn only_the_current_drain_has_a_deadline() {
     assert_eq!(apply(&update("--availability active").unwrap()), (true, None));
 }
 
+#[test]
+fn a_drain_asks_for_the_pace_of_updates() {
+    let mut spec = NodeSpec::default();
+    Change::Drain { deadline: None }.apply("n1", &mut spec).unwrap();
+    assert!(spec.paced_drain);
+    Change::Activate.apply("n1", &mut spec).unwrap();
+    assert!(!spec.paced_drain);
+}
+
 fn options(flags: &str) -> DrainOptions {
     let words = ["node", "drain", "n1"].into_iter().chain(flags.split_whitespace());
     let Command::Drain { options, .. } = Typed::try_parse_from(words).unwrap().command else {
@@ -203,6 +212,12 @@ fn a_dry_run_tells_what_happens_to_each_task() {
     let moved = service(replicated, first, completed);
     assert_eq!(effect(&running, &moved, true).0, "REPLACE", "the deadline is 0");
     assert_eq!(effect(&once, &moved, true).0, "STOP");
+    let mut paced = service(replicated, last, paused);
+    let stops = |service: &Service, is_immediate| effect(&outdated, service, is_immediate).1;
+    assert!(stops(&paced, false).contains("at once"), "the parallelism is 0");
+    paced.spec.as_mut().unwrap().update.as_mut().unwrap().parallelism = 2;
+    assert!(stops(&paced, false).contains("in its turn"));
+    assert!(stops(&paced, true).contains("at once"));
 }
 
 #[test]

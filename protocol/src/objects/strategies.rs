@@ -260,7 +260,7 @@ pub(super) fn service() -> impl Strategy<Value = wire::Service> {
 pub(super) fn node() -> impl Strategy<Value = wire::Node> {
     let spec = (
         (option::of(annotations()), any::<i32>()),
-        (any::<i32>(), any::<i32>(), option::of(timestamp())),
+        (any::<i32>(), any::<i32>(), option::of(timestamp()), any::<bool>()),
     )
         .prop_map(|(who, how)| wire::NodeSpec {
             annotations: who.0,
@@ -268,6 +268,7 @@ pub(super) fn node() -> impl Strategy<Value = wire::Node> {
             membership: how.0,
             availability: how.1,
             drain_deadline: how.2,
+            paced_drain: how.3,
         });
     let description =
         text().prop_map(|hostname| wire::NodeDescription { hostname, ..Default::default() });

@@ -1,6 +1,7 @@
 //! Moves never reduce the running tasks of a replicated service with START_FIRST. A task that has
 //! to leave its node, because that is drained or has too many tasks, stops only when another one
-//! runs in its slot, or at the deadline of the drain.
+//! runs in its slot, or at the deadline of the drain. With STOP_FIRST, a paced drain leaves the
+//! tasks to the updater until its deadline.
 
 use protocol::{
     objects::{Node, Service, Task, TaskState, unix_nanos},
@@ -11,21 +12,31 @@ use super::availability::lacks_room;
 use crate::{
     counts::Counts,
     replay::Transition,
-    services::{UpdateSettings, is_wanted, must_leave, others},
+    services::{UpdateSettings, is_wanted, must_leave, others, stops_in_turn},
 };
 
 /// Checks the tasks that a transaction has stopped. `has_one_time` tells whether all clocks agree.
 pub fn check(transition: &Transition, has_one_time: bool, counts: &Counts) {
-    let Transition { after, changes, .. } = transition;
+    let Transition { before, after, changes } = transition;
     for (id, change) in &changes.tasks {
         let Some((old, new)) = change.before.as_ref().zip(change.after.as_ref()) else { continue };
-        let service = after.service(&old.service_id).filter(|service| starts_first(service));
+        let service = after.service(&old.service_id);
         let Some((service, node)) = service.zip(after.node(&old.node_id)) else { continue };
         if new.desired_state != TaskState::SHUTDOWN || !must_leave(after, service, old) {
             continue;
         }
         let mut beside = others(after, new);
         beside.retain(|other| is_wanted(other));
+        if stops_in_turn(service, old, node) && !is_over(node, new, has_one_time) {
+            let is_turn =
+                |other: &Task| other.update_iteration != 0 || before.task(&other.id).is_some();
+            let is_turn = beside.iter().any(|other| is_turn(other));
+            assert!(is_turn, "moves: {id} leaves {} before its turn", node.id);
+            counts.count("seen: task left a drained node in its turn");
+        }
+        if !starts_first(service) {
+            continue;
+        }
         let is_replaced = beside.iter().any(|other| other.status.state == TaskState::RUNNING);
         if !is_replaced && is_over(node, new, has_one_time) {
             counts.count("seen: drain deadline passed");
@@ -88,6 +99,23 @@ mod tests {
         let store = view([Object::from(node), service.into(), old.clone().into(), new.into()]);
         let stopped = Task { desired_state: TaskState::SHUTDOWN, ..old };
         check(&write(&store, [stopped]), true, &Counts::default());
+    }
+
+    #[test]
+    #[should_panic(expected = "moves: a leaves n before its turn")]
+    fn task_that_stops_at_once_in_a_paced_drain_is_found() {
+        let mut node = node();
+        let spec = Arc::make_mut(&mut node.spec);
+        spec.set_availability(Availability::Drain);
+        spec.paced_drain = true;
+        let mut service = service(Mode::Replicated(ReplicatedService { replicas: 1 }), 0);
+        let update = UpdateConfig { parallelism: 1, ..Default::default() };
+        Arc::make_mut(&mut service.spec).update = Some(update);
+        let old = task("a", 1, RUNNING, RUNNING);
+        let store = view([Object::from(node), service.into(), old.clone().into()]);
+        let stopped = Task { desired_state: TaskState::SHUTDOWN, ..old };
+        let new = task("b", 1, TaskState::READY, TaskState::NEW);
+        check(&write(&store, [stopped, new]), true, &Counts::default());
     }
 
     #[test]

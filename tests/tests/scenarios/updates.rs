@@ -1,4 +1,4 @@
-//! Rolling updates, and drains of a service that starts new tasks first.
+//! Rolling updates, and drains that follow the update settings.
 
 use std::sync::Arc;
 
@@ -111,6 +111,7 @@ fn drain(head: &mut Transaction, id: &NodeId) -> Result<(), Error> {
     let node = head.node(id).cloned().ok_or(Error::NotExist)?;
     let mut spec = (*node.spec).clone();
     spec.set_availability(Availability::Drain);
+    spec.paced_drain = true;
     head.update(Node { spec: Arc::new(spec), ..(*node).clone() })
 }
 
@@ -130,6 +131,30 @@ fn drained_nodes_keep_every_replica_available() {
             };
             world.watch_until("tasks stay on a drained node", is_empty).await;
         }
+        world.end().await;
+    });
+}
+
+#[test]
+fn drained_nodes_stop_one_replica_at_a_time() {
+    simulate(async || {
+        let mut world = World::with_agents(3, 6, 84).await;
+        ask_for(&mut world, 0, UpdateOrder::StopFirst).await;
+        until_all_run(&mut world).await;
+        let running = world.cluster.fleet().running();
+        let drained: Vec<_> = running.into_iter().map(|(_, node)| node).take(3).collect();
+        let ids = drained.clone();
+        world
+            .transact(move |head: &mut Transaction| ids.iter().try_for_each(|id| drain(head, id)))
+            .await;
+        let are_empty = |cluster: &Cluster| {
+            let Some(view) = cluster.newest_view() else { return false };
+            let running = view.tasks().filter(|task| task.status.state == TaskState::RUNNING);
+            let nodes: Vec<_> = running.map(|task| &task.node_id).collect();
+            assert!(nodes.len() as u64 >= REPLICAS - 1, "{nodes:?}");
+            nodes.iter().all(|node| !drained.contains(node))
+        };
+        world.watch_until("tasks stay on a drained node", are_empty).await;
         world.end().await;
     });
 }

@@ -101,8 +101,16 @@ pub fn update(
     }
     let now = get(transaction, id)?.meta.updated_at.unwrap_or_default();
     spec.drain_deadline = drain_deadline(&stored.spec, &spec, now);
+    spec.paced_drain = is_paced(&stored.spec, &spec);
     node.spec = Arc::new(spec);
     Ok(transaction.update(node)?)
+}
+
+/// Whether a node is drained at the pace of updates. A drain stays as it began, because clients that
+/// do not know the field leave it out.
+fn is_paced(before: &NodeSpec, after: &NodeSpec) -> bool {
+    let began = if before.availability() == Availability::Drain { before } else { after };
+    after.availability() == Availability::Drain && began.paced_drain
 }
 
 /// Returns when the tasks that are left on a drained node stop.

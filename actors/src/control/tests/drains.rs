@@ -1,4 +1,4 @@
-//! The deadlines of drains, by the clock of the leader.
+//! The pace of drains, and their deadlines by the clock of the leader.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use protocol::{
 };
 use tokio::task::LocalSet;
 
-use super::View;
+use super::{View, write};
 use crate::{
     control::logic::node::{self, ManagerStatuses},
     environment::testing::BEGINNING,
@@ -82,4 +82,25 @@ fn only_the_current_drain_has_a_deadline_and_it_counts_from_the_clock_of_the_lea
         check_deadlines(&store).await;
         tree.stop().await;
     });
+}
+
+#[test]
+fn a_drain_keeps_the_pace_with_which_it_began() {
+    let paced =
+        |(availability, paced_drain)| NodeSpec { paced_drain, ..spec((availability, None)) };
+    for (before, after, expected) in [
+        ((Active, false), (Drain, true), true),
+        ((Active, false), (Drain, false), false),
+        ((Drain, true), (Drain, false), true),
+        ((Drain, true), (Active, true), false),
+    ] {
+        let new =
+            wire::Node { id: "n".to_owned(), spec: Some(paced(before)), ..Default::default() };
+        let view = write(&View::default(), |head| head.create(Node::from(new))).unwrap();
+        let version = view.node(&"n".into()).unwrap().meta.version;
+        let managers = ManagerStatuses::new();
+        let view = write(&view, |head| node::update(head, "n", version, paced(after), &managers));
+        let found = view.unwrap().node(&"n".into()).unwrap().spec.paced_drain;
+        assert_eq!(found, expected, "{before:?}, then {after:?}");
+    }
 }

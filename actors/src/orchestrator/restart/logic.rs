@@ -19,7 +19,7 @@ use super::super::{
     task::{
         TaskTemplate, accepts_global_tasks, creation_order, is_current, is_down, is_drained,
         is_evicted, is_global, is_job, is_leaving, is_node_invalid, is_stopping, is_wanted,
-        last_updated, started_state, starts_first, with_desired_state,
+        last_updated, started_state, starts_first, stops_in_turns, with_desired_state,
     },
     time,
 };
@@ -59,7 +59,7 @@ pub(super) enum IgnoreReason {
     NotStarted,
     /// The task has not ended, and its node can keep it.
     Alive,
-    /// The task runs on a drained node until the updater has started another one elsewhere.
+    /// The task runs on a drained node until the updater replaces it.
     Leaving,
 }
 
@@ -189,8 +189,8 @@ pub(super) fn affected_tasks(view: &View, changes: &Changes) -> BTreeSet<TaskId>
     let tasks =
         tasks.filter_map(|ObjectChange { before, after }| after.as_ref().or(before.as_ref()));
     let on_nodes = changes.nodes.keys().flat_map(|node| view.tasks_on_node(node));
-    // With another update order, tasks may have to leave drained nodes at once.
-    let nodes = changes.services.values().any(has_other_order).then(|| view.nodes());
+    // With other update settings, tasks may have to leave drained nodes at once.
+    let nodes = changes.services.values().any(drains_differently).then(|| view.nodes());
     let drained = nodes.into_iter().flatten().filter(|node| is_drained(node));
     let on_nodes = on_nodes.chain(drained.flat_map(|node| view.tasks_on_node(&node.id)));
     // All tasks on a changed node are examined anyway.
@@ -209,9 +209,10 @@ pub(super) fn affected_tasks(view: &View, changes: &Changes) -> BTreeSet<TaskId>
     touched
 }
 
-fn has_other_order(ObjectChange { before, after }: &ObjectChange<Service>) -> bool {
+fn drains_differently(ObjectChange { before, after }: &ObjectChange<Service>) -> bool {
     let services = before.as_ref().zip(after.as_ref());
-    services.is_some_and(|(before, after)| starts_first(before) != starts_first(after))
+    let manner = |service: &Service| (starts_first(service), stops_in_turns(service));
+    services.is_some_and(|(before, after)| manner(before) != manner(after))
 }
 
 /// The instance in which another task may wait for this one. Nothing waits in a deleted service. Its

@@ -1,7 +1,6 @@
 //! The updater: replaces the outdated tasks of replicated and global services, a few at a time, by
 //! the update settings of the service. It pauses or rolls back an update that fails. It also moves
-//! tasks that the rebalancer has marked, and tasks on drained nodes if their service starts new
-//! tasks first.
+//! tasks that the rebalancer has marked, and tasks on drained nodes.
 //!
 //! The store contains the complete state of an update. A new leader therefore continues where the
 //! previous one stopped, also in the middle of a delay.

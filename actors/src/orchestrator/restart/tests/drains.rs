@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use protocol::{
     objects::{Node, Service, TaskState},
-    wire::{TaskSpec, node_spec::Availability, node_status::State},
+    wire::{TaskSpec, UpdateConfig, node_spec::Availability, node_status::State},
 };
 use tokio::time::sleep;
 
@@ -89,5 +89,17 @@ fn another_update_order_affects_the_tasks_on_drained_nodes() {
     };
     let stops_first = affected(|service| Arc::make_mut(&mut service.spec).update = None);
     assert_eq!(stops_first, BTreeSet::from(["t1".into()]));
+    let in_turns = commit(&before, 9, |head| {
+        let mut service = Service::clone(head.service(&"s".into()).unwrap());
+        let update = UpdateConfig { parallelism: 1, ..UpdateConfig::default() };
+        Arc::make_mut(&mut service.spec).update = Some(update);
+        head.update(service).unwrap();
+    });
+    let mut at_once = Service::clone(in_turns.service(&"s".into()).unwrap());
+    Arc::make_mut(&mut at_once.spec).update = None;
+    let mut transaction = Transaction::begin(&in_turns);
+    transaction.update(at_once).unwrap();
+    let sealed = transaction.seal(in_turns.index() + 1, at(9));
+    assert_eq!(affected_tasks(&sealed.view, &sealed.changes), stops_first);
     assert!(affected(|service| service.update_iteration = 9).is_empty());
 }

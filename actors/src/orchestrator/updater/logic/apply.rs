@@ -12,7 +12,9 @@ use protocol::{
 use rand::RngCore;
 
 use super::{
-    UpdatePhase, classify, is_of_update, is_outdated,
+    UpdatePhase, classify,
+    drains::apply_drain,
+    is_of_update, is_outdated,
     moves::apply_moves,
     policy::{
         UpdateBasis, UpdatePolicy, has_updates, is_in_progress, is_paused, is_rollback,
@@ -61,6 +63,9 @@ pub(crate) fn apply(
         }
         UpdateStep::Move(instances) => {
             return apply_moves(head, &service, instances, room, now, random);
+        }
+        UpdateStep::Drain(instances) => {
+            return apply_drain(head, &service, instances, room, now, random);
         }
         UpdateStep::Pause(message) => paused(&service, message),
         UpdateStep::RollBack(message) => rolled_back(&service, message, now),

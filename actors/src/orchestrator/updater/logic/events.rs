@@ -9,7 +9,9 @@ use protocol::{
 };
 
 use super::{
-    UpdatePhase, classify, is_outdated,
+    UpdatePhase, classify,
+    drains::awaits_turn,
+    is_outdated,
     moves::is_moving,
     policy::{UpdateBasis, UpdatePolicy, has_updates, is_in_progress, is_paused},
 };
@@ -65,7 +67,7 @@ pub(crate) fn starts_update(ObjectChange { before, after }: &ObjectChange<Servic
 pub(crate) fn needs_update(view: &View, task: &Task) -> bool {
     let service = view.service(&task.service_id).filter(|service| has_updates(service));
     let Some(service) = service else { return false };
-    if is_moving(view, service, task) {
+    if is_moving(view, service, task) || awaits_turn(view, service, task) {
         return true;
     }
     if !(is_wanted(task) || can_end_for_good(&task.spec)) || !is_outdated(view, service, task) {

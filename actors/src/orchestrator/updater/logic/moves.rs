@@ -22,7 +22,9 @@ use crate::{
     orchestrator::{
         instance::Instance,
         restart_policy::should_restart_since,
-        task::{TaskTemplate, creation_order, is_leaving, is_wanted, with_desired_state},
+        task::{
+            TaskTemplate, creation_order, is_leaving, is_wanted, starts_first, with_desired_state,
+        },
     },
     reconciler::TransactionCapacity,
     store::{Error, Transaction, View},
@@ -91,8 +93,10 @@ impl<'t> MovingTasks<'t> {
 }
 
 /// Whether a task must leave its node: the node is drained, or other nodes have fewer tasks.
+/// Drains with STOP_FIRST are in `drains.rs`.
 fn must_leave(view: &View, service: &Service, task: &Task) -> bool {
-    (task.must_move && is_running(task)) || is_leaving(task, service, view.node(&task.node_id))
+    (task.must_move && is_running(task))
+        || (starts_first(service) && is_leaving(task, service, view.node(&task.node_id)))
 }
 
 /// Whether a task still has to leave its node. A mark has no effect after its attempt has failed.

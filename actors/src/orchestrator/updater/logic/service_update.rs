@@ -10,6 +10,7 @@ use protocol::{
 
 use super::{
     classify,
+    drains::classify_drain,
     moves::classify_move,
     nanoseconds,
     policy::{UpdateBasis, UpdatePolicy, is_in_progress, is_paused, is_rollback},
@@ -37,6 +38,9 @@ pub(crate) struct ServiceUpdate {
     /// The instances whose tasks move to other nodes. They count neither for the update nor towards
     /// its parallelism, so that tasks for which no other node has room do not hold it up.
     moves: Progress,
+    /// The instances whose tasks leave drained nodes with STOP_FIRST. A move that is stuck does not
+    /// hold them up.
+    drains: Progress,
     /// The instances to examine again.
     touched: BTreeSet<Instance>,
     scan: InstanceScan,
@@ -89,6 +93,8 @@ pub(crate) enum UpdateStep {
     },
     /// Creates successors for tasks that move to other nodes, or stops these tasks.
     Move(Vec<Instance>),
+    /// Stops tasks on drained nodes, and creates their successors.
+    Drain(Vec<Instance>),
     Pause(String),
     RollBack(String),
     Complete,
@@ -98,7 +104,9 @@ impl UpdateStep {
     /// The instances whose tasks change.
     pub(crate) fn instances(&self) -> &[Instance] {
         match self {
-            Self::Replace { instances, .. } | Self::Move(instances) => instances,
+            Self::Replace { instances, .. } | Self::Move(instances) | Self::Drain(instances) => {
+                instances
+            }
             Self::Pause(_) | Self::RollBack(_) | Self::Complete => &[],
         }
     }
@@ -111,6 +119,7 @@ impl ServiceUpdate {
             basis: UpdateBasis::of(service),
             progress: Progress::default(),
             moves: Progress::default(),
+            drains: Progress::default(),
             touched: BTreeSet::new(),
             scan: InstanceScan::After(None),
             started_at: (0, 0),
@@ -169,6 +178,8 @@ impl ServiceUpdate {
             *looks = looks.saturating_sub(read.max(1));
             let state = classify_move(view, service, &move_policy, &tasks);
             self.moves.set(instance.clone(), state, now);
+            let state = classify_drain(view, service, &move_policy, &tasks);
+            self.drains.set(instance.clone(), state, now);
             let state = classify(view, service, &policy, &instance, &tasks);
             self.progress.set(instance, state, now);
         }
@@ -181,6 +192,7 @@ impl ServiceUpdate {
         let next = instance_after(view, service, last.as_ref());
         self.progress.remove_between(last.as_ref(), next.as_ref());
         self.moves.remove_between(last.as_ref(), next.as_ref());
+        self.drains.remove_between(last.as_ref(), next.as_ref());
         self.scan = match &next {
             Some(_) => InstanceScan::After(next.clone()),
             None => InstanceScan::Done,
@@ -198,15 +210,20 @@ impl ServiceUpdate {
             UpdateDecision::Idle => None,
         };
         self.moves.release(now.uptime);
-        let instances = self.moves.next_instances(UpdatePolicy::of_moves(service).parallelism);
-        if !instances.is_empty() {
-            let step = UpdateStep::Move(instances);
+        self.drains.release(now.uptime);
+        let parallelism = UpdatePolicy::of_moves(service).parallelism;
+        let steps = [
+            UpdateStep::Drain(self.drains.next_instances(parallelism)),
+            UpdateStep::Move(self.moves.next_instances(parallelism)),
+        ];
+        if let Some(step) = steps.into_iter().find(|step| !step.instances().is_empty()) {
             return UpdateDecision::Write(PlannedStep { basis: self.basis, step });
         }
-        if self.moves.is_complete() {
+        if self.moves.is_complete() && self.drains.is_complete() {
             return update;
         }
-        UpdateDecision::Wait(until.into_iter().chain(self.moves.next_release()).min())
+        let times = [until, self.moves.next_release(), self.drains.next_release()];
+        UpdateDecision::Wait(times.into_iter().flatten().min())
     }
 
     fn decide_update(&mut self, service: &Service, now: i64) -> UpdateDecision {

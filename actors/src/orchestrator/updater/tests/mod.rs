@@ -2,6 +2,7 @@
 //! report.
 
 mod changes;
+mod drains;
 mod failures;
 mod instances;
 mod moves;

@@ -178,7 +178,7 @@ fn tasks_leave_a_drained_node_at_the_pace_of_updates() {
         ("all at once", new_first(UpdateConfig::default()), "1: 1 2", 3),
         ("one by one", new_first(one_by_one()), "1: 1 2", 3),
         ("one by one with a delay", new_first(delayed), "1: 1, 11: 2", 3),
-        // The restart supervisor replaces them.
+        // The drain is not paced, so the restart supervisor replaces them.
         ("old tasks first", updated(delayed, &restarted()), "", 1),
     ];
     for (name, service, timeline, lowest) in rows {
