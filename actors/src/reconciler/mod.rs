@@ -22,7 +22,7 @@ pub(crate) use capacity::{
 
 use crate::{
     store::{self, CHANGES_PER_TRANSACTION, Store, TransactError, Transaction, View},
-    supervision::{Supervised, fail},
+    supervision::{ExponentialBackoff, Supervised, fail},
 };
 
 /// The interval between periodic resyncs. A resync reads every task of the cluster. It only guards
@@ -32,6 +32,16 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(300);
 /// The delay after a transaction that was not written, or whose outcome is unknown. Raft is busy,
 /// or leadership is changing, which takes about as long.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// The delay by the number of such transactions in a row.
+const RETRY_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff { first: RETRY_DELAY, max: Duration::from_secs(3) };
+
+/// Counts a failed transaction, and returns the delay before the next one.
+fn retry_delay(failures: &mut u32) -> Duration {
+    *failures = failures.saturating_add(1);
+    RETRY_BACKOFF.delay(*failures)
+}
 
 /// The maximum number of keys for one transaction. It can hardly write more, and evaluating keys
 /// that do not fit is wasted work.
@@ -60,6 +70,8 @@ pub(crate) struct WorkQueue<K> {
     keys_max: usize,
     /// Whether a transaction is in flight, or the delay after one has not elapsed.
     has_transaction: bool,
+    /// How many transactions in a row were not committed.
+    failures: u32,
     /// Whether the next pass is scheduled.
     is_pass_scheduled: bool,
     resync_scan: Option<ResyncScan>,
@@ -113,6 +125,7 @@ impl<K> Default for WorkQueue<K> {
             next_key: Bound::Unbounded,
             keys_max: KEYS_MAX,
             has_transaction: false,
+            failures: 0,
             is_pass_scheduled: false,
             resync_scan: None,
         }
@@ -392,8 +405,9 @@ type TransactionResult<T> = Result<T, TransactError<store::Error>>;
 /// The barrier: waits until everything written so far is committed, by earlier incarnations as well. A view
 /// that is taken afterwards contains it.
 pub(crate) async fn wait_until_committed(store: &Store) {
+    let mut failures = 0;
     while store.transact(|_| Ok::<_, store::Error>(())).await.is_err() {
-        sleep(RETRY_DELAY).await;
+        sleep(retry_delay(&mut failures)).await;
     }
 }
 
@@ -406,6 +420,7 @@ fn finish_transaction<P: Reconciler>(
     let pause = match outcome {
         Ok(left) => {
             planner.queue().keys_max = KEYS_MAX;
+            planner.queue().failures = 0;
             planner.queue().requeue::<P>(left);
             Duration::ZERO
         }
@@ -415,14 +430,15 @@ fn finish_transaction<P: Reconciler>(
         Err(error @ TransactError::NotWritten(_)) => {
             tracing::debug!(%error, "transaction not committed, retrying");
             planner.queue().requeue::<P>(asked);
-            RETRY_DELAY
+            retry_delay(&mut planner.queue().failures)
         }
         Err(error @ TransactError::OutcomeUnknown) => {
             tracing::debug!(%error, "transaction outcome unknown, waiting for barrier");
             planner.queue().requeue::<P>(asked);
             let store = planner.store().clone();
+            let pause = retry_delay(&mut planner.queue().failures);
             let committed = async move {
-                sleep(RETRY_DELAY).await;
+                sleep(pause).await;
                 wait_until_committed(&store).await;
             };
             ctx.spawn(committed.into_actor(planner).map(|(), planner, ctx| {

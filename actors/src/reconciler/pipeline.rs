@@ -6,7 +6,7 @@ use std::mem;
 use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 use tokio::task::yield_now;
 
-use super::{RETRY_DELAY, TransactionResult, wait_until_committed};
+use super::{TransactionResult, retry_delay, wait_until_committed};
 use crate::{
     store::{self, Store, TransactError, Transaction},
     supervision::{Supervised, fail},
@@ -18,8 +18,10 @@ pub(crate) struct Pipeline {
     barrier: BarrierState,
     /// Whether the next pass is scheduled.
     is_pass_scheduled: bool,
-    /// Whether the loop waits for [`RETRY_DELAY`] after a transaction that was not written.
+    /// Whether the loop waits after a transaction that was not written.
     is_pausing: bool,
+    /// The number of pauses since a transaction was last committed.
+    failures: u32,
     /// The number of transactions in flight.
     pub(crate) writes: usize,
 }
@@ -117,6 +119,9 @@ pub(crate) fn transact<P: PipelinedLoop, T: Send + 'static>(
         if let Err(TransactError::Aborted(error)) = &result {
             fail(error);
         }
+        if result.is_ok() {
+            planner.pipeline().failures = 0;
+        }
         finish(planner, ctx, result);
         schedule_pass(planner, ctx);
     }));
@@ -136,7 +141,8 @@ pub(crate) fn back_off<P: PipelinedLoop>(
         wait_for_barrier(planner, ctx);
     }
     if !mem::replace(&mut planner.pipeline().is_pausing, true) {
-        ctx.run_later(RETRY_DELAY, |planner, ctx| {
+        let pause = retry_delay(&mut planner.pipeline().failures);
+        ctx.run_later(pause, |planner, ctx| {
             planner.pipeline().is_pausing = false;
             schedule_pass(planner, ctx);
         });

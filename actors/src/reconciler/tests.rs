@@ -1,6 +1,8 @@
 //! How many keys a pass evaluates and a transaction receives, with a reconciler that only counts.
 
 mod example;
+mod retries;
+mod warning;
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
