@@ -180,6 +180,26 @@ fn old_tasks_make_room_for_new_ones() {
 }
 
 #[test]
+fn old_tasks_that_have_stopped_leave_room_for_later_new_ones() {
+    let spec = |memory_mib: i64, parallelism| {
+        let order = UpdateOrder::StartFirst.into();
+        let update = Some(UpdateConfig { order, parallelism, ..UpdateConfig::default() });
+        ServiceSpec { update, ..wanted(4, memory_mib * MIB) }
+    };
+    // The node has 32 MiB. The last number is that of the tasks that stop first.
+    for (used_mib, memory_mib, parallelism, expected) in
+        [(6, 5, 1, 0), (6, 5, 2, 0), (6, 5, 0, 0), (8, 7, 1, 4), (8, 4, 1, 1)]
+    {
+        let view = running_as(4, &spec(used_mib, parallelism));
+        let (tasks, ..) = plan_update(&view, spec(memory_mib, parallelism)).unwrap();
+        let placed = tasks.iter().filter(|task| task.node_id == "small").count();
+        let first = tasks.iter().filter(|task| task.reason == "stops first: no room").count();
+        let row = format!("{used_mib} MiB, then {memory_mib} MiB, {parallelism} at a time");
+        assert_eq!((placed, first), (4, expected), "{row}");
+    }
+}
+
+#[test]
 fn plan_is_rejected_like_the_change_itself() {
     let view = running(1);
     let text = |outcome: Result<_, Error>| refusal(&outcome.expect_err("refused"));
