@@ -154,7 +154,7 @@ pub(super) fn is_leaving(task: &Task, service: &Service, node: Option<&Arc<Node>
 
 /// Whether a task is still stopping, on a node that can stop it. A task that the scheduler has not
 /// assigned has no process, even if its node is preset.
-pub(super) fn is_stopping(head: &View, task: &Task) -> bool {
+pub(crate) fn is_stopping(head: &View, task: &Task) -> bool {
     let node = head.node(&task.node_id);
     !is_wanted(task)
         && (TaskState::ASSIGNED..=TaskState::RUNNING).contains(&task.status.state)

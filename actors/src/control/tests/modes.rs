@@ -7,9 +7,9 @@ use protocol::{
     objects::{Service, Task, TaskState, TaskStatus},
     swarm::{ExplainRequest, ExplainResponse, PlannedTask, planned_task::Action},
     wire::{
-        GlobalJob, GlobalService, Placement, ReplicatedJob, ServiceSpec, UpdateStatus,
-        node_spec::Availability, node_status::State, service_spec::Mode,
-        update_status::UpdateState,
+        GlobalJob, GlobalService, Placement, ReplicatedJob, ServiceSpec, UpdateConfig,
+        UpdateStatus, node_spec::Availability, node_status::State, service_spec::Mode,
+        update_config::UpdateOrder, update_status::UpdateState,
     },
 };
 
@@ -211,5 +211,30 @@ fn explanation_says_what_an_update_waits_for() {
         (UpdateState::Completed, "update completed", running, vec![]),
     ] {
         assert_eq!(update_clauses(state, message, observed), expected, "{state:?} {message}");
+    }
+}
+
+#[test]
+fn explanation_names_the_delay_only_if_the_update_has_one() {
+    for (seconds, desired_state, expected) in [
+        (0, TaskState::SHUTDOWN, "waits until task t1 has stopped"),
+        (0, TaskState::RUNNING, "replaces the next task"),
+        (9, TaskState::RUNNING, "waits for the update delay"),
+    ] {
+        let mode = Mode::Replicated(protocol::wire::ReplicatedService { replicas: 2 });
+        let view = write(&running(mode, &[(1, "small"), (2, "small")]), |transaction| {
+            let mut service = Service::clone(transaction.service(&"s1".into()).expect("it exists"));
+            let delay = Some(prost_types::Duration { seconds, nanos: 0 });
+            let order = UpdateOrder::StartFirst.into();
+            let update = Some(UpdateConfig { parallelism: 1, delay, order, ..Default::default() });
+            service.spec = ServiceSpec { update, ..wanted(2, MIB) }.into();
+            service.spec_version = Some(9);
+            let state = UpdateState::Updating.into();
+            service.update_status = Some(UpdateStatus { state, ..UpdateStatus::default() });
+            transaction.update(service)?;
+            let task = Task::clone(transaction.task(&"t1".into()).expect("it exists"));
+            transaction.update(Task { desired_state, ..task })
+        });
+        assert_eq!(explained(&view.unwrap()).update.last().unwrap(), expected);
     }
 }

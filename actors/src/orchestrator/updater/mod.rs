@@ -34,7 +34,7 @@ use self::logic::{
 pub(crate) use self::logic::{
     moves::is_moving,
     outdated,
-    policy::{is_in_progress, next_iteration},
+    policy::{UpdatePolicy, is_in_progress, next_iteration},
 };
 use super::instance::Instance;
 use crate::{

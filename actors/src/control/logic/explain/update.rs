@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use protocol::{
     objects::{Service, Task, TaskState},
-    wire::update_status::UpdateState,
+    wire::{update_config::UpdateOrder, update_status::UpdateState},
 };
 
 use crate::{
     orchestrator::{
-        task::{is_job, is_wanted},
-        updater::outdated,
+        task::{is_job, is_stopping, is_wanted},
+        updater::{UpdatePolicy, outdated},
     },
     store::View,
 };
@@ -43,7 +43,7 @@ fn waits(view: &View, service: &Service) -> Vec<String> {
     let starting: Vec<_> = tasks.filter(|task| is_starting(service, task)).collect();
     let waits = match (&starting[..], outdated) {
         ([], 0) => "all tasks are replaced; it waits to see whether they fail".to_owned(),
-        ([], _) => "waits for the update delay".to_owned(),
+        ([], _) => between_steps(view, service),
         ([task], _) => format!("waits until {} runs", described(task)),
         ([first, others @ ..], _) => {
             let (first, others) = (described(first), others.len());
@@ -52,6 +52,17 @@ fn waits(view: &View, service: &Service) -> Vec<String> {
     };
     let left = (outdated > 0).then(|| format!("outdated tasks left: {outdated}"));
     left.into_iter().chain([waits]).collect()
+}
+
+/// What an update waits for while no new task starts.
+fn between_steps(view: &View, service: &Service) -> String {
+    let policy = UpdatePolicy::of(service);
+    let stopping = view.tasks_of_service(&service.id).find(|task| is_stopping(view, task));
+    match stopping.filter(|_| policy.order == UpdateOrder::StartFirst) {
+        Some(task) => format!("waits until task {} has stopped", task.id),
+        None if policy.delay.is_zero() => "replaces the next task".to_owned(),
+        None => "waits for the update delay".to_owned(),
+    }
 }
 
 /// Whether the current update has created a task that has not run yet.
