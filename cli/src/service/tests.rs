@@ -105,10 +105,13 @@ fn invalid_values_are_refused_with_a_reason() {
     refuse("--constraint x", "constraint expected one operator from ==, !=");
     refuse("--update-delay -5s", "TaskSpec: update-delay cannot be negative");
     refuse("--update-order never", "--update-order value must be stop-first or start-first");
-    refuse("--update-on-failure x", "--update-on-failure value must be pause or continue");
+    refuse(
+        "--update-on-failure x",
+        "--update-failure-action or --update-on-failure value must be pause, continue or rollback",
+    );
     refuse(
         "--rollback-on-failure rollback",
-        "--rollback-on-failure value must be pause or continue",
+        "--rollback-failure-action or --rollback-on-failure value must be pause or continue",
     );
     refuse("--memory-limit abc", "invalid size: 'abc'");
     refuse("--cpu-limit 1/3", "CPU value cannot have more than 9 decimal places: 1/3");

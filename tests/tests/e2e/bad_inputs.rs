@@ -131,9 +131,15 @@ const UPDATES: &[Row] = &[
     ("--update-delay -1s", "TaskSpec: update-delay cannot be negative"),
     ("--update-max-failure-ratio 2", "--update-max-failure-ratio value must be from 0 to 1"),
     ("--max-concurrent 2", "--max-concurrent can only be specified in --mode replicated-job"),
-    ("--update-on-failure x", "--update-on-failure value must be pause or continue"),
+    (
+        "--update-on-failure x",
+        "--update-failure-action or --update-on-failure value must be pause, continue or rollback",
+    ),
     ("--update-order x", "--update-order value must be stop-first or start-first"),
-    ("--rollback-on-failure rollback", "--rollback-on-failure value must be pause or continue"),
+    (
+        "--rollback-on-failure rollback",
+        "--rollback-failure-action or --rollback-on-failure value must be pause or continue",
+    ),
     ("--rollback-order x", "--rollback-order value must be stop-first or start-first"),
     ("--restart-condition x", "invalid restart condition: x"),
     ("--restart-delay -1s", "TaskSpec: restart-delay cannot be negative"),

@@ -141,7 +141,15 @@ fn failure_action(prefix: &str, text: &str) -> Result<FailureAction, Invalid> {
         "pause" => Ok(FailureAction::Pause),
         "continue" => Ok(FailureAction::Continue),
         "rollback" if prefix == "update" => Ok(FailureAction::Rollback),
-        _ => Err(Invalid::new(format!("--{prefix}-on-failure value must be pause or continue"))),
+        _ => {
+            let actions = if prefix == "update" {
+                "pause, continue or rollback"
+            } else {
+                "pause or continue"
+            };
+            let flags = format!("--{prefix}-failure-action or --{prefix}-on-failure");
+            Err(Invalid::new(format!("{flags} value must be {actions}")))
+        }
     }
 }
 

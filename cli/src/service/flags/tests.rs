@@ -236,7 +236,10 @@ const MISTAKES: &[(&str, &str)] = &[
     ("--stop-grace-period -1s", "TaskSpec: stop-grace-period cannot be negative"),
     ("--update-max-failure-ratio 2", "--update-max-failure-ratio value must be from 0 to 1"),
     ("--rollback-max-failure-ratio x", "--rollback-max-failure-ratio value must be from 0 to 1"),
-    ("--update-failure-action x", "--update-on-failure value must be pause or continue"),
+    (
+        "--update-failure-action x",
+        "--update-failure-action or --update-on-failure value must be pause, continue or rollback",
+    ),
     ("--endpoint-mode x", "--endpoint-mode value must be vip or dnsrr"),
     ("--isolation x", "--isolation value must be default, process or hyperv"),
     ("--memory-swappiness 101", "--memory-swappiness must be from -1 to 100"),
