@@ -8,7 +8,7 @@ use std::{
 
 use protocol::{
     id::TaskId,
-    objects::{Service, Task, TaskState, TaskStatus},
+    objects::{Kind, Service, Task, TaskState, TaskStatus},
     swarm::planned_task::Action,
     wire::{Endpoint, update_config::UpdateOrder},
 };
@@ -211,17 +211,24 @@ impl<'c> PlacementPlan<'c> {
         Ok(has_placed)
     }
 
-    /// Stops the old tasks in whose place the new ones fit. The other new tasks would hold up the
-    /// update for good; the plan goes on without them.
+    /// Stops the old tasks in whose place the new ones fit. If there are none, the new tasks would
+    /// hold up the update for good: they keep their reasons, and the plan goes on without them.
     fn make_room(&mut self) -> Result<(), Error> {
-        for (id, instance) in std::mem::take(&mut self.overlapping) {
-            let new = self.view.task(&id).ok_or(Error::NotExist)?;
+        let mut crowded = Vec::new();
+        for (id, &instance) in &self.overlapping {
+            let new = self.view.task(id).ok_or(Error::NotExist)?;
             let mut old = instance.tasks(&self.view, &new.service_id).into_iter();
             if old.any(|old| is_running(old) && Filter::all_pass_without(&self.view, new, old)) {
-                self.stop_old(instance, |_| true)?;
-                self.stopped_first.insert(instance);
-                self.overlapping.insert(id, instance);
+                crowded.push(instance);
             }
+        }
+        if crowded.is_empty() {
+            let mut stuck = std::mem::take(&mut self.overlapping).into_keys();
+            return stuck.try_for_each(|id| self.head.remove(Kind::Task, id.as_id()));
+        }
+        for instance in crowded {
+            self.stop_old(instance, |_| true)?;
+            self.stopped_first.insert(instance);
         }
         Ok(())
     }
