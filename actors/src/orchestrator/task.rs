@@ -134,8 +134,8 @@ pub(super) fn starts_first(service: &Service) -> bool {
     service.spec.update.is_some_and(|update| update.order() == UpdateOrder::StartFirst)
 }
 
-/// Whether the update settings of a service stop old tasks first, and only some at a time. Without
-/// settings, nobody has asked for a pace.
+/// Whether the update settings of a service stop old tasks first, and only some at a time. A service
+/// without settings has no pace.
 pub(super) fn stops_in_turns(service: &Service) -> bool {
     !starts_first(service) && service.spec.update.is_some_and(|update| update.parallelism > 0)
 }

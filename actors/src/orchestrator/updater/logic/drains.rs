@@ -14,7 +14,7 @@ use rand::RngCore;
 use super::{
     InstanceState, OutdatedState, PhaseTimes, UpdatePhase,
     apply::{newest, write_tasks},
-    created_at, ended_at, is_unplaced,
+    created_at, ended_at, has_ended_itself, is_running, is_unplaced,
     moves::MOVED,
     policy::UpdatePolicy,
 };
@@ -66,22 +66,27 @@ fn leaving<'t>(
 ) -> (Vec<&'t Arc<Task>>, bool) {
     let leaving = tasks.iter().copied().filter(|task| awaits_turn(view, service, task));
     let leaving: Vec<_> = leaving.collect();
-    let are_all = leaving.len() == tasks.iter().filter(|task| is_wanted(task)).count();
-    (leaving, are_all)
+    let needs_successor = leaving.len() == tasks.iter().filter(|task| is_wanted(task)).count();
+    (leaving, needs_successor)
 }
 
 /// How long the last move of an instance holds up the next one. Every wait has an end.
 fn phase_after(policy: &UpdatePolicy, tasks: &[&Arc<Task>]) -> Option<PhaseTimes> {
     let moved = tasks.iter().filter(|task| task.update_iteration == MOVED);
     let moved = moved.max_by_key(|task| creation_order(task))?;
-    let (since, holds) = if moved.running_since != 0 {
-        (Some(moved.running_since), policy.delay)
-    } else if moved.status.state >= TaskState::RUNNING {
-        (Some(ended_at(moved)), policy.delay)
-    } else if is_unplaced(moved) || !is_wanted(moved) {
-        (created_at(moved), policy.delay)
-    } else {
-        (created_at(moved), policy.progress_deadline.unwrap_or(START_MAX).max(policy.delay))
+    // If the new task loses its node before it runs, the restart supervisor creates another one.
+    let attempts = tasks.iter().filter(|task| creation_order(task) >= creation_order(moved));
+    let is_starting = attempts.clone().any(|task| is_wanted(task) && !is_unplaced(task));
+    let has_started =
+        |task: &Task| task.running_since != 0 || is_running(task) || has_ended_itself(task);
+    let started = attempts.filter(|task| has_started(task)).min_by_key(|task| creation_order(task));
+    let (since, holds) = match started {
+        Some(task) if task.running_since != 0 => (Some(task.running_since), policy.delay),
+        Some(task) => (Some(ended_at(task)), policy.delay),
+        None if is_starting => {
+            (created_at(moved), policy.progress_deadline.unwrap_or(START_MAX).max(policy.delay))
+        }
+        None => (created_at(moved), policy.delay),
     };
     Some((UpdatePhase::Replaced, since, holds))
 }
@@ -98,14 +103,14 @@ pub(super) fn apply_drain(
     let template = TaskTemplate::new(head, service, newest(head, service));
     let written_before = head.len();
     for instance in instances {
-        let (leaving, are_all) = leaving(head, service, &instance.tasks(head, &service.id));
+        let (leaving, needs_successor) = leaving(head, service, &instance.tasks(head, &service.id));
         if leaving.is_empty() {
             continue;
         }
         let stopped =
             leaving.iter().filter_map(|task| with_desired_state(task, TaskState::SHUTDOWN));
         let stopped = stopped.collect();
-        let new = are_all.then(|| {
+        let new = needs_successor.then(|| {
             let task = template.task(TaskId::random(random), instance, TaskState::READY, now);
             Arc::new(Task { update_iteration: MOVED, ..task })
         });

@@ -110,6 +110,13 @@ impl Progress {
         self.instances.insert(instance, tracked);
     }
 
+    /// The last state of a replaced instance, which then waits for nothing but the delay.
+    pub(crate) fn delayed(&self, instance: &Instance, delay: Duration) -> Option<InstanceState> {
+        let state = &self.instances.get(instance)?.state;
+        let is_replaced = state.phase == UpdatePhase::Replaced;
+        is_replaced.then(|| InstanceState { holds: delay, ..state.clone() })
+    }
+
     /// Forgets the failed attempts, when another update begins or a paused one continues.
     pub(crate) fn forget_attempts(&mut self) {
         self.instances.values_mut().for_each(|tracked| tracked.failed = FailedAttempts::None);

@@ -1,9 +1,9 @@
 //! Drains of nodes with tasks of services that stop old tasks first.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use protocol::{
-    objects::{Service, TaskState},
+    objects::{Kind, Service, TaskState},
     wire::{
         UpdateConfig, UpdateStatus, node_spec::Availability, restart_policy::RestartCondition,
         update_status::UpdateState,
@@ -11,7 +11,11 @@ use protocol::{
 };
 
 use super::{Cluster, Fate, RUNS, RUNS_IF_PLACED, one_by_one, restarted, seconds, updated};
-use crate::orchestrator::testing::{at, change_node, run, spec};
+use crate::{
+    environment::Environment,
+    orchestrator::testing::{at, change_node, run, spec},
+    supervision::RestartBudget,
+};
 
 const TASKS: &str = "1:running@n2 2:running@n2 3:running@n2";
 
@@ -99,5 +103,61 @@ fn a_drain_goes_on_if_no_node_has_room() {
         drain(&cluster, "n2", None).await;
         cluster.act(25, RUNS_IF_PLACED).await;
         assert_eq!((left(&cluster), &*cluster.timeline()), (0, "1: 1, 11: 2, 21: 3"));
+    });
+}
+
+#[test]
+fn a_new_leader_continues_in_the_middle_of_the_delay() {
+    run(async |tree| {
+        let cluster = Cluster::start(tree, &delayed(1), TASKS).await;
+        let budget = RestartBudget { restarts: 0, window: Duration::from_secs(60) };
+        let first = tree.subtree("first", budget);
+        cluster.lead(&first, cluster.environment.clone());
+        cluster.act(1, RUNS).await;
+        drain(&cluster, "n2", None).await;
+        cluster.act(3, RUNS).await;
+        first.stop().await;
+        let Environment { clock, entropy } = cluster.environment.clone();
+        cluster.lead(tree, Environment { clock, entropy: entropy.branch("leader", 2) });
+        cluster.act(20, RUNS).await;
+        assert_eq!(cluster.timeline(), "1: 1, 11: 2, 21: 3");
+    });
+}
+
+#[test]
+fn the_next_task_waits_if_the_new_one_loses_its_node_before_it_runs() {
+    run(async |tree| {
+        let cluster = Cluster::start(tree, &updated(one_by_one(), &restarted()), TASKS).await;
+        cluster.lead(tree, cluster.environment.clone());
+        cluster.act(1, RUNS).await;
+        drain(&cluster, "n2", None).await;
+        cluster.act(2, |_| "preparing").await;
+        cluster.report(1, TaskState::PREPARING, |task| task.node_id = "drained".into()).await;
+        cluster.act(20, |_| "preparing").await;
+        assert_eq!(left(&cluster), 2);
+        cluster.act(2, RUNS).await;
+        assert_eq!(left(&cluster), 0);
+    });
+}
+
+#[test]
+fn the_delay_passes_also_if_the_reaper_deletes_the_new_task() {
+    run(async |tree| {
+        let cluster = Cluster::start(tree, &delayed(1), TASKS).await;
+        cluster.lead(tree, cluster.environment.clone());
+        cluster.act(1, RUNS).await;
+        drain(&cluster, "n2", None).await;
+        cluster.act(1, RUNS).await;
+        cluster.report(1, TaskState::FAILED, |_| ()).await;
+        cluster.act(1, RUNS).await;
+        let reaped = cluster.write(|head| {
+            let moved = head.tasks().find(|task| task.update_iteration != 0).unwrap().id.clone();
+            head.remove(Kind::Task, moved.as_id()).unwrap();
+        });
+        reaped.await;
+        cluster.act(7, RUNS).await;
+        assert_eq!(left(&cluster), 2);
+        cluster.act(2, RUNS).await;
+        assert_eq!(left(&cluster), 1);
     });
 }
