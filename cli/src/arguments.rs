@@ -2,9 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
+use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 
-use crate::{cluster, error::Error, events, network, node, payload, service, task};
+use crate::{
+    cluster, connect::Connection, error::Error, events, network, node, payload, service, task,
+};
 
 const NAME: &str = "swarmctl";
 
@@ -17,18 +19,6 @@ pub(crate) struct Arguments {
     pub(crate) connection: Connection,
     #[command(subcommand)]
     pub(crate) command: Command,
-}
-
-/// The global flags.
-#[derive(Args, Clone)]
-pub(crate) struct Connection {
-    /// Socket to connect to the manager; SWARM_SOCKET if that is set, else /var/run/swarmd.sock
-    // The client reads SWARM_SOCKET itself: clap would reject an empty variable as an invalid argument.
-    #[arg(short, long, global = true)]
-    pub(crate) socket: Option<PathBuf>,
-    /// Do not try to map IDs to names when displaying them
-    #[arg(short, long, global = true)]
-    pub(crate) no_resolve: bool,
 }
 
 /// The top-level commands.

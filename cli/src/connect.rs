@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use clap::Args;
 use hyper_util::rt::TokioIo;
 use protocol::{
     swarm::{
@@ -35,10 +36,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use crate::{
-    arguments::Connection,
-    error::{self, Error},
-};
+use crate::error::{self, Error};
 
 /// The default control socket of `swarmd`.
 const DEFAULT_SOCKET: &str = "/var/run/swarmd.sock";
@@ -54,6 +52,18 @@ const ALL_ACTIONS: i32 = 7;
 
 /// The object identifier of a common name in a certificate, with its type and length.
 const COMMON_NAME: [u8; 5] = [0x06, 0x03, 0x55, 0x04, 0x03];
+
+/// The global flags.
+#[derive(Args, Clone)]
+pub(crate) struct Connection {
+    /// Socket to connect to the manager; SWARM_SOCKET if that is set, else /var/run/swarmd.sock
+    // The client reads SWARM_SOCKET itself: clap would reject an empty variable as an invalid argument.
+    #[arg(short, long, global = true)]
+    pub(crate) socket: Option<PathBuf>,
+    /// Do not try to map IDs to names when displaying them
+    #[arg(short, long, global = true)]
+    pub(crate) no_resolve: bool,
+}
 
 /// Clients for the gRPC services of one manager.
 pub(crate) struct Client {

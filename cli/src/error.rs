@@ -100,12 +100,6 @@ impl From<tonic::Status> for Error {
     }
 }
 
-impl From<crate::value::Invalid> for Error {
-    fn from(invalid: crate::value::Invalid) -> Self {
-        Self::usage(invalid.to_string())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use tonic::Status;

@@ -16,6 +16,7 @@ mod listing;
 mod logs;
 mod network;
 mod node;
+mod object;
 mod output;
 mod payload;
 mod resolve;

@@ -12,7 +12,11 @@ use protocol::wire::{
 
 use tonic::{Code, Response, Status};
 
-use crate::{connect::Client, error::Error, service::mode::is_global};
+use crate::{
+    connect::Client,
+    error::Error,
+    object::{mode::is_global, node},
+};
 
 /// The maximum number of IDs in one request for nodes or services. It limits the size of the request
 /// and of the response.
@@ -183,7 +187,7 @@ impl NodeNames {
         let nodes = client.nodes(&unknown).await.unwrap_or_default();
         self.known.extend(unknown.into_iter().map(|id| (id, String::new())));
         for node in nodes {
-            let name = crate::node::name(&node).to_owned();
+            let name = node::name(&node).to_owned();
             self.known.insert(node.id, name);
         }
     }

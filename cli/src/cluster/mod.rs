@@ -16,8 +16,7 @@ use serde_json::json;
 
 use self::flags::{ClusterChanges, UpdateCluster};
 use crate::{
-    arguments::Connection,
-    connect::Client,
+    connect::{Client, Connection},
     error::Error,
     output::{self, CommonFilters, Format, Listing, json},
     retry::retry_on_conflict,

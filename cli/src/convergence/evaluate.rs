@@ -11,8 +11,8 @@ use protocol::wire::{
 };
 
 use super::task_exits::{InstanceExits, TaskExits};
-use crate::{
-    service::mode::{is_global, is_job, mode},
+use crate::object::{
+    mode::{is_global, is_job, mode},
     task::{Instance, RESTART_DELAY, container, created, is_running, is_wanted, state},
 };
 

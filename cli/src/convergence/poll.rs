@@ -19,9 +19,11 @@ use super::evaluate::ServiceSnapshot;
 use crate::{
     connect::Client,
     error::Error,
-    node::is_down,
-    service::mode::{is_global, is_job},
-    task::{is_wanted, states},
+    object::{
+        mode::{is_global, is_job},
+        node::is_down,
+        task::{is_wanted, states},
+    },
 };
 
 /// The timeout of one poll, longer than the largest responses take. Without it, a poll of a suspended daemon

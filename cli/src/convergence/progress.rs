@@ -7,7 +7,7 @@ use super::{
     task_exits::TaskExits,
     update,
 };
-use crate::service::mode::is_global;
+use crate::object::mode::is_global;
 
 /// How long all tasks must run to count as stable. SwarmKit monitors the new tasks of an update for the same
 /// time by default.

@@ -9,8 +9,8 @@ use super::{
     evaluate::{ServiceSnapshot, end, is_to_go},
     update::is_rollback,
 };
-use crate::{
-    service::mode::is_global,
+use crate::object::{
+    mode::is_global,
     task::{Instance, is_wanted, state},
 };
 

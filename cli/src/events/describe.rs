@@ -9,7 +9,11 @@ use protocol::wire::{
 };
 use serde::Serialize;
 
-use crate::{explain::diff::diff, node, output::json, service, task};
+use crate::{
+    explain::diff::diff,
+    object::{node, service, task},
+    output::json,
+};
 
 /// One event.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]

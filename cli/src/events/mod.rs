@@ -20,8 +20,7 @@ use self::{
     window::EventWindow,
 };
 use crate::{
-    arguments::Connection,
-    connect::Client,
+    connect::{Client, Connection},
     error::Error,
     output::{self, EventFilters, Format, Output},
     resolve::NodeNames,

@@ -26,7 +26,7 @@ const FAILURES_MAX: usize = 5;
 /// The running tasks of a service, the status of its update, and what that waits for.
 pub(super) fn service(service: &Service, status: &ServiceStatus, waits: &[String]) -> String {
     let mut page = format!("ID\t: {}\n", service.id);
-    let _ = writeln!(page, "Name\t: {}", crate::service::name(service));
+    let _ = writeln!(page, "Name\t: {}", crate::object::service::name(service));
     let _ = writeln!(page, "Running\t: {} of {}", status.running_tasks, status.desired_tasks);
     if let Some(update) = &service.update_status {
         let _ = writeln!(page, "Update\t: {}, {}", update.state().as_str_name(), update.message);

@@ -13,8 +13,7 @@ use serde_json::json;
 
 use self::create::CreateNetwork;
 use crate::{
-    arguments::Connection,
-    connect::Client,
+    connect::{Client, Connection},
     error::Error,
     output::{self, CommonFilters, Format, Listing, json},
     several::{for_each, show_each},

@@ -15,15 +15,18 @@ use protocol::wire::{
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::{change::Change, is_down, update};
+use super::{change::Change, update};
 use crate::{
     connect::Client,
     convergence::{POLL_TIMEOUT, Unreachable, unreachable, within},
     error::Error,
+    object::{
+        mode::{is_global, is_job},
+        node::{is_down, name},
+        task::{created, failure, is_running, is_wanted, service_name, state, states},
+    },
     output::{Format, json},
     retry::retry_on_conflict,
-    service::mode::{is_global, is_job},
-    task::{created, failure, is_running, is_wanted, service_name, state, states},
     text::{
         self, human,
         table::{Layout, Table},
@@ -262,7 +265,7 @@ pub(super) async fn follow(
 
 /// Returns what the drain waits for; none if no task runs on the node.
 async fn poll(client: &mut Client, node: &Node) -> Result<Option<String>, Error> {
-    let name = client.name_or_id(super::name(node), &node.id).to_owned();
+    let name = client.name_or_id(name(node), &node.id).to_owned();
     let known = client.nodes(std::slice::from_ref(&node.id)).await?.pop();
     let Some(known) = known else {
         return Err(Error::Failed(format!("node {name} was removed")));

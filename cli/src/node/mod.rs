@@ -9,7 +9,7 @@ mod tests;
 use clap::Subcommand;
 use protocol::{
     swarm::{Actor, ListActorsRequest},
-    wire::{ListNodesRequest, Node, RemoveNodeRequest, UpdateNodeRequest, node_status::State},
+    wire::{ListNodesRequest, Node, RemoveNodeRequest, UpdateNodeRequest},
 };
 use serde_json::Map;
 
@@ -18,9 +18,9 @@ use self::{
     drain::DrainOptions,
 };
 use crate::{
-    arguments::Connection,
-    connect::Client,
+    connect::{Client, Connection},
     error::Error,
+    object::task::is_wanted,
     output::{self, Format, Listing, Output, json},
     retry::retry_on_conflict,
     several::{for_each, show_each},
@@ -201,7 +201,7 @@ async fn inspect(
         let mut tasks = client.tasks(filters).await?;
         match output.format {
             Format::Json => {
-                tasks.retain(|one| all || task::is_wanted(one));
+                tasks.retain(|one| all || is_wanted(one));
                 shown.insert("node".to_owned(), json::of("Node", &node));
                 shown.insert("tasks".to_owned(), json::all("Task", &tasks));
             }
@@ -225,23 +225,6 @@ async fn inspect(
         Format::Json => json::print(&shown),
         Format::Table => Ok(()),
     }
-}
-
-/// The display name of a node: its own name, else its hostname.
-pub(crate) fn name(node: &Node) -> &str {
-    let annotations = node.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
-    match annotations.map_or("", |annotations| &annotations.name) {
-        "" => hostname(node),
-        name => name,
-    }
-}
-
-pub(crate) fn is_down(node: &Node) -> bool {
-    node.status.as_ref().is_some_and(|status| status.state() == State::Down)
-}
-
-fn hostname(node: &Node) -> &str {
-    node.description.as_ref().map_or("", |description| &description.hostname)
 }
 
 fn actor_table(actors: &[Actor]) -> String {

@@ -4,8 +4,8 @@ use std::fmt::Write;
 
 use protocol::wire::{Node, NodeRole, Resources};
 
-use super::{hostname, name};
 use crate::{
+    object::node::{hostname, name},
     service::page::generic_lines,
     text::{
         human,

@@ -8,7 +8,7 @@ use protocol::wire::{
     node_spec::Membership,
 };
 
-use crate::{connect::Client, error::Error, service::mode, value::Invalid};
+use crate::{connect::Client, error::Error, object::mode, value::Invalid};
 
 /// One filter.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,8 +11,7 @@ use protocol::wire::{Annotations, CreateSecretRequest, CreateSecretResponse, Dri
 
 use super::{PayloadKind, versions};
 use crate::{
-    arguments::Connection,
-    connect::Client,
+    connect::{Client, Connection},
     error::{self, Error},
     text,
     value::{self, List},

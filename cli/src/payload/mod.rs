@@ -19,8 +19,7 @@ use serde_json::json;
 pub(crate) use self::calls::PayloadKind;
 use self::create::CreatePayload;
 use crate::{
-    arguments::Connection,
-    connect::Client,
+    connect::{Client, Connection},
     error::Error,
     output::{self, CommonFilters, Format, Listing, json},
     retry::retry_on_conflict,

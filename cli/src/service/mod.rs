@@ -3,7 +3,6 @@
 mod change;
 mod flags;
 mod history;
-pub(crate) mod mode;
 pub(crate) mod page;
 mod rebalance;
 mod spec_change;
@@ -24,12 +23,16 @@ use tonic::Code;
 
 pub(crate) use self::flags::strategy;
 use crate::{
-    arguments::Connection,
-    connect::Client,
+    connect::{Client, Connection},
     error::Error,
     explain,
     logs::{self, LogFlags},
-    node::is_down,
+    object::{
+        mode,
+        node::is_down,
+        service::name,
+        task::{image, is_running, is_wanted},
+    },
     output::{self, Format, Listing, Output, ServiceFilters, json},
     service::{
         change::ApplyOptions,
@@ -210,12 +213,6 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
     }
 }
 
-/// The name of a service.
-pub(crate) fn name(service: &Service) -> &str {
-    let spec = service.spec.as_ref();
-    spec.and_then(|spec| spec.annotations.as_ref()).map_or("", |annotations| &annotations.name)
-}
-
 async fn ls(client: &mut Client, listing: &Listing, filters: ServiceFilters) -> Result<(), Error> {
     let ServiceFilters { filters, modes } = filters;
     let request = ListServicesRequest { filters: Some(filters) };
@@ -236,7 +233,7 @@ async fn ls(client: &mut Client, listing: &Listing, filters: ServiceFilters) -> 
     let mut table = Table::new(&["ID", "Name", "Image", "Replicas"]);
     for service in &services {
         let status = statuses.get(&service.id).cloned().unwrap_or_default();
-        let image = task::image(service.spec.as_ref().and_then(|spec| spec.task.as_ref()));
+        let image = image(service.spec.as_ref().and_then(|spec| spec.task.as_ref()));
         table.row(&[&service.id, name(service), image, &mode::replicas(service, &status)]);
     }
     text::print(&table.align(Layout::LIST))
@@ -283,7 +280,7 @@ fn without_lost(
         Err(Error::Status(status)) if status.code() == Code::ResourceExhausted => return Ok(()),
         lost => lost?,
     };
-    for task in lost.iter().filter(|task| task::is_running(task)) {
+    for task in lost.iter().filter(|task| is_running(task)) {
         if let Some(running) = running.get_mut(&task.service_id) {
             *running = running.saturating_sub(1);
         }
@@ -297,7 +294,7 @@ async fn inspect(client: &mut Client, name: &str, all: bool, output: &Output) ->
     filters.service_ids = vec![service.id.clone()];
     let mut tasks = client.tasks(task::listed(filters, all)).await?;
     if output.format == Format::Json {
-        tasks.retain(|one| all || task::is_wanted(one));
+        tasks.retain(|one| all || is_wanted(one));
         return json::print(&json!({
             "service": json::of("Service", &service),
             "tasks": json::all("Task", &tasks),

@@ -6,13 +6,13 @@ use protocol::{
     swarm::PlacementStrategy,
     wire::{
         ContainerSpec, GenericResource, Placement, PortConfig, Resources, Service, TaskSpec,
-        UpdateStatus, config_reference, generic_resource::Resource, mount, secret_reference,
+        UpdateStatus, generic_resource::Resource, mount,
     },
 };
 
-use super::mode;
 use crate::{
-    task::container,
+    object::{mode, task::container},
+    task::container_page::{container_lines, reference_lines},
     text::{self, human, table::Layout},
 };
 
@@ -73,22 +73,6 @@ fn update_lines(status: &UpdateStatus) -> String {
         let _ = writeln!(lines, " Completed\t: {}", human::relative(completed, &now));
     }
     let _ = writeln!(lines, " Message\t: {}", status.message);
-    lines
-}
-
-/// What runs in the container: image, command, arguments, environment.
-pub(crate) fn container_lines(container: &ContainerSpec, indent: &str) -> String {
-    let mut lines = format!("{indent}Image\t: {}\n", container.image);
-    if !container.command.is_empty() {
-        let command = human::quoted(&container.command.join(" "));
-        let _ = writeln!(lines, "{indent}Command\t: {command}");
-    }
-    if !container.args.is_empty() {
-        let _ = writeln!(lines, "{indent}Args\t: [{}]", container.args.join(", "));
-    }
-    if !container.env.is_empty() {
-        let _ = writeln!(lines, "{indent}Env\t: [{}]", container.env.join(", "));
-    }
     lines
 }
 
@@ -188,38 +172,4 @@ fn network_lines(task: &TaskSpec) -> String {
         [] => String::new(),
         _ => format!("  Networks: {}\n", networks.join(" ")),
     }
-}
-
-/// The secrets and configs of a container with the names of their files, and with their IDs if `with_ids` is
-/// set.
-pub(crate) fn reference_lines(container: &ContainerSpec, with_ids: bool) -> String {
-    let mut lines = String::new();
-    let line = |lines: &mut String, name: &str, id: &str, target: &str| {
-        let id = if with_ids { format!("@{id}") } else { String::new() };
-        let _ = writeln!(lines, "    [FILE] {name}{id}:{target}");
-    };
-    if !container.secrets.is_empty() {
-        lines.push_str("  Secrets:\n");
-    }
-    for secret in &container.secrets {
-        if let Some(secret_reference::Target::File(file)) = &secret.target {
-            line(&mut lines, &secret.secret_name, &secret.secret_id, &file.name);
-        }
-    }
-    if !container.configs.is_empty() {
-        lines.push_str("  Configs:\n");
-    }
-    for config in &container.configs {
-        match &config.target {
-            Some(config_reference::Target::File(file)) => {
-                line(&mut lines, &config.config_name, &config.config_id, &file.name);
-            }
-            Some(config_reference::Target::Runtime(_)) => {
-                let id = if with_ids { format!("@{}", config.config_id) } else { String::new() };
-                let _ = writeln!(lines, "    [RUNTIME] {}{id}", config.config_name);
-            }
-            None => {}
-        }
-    }
-    lines
 }

@@ -13,12 +13,12 @@ use protocol::{
 use super::{
     change::ApplyOptions,
     flags::{References, ServiceChanges, keep_lockstep},
-    mode::is_job,
     updates,
     warnings::warnings,
 };
 use crate::{
-    connect::Client, error::Error, explain, retry::retry_on_conflict, text, value::Invalid,
+    connect::Client, error::Error, explain, object::mode::is_job, retry::retry_on_conflict, text,
+    value::Invalid,
 };
 
 /// A service and its new number of replicas.

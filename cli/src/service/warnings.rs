@@ -12,7 +12,7 @@ use protocol::{
 
 use super::flags::ServiceChanges;
 use crate::{
-    task::{self, RESTART_DELAY},
+    object::task::{self, RESTART_DELAY},
     text::human,
 };
 

@@ -4,11 +4,12 @@ use std::cmp::Reverse;
 
 use protocol::wire::{Task, TaskState, list_tasks_request, restart_policy::RestartCondition};
 
-use super::{ERROR, created, error, last_state, service_name};
+use super::{ERROR, error, last_state};
 use crate::{
     connect::Client,
     error::Error,
     listing::Objects,
+    object::task::{created, service_name},
     resolve::NodeNames,
     text::table::{Layout, Table},
 };

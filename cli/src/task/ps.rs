@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use clap::Args;
 use protocol::wire::{Task, list_tasks_request};
 
-use super::{Instance, created, failure, image, last_state, ports, service_name};
+use super::{last_state, ports};
 use crate::{
     connect::Client,
     error::Error,
+    object::task::{Instance, created, failure, image, service_name},
     output::{self, Format, Listing, json},
     resolve::NodeNames,
     text::{

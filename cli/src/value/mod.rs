@@ -33,6 +33,8 @@ pub(crate) use registry::registry_auth;
 pub(crate) use resource::{generic_resources, ulimit};
 pub(crate) use security::{add_security_option, credential_spec};
 
+use crate::error::Error;
+
 /// Why the value of a flag is invalid.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
@@ -46,5 +48,11 @@ impl Invalid {
     /// The error for an unknown key in a record.
     fn key(key: &str, record: &str) -> Self {
         Self(format!("unexpected key '{key}' in '{record}'"))
+    }
+}
+
+impl From<Invalid> for Error {
+    fn from(invalid: Invalid) -> Self {
+        Self::usage(invalid.to_string())
     }
 }

@@ -21,7 +21,7 @@ pub(crate) fn is_job(service: &Service) -> bool {
 pub(crate) const NAMES: [&str; 4] = ["replicated", "global", "replicated-job", "global-job"];
 
 /// The name of the mode of a service.
-pub(super) fn name(service: &Service) -> &'static str {
+pub(crate) fn name(service: &Service) -> &'static str {
     let [replicated, global, replicated_job, global_job] = NAMES;
     match mode(service) {
         Some(Mode::Replicated(_)) | None => replicated,
@@ -32,7 +32,7 @@ pub(super) fn name(service: &Service) -> &'static str {
 }
 
 /// The mode as a page shows it; none for replicated services, whose number of replicas says it.
-pub(super) fn shown(service: &Service) -> Option<&'static str> {
+pub(crate) fn shown(service: &Service) -> Option<&'static str> {
     match mode(service)? {
         Mode::Replicated(_) => None,
         Mode::Global(_) => Some("global"),
@@ -42,7 +42,7 @@ pub(super) fn shown(service: &Service) -> Option<&'static str> {
 }
 
 /// How many tasks run, or for a job have completed, and how many should.
-pub(super) fn replicas(service: &Service, status: &ServiceStatus) -> String {
+pub(crate) fn replicas(service: &Service, status: &ServiceStatus) -> String {
     let completed = status.completed_tasks;
     match mode(service) {
         Some(Mode::Replicated(mode)) => format!("{}/{}", status.running_tasks, mode.replicas),
