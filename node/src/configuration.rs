@@ -1,4 +1,4 @@
-//! The command line of `swarmd` and its defaults: `docs/compatibility/swarmctl.md`.
+//! The flags of `swarmd` and their defaults: `docs/compatibility/swarmctl.md`.
 
 use std::{
     net::{AddrParseError, SocketAddr},
@@ -9,7 +9,7 @@ use std::{
 };
 
 use actors::raft;
-use clap::{Parser, Subcommand, ValueEnum};
+use clap::{Parser, ValueEnum};
 use protocol::{
     address::{Address, InvalidAddress},
     duration::nanoseconds,
@@ -18,11 +18,7 @@ use protocol::{
 };
 use tracing::level_filters::LevelFilter;
 
-use crate::{
-    bench,
-    dev::{self, sample},
-    executor::{ExecutorKind, docker::EngineAddress},
-};
+use crate::executor::{ExecutorKind, docker::EngineAddress};
 
 /// Run a cluster node
 #[derive(Clone, Debug, Parser)]
@@ -84,24 +80,6 @@ pub struct Configuration {
     /// Address of the Docker engine that runs containers
     #[arg(long, default_value = "unix:///var/run/docker.sock")]
     pub engine_addr: EngineAddress,
-    /// The subcommand. Without one, `swarmd` runs a node.
-    #[command(subcommand)]
-    pub command: Option<Command>,
-}
-
-/// Subcommands of `swarmd`.
-#[derive(Clone, Debug, Subcommand)]
-pub enum Command {
-    /// Run a temporary local cluster with a sample service
-    Dev(dev::Options),
-    /// Load-test a cluster with simulated agents
-    Bench(Box<bench::Options>),
-    /// Run a node of a temporary cluster until standard input is closed
-    #[command(hide = true)]
-    DevNode,
-    /// Run a task of the sample service
-    #[command(hide = true)]
-    SampleHttp(sample::Options),
 }
 
 /// Format of the log.
@@ -208,6 +186,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::arguments::Arguments;
 
     fn word() -> impl Strategy<Value = String> {
         let flags = [
@@ -254,7 +233,7 @@ mod tests {
         #[test]
         fn no_command_line_panics(words in prop::collection::vec(word(), 0..6)) {
             let words = ["swarmd".to_owned()].into_iter().chain(words);
-            if let Err(error) = Configuration::try_parse_from(words) {
+            if let Err(error) = Arguments::try_parse_from(words) {
                 prop_assert!(!error.to_string().is_empty());
             }
         }

@@ -1,6 +1,7 @@
 //! The parts of `swarmd`, among them the adapters of all ports in `actors`. The module `daemon`
 //! composes them.
 
+pub mod arguments;
 mod atomic_file;
 pub mod bench;
 pub mod cipher;

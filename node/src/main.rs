@@ -13,8 +13,9 @@ use clap::Parser;
 use futures_util::future::select_all;
 use mimalloc::MiMalloc;
 use node::{
+    arguments::{Arguments, Command},
     bench,
-    configuration::{Command, Configuration, LogFormat},
+    configuration::{Configuration, LogFormat},
     daemon::{Daemon, Rejected},
     dev::{self, sample},
     shim,
@@ -51,8 +52,8 @@ fn main() -> ExitCode {
     if shim::requested() {
         shim::main();
     }
-    let outcome = match Configuration::try_parse() {
-        Ok(configuration) => run(configuration),
+    let outcome = match Arguments::try_parse() {
+        Ok(arguments) => run(arguments),
         Err(help) if !help.use_stderr() => {
             help.print().ok();
             return ExitCode::SUCCESS;
@@ -76,7 +77,7 @@ fn wrong_usage(error: &clap::Error) -> String {
     text.strip_prefix("error: ").unwrap_or(&text).trim_end().to_owned()
 }
 
-fn run(mut configuration: Configuration) -> Result<()> {
+fn run(Arguments { configuration, command }: Arguments) -> Result<()> {
     if configuration.version {
         writeln!(io::stdout(), "swarmd {}", env!("CARGO_PKG_VERSION")).ok();
         return Ok(());
@@ -84,7 +85,7 @@ fn run(mut configuration: Configuration) -> Result<()> {
     begin_log(&configuration);
     let runtime = Builder::new_multi_thread().enable_all().thread_name("pool").build()?;
     let ended = runtime.block_on(async {
-        match configuration.command.take() {
+        match command {
             Some(Command::Dev(options)) => {
                 let (asked, at_once) = (asked_to_end(&DEV_ENDS_BY)?, asked_again(&DEV_ENDS_BY)?);
                 Box::pin(dev::run(configuration, options, asked, at_once)).await

@@ -9,10 +9,16 @@ use std::{
     time::Duration,
 };
 
-use crate::{
-    daemon::{RAFT, TASKS},
-    shim::Stat,
-};
+use crate::shim::Stat;
+
+/// Folders of the state directory.
+pub(crate) const CERTIFICATES: &str = "certificates";
+pub(crate) const RAFT: &str = "raft";
+/// The raft folder while it is deleted.
+pub(crate) const RAFT_GONE: &str = "raft.gone";
+pub(crate) const WORKER: &str = "worker";
+pub(crate) const TASKS: &str = "worker/processes";
+pub(crate) const CONTAINERS: &str = "worker/containers";
 
 /// The lock file, which a running daemon keeps locked. It contains the process ID of that daemon.
 const LOCK: &str = "swarmd.lock";

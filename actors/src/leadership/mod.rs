@@ -3,19 +3,22 @@
 
 pub mod bootstrap;
 mod logic;
+pub mod loops;
 #[cfg(test)]
 mod tests;
 
 use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
 
-use self::logic::{BootstrapResult, LeadershipStep};
+use self::{
+    logic::{BootstrapResult, LeadershipStep},
+    loops::{LeaderDependencies, LeaderLoops},
+};
 use crate::{
     leadership::bootstrap::BootstrapConfig,
     raft::{LeadershipChanged, RaftStopped},
     store::Store,
     supervised,
     supervision::{Incarnation, Tree},
-    tree::{LeaderDependencies, LeaderLoops},
 };
 use actix::{
     Actor, ActorFutureExt, AsyncContext, Context, Handler, WrapFuture,

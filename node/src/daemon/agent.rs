@@ -21,7 +21,7 @@ use protocol::{
 use tokio::sync::mpsc;
 
 use super::{
-    CONTAINERS, NodeContext, TASKS, WORKER, on_lost,
+    NodeContext, on_lost,
     removal::{Rejected, mark},
 };
 use crate::{
@@ -31,6 +31,7 @@ use crate::{
     },
     identity::{NodeUpdated, RenewalPorts, Renewer, UpdateRoots},
     remote::{BrokerConfig, DedicatedThread, NodeUpdateHandler, WeightedBroker},
+    state_directory::{CONTAINERS, TASKS, WORKER},
     task_database::SledDatabase,
     thread::ActorThread,
 };

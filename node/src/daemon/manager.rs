@@ -31,7 +31,9 @@ use tokio::{
     task::JoinSet,
 };
 
-use super::{DaemonContext, NodeContext, RAFT, STOP_TIMEOUT, on_lost};
+use super::{
+    DaemonContext, NodeContext, STOP_TIMEOUT, address_announcer::AddressAnnouncer, on_lost,
+};
 use crate::{
     cipher::LogCipher,
     disk::FileDisk,
@@ -39,10 +41,7 @@ use crate::{
     join,
     join::JoinedMember,
     listen_addresses::ListenAddresses,
-    managers::{
-        address_announcer::AddressAnnouncer,
-        known_managers::{record_managers, record_other_managers},
-    },
+    managers::known_managers::{record_managers, record_other_managers},
     metrics,
     remote::{
         LeaderConnections, MemberAddresses, PeerConnections, RaftTransport, RemoteListener,
@@ -54,6 +53,7 @@ use crate::{
         Watch,
     },
     socket::{ControlClients, ControlSocket},
+    state_directory::RAFT,
     thread::{ActorThread, stop_all},
 };
 

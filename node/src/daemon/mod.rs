@@ -1,8 +1,9 @@
 //! Composes a node from its parts; only this module knows all of them. The agent runs as long as
 //! the process, the manager as long as the certificate has the manager role.
 
+mod address_announcer;
 mod agent;
-pub(crate) mod issuer_selector;
+mod issuer_selector;
 mod manager;
 mod removal;
 #[cfg(test)]
@@ -52,18 +53,9 @@ use crate::{
     listen_addresses::ListenAddresses,
     metrics,
     remote::{PersistentRemotes, Removal},
-    state_directory::StateDirectory,
+    state_directory::{CERTIFICATES, RAFT, RAFT_GONE, StateDirectory},
     thread::{ActorThread, stop_all},
 };
-
-/// Folders of the state directory.
-const CERTIFICATES: &str = "certificates";
-pub(crate) const RAFT: &str = "raft";
-/// The raft folder while it is deleted.
-const RAFT_GONE: &str = "raft.gone";
-const WORKER: &str = "worker";
-pub(crate) const TASKS: &str = "worker/processes";
-pub(crate) const CONTAINERS: &str = "worker/containers";
 
 /// How long the parts may take to stop. A disk write can take seconds. If it is interrupted, it was
 /// not acknowledged, as in a power failure.

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use futures_util::{FutureExt, TryFutureExt, future::BoxFuture};
 use protocol::id::NodeId;
 
-use super::{CERTIFICATES, RAFT, RAFT_GONE, WORKER};
 use crate::{
     atomic_file::{MODE_PRIVATE, sync_folder, write_durable},
     configuration::Configuration,
     identity::{CertificateChain, Issuer},
     remote::{PersistentRemotes, Removal},
+    state_directory::{CERTIFICATES, RAFT, RAFT_GONE, WORKER},
 };
 
 /// The marker file, which contains the ID of the removed node.

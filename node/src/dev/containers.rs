@@ -19,9 +19,9 @@ use tokio::time::{sleep, timeout};
 use super::{has_entries, sample, states};
 use crate::{
     configuration::Configuration,
-    daemon::CONTAINERS,
     executor::{ExecutorKind, docker::EngineAddress},
     identity::CertificateChain,
+    state_directory::CONTAINERS,
 };
 
 /// The images that can be a sample: servers that need no settings. The first one that the engine

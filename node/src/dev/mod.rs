@@ -23,7 +23,7 @@ use self::{
     swarm::Swarm,
 };
 pub use self::{node::wait_for_parent, view::stderr};
-use crate::configuration::Configuration;
+use crate::{configuration::Configuration, state_directory::TASKS};
 
 /// The maximum size of a list, the same as that of responses on the control socket.
 const LISTING_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -76,7 +76,7 @@ pub async fn run(
     if let Some(command) = containers::removal_command(folder.path()) {
         writeln!(stderr(), "Containers may be left. This removes them:\n\n  {command}\n").ok();
     }
-    if !states(folder.path()).any(|state| has_entries(&state.join(crate::daemon::TASKS))) {
+    if !states(folder.path()).any(|state| has_entries(&state.join(TASKS))) {
         return Err(error);
     }
     // Only this folder identifies tasks that still run.

@@ -244,7 +244,7 @@ mod tests {
     use clap::Parser;
 
     use super::*;
-    use crate::configuration::Command as Mode;
+    use crate::arguments::{Arguments, Command as Mode};
 
     #[tokio::test]
     async fn the_last_words_of_a_node_are_kept_whatever_it_said_before() {
@@ -264,7 +264,8 @@ mod tests {
     fn node_inherits_the_configuration() {
         let given = "swarmd --log-level debug --log-format json --raft-tick 20ms --election-tick 7 \
                     --listen-metrics 127.0.0.1:9100 --executor docker --engine-addr unix:///e dev";
-        let given = Configuration::try_parse_from(given.split(' ')).expect("a command line");
+        let given =
+            Arguments::try_parse_from(given.split(' ')).expect("a command line").configuration;
         let place = DevNodeConfig {
             label: Some("worker-1".into()),
             hostname: Some("w".into()),
@@ -274,7 +275,9 @@ mod tests {
         let parsed = |target| {
             let words = arguments(&given, &place, target);
             let words = ["swarmd".to_owned()].into_iter().chain(words);
-            Configuration::try_parse_from(words).expect("a command line")
+            let parsed = Arguments::try_parse_from(words).expect("a command line");
+            assert!(matches!(parsed.command, Some(Mode::DevNode)));
+            parsed.configuration
         };
         let founder = parsed(None);
         assert_eq!(founder.raft_timing().ok(), given.raft_timing().ok());
@@ -283,7 +286,6 @@ mod tests {
         assert_eq!(founder.listen_metrics, given.listen_metrics);
         assert_eq!((founder.executor, &founder.engine_addr), (given.executor, &given.engine_addr));
         assert_eq!(founder.hostname.as_deref(), Some("w"));
-        assert!(matches!(founder.command, Some(Mode::DevNode)));
         let digest = "0".repeat(50);
         let token = format!("SWMTKN-1-{digest}-{}", "1".repeat(25)).parse().expect("a token");
         let joins = parsed(Some(&JoinTarget { address: ([127, 0, 0, 1], 5).into(), token }));

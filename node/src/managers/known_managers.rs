@@ -8,7 +8,7 @@ use protocol::{
 };
 use tokio::task::spawn_blocking;
 
-use crate::remote::{MemberAddresses, PersistentRemotes};
+use super::{addresses::MemberAddresses, persistent_remotes::PersistentRemotes};
 
 /// Updates the known managers whenever a member or its address changes, but only while the log
 /// contains the leader: otherwise it may be older than the saved managers. Never returns.

@@ -11,7 +11,7 @@ use protocol::{
     wire::{Peer, SessionMessage, WeightedPeer},
 };
 
-use crate::remote::MemberAddresses;
+use super::addresses::MemberAddresses;
 
 /// Resolves the addresses of managers that listen on all their addresses and advertise no specific one.
 #[derive(Clone)]

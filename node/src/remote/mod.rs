@@ -27,4 +27,3 @@ pub use crate::{error_chain::error_chain, managers::addresses::MemberAddresses};
 #[cfg(test)]
 pub(crate) use self::dial::start_http2;
 pub(crate) use self::raft_transport::ADDRESS;
-pub(crate) use crate::managers::addresses::has_moved;

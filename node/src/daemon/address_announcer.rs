@@ -10,10 +10,11 @@ use protocol::address::Address;
 use rustls::ClientConfig;
 use tokio::time::{Instant, sleep};
 
+use super::issuer_selector::IssuerSelector;
 use crate::{
-    daemon::issuer_selector::IssuerSelector,
     join::{Error, update_address},
-    remote::{MemberAddresses, error_chain, has_moved},
+    managers::addresses::has_moved,
+    remote::{MemberAddresses, error_chain},
 };
 
 /// How often the announcer compares the addresses. It polls, because it measures the time without a
