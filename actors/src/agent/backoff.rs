@@ -3,23 +3,14 @@
 
 use std::time::Duration;
 
+use crate::supervision::ExponentialBackoff;
+
 const FIRST: Duration = Duration::from_millis(100);
 const MAX: Duration = Duration::from_secs(8);
 
-/// The limit of the delay, which grows with every consecutive failure. The delay itself is a random
-/// time below the limit, so that the nodes of a failed manager do not all reconnect at once.
-#[derive(Debug, Default)]
-pub(super) struct Backoff(Duration);
-
-impl Backoff {
-    /// Records a failure and returns the exclusive limit of the next delay.
-    pub(super) fn next_limit(&mut self) -> Duration {
-        self.0 = (FIRST + 2 * self.0).min(MAX);
-        self.0
-    }
-
-    /// Resets the limit after a success.
-    pub(super) fn reset(&mut self) {
-        self.0 = Duration::ZERO;
-    }
+/// Returns the exclusive limit of the delay after this many consecutive failures. The delay itself is
+/// a random time below the limit, so that the nodes of a failed manager do not all reconnect at once.
+pub fn session_delay_limit(failures: u32) -> Duration {
+    // The limit plus `FIRST` doubles with every failure.
+    ExponentialBackoff { first: 2 * FIRST, max: MAX + FIRST }.delay(failures).saturating_sub(FIRST)
 }

@@ -38,6 +38,7 @@ use crate::{
 };
 
 use abort_on_drop::AbortOnDrop;
+pub use backoff::session_delay_limit;
 use logic::{Command, DatabaseBatch, TaskTable};
 use logs::{LogSources, TaskLogPublisher};
 use port::{ConnectionBroker, Executor, Payloads, SessionUpdate, TaskDatabase};

@@ -3,7 +3,7 @@
 
 use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 
-use actors::environment::Clock;
+use actors::{agent::session_delay_limit, environment::Clock};
 use protocol::wire::{
     AssignmentsMessage, AssignmentsRequest, HeartbeatRequest, NodeDescription, SessionMessage,
     SessionRequest, TaskStatus, UpdateTaskStatusRequest, dispatcher_client::DispatcherClient,
@@ -27,10 +27,6 @@ use crate::{
 
 /// How long opening a session and the response to a heartbeat may take.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The maximum and the initial back-off between sessions.
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(8);
-const RETRY_DELAY_MIN: Duration = Duration::from_millis(100);
 
 /// The heartbeat period if a manager has not set one.
 const PERIOD: Duration = Duration::from_secs(5);
@@ -73,16 +69,13 @@ type Client = DispatcherClient<Channel>;
 impl SimulatedAgent {
     /// Runs one session after the other, with a back-off in between.
     pub(super) async fn run(mut self) -> Infallible {
-        let mut within = RETRY_DELAY_MIN;
+        let mut failures = 0_u32;
         loop {
             let mut is_registered = false;
             let Err(ended) = Box::pin(self.session(&mut is_registered)).await;
-            if is_registered {
-                within = RETRY_DELAY_MIN;
-            }
+            failures = if is_registered { 1 } else { failures.saturating_add(1) };
             self.events.tell(Event::Lost { agent: self.number, why: error_chain(&ended) }).await;
-            sleep(within.mul_f64(OsRng.gen_range(0.0..1.0))).await;
-            within = (RETRY_DELAY_MIN + within * 2).min(RETRY_DELAY_MAX);
+            sleep(session_delay_limit(failures).mul_f64(OsRng.gen_range(0.0..1.0))).await;
         }
     }
 

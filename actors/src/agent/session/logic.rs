@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use protocol::wire::{self, assignments_message::Type};
 
-use crate::agent::backoff::Backoff;
+use crate::agent::backoff::session_delay_limit;
 
 /// An event of a session.
 #[derive(Clone, Debug)]
@@ -86,7 +86,8 @@ pub(super) struct SessionMachine {
     description: Option<Box<wire::NodeDescription>>,
     /// `results_in` of the last assignment message; empty at the start of a stream.
     results_in: String,
-    back_off: Backoff,
+    /// The sessions that have failed since the last registration.
+    failures: u32,
 }
 
 impl SessionMachine {
@@ -97,7 +98,7 @@ impl SessionMachine {
             id: String::new(),
             description: None,
             results_in: String::new(),
-            back_off: Backoff::default(),
+            failures: 0,
         }
     }
 
@@ -121,7 +122,8 @@ impl SessionMachine {
             (SessionEvent::Assigned(message), SessionPhase::Registered) => self.assigned(message),
             (SessionEvent::Failed, SessionPhase::Opening | SessionPhase::Registered) => {
                 self.phase = SessionPhase::Disconnected;
-                vec![Command::Close, Command::BeginAfter(self.back_off.next_limit())]
+                self.failures = self.failures.saturating_add(1);
+                vec![Command::Close, Command::BeginAfter(session_delay_limit(self.failures))]
             }
             (SessionEvent::Removed, SessionPhase::Opening) => {
                 self.phase = SessionPhase::Removed;
@@ -159,7 +161,7 @@ impl SessionMachine {
 
     fn registered(&mut self, id: String) -> Vec<Command> {
         self.phase = SessionPhase::Registered;
-        self.back_off.reset();
+        self.failures = 0;
         self.id.clone_from(&id);
         self.results_in.clear();
         vec![

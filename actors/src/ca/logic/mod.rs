@@ -13,6 +13,8 @@ use protocol::{
 };
 use rand::Rng;
 
+use crate::supervision::ExponentialBackoff;
+
 /// The common name of root certificates. It is also a DNS name in every manager's certificate: joining nodes
 /// use it as the server name before they know any manager.
 pub const AUTHORITY_NAME: &str = "swarm-ca";
@@ -181,8 +183,8 @@ pub fn renewal_backoff(
     is_awaited: bool,
     random: &mut impl Rng,
 ) -> Duration {
-    let factor = 1_u32.checked_shl(failures.saturating_sub(1)).unwrap_or(u32::MAX);
-    let bound = BACKOFF_STEP.saturating_mul(factor).saturating_add(BACKOFF_STEP);
+    let bound =
+        BACKOFF_STEP + ExponentialBackoff { first: BACKOFF_STEP, max: BACKOFF_MAX }.delay(failures);
     let left = Duration::from_secs(u64::try_from(left_seconds).unwrap_or_default());
     let max = match is_awaited {
         true => BACKOFF_URGENT_MAX,

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use actors::supervision::ExponentialBackoff;
 use bollard::{Docker, errors::Error, models::EventMessage, query_parameters::EventsOptions};
 use futures_util::TryStreamExt;
 use tokio::{
@@ -25,11 +26,11 @@ use super::{
 /// The events after which a container has another state. Health checks alone cause many others.
 const ACTIONS: [&str; 6] = ["destroy", "die", "health_status", "oom", "start", "stop"];
 
-/// How long the engine may take to show that it is there.
+/// How long the engine may take to answer a ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
-const RECONNECT_DELAY_MIN: Duration = Duration::from_secs(1);
-const RECONNECT_DELAY_MAX: Duration = Duration::from_secs(10);
+const RECONNECT_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff { first: Duration::from_secs(1), max: Duration::from_secs(10) };
 
 /// The events of this node's containers.
 #[derive(Debug)]
@@ -81,7 +82,7 @@ impl ContainerEvents {
 
     /// Reads events until the task is aborted.
     async fn read(self: Rc<Self>) {
-        let mut delay = RECONNECT_DELAY_MIN;
+        let mut failures = 0_u32;
         loop {
             let ping = |docker: Docker| async move { docker.ping().await };
             if self.engine.call_at_once(PING_TIMEOUT, ping).await.is_ok() {
@@ -94,12 +95,12 @@ impl ContainerEvents {
                 let end = self.forward().await;
                 self.is_open.set(false);
                 tracing::warn!(reason = %end, "Docker event stream interrupted, reconnecting");
-                if begun.elapsed() > RECONNECT_DELAY_MAX {
-                    delay = RECONNECT_DELAY_MIN;
+                if begun.elapsed() > RECONNECT_BACKOFF.max {
+                    failures = 0;
                 }
             }
-            sleep(delay).await;
-            delay = (2 * delay).min(RECONNECT_DELAY_MAX);
+            failures = failures.saturating_add(1);
+            sleep(RECONNECT_BACKOFF.delay(failures)).await;
         }
     }
 

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use actors::agent::port::ExecutorError;
+use actors::{agent::port::ExecutorError, supervision::ExponentialBackoff};
 use bollard::{Docker, models::CreateImageInfo, query_parameters::CreateImageOptionsBuilder};
 use futures_util::TryStreamExt;
 use tokio::{
@@ -29,8 +29,8 @@ const PULL_TIMEOUT: Duration = Duration::from_secs(3600);
 /// How long a pull that has succeeded serves further tasks.
 const SUCCESS_VALIDITY: Duration = Duration::from_secs(30);
 
-const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
+const RETRY_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff { first: Duration::from_secs(1), max: Duration::from_secs(60) };
 
 /// When a task first reports the progress of a new pull, and how often it does so later.
 const FIRST_REPORT_DELAY: Duration = Duration::from_secs(5);
@@ -155,7 +155,7 @@ impl Pull {
             };
             let validity = match &result {
                 Ok(()) => SUCCESS_VALIDITY,
-                Err(ExecutorError::Temporary(_)) => retry_delay(failures),
+                Err(ExecutorError::Temporary(_)) => RETRY_BACKOFF.delay(failures + 1),
                 // The next task tries again, because the image may have been pushed since.
                 Err(_) => Duration::ZERO,
             };
@@ -177,7 +177,9 @@ impl Pull {
     fn is_forgotten(&self) -> bool {
         match &*self.state.borrow() {
             PullState::Running(_) => false,
-            PullState::Ended { valid_until, .. } => *valid_until + RETRY_DELAY_MAX < Instant::now(),
+            PullState::Ended { valid_until, .. } => {
+                *valid_until + RETRY_BACKOFF.max < Instant::now()
+            }
         }
     }
 
@@ -210,11 +212,6 @@ impl PullProgress {
             (received, total) => format!("pulling image {image}: {received} of {total} MB"),
         }
     }
-}
-
-/// Returns the delay after a pull that failed, when `failures` others had failed before it.
-fn retry_delay(failures: u32) -> Duration {
-    RETRY_DELAY_MIN.saturating_mul(1 << failures.min(16)).min(RETRY_DELAY_MAX)
 }
 
 async fn until_unwanted(is_wanted: &Cell<bool>) {

@@ -9,7 +9,10 @@ use std::{
     time::Duration,
 };
 
-use actors::agent::port::{ExecutorError, LogLine, LogOptions};
+use actors::{
+    agent::port::{ExecutorError, LogLine, LogOptions},
+    supervision::ExponentialBackoff,
+};
 use futures_util::{
     StreamExt, TryStreamExt,
     stream::{self, LocalBoxStream},
@@ -26,8 +29,8 @@ use crate::shim::{Claim, OutputLine, Stream, TaskDirectory};
 const PART_BYTES: u64 = 32 * 1024;
 
 /// How long to wait for new output. The time doubles while there is none.
-const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
-const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
+const POLL_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff { first: Duration::from_millis(100), max: Duration::from_secs(1) };
 
 /// The output of one task, whether or not it runs.
 pub(super) struct TaskLogs {
@@ -58,7 +61,7 @@ async fn next_lines(
     mut reader: OutputReader,
     shared: &Shared,
 ) -> Result<Option<(Vec<LogLine>, OutputReader)>, ExecutorError> {
-    let mut interval = POLL_INTERVAL_MIN;
+    let mut empty_polls = 0_u32;
     loop {
         let permit = shared.files.work().await;
         let read = spawn_blocking(move || {
@@ -74,8 +77,8 @@ async fn next_lines(
             OutputPart::Awaited => {}
             OutputPart::End => return Ok(None),
         }
-        sleep(interval).await;
-        interval = (2 * interval).min(POLL_INTERVAL_MAX);
+        empty_polls = empty_polls.saturating_add(1);
+        sleep(POLL_BACKOFF.delay(empty_polls)).await;
     }
 }
 
