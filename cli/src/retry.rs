@@ -1,4 +1,5 @@
-//! Retries of updates that conflict with another update of the same object.
+//! Retries of updates that conflict with another update of the same object, and of calls to a manager
+//! that cannot be reached.
 
 use std::time::Duration;
 
@@ -11,6 +12,21 @@ const TRIES: u32 = 5;
 
 /// The delay before a retry: the other update may not be visible to reads yet.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The delay before a manager that cannot be reached is tried again, and how often that happens.
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+const RECONNECTS_MAX: u32 = 30;
+
+/// Waits before another call to a manager that cannot be reached, and counts it. Fails with `why` after
+/// the last one.
+pub(crate) async fn wait_for_manager(retries: &mut u32, why: &str) -> Result<(), Error> {
+    if *retries == RECONNECTS_MAX {
+        return Err(Error::Failed(format!("cluster not available: {why}")));
+    }
+    *retries += 1;
+    sleep(RECONNECT_DELAY).await;
+    Ok(())
+}
 
 /// Runs `change`, which reads an object and updates it. If another update came in between, `change` runs
 /// again on the new version. Managers also update nodes, for example their status, which does not conflict

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use protocol::wire::{WatchMessage, select_by::By};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tonic::{Code, Status, Streaming};
 
 use crate::{
     connect::Client,
     convergence::{Unreachable, unreachable},
     error::Error,
+    retry::wait_for_manager,
 };
 
 /// The objects whose changes are read.
@@ -24,10 +25,6 @@ const OLDEST_VERSION: &str = "swarm-oldest-version";
 
 /// After how long without a message a manager that is not busy has sent all recorded changes.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The delay before a manager that cannot be reached is tried again, and how often that happens.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
-const RETRIES_MAX: u32 = 30;
 
 /// Where changes come from: a manager, or a test.
 pub(super) trait ChangeSource {
@@ -151,11 +148,7 @@ impl<S: ChangeSource> ChangeReader<S> {
     /// Waits before another attempt if the manager cannot be reached. Other errors are returned.
     async fn retry(&mut self, source: &mut S, error: Error) -> Result<(), Error> {
         let Unreachable { why, is_cut } = unreachable(error)?;
-        if self.retries == RETRIES_MAX {
-            return Err(Error::Failed(format!("cluster not available: {why}")));
-        }
-        self.retries += 1;
-        sleep(RETRY_DELAY).await;
+        wait_for_manager(&mut self.retries, &why).await?;
         if is_cut {
             // If the manager is still down, the next attempt fails, too.
             let _ = source.reconnect().await;
@@ -187,7 +180,7 @@ mod tests {
     use std::{collections::VecDeque, future::pending};
 
     use protocol::wire::Version;
-    use tokio::time::{Instant, sleep_until};
+    use tokio::time::{Instant, sleep, sleep_until};
 
     use super::*;
 

@@ -1,11 +1,9 @@
 //! Reads logs, with `--follow` also across changes of the leader and restarts of the manager.
 
-use std::time::Duration;
-
 use protocol::wire::{
     LogMessage, LogSelector, LogSubscriptionOptions, SubscribeLogsMessage, SubscribeLogsRequest,
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tonic::{Code, Response, Status, Streaming};
 
 use super::progress::LogProgress;
@@ -13,6 +11,7 @@ use crate::{
     connect::Client,
     convergence::{Unreachable, unreachable},
     error::Error,
+    retry::wait_for_manager,
     text,
 };
 
@@ -22,10 +21,6 @@ const WARNING: &str = "warning: ";
 /// What failed, as SwarmKit's errors say it.
 const SUBSCRIBING: &str = "failed to subscribe to logs";
 const RECEIVING: &str = "failed receiving stream message";
-
-/// The delay before a manager that cannot be reached is tried again, and how often that happens.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
-const RETRIES_MAX: u32 = 30;
 
 /// Where logs come from: a manager, or a test.
 pub(super) trait LogSource {
@@ -136,11 +131,7 @@ impl<S: LogSource> LogReader<S> {
             }
             classified => classified.map_err(failed)?,
         };
-        if self.retries == RETRIES_MAX {
-            return Err(Error::Failed(format!("cluster not available: {why}")));
-        }
-        self.retries += 1;
-        sleep(RETRY_DELAY).await;
+        wait_for_manager(&mut self.retries, &why).await?;
         if is_cut {
             // If the manager is still down, the next attempt fails, too.
             let _ = source.reconnect().await;
@@ -158,7 +149,7 @@ fn is_from_other_leader(status: &Status) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::{collections::VecDeque, future::pending};
+    use std::{collections::VecDeque, future::pending, time::Duration};
 
     use prost_types::Timestamp;
     use protocol::wire::LogContext;

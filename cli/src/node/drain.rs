@@ -31,7 +31,7 @@ use crate::{
         self, human,
         table::{Layout, Table},
     },
-    value::{self, Invalid},
+    value::{Invalid, span},
 };
 
 /// The default timeout of a wait, which begins at the deadline if there is one.
@@ -67,11 +67,6 @@ pub(crate) struct DrainOptions {
     /// Maximum time to wait, 0 for no limit (default 10m after the deadline). Implies --wait
     #[arg(long, allow_hyphen_values = true, value_parser = span)]
     wait_timeout: Option<Duration>,
-}
-
-fn span(text: &str) -> Result<Duration, Invalid> {
-    let duration = value::duration(text)?;
-    Duration::try_from(duration).map_err(|_| Invalid::new("the time must not be negative"))
 }
 
 fn deadline(text: &str) -> Result<Duration, Invalid> {

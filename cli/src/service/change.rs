@@ -20,8 +20,7 @@ use crate::{
     error::Error,
     explain,
     output::{Format, json},
-    text,
-    value::{self, Invalid},
+    text, value,
 };
 
 /// The flags that say how a change is applied.
@@ -45,17 +44,12 @@ pub(crate) struct ApplyOptions {
     quiet: bool,
     /// Maximum time to wait, 0 for no limit (default 10m). Waits where there is no
     /// terminal, too
-    #[arg(long, allow_hyphen_values = true, value_parser = wait_timeout)]
+    #[arg(long, allow_hyphen_values = true, value_parser = value::span)]
     wait_timeout: Option<Duration>,
 }
 
 /// The default timeout of a wait: longer than a slow start, and short enough for unattended scripts.
 const WAIT_MAX: Duration = Duration::from_secs(600);
-
-fn wait_timeout(text: &str) -> Result<Duration, Invalid> {
-    let duration = value::duration(text)?;
-    Duration::try_from(duration).map_err(|_| Invalid::new("the time must not be negative"))
-}
 
 impl ApplyOptions {
     /// Whether to wait, if a flag says so.

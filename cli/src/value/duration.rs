@@ -14,3 +14,8 @@ pub(crate) fn duration(text: &str) -> Result<Duration, Invalid> {
     })?;
     Ok(Duration { seconds: nanos / 1_000_000_000, nanos: (nanos % 1_000_000_000) as i32 })
 }
+
+/// Parses a duration that is not negative.
+pub(crate) fn span(text: &str) -> Result<std::time::Duration, Invalid> {
+    duration(text)?.try_into().map_err(|_| Invalid::new("the time must not be negative"))
+}

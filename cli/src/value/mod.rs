@@ -19,7 +19,7 @@ mod tests;
 
 pub(crate) use amount::{memory_bytes, nano_cpus, swap_bytes};
 pub(crate) use constraint::{constraints, platform, preference};
-pub(crate) use duration::duration;
+pub(crate) use duration::{duration, span};
 pub(crate) use env_file::env_files;
 pub(crate) use list::{
     List, arguments, file_systems, labels, network_options, node_labels, options, pairs, records,

@@ -15,15 +15,22 @@ use protocol::{
 use super::{FilterTarget, Filters, IdPrefixes, Labels, any, labels_match, select, select_any};
 use crate::{spec::is_dirty, store::View};
 
+/// The filters that every request has, each in a message of its own type.
+macro_rules! common_filters {
+    ($wanted:ident) => {
+        Filters {
+            names: &$wanted.names,
+            name_prefixes: &$wanted.name_prefixes,
+            id_prefixes: IdPrefixes::new(&$wanted.id_prefixes),
+            labels: &$wanted.labels,
+        }
+    };
+}
+
 /// Returns the clusters that match a request.
 pub fn clusters<'a>(view: &'a View, request: &ListClustersRequest) -> Vec<&'a Arc<Cluster>> {
     let wanted = request.filters.clone().unwrap_or_default();
-    let filters = Filters {
-        names: &wanted.names,
-        name_prefixes: &wanted.name_prefixes,
-        id_prefixes: IdPrefixes::new(&wanted.id_prefixes),
-        labels: &wanted.labels,
-    };
+    let filters = common_filters!(wanted);
     let subject = |cluster: &'a Arc<Cluster>| FilterTarget {
         id: cluster.id.as_str(),
         name: cluster.name().into(),
@@ -35,12 +42,7 @@ pub fn clusters<'a>(view: &'a View, request: &ListClustersRequest) -> Vec<&'a Ar
 /// Returns the services that match a request.
 pub fn services<'a>(view: &'a View, request: &ListServicesRequest) -> Vec<&'a Arc<Service>> {
     let wanted = request.filters.clone().unwrap_or_default();
-    let filters = Filters {
-        names: &wanted.names,
-        name_prefixes: &wanted.name_prefixes,
-        id_prefixes: IdPrefixes::new(&wanted.id_prefixes),
-        labels: &wanted.labels,
-    };
+    let filters = common_filters!(wanted);
     let subject = |service: &'a Arc<Service>| FilterTarget {
         id: service.id.as_str(),
         name: service.name().into(),
@@ -55,12 +57,7 @@ pub fn services<'a>(view: &'a View, request: &ListServicesRequest) -> Vec<&'a Ar
 /// and the name is the hostname.
 pub fn nodes<'a>(view: &'a View, request: &ListNodesRequest) -> Vec<&'a Arc<Node>> {
     let wanted = request.filters.clone().unwrap_or_default();
-    let filters = Filters {
-        names: &wanted.names,
-        name_prefixes: &wanted.name_prefixes,
-        id_prefixes: IdPrefixes::new(&wanted.id_prefixes),
-        labels: &wanted.labels,
-    };
+    let filters = common_filters!(wanted);
     let subject = |node: &'a Arc<Node>| FilterTarget {
         id: node.id.as_str(),
         name: node.hostname().into(),
@@ -80,12 +77,7 @@ fn engine_labels(node: &Node) -> Option<&Labels> {
 /// Returns the networks that match a request.
 pub fn networks<'a>(view: &'a View, request: &ListNetworksRequest) -> Vec<&'a Arc<Network>> {
     let wanted = request.filters.clone().unwrap_or_default();
-    let filters = Filters {
-        names: &wanted.names,
-        name_prefixes: &wanted.name_prefixes,
-        id_prefixes: IdPrefixes::new(&wanted.id_prefixes),
-        labels: &wanted.labels,
-    };
+    let filters = common_filters!(wanted);
     let subject = |network: &'a Arc<Network>| FilterTarget {
         id: network.id.as_str(),
         name: network.name().into(),
@@ -98,12 +90,7 @@ pub fn networks<'a>(view: &'a View, request: &ListNetworksRequest) -> Vec<&'a Ar
 /// match among the name and ID filters is enough.
 pub fn secrets<'a>(view: &'a View, request: &ListSecretsRequest) -> Vec<&'a Arc<Secret>> {
     let wanted = request.filters.clone().unwrap_or_default();
-    let filters = Filters {
-        names: &wanted.names,
-        name_prefixes: &wanted.name_prefixes,
-        id_prefixes: IdPrefixes::new(&wanted.id_prefixes),
-        labels: &wanted.labels,
-    };
+    let filters = common_filters!(wanted);
     let subject = |secret: &'a Arc<Secret>| FilterTarget {
         id: secret.id.as_str(),
         name: secret.name().into(),
@@ -115,12 +102,7 @@ pub fn secrets<'a>(view: &'a View, request: &ListSecretsRequest) -> Vec<&'a Arc<
 /// Returns the configs that match a request. One match among the name and ID filters is enough.
 pub fn configs<'a>(view: &'a View, request: &ListConfigsRequest) -> Vec<&'a Arc<Config>> {
     let wanted = request.filters.clone().unwrap_or_default();
-    let filters = Filters {
-        names: &wanted.names,
-        name_prefixes: &wanted.name_prefixes,
-        id_prefixes: IdPrefixes::new(&wanted.id_prefixes),
-        labels: &wanted.labels,
-    };
+    let filters = common_filters!(wanted);
     let subject = |config: &'a Arc<Config>| FilterTarget {
         id: config.id.as_str(),
         name: config.name().into(),
@@ -132,12 +114,7 @@ pub fn configs<'a>(view: &'a View, request: &ListConfigsRequest) -> Vec<&'a Arc<
 /// Returns the resources that match a request. One match among the name and ID filters is enough.
 pub fn resources<'a>(view: &'a View, request: &ListResourcesRequest) -> Vec<&'a Arc<Resource>> {
     let wanted = request.filters.clone().unwrap_or_default();
-    let filters = Filters {
-        names: &wanted.names,
-        name_prefixes: &wanted.name_prefixes,
-        id_prefixes: IdPrefixes::new(&wanted.id_prefixes),
-        labels: &wanted.labels,
-    };
+    let filters = common_filters!(wanted);
     let subject = |resource: &'a Arc<Resource>| FilterTarget {
         id: resource.id.as_str(),
         name: resource.name().into(),
@@ -155,12 +132,7 @@ fn labels(annotations: Option<&Annotations>) -> Option<&Labels> {
 /// Returns the tasks that match a request. `labels` are those of the service.
 pub fn tasks<'a>(view: &'a View, request: &ListTasksRequest) -> Vec<&'a Arc<Task>> {
     let wanted = request.filters.clone().unwrap_or_default();
-    let filters = Filters {
-        names: &wanted.names,
-        name_prefixes: &wanted.name_prefixes,
-        id_prefixes: IdPrefixes::new(&wanted.id_prefixes),
-        labels: &wanted.labels,
-    };
+    let filters = common_filters!(wanted);
     let subject = |task: &'a Arc<Task>| FilterTarget {
         id: task.id.as_str(),
         // Task names are built on demand, which is expensive for a million tasks.
