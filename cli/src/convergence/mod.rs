@@ -17,10 +17,10 @@ use std::{
 
 use tokio::time::{Instant, sleep, timeout};
 
-pub(crate) use self::poll::{POLL_TIMEOUT, Unreachable, unreachable, within};
+pub(crate) use self::poll::{ChangeSignal, POLL_TIMEOUT, Unreachable, unreachable, watch, within};
 use self::{
     evaluate::{ServiceSnapshot, Slot},
-    poll::{ChangeSignal, ServicePoller},
+    poll::ServicePoller,
     progress::{ProgressTracker, Step},
     progress_bars::ProgressBars,
 };
@@ -30,7 +30,7 @@ use crate::{connect::Client, error::Error};
 const REQUEST_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long to wait for a change before the next poll, which finds changes that were not reported.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A wait for one service.
 #[derive(Clone, Copy, Debug)]

@@ -30,8 +30,8 @@ use crate::{
 /// would not end, because its connections stay open.
 pub(crate) const POLL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Resolves once a service may have changed since a poll.
-pub(super) type ChangeSignal = Pin<Box<dyn Future<Output = ()>>>;
+/// Resolves once the watched objects may have changed since a poll.
+pub(crate) type ChangeSignal = Pin<Box<dyn Future<Output = ()>>>;
 
 /// Polls one service.
 #[derive(Debug)]
@@ -73,7 +73,7 @@ impl<'w> ServicePoller<'w> {
             self.is_cut = false;
         }
         // The watch begins before the requests, so it reports every change that their responses do not show.
-        let changed = watch(client, self.id).await;
+        let changed = watch_service(client, self.id).await;
         let id = self.id.to_owned();
         let request = GetServiceRequest { service_id: id.clone(), insert_defaults: false };
         let service = client.control.get_service(request).await?.into_inner().service;
@@ -114,15 +114,22 @@ impl<'w> ServicePoller<'w> {
     }
 }
 
-/// Watches a service, its tasks, and the nodes, because tasks on lost nodes are not waited for. An
-/// error and the end of the watch count as a change. Thus a manager without the watch API is polled
-/// continuously.
-async fn watch(client: &mut Client, id: &str) -> ChangeSignal {
+/// Watches a service, its tasks, and the nodes, because tasks on lost nodes are not waited for.
+async fn watch_service(client: &mut Client, id: &str) -> ChangeSignal {
     let selected = [
         ("service", Some(By::Id(id.to_owned()))),
         ("task", Some(By::ServiceId(id.to_owned()))),
         ("node", None),
     ];
+    watch(client, selected).await
+}
+
+/// Watches the objects of some kinds that meet a condition. An error and the end of the watch count as a
+/// change. Thus a manager without the watch API is polled continuously.
+pub(crate) async fn watch(
+    client: &mut Client,
+    selected: impl IntoIterator<Item = (&'static str, Option<By>)>,
+) -> ChangeSignal {
     let Ok((mut changes, _)) = client.changes(selected, None).await else {
         return Box::pin(ready(()));
     };

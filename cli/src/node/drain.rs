@@ -9,16 +9,18 @@ use clap::Args;
 use prost_types::Timestamp;
 use protocol::wire::{
     ListServicesRequest, Node, Service, Task, TaskState, list_services_request, list_tasks_request,
-    node_spec::Availability, restart_policy::RestartCondition, update_config::UpdateOrder,
-    update_status::UpdateState,
+    node_spec::Availability, restart_policy::RestartCondition, select_by::By,
+    update_config::UpdateOrder, update_status::UpdateState,
 };
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{change::Change, update};
 use crate::{
     connect::Client,
-    convergence::{POLL_TIMEOUT, Unreachable, unreachable, within},
+    convergence::{
+        CHANGE_TIMEOUT, ChangeSignal, POLL_TIMEOUT, Unreachable, unreachable, watch, within,
+    },
     error::Error,
     object::{
         mode::{is_global, is_job},
@@ -37,7 +39,7 @@ use crate::{
 /// The default timeout of a wait, which begins at the deadline if there is one.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
-/// The delay between two polls.
+/// The minimum delay between two polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The minimum time between two status lines. A fast drain prints none.
@@ -229,18 +231,21 @@ async fn wait(client: &mut Client, node: &Node, limit: Duration) -> Result<(), E
     }
 }
 
-/// Polls until no task is left, and prints the reason for waiting when it has changed. `poll` is
-/// told whether the connection must be replaced first.
+/// Polls until no task is left: after every change, and at least every few seconds. Prints the reason
+/// for waiting when it has changed. `poll` is told whether the connection must be replaced first.
 pub(super) async fn follow(
-    mut poll: impl AsyncFnMut(bool) -> Result<Option<String>, Error>,
+    mut poll: impl AsyncFnMut(bool) -> Result<Option<(String, ChangeSignal)>, Error>,
     waits_for: &mut String,
 ) -> Result<(), Error> {
     let (mut heard, mut printed) = (Instant::now(), (Instant::now(), String::new()));
     let mut was_cut = false;
     loop {
-        match within(POLL_TIMEOUT, poll(was_cut)).await {
+        let changed = match within(POLL_TIMEOUT, poll(was_cut)).await {
             Ok(None) => return Ok(()),
-            Ok(Some(status)) => (heard, *waits_for, was_cut) = (Instant::now(), status, false),
+            Ok(Some((status, changed))) => {
+                (heard, *waits_for, was_cut) = (Instant::now(), status, false);
+                Some(changed)
+            }
             Err(error) => {
                 let Unreachable { why, is_cut } = unreachable(error)?;
                 was_cut = is_cut;
@@ -248,19 +253,27 @@ pub(super) async fn follow(
                 if heard.elapsed() >= SILENCE_MAX {
                     return Err(Error::Failed(waits_for.clone()));
                 }
+                None
             }
-        }
+        };
         if printed.1 != *waits_for && printed.0.elapsed() >= STATUS_INTERVAL {
             eprintln!("waiting: {waits_for}");
             printed = (Instant::now(), waits_for.clone());
         }
         sleep(POLL_INTERVAL).await;
+        if let Some(changed) = changed {
+            let _ = timeout(CHANGE_TIMEOUT, changed).await;
+        }
     }
 }
 
-/// Returns what the drain waits for; none if no task runs on the node.
-async fn poll(client: &mut Client, node: &Node) -> Result<Option<String>, Error> {
+/// Returns what the drain waits for, and the signal of the next change; none if no task runs on the node.
+async fn poll(client: &mut Client, node: &Node) -> Result<Option<(String, ChangeSignal)>, Error> {
     let name = client.name_or_id(name(node), &node.id).to_owned();
+    // Each watch begins before its requests, so it reports every change that their responses do not show.
+    let of_node =
+        [("node", Some(By::Id(node.id.clone()))), ("task", Some(By::NodeId(node.id.clone())))];
+    let node_changed = watch(client, of_node).await;
     let known = client.nodes(std::slice::from_ref(&node.id)).await?.pop();
     let Some(known) = known else {
         return Err(Error::Failed(format!("node {name} was removed")));
@@ -278,9 +291,20 @@ async fn poll(client: &mut Client, node: &Node) -> Result<Option<String>, Error>
     if is_down(&known) {
         return Err(Error::Failed(format!("node {name} is down, and its tasks may still run")));
     }
+    // The reason depends on tasks of the same service on other nodes.
+    let siblings_changed =
+        watch(client, [("task", Some(By::ServiceId(first.service_id.clone())))]).await;
     let reason = reason(client, first).await?;
     let tasks = if left.len() == 1 { "task runs" } else { "tasks run" };
-    Ok(Some(format!("{} {tasks} on {name}: {}", left.len(), human::one_line(&reason))))
+    let status = format!("{} {tasks} on {name}: {}", left.len(), human::one_line(&reason));
+    let changed = Box::pin(async {
+        tokio::select! {
+            biased;
+            () = node_changed => {}
+            () = siblings_changed => {}
+        }
+    });
+    Ok(Some((status, changed)))
 }
 
 /// The service and the slot of a task.

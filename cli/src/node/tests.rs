@@ -10,14 +10,14 @@ use protocol::wire::{
     Version, node_spec::Availability, restart_policy::RestartCondition, service_spec::Mode,
     update_config::UpdateOrder, update_status::UpdateState,
 };
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     Command,
     change::{Change, NodeUpdate},
     drain::{DrainOptions, effect, follow, why_it_stays},
 };
-use crate::error::Error;
+use crate::{convergence::ChangeSignal, error::Error};
 
 #[derive(Parser)]
 struct Typed {
@@ -226,6 +226,23 @@ fn a_wait_tells_why_a_task_runs_on() {
     }
 }
 
+/// The result of a poll that finds a task, after which the manager reports a change.
+fn changes_after(millis: u64) -> (String, ChangeSignal) {
+    ("web.1 stops".to_owned(), Box::pin(sleep(Duration::from_millis(millis))))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_polls_after_changes_and_every_few_seconds() {
+    let (start, mut times) = (Instant::now(), Vec::new());
+    let mut changes = [0, 1_200, 3_600_000].into_iter();
+    let poll = async |_: bool| {
+        times.push(start.elapsed().as_millis());
+        Ok(changes.next().map(changes_after))
+    };
+    follow(poll, &mut String::new()).await.unwrap();
+    assert_eq!(times, [0, 500, 1_700, 5_200]);
+}
+
 /// A suspended daemon answers nothing, and its connections stay open.
 #[tokio::test(start_paused = true)]
 async fn a_wait_ends_if_the_daemon_hangs() {
@@ -235,7 +252,7 @@ async fn a_wait_ends_if_the_daemon_hangs() {
         if polls > 3 {
             pending::<()>().await;
         }
-        Ok(Some("web.1 stops".to_owned()))
+        Ok(Some(changes_after(0)))
     };
     let ended = timeout(Duration::from_secs(60), follow(poll, &mut String::new())).await;
     let error = ended.expect("it ends within a minute").unwrap_err();
@@ -249,7 +266,7 @@ async fn a_wait_replaces_a_lost_connection() {
         replaced.push(is_cut);
         match replaced.len() {
             1 => Err(Error::Connection("it was closed".to_owned())),
-            2 => Ok(Some("web.1 stops".to_owned())),
+            2 => Ok(Some(changes_after(0))),
             _ => Ok(None),
         }
     };
