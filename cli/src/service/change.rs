@@ -1,24 +1,15 @@
-//! `service create`, and the flags of all changes: whether they are applied or planned, and
-//! whether to wait for the tasks.
+//! The flags of all changes: whether they are applied or planned, and whether to wait for the tasks.
 
 use std::{io::IsTerminal, time::Duration};
 
 use clap::Args;
-use protocol::{
-    swarm::PlanRequest,
-    wire::{CreateServiceRequest, ServiceSpec, Version},
-};
+use protocol::wire::Version;
 use serde_json::json;
 
-use super::{
-    flags::{References, ServiceChanges},
-    warnings::warnings,
-};
 use crate::{
     connect::Client,
     convergence::{self, Wait},
     error::Error,
-    explain,
     output::{Format, json},
     text, value,
 };
@@ -102,28 +93,4 @@ impl ApplyOptions {
         let wait = Wait { id, name, written, limit, is_quiet: self.quiet };
         Box::pin(convergence::wait(client, wait)).await
     }
-}
-
-pub(super) async fn create(
-    client: &mut Client,
-    mut spec: ServiceSpec,
-    changes: &ServiceChanges,
-    references: &References,
-    manner: ApplyOptions,
-) -> Result<(), Error> {
-    references.apply(client, &mut spec).await?;
-    let before = ServiceSpec::default();
-    let warnings = warnings(changes, &before, &spec);
-    if manner.dry_run {
-        let request = PlanRequest { spec: Some(spec), ..PlanRequest::default() };
-        explain::plan(client, &before, request, None, manner.format).await?;
-        text::warn(&warnings);
-        return Ok(());
-    }
-    let request = CreateServiceRequest { spec: Some(spec) };
-    let service = client.control.create_service(request).await?.into_inner().service;
-    text::warn(&warnings);
-    let service = service.unwrap_or_default();
-    manner.print_id(&service.id)?;
-    manner.await_tasks(client, &service.id, super::name(&service), service.spec_version).await
 }

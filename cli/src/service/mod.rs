@@ -1,6 +1,7 @@
 //! `swarmctl service`.
 
 mod change;
+mod create;
 mod flags;
 mod history;
 pub(crate) mod page;
@@ -157,7 +158,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             let manner = flags.manner;
             let (spec, changes, references) = flags.spec()?;
             let mut client = client.await?;
-            let outcome = change::create(&mut client, spec, &changes, &references, manner);
+            let outcome = create::create(&mut client, spec, &changes, &references, manner);
             Box::pin(outcome).await
         }
         Command::Explain { service, format } => {

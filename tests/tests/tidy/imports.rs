@@ -1,4 +1,4 @@
-//! The imports between the folders of `actors/src` form no cycle.
+//! The imports between the folders and files in the `src/` of a crate form no cycle.
 
 use std::collections::BTreeSet;
 
@@ -64,20 +64,40 @@ fn only_imports_of_cycles_are_reported() {
     assert_eq!(cyclic(imports.into()), BTreeSet::from(expected));
 }
 
-/// Tests may use any folder. A file beside the folders, such as `tree.rs`, is part of no cycle
-/// here.
+/// The folder or file of `src/` that a path below `src/` belongs to, and how it can name the root of its
+/// crate without `crate::`.
+fn module_of(file: &str) -> (&str, String) {
+    let module = file.trim_end_matches(".rs").trim_end_matches("/mod");
+    (first_name(module), "super::".repeat(module.split('/').count()))
+}
+
 #[test]
-fn folders_of_actors_do_not_import_each_other() {
-    let sources = sources();
-    let mut imports = BTreeSet::new();
-    for source in sources.iter().filter(|source| crate_of(&source.path) == Some("actors")) {
-        let file = source.path.strip_prefix("actors/src/");
-        let Some((folder, _)) = file.and_then(|file| file.split_once('/')) else { continue };
-        let others = imported(source.shipped()).into_iter().filter(|other| *other != folder);
-        imports.extend(others.map(|other| (folder, other)));
+fn files_belong_to_their_folder_or_stand_alone() {
+    assert_eq!(module_of("tree.rs"), ("tree", "super::".to_owned()));
+    assert_eq!(module_of("raft/mod.rs"), ("raft", "super::".to_owned()));
+    assert_eq!(module_of("raft/error.rs"), ("raft", "super::super::".to_owned()));
+}
+
+/// Tests may use any module, and comments may link to any.
+#[test]
+fn modules_of_a_crate_do_not_import_each_other() {
+    let (sources, mut complaints) = (sources(), Vec::new());
+    for name in ["protocol", "actors", "node", "cli"] {
+        let of_crate = sources.iter().filter(|source| crate_of(&source.path) == Some(name));
+        let files = of_crate.filter_map(|source| {
+            let (module, root) = module_of(source.path.split_once("/src/")?.1);
+            let code = source.shipped().lines().filter(|line| !line.trim_start().starts_with("//"));
+            Some((module, code.collect::<Vec<_>>().join("\n").replace(&root, "crate::")))
+        });
+        let files: Vec<_> = files.collect();
+        let mut imports = BTreeSet::new();
+        for (module, code) in &files {
+            let others = imported(code).into_iter().filter(|other| other != module);
+            imports.extend(others.map(|other| (*module, other)));
+        }
+        assert!(imports.len() > 3, "too few were found in {name}: the search is wrong");
+        let cyclic = cyclic(imports).into_iter();
+        complaints.extend(cyclic.map(|(from, to)| format!("{name}: {from} imports {to}")));
     }
-    assert!(imports.len() > 20, "too few were found: the search is wrong");
-    let cyclic = cyclic(imports).into_iter();
-    let cyclic: Vec<_> = cyclic.map(|(from, to)| format!("{from} imports {to}")).collect();
-    assert_none("folders of actors/src that import each other", &cyclic);
+    assert_none("modules that import each other", &complaints);
 }

@@ -5,7 +5,7 @@ mod logic;
 #[cfg(test)]
 mod tests;
 
-use std::{rc::Rc, sync::Arc};
+use std::rc::Rc;
 
 use actix::{Actor, Context, Handler, Message};
 use protocol::{
@@ -16,8 +16,8 @@ use protocol::{
 use super::{
     AgentContext,
     abort_on_drop::AbortOnDrop,
-    port::{Manager, ManagerError},
-    session::{ReopenSession, SessionFailed},
+    port::ManagerError,
+    session::{ReopenSession, SessionClosed, SessionFailed, SessionOpened},
 };
 use crate::supervised;
 
@@ -42,23 +42,6 @@ impl StatusReporter {
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct ReportStatuses(pub(super) Vec<(TaskId, wire::TaskStatus)>);
-
-/// A session has been opened.
-#[derive(Clone, Message)]
-#[rtype(result = "()")]
-pub(super) struct SessionOpened {
-    /// The manager that receives the statuses.
-    pub(super) manager: Arc<dyn Manager>,
-    /// The session ID.
-    pub(super) id: String,
-    /// The number of the session on this node.
-    pub(super) session_number: u64,
-}
-
-/// The session has ended.
-#[derive(Debug, Message)]
-#[rtype(result = "()")]
-pub(super) struct SessionClosed;
 
 impl Actor for StatusReporter {
     type Context = Context<Self>;

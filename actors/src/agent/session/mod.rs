@@ -29,7 +29,6 @@ use super::{
     heartbeats::{RESPONSE_TIMEOUT, send_heartbeats},
     logs::follow_subscriptions,
     port::{Manager, ManagerError, ManagerStream, SessionUpdate},
-    reporter::{SessionClosed, SessionOpened},
 };
 use crate::{supervised, supervision::Incarnation};
 
@@ -88,6 +87,23 @@ impl Session {
         }
     }
 }
+
+/// A session has been opened.
+#[derive(Clone, Message)]
+#[rtype(result = "()")]
+pub(super) struct SessionOpened {
+    /// The manager that receives the statuses.
+    pub(super) manager: Arc<dyn Manager>,
+    /// The session ID.
+    pub(super) id: String,
+    /// The number of the session on this node.
+    pub(super) session_number: u64,
+}
+
+/// The session has ended.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub(super) struct SessionClosed;
 
 /// Opens a new session, because an actor of this node has lost data of the current one.
 #[derive(Debug, Message)]

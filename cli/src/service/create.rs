@@ -1,0 +1,37 @@
+//! `service create`.
+
+use protocol::{
+    swarm::PlanRequest,
+    wire::{CreateServiceRequest, ServiceSpec},
+};
+
+use super::{
+    change::ApplyOptions,
+    flags::{References, ServiceChanges},
+    warnings::warnings,
+};
+use crate::{connect::Client, error::Error, explain, text};
+
+pub(super) async fn create(
+    client: &mut Client,
+    mut spec: ServiceSpec,
+    changes: &ServiceChanges,
+    references: &References,
+    manner: ApplyOptions,
+) -> Result<(), Error> {
+    references.apply(client, &mut spec).await?;
+    let before = ServiceSpec::default();
+    let warnings = warnings(changes, &before, &spec);
+    if manner.dry_run {
+        let request = PlanRequest { spec: Some(spec), ..PlanRequest::default() };
+        explain::plan(client, &before, request, None, manner.format).await?;
+        text::warn(&warnings);
+        return Ok(());
+    }
+    let request = CreateServiceRequest { spec: Some(spec) };
+    let service = client.control.create_service(request).await?.into_inner().service;
+    text::warn(&warnings);
+    let service = service.unwrap_or_default();
+    manner.print_id(&service.id)?;
+    manner.await_tasks(client, &service.id, super::name(&service), service.spec_version).await
+}
