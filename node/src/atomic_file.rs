@@ -58,8 +58,8 @@ mod tests {
             fs::set_permissions(&leftover, Permissions::from_mode(0o640)).expect("set");
             write(folder, "file", b"new", mode).expect("replaced");
             let file = folder.join("file");
-            assert_eq!(fs::read(&file).expect("it is there"), b"new");
-            let found = fs::metadata(&file).expect("it is there").permissions().mode();
+            assert_eq!(fs::read(&file).expect("it exists"), b"new");
+            let found = fs::metadata(&file).expect("it exists").permissions().mode();
             assert_eq!(found & 0o777, mode);
             assert!(!leftover.exists());
         }

@@ -122,15 +122,14 @@ mod tests {
     fn file_is_readable_by_all_users() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         ListenAddresses::default().write(folder.path()).expect("written");
-        let mode =
-            fs::metadata(folder.path().join(FILE)).expect("it is there").permissions().mode();
+        let mode = fs::metadata(folder.path().join(FILE)).expect("it exists").permissions().mode();
         assert_eq!(mode & 0o777, 0o644);
     }
 
     #[test]
     fn clear_removes_the_file_of_an_earlier_daemon() {
         let folder = tempfile::tempdir().expect("a temporary folder");
-        ListenAddresses::clear(folder.path()).expect("nothing is there");
+        ListenAddresses::clear(folder.path()).expect("a missing file is no error");
         ListenAddresses::default().write(folder.path()).expect("written");
         ListenAddresses::clear(folder.path()).expect("removed");
         assert_eq!(read(folder.path()), None);

@@ -305,7 +305,7 @@ mod tests {
             let text = StateDirectory::open(parent.path()).expect_err("refused").to_string();
             assert!(text.contains(&format!("remove what it made ({})", made.join(", "))), "{text}");
             for name in made {
-                fs::remove_dir(parent.path().join(name)).expect("it is there");
+                fs::remove_dir(parent.path().join(name)).expect("it exists");
             }
             StateDirectory::open(parent.path()).expect("it is ours again");
         }

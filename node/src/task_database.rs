@@ -403,7 +403,7 @@ mod tests {
             drop(database);
             let files = files(&folder.path().join("tasks"));
             let file = &files[file.index(files.len())];
-            let mut bytes = fs::read(file).expect("it is there");
+            let mut bytes = fs::read(file).expect("it exists");
             if !bytes.is_empty() {
                 // sled writes small databases to the beginning of a file.
                 let used = bytes.len().min(4096);

@@ -39,7 +39,7 @@ const ENDED: Validity =
 #[rustfmt::skip]
 const TABLE: &[(&str, [&str; 6])] = &[
     // caller                       root                   open                   nodes                  managers               managers here          members
-    ("nobody",                      ["stranger",            "stranger",            "no certificate",      "no certificate",      "no certificate",      "no certificate"]),
+    ("anonymous",                   ["stranger",            "stranger",            "no certificate",      "no certificate",      "no certificate",      "no certificate"]),
     ("worker",                      ["worker",              "worker",              "worker",              "no role",             "no role",             "no role"]),
     ("manager",                     ["manager",             "manager",             "manager",             "manager",             "manager",             "manager"]),
     ("demoted manager",             ["manager",             "manager",             "manager",             "demoted",             "demoted",             "manager"]),
@@ -61,7 +61,7 @@ const TABLE: &[(&str, [&str; 6])] = &[
     ("early worker",                ["stranger",            "renewal",             "early",               "early",               "early",               "early"]),
     ("early manager",               ["stranger",            "renewal",             "early",               "early",               "early",               "manager"]),
     ("early, removed",              ["stranger",            "removed",             "removed",             "removed",             "removed",             "removed"]),
-    ("nobody, forwarded",           ["stranger",            "stranger",            "blank",               "blank",               "blank",               "blank"]),
+    ("anonymous, forwarded",        ["stranger",            "stranger",            "blank",               "blank",               "blank",               "blank"]),
     ("half a name, forwarded",      ["stranger",            "stranger",            "blank",               "blank",               "blank",               "blank"]),
     ("worker, forwarded",           ["worker",              "worker",              "worker",              "named role",          "named role",          "named role"]),
     ("manager, forwarded",          ["manager",             "manager",             "manager",             "manager",             "manager",             "manager"]),
@@ -148,7 +148,7 @@ fn shown(caller: &str) -> (Option<(Subject, Validity)>, Option<ForwardedIdentity
     let alone = |subject, window| (Some((subject, window)), None);
     let claimed = |subject, window, claim| (Some((subject, window)), Some(claim));
     match caller {
-        "nobody" => (None, None),
+        "anonymous" => (None, None),
         "worker" => alone(worker, VALID),
         "manager" => alone(manager, VALID),
         "demoted manager" => alone(subject("was-m", Manager, "ours"), OLDER),
@@ -170,7 +170,7 @@ fn shown(caller: &str) -> (Option<(Subject, Validity)>, Option<ForwardedIdentity
         "early worker" => alone(worker, EARLY),
         "early manager" => alone(manager, EARLY),
         "early, removed" => alone(subject("gone-w", Worker, "ours"), EARLY),
-        "nobody, forwarded" => passed_on(ForwardedIdentity::default()),
+        "anonymous, forwarded" => passed_on(ForwardedIdentity::default()),
         "half a name, forwarded" => passed_on(named("m2", "", "ours")),
         "worker, forwarded" => passed_on(of_worker),
         "manager, forwarded" => passed_on(of_manager),
@@ -191,7 +191,7 @@ fn shown(caller: &str) -> (Option<(Subject, Validity)>, Option<ForwardedIdentity
         }
         "worker, expired manager's word" => claimed(manager, EXPIRED, of_worker),
         "worker, early manager's word" => claimed(manager, EARLY, of_worker),
-        other => panic!("nobody is called {other}"),
+        other => panic!("no caller is named {other}"),
     }
 }
 
@@ -279,7 +279,7 @@ fn caller_is_identified_by_its_certificate_or_a_manager() {
         ("manager, worker's claim", None),
         ("manager, expired worker's claim", None),
         ("expired worker", Some("w")),
-        ("nobody, forwarded", None),
+        ("anonymous, forwarded", None),
         ("worker, removed manager's word", None),
     ] {
         let judged = judged(renew, ApiListener::Network, caller).expect("it may ask");
@@ -318,7 +318,7 @@ fn denied_calls_have_the_texts_of_swarmkit() {
     const REMOVED: &str = "Permission denied: node gone-m was removed from swarm";
     #[rustfmt::skip]
     let rows = [
-        ("Dispatcher/Session", "nobody", PEER, "no client certificates in request"),
+        ("Dispatcher/Session", "anonymous", PEER, "no client certificates in request"),
         ("Dispatcher/Session", "removed manager", PEER, REMOVED),
         ("Control/ListNodes", "removed manager, forwarded", PEER, REMOVED),
         ("Control/ListNodes", "worker, removed manager's word", FORWARDER, REMOVED),
@@ -328,7 +328,7 @@ fn denied_calls_have_the_texts_of_swarmkit() {
             "Permission denied: remote certificate not part of OUs: [swarm-manager]"),
         ("Control/ListNodes", "demoted manager", PEER,
             "Permission denied: node was-m is no longer a manager"),
-        ("Control/ListNodes", "nobody, forwarded", DENIED,
+        ("Control/ListNodes", "anonymous, forwarded", DENIED,
             "missing information in forwarded request"),
         ("Control/ListNodes", "worker, forwarded", DENIED,
             "unauthorized forwarded role, expecting: [swarm-manager]"),
@@ -380,7 +380,7 @@ fn forwarding_does_not_make_an_expired_certificate_valid() {
         let call = RpcCall { rpc, listener: ApiListener::Network, certificate, forwarded: None };
         let cluster = ClusterContext { own: &own, view: &view, now: &now };
         match forwarded_subject(&call, cluster) {
-            Ok(subject) => subject.map_or("nobody".to_owned(), |one| one.node_id.to_string()),
+            Ok(subject) => subject.map_or("anonymous".to_owned(), |one| one.node_id.to_string()),
             Err(denied) => word(&Err(denied)).to_owned(),
         }
     };
@@ -390,8 +390,8 @@ fn forwarding_does_not_make_an_expired_certificate_valid() {
     let control = "/docker.swarmkit.v1.Control/ListNodes";
     for (path, caller, expected) in [
         // Callers that the leader would reject anyway are rejected here.
-        (session, "nobody", "no certificate"),
-        (renew, "nobody", "nobody"),
+        (session, "anonymous", "no certificate"),
+        (renew, "anonymous", "anonymous"),
         (session, "worker", "w"),
         // The leader has the newer list of removed nodes, and rejects them itself.
         (session, "removed worker", "gone-w"),
@@ -407,8 +407,8 @@ fn forwarding_does_not_make_an_expired_certificate_valid() {
         (renew, "early worker", "w"),
         (renew, "expired, removed", "removed"),
         (renew, "expired, other cluster", "organization"),
-        (root, "expired worker", "nobody"),
-        (root, "expired, removed", "nobody"),
+        (root, "expired worker", "anonymous"),
+        (root, "expired, removed", "anonymous"),
     ] {
         assert_eq!(forwarded_as(path, caller), expected, "{caller} calls {path}");
     }

@@ -174,7 +174,7 @@ impl Rig {
             assert!(written < 100_000, "it comes to an end");
             let mut failed = Vec::new();
             self.commit(|head| failed = write(head, decisions).unwrap());
-            assert!(failed.is_empty(), "nobody else writes");
+            assert!(failed.is_empty(), "there is no other writer");
         }
         self.board.verify();
         assert!(self.board.missed().is_empty(), "nothing is overlooked");
@@ -182,19 +182,19 @@ impl Rig {
     }
 
     fn network(&self, id: &str) -> Arc<Network> {
-        self.view.network(&id.into()).expect("the network is there").clone()
+        self.view.network(&id.into()).expect("the network exists").clone()
     }
 
     fn service(&self, id: &str) -> Arc<Service> {
-        self.view.service(&id.into()).expect("the service is there").clone()
+        self.view.service(&id.into()).expect("the service exists").clone()
     }
 
     fn task(&self, id: &str) -> Arc<Task> {
-        self.view.task(&id.into()).expect("the task is there").clone()
+        self.view.task(&id.into()).expect("the task exists").clone()
     }
 
     fn node(&self, id: &str) -> Arc<Node> {
-        self.view.node(&id.into()).expect("the node is there").clone()
+        self.view.node(&id.into()).expect("the node exists").clone()
     }
 
     fn change_task(&mut self, id: &str, change: impl FnOnce(&mut Task)) {

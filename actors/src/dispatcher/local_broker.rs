@@ -35,8 +35,8 @@ impl LocalBroker {
     /// Returns the manager while it leads.
     pub fn leading(&self) -> Option<Arc<dyn Manager>> {
         let dispatcher = self.handle.dispatcher()?;
-        let (node, seat) = (self.node.clone(), self.handle.clone());
-        Some(Arc::new(LocalDispatcherConnection { node, handle: seat, dispatcher }))
+        let (node, handle) = (self.node.clone(), self.handle.clone());
+        Some(Arc::new(LocalDispatcherConnection { node, handle, dispatcher }))
     }
 }
 

@@ -323,8 +323,8 @@ mod tests {
     fn new_cluster_has_the_predefined_networks() {
         let view = seeded(&View::default(), "node1", Some(&founding()));
         for name in ["bridge", "host"] {
-            let id = view.named(Kind::Network, name).expect("it is there").clone();
-            let network = view.network(&id.into()).expect("it is there");
+            let id = view.named(Kind::Network, name).expect("it exists").clone();
+            let network = view.network(&id.into()).expect("it exists");
             let spec = network.body.spec.as_ref().expect("a spec");
             let labels = &spec.annotations.as_ref().expect("it has a name").labels;
             assert_eq!(labels.get("com.docker.swarm.predefined").map(String::as_str), Some("true"));

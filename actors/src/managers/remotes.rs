@@ -179,7 +179,7 @@ mod tests {
             [0.0, 0.4999, 0.5, 0.5001, 0.9999].map(|draw| chosen(&remotes, draw)),
             ["a", "a", "b", "c", "c"]
         );
-        assert_eq!(chosen(&Remotes::default(), 0.5), "", "nobody is known");
+        assert_eq!(chosen(&Remotes::default(), 0.5), "", "no manager is known");
         assert_eq!(chosen(&Remotes::new([remote("self")]), 0.5), "", "a node does not ask itself");
     }
 
@@ -195,7 +195,7 @@ mod tests {
         let before = remotes.clone();
         remotes.update(&nowhere);
         remotes.observe_if_known(&remote("gone"), Observation::Failure);
-        assert_eq!(remotes, before, "nobody on it can be reached, and the other is forgotten");
+        assert_eq!(remotes, before, "no manager on it can be reached, and the other is forgotten");
     }
 
     #[test]

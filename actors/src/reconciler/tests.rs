@@ -18,7 +18,7 @@ use crate::{
 /// It behaves as if the store contained `objects` objects.
 struct Counter {
     store: Store,
-    agenda: WorkQueue<usize>,
+    queue: WorkQueue<usize>,
     objects: usize,
     first_needed: usize,
     /// The key whose result exceeds the size limit of a transaction.
@@ -48,9 +48,9 @@ struct Counts {
 supervised!(Counter, mailbox = 4);
 
 impl Counter {
-    fn new(store: Store, agenda: WorkQueue<usize>, counts: Rc<RefCell<Counts>>) -> Self {
+    fn new(store: Store, queue: WorkQueue<usize>, counts: Rc<RefCell<Counts>>) -> Self {
         let (objects, first_needed, heavy, endless, room) = (0, 0, None, 0, KEYS_MAX);
-        Self { store, agenda, objects, first_needed, heavy, endless, room, counts }
+        Self { store, queue, objects, first_needed, heavy, endless, room, counts }
     }
 }
 
@@ -67,7 +67,7 @@ impl Reconciler for Counter {
     type Key = usize;
 
     fn queue(&mut self) -> &mut WorkQueue<usize> {
-        &mut self.agenda
+        &mut self.queue
     }
 
     fn store(&self) -> &Store {
@@ -101,7 +101,7 @@ impl Reconciler for Counter {
         let is_over = self.counts.borrow().handed_over.len() > AGAIN_MAX;
         let endless = if is_over { 0 } else { self.endless };
         let left = keys.iter().nth(self.room).copied().map(|first| keys.split_off(&first));
-        self.agenda.enqueue(keys.iter().filter(|key| **key < endless).copied());
+        self.queue.enqueue(keys.iter().filter(|key| **key < endless).copied());
         self.counts.borrow_mut().written.push(keys);
         Box::new(move |head| {
             if is_heavy {

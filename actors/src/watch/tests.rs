@@ -296,7 +296,7 @@ fn a_transaction_is_a_message_with_its_events_in_order() {
         write(store, vec![service("b", "b"), task(), service("a", "a")]).await;
         write(store, vec![node()]).await;
         let change = |head: &mut Transaction| {
-            let before = head.service(&"a".into()).expect("it is there").clone();
+            let before = head.service(&"a".into()).expect("it exists").clone();
             head.update(before)?;
             head.remove(Kind::Service, &Id::from("b"))
         };
@@ -336,9 +336,9 @@ fn keys_and_the_data_of_secrets_are_left_out() {
         let secret = wire::Secret { id: "s".into(), spec: Some(spec), ..Default::default() };
         write(store, vec![Cluster::from(cluster).into(), Secret::from(secret).into()]).await;
         let update = |head: &mut Transaction| {
-            let cluster = head.cluster(&"c".into()).expect("it is there").clone();
+            let cluster = head.cluster(&"c".into()).expect("it exists").clone();
             head.update(cluster)?;
-            let secret = head.secret(&"s".into()).expect("it is there").clone();
+            let secret = head.secret(&"s".into()).expect("it exists").clone();
             head.update(secret)
         };
         store.transact(update).await.expect("they are there");
@@ -359,10 +359,10 @@ fn old_objects_are_sent_only_on_request() {
         let mut watch = Watch::start(store, log, &request).expect("a good request");
         write(store, vec![service("a", "a")]).await;
         let update = |head: &mut Transaction| {
-            let before = head.service(&"a".into()).expect("it is there").clone();
+            let before = head.service(&"a".into()).expect("it exists").clone();
             head.update(before)
         };
-        store.transact(update).await.expect("it is there");
+        store.transact(update).await.expect("it exists");
         watch.next().await.expect("the creation");
         assert_eq!(watch.next().await.expect("the update").events[0].old_object, None);
     });

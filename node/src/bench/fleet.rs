@@ -53,7 +53,8 @@ impl Fleet {
 
     async fn live(self: Arc<Self>, number: usize, permits: Arc<Semaphore>) -> Result<Infallible> {
         let agent = {
-            let _permit = permits.acquire().await.context("nobody joins any more")?;
+            let _permit =
+                permits.acquire().await.context("the bench has stopped joining agents")?;
             self.join(number).await?
         };
         drop(self);

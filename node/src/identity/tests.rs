@@ -47,7 +47,7 @@ impl World {
     }
 
     fn read(&self, name: &str) -> Vec<u8> {
-        fs::read(self.path(name)).expect("it is there")
+        fs::read(self.path(name)).expect("it exists")
     }
 
     fn write(&self, name: &str, bytes: impl AsRef<[u8]>) {
@@ -253,7 +253,7 @@ fn empty_folder_creates_the_first_manager() {
     let expected = ["swarm-node.crt", "swarm-node.key", "swarm-root-ca.crt", "swarm-root-ca.key"];
     assert_eq!(world.names(), expected);
     for (name, mode) in expected.into_iter().zip([0o644, 0o600, 0o644, 0o600]) {
-        let found = fs::metadata(world.path(name)).expect("it is there").permissions().mode();
+        let found = fs::metadata(world.path(name)).expect("it exists").permissions().mode();
         assert_eq!(found & 0o777, mode, "{name}");
     }
     assert_eq!(identity.chain.subject.role, NodeRole::Manager);
@@ -285,7 +285,7 @@ fn an_identity_is_the_same_after_a_restart() {
 fn bootstrap_config_exists_until_the_root_key_is_removed() {
     let world = World::new();
     let mut identity = world.open().expect("bootstrapped");
-    let config = identity.bootstrap_config().expect("the key is there");
+    let config = identity.bootstrap_config().expect("the key exists");
     assert_eq!(&config.cluster_id, identity.cluster_id());
     assert_eq!(config.root_pem, world.read("swarm-root-ca.crt"));
     assert_eq!(config.root_key_pem, world.read("swarm-root-ca.key"));

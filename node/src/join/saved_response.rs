@@ -86,10 +86,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_make_a_member_of_nobody(bytes: Vec<u8>, at in 0_usize..30, with: u8) {
+        fn no_bytes_make_an_invalid_member(bytes: Vec<u8>, at in 0_usize..30, with: u8) {
             let folder = tempfile::tempdir().expect("a temporary folder");
             member().save(folder.path()).expect("written");
-            let mut damaged = fs::read(folder.path().join(NAME)).expect("it is there");
+            let mut damaged = fs::read(folder.path().join(NAME)).expect("it exists");
             damaged[at] = with;
             for bytes in [bytes, damaged] {
                 fs::write(folder.path().join(NAME), bytes).expect("written");

@@ -298,7 +298,7 @@ mod tests {
         assert_eq!(directory.address(9), found("a:1"), "the log is no longer behind");
         directory.group.name(Vec::new());
         directory.remove(9);
-        directory.record_advertised(0, "node0", Some("nobody:1"));
+        directory.record_advertised(0, "node0", Some("unknown:1"));
         assert_eq!(directory.other_addresses(), Vec::<String>::new(), "it was removed");
         directory.record_advertised(5, "node5", None);
         assert_eq!((directory.address(5), directory.node_id(5)), (None, Some("node5".into())));
@@ -311,7 +311,7 @@ mod tests {
     fn member_that_advertises_no_address_counts_as_swarmkit() {
         let directory = MemberAddresses::default();
         directory.group.name(vec![member(1, "a:1"), member(2, "b:1")]);
-        assert!(!directory.has_swarmkit_members(), "nobody has called");
+        assert!(!directory.has_swarmkit_members(), "no member has called");
         directory.record_advertised(1, "node1", Some("a:1"));
         assert!(!directory.has_swarmkit_members());
         directory.record_advertised(3, "node3", None);
@@ -330,7 +330,7 @@ mod tests {
         let directory = MemberAddresses::default();
         let found = |address: &str| Some(address.to_owned());
         directory.report_wrong_address(1, found("new:1"));
-        assert_eq!(directory.address(1), None, "nobody knows it");
+        assert_eq!(directory.address(1), None, "its address is unknown");
         directory.add_members(&[member(1, "told:1")]);
         directory.group.name(vec![member(1, "old:1")]);
         assert_eq!(directory.address(1), found("old:1"), "the log knows better");

@@ -309,7 +309,7 @@ mod tests {
         let mut expected = Remotes::new([seed()]);
         let path = folder.path().join("state.json");
         let attempt = ObservedAttempt::new(remotes.clone(), seed());
-        assert!(!path.exists(), "nobody may be there");
+        assert!(!path.exists(), "the manager has not answered yet");
         attempt.succeeded();
         let text = r#"[{"addr":"seed:4242","node_id":""}]"#;
         assert_eq!(fs::read_to_string(&path).expect("a file"), text);

@@ -275,12 +275,13 @@ mod tests {
         let address = listener.local_addr().expect("an address").to_string();
         let accepted = async {
             let tls = TlsAcceptor::from(credentials.remote_config().expect("a configuration"));
-            let (stream, _) = listener.accept().await.expect("somebody calls");
+            let (stream, _) = listener.accept().await.expect("a client connects");
             tls.accept(stream).await.err()
         };
         let tls = credentials.client_config().expect("a configuration");
         let (_, dialed) = tokio::join!(accepted, dial(&address, ExpectedPeer::Manager, tls));
-        error_chain(&dialed.expect_err("nobody trusts that")).replace(&address, "m1:4242")
+        error_chain(&dialed.expect_err("the certificate is not trusted"))
+            .replace(&address, "m1:4242")
     }
 
     #[tokio::test]

@@ -180,7 +180,8 @@ impl Access {
 /// Returns the caller that `Access::authorize` has added to the request.
 pub(super) fn caller<T>(request: &tonic::Request<T>) -> Result<Caller, Status> {
     let caller = request.extensions().get::<Caller>().cloned();
-    caller.ok_or_else(|| Status::internal("nobody has found out who calls"))
+    caller
+        .ok_or_else(|| Status::internal("cannot identify the caller: the call was not authorized"))
 }
 
 /// The headers that a manager adds to a call that it forwards.

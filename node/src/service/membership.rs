@@ -228,7 +228,7 @@ mod tests {
             let found = advertised(addr, from);
             assert_eq!(found.as_deref().ok(), expected, "{addr}");
         }
-        assert!(advertised("0.0.0.0:1", None).is_err(), "nobody could call there");
+        assert!(advertised("0.0.0.0:1", None).is_err(), "no manager can connect to it");
     }
 
     #[test]
@@ -282,7 +282,7 @@ mod tests {
             asked = asked => asked,
             _ = serving => panic!("it serves"),
         };
-        own.expect("it is there");
+        own.expect("it exists");
         let refused = other.expect_err("it is another");
         assert!(refused.message().ends_with("another node answers there"), "{refused:?}");
     }

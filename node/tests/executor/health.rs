@@ -328,7 +328,7 @@ async fn check_runs_with_the_settings_of_the_task() {
     spec.env = vec!["A=b".to_owned()];
     spec.dir = "/usr".to_owned();
     spec.user = "4321".to_owned();
-    let owner = || fs::metadata("/dev/null").expect("it is there").uid();
+    let owner = || fs::metadata("/dev/null").expect("it exists").uid();
     let before = owner();
     let task = world.start(&task).await;
     assert_eq!(owner(), before, "only what is the task's own becomes the user's");

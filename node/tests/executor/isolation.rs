@@ -67,6 +67,6 @@ async fn task_directory_is_private() {
     let world = World::new();
     let task = world.run("a", "echo a secret").await;
     assert_eq!(end(&task).await, Ok(()));
-    let mode = fs::metadata(world.directory("a").path()).expect("it is there").permissions().mode();
+    let mode = fs::metadata(world.directory("a").path()).expect("it exists").permissions().mode();
     assert_eq!(mode & 0o077, 0, "{mode:o}");
 }

@@ -90,7 +90,7 @@ async fn task_is_in_a_group_with_its_limits_until_removal() {
     let (_, main) = world.processes("a");
     let groups = groups(&world, "a");
     for group in &groups {
-        let joined = read(group, "cgroup.procs").expect("it is there");
+        let joined = read(group, "cgroup.procs").expect("it exists");
         assert!(joined.lines().any(|pid| pid == main.to_string()), "{group:?}: {joined}");
         for setting in group.settings.iter().filter(|setting| !setting.optional) {
             assert_eq!(read(group, &setting.file).as_deref(), Some(setting.value.as_str()));

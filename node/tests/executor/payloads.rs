@@ -167,7 +167,7 @@ async fn existing_file_is_not_replaced() {
     let left = fs::read_dir(world.memory.path()).expect("a folder").count();
     assert_eq!(left, 0, "a failed task keeps no secret");
     controller.remove().await.expect("removed");
-    assert_eq!(fs::read_to_string(site(&world)).expect("it is there"), "mine");
+    assert_eq!(fs::read_to_string(site(&world)).expect("it exists"), "mine");
 }
 
 #[tokio::test]
@@ -240,7 +240,7 @@ async fn only_the_user_of_a_task_can_enter_its_folder() {
     let mut task = with_payloads(&world, task);
     container(&mut task).user = "4321:8765".to_owned();
     let controller = world.start(&task).await;
-    let folder = fs::metadata(world.memory.path().join(&task.id)).expect("it is there");
+    let folder = fs::metadata(world.memory.path().join(&task.id)).expect("it exists");
     assert_eq!((folder.uid(), folder.mode() & 0o777), (4321, 0o700));
     controller.remove().await.expect("removed");
     assert!(is_clean(&world));

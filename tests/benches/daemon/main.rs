@@ -100,7 +100,7 @@ async fn write(mut client: ControlClient<Channel>, prefix: String, end: Instant)
         let created = client.create_service(service(format!("{prefix}-{count}"))).await;
         created.expect("the manager takes writes");
     }
-    unreachable!("nobody counts that far")
+    unreachable!("the counter does not overflow")
 }
 
 fn mebibytes(bytes: u64) -> String {

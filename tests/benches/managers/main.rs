@@ -196,7 +196,7 @@ async fn write_until_accepted(
             (Err(_), _) => sleep(Duration::from_millis(1)).await,
         }
     }
-    unreachable!("nobody counts that far")
+    unreachable!("the counter does not overflow")
 }
 
 #[expect(clippy::print_stdout, reason = "it prints what it measured")]

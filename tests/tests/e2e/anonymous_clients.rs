@@ -118,7 +118,7 @@ fn node_with_a_wrong_clock_cannot_join() {
     let folder = tempfile::tempdir().expect("a folder");
     runtime.block_on(join::join(folder.path(), &invitation, &SystemClock)).expect("it joins");
     let joined = Identity::existing(folder.path(), &SystemClock.now()).expect("whole");
-    let credentials = joined.expect("it is there").credentials().expect("credentials");
+    let credentials = joined.expect("it exists").credentials().expect("credentials");
     let address = invitation.address.clone();
     let authority = RemoteAuthority::new(
         Arc::new(move || vec![address.clone()]),

@@ -188,7 +188,7 @@ fn waiting_ends_with_the_last_task_or_with_the_reason() {
         let line = format!("service create --image host {rest} --wait");
         let output = daemon.run_words(&line.split_whitespace().collect::<Vec<_>>());
         assert_eq!(output.status.code(), Some(255), "{line}");
-        assert_eq!(output.stdout.len(), 26, "the service is there, and its id was printed");
+        assert_eq!(output.stdout.len(), 26, "the service exists, and its id was printed");
         String::from_utf8_lossy(&output.stderr).into_owned()
     };
     let said = create("--name far --command true --constraint node.labels.disk==none");

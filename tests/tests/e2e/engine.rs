@@ -172,7 +172,7 @@ fn manager_that_exits_before_its_first_log_file_remains_the_same_member() {
     assert!(!daemon.wait().success(), "{}", daemon.log());
     let members = || engine.docker("node ls --filter role=manager --quiet").lines().count();
     assert_eq!(members(), 2, "it was let in");
-    fs::remove_dir(&in_the_way).expect("it is there");
+    fs::remove_dir(&in_the_way).expect("it exists");
     eventually("an engine that leads no more", || match engine.try_docker("node ls") {
         Err(error) if error.contains("does not have a leader") => Ok(()),
         other => Err(format!("{other:?}")),

@@ -109,7 +109,7 @@ fn manager_without_its_log_joins_as_a_new_member() {
     let lost = (leader + 1) % 3;
     let raft_id = |manager: &Daemon, id: &str| {
         let nodes = eventually("a list of nodes", || swarm::nodes(manager));
-        let node = nodes.iter().find(|node| node["id"] == *id).expect("it is there");
+        let node = nodes.iter().find(|node| node["id"] == *id).expect("it exists");
         node["manager_status"]["raft_id"].as_str().expect("it is a manager").to_owned()
     };
     let id = swarm::node_id(&swarm.managers[lost]);

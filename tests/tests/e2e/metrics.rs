@@ -24,7 +24,7 @@ pub(crate) fn addresses(daemon: &Daemon) -> Value {
     let path = daemon.state().join("addresses.json");
     eventually("a file of addresses", || {
         let text = fs::read_to_string(&path).map_err(|error| error.to_string())?;
-        Ok(serde_json::from_str(&text).expect("it is whole whenever it is there"))
+        Ok(serde_json::from_str(&text).expect("it is whole whenever it exists"))
     })
 }
 
@@ -105,8 +105,8 @@ fn idle_clients_of_the_control_socket_do_not_lock_an_operator_out() {
     let _clients: Vec<_> = (0..CLIENTS).map(connect).collect();
     assert!(daemon.swarmctl("node ls").contains("READY"));
     let page = ask(&address, "GET /metrics");
-    let open = value(&page, "swarm_control_connections").expect("it is there");
-    let evicted = value(&page, "swarm_control_evictions_total").expect("it is there");
+    let open = value(&page, "swarm_control_connections").expect("it exists");
+    let evicted = value(&page, "swarm_control_evictions_total").expect("it exists");
     assert!((500.0..=513.0).contains(&open) && evicted >= 88.0, "{open} {evicted}");
     assert_eq!(daemon.log().matches("connection limit reached").count(), 1, "{}", daemon.log());
 }

@@ -111,7 +111,7 @@ impl Drop for Network {
 
 /// Runs a closure whose sockets are in another network namespace.
 pub(crate) fn within<T: Send>(network: &Path, what: impl FnOnce() -> T + Send) -> T {
-    let file = fs::File::open(network).expect("the network is there");
+    let file = fs::File::open(network).expect("the network exists");
     // The thread stays in the other namespace, so it runs nothing else.
     thread::scope(|scope| {
         let inside = scope.spawn(|| {

@@ -69,7 +69,7 @@ fn worker_that_starts_without_its_manager_keeps_its_tasks() {
     create(&swarm.managers[0], argument, 4);
     let before = processes_on(&worker, argument);
     assert_eq!(before.len(), 2);
-    let known = fs::read_to_string(worker.state().join("state.json")).expect("it is there");
+    let known = fs::read_to_string(worker.state().join("state.json")).expect("it exists");
     assert!(known.contains(&swarm::address(&swarm.managers[0])), "{known}");
 
     swarm.managers[0].kill();
@@ -181,7 +181,7 @@ fn worker_finds_moved_managers_with_a_join_address() {
     let id = swarm::node_id(&worker);
     worker.kill();
     let moved = move_managers(&mut swarm);
-    let known = fs::read_to_string(worker.state().join("state.json")).expect("it is there");
+    let known = fs::read_to_string(worker.state().join("state.json")).expect("it exists");
     for address in &moved {
         assert!(!known.contains(address), "{known}");
     }
@@ -199,7 +199,7 @@ fn worker_finds_moved_managers_with_a_join_address() {
     assert_eq!(swarm::node_id(&worker), id);
     assert_eq!(swarm::nodes(&swarm.managers[0]).expect("it answers").len(), 4);
     eventually("a worker that knows all managers", || {
-        let known = fs::read_to_string(worker.state().join("state.json")).expect("it is there");
+        let known = fs::read_to_string(worker.state().join("state.json")).expect("it exists");
         let is_known = |address: &String| known.contains(address.as_str());
         if moved.iter().all(is_known) { Ok(()) } else { Err(known) }
     });

@@ -86,7 +86,7 @@ fn certificate_is_rejected_once_the_leader_has_applied_the_demotion() {
         world.slow_disk(leader, 2 * SECOND);
         let demoted = id.clone();
         let written = world.store(leader).transact(move |head: &mut Transaction| {
-            let node = head.node(&demoted).expect("it is there").as_ref().clone();
+            let node = head.node(&demoted).expect("it exists").as_ref().clone();
             let spec = NodeSpec { desired_role: NodeRole::Worker.into(), ..(*node.spec).clone() };
             let role = NodeRole::Worker.into();
             head.update(Node { role, spec: Arc::new(spec), ..node })

@@ -21,7 +21,7 @@ use super::SECOND;
 pub(super) async fn want(world: &mut World, node_id: &str, role: NodeRole) {
     let id = NodeId::from(node_id);
     let change = move |head: &mut Transaction| {
-        let node = head.node(&id).expect("it is there").as_ref().clone();
+        let node = head.node(&id).expect("it exists").as_ref().clone();
         let mut spec = (*node.spec).clone();
         spec.desired_role = role.into();
         head.update(Node { spec: Arc::new(spec), ..node })

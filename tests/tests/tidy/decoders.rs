@@ -65,7 +65,7 @@ fn namesake_in_another_module_does_not_count() {
 
 #[test]
 fn every_decoder_has_its_test() {
-    let page = fs::read_to_string(root().join("docs/design/decoders.md")).expect("it is there");
+    let page = fs::read_to_string(root().join("docs/design/decoders.md")).expect("it exists");
     let sources = sources();
     let rows: Vec<Vec<&str>> = page
         .lines()

@@ -88,7 +88,7 @@ fn quoted<'p>(page: &'p str, heading: &str) -> Vec<&'p str> {
 
 #[test]
 fn every_explained_text_is_printed() {
-    let page = fs::read_to_string(root().join("docs/operating.md")).expect("it is there");
+    let page = fs::read_to_string(root().join("docs/operating.md")).expect("it exists");
     let said: String = sources()
         .iter()
         .filter(|source| !source.path.starts_with("tests/"))

@@ -180,7 +180,7 @@ impl Scripted {
 
     fn check(&self) -> Result<(), ManagerError> {
         let reachable = self.0.reachable.load(Ordering::Relaxed);
-        if reachable { Ok(()) } else { Err(ManagerError::Failed("nobody there".to_owned())) }
+        if reachable { Ok(()) } else { Err(ManagerError::Failed("unreachable".to_owned())) }
     }
 
     /// Ends a stream when the manager leaves.

@@ -96,7 +96,7 @@ fn requested_addresses() {
     let refused = |address: &str| format!("address {address} is not available in network n");
     for (row, address) in [
         ("the gateway", "10.9.0.1"),
-        ("somebody's", "10.9.0.128"),
+        ("taken", "10.9.0.128"),
         ("the network's own", "10.9.0.0"),
         ("the broadcast address", "10.9.0.255"),
         ("of no subnet", "10.8.0.1"),

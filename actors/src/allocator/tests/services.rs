@@ -113,7 +113,7 @@ fn a_blocked_service_shows_its_allocation_error() {
         let expected = format!("service s has pending allocations: {text}");
         assert_eq!(rig.state("t"), (TaskState::NEW, expected));
         rig.create([then]);
-        assert_eq!(&*rig.service("s").allocation_error, "", "it is there now");
+        assert_eq!(&*rig.service("s").allocation_error, "", "it exists now");
         assert_eq!(rig.state("t"), (TaskState::PENDING, String::new()));
     }
     check(

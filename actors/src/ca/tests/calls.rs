@@ -234,7 +234,7 @@ fn status_is_returned_only_when_it_is_final() {
         head.update(Node { certificate: certificate.into(), ..node }).expect("updated");
         let view = sealed(head, 2);
         let request = NodeCertificateStatusRequest { node_id: "w".to_owned() };
-        let answer = calls::status(&view, &request).expect("the node is there");
+        let answer = calls::status(&view, &request).expect("the node exists");
         assert_eq!(answer.is_some(), is_final, "{state:?}");
         let status = answer.and_then(|answer| answer.status);
         assert!(status.is_none_or(|status| status.state() == state && status.err == "why"));

@@ -271,7 +271,7 @@ fn a_rollback_swaps_the_specs() {
     assert_eq!((status.state(), status.started_at), (UpdateState::RollbackStarted, Some(NOW)));
     assert_eq!(status.message, "manually requested rollback");
     let third = update(&back, 4, spec(|_| {})).unwrap();
-    assert_eq!(stored(&third).update_status, None, "a new spec begins anew");
+    assert_eq!(stored(&third).update_status, None, "a new spec resets the status");
 }
 
 #[test]

@@ -42,13 +42,13 @@ struct Rig {
     tree: Tree,
     store: Store,
     dispatcher: Address<Dispatcher>,
-    seat: DispatcherHandle,
+    handle: DispatcherHandle,
 }
 
 /// Runs a test with a dispatcher that is attached to its handle.
 fn run(view: View, test: impl AsyncFnOnce(Rig)) {
     run_unseated(view, async |rig| {
-        rig.seat.attach(rig.dispatcher.clone());
+        rig.handle.attach(rig.dispatcher.clone());
         test(rig).await;
     });
 }
@@ -66,15 +66,15 @@ fn run_slow(view: View, commits_after: Duration, test: impl AsyncFnOnce(Rig)) {
         let budget = RestartBudget { restarts: 5, window: Duration::from_secs(60) };
         let tree = Tree::root("test", budget, ActorRegistry::default(), |_| {});
         let store = store::testing::start_slow(&tree, view, commits_after);
-        let (for_dispatcher, seat) = (store.clone(), DispatcherHandle::default());
-        let at = seat.clone();
+        let (for_dispatcher, handle) = (store.clone(), DispatcherHandle::default());
+        let at = handle.clone();
         let dispatcher = tree.child_with_address("dispatcher", move |incarnation, own| {
             let (store, mut environment) = (for_dispatcher.clone(), environment());
             environment.entropy = environment.entropy.with_keys_from(network_keys::generator);
             Dispatcher::new(store, environment, "leader".into(), at.clone(), incarnation, own)
         });
         sleep(SECOND / 2).await;
-        test(Rig { tree: tree.clone(), store, dispatcher, seat }).await;
+        test(Rig { tree: tree.clone(), store, dispatcher, handle }).await;
         tree.stop().await;
     });
 }
@@ -92,7 +92,7 @@ impl Rig {
     }
 
     fn heartbeat(&self, session: &str) -> Result<Duration, Error> {
-        self.seat.heartbeat(&"n".into(), &session.into())
+        self.handle.heartbeat(&"n".into(), &session.into())
     }
 
     async fn hear_every(&self, seconds: i64) {
@@ -197,7 +197,7 @@ fn changed_managers_are_sent_to_every_session() {
         let (one, all) = (member(1, "10.0.0.1:4242"), member(2, "0.0.0.0:4242"));
         for members in [vec![one.clone(), all], vec![one]] {
             let named: Vec<_> = members.iter().map(|member| member.address.clone()).collect();
-            rig.seat.raft_group().name(members);
+            rig.handle.raft_group().name(members);
             let message = timeout(SECOND, messages.recv()).await.expect("soon").expect("open");
             let peers = message.managers.iter().filter_map(|manager| manager.peer.as_ref());
             let addrs: Vec<_> = peers.map(|peer| peer.addr.as_str()).collect();
@@ -213,7 +213,7 @@ fn stopping_dispatcher_sends_the_managers_once_more() {
         let (session, mut messages) = rig.register("").await;
         // This manager has joined since the dispatcher last read the members.
         let (node_id, address) = ("m1".to_owned(), "10.0.0.1:4242".to_owned());
-        rig.seat.raft_group().name(vec![GroupMember { raft_id: 1, node_id, address }]);
+        rig.handle.raft_group().name(vec![GroupMember { raft_id: 1, node_id, address }]);
         rig.tree.stop().await;
         let last = messages.recv().await.expect("one more");
         assert_eq!(last.session_id, session.to_string());
@@ -236,19 +236,19 @@ fn silent_nodes_are_unknown_until_an_operator_confirms_the_loss() {
             let opened = OpenSession { node: name.into(), addr: None, request };
             open.push(rig.dispatcher.send(opened).await.expect("alive").expect("registered"));
         }
-        assert_eq!(rig.seat.partition_status(), None);
+        assert_eq!(rig.handle.partition_status(), None);
         sleep(SECOND * 120).await;
         assert_eq!(names.map(|name| rig.state(name)), [State::Unknown; 4]);
-        let status = rig.seat.partition_status().expect("a suspected partition");
+        let status = rig.handle.partition_status().expect("a suspected partition");
         assert_eq!((status.ready, status.responding), (4, 0));
         let (_, _messages) = rig.register("").await;
         sleep(SECOND).await;
-        assert_eq!(rig.seat.partition_status().expect("one of four is not half").responding, 1);
+        assert_eq!(rig.handle.partition_status().expect("one of four is not half").responding, 1);
         rig.dispatcher.send(ConfirmNodeLoss).await.expect("alive");
         sleep(SECOND).await;
         let expected = [State::Ready, State::Down, State::Down, State::Down];
         assert_eq!(names.map(|name| rig.state(name)), expected);
-        assert_eq!(rig.seat.partition_status(), None);
+        assert_eq!(rig.handle.partition_status(), None);
     });
 }
 
@@ -333,7 +333,7 @@ fn local_agent_distinguishes_a_refused_status_from_an_invalid_session() {
     run(two_nodes(), async |rig| {
         rig.write(|tx| tx.create(task("b", "other", TaskState::ASSIGNED)).unwrap()).await;
         let (session, _messages) = rig.register("").await;
-        let manager = LocalBroker::new("n".into(), rig.seat.clone()).leading().expect("it leads");
+        let manager = LocalBroker::new("n".into(), rig.handle.clone()).leading().expect("it leads");
         for (session_id, expected) in [
             (session.as_str(), ManagerError::Refused(Error::NotAssigned.to_string())),
             ("made up", ManagerError::Failed(Error::SessionInvalid.to_string())),
@@ -408,7 +408,7 @@ fn new_leader_orphans_tasks_of_nodes_that_were_removed_before() {
 #[test]
 fn agent_runs_assigned_tasks_and_reports_their_statuses() {
     run_unseated(two_nodes(), async |rig| {
-        let (handle, machine) = (rig.seat.clone(), SimulatedExecutor::default());
+        let (handle, machine) = (rig.handle.clone(), SimulatedExecutor::default());
         let ports = Ports {
             managers: Rc::new(LocalBroker::new("n".into(), handle.clone())),
             executor: Rc::new(machine.clone()),

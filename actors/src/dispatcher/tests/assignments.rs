@@ -49,7 +49,7 @@ pub(super) fn sent(view: &View) -> AssignmentSet {
 }
 
 fn changed(view: &View, change: impl FnOnce(&mut Task)) -> View {
-    let mut task = (**view.task(&"a".into()).expect("it is there")).clone();
+    let mut task = (**view.task(&"a".into()).expect("it exists")).clone();
     change(&mut task);
     after(view, |tx| tx.update(task).unwrap())
 }

@@ -66,7 +66,7 @@ fn in_state(task: Task, state: TaskState) -> Task {
 
 /// Sets the observed state of a task, and returns the next message.
 fn observe(stream: &mut AssignmentSet, view: &mut View, id: &str, state: TaskState) -> String {
-    let task = in_state((**view.task(&id.into()).expect("it is there")).clone(), state);
+    let task = in_state((**view.task(&id.into()).expect("it exists")).clone(), state);
     *view = after(view, |tx| tx.update(task).unwrap());
     stream.touch(id.into());
     text(stream.next(view, origin()))

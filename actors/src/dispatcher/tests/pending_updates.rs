@@ -78,7 +78,7 @@ fn written_status_contains_the_leader_and_the_time() {
     intake.add_task_status("a".into(), status(TaskState::STARTING, "starting"));
     intake.add_task_status("a".into(), status(TaskState::RUNNING, "started"));
     let view = written(&view, &mut intake);
-    let found = &view.task(&"a".into()).expect("it is there").status;
+    let found = &view.task(&"a".into()).expect("it exists").status;
     let expected = TaskStatus {
         applied_by: "leader".into(),
         applied_at: Some(NOW),
@@ -117,7 +117,7 @@ fn node_update_keeps_fields_that_it_does_not_set() {
     let down = NodeUpdate { state: State::Down, message: "heartbeat failure", ..ready() };
     intake.add_node_update("n".into(), down);
     let view = written(&view, &mut intake);
-    let found = view.node(&"n".into()).expect("it is there");
+    let found = view.node(&"n".into()).expect("it exists");
     let expected = wire::NodeStatus {
         state: State::Down.into(),
         message: "heartbeat failure".to_owned(),
@@ -154,7 +154,7 @@ fn unfinished_tasks_of_a_lost_node_become_orphaned() {
     intake.add_orphaned_node("n".into());
     let view = written(&view, &mut intake);
     for (state, lost) in states {
-        let found = view.task(&TaskId::from(state.to_string().as_str())).expect("it is there");
+        let found = view.task(&TaskId::from(state.to_string().as_str())).expect("it exists");
         assert_eq!(found.status.state == TaskState::ORPHANED, lost, "{state}");
     }
 }
@@ -170,7 +170,7 @@ fn all_unfinished_tasks_of_a_removed_node_become_orphaned() {
     intake.add_orphaned_node("n".into());
     let view = written(&view, &mut intake);
     for (state, lost) in states.into_iter().zip([true, true, false]) {
-        let status = &view.task(&state.to_string().as_str().into()).expect("it is there").status;
+        let status = &view.task(&state.to_string().as_str().into()).expect("it exists").status;
         assert_eq!(status.state == TaskState::ORPHANED, lost, "{state}");
         let has_message = &*status.message == "Task belonged to a node that has been deleted";
         assert_eq!(has_message, lost, "{state}");

@@ -81,10 +81,10 @@ fn is_over(task: &Task) -> bool {
 /// Whether a task is deleted whatever the history limit is: it is ORPHANED without a service, or marked
 /// REMOVE and has stopped or never had a node.
 fn is_removable(task: &Task) -> bool {
-    let is_nobodys = task.service_id.is_empty() && task.status.state == TaskState::ORPHANED;
+    let is_ownerless = task.service_id.is_empty() && task.status.state == TaskState::ORPHANED;
     let state = task.status.state;
     let is_stopped = state < TaskState::ASSIGNED || state >= TaskState::COMPLETE;
-    is_nobodys || (task.desired_state == TaskState::REMOVE && is_stopped)
+    is_ownerless || (task.desired_state == TaskState::REMOVE && is_stopped)
 }
 
 fn history_limit(cluster: &Cluster) -> i64 {

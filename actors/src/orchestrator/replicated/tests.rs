@@ -162,9 +162,9 @@ fn global_services_and_tasks_without_a_service_do_not_change() {
     wish.mode = Some(Mode::Global(Default::default()));
     global.spec = wish.into();
     assert_eq!(reconcile(&served(&global, "0:running 0:failed"), &"s".into()), vec![]);
-    let mut nobodys = super::super::testing::tasks("0:running", &Default::default());
-    nobodys[0].service_id = Default::default();
-    let view = view(nobodys.into_iter().map(Object::from));
+    let mut ownerless = super::super::testing::tasks("0:running", &Default::default());
+    ownerless[0].service_id = Default::default();
+    let view = view(ownerless.into_iter().map(Object::from));
     assert_eq!(reconcile(&view, &Default::default()), vec![]);
 }
 

@@ -10,7 +10,7 @@ pub(in crate::raft) enum InvalidMessage {
     #[error("addressed to another member")]
     NotForUs,
     #[error("sender missing")]
-    FromNobody,
+    NoSender,
     #[error("unknown message type {0}")]
     UnknownType(i32),
     #[error("message type is local only")]
@@ -53,7 +53,7 @@ pub(in crate::raft) fn validate(
         return Err(InvalidMessage::NotForUs);
     }
     if message.get_from() == 0 || message.get_from() == ours.id {
-        return Err(InvalidMessage::FromNobody);
+        return Err(InvalidMessage::NoSender);
     }
     match message.get_msg_type() {
         // A member sends these only to itself.

@@ -64,7 +64,7 @@ fn verdict(message: raftpb::Message) -> Result<(), InvalidMessage> {
 #[test]
 fn only_valid_messages_reach_raft() {
     use InvalidMessage::{
-        AcknowledgesBeyondLog, CommitBeyondLog, ContradictsCommitted, FromNobody, Gap, LocalType,
+        AcknowledgesBeyondLog, CommitBeyondLog, ContradictsCommitted, Gap, LocalType, NoSender,
         NoSnapshot, NoTerm, NotForUs, SnapshotMembers, Terms, UnknownType,
     };
     let cases = [
@@ -87,14 +87,14 @@ fn only_valid_messages_reach_raft() {
             Err(NotForUs),
         ),
         (
-            "from nobody",
+            "no sender",
             raftpb::Message { from: None, ..message(MessageType::MsgHeartbeat) },
-            Err(FromNobody),
+            Err(NoSender),
         ),
         (
             "from ourselves",
             raftpb::Message { from: Some(1), ..message(MessageType::MsgHeartbeat) },
-            Err(FromNobody),
+            Err(NoSender),
         ),
         ("a term after nothing", append_at(0, 3), Err(Terms)),
         ("nothing known of what comes before", append_at(20, 0), Err(Terms)),
@@ -112,10 +112,10 @@ fn only_valid_messages_reach_raft() {
         ("a snapshot", snapshot(12, 4, &[1, 2], &[3]), Ok(())),
         ("a snapshot of the future", snapshot(12, 6, &[1, 2], &[]), Err(Terms)),
         ("a snapshot at the end of time", snapshot(u64::MAX, 4, &[1], &[]), Err(NoSnapshot)),
-        ("nobody votes", snapshot(12, 4, &[], &[1]), Err(SnapshotMembers)),
+        ("no voters", snapshot(12, 4, &[], &[1]), Err(SnapshotMembers)),
         ("one votes twice", snapshot(12, 4, &[1, 1], &[]), Err(SnapshotMembers)),
         ("one learns and votes", snapshot(12, 4, &[1, 2], &[2]), Err(SnapshotMembers)),
-        ("somebody else's read", message(MessageType::MsgReadIndex), Err(LocalType)),
+        ("read of another member", message(MessageType::MsgReadIndex), Err(LocalType)),
         ("an answer to it", message(MessageType::MsgReadIndexResp), Err(LocalType)),
         ("a transfer", message(MessageType::MsgTransferLeader), Err(LocalType)),
         ("a proposal", message(MessageType::MsgProp), Err(LocalType)),

@@ -60,7 +60,7 @@ fn removal_must_leave_a_reachable_quorum() {
         assert_eq!(outcome, expected, "{removed} of {voters:?}, reaching {reachable:?}");
     }
     let learners = GroupProgress { learners: BTreeSet::from([4]), ..group(&[1, 2, 3], &[]) };
-    assert_eq!(learners.remove(4), propose, "a learner is needed by nobody");
+    assert_eq!(learners.remove(4), propose, "no quorum needs a learner");
 }
 
 #[test]
@@ -138,8 +138,8 @@ fn removed_raft_id_cannot_be_added_again() {
     };
     let mut membership = Membership::default();
     let mut follow = |change| membership.apply(&change);
-    assert!(!follow(MembershipChange::Remove(4)), "nobody");
-    assert!(!follow(MembershipChange::UpdateAddress(member("a:1"))), "nobody yet");
+    assert!(!follow(MembershipChange::Remove(4)), "no such member");
+    assert!(!follow(MembershipChange::UpdateAddress(member("a:1"))), "not a member yet");
     assert!(follow(MembershipChange::AddLearner(member("a:1"))));
     assert!(follow(MembershipChange::AddVoter(member("a:1"))));
     assert!(follow(MembershipChange::UpdateAddress(member("b:1"))));
@@ -289,7 +289,7 @@ fn node_that_joins_again_keeps_its_raft_id() {
         let about = status(leader).await;
         assert_eq!(about.members, moved.members);
         assert!(moved.members.iter().any(|member| member.address == "moved:1"));
-        assert_eq!(about.learners, [first.raft_id], "an address makes nobody a learner or a voter");
+        assert_eq!(about.learners, [first.raft_id], "an address adds no learner or voter");
         assert_eq!(about.membership_index, since);
         let voter = about.members.iter().find(|member| about.voters.contains(&member.raft_id));
         let voter = voter.expect("three vote");

@@ -52,7 +52,7 @@ async fn asked_too_early<T>(
     assert_eq!(indices, [before.last + 1, before.last + 2]);
     let after = status(&peer).await;
     assert_eq!(after.members[0].address, "moved:1");
-    assert_eq!(after.members.len(), before.members.len(), "nobody has come or gone");
+    assert_eq!(after.members.len(), before.members.len(), "the members are the same");
     assert_eq!((after.voters, after.learners), (before.voters, before.learners));
     assert_eq!(after.membership_index, before.membership_index);
     second.expect("it is not left without an answer")

@@ -124,7 +124,11 @@ fn entries_after_a_snapshot_are_kept_during_its_transfer() {
         create_each(&machines[leader].store(), 100..120).await;
         sleep(Duration::from_secs(1)).await;
         let page = machines[leader].peer().send(ReadCommitted { from: 1 }).await.expect("alive");
-        assert!(page.entries.len() < 20, "{} are left once nobody needs them", page.entries.len());
+        assert!(
+            page.entries.len() < 20,
+            "{} are left once no member needs them",
+            page.entries.len()
+        );
     });
 }
 
@@ -184,7 +188,7 @@ fn snapshot_is_sent_only_to_members_that_can_use_it() {
         ("a member that it does not know", 4, 5, false),
     ] {
         let (sending, _) = made(&view(1));
-        assert!(!sending.is_requested(), "{case}: nobody has asked");
+        assert!(!sending.is_requested(), "{case}: no member has asked");
         assert_eq!(sending.snapshot_for(to, cut).is_some(), helps, "{case}");
         assert_eq!(sending.is_requested(), !helps, "{case}: another is made only if it has to be");
     }
@@ -213,7 +217,7 @@ fn a_snapshot_is_kept_as_long_as_a_member_needs_it() {
     assert_eq!(wait(&mut sending, 20, false), Some(9), "it may be asked for again");
     sending.snapshot_for(2, 5).expect("it is ready");
     assert_eq!(wait(&mut sending, 20, false), Some(9), "it was");
-    assert_eq!(wait(&mut sending, 2, false), None, "nobody needs it");
+    assert_eq!(wait(&mut sending, 2, false), None, "no member needs it");
 }
 
 /// Returns a message with a snapshot, as another member sends it.
@@ -251,7 +255,7 @@ fn snapshot_is_acknowledged_after_it_is_decoded_in_slices() {
     assert!(slices >= 15, "{slices} slices of a megabyte");
     assert_eq!(first.try_recv(), Err(TryRecvError::Empty), "raft-rs does not have it yet");
     assert_eq!(waiting.len(), 2, "the same snapshot again is not read again");
-    waiting.into_iter().for_each(|waiting| waiting.send(()).expect("somebody waits"));
+    waiting.into_iter().for_each(|waiting| waiting.send(()).expect("the receiver waits"));
     assert_eq!((first.try_recv(), again.try_recv()), (Ok(()), Ok(())));
     assert!(receiving.take(&about(8)).is_none(), "raft-rs has taken another");
     assert!(matches!(receiving.advance(), Ok(DecodeProgress::Nothing)));

@@ -190,7 +190,7 @@ impl NodeSet {
         let generation = self.generations;
         self.engines += usize::from(is_engine(&node));
         if let Some(index) = self.index_of(&node.id) {
-            let place = self.nodes[index].as_mut().expect("a seat with an id is taken");
+            let place = self.nodes[index].as_mut().expect("an indexed node exists");
             self.engines -= usize::from(is_engine(&place.node));
             (place.node, place.generation) = (node, generation);
             self.mark_changed(index);

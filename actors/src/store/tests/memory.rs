@@ -291,7 +291,7 @@ fn refused_large_transaction_leaves_its_batch_unchanged() {
         large.await.expect("not killed").expect_err("too large");
         rig.tell(1, vec![RaftEvent::Apply(rig.taken(2))]).await;
         small.await.expect("not killed").expect("written");
-        assert_eq!(rig.store.view().index(), 1, "nothing but the small one is there");
+        assert_eq!(rig.store.view().index(), 1, "nothing but the small one exists");
     });
 }
 

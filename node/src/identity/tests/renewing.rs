@@ -313,7 +313,7 @@ fn roots_that_have_signed_the_own_certificate_are_trusted() {
     renews(async |node @ Node { world, desk, .. }| {
         let next = authority();
         let manager = manager_of(&next);
-        assert!(!node.takes(&manager).await, "nobody has told of its root");
+        assert!(!node.takes(&manager).await, "its root is not known yet");
         let bundle = [world.read("swarm-root-ca.crt"), next.certificate_pem.into()].concat();
         assert_eq!(node.told(&bundle).await, bundle);
         assert!(node.takes(&manager).await, "from the next connection on");

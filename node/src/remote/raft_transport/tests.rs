@@ -255,7 +255,7 @@ async fn called(log: Log, connections: usize, test: impl AsyncFnOnce(Broken)) {
         tested = tested => tested.expect("it does not wait for ever"),
         () = worker.run(raft.recipient()) => panic!("the carrier lives"),
         _ = serving => panic!("the member serves"),
-        () = relayed => panic!("nobody listens there any more"),
+        () = relayed => panic!("the listener has ended"),
     }
     tree.stop().await;
 }

@@ -204,8 +204,8 @@ fn service_receives_the_caller_and_its_address() {
                 None,
                 None,
             ),
-            ("nobody", Network, Some(peer(None)), None, None, None),
-            ("a manager for nobody", Network, Some(manager()), Some(("", "", "")), None, None),
+            ("anonymous", Network, Some(peer(None)), None, None, None),
+            ("a manager, anonymous", Network, Some(manager()), Some(("", "", "")), None, None),
         ] {
             let mut request = request(SESSION, peer);
             if let Some((node, unit, cluster)) = named {

@@ -104,7 +104,7 @@ fn renewal_ignores_answers_to_other_requests() {
         let a_moment = Duration::from_millis(100);
         assert!(timeout(a_moment, &mut issued).await.is_err());
         sign(world, "another's").await;
-        assert!(timeout(a_moment, &mut issued).await.is_err(), "somebody else has asked meanwhile");
+        assert!(timeout(a_moment, &mut issued).await.is_err(), "another request came meanwhile");
         sign(world, "mine").await;
         assert_eq!(issued.await.expect("issued"), "signed");
     });

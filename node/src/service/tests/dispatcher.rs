@@ -33,7 +33,7 @@ struct Manager {
     node: NodeId,
     address: String,
     store: Store,
-    seat: DispatcherHandle,
+    handle: DispatcherHandle,
     leader: Tree,
     dispatcher: actors::supervision::Address<dispatcher::Dispatcher>,
     channel: Channel,
@@ -74,10 +74,10 @@ fn access(store: &Store, identity: &Identity) -> Access {
 
 impl Manager {
     async fn start(tree: &Tree, store: Store, identity: &Identity) -> Self {
-        let (seat, node) = (DispatcherHandle::default(), identity.node_id().clone());
+        let (handle, node) = (DispatcherHandle::default(), identity.node_id().clone());
         let leader =
             tree.subtree("leader", RestartBudget { restarts: 5, window: Duration::from_secs(60) });
-        let (of, at, own) = (store.clone(), seat.clone(), node.clone());
+        let (of, at, own) = (store.clone(), handle.clone(), node.clone());
         let dispatcher = leader.child_with_address("dispatcher", move |incarnation, address| {
             let (of, at, own) = (of.clone(), at.clone(), own.clone());
             dispatcher::Dispatcher::new(of, environment(), own, at, incarnation, address)
@@ -88,8 +88,8 @@ impl Manager {
         let address = port.address().to_string();
         let credentials = identity.credentials().expect("credentials");
         let tls = credentials.remote_config().expect("a configuration");
-        let directory = MemberAddresses::new(seat.raft_group().clone());
-        let service = Dispatcher::new(seat.clone(), node.clone(), directory, end.clone());
+        let directory = MemberAddresses::new(handle.raft_group().clone());
+        let service = Dispatcher::new(handle.clone(), node.clone(), directory, end.clone());
         let routes = Routes::new(DispatcherServer::new(service.clone()))
             .add_service(DoubtServer::new(service));
         let front = ApiLayer::new(access(&store, identity), None);
@@ -99,7 +99,7 @@ impl Manager {
         let tls = credentials.client_config().expect("a configuration");
         let channel = channel_to(&address, tls).await;
         let (client, end) = (DispatcherClient::new(channel.clone()), Some(stop));
-        Self { node, address, store, seat, leader, dispatcher, channel, client, end }
+        Self { node, address, store, handle, leader, dispatcher, channel, client, end }
     }
 
     /// Makes the manager lead a cluster that contains its node.
@@ -108,7 +108,7 @@ impl Manager {
         let node = wire::Node { id: self.node.to_string(), role, ..Default::default() };
         let written = self.store.transact(|tx| tx.create(Node::from(node)));
         written.await.expect("written");
-        self.seat.attach(self.dispatcher.clone());
+        self.handle.attach(self.dispatcher.clone());
     }
 
     /// Retries while the manager closes the stream of an earlier session, as agents do.
@@ -222,7 +222,7 @@ fn manager_on_all_addresses_is_listed_with_the_reached_one() {
             node_id: manager.node.to_string(),
             address: "0.0.0.0:4242".to_owned(),
         };
-        manager.seat.raft_group().name(vec![own]);
+        manager.handle.raft_group().name(vec![own]);
         manager.lead().await;
         let mut messages =
             manager.client.session(wire::SessionRequest::default()).await.expect("it is open");
@@ -238,7 +238,7 @@ fn manager_on_all_addresses_is_listed_with_the_reached_one() {
 #[test]
 fn refusals_have_the_codes_that_agents_know() {
     run_manager(async |manager| {
-        manager.seat.attach(manager.dispatcher.clone());
+        manager.handle.attach(manager.dispatcher.clone());
         let session = wire::SessionRequest::default();
         check(manager.client.session(session).await, Code::Unknown, "node not found");
         check(manager.heartbeat("s").await, Code::NotFound, "node not registered");
@@ -305,7 +305,7 @@ fn agent_streams_end_when_the_dispatcher_stops() {
         let assignments = manager.client.assignments(request).await.expect("opened");
         let mut assignments = assignments.into_inner();
         assignments.message().await.expect("open").expect("a list");
-        manager.seat.detach();
+        manager.handle.detach();
         manager.leader.stop().await;
         let (count, status) = ended(messages).await;
         assert_eq!(count, 1, "it says once more who the managers are");

@@ -73,7 +73,7 @@ async fn one_connection_carries_the_streams_of_many_agents() {
             tokio::select! {
                 biased;
                 _ = looks.tick() => {}
-                answer = calls.next() => panic!("nobody answers: {answer:?}"),
+                answer = calls.next() => panic!("no answer is expected: {answer:?}"),
             }
         }
     };

@@ -21,7 +21,7 @@ fn node_is_ready_while_it_sends_heartbeats_and_then_down() {
 /// Advances the time and sends a heartbeat from another thread, while the dispatcher's thread is blocked.
 fn hold_up(rig: &Rig, time: Duration, session: &SessionId) -> Result<Duration, Error> {
     tokio::time::advance(time).now_or_never();
-    let (handle, session, runtime) = (rig.seat.clone(), session.clone(), Handle::current());
+    let (handle, session, runtime) = (rig.handle.clone(), session.clone(), Handle::current());
     let beat = std::thread::spawn(move || {
         let _clock = runtime.enter();
         handle.heartbeat(&"n".into(), &session)
@@ -51,7 +51,7 @@ fn heartbeat_is_answered_and_counts_while_the_dispatcher_is_blocked() {
 #[test]
 fn lost_node_is_refused_before_its_state_is_committed() {
     run_slow(two_nodes(), SECOND, async |rig| {
-        rig.seat.attach(rig.dispatcher.clone());
+        rig.handle.attach(rig.dispatcher.clone());
         let (session, _messages) = rig.register("").await;
         let check = || CheckSession { node: "n".into(), session: session.clone() };
         while rig.dispatcher.send(check()).await.expect("alive").is_ok() {
@@ -84,7 +84,7 @@ fn grace_period_starts_when_the_registration_is_answered() {
 #[test]
 fn expected_node_is_known_before_its_state_is_committed() {
     run_slow(two_nodes(), SECOND * 4, async |rig| {
-        rig.seat.attach(rig.dispatcher.clone());
+        rig.handle.attach(rig.dispatcher.clone());
         assert_eq!(rig.state("n"), State::Ready);
         assert_eq!(rig.heartbeat("of an earlier leader"), Err(Error::SessionInvalid));
     });
@@ -95,7 +95,7 @@ fn heartbeats_are_refused_until_the_dispatcher_is_attached() {
     run_unseated(two_nodes(), async |rig| {
         let (session, _messages) = rig.register("").await;
         assert_eq!(rig.heartbeat(session.as_str()), Err(Error::Stopped));
-        rig.seat.attach(rig.dispatcher.clone());
+        rig.handle.attach(rig.dispatcher.clone());
         assert!(rig.heartbeat(session.as_str()).is_ok());
     });
 }
@@ -105,12 +105,12 @@ fn heartbeats_are_refused_after_the_dispatcher_is_detached() {
     run(two_nodes(), async |rig| {
         let (session, messages) = rig.register("").await;
         assert!(rig.heartbeat(session.as_str()).is_ok());
-        rig.seat.detach();
+        rig.handle.detach();
         assert_eq!(rig.heartbeat(session.as_str()), Err(Error::Stopped));
         drop(messages);
         // The dispatcher still handles its mailbox.
         let (late, _messages) = rig.register("").await;
-        rig.seat.attach(rig.dispatcher.clone());
+        rig.handle.attach(rig.dispatcher.clone());
         assert_eq!(rig.heartbeat(late.as_str()), Err(Error::Stopped));
     });
 }

@@ -26,12 +26,12 @@ fn every_kind_is_created_updated_and_removed() {
         for kind in Kind::ALL {
             store.transact(move |tx| tx.create(object(kind, "a", "a"))).await.expect("it is new");
             let update = move |tx: &mut Transaction| {
-                let stored = tx.get(kind, &Id::from("a")).expect("it is there");
+                let stored = tx.get(kind, &Id::from("a")).expect("it exists");
                 tx.update(stored)
             };
             let updated = store.transact(update).await;
             assert_eq!(updated.is_err(), kind == Kind::Extension, "{kind:?}");
-            store.transact(move |tx| tx.remove(kind, &Id::from("a"))).await.expect("it is there");
+            store.transact(move |tx| tx.remove(kind, &Id::from("a"))).await.expect("it exists");
         }
         let mut transactions =
             store.watch_cache().after(begins).expect("it is not long ago").transactions.into_iter();

@@ -28,7 +28,7 @@ fn taken_and_missing_ids_are_refused() {
 
 /// The metadata of the object with the ID `a`.
 fn meta(view: &View, kind: Kind) -> protocol::objects::Meta {
-    *view.get(kind, &Id::from("a")).expect("it is there").meta()
+    *view.get(kind, &Id::from("a")).expect("it exists").meta()
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn applied(view: &View, index: u64, kind: wire::StoreActionKind, task: Task) -> 
     let actions = vec![Object::from(task).to_action(kind)];
     let (view, _, skipped) = apply(view, index, actions, &mut Interner::default());
     assert_eq!(skipped, []);
-    let task = Task::clone(view.task(&"a".into()).expect("it is there"));
+    let task = Task::clone(view.task(&"a".into()).expect("it exists"));
     (view, task)
 }
 

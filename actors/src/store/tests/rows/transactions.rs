@@ -109,7 +109,7 @@ fn transaction_with_unknown_outcome_is_applied_if_it_commits() {
         assert_eq!(outcome.await.expect("no panic"), Err(TransactError::OutcomeUnknown));
         rig.tell(1, vec![RaftEvent::Apply(entries)]).await;
         let view = rig.store.view();
-        assert_eq!(view.service(&"a".into()).expect("it is there").meta.version, 1);
+        assert_eq!(view.service(&"a".into()).expect("it exists").meta.version, 1);
     });
 }
 

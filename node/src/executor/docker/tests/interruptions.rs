@@ -13,7 +13,7 @@ use super::*;
 
 const NAME: &str = "web.1.t";
 
-/// Runs an operation until it has been polled so many times. Returns whether it has ended.
+/// Runs an operation until it has been polled the given number of times. Returns whether it has ended.
 async fn interrupted(operation: impl Future, polls: usize) -> bool {
     let mut operation = pin!(operation);
     let mut left = polls;

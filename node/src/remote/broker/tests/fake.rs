@@ -61,7 +61,7 @@ impl Fake {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime.expect("a runtime").block_on(async {
                 let port = RemoteListener::bind(([127, 0, 0, 1], 0).into()).await.expect("a port");
-                give.send(port.address().to_string()).expect("somebody waits");
+                give.send(port.address().to_string()).expect("the receiver waits");
                 let logs = log_broker_server::LogBrokerServer::new(Service(service.clone()));
                 let service = dispatcher_server::DispatcherServer::new(Service(service));
                 let incoming = port.incoming(tls, PeerConnections::default());

@@ -109,7 +109,7 @@ fn node_that_answers_at_its_address_joins() {
             joined = join(world, "newcomer", &everywhere) => joined,
             _ = serving => panic!("it serves"),
         };
-        let JoinResponse { raft_id, members, .. } = joined.expect("it is there");
+        let JoinResponse { raft_id, members, .. } = joined.expect("it exists");
         let named: Vec<_> = members
             .iter()
             .map(|member| (member.raft_id, &*member.node_id, &*member.addr))

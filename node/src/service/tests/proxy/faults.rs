@@ -132,7 +132,7 @@ async fn agent_streams_move_to_a_new_certificate_one_by_one() {
     let ended = ended.await;
     assert!(ended.iter().any(|at| at.abs_diff(ended[0]) > A_MOMENT), "all at once: {ended:?}");
     assert!(ended.iter().all(|at| *at < LONG), "{ended:?}");
-    assert!(timeout(LONG, upload.frame()).await.is_err(), "nobody would begin that again");
+    assert!(timeout(LONG, upload.frame()).await.is_err(), "such a call is not repeated");
 }
 
 #[tokio::test(start_paused = true)]

@@ -46,7 +46,7 @@ pub(super) fn framed(message: &[u8]) -> Bytes {
 /// The servers of all managers, by address.
 #[derive(Default)]
 pub(super) struct Net {
-    doors: Arc<ArcSwap<BTreeMap<String, mpsc::UnboundedSender<DuplexStream>>>>,
+    listeners: Arc<ArcSwap<BTreeMap<String, mpsc::UnboundedSender<DuplexStream>>>>,
     servers: JoinSet<()>,
     /// The configuration whose certificate managers present, if a test needs one.
     pub(super) tls: Option<Arc<ClientConfig>>,
@@ -76,10 +76,10 @@ impl Net {
     /// Returns the connections to an address.
     pub(super) fn open(&mut self, address: &str) -> mpsc::UnboundedReceiver<DuplexStream> {
         let (listener, incoming) = mpsc::unbounded_channel();
-        self.doors.rcu(|doors| {
-            let mut doors = BTreeMap::clone(doors);
-            doors.insert(address.to_owned(), listener.clone());
-            doors
+        self.listeners.rcu(|listeners| {
+            let mut listeners = BTreeMap::clone(listeners);
+            listeners.insert(address.to_owned(), listener.clone());
+            listeners
         });
         incoming
     }
@@ -91,10 +91,10 @@ impl Net {
 
     /// Connects managers to each other. A connection to `SILENT` is neither accepted nor refused.
     pub(super) fn dial(&self) -> Dial {
-        let (doors, tls) = (self.doors.clone(), self.tls.clone());
+        let (listeners, tls) = (self.listeners.clone(), self.tls.clone());
         Arc::new(move |address| {
             let shown = tls.as_ref().map(PresentedCertificate::current).unwrap_or_default();
-            let listener = doors.load().get(&address).cloned();
+            let listener = listeners.load().get(&address).cloned();
             async move {
                 if address == SILENT {
                     return std::future::pending().await;

@@ -74,7 +74,7 @@ async fn leader_receives_the_verified_identity_of_the_caller() {
     let blank = ("true", "", "", "");
     let worker = ("true", "w", "c", "swarm-worker");
     for (what, peer, path, identity) in [
-        ("nobody", Some(peer(None)), RENEW, blank),
+        ("anonymous", Some(peer(None)), RENEW, blank),
         ("a worker", Some(peer(Some(("w", NodeRole::Worker, VALID)))), HEARTBEAT, worker),
         ("a manager", Some(manager()), READ, ("true", "m3", "c", "swarm-manager")),
     ] {
@@ -255,7 +255,7 @@ async fn anonymous_client_is_refused_before_its_message_is_read() {
         world.elect(leader);
         for path in [WRITE, SESSION, UPLOAD] {
             let refused = timeout(A_MOMENT, call(&client, request(path, "", endless()))).await;
-            let refused = refused.expect("nobody waits for it").status();
+            let refused = refused.expect("it is refused at once").status();
             assert_eq!(refused.code(), Code::PermissionDenied, "{path}");
             assert_eq!(
                 refused.message(),
