@@ -9,7 +9,7 @@ mod tests;
 use clap::Subcommand;
 use protocol::{
     swarm::{Actor, ListActorsRequest},
-    wire::{ListNodesRequest, Node, RemoveNodeRequest, UpdateNodeRequest},
+    wire::{ListNodesRequest, RemoveNodeRequest, UpdateNodeRequest},
 };
 use serde_json::Map;
 
