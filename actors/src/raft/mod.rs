@@ -10,6 +10,7 @@ use actix::Message;
 use protocol::raftpb;
 
 mod error;
+mod log_id;
 mod logger;
 mod logic;
 mod membership;

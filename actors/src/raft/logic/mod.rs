@@ -1,10 +1,9 @@
 //! The decisions that raft-rs does not make: which messages are accepted, how long an election
-//! timeout is, which members can join, be removed or lead next, and how a new cluster is forced.
+//! timeout is, and which members can join, be removed or lead next.
 //! Also converts messages between the two formats.
 
 mod convert;
 mod election;
-mod force_new_cluster;
 mod membership_change;
 mod progress;
 mod validate;
@@ -14,7 +13,6 @@ pub(super) use convert::{
     to_hard_state, to_wire,
 };
 pub(super) use election::{campaign_order, election_ticks, is_tick_counted};
-pub(super) use force_new_cluster::force_new_cluster_entries;
 pub(super) use membership_change::MembershipChange;
 pub(super) use progress::{GroupProgress, RemovalStep, new_member_id};
 pub(super) use validate::{InvalidMessage, LocalLog, validate};

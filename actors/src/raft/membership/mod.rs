@@ -1,6 +1,6 @@
 //! The node and address of each member, and the removed raft IDs. raft-rs does not store them.
 
-pub(super) mod changes;
+pub(super) mod force_new_cluster;
 pub(super) mod queue;
 pub(super) mod requests;
 use std::collections::{BTreeMap, BTreeSet};

@@ -11,10 +11,10 @@ use crate::raft::{AddMember, MemberAdded, MemberRemoval, MembershipError};
 const REQUESTS_MAX: usize = 64;
 
 /// Sends the reply to a request.
-pub(super) type ChangeReply<T> = Box<dyn FnOnce(Result<T, MembershipError>)>;
+pub(in crate::raft) type ChangeReply<T> = Box<dyn FnOnce(Result<T, MembershipError>)>;
 
 /// A request to change the members or the leader.
-pub(super) enum MembershipRequest {
+pub(in crate::raft) enum MembershipRequest {
     Join { join: AddMember, reply: ChangeReply<MemberAdded> },
     Remove { raft_id: u64, reply: ChangeReply<MemberRemoval> },
     Transfer { to: Option<u64>, reply: ChangeReply<u64> },
@@ -22,7 +22,7 @@ pub(super) enum MembershipRequest {
 
 impl MembershipRequest {
     /// Replies with an error: nothing has changed.
-    pub(super) fn reject(self, error: MembershipError) {
+    pub(in crate::raft) fn reject(self, error: MembershipError) {
         match self {
             Self::Join { reply, .. } => reply(Err(error)),
             Self::Remove { reply, .. } => reply(Err(error)),
@@ -47,7 +47,7 @@ const CONTACT_TICKS_MAX: u64 = 1_000;
 pub(in crate::raft) struct MembershipQueue {
     requests: VecDeque<MembershipRequest>,
     /// Whether a change was passed to the store and its caller is not answered yet.
-    pub(super) proposing: bool,
+    pub(in crate::raft) proposing: bool,
     /// The last entry that changed the members.
     last_applied: u64,
     transfer: Option<PendingTransfer>,
@@ -65,7 +65,7 @@ pub(in crate::raft) struct MembershipQueue {
 
 impl MembershipQueue {
     /// Queues a request, or rejects it if the queue is full.
-    pub(super) fn push(&mut self, request: MembershipRequest) {
+    pub(in crate::raft) fn push(&mut self, request: MembershipRequest) {
         if self.requests.len() >= REQUESTS_MAX {
             return request.reject(MembershipError::Busy);
         }
@@ -73,14 +73,14 @@ impl MembershipQueue {
     }
 
     /// Returns the next request, unless another one is in progress.
-    pub(super) fn pop(&mut self) -> Option<MembershipRequest> {
+    pub(in crate::raft) fn pop(&mut self) -> Option<MembershipRequest> {
         let idle = !self.proposing && self.transfer.is_none();
         if idle { self.requests.pop_front() } else { None }
     }
 
     /// Whether the learners must be checked for promotion: once per tick, if no request is waiting
     /// or in progress.
-    pub(super) fn should_check_learners(&mut self) -> bool {
+    pub(in crate::raft) fn should_check_learners(&mut self) -> bool {
         let idle = !self.proposing && self.transfer.is_none() && self.requests.is_empty();
         idle && mem::take(&mut self.ticked)
     }
@@ -97,7 +97,7 @@ impl MembershipQueue {
 
     /// Whether the entry at `index` has changed the members. raft-rs commits an empty entry in
     /// place of a change that comes too early.
-    pub(super) fn has_applied(&self, index: u64) -> bool {
+    pub(in crate::raft) fn has_applied(&self, index: u64) -> bool {
         self.last_applied == index
     }
 
@@ -161,7 +161,7 @@ impl MembershipQueue {
     }
 
     /// Whether no leader has sent a message for this number of ticks. If so, the timeout restarts.
-    pub(super) fn leader_timed_out(&mut self, for_ticks: u64) -> bool {
+    pub(in crate::raft) fn leader_timed_out(&mut self, for_ticks: u64) -> bool {
         let missed = self.ticks >= self.heard_of_leader + for_ticks;
         if missed {
             self.heard_of_leader = self.ticks;

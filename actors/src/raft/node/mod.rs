@@ -3,7 +3,10 @@
 pub(super) mod actor;
 mod campaign;
 mod leadership;
+mod membership_changes;
 pub(super) mod raft_core;
 mod read_index;
+mod snapshot_policy;
+mod snapshot_transfer;
 pub(super) mod start;
 pub(super) mod store_events;

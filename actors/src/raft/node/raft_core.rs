@@ -13,20 +13,22 @@ use super::{
     campaign::CampaignState,
     leadership::LocalLeadership,
     read_index::ReadIndexQueue,
+    snapshot_policy::SavedSnapshot,
     store_events::{AppliedEntries, StoreEvents},
 };
 use crate::{
     log::{self, SnapshotMeta},
     raft::{
-        Error, GroupStatus, LogPage, RaftGroup, Status, logic,
+        Error, GroupStatus, LogPage, RaftGroup, Status,
+        log_id::LogId,
+        logic,
         logic::{LocalLog, MembershipChange},
         membership::{Membership, queue::MembershipQueue},
         snapshot::{
-            policy::SavedSnapshot,
             receiver,
             receiver::{DecodedSnapshot, SnapshotReceiver},
         },
-        storage::{EntryStorage, LogId, RemovalEntry, pending_writes::PendingWrites},
+        storage::{EntryStorage, RemovalEntry, pending_writes::PendingWrites},
     },
     store::{CommittedEntry, EntryPayload, ProposalRejected, Propose, RaftEvent},
 };

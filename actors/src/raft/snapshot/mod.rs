@@ -1,5 +1,4 @@
-//! Snapshots of the store: when one is written, how it is sent, received and installed.
+//! Snapshots of the store: the one that is sent to other members, and the one that is received.
 
-pub(super) mod policy;
 pub(super) mod receiver;
 pub(super) mod sender;

@@ -1,7 +1,6 @@
 //! Receives a snapshot of the leader. It is decoded in slices before raft-rs gets the message; to
 //! raft-rs, the message only seems to take longer.
 
-use actix::{ActorFutureExt, AsyncContext, Context, Response, WrapFuture};
 use bytes::Bytes;
 use prost::Message as _;
 use protocol::raftpb;
@@ -9,10 +8,7 @@ use raft::eraftpb::{Snapshot, SnapshotMetadata};
 use tokio::sync::oneshot;
 
 use crate::{
-    raft::{
-        Error, MemberRemoved, RaftNode, membership::Membership, node::start::StartError,
-        snapshot::sender::WireSnapshot, storage::LogId,
-    },
+    raft::{Error, log_id::LogId, membership::Membership, snapshot::sender::WireSnapshot},
     store::{View, ViewBuilder},
 };
 
@@ -104,6 +100,15 @@ impl SnapshotReceiver {
         Ok(receiver)
     }
 
+    pub(in crate::raft) fn is_decoding(&self) -> bool {
+        self.reading.is_some()
+    }
+
+    /// Drops the decoded snapshot, if raft-rs has not installed it.
+    pub(in crate::raft) fn drop_decoded(&mut self) {
+        self.read = None;
+    }
+
     /// Decodes the next slice.
     pub(in crate::raft) fn advance(&mut self) -> Result<DecodeProgress, Error> {
         let Some(mut reading) = self.reading.take() else { return Ok(DecodeProgress::Nothing) };
@@ -138,60 +143,6 @@ impl SnapshotReceiver {
     pub(in crate::raft) fn take(&mut self, about: &SnapshotMetadata) -> Option<DecodedSnapshot> {
         let wanted = LogId { index: about.get_index(), term: about.get_term() };
         self.read.take().filter(|read| read.place == wanted)
-    }
-}
-
-impl RaftNode {
-    /// Decodes a snapshot of the leader. The sender is answered when raft-rs has the snapshot,
-    /// because the leader then continues with the entries after it.
-    pub(in crate::raft) fn read_snapshot(
-        &mut self,
-        ctx: &mut Context<Self>,
-        message: raftpb::Message,
-        place: LogId,
-    ) -> Response<Result<(), MemberRemoved>> {
-        let Some(running) = self.core() else { return Response::reply(Ok(())) };
-        let is_scheduled = running.snapshot_receiver.reading.is_some();
-        match running.snapshot_receiver.add(message, place) {
-            Ok(arrived) => {
-                if !is_scheduled {
-                    self.schedule_read(ctx);
-                }
-                Response::fut(async {
-                    arrived.await.ok();
-                    Ok(())
-                })
-            }
-            Err(error) => {
-                self.handle_failure(ctx, StartError::Ended(error));
-                Response::reply(Ok(()))
-            }
-        }
-    }
-
-    fn schedule_read(&self, ctx: &mut Context<Self>) {
-        let turn = tokio::task::yield_now().into_actor(self);
-        ctx.spawn(turn.map(|(), peer, ctx| peer.read_slice(ctx)));
-    }
-
-    fn read_slice(&mut self, ctx: &mut Context<Self>) {
-        let Some(running) = self.core() else { return };
-        match running.snapshot_receiver.advance() {
-            Ok(DecodeProgress::Nothing) => {}
-            Ok(DecodeProgress::More) => self.schedule_read(ctx),
-            Ok(DecodeProgress::Whole(message, waiting)) => {
-                running.step(*message);
-                self.process_ready(ctx);
-                if let Some(running) = self.core() {
-                    // raft-rs has processed the message.
-                    running.snapshot_receiver.read = None;
-                }
-                for waiting in waiting {
-                    waiting.send(()).ok();
-                }
-            }
-            Err(error) => self.handle_failure(ctx, StartError::Ended(error)),
-        }
     }
 }
 

@@ -3,7 +3,6 @@
 
 use std::{cell::Cell, collections::VecDeque, mem};
 
-use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 use bytes::Bytes;
 use prost::{
     Message,
@@ -12,7 +11,7 @@ use prost::{
 use protocol::wire::{ClusterSnapshot, snapshot};
 use raft::eraftpb::{Snapshot, SnapshotMetadata};
 
-use crate::{raft::RaftNode, store::View};
+use crate::store::View;
 
 /// The number of bytes that are encoded before other actors run.
 const ENCODED_BYTES: usize = 64 << 10;
@@ -45,7 +44,7 @@ pub(in crate::raft) struct SnapshotSender {
     outdated: Cell<bool>,
     idle_ticks: u32,
     /// Whether the next slice is scheduled, even if the snapshot was dropped since.
-    is_scheduled: bool,
+    pub(in crate::raft) is_scheduled: bool,
 }
 
 #[derive(Default)]
@@ -148,33 +147,6 @@ impl SnapshotSender {
     /// Drops the snapshot, because this member does not lead.
     pub(in crate::raft) fn clear(&mut self) {
         *self = Self { is_scheduled: self.is_scheduled, ..Self::default() };
-    }
-}
-
-impl RaftNode {
-    /// Starts to encode a snapshot if a member waits for one.
-    pub(in crate::raft) fn start_sending(&mut self, ctx: &mut Context<Self>) {
-        let view = self.dependencies.published.view();
-        let Some(running) = self.core() else { return };
-        let processed = running.store_events.queued_index();
-        let storage = running.node.mut_store();
-        if storage.start_snapshot(&view, processed)
-            && !mem::replace(&mut storage.snapshot_sender.is_scheduled, true)
-        {
-            self.schedule_encode(ctx);
-        }
-    }
-
-    fn schedule_encode(&self, ctx: &mut Context<Self>) {
-        let turn = tokio::task::yield_now().into_actor(self);
-        ctx.spawn(turn.map(|(), peer, ctx| {
-            let Some(running) = peer.core() else { return };
-            let sender = &mut running.node.mut_store().snapshot_sender;
-            sender.is_scheduled = sender.advance();
-            if sender.is_scheduled {
-                peer.schedule_encode(ctx);
-            }
-        }));
     }
 }
 

@@ -10,7 +10,7 @@ use raft::{
     eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot, SnapshotMetadata},
 };
 
-use super::{logic::MembershipChange, membership::Membership};
+use super::{log_id::LogId, logic::MembershipChange, membership::Membership};
 use crate::{raft::snapshot::sender::SnapshotSender, store::View};
 
 /// The entries after the last compaction, and the raft state that is kept with them.
@@ -51,12 +51,6 @@ impl RemovalEntry {
             | MembershipChange::UpdateAddress(_) => None,
         }
     }
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct LogId {
-    pub(super) index: u64,
-    pub(super) term: u64,
 }
 
 impl EntryStorage {

@@ -13,10 +13,10 @@ use crate::{
     corruption::corruption,
     log::{Entry, EntryKind, Recovered},
     raft::{
-        logic::{MembershipChange, force_new_cluster_entries},
-        membership::Membership,
+        log_id::LogId,
+        logic::MembershipChange,
+        membership::{Membership, force_new_cluster::force_new_cluster_entries},
         snapshot::receiver::{DecodeProgress, SnapshotReceiver},
-        storage::LogId,
     },
 };
 

@@ -22,8 +22,8 @@ use crate::{
     },
     raft::{
         AddMember, Error, GetStatus, MemberRemoved, ProcessMessage, Status, TICK,
-        logic::{MembershipChange, force_new_cluster_entries},
-        membership::Membership,
+        logic::MembershipChange,
+        membership::{Membership, force_new_cluster::force_new_cluster_entries},
     },
 };
 

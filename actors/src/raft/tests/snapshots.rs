@@ -12,12 +12,13 @@ use super::{
 };
 use crate::{
     raft::{
-        AddMember, ProcessMessage, logic,
+        AddMember, ProcessMessage,
+        log_id::LogId,
+        logic,
         snapshot::{
             receiver::{DecodeProgress, SnapshotReceiver},
             sender::SnapshotSender,
         },
-        storage::LogId,
     },
     store::{Transaction, View},
 };

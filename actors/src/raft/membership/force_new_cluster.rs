@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use protocol::wire::RaftMember;
 use raft::eraftpb::ConfState;
 
-use super::MembershipChange;
+use super::Membership;
 use crate::{
     log::{Append, Entry, EntryKind, HardState, Recovered},
-    raft::membership::Membership,
+    raft::logic::MembershipChange,
 };
 
 /// The voters, learners and members after an entry, as raft-rs will count them.
