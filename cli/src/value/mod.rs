@@ -19,7 +19,7 @@ mod tests;
 
 pub(crate) use amount::{memory_bytes, nano_cpus, swap_bytes};
 pub(crate) use constraint::{constraints, platform, preference};
-pub(crate) use duration::duration;
+pub(crate) use duration::{duration, span};
 pub(crate) use env_file::env_files;
 pub(crate) use list::{
     List, arguments, file_systems, labels, network_options, node_labels, options, pairs, records,
@@ -32,6 +32,8 @@ pub(crate) use reference::{Authority, Reference, reference};
 pub(crate) use registry::registry_auth;
 pub(crate) use resource::{generic_resources, ulimit};
 pub(crate) use security::{add_security_option, credential_spec};
+
+use crate::error::Error;
 
 /// Why the value of a flag is invalid.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -46,5 +48,11 @@ impl Invalid {
     /// The error for an unknown key in a record.
     fn key(key: &str, record: &str) -> Self {
         Self(format!("unexpected key '{key}' in '{record}'"))
+    }
+}
+
+impl From<Invalid> for Error {
+    fn from(invalid: Invalid) -> Self {
+        Self::usage(invalid.to_string())
     }
 }
