@@ -98,6 +98,12 @@ fn snapshot_contains_the_membership_at_its_index() {
     hold(ClusterSetup::Members, 387_828_769_640);
 }
 
+/// Found by this seed: after a crash, only a learner knew that one of two voters was removed.
+#[test]
+fn learner_does_not_stop_a_removed_member_whose_vote_is_needed() {
+    hold(ClusterSetup::Swarm, 358_338_065_335);
+}
+
 #[test]
 fn same_seed_gives_the_same_run() {
     let twice = [7, 7].map(|seed| run(seed, Duration::from_secs(20)));

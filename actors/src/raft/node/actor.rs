@@ -288,7 +288,8 @@ impl Handler<ProcessMessage> for RaftNode {
         let Some(running) = self.core() else { return Response::reply(Ok(())) };
         if running.node.store().membership().is_removed(message.from()) {
             // Its vote may still be needed while a crash could make this member forget the removal.
-            let needed = running.must_persist_removal();
+            // A learner may be the only member that knows of the removal, and cannot campaign.
+            let needed = running.must_persist_removal() || !running.node.raft.promotable();
             return Response::reply(if needed { Ok(()) } else { Err(MemberRemoved) });
         }
         if running.ignores_sender(message.from()) {

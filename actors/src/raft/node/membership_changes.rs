@@ -114,7 +114,7 @@ impl RaftNode {
     }
 
     /// Sends a message to every known member if this one cannot campaign and has had no leader for
-    /// an election timeout. A member that knows of its removal answers `MemberRemoved`.
+    /// an election timeout. A voter that knows of its removal answers `MemberRemoved`.
     pub(in crate::raft) fn probe_members(&mut self) {
         let (transport, timeout) =
             (self.dependencies.transport.clone(), self.config.election_ticks.end);

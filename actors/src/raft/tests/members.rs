@@ -7,6 +7,7 @@ use std::{
 
 use protocol::{
     objects::{Cluster, Node},
+    raftpb::Message,
     wire::{self, NodeRole, NodeSpec, RaftMember},
 };
 use tokio::time::{sleep, timeout};
@@ -19,7 +20,7 @@ use crate::{
     log::simulated::Crash,
     raft::{
         AddMember, Error, GetStatus, MemberAdded, MemberRemoval, MemberRemoved, MembershipError,
-        RemoveMember, Status, TransferLeadership,
+        ProcessMessage, RemoveMember, Status, TransferLeadership,
         logic::{GroupProgress, MembershipChange, RemovalStep, new_member_id},
         membership::{Membership, queue::MembershipQueue},
     },
@@ -230,7 +231,7 @@ fn new_member_is_a_learner_and_then_a_voter() {
 }
 
 #[test]
-fn node_with_desired_role_worker_can_neither_join_nor_vote() {
+fn node_with_desired_role_worker_can_neither_join_nor_vote_nor_stop_a_removed_member() {
     run(async || {
         let (network, machines, leader) = three(39).await;
         let store = machines[leader].store();
@@ -255,6 +256,15 @@ fn node_with_desired_role_worker_can_neither_join_nor_vote() {
         let about = status(&machines[leader]).await;
         assert_eq!((about.voters.len(), about.learners), (3, vec![joined.raft_id]));
         assert_eq!(status(&learner).await.applied, about.applied, "it has caught up");
+        // The voters may have forgotten the commit of a removal, and need the removed member.
+        let gone = machines[(leader + 1) % 3].config.member.raft_id;
+        assert_eq!(remove(&machines[leader], gone).await, Ok(MemberRemoval::Removed));
+        sleep(SECOND).await;
+        assert_eq!(status(&learner).await.removed, [gone]);
+        for (machine, answer) in [(&learner, Ok(())), (&machines[leader], Err(MemberRemoved))] {
+            let message = ProcessMessage(Message { from: Some(gone), ..Message::default() });
+            assert_eq!(machine.peer().send(message).await, Ok(answer));
+        }
     });
 }
 
