@@ -437,8 +437,12 @@ fn headers(arrival: &IncomingCall, subject: Option<Subject>) -> Result<HeaderMap
         (REMOTE_ADDRESS, &address),
         (REDIRECT, &address),
     ] {
-        let value = HeaderValue::from_str(value)
-            .map_err(|_| Status::permission_denied("cannot forward the call: the subject of the client certificate contains invalid characters"))?;
+        let value = HeaderValue::from_str(value).map_err(|_| {
+            Status::permission_denied(
+                "cannot forward the call: the subject of the client certificate contains invalid \
+                 characters",
+            )
+        })?;
         headers.insert(HeaderName::from_static(key), value);
     }
     Ok(headers)

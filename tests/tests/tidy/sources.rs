@@ -120,7 +120,8 @@ fn sources_contain_no_open_work() {
 fn logic_is_pure() {
     let banned = ["actix", "tokio", "async ", ".await", "now()", "thread_rng"];
     let impure = complaints(&sources(), |source| {
-        let logic = source.path.contains("/logic/") || source.path.ends_with("/logic.rs");
+        let pure = ["/logic/", "/logic.rs", "raft/membership/force_new_cluster.rs"];
+        let logic = pure.iter().any(|part| source.path.contains(part));
         if !logic || source.path.ends_with("tests.rs") {
             return Vec::new();
         }
