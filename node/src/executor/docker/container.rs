@@ -106,7 +106,10 @@ impl TaskContainer {
         loop {
             match self.follow(false).await {
                 Err(ExecutorError::Temporary(_)) => self.node.await_engine().await,
-                result => return result,
+                result => {
+                    self.delete_files();
+                    return result;
+                }
             }
         }
     }
@@ -120,7 +123,21 @@ impl TaskContainer {
             // The task's status contains the exit code.
             self.look().await.map(drop)
         };
-        self.node.persist(stop).await.map_err(|error| ExecutorError::Temporary(error.to_string()))
+        let stopped = self.node.persist(stop).await;
+        stopped.map_err(|error| ExecutorError::Temporary(error.to_string()))?;
+        self.delete_files();
+        Ok(())
+    }
+
+    /// Deletes the secrets and configs if the result of a step ends the task.
+    pub(super) fn end_failed(
+        &self,
+        result: Result<(), ExecutorError>,
+    ) -> Result<(), ExecutorError> {
+        if matches!(result, Err(ExecutorError::Failed(_) | ExecutorError::Exit { .. })) {
+            self.delete_files();
+        }
+        result
     }
 
     /// Removes the container and what only it has used. Named volumes stay.
@@ -171,6 +188,14 @@ impl TaskContainer {
         let payloads = TaskPayloads { task: &self.task, node, payloads: &self.payloads };
         let folder = &self.node.config.payload_folder;
         payloads.write(folder, FolderAccess::Daemon, &plan.payloads)
+    }
+
+    /// Deletes the secrets and configs of a task that has ended. `remove` repeats it.
+    fn delete_files(&self) {
+        let task_id = &self.task.id;
+        if let Err(error) = payload_files::remove(&self.node.config.payload_folder, task_id) {
+            tracing::warn!(task_id, %error, "deletion of secrets and configs failed");
+        }
     }
 
     /// Looks at the container. Finds it by its labels the first time, since its name may be that of

@@ -163,12 +163,12 @@ impl Controller for DockerController {
 
     fn prepare(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let container = self.0.clone();
-        Box::pin(async move { container.prepare().await })
+        Box::pin(async move { container.end_failed(container.prepare().await) })
     }
 
     fn start(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let container = self.0.clone();
-        Box::pin(async move { container.start().await })
+        Box::pin(async move { container.end_failed(container.start().await) })
     }
 
     fn wait(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {

@@ -172,6 +172,33 @@ fn secrets_are_kept_in_a_private_folder_in_memory() {
 }
 
 #[test]
+fn files_are_deleted_however_a_task_ends() {
+    for end in ["create", "start", "exit 0", "exit 3", "shutdown"] {
+        run_node(async |node: DockerNode| {
+            assign(&node.payloads, "", None);
+            let controller = node.controller(&task_with_payloads());
+            let folder = node.config.payload_folder.join("t");
+            // Only the first two ends name a call.
+            node.fake.fail_next(&format!("/{end}?name"), 400, "refused");
+            node.fake.fail_next(&format!("{NAME}/{end}"), 400, "refused");
+            let life = async {
+                controller.prepare().await?;
+                assert!(folder.exists(), "{end}");
+                controller.start().await?;
+                assert!(folder.exists(), "{end}");
+                let Some(code) = end.strip_prefix("exit ") else {
+                    return controller.shutdown().await;
+                };
+                node.fake.exit(NAME, code.parse().unwrap());
+                controller.wait().await
+            };
+            assert_eq!(life.await.is_ok(), ["exit 0", "shutdown"].contains(&end), "{end}");
+            assert!(!folder.exists(), "{end}");
+        });
+    }
+}
+
+#[test]
 fn secrets_do_not_outlive_their_task_if_its_container_does() {
     run_node(async |node: DockerNode| {
         assign(&node.payloads, "", None);
