@@ -179,7 +179,8 @@ impl TaskContainer {
     /// Returns how to create the container. Only creation and start need it, because an earlier
     /// daemon may have started a container that this one would refuse.
     async fn plan(&self) -> Result<ContainerPlan, ExecutorError> {
-        let plan = container_plan(&self.task, &self.node.description().await?);
+        let node = self.node.description().await?;
+        let plan = container_plan(&self.task, &node, self.node.engine.version().await?);
         plan.map_err(|error| ExecutorError::Failed(error.to_string()))
     }
 

@@ -1,8 +1,14 @@
 //! The connection to the Docker engine: its address, the API version, and why a call fails.
 
 use std::{
-    cell::RefCell, error::Error as StdError, fmt, iter::successors, path::PathBuf, pin::pin,
-    str::FromStr, time::Duration,
+    cell::{Cell, RefCell},
+    error::Error as StdError,
+    fmt,
+    iter::successors,
+    path::PathBuf,
+    pin::pin,
+    str::FromStr,
+    time::Duration,
 };
 
 use actors::agent::port::ExecutorError;
@@ -106,6 +112,8 @@ impl From<EngineError> for ExecutorError {
 pub(super) struct Engine {
     address: EngineAddress,
     client: RefCell<Option<Docker>>,
+    /// The API version of the last client.
+    version: Cell<ClientVersion>,
     beginning: Semaphore,
 }
 
@@ -113,7 +121,8 @@ impl Engine {
     /// Connects to nothing yet.
     pub(super) fn new(address: EngineAddress) -> Self {
         let beginning = Semaphore::new(BEGINNING_CALLS_MAX);
-        Self { address, client: RefCell::default(), beginning }
+        let version = Cell::new(*API_DEFAULT_VERSION);
+        Self { address, client: RefCell::default(), version, beginning }
     }
 
     pub(super) fn address(&self) -> &EngineAddress {
@@ -195,7 +204,13 @@ impl Engine {
         let version = if highest < ours { highest } else { ours };
         let docker = self.connect(format!("/v{version}")).map_err(failed)?;
         *self.client.borrow_mut() = Some(docker.clone());
+        self.version.set(version);
         Ok(docker)
+    }
+
+    /// Returns the highest API version that both sides speak.
+    pub(super) async fn version(&self) -> Result<ClientVersion, EngineError> {
+        self.client().await.map(|_| self.version.get())
     }
 
     /// Creates a client whose paths begin with `prefix`. Only checks that a socket exists.

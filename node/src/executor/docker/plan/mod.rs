@@ -1,5 +1,6 @@
 //! Translates a task into what the Engine API needs for its container, without access to an engine.
 
+mod api_version;
 mod health_check;
 mod mounts;
 mod networks;
@@ -13,9 +14,12 @@ mod unsupported_container;
 
 use std::collections::BTreeMap;
 
-use bollard::models::{
-    ContainerCreateBody, EndpointSettings, HostConfig, HostConfigIsolationEnum,
-    HostConfigLogConfig, NetworkCreateRequest, NetworkingConfig, VolumeCreateRequest,
+use bollard::{
+    ClientVersion,
+    models::{
+        ContainerCreateBody, EndpointSettings, HostConfig, HostConfigIsolationEnum,
+        HostConfigLogConfig, NetworkCreateRequest, NetworkingConfig, VolumeCreateRequest,
+    },
 };
 use protocol::{
     image::is_host,
@@ -24,6 +28,7 @@ use protocol::{
 };
 
 use self::{
+    api_version::check_mounts,
     health_check::health_check,
     mounts::{mounts, volumes},
     networks::container_networks,
@@ -68,10 +73,12 @@ pub(super) struct ContainerPlan {
     pub(super) grace_period_seconds: i32,
 }
 
-/// Returns how to run a task as a container of the described node.
+/// Returns how to run a task as a container of the described node, whose engine speaks this
+/// version of the API.
 pub(super) fn container_plan(
     task: &wire::Task,
     node: &wire::NodeDescription,
+    version: ClientVersion,
 ) -> Result<ContainerPlan, UnsupportedContainer> {
     let spec = task.spec.as_ref().ok_or(UnsupportedContainer::Runtime)?;
     let Some(Runtime::Container(container)) = &spec.runtime else {
@@ -82,6 +89,8 @@ pub(super) fn container_plan(
     }
     let context = Context::of_task(task, node);
     let container = expand_container(container, &context)?;
+    let mounts = mounts(&container.mounts)?;
+    check_mounts(&mounts, version)?;
     let mut networks = container_networks(task)?;
     let first = networks.mode.as_ref().and_then(|mode| networks.endpoints.remove_entry(mode));
     let grace_period = container.stop_grace_period.as_ref().map_or(GRACE_PERIOD_MS, milliseconds);
@@ -91,7 +100,7 @@ pub(super) fn container_plan(
         // The engine uses it when the machine shuts down.
         stop_timeout: Some(grace_period_seconds.into()),
         host_config: Some(HostConfig {
-            mounts: list(mounts(&container.mounts)?),
+            mounts: list(mounts),
             security_opt: list(security_options(container.privileges.as_ref())?),
             network_mode: networks.mode,
             ..host_config(task, &container, node)

@@ -4,7 +4,7 @@ use protocol::template::InvalidSpec;
 
 use crate::executor::payloads::InvalidOwner;
 
-/// Why no engine can run a task for this executor.
+/// Why the engine cannot run a task for this executor.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub(in crate::executor::docker) enum UnsupportedContainer {
     #[error("exec: unsupported runtime")]
@@ -23,6 +23,11 @@ pub(in crate::executor::docker) enum UnsupportedContainer {
     ClusterVolume(String),
     #[error("the mount at {0} has a type that this node does not know")]
     MountType(String),
+    #[error(
+        "the mount at {target} needs Docker Engine {release} (API {needed}) for {option}, and this \
+         node has API {found}: upgrade its engine or remove the option"
+    )]
+    OldEngine { target: String, option: &'static str, release: u8, needed: String, found: String },
     #[error(
         "a plain container cannot have a credential spec: \
          use Docker Engines as workers for this service (docs/docker.md)"

@@ -113,6 +113,39 @@ fn tmpfs_is_a_mount_with_its_options() {
 }
 
 #[test]
+fn mount_is_refused_if_the_engine_would_ignore_an_option() {
+    let bind = |change: fn(&mut BindOptions)| {
+        let mut mount = mount(Type::Bind, "/s");
+        change(mount.bind_options.get_or_insert_default());
+        mount
+    };
+    let tmpfs = |options: &str| Mount {
+        tmpfs_options: Some(TmpfsOptions { options: options.into(), ..Default::default() }),
+        ..mount(Type::Tmpfs, "")
+    };
+    let volume_options = Some(VolumeOptions { subpath: "p".into(), ..Default::default() });
+    let part = Mount { volume_options, ..mount(Type::Volume, "data") };
+    let refusal = |mount: &Mount, minor_version| {
+        let task = task(wire::ContainerSpec { mounts: vec![mount.clone()], ..plain() });
+        let version = ClientVersion { major_version: 1, minor_version };
+        container_plan(&task, &node(), version).err().map(|error| error.to_string())
+    };
+    for (mount, first, needed) in [
+        (bind(|bind| bind.createmountpoint = true), 42, "23 (API 1.42) for bind-create-src"),
+        (bind(|bind| bind.readonlyforcerecursive = true), 44, "25 (API 1.44) for bind-recursive"),
+        (part, 45, "26 (API 1.45) for volume-subpath"),
+        (tmpfs("exec"), 46, "27 (API 1.46) for tmpfs options"),
+    ] {
+        let refused = refusal(&mount, first - 1).expect(needed);
+        assert!(refused.contains(&format!("/t needs Docker Engine {needed}")), "{refused}");
+        assert_eq!(refusal(&mount, first), None);
+    }
+    for mount in [bind(|bind| bind.readonlynonrecursive = true), tmpfs("noexec")] {
+        assert_eq!(refusal(&mount, 41), None, "{mount:?}");
+    }
+}
+
+#[test]
 fn named_pipes_are_passed_on_and_cluster_volumes_refused() {
     check_mount(mount(Type::Npipe, "s"), json!({ "Type": "npipe", "Source": "s", "Target": "/t" }));
     let refused = |mount| refusal(&task(wire::ContainerSpec { mounts: vec![mount], ..plain() }));
