@@ -65,6 +65,7 @@ fn described_plugins(info: &SystemInfo, installed: Vec<Plugin>) -> Vec<wire::Plu
     built_in.volume.iter().flatten().for_each(|name| insert("Volume", name));
     built_in.network.iter().flatten().for_each(|name| insert("Network", name));
     built_in.authorization.iter().flatten().for_each(|name| insert("Authorization", name));
+    built_in.log.iter().flatten().for_each(|name| insert("Log", name));
     for plugin in installed.into_iter().filter(|plugin| plugin.enabled) {
         // For example `docker.volumedriver/1.0`.
         let interfaces = plugin.config.interface.types.iter();
@@ -72,6 +73,7 @@ fn described_plugins(info: &SystemInfo, installed: Vec<Plugin>) -> Vec<wire::Plu
             match interface.split('/').next().unwrap_or_default() {
                 "volumedriver" => insert("Volume", &plugin.name),
                 "networkdriver" => insert("Network", &plugin.name),
+                "logdriver" => insert("Log", &plugin.name),
                 other => insert(other, &plugin.name),
             }
         }
@@ -114,6 +116,7 @@ mod tests {
         assert_eq!(engine.labels, [("zone".to_owned(), "b=c".to_owned())].into());
         let plugins = engine.plugins.iter().map(|plugin| (&*plugin.r#type, &*plugin.name));
         let expected = [
+            ("Log", "json-file"),
             ("Network", "bridge"),
             ("Network", "host"),
             ("Runtime", "docker"),
@@ -149,11 +152,13 @@ mod tests {
         let installed = vec![
             plugin("nfs", true, &["docker.volumedriver/1.0", "other.thing/1.0"]),
             plugin("weave", true, &["docker.networkdriver/1.0", "docker.ipamdriver/1.0"]),
+            plugin("loki", true, &["docker.logdriver/1.0"]),
             plugin("off", false, &["docker.volumedriver/1.0"]),
         ];
         let found = described_plugins(&SystemInfo::default(), installed);
         let found = found.iter().map(|plugin| (&*plugin.r#type, &*plugin.name));
         let expected = [
+            ("Log", "loki"),
             ("Network", "weave"),
             ("Runtime", "docker"),
             ("Volume", "nfs"),
