@@ -68,7 +68,7 @@ async fn remove_unknown_containers(
     let unknown = containers(engine, own_labels(&config.node_id), |task| !is_known(task)).await?;
     // Concurrently, because each container may use its whole grace period.
     let removals = join_all(unknown.iter().map(|id| remove_container(engine, id))).await;
-    let unused = networks.remove_unused(engine, &config.node_id).await;
+    let unused = networks.remove_unused(engine, &config.node_id, &[]).await;
     removals.into_iter().chain([unused]).collect::<Result<(), _>>()?;
     recorded.iter().filter(|task| !is_known(task)).try_for_each(|task| records.remove(task))
 }

@@ -66,7 +66,7 @@ impl TaskContainer {
             return Err(ExecutorError::AlreadyPrepared);
         }
         let plan = self.plan().await?;
-        let NodeEngine { engine, images, networks, records, .. } = &*self.node;
+        let NodeEngine { config, engine, images, networks, records, .. } = &*self.node;
         images.ensure(&plan.image, &plan.registry_auth).await?;
         self.write_files(&plan).await?;
         records.insert(&self.task.id)?;
@@ -74,7 +74,7 @@ impl TaskContainer {
             let create = |docker: Docker| async move { docker.create_volume(volume).await };
             engine.call(CHANGE_TIMEOUT, create).await?;
         }
-        let networks = networks.ensure(engine, &plan.networks).await?;
+        let networks = networks.ensure(engine, &config.node_id, &plan.networks).await?;
         match self.create(&plan, networks).await {
             Err(error) if error.is_conflict() => self.explain_conflict(&plan.name, &error).await,
             created => Ok(created?),
@@ -149,11 +149,13 @@ impl TaskContainer {
         // First, because the engine may need long. A container that still runs keeps its mounts.
         let files = payload_files::remove(&config.payload_folder, &self.task.id);
         if records.contains(&self.task.id) {
+            let attached = self.task.networks.iter().filter_map(|one| one.network.as_ref());
+            let left: Vec<_> = attached.map(|network| network.id.as_str()).collect();
             let remove = async || {
                 for id in containers_of_task(&self.node, &self.task.id).await? {
                     remove_container(engine, &id).await?;
                 }
-                networks.remove_unused(engine, &config.node_id).await
+                networks.remove_unused(engine, &config.node_id, &left).await
             };
             self.node.persist(remove).await?;
             records.remove(&self.task.id)?;
@@ -241,13 +243,10 @@ impl TaskContainer {
     }
 
     /// Connects a container that has yet to start to the networks after its first one. It has not
-    /// used them before, so they may have been removed. Repetitions change nothing.
-    async fn join_networks(&self, id: &str, plan: &ContainerPlan) -> Result<(), EngineError> {
-        if plan.further_endpoints.is_empty() {
-            return Ok(());
-        }
-        let NodeEngine { engine, networks, .. } = &*self.node;
-        let _guard = networks.ensure(engine, &plan.networks).await?;
+    /// used any before, so they may have been removed or replaced. Repetitions change nothing.
+    async fn join_networks(&self, id: &str, plan: &ContainerPlan) -> Result<(), ExecutorError> {
+        let NodeEngine { config, engine, networks, .. } = &*self.node;
+        let _guard = networks.ensure(engine, &config.node_id, &plan.networks).await?;
         for (network, endpoint) in &plan.further_endpoints {
             let endpoint_config = Some(endpoint.clone());
             let request = NetworkConnectRequest { container: id.to_owned(), endpoint_config };

@@ -8,6 +8,7 @@ mod engine;
 mod events;
 mod images;
 mod logs;
+mod network_step;
 mod networks;
 mod observed_container;
 mod plan;

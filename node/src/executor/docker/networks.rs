@@ -2,19 +2,23 @@
 
 use std::sync::Arc;
 
+use actors::agent::port::ExecutorError;
 use bollard::{
     Docker,
-    models::NetworkCreateRequest,
-    query_parameters::{ListContainersOptions, ListNetworksOptions},
+    models::{Network, NetworkCreateRequest},
+    query_parameters::ListContainersOptions,
 };
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
 use super::{
     CALL_TIMEOUT,
-    cleanup::own_labels,
     engine::{Engine, EngineError},
+    network_step::{NetworkStep, id_in_cluster, is_created_by, network_step},
     read,
 };
+
+/// How many steps may lead to one network before its task reports that it waits.
+const STEPS_MAX: usize = 5;
 
 /// Keeps the networks of a container until the container exists.
 pub(super) type NetworkGuard = OwnedRwLockReadGuard<()>;
@@ -28,70 +32,118 @@ pub(super) struct NodeNetworks {
 }
 
 impl NodeNetworks {
-    /// Creates those networks that do not exist.
+    /// Creates those networks that do not exist. Fails if a network of somebody else has the name
+    /// of one.
     pub(super) async fn ensure(
         &self,
         engine: &Engine,
+        node_id: &str,
         wanted: &[NetworkCreateRequest],
-    ) -> Result<Option<NetworkGuard>, EngineError> {
+    ) -> Result<Option<NetworkGuard>, ExecutorError> {
         if wanted.is_empty() {
             return Ok(None);
         }
         let shared = self.lock.clone().read_owned().await;
-        if missing(engine, wanted).await?.is_empty() {
+        let present = list(engine).await?;
+        if wanted.iter().all(|one| network_step(one, &present, node_id) == NetworkStep::Join) {
             return Ok(Some(shared));
         }
         drop(shared);
         let exclusive = self.lock.clone().write_owned().await;
-        for network in missing(engine, wanted).await? {
-            let create = |docker: Docker| async move { docker.create_network(network).await };
-            match engine.call(CALL_TIMEOUT, create).await {
-                // Another daemon on this machine was faster.
-                Err(error) if error.is_conflict() => {}
-                created => drop(created?),
-            }
+        for network in wanted {
+            provide(engine, node_id, network).await?;
         }
         Ok(Some(exclusive.downgrade()))
     }
 
     /// Removes the networks of a node that no container uses, not even one that has yet to start.
+    /// Those that have one of the IDs `left` in the cluster may also be of another node, which
+    /// shares the engine and could not remove them.
     pub(super) async fn remove_unused(
         &self,
         engine: &Engine,
         node_id: &str,
+        left: &[&str],
     ) -> Result<(), EngineError> {
-        if unused(engine, node_id).await?.is_empty() {
+        if unused(engine, node_id, left).await?.is_empty() {
             return Ok(());
         }
         let _exclusive = self.lock.write().await;
-        for network in unused(engine, node_id).await? {
-            let name = network.clone();
-            let remove = |docker: Docker| async move { docker.remove_network(&name).await };
-            match engine.call(CALL_TIMEOUT, remove).await {
-                // The next removal of a container tries again.
-                Err(EngineError::Refused { message, .. }) => {
-                    tracing::debug!(network, error = message, "network not removed");
-                }
-                removed => removed?,
-            }
+        for id in unused(engine, node_id, left).await? {
+            // If the engine refuses, the next removal of a container tries again.
+            remove(engine, &id).await?;
         }
         Ok(())
     }
 }
 
-async fn missing(
+/// Makes sure that the wanted network is the only one with its name.
+async fn provide(
     engine: &Engine,
-    wanted: &[NetworkCreateRequest],
-) -> Result<Vec<NetworkCreateRequest>, EngineError> {
-    let present = names(engine, ListNetworksOptions::default()).await?;
-    Ok(wanted.iter().filter(|network| !present.contains(&network.name)).cloned().collect())
+    node_id: &str,
+    wanted: &NetworkCreateRequest,
+) -> Result<(), ExecutorError> {
+    let (name, mut refusal) = (&wanted.name, None);
+    for _ in 0..STEPS_MAX {
+        match network_step(wanted, &list(engine).await?, node_id) {
+            NetworkStep::Join => return Ok(()),
+            NetworkStep::Create => {
+                refusal.map_or(Ok(()), Err)?;
+                let create =
+                    |docker: Docker| async move { docker.create_network(wanted.clone()).await };
+                // Another daemon on this machine may have been faster.
+                refusal = engine.call(CALL_TIMEOUT, create).await.err();
+            }
+            NetworkStep::RemoveOne(ids) => {
+                if !remove_one(engine, &ids).await? {
+                    break;
+                }
+            }
+            NetworkStep::Refuse => {
+                return Err(ExecutorError::Failed(format!(
+                    "the engine has another network named {name}: remove it with \
+                     `docker network rm`, or give the network of the cluster another name"
+                )));
+            }
+        }
+    }
+    let text = format!("an earlier network named {name} is still in use on the engine");
+    Err(ExecutorError::Temporary(text))
 }
 
-async fn unused(engine: &Engine, node_id: &str) -> Result<Vec<String>, EngineError> {
-    let filters = [("label".to_owned(), own_labels(node_id))];
+/// Removes the first network that the engine gives up. Returns whether there was one.
+async fn remove_one(engine: &Engine, ids: &[String]) -> Result<bool, EngineError> {
+    for id in ids {
+        if remove(engine, id).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns whether the network is gone. The engine keeps one in which containers run.
+async fn remove(engine: &Engine, id: &str) -> Result<bool, EngineError> {
+    let remove = |docker: Docker| async move { docker.remove_network(id).await };
+    match engine.call(CALL_TIMEOUT, remove).await {
+        Err(error) if error.is_not_found() => Ok(true),
+        Err(EngineError::Refused { message, .. }) => {
+            tracing::debug!(network = id, error = message, "network not removed");
+            Ok(false)
+        }
+        removed => removed.map(|()| true),
+    }
+}
+
+/// Returns the IDs of the networks that `remove_unused` removes.
+async fn unused(engine: &Engine, node_id: &str, left: &[&str]) -> Result<Vec<String>, EngineError> {
+    let is_ours = |network: &Network| {
+        is_created_by(network, node_id)
+            || id_in_cluster(network).is_some_and(|id| left.contains(&id))
+    };
     let mut unused = Vec::new();
-    for network in names(engine, ListNetworksOptions { filters: Some(filters.into()) }).await? {
-        let filters = [("network".to_owned(), vec![network.clone()])];
+    for network in list(engine).await?.into_iter().filter(is_ours) {
+        // A container that has yet to start only knows the name.
+        let filters = [("network".to_owned(), network.name.into_iter().collect())];
         let options = ListContainersOptions {
             all: true,
             limit: Some(1),
@@ -100,14 +152,12 @@ async fn unused(engine: &Engine, node_id: &str) -> Result<Vec<String>, EngineErr
         };
         let list = |docker: Docker| async move { docker.list_containers(Some(options)).await };
         if read(engine, list).await?.is_empty() {
-            unused.push(network);
+            unused.extend(network.id);
         }
     }
     Ok(unused)
 }
 
-async fn names(engine: &Engine, options: ListNetworksOptions) -> Result<Vec<String>, EngineError> {
-    let list = |docker: Docker| async move { docker.list_networks(Some(options)).await };
-    let networks = read(engine, list).await?;
-    Ok(networks.into_iter().filter_map(|network| network.name).collect())
+async fn list(engine: &Engine) -> Result<Vec<Network>, EngineError> {
+    read(engine, |docker: Docker| async move { docker.list_networks(None).await }).await
 }

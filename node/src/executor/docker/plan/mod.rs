@@ -47,6 +47,8 @@ use crate::executor::{
 pub(super) const NODE_LABEL: &str = "com.docker.swarm.node.id";
 /// The label with the ID of the task of a container.
 pub(super) const TASK_LABEL: &str = "com.docker.swarm.task.id";
+/// The label with the ID that a network has in its cluster.
+pub(super) const NETWORK_LABEL: &str = "swarm.network.id";
 /// The label that tells the containers and networks of this executor from those of the engine's own
 /// swarm mode. Its value is [`OWNER`].
 pub(super) const OWNER_LABEL: &str = "swarm.executor";

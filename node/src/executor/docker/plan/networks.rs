@@ -7,7 +7,9 @@ use bollard::models::{
 };
 use protocol::wire::{self, network_spec::ConfigFrom};
 
-use super::{NODE_LABEL, OWNER, OWNER_LABEL, UnsupportedContainer, flag, list, map, text};
+use super::{
+    NETWORK_LABEL, NODE_LABEL, OWNER, OWNER_LABEL, UnsupportedContainer, flag, list, map, text,
+};
 
 /// The networks of a container.
 #[derive(Default)]
@@ -48,7 +50,7 @@ pub(super) fn container_networks(
         } else {
             // Engines refuse aliases in their predefined networks.
             endpoint.aliases = list(aliases(task, attachment));
-            networks.created.push(create_request(task, name, driver, &spec));
+            networks.created.push(create_request(task, &network.id, name, driver, &spec));
             name.clone()
         };
         networks.mode.get_or_insert_with(|| name.clone());
@@ -99,6 +101,7 @@ fn addresses(
 /// network, so its settings are those of the spec.
 fn create_request(
     task: &wire::Task,
+    id: &str,
     name: &str,
     driver: &str,
     spec: &wire::NetworkSpec,
@@ -119,6 +122,7 @@ fn create_request(
     let mut labels = spec.annotations.clone().unwrap_or_default().labels;
     labels.insert(OWNER_LABEL.to_owned(), OWNER.to_owned());
     labels.insert(NODE_LABEL.to_owned(), task.node_id.clone());
+    labels.insert(NETWORK_LABEL.to_owned(), id.to_owned());
     let driver = spec.driver_config.clone().unwrap_or_default();
     NetworkCreateRequest {
         enable_ipv6: flag(spec.ipv6_enabled),

@@ -215,7 +215,8 @@ fn connected_task(id: &str, networks: &[&str]) -> wire::Task {
             driver_config: Some(driver),
             ..Default::default()
         };
-        let network = wire::Network { spec: Some(spec), ..Default::default() };
+        let network =
+            wire::Network { id: format!("id of {name}"), spec: Some(spec), ..Default::default() };
         wire::NetworkAttachment { network: Some(network), ..Default::default() }
     };
     wire::Task { networks: networks.iter().map(attachment).collect(), ..task(id) }
@@ -247,5 +248,44 @@ fn containers_share_a_network_until_the_last_one_is_removed() {
         assert_eq!(node.count("DELETE /networks/"), 0, "b has yet to start");
         assert_eq!(b.remove().await, Ok(()));
         assert_eq!(node.count("DELETE /networks/backend"), 1);
+    });
+}
+
+#[test]
+fn last_node_in_a_network_removes_it() {
+    run_node(async |node: DockerNode| {
+        let record_folder = node.config.record_folder.with_extension("m");
+        let config = Config { node_id: "m".to_owned(), record_folder, ..node.config.clone() };
+        let task = wire::Task { node_id: "m".to_owned(), ..connected_task("b", &["backend"]) };
+        let last = DockerExecutor::new(config).controller(&task, &node.payloads).unwrap();
+        let first = started(&node, &connected_task("a", &["backend"])).await;
+        assert_eq!(last.prepare().await, Ok(()));
+        assert_eq!(first.remove().await, Ok(()));
+        assert_eq!(last.remove().await, Ok(()));
+        assert_eq!((node.count("POST /networks/create"), node.count("DELETE /networks/")), (1, 1));
+    });
+}
+
+#[test]
+fn new_network_waits_until_an_earlier_one_of_its_name_can_be_removed() {
+    run_node(async |node: DockerNode| {
+        started(&node, &connected_task("old", &["backend"])).await;
+        let mut task = connected_task("t", &["backend"]);
+        task.networks[0].network.as_mut().unwrap().id = "new".to_owned();
+        let controller = node.controller(&task);
+        node.fake.fail_next("DELETE /networks/", 403, "network has active endpoints");
+        let text = "an earlier network named backend is still in use on the engine";
+        assert_eq!(controller.prepare().await, Err(ExecutorError::Temporary(text.to_owned())));
+        assert_eq!(controller.prepare().await, Ok(()));
+        assert_eq!(node.count("POST /networks/create"), 2);
+    });
+}
+
+#[test]
+fn network_that_the_engine_refuses_fails_the_task() {
+    run_node(async |node: DockerNode| {
+        node.fake.fail_next("POST /networks/create", 403, "Pool overlaps");
+        let refused = node.controller(&connected_task("t", &["backend"])).prepare().await;
+        assert_eq!(refused, failed("Error response from daemon: Pool overlaps"));
     });
 }

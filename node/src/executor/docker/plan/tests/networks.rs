@@ -70,7 +70,12 @@ fn networks_of_a_node_are_created_with_the_settings_of_their_spec() {
                 "AuxiliaryAddresses": { "router": "10.1.0.2" },
             }],
         },
-        "Labels": { "l": "v", "swarm.executor": "swarmd", "com.docker.swarm.node.id": "n" },
+        "Labels": {
+            "l": "v",
+            "swarm.executor": "swarmd",
+            "swarm.network.id": "id of backend",
+            "com.docker.swarm.node.id": "n",
+        },
     }]);
     assert_eq!(created(&task), expected);
     check_task(&task, "/HostConfig/NetworkMode", json!("backend"));

@@ -72,7 +72,7 @@ impl State {
                 refused(409, &format!("network with name {name} already exists"))
             }
             ["POST", "networks", "create"] => {
-                self.networks.insert(name.to_owned(), body.clone());
+                self.networks.entry(name.to_owned()).or_insert(body.clone())["Id"] = name.into();
                 (201, json!({ "Id": name, "Warning": "" }))
             }
             ["POST", "networks", network, "connect"] => self.connect(network, body),

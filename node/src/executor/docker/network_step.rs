@@ -1,0 +1,120 @@
+//! Decides what the networks that an engine has mean for one that a container needs.
+
+use bollard::models::{ConfigReference, Network, NetworkCreateRequest};
+
+use super::plan::{NETWORK_LABEL, NODE_LABEL, OWNER, OWNER_LABEL};
+
+/// What has to happen before a container can join a network by its name.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum NetworkStep {
+    /// Nothing: the network with this name is the wanted one.
+    Join,
+    /// No network has the name.
+    Create,
+    /// One of the networks with these IDs must go: the first one in which no container runs.
+    RemoveOne(Vec<String>),
+    /// The name is that of a network of a user or of another cluster.
+    Refuse,
+}
+
+/// Returns the next step of the node with this ID.
+pub(super) fn network_step(
+    wanted: &NetworkCreateRequest,
+    present: &[Network],
+    node_id: &str,
+) -> NetworkStep {
+    let named = present.iter().filter(|network| network.name.as_ref() == Some(&wanted.name));
+    let (same, others): (Vec<_>, Vec<_>) = named.partition(|network| is_same(wanted, network));
+    let remove_one = |networks: &[&Network]| {
+        let mut ids: Vec<_> = networks.iter().filter_map(|network| network.id.clone()).collect();
+        // Daemons that share the engine select the same one.
+        ids.sort();
+        NetworkStep::RemoveOne(ids)
+    };
+    if others.iter().any(|network| !is_created_by(network, node_id)) {
+        return NetworkStep::Refuse;
+    }
+    match (same.len(), others.len()) {
+        (0, 0) => NetworkStep::Create,
+        (1, 0) => NetworkStep::Join,
+        // Engines before version 25 create one for each daemon that asks at the same time.
+        (_, 0) => remove_one(&same),
+        // The cluster has removed a network and created another one with its name.
+        (_, _) => remove_one(&others),
+    }
+}
+
+/// Whether the node with this ID has created a network.
+pub(super) fn is_created_by(network: &Network, node_id: &str) -> bool {
+    label(network, OWNER_LABEL) == Some(OWNER) && label(network, NODE_LABEL) == Some(node_id)
+}
+
+/// Returns the ID that a network has in its cluster, if a daemon has created it.
+pub(super) fn id_in_cluster(network: &Network) -> Option<&str> {
+    label(network, NETWORK_LABEL)
+}
+
+/// A network that copies the settings of another one has no labels of ours, so these count.
+fn is_same(wanted: &NetworkCreateRequest, network: &Network) -> bool {
+    let source = |from: &Option<ConfigReference>| from.clone().and_then(|from| from.network);
+    match wanted.labels.as_ref().and_then(|labels| labels.get(NETWORK_LABEL)) {
+        Some(id) => id_in_cluster(network) == Some(id.as_str()),
+        None => {
+            network.driver == wanted.driver
+                && source(&network.config_from) == source(&wanted.config_from)
+        }
+    }
+}
+
+fn label<'n>(network: &'n Network, name: &str) -> Option<&'n str> {
+    network.labels.as_ref()?.get(name).map(String::as_str)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::{NetworkStep::*, *};
+
+    /// The network `near` as the engine lists it after a node has created it.
+    fn created(id: &str, node: &str, id_in_cluster: &str) -> Value {
+        let labels = json!({ OWNER_LABEL: OWNER, NODE_LABEL: node, NETWORK_LABEL: id_in_cluster });
+        json!({ "Id": id, "Name": "near", "Labels": labels })
+    }
+
+    fn step(wanted: &Value, present: Value) -> NetworkStep {
+        let present: Vec<Network> = from_value(present).unwrap();
+        network_step(&from_value(wanted.clone()).unwrap(), &present, "n")
+    }
+
+    #[test]
+    fn network_is_known_by_its_id_in_the_cluster() {
+        let remove = |ids: &[&str]| RemoveOne(ids.iter().map(|id| (*id).to_owned()).collect());
+        let wanted = created("", "n", "new");
+        for (case, present, expected) in [
+            ("another name", json!([{ "Name": "far" }]), Create),
+            ("of this node", json!([created("a", "n", "new")]), Join),
+            ("of another node", json!([created("a", "m", "new")]), Join),
+            ("of a user", json!([{ "Name": "near" }]), Refuse),
+            ("of another cluster", json!([created("a", "m", "other")]), Refuse),
+            ("also of a user", json!([created("a", "n", "new"), { "Name": "near" }]), Refuse),
+            ("outdated", json!([created("a", "n", "old")]), remove(&["a"])),
+            (
+                "twice",
+                json!([created("b", "n", "new"), created("a", "m", "new")]),
+                remove(&["a", "b"]),
+            ),
+        ] {
+            assert_eq!(step(&wanted, present), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn network_without_labels_is_known_by_its_driver_and_the_source_of_its_settings() {
+        let copy = |driver: &str, source: &str| json!({ "Name": "near", "Driver": driver, "ConfigFrom": { "Network": source } });
+        let wanted = copy("macvlan", "settings");
+        assert_eq!(step(&wanted, json!([wanted])), Join);
+        assert_eq!(step(&wanted, json!([copy("bridge", "settings")])), Refuse);
+        assert_eq!(step(&wanted, json!([copy("macvlan", "")])), Refuse);
+    }
+}
