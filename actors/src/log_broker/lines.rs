@@ -19,7 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::{
     Error,
-    logic::{ReceivedLines, ResumeTime},
+    logic::{AgentWarnings, ReceivedLines, ResumeTime, node_warnings},
 };
 use crate::{environment::Clock, store::Store};
 
@@ -36,7 +36,7 @@ const MESSAGES_MAX: usize = (BUFFER_BYTES / MESSAGE_BYTES_MIN) as usize;
 struct BufferedLines {
     /// The call of the agent that has sent them.
     call: u64,
-    messages: Vec<wire::LogMessage>,
+    message: wire::SubscribeLogsMessage,
     /// Their share of the buffer, released when they are sent to the client.
     _held: OwnedSemaphorePermit,
 }
@@ -67,13 +67,12 @@ impl ClientBuffer {
     }
 
     /// Waits for room.
-    async fn add(&self, call: u64, messages: Vec<wire::LogMessage>) -> Result<(), Error> {
-        let bytes: usize = messages.iter().map(Message::encoded_len).sum();
-        let bytes = u32::try_from(bytes).unwrap_or(BUFFER_BYTES);
+    async fn add(&self, call: u64, message: wire::SubscribeLogsMessage) -> Result<(), Error> {
+        let bytes = u32::try_from(message.encoded_len()).unwrap_or(BUFFER_BYTES);
         let bytes = bytes.clamp(MESSAGE_BYTES_MIN, BUFFER_BYTES);
         let held = self.room.clone().acquire_many_owned(bytes).await;
         let held = held.map_err(|_| Error::UnknownSubscription)?;
-        let added = self.lines.send(BufferedLines { call, messages, _held: held }).await;
+        let added = self.lines.send(BufferedLines { call, message, _held: held }).await;
         added.map_err(|_| Error::UnknownSubscription)
     }
 }
@@ -86,18 +85,24 @@ pub(super) struct ClientLines {
     ending: oneshot::Receiver<Result<(), Error>>,
     outcome: Option<Result<(), Error>>,
     received: ReceivedLines,
+    /// The warnings for the end. A client that follows has none, and gets each at once.
+    warnings: Option<AgentWarnings>,
     store: Store,
 }
 
 impl ClientLines {
     /// Opens the way to a client. The sender ends the subscription.
-    pub(super) fn new(store: Store) -> (ClientBuffer, oneshot::Sender<Result<(), Error>>, Self) {
+    pub(super) fn new(
+        store: Store,
+        follows: bool,
+    ) -> (ClientBuffer, oneshot::Sender<Result<(), Error>>, Self) {
         let (sender, lines) = mpsc::channel(MESSAGES_MAX);
         let (end, ending) = oneshot::channel();
         let room = Arc::new(Semaphore::new(BUFFER_BYTES as usize));
         let buffer = ClientBuffer { lines: sender, room, taken: Arc::default() };
         let (taken, received) = (buffer.taken.clone(), ReceivedLines::default());
-        (buffer, end, Self { lines, taken, ending, outcome: None, received, store })
+        let warnings = (!follows).then(AgentWarnings::default);
+        (buffer, end, Self { lines, taken, ending, outcome: None, received, warnings, store })
     }
 
     /// Returns the messages for the client, and the error if lines are missing.
@@ -116,16 +121,20 @@ impl ClientLines {
     }
 
     async fn next(&mut self) -> Result<Option<wire::SubscribeLogsMessage>, Error> {
-        while let Some(BufferedLines { call, mut messages, .. }) = self.receive().await {
+        while let Some(BufferedLines { call, mut message, .. }) = self.receive().await {
             self.taken.fetch_add(1, Ordering::Relaxed);
-            messages.retain(|line| self.received.add(call, line));
+            message.messages.retain(|line| self.received.add(call, line));
             let view = self.store.view();
             self.received.prune(|task| view.task(task).is_some());
-            if !messages.is_empty() {
-                return Ok(Some(wire::SubscribeLogsMessage { messages }));
+            if let Some(kept) = &mut self.warnings {
+                message.warnings.drain(..).for_each(|warning| kept.add(warning));
+            }
+            if !message.messages.is_empty() || !message.warnings.is_empty() {
+                return Ok(Some(message));
             }
         }
-        self.outcome.take().unwrap_or(Ok(())).map(|()| None)
+        let outcome = self.outcome.take().unwrap_or(Ok(()));
+        self.warnings.take().unwrap_or_default().add_to(outcome).map(|()| None)
     }
 
     /// Waits for lines. Returns none after the last ones of a subscription that has ended.
@@ -167,7 +176,7 @@ impl LogPublisher {
         message: wire::PublishLogsMessage,
         waited: Duration,
     ) -> Result<(), Error> {
-        let wire::PublishLogsMessage { subscription_id, messages, .. } = message;
+        let wire::PublishLogsMessage { subscription_id, messages, warnings, .. } = message;
         if subscription_id.is_empty() {
             return Err(Error::NoSubscriptionId);
         }
@@ -182,9 +191,15 @@ impl LogPublisher {
             }
         }
         let seconds = |line: &wire::LogMessage| line.timestamp.map_or(0, |time| time.seconds);
-        let Some(oldest) = messages.iter().map(seconds).min() else { return Ok(()) };
-        self.client.add(self.call, messages).await?;
-        self.resume.record(oldest, waited, self.clock.now().seconds);
+        let oldest = messages.iter().map(seconds).min();
+        if oldest.is_none() && warnings.is_empty() {
+            return Ok(());
+        }
+        let warnings = node_warnings(&self.node, &warnings);
+        self.client.add(self.call, wire::SubscribeLogsMessage { messages, warnings }).await?;
+        if let Some(oldest) = oldest {
+            self.resume.record(oldest, waited, self.clock.now().seconds);
+        }
         Ok(())
     }
 }

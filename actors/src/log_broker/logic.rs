@@ -34,6 +34,14 @@ const LINE_DELAY_MAX: Duration = Duration::from_secs(60);
 /// How many streams of tasks a client may have read before those of removed tasks are forgotten.
 const STREAMS_MIN: usize = 1024;
 
+/// How many warnings of agents the error at the end of a subscription contains, and how long each
+/// is. The error must fit into the trailers of the call.
+const WARNINGS_MAX: usize = 5;
+const WARNING_BYTES_MAX: usize = 400;
+
+/// What stands for the other warnings.
+const MORE_WARNINGS: &str = "further logs cannot be read";
+
 /// The logs that a client selects.
 pub(super) struct Selection {
     selector: wire::LogSelector,
@@ -241,6 +249,47 @@ pub(super) fn outcome(
     let unscheduled = unscheduled.iter().map(|id| format!("task {id} has not been scheduled"));
     let reasons: Vec<_> = lost.chain(unscheduled).collect();
     if reasons.is_empty() { Ok(()) } else { Err(Error::Incomplete(reasons.join(", "))) }
+}
+
+/// Returns the warnings in one message of an agent as its client gets them.
+pub(super) fn node_warnings(node: &NodeId, texts: &[String]) -> Vec<String> {
+    let more = (texts.len() > WARNINGS_MAX).then_some(MORE_WARNINGS);
+    let texts = texts.iter().take(WARNINGS_MAX).map(String::as_str).chain(more);
+    let warning = |text: &str| {
+        let kept = text.char_indices().take_while(|(offset, _)| *offset < WARNING_BYTES_MAX);
+        format!("node {node}: {}", kept.map(|(_, character)| character).collect::<String>())
+    };
+    texts.map(warning).collect()
+}
+
+/// The warnings of agents for a client that does not follow. It gets them at the end.
+#[derive(Default)]
+pub(super) struct AgentWarnings {
+    first: BTreeSet<String>,
+    has_more: bool,
+}
+
+impl AgentWarnings {
+    pub(super) fn add(&mut self, warning: String) {
+        if self.first.len() < WARNINGS_MAX {
+            self.first.insert(warning);
+        } else {
+            self.has_more |= !self.first.contains(&warning);
+        }
+    }
+
+    /// Adds the warnings to the reasons why lines are missing. Other errors stay as they are.
+    pub(super) fn add_to(&self, outcome: Result<(), Error>) -> Result<(), Error> {
+        let earlier = match &outcome {
+            Ok(()) if !self.first.is_empty() => None,
+            Err(Error::Incomplete(reasons)) => Some(reasons.as_str()),
+            Ok(()) | Err(_) => return outcome,
+        };
+        let more = self.has_more.then_some(MORE_WARNINGS);
+        let warnings = self.first.iter().map(String::as_str);
+        let reasons: Vec<_> = earlier.into_iter().chain(warnings).chain(more).collect();
+        Err(Error::Incomplete(reasons.join(", ")))
+    }
 }
 
 /// The lines that a client has received. A node that has lost its connection sends its lines again,

@@ -75,7 +75,7 @@ pub(super) struct Subscription {
 impl Subscription {
     /// Opens a subscription, which asks no node yet.
     pub(super) fn new(id: Id, selection: Selection, store: Store) -> (Self, ClientLines) {
-        let (client, end, lines) = ClientLines::new(store);
+        let (client, end, lines) = ClientLines::new(store, selection.follows());
         let (nodes, unscheduled) = (BTreeMap::new(), BTreeSet::new());
         (Self { id, selection, client, unread: None, end, nodes, unscheduled }, lines)
     }

@@ -1,5 +1,7 @@
 //! Tests of the log broker: its decisions as tables, then the actor with agents and clients.
 
+mod warnings;
+
 use std::pin::pin;
 
 use futures_util::{
@@ -210,7 +212,7 @@ impl Rig {
 
 fn message(subscription_id: &str, line: LogMessage) -> PublishLogsMessage {
     let subscription_id = subscription_id.to_owned();
-    PublishLogsMessage { subscription_id, messages: vec![line], close: false }
+    PublishLogsMessage { subscription_id, messages: vec![line], ..Default::default() }
 }
 
 fn interrupted() -> Result<(), Error> {

@@ -81,6 +81,7 @@ impl<S: LogSource> LogReader<S> {
             let (waited, now) = (start.elapsed(), text::now());
             let (what, status) = match received {
                 Ok(Some(message)) => {
+                    text::warn(&message.warnings);
                     return Ok(Some(self.progress.receive(message.messages, waited, now)));
                 }
                 Ok(None) if !self.progress.options.follow => return Ok(None),
@@ -194,7 +195,9 @@ mod tests {
             }
             let is_wanted = |line: &&LogMessage| line.timestamp.unwrap().seconds >= since;
             let lines = self.log.iter().filter(is_wanted).cloned();
-            let sent = lines.map(|line| Ok(Some(SubscribeLogsMessage { messages: vec![line] })));
+            let sent = lines.map(|line| {
+                Ok(Some(SubscribeLogsMessage { messages: vec![line], warnings: Vec::new() }))
+            });
             Ok(match self.ends.pop_front() {
                 Some((count, end)) => sent.take(count).chain([end.map_or(Ok(None), Err)]).collect(),
                 None => sent.collect(),

@@ -10,7 +10,7 @@ use std::{cell::Cell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use actix::{Actor, AsyncContext, Context, Handler, Message, fut::wrap_future};
 use futures_util::TryStreamExt;
-use protocol::wire::{LogMessage, PublishLogsMessage, SubscriptionMessage};
+use protocol::wire::{PublishLogsMessage, SubscriptionMessage};
 use tokio::{
     sync::{Semaphore, mpsc, oneshot},
     time::{Instant, sleep, sleep_until},
@@ -182,16 +182,17 @@ async fn send_logs(
     messages: mpsc::Sender<PublishLogsMessage>,
     rate: &SharedRate,
 ) {
-    let message = |messages: Vec<LogMessage>, close: bool| {
-        let subscription_id = subscription_id.to_owned();
-        PublishLogsMessage { subscription_id, messages, close }
+    let message = |lines: PublishLogsMessage, close: bool| PublishLogsMessage {
+        subscription_id: subscription_id.to_owned(),
+        close,
+        ..lines
     };
     // The first message has no lines. If the call fails later, the manager knows what is missing.
-    messages.send(message(Vec::new(), false)).await.ok();
+    messages.send(message(PublishLogsMessage::default(), false)).await.ok();
     // Lines count as sent once they are read, so they are read only when there is room for them.
     while let Ok(room) = messages.reserve().await {
         let Some(lines) = logs.next().await else {
-            room.send(message(Vec::new(), true));
+            room.send(message(PublishLogsMessage::default(), true));
             return;
         };
         let next = message(lines, false);

@@ -12,13 +12,13 @@ use futures_util::{
 use prost::Message;
 use protocol::{
     id::TaskId,
-    wire::{LogContext, LogMessage, LogSelector, LogSubscriptionOptions, Task},
+    wire::{LogContext, LogSelector, LogSubscriptionOptions, PublishLogsMessage, Task},
 };
 use tokio::sync::watch;
 
 use super::{
     logic::{is_selected, log_options, skipped_lines},
-    task_log::{self, LogSource, SentLogs, WantedLines},
+    task_log::{self, LogItem, LogSource, SentLogs, WantedLines},
 };
 use crate::agent::port::{Controller, LogOptions};
 
@@ -55,7 +55,7 @@ pub(super) struct SelectedLogs {
     /// The tasks whose log was opened. It may have ended.
     opened: BTreeSet<TaskId>,
     sent: SentLogs,
-    logs: SelectAll<LocalBoxStream<'static, LogMessage>>,
+    logs: SelectAll<LocalBoxStream<'static, LogItem>>,
 }
 
 impl SelectedLogs {
@@ -73,9 +73,9 @@ impl SelectedLogs {
         selected
     }
 
-    /// Waits for the next lines. Returns `None` when all logs have ended. With `follow` that never
-    /// happens, because other tasks may start.
-    pub(super) async fn next(&mut self) -> Option<Vec<LogMessage>> {
+    /// Waits for the next lines and warnings. Returns `None` when all logs have ended. With `follow`
+    /// that never happens, because other tasks may start.
+    pub(super) async fn next(&mut self) -> Option<PublishLogsMessage> {
         let follows = self.options.follow;
         while follows || !self.logs.is_empty() {
             tokio::select! {
@@ -86,7 +86,7 @@ impl SelectedLogs {
                     self.open_tasks(LogOptions { tail: None, ..log_options(&self.options) });
                 }
                 lines = next_lines(&mut self.logs), if !self.logs.is_empty() => {
-                    if !lines.is_empty() {
+                    if !lines.messages.is_empty() || !lines.warnings.is_empty() {
                         return Some(lines);
                     }
                 }
@@ -119,13 +119,16 @@ impl SelectedLogs {
     }
 }
 
-/// Waits for a line, and returns it with those that can be read without waiting.
-async fn next_lines(logs: &mut SelectAll<LocalBoxStream<'static, LogMessage>>) -> Vec<LogMessage> {
-    let (mut lines, mut bytes) = (Vec::new(), 0);
+/// Waits for a line or a warning, and returns it with those that can be read without waiting.
+async fn next_lines(logs: &mut SelectAll<LocalBoxStream<'static, LogItem>>) -> PublishLogsMessage {
+    let (mut lines, mut bytes) = (PublishLogsMessage::default(), 0);
     let mut next = logs.next().await;
-    while let Some(line) = next {
-        bytes += line.encoded_len();
-        lines.push(line);
+    while let Some(item) = next {
+        bytes += item.as_ref().map_or_else(String::len, Message::encoded_len);
+        match item {
+            Ok(line) => lines.messages.push(line),
+            Err(warning) => lines.warnings.push(warning),
+        }
         if bytes >= BATCH_BYTES {
             break;
         }

@@ -3,6 +3,7 @@
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
+    mem,
     rc::Rc,
     time::Duration,
 };
@@ -62,6 +63,9 @@ pub(super) struct WantedLines {
     pub(super) skipped: usize,
 }
 
+/// A line, or a warning for the client that says why lines are missing.
+pub(super) type LogItem = Result<LogMessage, String>;
+
 /// Reads the log of one task.
 struct TaskLog {
     source: LogSource,
@@ -70,6 +74,8 @@ struct TaskLog {
     lines: LocalBoxStream<'static, Result<LogLine, ExecutorError>>,
     /// How many of the next lines are left out.
     skipped: usize,
+    /// Whether there was a warning about an interruption since the last line.
+    has_warned: bool,
 }
 
 /// Streams the wanted lines of a task behind those that were sent. A followed log continues there
@@ -78,9 +84,9 @@ pub(super) fn read(
     source: LogSource,
     wanted: WantedLines,
     sent: SentLog,
-) -> LocalBoxStream<'static, LogMessage> {
+) -> LocalBoxStream<'static, LogItem> {
     let lines = stream::empty().boxed_local();
-    let mut log = TaskLog { source, wanted, sent, lines, skipped: 0 };
+    let mut log = TaskLog { source, wanted, sent, lines, skipped: 0, has_warned: false };
     log.open();
     stream::unfold(log, |mut log| async move { Some((log.next().await?, log)) }).boxed_local()
 }
@@ -95,7 +101,7 @@ impl TaskLog {
         (self.lines, self.skipped) = (self.source.controller.logs(options), skipped);
     }
 
-    async fn next(&mut self) -> Option<LogMessage> {
+    async fn next(&mut self) -> Option<LogItem> {
         loop {
             let task_id = &self.source.context.task_id;
             let sent = self.sent.get();
@@ -105,18 +111,23 @@ impl TaskLog {
                     self.skipped -= 1;
                 }
                 Ok(line) => {
-                    self.skipped = 0;
+                    (self.skipped, self.has_warned) = (0, false);
                     self.sent.set(sent.after(line.time));
-                    return Some(message(&self.source.context, line));
+                    return Some(Ok(message(&self.source.context, line)));
                 }
                 Err(ExecutorError::Temporary(error)) if self.wanted.options.follow => {
                     tracing::debug!(task_id, error, "task log interrupted, retrying");
+                    let warning = format!("log of task {task_id} interrupted, retrying: {error}");
                     sleep(REOPEN_DELAY).await;
                     self.open();
+                    if !mem::replace(&mut self.has_warned, true) {
+                        return Some(Err(warning));
+                    }
                 }
                 Err(error) => {
                     tracing::warn!(task_id, %error, "task log cannot be read");
-                    return None;
+                    self.lines = stream::empty().boxed_local();
+                    return Some(Err(format!("log of task {task_id} cannot be read: {error}")));
                 }
             }
         }

@@ -132,14 +132,20 @@ async fn followed_log_continues_after_an_interruption() {
     let sources = LogSources::default();
     let task = wire::Task { id: "t".to_owned(), ..wire::Task::default() };
     sources.insert(&task, Rc::new(UnreliableTask(lines.collect())));
-    for (follow, expected) in [(true, "abcdef"), (false, "abc")] {
+    // The last interruption lasts, and has one warning.
+    for (follow, expected, warning) in [
+        (true, ("abcdef", 3), "log of task t interrupted, retrying: the engine restarts"),
+        (false, ("abc", 1), "log of task t cannot be read: the engine restarts"),
+    ] {
         let selector = LogSelector { task_ids: vec!["t".to_owned()], ..LogSelector::default() };
         let options = LogSubscriptionOptions { follow, ..LogSubscriptionOptions::default() };
         let mut logs = SelectedLogs::open(selector, options, &sources, SentLogs::default());
-        let mut read = String::new();
+        let (mut read, mut warnings) = (String::new(), 0);
         while let Ok(Some(lines)) = timeout(Duration::from_secs(60), logs.next()).await {
-            read.extend(lines.iter().map(|line| String::from_utf8_lossy(&line.data)));
+            read.extend(lines.messages.iter().map(|line| String::from_utf8_lossy(&line.data)));
+            assert!(lines.warnings.iter().all(|found| found == warning), "{lines:?}");
+            warnings += lines.warnings.len();
         }
-        assert_eq!(read, expected);
+        assert_eq!((read.as_str(), warnings), expected);
     }
 }

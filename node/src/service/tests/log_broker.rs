@@ -40,7 +40,7 @@ fn message(subscription_id: &str, node: &str) -> PublishLogsMessage {
     let context = LogContext { node_id: node.to_owned(), ..LogContext::default() };
     let line = LogMessage { context: Some(context), data: "line".into(), ..LogMessage::default() };
     let subscription_id = subscription_id.to_owned();
-    PublishLogsMessage { subscription_id, messages: vec![line], close: false }
+    PublishLogsMessage { subscription_id, messages: vec![line], ..Default::default() }
 }
 
 #[test]
