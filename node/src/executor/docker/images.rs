@@ -40,13 +40,14 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 const UNWANTED_DELAY: Duration = Duration::from_secs(30);
 
 /// Parts of answers that no retry changes: the image does not exist, or access to it is denied.
-const FINAL_REASONS: [&str; 9] = [
+const FINAL_REASONS: [&str; 10] = [
     ": denied",
     ": not found",
     "access denied",
     "access to the resource is denied",
     "manifest unknown",
     "name unknown",
+    "no basic auth credentials",
     "no matching manifest",
     "repository does not exist",
     "unauthorized",
@@ -344,6 +345,7 @@ mod tests {
             for (status, reason, is_final) in [
                 (404, "manifest for redis:x not found", true),
                 (500, "unauthorized: authentication required", true),
+                (500, "Head \"http://registry/v2/\": no basic auth credentials", true),
                 (500, "write /var/lib/docker/tmp/x: no space left on device", false),
                 (500, "toomanyrequests: You have reached your pull rate limit", false),
                 (503, "the engine is starting", false),
