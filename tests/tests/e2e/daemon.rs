@@ -212,6 +212,7 @@ impl Daemon {
             .arg("--listen-control-api")
             .arg(self.socket())
             .args(["--listen-remote-api", address, "--engine-addr", engine])
+            .env("DOCKER_CONFIG", self.docker_config())
             .stdin(Stdio::null())
             .stdout(Stdio::null());
         if *metrics {
@@ -237,6 +238,11 @@ impl Daemon {
 
     pub(crate) fn state(&self) -> PathBuf {
         self.folder.path().join("state")
+    }
+
+    /// The folder in which it looks for the credentials of `docker login`.
+    pub(crate) fn docker_config(&self) -> PathBuf {
+        self.folder.path().join("docker")
     }
 
     pub(crate) fn socket(&self) -> PathBuf {

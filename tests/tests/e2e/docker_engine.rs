@@ -73,12 +73,17 @@ impl Engine {
 
     /// Starts the engine on its folders, and waits until it answers.
     pub(crate) fn launch(&mut self) {
-        self.spawn().expect("dockerd, of Debian's docker.io, starts");
+        self.launch_with(&[]);
+    }
+
+    /// The same with additional flags.
+    pub(crate) fn launch_with(&mut self, flags: &[&str]) {
+        self.spawn(flags).expect("dockerd, of Debian's docker.io, starts");
         let ask = || self.try_docker("info").map_err(|error| format!("{error}\n{}", self.log()));
         eventually("an engine that answers", ask);
     }
 
-    fn spawn(&mut self) -> io::Result<()> {
+    fn spawn(&mut self, flags: &[&str]) -> io::Result<()> {
         let path = |name: &str| self.folder.path().join(name);
         let mut command = match &self.network {
             Some(network) => {
@@ -100,6 +105,7 @@ impl Engine {
             .arg("--pidfile")
             .arg(path("pid"))
             .args(["--host", &self.host()])
+            .args(flags)
             .stdout(Stdio::null())
             .stderr(fs::File::create(path("log"))?)
             .spawn()?;
@@ -142,11 +148,13 @@ impl Engine {
         self.try_docker(line).unwrap_or_else(|error| panic!("docker {line}: {error}"))
     }
 
-    fn archive(&self) -> String {
+    /// The path of the file system of all images, as a tar file.
+    pub(crate) fn archive(&self) -> String {
         self.folder.path().join("image.tar").display().to_string()
     }
 
-    /// Writes the file system of all images: one statically linked program with several names.
+    /// Writes the file system of all images: one statically linked program with several names, and
+    /// `/seed/file`.
     fn pack(&self) {
         let root = self.folder.path().join("image");
         let programs = root.join("bin");
@@ -155,8 +163,10 @@ impl Engine {
         for name in PROGRAMS {
             symlink("busybox", programs.join(name)).expect("a link");
         }
+        fs::create_dir(root.join("seed")).expect("a folder");
+        fs::write(root.join("seed/file"), "").expect("a file");
         let mut tar = Command::new("tar");
-        let packed = tar.arg("-C").arg(root).args(["-cf", &self.archive(), "bin"]).status();
+        let packed = tar.arg("-C").arg(root).args(["-cf", &self.archive(), "bin", "seed"]).status();
         assert!(packed.expect("tar starts").success(), "the image is packed");
     }
 
@@ -253,7 +263,7 @@ impl Engine {
 impl Drop for Engine {
     fn drop(&mut self) {
         // The containers of a killed engine run on until another one ends them.
-        if self.child.is_none() && self.spawn().is_ok() {
+        if self.child.is_none() && self.spawn(&[]).is_ok() {
             let mut attempts = 0..100;
             while self.try_docker("info").is_err() && attempts.next().is_some() {
                 thread::sleep(Duration::from_millis(100));

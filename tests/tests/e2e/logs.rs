@@ -29,7 +29,7 @@ fn create(manager: &Daemon, flags: &str, script: &str) {
 
 /// Runs `swarmctl`, which must succeed, and returns its standard output and standard error.
 #[track_caller]
-fn logs(manager: &Daemon, line: &str) -> [String; 2] {
+pub(crate) fn logs(manager: &Daemon, line: &str) -> [String; 2] {
     let output = manager.run_words(&line.split_whitespace().collect::<Vec<_>>());
     let text = |said: Vec<u8>| String::from_utf8_lossy(&said).into_owned();
     let said = [output.stdout, output.stderr].map(text);
@@ -101,22 +101,32 @@ fn logs_of_ended_tasks_remain_and_tasks_that_never_started_have_none() {
 }
 
 /// A `swarmctl` that follows the logs of a service. Dropping it ends it.
-struct LogFollower {
+pub(crate) struct LogFollower {
     child: Child,
     output: NamedTempFile,
+    errors: NamedTempFile,
 }
 
 impl LogFollower {
-    fn begin(manager: &Daemon, service: &str) -> Self {
-        let output = NamedTempFile::new().expect("a temporary file");
-        let file = output.reopen().expect("it can be opened again");
+    pub(crate) fn begin(manager: &Daemon, service: &str) -> Self {
+        let [output, errors] = [(); 2].map(|()| NamedTempFile::new().expect("a temporary file"));
+        let [out, err] = [&output, &errors].map(|file| file.reopen().expect("it can be opened"));
         let words = ["service", "logs", "--follow", service];
-        let child = swarmctl(&manager.socket(), &words).stdout(file).spawn();
-        Self { child: child.expect("swarmctl starts"), output }
+        let child = swarmctl(&manager.socket(), &words).stdout(out).stderr(err).spawn();
+        Self { child: child.expect("swarmctl starts"), output, errors }
+    }
+
+    /// Waits until it has printed a text on standard error.
+    #[track_caller]
+    pub(crate) fn await_error(&self, text: &str) {
+        eventually(text, || {
+            let said = fs::read_to_string(self.errors.path()).unwrap_or_default();
+            if said.contains(text) { Ok(()) } else { Err(said) }
+        });
     }
 
     /// What it has printed, by task.
-    fn lines(&self) -> BTreeMap<String, Vec<String>> {
+    pub(crate) fn lines(&self) -> BTreeMap<String, Vec<String>> {
         let text = fs::read(self.output.path()).expect("it can be read");
         let mut lines = BTreeMap::<_, Vec<_>>::new();
         for line in String::from_utf8_lossy(&text).lines() {

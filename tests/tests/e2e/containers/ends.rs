@@ -1,29 +1,12 @@
 //! How containers end, or fail to start, and what the managers learn about it.
 
-use std::{
-    io::{Read, Write},
-    net::{TcpListener, TcpStream},
-    thread,
-    time::Duration,
-};
+use std::time::Duration;
 
-use serde_json::Value;
-
-use super::{await_containers, await_stopped, await_task, clear, create, start};
+use super::{await_containers, await_end, await_stopped, await_task, clear, create, start};
 use crate::{
     daemon::{Daemon, eventually},
     docker_engine::{Engine, IMAGE},
-    fleet, network,
 };
-
-/// Waits until a task of a service has a state. Checks its error, and returns its status.
-#[track_caller]
-fn await_end(manager: &Daemon, service: &str, state: &str, error: &str) -> Value {
-    let status = await_task(manager, service, state)["status"].take();
-    let found = status["err"].as_str().unwrap_or_default();
-    assert!(found.contains(error) && found.is_empty() == error.is_empty(), "{service}: {status}");
-    status
-}
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
@@ -37,6 +20,8 @@ fn ends_of_containers_reach_the_managers() {
     create("--name done", &["true"]);
     create("--name failed", &["sh", "-c", "exit 7"]);
     create("--name missing", &["/nope"]);
+    let grow = "x=1; for i in $(busybox seq 27); do x=$x$x; done";
+    create("--name greedy --memory-limit 32m --memory-swap 0", &["sh", "-c", grow]);
     create("--name killed", &[]);
     let name = &await_containers(&manager, &engine, "killed", 1)[0];
     engine.docker(&format!("kill {name}"));
@@ -44,6 +29,7 @@ fn ends_of_containers_reach_the_managers() {
         ("done", "COMPLETE", 0, ""),
         ("failed", "FAILED", 7, "task: non-zero exit (7)"),
         ("missing", "FAILED", 127, "exec: \"/nope\": stat /nope: no such file or directory"),
+        ("greedy", "FAILED", 137, "task: non-zero exit (137)"),
         ("killed", "FAILED", 137, "task: non-zero exit (137)"),
     ] {
         let status = await_end(&manager, service, state, error);
@@ -52,6 +38,16 @@ fn ends_of_containers_reach_the_managers() {
     create("--name unbound --bind /nowhere:/data", &[]);
     let error = "bind source path does not exist: /nowhere";
     await_end(&manager, "unbound", "REJECTED", error);
+    create("--name apart --isolation hyperv", &[]);
+    await_end(&manager, "apart", "REJECTED", "hyperv");
+
+    create("--name removed", &[]);
+    let name = &await_containers(&manager, &engine, "removed", 1)[0];
+    engine.docker(&format!("rm --force {name}"));
+    // The engine kills it first, and the daemon may look in between.
+    let status = &await_task(&manager, "removed", "FAILED")["status"];
+    let errors = ["dockerexec: container destroyed", "task: non-zero exit (137)"];
+    assert!(errors.iter().any(|error| status["err"] == *error), "{status}");
 
     // A task does not run before its container is healthy, and fails when it no longer is.
     let checks = "--health-interval 200ms --health-retries 5";
@@ -64,7 +60,34 @@ fn ends_of_containers_reach_the_managers() {
     engine.shell(name, "rm /fine");
     await_end(&manager, "fine", "FAILED", "unhealthy container");
     await_stopped(&engine, "fine");
+    check_health_settings(&manager, &engine);
     clear(&manager, &engine);
+}
+
+/// Checks the health check of an image, the timeout and the start period.
+fn check_health_settings(manager: &Daemon, engine: &Engine) {
+    let create = |flags: &str, words: &[&str]| {
+        let flags = format!("--restart-condition none --stop-signal SIGKILL {flags}");
+        create(manager, &flags, &[words, &["sleep", "1000000"]].concat());
+    };
+    engine.import("ill:1", "HEALTHCHECK --interval=200ms --retries=1 CMD echo of the image; false");
+    create("--name born-ill", &["ill:1"]);
+    create("--name unchecked --no-healthcheck", &["ill:1"]);
+    let checks = "--health-interval 200ms --health-retries 1";
+    let slow = ["--health-cmd", "sleep 1000", IMAGE];
+    create(&format!("--name slow --health-timeout 100ms {checks}"), &slow);
+    create(&format!("--name late --health-cmd </fine --health-start-period 1h {checks}"), &[IMAGE]);
+    await_end(manager, "born-ill", "FAILED", "unhealthy container: of the image");
+    await_containers(manager, engine, "unchecked", 1);
+    await_end(manager, "slow", "FAILED", "exceeded timeout (100ms)");
+    let name = eventually("checks that fail in the start period", || {
+        let name = engine.running("late")?.pop().ok_or("no container")?;
+        let health = &engine.inspect(&name)["State"]["Health"];
+        if health["Log"][1].is_object() { Ok(name) } else { Err(health.to_string()) }
+    });
+    await_task(manager, "late", "STARTING");
+    engine.shell(&name, ">/fine");
+    await_containers(manager, engine, "late", 1);
 }
 
 #[test]
@@ -89,49 +112,5 @@ fn container_that_ignores_its_stop_signal_is_killed_after_the_grace_period() {
     };
     let period = Duration::from_nanos(first("die") - first("kill"));
     assert!((1..9).contains(&period.as_secs()), "{period:?}");
-    clear(&manager, &engine);
-}
-
-/// Serves a registry without images in the network of an engine, until the tests end. Returns its
-/// address.
-fn serve_empty_registry(engine: &Engine) -> String {
-    let bind = || TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    let listener = network::within(&engine.network(), bind);
-    let address = listener.local_addr().expect("it is bound").to_string();
-    thread::spawn(move || listener.incoming().map_while(Result::ok).for_each(answer));
-    address
-}
-
-/// Answers a request to the registry. The engine asks for its version first, then for an image.
-fn answer(mut client: TcpStream) {
-    let mut request = [0; 4096];
-    let length = client.read(&mut request).unwrap_or_default();
-    let (status, body) = match request[..length].starts_with(b"GET /v2/ ") {
-        true => ("200 OK", "{}"),
-        false => ("404 Not Found", r#"{"errors":[{"code":"MANIFEST_UNKNOWN","message":"gone"}]}"#),
-    };
-    let head = format!("HTTP/1.1 {status}\r\nContent-Type: application/json\r\nConnection: close");
-    // The engine first tries an encrypted connection, and closes it at the answer.
-    let _ = write!(client, "{head}\r\n\r\n{body}");
-}
-
-#[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
-fn task_waits_for_an_image_unless_the_registry_does_not_know_it() {
-    let engine = Engine::isolated();
-    let manager = start(&engine);
-    create(&manager, "--name late", &["late:1"]);
-    eventually("a task that shows why it waits", || {
-        let tasks = fleet::tasks(&manager, "late")?;
-        let status = tasks.first().map(|task| task["status"].clone()).unwrap_or_default();
-        let has_error = status["err"].as_str().is_some_and(|error| !error.is_empty());
-        if has_error && status["state"] == "PREPARING" { Ok(()) } else { Err(status.to_string()) }
-    });
-    engine.docker(&format!("tag {IMAGE} late:1"));
-    await_containers(&manager, &engine, "late", 1);
-
-    let image = format!("{}/nothing:1", serve_empty_registry(&engine));
-    create(&manager, "--name never --restart-condition none", &[&image]);
-    await_end(&manager, "never", "REJECTED", &format!("manifest for {image} not found"));
     clear(&manager, &engine);
 }

@@ -2,10 +2,13 @@
 
 mod ends;
 mod faults;
+mod images;
+mod logs;
 mod networks;
 mod payloads;
 mod proxy;
 mod redis;
+mod registry;
 mod specs;
 mod survival;
 
@@ -102,6 +105,26 @@ fn await_task(manager: &Daemon, service: &str, state: &str) -> Value {
         let found = tasks.iter().find(|task| task["status"]["state"] == state);
         found.cloned().ok_or_else(|| summary(&tasks) + &manager.log())
     })
+}
+
+/// Waits until a task of a service has a state. Checks its error, and returns its status.
+#[track_caller]
+fn await_end(manager: &Daemon, service: &str, state: &str, error: &str) -> Value {
+    let status = await_task(manager, service, state)["status"].take();
+    let found = status["err"].as_str().unwrap_or_default();
+    assert!(found.contains(error) && found.is_empty() == error.is_empty(), "{service}: {status}");
+    status
+}
+
+/// Waits until a service has `count` tasks, and a field of the status of each contains a text.
+#[track_caller]
+fn await_statuses(manager: &Daemon, service: &str, count: usize, (field, text): (&str, &str)) {
+    eventually(&format!("{service}: {count} tasks with {text:?} in {field}"), || {
+        let tasks = fleet::tasks(manager, service)?;
+        let fits =
+            |task: &Value| task["status"][field].as_str().is_some_and(|it| it.contains(text));
+        if tasks.len() == count && tasks.iter().all(fits) { Ok(()) } else { Err(summary(&tasks)) }
+    });
 }
 
 /// The statuses of tasks, for the output of a failed test.

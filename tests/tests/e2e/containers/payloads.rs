@@ -1,10 +1,10 @@
-//! Secrets and configs in containers, in a cluster that an engine leads.
+//! Secrets and configs in containers, under an engine and under `swarmd` as the leader.
 
 use std::{fs, path::Path};
 
-use super::start_worker;
+use super::{await_containers, await_statuses, await_task, beside, clear, create, start_worker};
 use crate::{
-    daemon::eventually,
+    daemon::{Daemon, eventually},
     docker_engine::{Engine, IMAGE},
 };
 
@@ -54,4 +54,32 @@ fn secrets_and_configs_are_files_in_memory() {
     engine.await_clean();
     let left: Vec<_> = sources.iter().filter(|source| Path::new(source).exists()).collect();
     assert!(left.is_empty(), "{left:?}");
+    check_own_leader(&engine, &file);
+}
+
+/// Checks a cluster of `swarmd`. Only `--executor docker` uses the engine, which is in swarm mode.
+fn check_own_leader(engine: &Engine, file: &Path) {
+    let mut manager = Daemon::at(beside(engine, "node-1"));
+    manager.launch_with(&["--executor", "docker"]);
+    for (kind, data) in [("secret", "hidden"), ("config", "shown")] {
+        fs::write(file, data).expect("a file");
+        manager.swarmctl(&format!("{kind} create {kind} --file {}", file.display()));
+    }
+    let flags = "--name own --restart-condition none --config config \
+                 --secret source=secret,uid=1000,mode=0400";
+    create(&manager, flags, &[IMAGE]);
+    let name = &await_containers(&manager, engine, "own", 1)[0];
+    let script = "cat /run/secrets/secret /config; stat -c :%a/%u /run/secrets/secret";
+    assert_eq!(engine.shell(name, script), "hiddenshown:400/1000");
+
+    let found = engine.inspect(name);
+    let source = Path::new(found["Mounts"][0]["Source"].as_str().expect("a mount"));
+    assert!(source.exists(), "{found}");
+    engine.docker(&format!("kill {name}"));
+    await_task(&manager, "own", "FAILED");
+    assert!(!source.exists(), "the files end with the task, before its container: {found}");
+
+    create(&manager, "--name process --command true", &["host"]);
+    await_statuses(&manager, "process", 1, ("err", "no node can run image host"));
+    clear(&manager, engine);
 }

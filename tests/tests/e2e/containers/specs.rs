@@ -4,7 +4,10 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use super::{await_containers, await_task, beside, clear, create, start};
+use super::{
+    await_containers, await_end, await_statuses, await_task, beside, clear, container_name, create,
+    start,
+};
 use crate::{
     daemon::{Daemon, eventually},
     docker_engine::{Engine, IMAGE},
@@ -30,9 +33,13 @@ fn check_description(manager: &Daemon, engine: &Engine) {
     });
     assert_eq!(described["engine_version"], engine.docker("version --format {{.Server.Version}}"));
     let plugins = described["plugins"].as_array().expect("a list");
-    for (kind, name) in
-        [("Runtime", "docker"), ("Runtime", "process"), ("Volume", "local"), ("Network", "bridge")]
-    {
+    for (kind, name) in [
+        ("Runtime", "docker"),
+        ("Runtime", "process"),
+        ("Volume", "local"),
+        ("Network", "bridge"),
+        ("Log", "json-file"),
+    ] {
         assert!(plugins.contains(&json!({ "type": kind, "name": name })), "{name}: {plugins:?}");
     }
 }
@@ -98,11 +105,21 @@ fn container_gets_the_settings_and_labels_of_its_task() {
         check(&engine.inspect(name), &expected);
     }
     create(&manager, "--name each --mode global", &[IMAGE]);
-    eventually("a container of the global service", || match engine.running("each")?.len() {
-        1 => Ok(()),
-        count => Err(format!("{count} containers\n{}", manager.log())),
-    });
+    let task = await_task(&manager, "each", "RUNNING");
+    let name = container_name(&task);
+    assert!(name.starts_with(&format!("each.{}.", swarm::node_id(&manager))), "{name}");
+    assert_eq!(engine.running("each"), Ok(vec![name]));
+    check_unknown_log_driver(&manager);
     clear(&manager, &engine);
+}
+
+/// Checks that only containers need the plugin of their log driver.
+fn check_unknown_log_driver(manager: &Daemon) {
+    create(manager, "--name unlogged --log-driver unknown", &[IMAGE]);
+    await_statuses(manager, "unlogged", 1, ("err", "missing plugin on 1 node"));
+    let flags = "--name process --log-driver unknown --restart-condition none --command true";
+    create(manager, flags, &["host"]);
+    await_task(manager, "process", "COMPLETE");
 }
 
 #[test]
@@ -157,7 +174,37 @@ fn container_gets_its_limits_and_privileges() {
     assert!(hosts.lines().any(|line| line == "192.0.2.7\tdb"), "{hosts}");
     let refused = engine.try_shell(name, ">/new").expect_err("its files are protected");
     assert!(refused.contains("Read-only file system"), "{refused}");
+    check_profiles_and_swap(&manager, &engine);
     clear(&manager, &engine);
+}
+
+/// Checks the settings that depend on the kernel. The engine drops those that it lacks.
+fn check_profiles_and_swap(manager: &Daemon, engine: &Engine) {
+    let rule = json!({ "names": ["symlink", "symlinkat"], "action": "SCMP_ACT_ERRNO" });
+    let profile = json!({ "defaultAction": "SCMP_ACT_ALLOW", "syscalls": [rule] }).to_string();
+    let file = engine.folder().join("seccomp.json");
+    fs::write(&file, &profile).expect("a file");
+    let flags = format!(
+        "--name strict --security-opt label=level:s0,apparmor=unconfined,seccomp={} \
+         --memory-limit 64m --memory-swap 32m --memory-swappiness 7",
+        file.display()
+    );
+    create(manager, &flags, &[IMAGE]);
+    let name = &await_containers(manager, engine, "strict", 1)[0];
+    let refused = engine.try_shell(name, "busybox ln -s a b").expect_err("the profile forbids it");
+    assert!(refused.contains("Operation not permitted"), "{refused}");
+    // Docker's flag counts memory and swap together.
+    let flags = "--memory 64m --memory-swap 96m --memory-swappiness 7";
+    let model = engine.inspect(&engine.docker(&format!("create {flags} {IMAGE}")));
+    let options = ["label=level:s0", &format!("seccomp={profile}"), "apparmor=unconfined"];
+    check(
+        &engine.inspect(name)["HostConfig"],
+        &[
+            ("/SecurityOpt", json!(options)),
+            ("/MemorySwap", model["HostConfig"]["MemorySwap"].clone()),
+            ("/MemorySwappiness", model["HostConfig"]["MemorySwappiness"].clone()),
+        ],
+    );
 }
 
 #[test]
@@ -168,8 +215,12 @@ fn container_gets_its_mounts_and_leaves_only_named_volumes() {
     let given = engine.folder().join("given");
     fs::create_dir(&given).expect("a folder");
     fs::write(given.join("greeting"), "hello").expect("a file");
-    let bind = format!("--mount type=bind,source={},target=/given,readonly", given.display());
-    let named = "--mount type=volume,source=data-{{.Task.Slot}},target=/data";
+    let bind = format!(
+        "--mount type=bind,source={},target=/given,readonly,bind-propagation=private",
+        given.display()
+    );
+    let named = "--mount type=volume,source=data-{{.Task.Slot}},target=/seed,\
+                 volume-nocopy,volume-label=team=a";
     let driven = "--mount type=volume,source=fast,target=/fast,volume-driver=local,\
                   volume-opt=type=tmpfs,volume-opt=device=tmpfs,volume-opt=o=size=1m";
     let others = "--volume /scratch --tmpfs /memory:size=1m,mode=700";
@@ -177,7 +228,12 @@ fn container_gets_its_mounts_and_leaves_only_named_volumes() {
     let name = &await_containers(&manager, &engine, "web", 1)[0];
     assert_eq!(engine.shell(name, "cat /given/greeting"), "hello");
     engine.try_shell(name, ">/given/new").expect_err("it is read-only");
-    engine.shell(name, ">/data/new && >/scratch/new");
+    let found = engine.inspect(name)["Mounts"].take();
+    let is_private = |mount: &Value| mount["Type"] == "bind" && mount["Propagation"] == "private";
+    assert!(found.as_array().is_some_and(|mounts| mounts.iter().any(is_private)), "{found}");
+    let files = engine.shell(name, ">/seed/new && >/scratch/new && echo /seed/*");
+    assert_eq!(files, "/seed/new", "the file of the image is not copied");
+    assert_eq!(engine.docker("volume inspect data-1 --format {{.Labels.team}}"), "a");
     let mounts = engine.shell(name, "cat /proc/mounts");
     for (target, option) in [("/fast", "size=1024k"), ("/memory", "size=1024k,mode=700")] {
         let start = format!("tmpfs {target} tmpfs ");
@@ -191,6 +247,12 @@ fn container_gets_its_mounts_and_leaves_only_named_volumes() {
         2 => Ok(()),
         count => Err(format!("{count} volumes")),
     });
+    // An older engine would mount the whole volume.
+    if engine.docker("version --format {{.Server.APIVersion}}").as_str() < "1.45" {
+        let part = "--mount source=data-1,target=/data,volume-subpath=part";
+        create(&manager, &format!("--name part --restart-condition none {part}"), &[IMAGE]);
+        await_end(&manager, "part", "REJECTED", "/data needs Docker Engine 26");
+    }
     engine.docker("volume rm data-1 fast");
     clear(&manager, &engine);
 }

@@ -4,15 +4,16 @@ use nix::sys::signal::Signal;
 
 use super::{await_containers, await_stopped, await_task, beside, clear, create, start};
 use crate::{
-    daemon::eventually,
+    daemon::{Daemon, eventually},
     docker_engine::{Engine, IMAGE},
+    logs::{LogFollower, logs},
     swarm::{self, Swarm},
 };
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
-fn next_daemon_adopts_the_containers_of_a_killed_one() {
-    let engine = Engine::isolated();
+fn containers_are_adopted_after_a_restart_of_the_daemon_or_the_engine() {
+    let mut engine = Engine::isolated();
     let mut manager = start(&engine);
     create(&manager, "--name web --replicas 3", &[IMAGE]);
     let job = "until [ -e /end ]; do sleep 1; done; exit 7";
@@ -37,7 +38,31 @@ fn next_daemon_adopts_the_containers_of_a_killed_one() {
     manager.swarmctl("service update web --replicas 4");
     let after = await_containers(&manager, &engine, "web", 4);
     assert!(before.iter().all(|name| after.contains(name)), "{before:?} are not in {after:?}");
+
+    engine.end(Signal::SIGKILL);
+    let [out, err] = logs(&manager, "service logs web");
+    assert!(out.is_empty() && err.contains("cannot be read: Docker engine at unix://"), "{err}");
+    LogFollower::begin(&manager, "web").await_error("interrupted, retrying: Docker engine at");
+    await_engine_label(&manager, Some("unreachable"));
+    manager.await_replicas("web", "4/4");
+    engine.launch_with(&["--live-restore"]);
+    await_engine_label(&manager, None);
+    assert_eq!(await_containers(&manager, &engine, "web", 4), after);
+    // The daemon watches them again.
+    engine.docker(&format!("kill {}", after[0]));
+    await_task(&manager, "web", "FAILED");
     clear(&manager, &engine);
+}
+
+/// Waits until the only node is ready, and its label `swarm.engine` has this first word.
+#[track_caller]
+fn await_engine_label(manager: &Daemon, expected: Option<&str>) {
+    eventually(&format!("the label {expected:?}"), || {
+        let node = &swarm::nodes(manager)?[0];
+        let label = node["description"]["engine"]["labels"]["swarm.engine"].as_str();
+        let fits = label.and_then(|label| label.split(':').next()) == expected;
+        if fits && node["status"]["state"] == "READY" { Ok(()) } else { Err(node.to_string()) }
+    });
 }
 
 #[test]
