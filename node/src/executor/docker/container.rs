@@ -66,7 +66,7 @@ impl TaskContainer {
             return Err(ExecutorError::AlreadyPrepared);
         }
         let plan = self.plan().await?;
-        let NodeEngine { engine, images, networks, records, .. } = &*self.node;
+        let NodeEngine { config, engine, images, networks, records, .. } = &*self.node;
         images.ensure(&plan.image, &plan.registry_auth).await?;
         self.write_files(&plan).await?;
         records.insert(&self.task.id)?;
@@ -74,7 +74,7 @@ impl TaskContainer {
             let create = |docker: Docker| async move { docker.create_volume(volume).await };
             engine.call(CHANGE_TIMEOUT, create).await?;
         }
-        let networks = networks.ensure(engine, &plan.networks).await?;
+        let networks = networks.ensure(engine, &config.node_id, &plan.networks).await?;
         match self.create(&plan, networks).await {
             Err(error) if error.is_conflict() => self.explain_conflict(&plan.name, &error).await,
             created => Ok(created?),
@@ -106,7 +106,10 @@ impl TaskContainer {
         loop {
             match self.follow(false).await {
                 Err(ExecutorError::Temporary(_)) => self.node.await_engine().await,
-                result => return result,
+                result => {
+                    self.delete_files();
+                    return result;
+                }
             }
         }
     }
@@ -120,7 +123,21 @@ impl TaskContainer {
             // The task's status contains the exit code.
             self.look().await.map(drop)
         };
-        self.node.persist(stop).await.map_err(|error| ExecutorError::Temporary(error.to_string()))
+        let stopped = self.node.persist(stop).await;
+        stopped.map_err(|error| ExecutorError::Temporary(error.to_string()))?;
+        self.delete_files();
+        Ok(())
+    }
+
+    /// Deletes the secrets and configs if the result of a step ends the task.
+    pub(super) fn end_failed(
+        &self,
+        result: Result<(), ExecutorError>,
+    ) -> Result<(), ExecutorError> {
+        if matches!(result, Err(ExecutorError::Failed(_) | ExecutorError::Exit { .. })) {
+            self.delete_files();
+        }
+        result
     }
 
     /// Removes the container and what only it has used. Named volumes stay.
@@ -132,11 +149,13 @@ impl TaskContainer {
         // First, because the engine may need long. A container that still runs keeps its mounts.
         let files = payload_files::remove(&config.payload_folder, &self.task.id);
         if records.contains(&self.task.id) {
+            let attached = self.task.networks.iter().filter_map(|one| one.network.as_ref());
+            let left: Vec<_> = attached.map(|network| network.id.as_str()).collect();
             let remove = async || {
                 for id in containers_of_task(&self.node, &self.task.id).await? {
                     remove_container(engine, &id).await?;
                 }
-                networks.remove_unused(engine, &config.node_id).await
+                networks.remove_unused(engine, &config.node_id, &left).await
             };
             self.node.persist(remove).await?;
             records.remove(&self.task.id)?;
@@ -162,7 +181,8 @@ impl TaskContainer {
     /// Returns how to create the container. Only creation and start need it, because an earlier
     /// daemon may have started a container that this one would refuse.
     async fn plan(&self) -> Result<ContainerPlan, ExecutorError> {
-        let plan = container_plan(&self.task, &self.node.description().await?);
+        let node = self.node.description().await?;
+        let plan = container_plan(&self.task, &node, self.node.engine.version().await?);
         plan.map_err(|error| ExecutorError::Failed(error.to_string()))
     }
 
@@ -171,6 +191,14 @@ impl TaskContainer {
         let payloads = TaskPayloads { task: &self.task, node, payloads: &self.payloads };
         let folder = &self.node.config.payload_folder;
         payloads.write(folder, FolderAccess::Daemon, &plan.payloads)
+    }
+
+    /// Deletes the secrets and configs of a task that has ended. `remove` repeats it.
+    fn delete_files(&self) {
+        let task_id = &self.task.id;
+        if let Err(error) = payload_files::remove(&self.node.config.payload_folder, task_id) {
+            tracing::warn!(task_id, %error, "deletion of secrets and configs failed");
+        }
     }
 
     /// Looks at the container. Finds it by its labels the first time, since its name may be that of
@@ -215,13 +243,10 @@ impl TaskContainer {
     }
 
     /// Connects a container that has yet to start to the networks after its first one. It has not
-    /// used them before, so they may have been removed. Repetitions change nothing.
-    async fn join_networks(&self, id: &str, plan: &ContainerPlan) -> Result<(), EngineError> {
-        if plan.further_endpoints.is_empty() {
-            return Ok(());
-        }
-        let NodeEngine { engine, networks, .. } = &*self.node;
-        let _guard = networks.ensure(engine, &plan.networks).await?;
+    /// used any before, so they may have been removed or replaced. Repetitions change nothing.
+    async fn join_networks(&self, id: &str, plan: &ContainerPlan) -> Result<(), ExecutorError> {
+        let NodeEngine { config, engine, networks, .. } = &*self.node;
+        let _guard = networks.ensure(engine, &config.node_id, &plan.networks).await?;
         for (network, endpoint) in &plan.further_endpoints {
             let endpoint_config = Some(endpoint.clone());
             let request = NetworkConnectRequest { container: id.to_owned(), endpoint_config };

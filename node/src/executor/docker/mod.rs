@@ -8,6 +8,7 @@ mod engine;
 mod events;
 mod images;
 mod logs;
+mod network_step;
 mod networks;
 mod observed_container;
 mod plan;
@@ -163,12 +164,12 @@ impl Controller for DockerController {
 
     fn prepare(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let container = self.0.clone();
-        Box::pin(async move { container.prepare().await })
+        Box::pin(async move { container.end_failed(container.prepare().await) })
     }
 
     fn start(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let container = self.0.clone();
-        Box::pin(async move { container.start().await })
+        Box::pin(async move { container.end_failed(container.start().await) })
     }
 
     fn wait(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
