@@ -130,7 +130,7 @@ impl TaskContainer {
     }
 
     /// Deletes the secrets and configs if the result of a step ends the task.
-    pub(super) fn end_failed(
+    pub(super) fn delete_files_on_failure(
         &self,
         result: Result<(), ExecutorError>,
     ) -> Result<(), ExecutorError> {
@@ -150,12 +150,12 @@ impl TaskContainer {
         let files = payload_files::remove(&config.payload_folder, &self.task.id);
         if records.contains(&self.task.id) {
             let attached = self.task.networks.iter().filter_map(|one| one.network.as_ref());
-            let left: Vec<_> = attached.map(|network| network.id.as_str()).collect();
+            let attached_ids: Vec<_> = attached.map(|network| network.id.as_str()).collect();
             let remove = async || {
                 for id in containers_of_task(&self.node, &self.task.id).await? {
                     remove_container(engine, &id).await?;
                 }
-                networks.remove_unused(engine, &config.node_id, &left).await
+                networks.remove_unused(engine, &config.node_id, &attached_ids).await
             };
             self.node.persist(remove).await?;
             records.remove(&self.task.id)?;

@@ -164,12 +164,12 @@ impl Controller for DockerController {
 
     fn prepare(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let container = self.0.clone();
-        Box::pin(async move { container.end_failed(container.prepare().await) })
+        Box::pin(async move { container.delete_files_on_failure(container.prepare().await) })
     }
 
     fn start(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let container = self.0.clone();
-        Box::pin(async move { container.end_failed(container.start().await) })
+        Box::pin(async move { container.delete_files_on_failure(container.start().await) })
     }
 
     fn wait(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {

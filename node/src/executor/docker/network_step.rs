@@ -37,6 +37,10 @@ pub(super) fn network_step(
     match (same.len(), others.len()) {
         (0, 0) => NetworkStep::Create,
         (1, 0) => NetworkStep::Join,
+        // Without a label, it may be that of a user.
+        (_, 0) if same.iter().any(|network| id_in_cluster(network).is_none()) => {
+            NetworkStep::Refuse
+        }
         // Engines before version 25 create one for each daemon that asks at the same time.
         (_, 0) => remove_one(&same),
         // The cluster has removed a network and created another one with its name.
@@ -114,6 +118,7 @@ mod tests {
         let copy = |driver: &str, source: &str| json!({ "Name": "near", "Driver": driver, "ConfigFrom": { "Network": source } });
         let wanted = copy("macvlan", "settings");
         assert_eq!(step(&wanted, json!([wanted])), Join);
+        assert_eq!(step(&wanted, json!([wanted, wanted])), Refuse);
         assert_eq!(step(&wanted, json!([copy("bridge", "settings")])), Refuse);
         assert_eq!(step(&wanted, json!([copy("macvlan", "")])), Refuse);
     }

@@ -32,8 +32,8 @@ pub(super) struct NodeNetworks {
 }
 
 impl NodeNetworks {
-    /// Creates those networks that do not exist. Fails if a network of somebody else has the name
-    /// of one.
+    /// Creates those networks that do not exist. Fails if a network of a user or of another cluster
+    /// has the name of one.
     pub(super) async fn ensure(
         &self,
         engine: &Engine,
@@ -57,19 +57,19 @@ impl NodeNetworks {
     }
 
     /// Removes the networks of a node that no container uses, not even one that has yet to start.
-    /// Those that have one of the IDs `left` in the cluster may also be of another node, which
+    /// Those that have one of the IDs `attached_ids` in the cluster may also be of another node, which
     /// shares the engine and could not remove them.
     pub(super) async fn remove_unused(
         &self,
         engine: &Engine,
         node_id: &str,
-        left: &[&str],
+        attached_ids: &[&str],
     ) -> Result<(), EngineError> {
-        if unused(engine, node_id, left).await?.is_empty() {
+        if unused(engine, node_id, attached_ids).await?.is_empty() {
             return Ok(());
         }
         let _exclusive = self.lock.write().await;
-        for id in unused(engine, node_id, left).await? {
+        for id in unused(engine, node_id, attached_ids).await? {
             // If the engine refuses, the next removal of a container tries again.
             remove(engine, &id).await?;
         }
@@ -135,10 +135,14 @@ async fn remove(engine: &Engine, id: &str) -> Result<bool, EngineError> {
 }
 
 /// Returns the IDs of the networks that `remove_unused` removes.
-async fn unused(engine: &Engine, node_id: &str, left: &[&str]) -> Result<Vec<String>, EngineError> {
+async fn unused(
+    engine: &Engine,
+    node_id: &str,
+    attached_ids: &[&str],
+) -> Result<Vec<String>, EngineError> {
     let is_ours = |network: &Network| {
         is_created_by(network, node_id)
-            || id_in_cluster(network).is_some_and(|id| left.contains(&id))
+            || id_in_cluster(network).is_some_and(|id| attached_ids.contains(&id))
     };
     let mut unused = Vec::new();
     for network in list(engine).await?.into_iter().filter(is_ours) {

@@ -38,12 +38,12 @@ impl Controller for ProcessController {
 
     fn start(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let process = self.process.clone();
-        Box::pin(async move { process.end_failed(process.start().await).await })
+        Box::pin(async move { process.delete_files_on_failure(process.start().await).await })
     }
 
     fn wait(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let process = self.process.clone();
-        Box::pin(async move { process.end_failed(process.wait().await).await })
+        Box::pin(async move { process.delete_files_on_failure(process.wait().await).await })
     }
 
     fn shutdown(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {

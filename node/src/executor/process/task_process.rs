@@ -137,7 +137,7 @@ impl TaskProcess {
     }
 
     /// Ends what is left of a failed task, because nothing else would.
-    pub(super) async fn end_failed(
+    pub(super) async fn delete_files_on_failure(
         &self,
         result: Result<(), ExecutorError>,
     ) -> Result<(), ExecutorError> {
