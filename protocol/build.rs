@@ -23,6 +23,7 @@ const FILES: &[&str] = &[
     "swarm/v1/advisor.proto",
     "swarm/v1/diagnostics.proto",
     "swarm/v1/doubt.proto",
+    "swarm/v1/exec.proto",
     "swarm/v1/options.proto",
     "swarm/v1/placement.proto",
     "swarm/v1/updates.proto",
@@ -33,6 +34,7 @@ const OWN: &[&str] = &[
     "swarm/v1/advisor.proto",
     "swarm/v1/diagnostics.proto",
     "swarm/v1/doubt.proto",
+    "swarm/v1/exec.proto",
     "swarm/v1/placement.proto",
     "swarm/v1/updates.proto",
 ];

@@ -5,6 +5,7 @@ pub mod address;
 pub mod constraint;
 pub mod duration;
 pub mod error_code;
+pub mod exec;
 pub mod generic;
 pub mod id;
 pub mod image;

@@ -1,0 +1,21 @@
+//! What clients, the leader and agents agree on in an exec session.
+
+use crate::swarm::{ExecInput, ExecOutput, exec_input::Input, exec_output::Output};
+
+/// The most bytes of input or output in one message.
+pub const DATA_BYTES_MAX: usize = 32 << 10;
+
+/// How many sessions can be open in a cluster.
+pub const SESSIONS_MAX: usize = 128;
+
+impl From<Input> for ExecInput {
+    fn from(input: Input) -> Self {
+        Self { input: Some(input) }
+    }
+}
+
+impl From<Output> for ExecOutput {
+    fn from(output: Output) -> Self {
+        Self { output: Some(output) }
+    }
+}
