@@ -13,6 +13,7 @@ pub mod control;
 mod corruption;
 pub mod dispatcher;
 pub mod environment;
+pub mod exec;
 pub mod leadership;
 pub mod log;
 pub mod log_broker;

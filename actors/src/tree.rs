@@ -11,6 +11,7 @@ use crate::{
     ca,
     dispatcher::{Dispatcher, DispatcherHandle},
     environment::Environment,
+    exec::ExecBroker,
     leadership::{BootstrapSource, Leadership, OnFatal},
     log::{Cipher, Disk, Options, Writer},
     log_broker::LogBroker,
@@ -156,6 +157,8 @@ pub struct LeaderLoops {
     pub dispatcher: Address<Dispatcher>,
     /// Passes the log lines of tasks from agents to clients.
     pub log_broker: Address<LogBroker>,
+    /// Connects clients that run commands in tasks with agents.
+    pub exec_broker: Address<ExecBroker>,
 }
 
 impl LeaderLoops {
@@ -193,7 +196,9 @@ impl LeaderLoops {
         let for_dispatcher = dispatcher_handle.clone();
         let dispatcher = child!("dispatcher", Dispatcher, leader.clone(), for_dispatcher.clone());
         let log_broker = child!("log-broker", LogBroker);
-        // An agent that reaches the dispatcher also finds the log broker.
+        let exec_broker = child!("exec-broker", ExecBroker);
+        // An agent that reaches the dispatcher also finds both brokers.
+        dispatcher_handle.exec_broker().attach(exec_broker.clone());
         dispatcher_handle.log_broker().attach(log_broker.clone());
         dispatcher_handle.attach(dispatcher.clone());
         let dispatcher_handle = dispatcher_handle.clone();
@@ -214,6 +219,7 @@ impl LeaderLoops {
             roles,
             dispatcher,
             log_broker,
+            exec_broker,
         }
     }
 
@@ -221,6 +227,7 @@ impl LeaderLoops {
     pub async fn stop(self) {
         self.dispatcher_handle.detach();
         self.dispatcher_handle.log_broker().detach();
+        self.dispatcher_handle.exec_broker().detach();
         self.tree.stop().await;
     }
 }

@@ -1,11 +1,12 @@
 //! The agent: runs the tasks that managers assign to this node, and reports their statuses.
 //!
 //! The actor `Agent` holds the tasks and is the only writer of the task database. `session` talks
-//! to managers, `reporter` sends statuses, `logs` publishes the logs of tasks, and one `task` actor
-//! per task drives its controller.
+//! to managers, `reporter` sends statuses, `logs` publishes the logs of tasks, `exec` runs commands
+//! in them, and one `task` actor per task drives its controller.
 
 mod abort_on_drop;
 mod backoff;
+mod exec;
 mod heartbeats;
 mod logic;
 mod logs;

@@ -18,6 +18,7 @@ use futures_util::{
 use prost_types::Timestamp;
 use protocol::{
     id::TaskId,
+    swarm::{ExecInput, ExecOffer, ExecOutput, ExecStart, TerminalSize},
     wire::{
         self, LogStream, assignment::Item, assignment_change::AssignmentAction,
         assignments_message::Type,
@@ -129,6 +130,18 @@ pub trait Manager: Send + Sync + 'static {
     /// manager has received the last one, or no longer wants any.
     fn publish_logs(&self, _: mpsc::Receiver<wire::PublishLogsMessage>) -> ManagerFuture<()> {
         Box::pin(ready(Err(ManagerError::Failed("no log subscriptions".to_owned()))))
+    }
+
+    /// Streams the exec sessions that wait for this node. Only the stream of a manager without exec
+    /// ends without an error.
+    fn listen_execs(&self) -> ManagerStream<ExecOffer> {
+        Box::pin(stream::empty())
+    }
+
+    /// Sends the messages of one exec session, at the pace of its client, and streams those of the
+    /// client. The stream ends with the session.
+    fn attach_exec(&self, _: mpsc::Receiver<ExecOutput>) -> ManagerStream<ExecInput> {
+        Box::pin(stream::empty())
     }
 }
 
@@ -259,6 +272,36 @@ pub trait Controller: 'static {
     fn logs(&self, _: LogOptions) -> LocalBoxStream<'static, Result<LogLine, ExecutorError>> {
         Box::pin(stream::empty())
     }
+
+    /// Runs a command in the running task. Returns its exit code after all its output. Dropping the
+    /// future kills the command. Like `logs`, it can be called during any operation.
+    fn exec(
+        &self,
+        _: ExecStart,
+        _: ExecStreams,
+    ) -> LocalBoxFuture<'static, Result<i32, ExecutorError>> {
+        Box::pin(ready(Err(ExecutorError::Failed("this node cannot run commands".to_owned()))))
+    }
+}
+
+/// Connects a command in a task with its client.
+pub struct ExecStreams {
+    /// The standard input, to its end.
+    pub stdin: LocalBoxStream<'static, Bytes>,
+    /// Signals and sizes. When they end, the client is gone: the controller kills the command and
+    /// returns.
+    pub controls: mpsc::Receiver<ExecControl>,
+    /// Takes the output, at the pace of the client.
+    pub output: mpsc::Sender<ExecOutput>,
+}
+
+/// What a client sends to a command beside its input.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum ExecControl {
+    /// The new size of the terminal.
+    Resize(TerminalSize),
+    /// The number of a signal.
+    Signal(i32),
 }
 
 /// Which lines of a task's output are wanted.
@@ -337,6 +380,13 @@ pub enum ExecutorError {
     /// An earlier call has started the task, which counts as success.
     #[error("task already started")]
     AlreadyStarted,
+}
+
+impl ExecutorError {
+    /// The error of a command for a task that does not run on this node.
+    pub fn not_running() -> Self {
+        Self::Failed("the task is no longer running: select a running task".to_owned())
+    }
 }
 
 fn after_colon(reason: Option<&str>) -> String {

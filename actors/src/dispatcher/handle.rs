@@ -1,5 +1,5 @@
 //! Access to the dispatcher of this process: its address while it runs, the valid sessions and the
-//! suspected partition. It also contains the handle on the log broker.
+//! suspected partition. It also contains the handles on the log broker and the exec broker.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,7 +8,9 @@ use prost_types::Timestamp;
 use protocol::id::{NodeId, SessionId};
 
 use super::{CountSessions, Dispatcher, Error, now, session_table::SessionTable};
-use crate::{log_broker::LogBrokerHandle, raft::RaftGroup, supervision::Address};
+use crate::{
+    exec::ExecBrokerHandle, log_broker::LogBrokerHandle, raft::RaftGroup, supervision::Address,
+};
 
 /// Connects this process to its dispatcher, which runs only while this manager leads. Clones share one
 /// state.
@@ -19,6 +21,7 @@ pub struct DispatcherHandle {
     partition: Arc<ArcSwapOption<PartitionStatus>>,
     pub(super) sessions: SessionTable,
     log_broker: LogBrokerHandle,
+    exec_broker: ExecBrokerHandle,
 }
 
 /// A suspected partition: most nodes missed their heartbeats at once, and the leader does not replace
@@ -48,6 +51,11 @@ impl DispatcherHandle {
     /// Returns the handle on the log broker, which runs beside the dispatcher.
     pub fn log_broker(&self) -> &LogBrokerHandle {
         &self.log_broker
+    }
+
+    /// Returns the handle on the exec broker, which runs beside the dispatcher.
+    pub fn exec_broker(&self) -> &ExecBrokerHandle {
+        &self.exec_broker
     }
 
     /// Makes a dispatcher available that has started.

@@ -1,12 +1,13 @@
 //! Connects the agent of a manager to the dispatcher of the same process, without the network.
 
-use std::{net::Ipv4Addr, sync::Arc};
+use std::{fmt::Display, net::Ipv4Addr, sync::Arc};
 
 use futures_util::{
     FutureExt, StreamExt, TryFutureExt, TryStreamExt, future::LocalBoxFuture, stream,
 };
 use protocol::{
     id::{NodeId, SessionId},
+    swarm::{ExecInput, ExecOffer, ExecOutput},
     wire,
 };
 use tokio::sync::mpsc;
@@ -16,7 +17,6 @@ use crate::{
     agent::port::{
         ConnectionBroker, Manager, ManagerError, ManagerFuture, ManagerStream, SessionUpdate,
     },
-    log_broker,
     supervision::{Address, Closed},
 };
 
@@ -24,19 +24,26 @@ use crate::{
 pub struct LocalBroker {
     node: NodeId,
     handle: DispatcherHandle,
+    has_exec: bool,
 }
 
 impl LocalBroker {
     /// Creates a broker for the agent of `node`.
     pub fn new(node: NodeId, handle: DispatcherHandle) -> Self {
-        Self { node, handle }
+        Self { node, handle, has_exec: false }
+    }
+
+    /// Lets the agent receive exec sessions, for which it needs an executor that runs commands.
+    #[must_use]
+    pub fn with_exec(self) -> Self {
+        Self { has_exec: true, ..self }
     }
 
     /// Returns the manager while it leads.
     pub fn leading(&self) -> Option<Arc<dyn Manager>> {
         let dispatcher = self.handle.dispatcher()?;
-        let (node, seat) = (self.node.clone(), self.handle.clone());
-        Some(Arc::new(LocalDispatcherConnection { node, handle: seat, dispatcher }))
+        let (node, handle, has_exec) = (self.node.clone(), self.handle.clone(), self.has_exec);
+        Some(Arc::new(LocalDispatcherConnection { node, handle, has_exec, dispatcher }))
     }
 }
 
@@ -54,6 +61,7 @@ impl ConnectionBroker for LocalBroker {
 struct LocalDispatcherConnection {
     node: NodeId,
     handle: DispatcherHandle,
+    has_exec: bool,
     dispatcher: Address<Dispatcher>,
 }
 
@@ -95,7 +103,7 @@ impl Manager for LocalDispatcherConnection {
     fn listen_subscriptions(&self) -> ManagerStream<wire::SubscriptionMessage> {
         let (node, broker) = (self.node.clone(), self.handle.log_broker().clone());
         let opened = async move { broker.listen(node).await };
-        opened.try_flatten_stream().map_err(log_error).boxed_local()
+        opened.try_flatten_stream().map_err(broker_error).boxed_local()
     }
 
     fn publish_logs(
@@ -106,12 +114,28 @@ impl Manager for LocalDispatcherConnection {
         let messages = stream::unfold(messages, |mut messages| async move {
             messages.recv().await.map(|message| (Ok(message), messages))
         });
-        Box::pin(async move { broker.publish(node, messages).await.map_err(log_error) })
+        Box::pin(async move { broker.publish(node, messages).await.map_err(broker_error) })
+    }
+
+    fn listen_execs(&self) -> ManagerStream<ExecOffer> {
+        if !self.has_exec {
+            return stream::empty().boxed_local();
+        }
+        let (node, broker) = (self.node.clone(), self.handle.exec_broker().clone());
+        let opened = async move { broker.listen(node).await };
+        opened.try_flatten_stream().map_err(broker_error).boxed_local()
+    }
+
+    fn attach_exec(&self, mut outputs: mpsc::Receiver<ExecOutput>) -> ManagerStream<ExecInput> {
+        let (node, broker) = (self.node.clone(), self.handle.exec_broker().clone());
+        let outputs = stream::poll_fn(move |context| outputs.poll_recv(context)).boxed();
+        let opened = async move { broker.attach_agent(node, outputs).await.map_err(broker_error) };
+        opened.map_ok(|inputs| inputs.map(Ok)).try_flatten_stream().boxed_local()
     }
 }
 
-/// Converts an error of the log broker for the agent.
-fn log_error(error: log_broker::Error) -> ManagerError {
+/// Converts an error of the log broker or the exec broker for the agent.
+fn broker_error(error: impl Display) -> ManagerError {
     ManagerError::Failed(error.to_string())
 }
 

@@ -2,13 +2,9 @@
 //! leader answers.
 
 use actors::log_broker::{Error, LogBrokerHandle};
-use futures_util::{
-    StreamExt,
-    stream::{self, BoxStream},
-};
+use futures_util::{StreamExt, TryStreamExt, stream::BoxStream};
 use protocol::{
     error_code::ErrorCode,
-    id::NodeId,
     wire::{
         ListenSubscriptionsRequest, PublishLogsMessage, PublishLogsResponse, SubscribeLogsMessage,
         SubscribeLogsRequest, SubscriptionMessage, log_broker_server, logs_server,
@@ -16,7 +12,11 @@ use protocol::{
 };
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{ShutdownSignal, access, status::stopping};
+use super::{
+    ShutdownSignal,
+    status::stopping,
+    streams::{ResponseStream, calling_node, until_shutdown},
+};
 
 /// Passes calls to this manager's log broker, which runs only while the manager leads.
 #[derive(Clone)]
@@ -25,8 +25,6 @@ pub struct LogBroker {
     /// Resolves when the daemon ends. Clients that follow and agents have no other end.
     end: ShutdownSignal,
 }
-
-type LogBrokerStream<T> = BoxStream<'static, Result<T, Status>>;
 
 impl LogBroker {
     /// Calls fail while `handle` has no log broker. All calls end with `end`.
@@ -38,19 +36,8 @@ impl LogBroker {
     fn stream<T: Send + 'static>(
         &self,
         messages: BoxStream<'static, Result<T, Error>>,
-    ) -> Response<LogBrokerStream<T>> {
-        let open = Some((messages, self.end.clone()));
-        let messages = stream::unfold(open, |open| async move {
-            let (mut messages, mut end) = open?;
-            tokio::select! {
-                biased;
-                () = &mut end => Some((Err(stopping()), None)),
-                message = messages.next() => {
-                    Some((message?.map_err(|error| status(&error)), Some((messages, end))))
-                }
-            }
-        });
-        Response::new(messages.boxed())
+    ) -> Response<ResponseStream<T>> {
+        until_shutdown(messages.map_err(|error| status(&error)), self.end.clone())
     }
 }
 
@@ -74,15 +61,9 @@ fn status(error: &Error) -> Status {
     }
 }
 
-/// Returns the node whose agent calls.
-fn caller<T>(request: &Request<T>) -> Result<NodeId, Status> {
-    let unknown = || Status::permission_denied("Permission denied: no peer info");
-    access::caller(request)?.node().cloned().ok_or_else(unknown)
-}
-
 #[tonic::async_trait]
 impl logs_server::Logs for LogBroker {
-    type SubscribeLogsStream = LogBrokerStream<SubscribeLogsMessage>;
+    type SubscribeLogsStream = ResponseStream<SubscribeLogsMessage>;
 
     async fn subscribe_logs(
         &self,
@@ -95,13 +76,13 @@ impl logs_server::Logs for LogBroker {
 
 #[tonic::async_trait]
 impl log_broker_server::LogBroker for LogBroker {
-    type ListenSubscriptionsStream = LogBrokerStream<SubscriptionMessage>;
+    type ListenSubscriptionsStream = ResponseStream<SubscriptionMessage>;
 
     async fn listen_subscriptions(
         &self,
         request: Request<ListenSubscriptionsRequest>,
     ) -> Result<Response<Self::ListenSubscriptionsStream>, Status> {
-        let subscriptions = self.handle.listen(caller(&request)?).await;
+        let subscriptions = self.handle.listen(calling_node(&request)?).await;
         Ok(self.stream(subscriptions.map_err(|error| status(&error))?))
     }
 
@@ -109,7 +90,7 @@ impl log_broker_server::LogBroker for LogBroker {
         &self,
         request: Request<Streaming<PublishLogsMessage>>,
     ) -> Result<Response<PublishLogsResponse>, Status> {
-        let node = caller(&request)?;
+        let node = calling_node(&request)?;
         let interrupted = |status: Status| Error::Interrupted(status.message().to_owned());
         let messages = request.into_inner().map(|message| message.map_err(interrupted));
         tokio::select! {

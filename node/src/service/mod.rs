@@ -9,6 +9,7 @@ mod ca;
 mod control;
 mod diagnostics;
 mod dispatcher;
+mod exec;
 mod health;
 mod listing;
 mod log_broker;
@@ -19,6 +20,7 @@ mod raft;
 mod raft_reader;
 mod status;
 mod status_limit;
+mod streams;
 #[cfg(test)]
 mod tests;
 mod updates;
@@ -33,7 +35,8 @@ use futures_util::{
 use protocol::{
     swarm::{
         advisor_server::AdvisorServer, diagnostics_server::DiagnosticsServer,
-        doubt_server::DoubtServer, updates_server::UpdatesServer,
+        doubt_server::DoubtServer, exec_broker_server::ExecBrokerServer, exec_server::ExecServer,
+        updates_server::UpdatesServer,
     },
     wire::{
         ca_server::CaServer, control_server::ControlServer, dispatcher_server::DispatcherServer,
@@ -49,7 +52,7 @@ use tonic::{
     transport::{Error, Server},
 };
 
-use self::abortable::abortable;
+use self::{abortable::abortable, exec::EXEC_BYTES_MAX};
 pub use self::{
     access::{Access, CallerAddress},
     advisor::Advisor,
@@ -58,6 +61,7 @@ pub use self::{
     control::Control,
     diagnostics::Diagnostics,
     dispatcher::Dispatcher,
+    exec::ExecService,
     health::Health,
     log_broker::LogBroker,
     membership::Membership,
@@ -94,8 +98,8 @@ const CALLS_PER_CONNECTION_MAX: u32 = 64;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Concurrent calls on one connection of the port for other nodes. Further calls wait. A manager
-/// forwards the calls of all its agents on one connection. Each agent has three permanent streams,
-/// and one for every log subscription that concerns its node.
+/// forwards the calls of all its agents on one connection. Each agent has four permanent streams,
+/// and one for every log subscription and exec session that concerns its node.
 const CALLS_PER_NODE_MAX: u32 = 65_536;
 
 /// How many cancelled calls of a connection may wait to be accepted. One more closes the
@@ -138,6 +142,8 @@ pub struct Services {
     pub dispatcher: Dispatcher,
     /// Log lines of tasks.
     pub log_broker: LogBroker,
+    /// Commands in tasks.
+    pub exec: ExecService,
 }
 
 impl Services {
@@ -174,6 +180,12 @@ impl Services {
             .add_service(limited!(DoubtServer::new(self.dispatcher.clone())))
             .add_service(limited!(LogsServer::new(self.log_broker.clone())))
             .add_service(limited!(LogBrokerServer::new(self.log_broker.clone())))
+            .add_service(
+                ExecServer::new(self.exec.clone()).max_decoding_message_size(EXEC_BYTES_MAX),
+            )
+            .add_service(
+                ExecBrokerServer::new(self.exec.clone()).max_decoding_message_size(EXEC_BYTES_MAX),
+            )
             // Assignments have no limit: a node opens the stream again until it has received them.
             .add_service(limited!(DispatcherServer::new(self.dispatcher.clone())))
     }

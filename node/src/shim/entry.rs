@@ -5,9 +5,10 @@
 
 use std::{
     env, error,
+    ffi::OsString,
     fmt::Display,
     fs::File,
-    io::{self, Write},
+    io::{self, IsTerminal, Write},
     os::{
         fd::AsFd,
         unix::process::{CommandExt, parent_id},
@@ -23,11 +24,12 @@ use nix::{
     },
     unistd::{dup2_stdin, setsid},
 };
-use rustix::process::{Signal, set_parent_process_death_signal};
+use rustix::process::{Signal, ioctl_tiocsctty, set_parent_process_death_signal};
 
 use super::{
     CHECK_VARIABLE,
     directory::TaskDirectory,
+    exec::TERM,
     record::{ProcessSpec, StartError},
     report,
     ulimit::Ulimit,
@@ -37,10 +39,19 @@ use crate::error_chain::error_chain;
 
 /// The exit codes of a shell: 127 if the program does not exist, 126 for all other failures.
 const NOT_FOUND: i32 = 127;
-const CANNOT_RUN: i32 = 126;
+pub(super) const CANNOT_RUN: i32 = 126;
 
 /// The maximum length of a reason, so that the exit record fits into the space reserved for it.
 const REASON_CHARACTERS_MAX: usize = 500;
+
+/// What an entry becomes.
+#[derive(PartialEq)]
+enum EntryProgram {
+    Task,
+    Check,
+    /// The command of an exec, with its arguments.
+    Exec(Vec<OsString>),
+}
 
 /// Why an entry could not execute its program.
 struct EntryError {
@@ -64,7 +75,8 @@ pub(super) fn run(directory: &TaskDirectory, shim: Option<u32>, check: bool) -> 
     // input.
     let Ok(report) = io::stdin().as_fd().try_clone_to_owned() else { exit(CANNOT_RUN) };
     let mut report = File::from(report);
-    let failure = match prepare(directory, shim, check) {
+    let program = if check { EntryProgram::Check } else { EntryProgram::Task };
+    let failure = match prepare(directory, shim, &program) {
         Ok((instructions, mut command)) => {
             report::ready(&mut report).ok();
             let error = command.exec();
@@ -87,12 +99,26 @@ pub(super) fn run(directory: &TaskDirectory, shim: Option<u32>, check: bool) -> 
     exit(failure.told.code)
 }
 
+/// Becomes the command of an exec. It keeps its standard input, and reports a failure as a shell does.
+pub(super) fn run_exec(directory: &TaskDirectory, shim: Option<u32>, words: Vec<OsString>) -> ! {
+    let failure = match prepare(directory, shim, &EntryProgram::Exec(words)) {
+        Ok((instructions, mut command)) => {
+            let error = command.exec();
+            cannot_exec(&command, &instructions.ulimits, &error)
+        }
+        Err(failure) => failure.told,
+    };
+    writeln!(io::stderr(), "{}", failure.reason).ok();
+    exit(failure.code)
+}
+
 /// Does everything before the exec.
 fn prepare(
     directory: &TaskDirectory,
     shim: Option<u32>,
-    check: bool,
+    program: &EntryProgram,
 ) -> Result<(ProcessSpec, Command), EntryError> {
+    let check = *program == EntryProgram::Check;
     let instructions = directory.read::<ProcessSpec>().map_err(|error| cannot_run(&error))?;
     let instructions = instructions.ok_or_else(|| not_started(CANNOT_RUN, "no instructions"))?;
     let of = |errno: Option<Errno>, told: StartError| {
@@ -115,10 +141,17 @@ fn prepare(
         .map_err(|error| of(error.errno(), cannot_run(&error)))?;
     rights.take_output().map_err(|error| cannot_run(&error))?;
     rights.take_payloads(&instructions.payload_folder).map_err(|error| cannot_run(&error))?;
-    let command = command(&instructions, check);
-    File::open("/dev/null")
-        .and_then(|nothing| Ok(dup2_stdin(nothing)?))
-        .map_err(|error| cannot_run(&error))?;
+    let command = command(&instructions, program);
+    if let EntryProgram::Exec(_) = program {
+        rights.take_input().map_err(|error| cannot_run(&error))?;
+        if io::stdin().is_terminal() {
+            ioctl_tiocsctty(io::stdin()).map_err(|error| cannot_run(&io::Error::from(error)))?;
+        }
+    } else {
+        File::open("/dev/null")
+            .and_then(|nothing| Ok(dup2_stdin(nothing)?))
+            .map_err(|error| cannot_run(&error))?;
+    }
     // Set after everything that needs a file or much memory, because the limits may allow none. Set before
     // the change of user, because the task may not have the right to raise a limit.
     for limit in &instructions.ulimits {
@@ -168,18 +201,26 @@ fn number(error: &io::Error) -> Option<Errno> {
     error.raw_os_error().map(Errno::from_raw)
 }
 
-fn command(instructions: &ProcessSpec, check: bool) -> Command {
-    let checked = instructions.health_check.as_ref().filter(|_| check);
-    let (program, arguments) = match checked.and_then(|check| check.command.split_first()) {
-        Some((program, arguments)) => (program, arguments),
-        None => (&instructions.program, &instructions.arguments[..]),
+fn command(instructions: &ProcessSpec, program: &EntryProgram) -> Command {
+    let words: Vec<OsString> = match (program, &instructions.health_check) {
+        (EntryProgram::Exec(words), _) => words.clone(),
+        (EntryProgram::Check, Some(check)) if !check.command.is_empty() => {
+            check.command.iter().map(OsString::from).collect()
+        }
+        (EntryProgram::Task | EntryProgram::Check, _) => {
+            let words = [&instructions.program].into_iter().chain(&instructions.arguments);
+            words.map(OsString::from).collect()
+        }
     };
-    let mut command = Command::new(program);
-    command.args(arguments).env_clear();
+    let mut words = words.into_iter();
+    let mut command = Command::new(words.next().unwrap_or_default());
+    command.args(words).env_clear();
     command.envs(instructions.environment.iter().filter_map(|entry| entry.split_once('=')));
-    if check {
-        command.env(CHECK_VARIABLE, process::id().to_string());
-    }
+    match program {
+        EntryProgram::Task => &mut command,
+        EntryProgram::Check => command.env(CHECK_VARIABLE, process::id().to_string()),
+        EntryProgram::Exec(_) => command.envs(env::var_os(TERM).map(|term| (TERM, term))),
+    };
     command
 }
 

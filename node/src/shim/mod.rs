@@ -11,6 +11,7 @@ mod checking;
 mod clock;
 mod directory;
 mod entry;
+mod exec;
 mod health;
 mod health_check;
 mod limited_log;
@@ -45,6 +46,7 @@ use nix::{
 
 pub use cgroup::{Cgroup, CgroupSetting};
 pub use directory::{Error, OutputSize, TaskDirectory};
+pub use exec::{main_process, spawn_exec};
 pub use health::HealthCheck;
 pub use output::{DamagedLine, OutputLine, Stream};
 pub use process::{ProcessIdentity, Stat, boot_id, carries, open, processes};
@@ -69,13 +71,17 @@ pub const STOP_REQUEST: Signal = Signal::USR1;
 /// The process names with which the program of the daemon runs as a shim or an entry.
 const SHIM: &str = "task-shim";
 const ENTRY: &str = "task-entry";
+const EXEC_SHIM: &str = "task-exec";
 
 /// The argument with which an entry becomes a health check of the task.
 const CHECK: &str = "check";
 
+/// The argument with which an entry becomes the command that follows it.
+const EXEC: &str = "exec";
+
 /// Returns whether this process has been started as the shim or the entry of a task.
 pub fn requested() -> bool {
-    env::args_os().next().is_some_and(|name| name == SHIM || name == ENTRY)
+    env::args_os().next().is_some_and(|name| name == SHIM || name == ENTRY || name == EXEC_SHIM)
 }
 
 /// Runs the shim or the entry of a task to its end. It may be called only if [`requested`] returned true, and
@@ -84,9 +90,15 @@ pub fn main() -> ! {
     let mut arguments = env::args_os();
     let name = arguments.next().unwrap_or_default();
     let directory = TaskDirectory::new(arguments.next().unwrap_or_default().into());
+    let parent = arguments.next().and_then(|number| process_id(&number));
+    if name == EXEC_SHIM {
+        exec::run(&directory, parent, arguments.collect());
+    }
     if name == ENTRY {
-        let shim = arguments.next().and_then(|number| process_id(&number));
-        entry::run(&directory, shim, arguments.next().is_some_and(|what| what == CHECK));
+        match arguments.next() {
+            Some(what) if what == EXEC => entry::run_exec(&directory, parent, arguments.collect()),
+            what => entry::run(&directory, parent, what.is_some_and(|what| what == CHECK)),
+        }
     }
     let Err(error) = supervise::run(&directory) else { exit(0) };
     // Standard error is the file `trouble` of the task, the only place for this error.
@@ -104,9 +116,6 @@ fn process_id(word: &OsStr) -> Option<u32> {
 /// ignored in the task, and in the shim, which needs SIGCHLD to notice the end of the task. The errors of the
 /// shim go to `trouble`.
 pub fn spawn(program: &Path, directory: &TaskDirectory, trouble: &File) -> io::Result<i32> {
-    let mut attributes = PosixSpawnAttr::init()?;
-    attributes.set_flags(PosixSpawnFlags::POSIX_SPAWN_SETSIGDEF)?;
-    attributes.set_sigdefault(&SigSet::all())?;
     let mut files = PosixSpawnFileActions::init()?;
     for standard in [0, 1] {
         files.add_open(standard, "/dev/null", OFlag::O_RDWR, Mode::empty())?;
@@ -114,7 +123,15 @@ pub fn spawn(program: &Path, directory: &TaskDirectory, trouble: &File) -> io::R
     files.add_dup2(trouble.as_raw_fd(), 2)?;
     let arguments = [CString::new(SHIM)?, CString::new(directory.path().as_os_str().as_bytes())?];
     let environment: [CString; 0] = [];
-    Ok(posix_spawn(program, &files, &attributes, &arguments, &environment)?.as_raw())
+    Ok(posix_spawn(program, &files, &default_signals()?, &arguments, &environment)?.as_raw())
+}
+
+/// Returns the attributes of a process that has the default action for every signal.
+fn default_signals() -> io::Result<PosixSpawnAttr> {
+    let mut attributes = PosixSpawnAttr::init()?;
+    attributes.set_flags(PosixSpawnFlags::POSIX_SPAWN_SETSIGDEF)?;
+    attributes.set_sigdefault(&SigSet::all())?;
+    Ok(attributes)
 }
 
 /// Returns whether a process is the shim of the task in `directory`.

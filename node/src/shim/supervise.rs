@@ -94,7 +94,7 @@ pub(super) fn run(directory: &TaskDirectory) -> Result<(), Error> {
 }
 
 /// Closes the file descriptors that the daemon has inherited from its own parent.
-fn close_inherited() -> io::Result<()> {
+pub(super) fn close_inherited() -> io::Result<()> {
     let standard = 0..=2;
     let inherited: Vec<i32> = fs::read_dir("/proc/self/fd")?
         .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
@@ -108,7 +108,7 @@ fn close_inherited() -> io::Result<()> {
 }
 
 /// Blocks all signals and reads them from a descriptor, so that only SIGKILL and SIGSTOP affect the shim.
-fn block_signals() -> io::Result<SignalFd> {
+pub(super) fn block_signals() -> io::Result<SignalFd> {
     SigSet::all().thread_set_mask()?;
     Ok(SignalFd::with_flags(&SigSet::all(), SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?)
 }
@@ -344,7 +344,7 @@ fn take_signals(signals: &SignalFd) -> bool {
 /// Kills and reaps all descendants of the shim. The shim adopts the children of every process that ends, one
 /// generation after the other. Returns false if processes remain, for example those that the shim may not
 /// kill.
-fn kill_descendants(signals: &SignalFd) -> bool {
+pub(super) fn kill_descendants(signals: &SignalFd) -> bool {
     loop {
         loop {
             match wait(WaitOptions::NOHANG) {
@@ -372,7 +372,7 @@ fn kill_descendants(signals: &SignalFd) -> bool {
 }
 
 /// Returns the exit code of a shell: the code of the process, or 128 plus the signal.
-fn exit_code(status: WaitStatus) -> i32 {
+pub(super) fn exit_code(status: WaitStatus) -> i32 {
     let signal = status.terminating_signal().map(|signal| 128 + signal);
     status.exit_status().or(signal).expect("only ends are waited for")
 }

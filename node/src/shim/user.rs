@@ -107,6 +107,14 @@ impl ProcessUser {
         fchown(std::io::stderr(), Some(self.user), None).map_err(refused)
     }
 
+    /// Makes the user the owner of the pipe or terminal that is standard input, for the same reason.
+    pub(super) fn take_input(&self) -> Result<(), Error> {
+        if self.user == geteuid() {
+            return Ok(());
+        }
+        fchown(std::io::stdin(), Some(self.user), None).map_err(|source| self.refused(source))
+    }
+
     /// Makes the user the owner of the folder with the secrets and configs of the task, because only its owner
     /// can enter it. The path is empty if there is none.
     pub(super) fn take_payloads(&self, folder: &str) -> Result<(), Error> {

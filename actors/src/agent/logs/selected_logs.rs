@@ -41,6 +41,11 @@ impl LogSources {
         self.0.send_modify(|tasks| drop(tasks.insert(task.id.as_str().into(), source)));
     }
 
+    /// Returns the controller of a task.
+    pub(in crate::agent) fn controller(&self, task: &TaskId) -> Option<Rc<dyn Controller>> {
+        self.0.borrow().get(task).map(|source| source.controller.clone())
+    }
+
     /// Removes a task. Its logs end.
     pub(in crate::agent) fn remove(&self, task: &TaskId) {
         self.0.send_modify(|tasks| drop(tasks.remove(task)));

@@ -48,6 +48,8 @@ pub(super) enum Command {
     OpenAssignments(String),
     /// Publishes the logs that the manager asks for, until the session ends.
     FollowLogs,
+    /// Runs the commands that the manager asks for, until the session ends.
+    FollowExecs,
     /// Passes assignments to the agent, then continues to read.
     Apply(wire::AssignmentsMessage),
     /// Drops everything that belongs to the session.
@@ -168,6 +170,7 @@ impl SessionMachine {
             Command::OpenAssignments(id),
             Command::DescribeLater,
             Command::FollowLogs,
+            Command::FollowExecs,
         ]
     }
 

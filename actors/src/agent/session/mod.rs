@@ -26,6 +26,7 @@ use tokio::{
 use super::{
     AgentContext, ApplyAssignments, AwaitRestored, Registered, RemoveTasks,
     abort_on_drop::AbortOnDrop,
+    exec::follow_execs,
     heartbeats::{RESPONSE_TIMEOUT, send_heartbeats},
     logs::follow_subscriptions,
     port::{Manager, ManagerError, ManagerStream, SessionUpdate},
@@ -70,6 +71,8 @@ struct ActiveSession {
     describing: Option<AbortOnDrop>,
     /// Reads log subscriptions, and ends them when it is dropped.
     subscribing: Option<AbortOnDrop>,
+    /// Serves exec sessions, and kills their commands when it is dropped.
+    executing: Option<AbortOnDrop>,
 }
 
 impl Session {
@@ -193,6 +196,12 @@ impl Session {
                 let work = AbortOnDrop::spawn(ctx, followed, |_: &mut Self, (), _| {});
                 self.active().subscribing = Some(work);
             }
+            Command::FollowExecs => {
+                let tasks = self.shared.log_sources.clone();
+                let followed = follow_execs(self.active().manager.clone(), tasks);
+                let work = AbortOnDrop::spawn(ctx, followed, |_: &mut Self, (), _| {});
+                self.active().executing = Some(work);
+            }
             Command::Apply(message) => self.apply(message, ctx),
             Command::Close => self.close(ctx),
             Command::Release => {
@@ -272,6 +281,7 @@ impl Session {
                         assignments: None,
                         describing: None,
                         subscribing: None,
+                        executing: None,
                     });
                     session.receive(messages, ctx);
                     let id = session.handle_message(first);

@@ -53,6 +53,7 @@ fn session_is_described_opened_and_then_kept_valid() {
         Command::OpenAssignments("s1".to_owned()),
         Command::DescribeLater,
         Command::FollowLogs,
+        Command::FollowExecs,
     ];
     assert_eq!(sessions.step(received("s1")), all);
 }

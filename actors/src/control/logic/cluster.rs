@@ -92,6 +92,8 @@ pub fn update(
         config.signing_ca_cert = before.signing_ca_cert.clone();
         config.signing_ca_key = before.signing_ca_key.clone();
     }
+    // A client that does not know the setting must not switch exec on.
+    spec.exec = spec.exec.or(stored.spec.exec);
     let mut tokens = stored.root_ca.join_tokens.clone().unwrap_or_default();
     if rotation.worker_join_token {
         tokens.worker = rotated(&tokens.worker, random)?;

@@ -264,3 +264,14 @@ fn fields_that_responses_omit_survive_an_update() {
     assert_eq!(config.signing_ca_cert, "-----BEGIN CERTIFICATE-----");
     assert_eq!(found(&view).root_ca.ca_key, "key");
 }
+
+#[test]
+fn update_without_the_exec_setting_keeps_it() {
+    let mut view = stored();
+    for (sent, expected) in [(Some(false), false), (None, false), (Some(true), true)] {
+        let version = cluster::get(&view, "c1").unwrap().meta.version;
+        let spec = spec(|spec| spec.exec = sent);
+        view = update(&view, version, spec, KeyRotation::default()).unwrap();
+        assert_eq!(cluster::get(&view, "c1").unwrap().spec.exec, Some(expected));
+    }
+}

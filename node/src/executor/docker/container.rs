@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use actors::agent::port::{ExecutorError, LogLine, LogOptions, Payloads};
+use actors::agent::port::{ExecStreams, ExecutorError, LogLine, LogOptions, Payloads};
 use bollard::{
     Docker, errors::Error, models::NetworkConnectRequest,
     query_parameters::CreateContainerOptionsBuilder,
@@ -18,13 +18,14 @@ use futures_util::{
     future::{LocalBoxFuture, Shared},
     stream::LocalBoxStream,
 };
-use protocol::wire;
+use protocol::{swarm::ExecStart, wire};
 use tokio::time::timeout;
 
 use super::{
     NodeEngine,
     cleanup::{containers_of_task, remove_container},
     engine::EngineError,
+    exec::run_command,
     logs::read_logs,
     networks::NetworkGuard,
     observed_container::{ContainerPhase, ObservedContainer},
@@ -157,6 +158,14 @@ impl TaskContainer {
         options: LogOptions,
     ) -> LocalBoxStream<'static, Result<LogLine, ExecutorError>> {
         read_logs(self.node.clone(), self.task.id.clone(), options)
+    }
+
+    pub(super) async fn exec(
+        &self,
+        start: ExecStart,
+        streams: ExecStreams,
+    ) -> Result<i32, ExecutorError> {
+        run_command(&self.node, &self.task.id, start, streams).await
     }
 
     /// Returns how to create the container. Only creation and start need it, because an earlier

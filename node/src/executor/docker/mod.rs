@@ -6,6 +6,7 @@ mod credentials;
 mod description;
 mod engine;
 mod events;
+mod exec;
 mod images;
 mod logs;
 mod networks;
@@ -25,14 +26,16 @@ use std::{
     time::Duration,
 };
 
-use actors::agent::port::{Controller, Executor, ExecutorError, LogLine, LogOptions, Payloads};
+use actors::agent::port::{
+    Controller, ExecStreams, Executor, ExecutorError, LogLine, LogOptions, Payloads,
+};
 use bollard::{Docker, errors::Error};
 use futures_util::{
     FutureExt,
     future::{LocalBoxFuture, Shared},
     stream::LocalBoxStream,
 };
-use protocol::{id::TaskId, wire};
+use protocol::{id::TaskId, swarm::ExecStart, wire};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::{
@@ -196,6 +199,15 @@ impl Controller for DockerController {
 
     fn logs(&self, options: LogOptions) -> LocalBoxStream<'static, Result<LogLine, ExecutorError>> {
         self.0.logs(options)
+    }
+
+    fn exec(
+        &self,
+        start: ExecStart,
+        streams: ExecStreams,
+    ) -> LocalBoxFuture<'static, Result<i32, ExecutorError>> {
+        let container = self.0.clone();
+        Box::pin(async move { container.exec(start, streams).await })
     }
 }
 

@@ -2,17 +2,18 @@
 
 use std::rc::Rc;
 
-use actors::agent::port::{Controller, ExecutorError, LogLine, LogOptions};
+use actors::agent::port::{Controller, ExecStreams, ExecutorError, LogLine, LogOptions};
 use futures_util::{future::LocalBoxFuture, stream::LocalBoxStream};
-use protocol::wire;
+use protocol::{swarm::ExecStart, wire};
 
-use super::{logs::TaskLogs, task_process::TaskProcess};
+use super::{exec::TaskExec, logs::TaskLogs, task_process::TaskProcess};
 
 /// Forwards each operation to the process, which continues if the operation is cancelled.
 pub(super) struct ProcessController {
     process: Rc<TaskProcess>,
     ports: Option<wire::PortStatus>,
     logs: TaskLogs,
+    exec: TaskExec,
 }
 
 impl ProcessController {
@@ -20,8 +21,9 @@ impl ProcessController {
         process: TaskProcess,
         ports: Option<wire::PortStatus>,
         logs: TaskLogs,
+        exec: TaskExec,
     ) -> Self {
-        Self { process: Rc::new(process), ports, logs }
+        Self { process: Rc::new(process), ports, logs, exec }
     }
 }
 
@@ -66,5 +68,13 @@ impl Controller for ProcessController {
 
     fn logs(&self, options: LogOptions) -> LocalBoxStream<'static, Result<LogLine, ExecutorError>> {
         self.logs.read(options)
+    }
+
+    fn exec(
+        &self,
+        start: ExecStart,
+        streams: ExecStreams,
+    ) -> LocalBoxFuture<'static, Result<i32, ExecutorError>> {
+        Box::pin(self.exec.clone().run(start, streams))
     }
 }

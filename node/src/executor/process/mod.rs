@@ -9,6 +9,7 @@ mod cleanup;
 mod controller;
 mod description;
 mod environment;
+mod exec;
 mod health_check;
 mod limits;
 mod logs;
@@ -33,8 +34,8 @@ use protocol::{id::TaskId, wire};
 
 use self::{
     cgroup_hierarchies::CgroupHierarchies, cleanup::CleanupQueue, controller::ProcessController,
-    limits::TaskLimits, logs::TaskLogs, open_files::OpenFiles, output_history::OutputHistory,
-    task_process::TaskProcess, unsupported_spec::UnsupportedSpec,
+    exec::TaskExec, limits::TaskLimits, logs::TaskLogs, open_files::OpenFiles,
+    output_history::OutputHistory, task_process::TaskProcess, unsupported_spec::UnsupportedSpec,
 };
 use crate::{
     error_chain::error_chain,
@@ -201,8 +202,9 @@ impl Executor for ProcessExecutor {
         let (task, payloads, shared) = (task.clone(), payloads.clone(), self.shared.clone());
         let ports = ports::host_ports(&task);
         let logs = TaskLogs { directory: directory.clone(), shared: shared.clone() };
+        let exec = TaskExec { directory: directory.clone(), shared: shared.clone() };
         let process = TaskProcess::new(directory, instructions, task, payloads, shared);
-        Ok(Rc::new(ProcessController::new(process, ports, logs)))
+        Ok(Rc::new(ProcessController::new(process, ports, logs, exec)))
     }
 
     /// Tries to remove every unknown task and returns the first error.

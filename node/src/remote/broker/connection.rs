@@ -12,6 +12,9 @@ use futures_util::{
     future::{join, ready},
     stream,
 };
+use protocol::swarm::{
+    ExecInput, ExecOffer, ExecOutput, ListenExecsRequest, exec_broker_client::ExecBrokerClient,
+};
 use protocol::wire::{
     AssignmentsMessage, AssignmentsRequest, HeartbeatRequest, HeartbeatResponse,
     ListenSubscriptionsRequest, PublishLogsMessage, SessionMessage, SessionRequest,
@@ -39,6 +42,8 @@ pub(super) struct RemoteDispatcherConnection {
     streams: DispatcherClient<Channel>,
     /// Logs, on the same connection.
     logs: LogBrokerClient<Channel>,
+    /// Exec sessions, on the same connection.
+    execs: ExecBrokerClient<Channel>,
     /// Heartbeats and status reports, which are small.
     unary: DispatcherClient<Channel>,
     /// The certificates that this node has presented on the two connections.
@@ -73,6 +78,7 @@ impl RemoteDispatcherConnection {
         Ok(Self {
             attempt: Arc::new(attempt),
             logs: LogBrokerClient::new(streams.clone()),
+            execs: ExecBrokerClient::new(streams.clone()),
             streams: client(streams),
             unary: client(unary),
             shown: [shown, shown_too],
@@ -112,6 +118,21 @@ fn messages<T: Send + 'static>(
     let flowing = opened.map(|opened| match opened {
         Ok(response) => response.into_inner().map(|message| message.map_err(failed)).left_stream(),
         Err(status) => stream::iter([Err(failed(status))]).right_stream(),
+    });
+    flowing.flatten_stream().boxed_local()
+}
+
+/// Returns the messages of an endless stream that not every manager has. They end without an error only
+/// if this one does not have it.
+fn optional_messages<T: Send + 'static>(
+    opened: impl Future<Output = Result<Response<Streaming<T>>, Status>> + 'static,
+) -> ManagerStream<T> {
+    let flowing = opened.map(|opened| {
+        if opened.as_ref().is_err_and(|status| status.code() == Code::Unimplemented) {
+            return stream::empty().boxed_local();
+        }
+        let ended = ManagerError::Failed("the manager ended the stream".to_owned());
+        messages(ready(opened)).chain(stream::iter([Err(ended)])).boxed_local()
     });
     flowing.flatten_stream().boxed_local()
 }
@@ -180,15 +201,9 @@ impl Manager for RemoteDispatcherConnection {
 
     fn listen_subscriptions(&self) -> ManagerStream<SubscriptionMessage> {
         let mut client = self.logs.clone();
-        let flowing = async move {
-            let opened = client.listen_subscriptions(ListenSubscriptionsRequest {}).await;
-            if opened.as_ref().is_err_and(|status| status.code() == Code::Unimplemented) {
-                return stream::empty().boxed_local();
-            }
-            let ended = ManagerError::Failed("the manager ended the stream".to_owned());
-            messages(ready(opened)).chain(stream::iter([Err(ended)])).boxed_local()
-        };
-        flowing.flatten_stream().boxed_local()
+        optional_messages(async move {
+            client.listen_subscriptions(ListenSubscriptionsRequest {}).await
+        })
     }
 
     fn publish_logs(&self, messages: mpsc::Receiver<PublishLogsMessage>) -> ManagerFuture<()> {
@@ -196,6 +211,16 @@ impl Manager for RemoteDispatcherConnection {
         Box::pin(async move {
             client.publish_logs(ReceiverStream::new(messages)).await.map(drop).map_err(failed)
         })
+    }
+
+    fn listen_execs(&self) -> ManagerStream<ExecOffer> {
+        let mut client = self.execs.clone();
+        optional_messages(async move { client.listen_execs(ListenExecsRequest {}).await })
+    }
+
+    fn attach_exec(&self, outputs: mpsc::Receiver<ExecOutput>) -> ManagerStream<ExecInput> {
+        let mut client = self.execs.clone();
+        messages(async move { client.attach(ReceiverStream::new(outputs)).await })
     }
 }
 

@@ -286,6 +286,15 @@ fn logs_reach_the_manager_that_asks_for_them() {
 }
 
 #[test]
+fn manager_without_exec_ends_the_offers_without_an_error() {
+    run(async |world| {
+        let fake = Fake::start(&world.credentials);
+        let manager = world.managers(&[&fake], None).select().await.expect("it answers");
+        assert_eq!(manager.listen_execs().next().await, None);
+    });
+}
+
+#[test]
 fn connection_has_an_old_certificate_after_a_renewal() {
     run(async |world| {
         let fake = Fake::start(&world.credentials);

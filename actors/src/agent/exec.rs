@@ -1,0 +1,157 @@
+//! Runs the commands that a manager asks for in this node's tasks, while a session is open.
+
+use std::{future::ready, pin::pin, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt, stream};
+use protocol::{
+    exec::{DATA_BYTES_MAX, SESSIONS_MAX},
+    swarm::{ExecInput, ExecOffer, ExecOutput, ExecSignal, exec_input::Input, exec_output::Output},
+};
+use tokio::{
+    sync::mpsc::{self, error::TrySendError},
+    time::sleep,
+};
+
+use super::{
+    logs::LogSources,
+    port::{ExecControl, ExecStreams, ExecutorError, Manager, ManagerStream},
+};
+
+/// How many messages of standard input can wait for a command. The client sends no more, so that
+/// signals and the end of its call never wait behind input that the command does not read.
+const CREDITS: u32 = 16;
+
+/// How many messages of output, and how many signals and sizes, can wait.
+const MESSAGES_MAX: usize = 4;
+
+/// The delay before a manager that has failed to send offers is asked again.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Serves the exec sessions of a manager. The session of the agent runs this future; when it is
+/// dropped, the commands are killed.
+pub(super) async fn follow_execs(manager: Arc<dyn Manager>, tasks: LogSources) {
+    let serve = |offer| serve(offer, &*manager, &tasks);
+    offers(&*manager).for_each_concurrent(SESSIONS_MAX, serve).await;
+}
+
+/// Returns the offers of a manager, across interruptions. They end if it has no exec.
+fn offers(manager: &dyn Manager) -> impl Stream<Item = ExecOffer> {
+    stream::unfold(manager.listen_execs(), move |mut offers| async move {
+        loop {
+            match offers.next().await? {
+                Ok(offer) => return Some((offer, offers)),
+                Err(error) => tracing::debug!(%error, "exec offers interrupted, retrying"),
+            }
+            sleep(RETRY_DELAY).await;
+            offers = manager.listen_execs();
+        }
+    })
+}
+
+/// Serves one session. The manager names the command only after it has accepted this call, so a
+/// repeated offer does not run it twice.
+async fn serve(offer: ExecOffer, manager: &dyn Manager, tasks: &LogSources) {
+    let (output, outputs) = mpsc::channel::<ExecOutput>(MESSAGES_MAX);
+    for first in [Output::SessionId(offer.session_id), Output::Credits(CREDITS)] {
+        output.try_send(first.into()).expect("a new channel has room");
+    }
+    let mut inputs = manager.attach_exec(outputs);
+    let Some(Ok(ExecInput { input: Some(Input::Start(start)) })) = inputs.next().await else {
+        return;
+    };
+    let (stdin, waiting) = mpsc::channel(CREDITS as usize);
+    let (control, controls) = mpsc::channel(MESSAGES_MAX);
+    let stdin_stream = credited(waiting, output.clone()).boxed_local();
+    let streams = ExecStreams { stdin: stdin_stream, controls, output: output.clone() };
+    let mut running = match tasks.controller(&start.task_id.as_str().into()) {
+        Some(controller) => controller.exec(start, streams),
+        None => Box::pin(ready(Err(ExecutorError::not_running()))),
+    };
+    let mut passing = pin!(pass_inputs(inputs, stdin, control));
+    let result = tokio::select! {
+        biased;
+        result = &mut running => result,
+        () = &mut passing => {
+            // The end of the controls makes the controller kill the command.
+            running.await.ok();
+            return;
+        }
+    };
+    drop(running);
+    let last = result.map_or_else(|error| Output::Failure(error.to_string()), Output::ExitCode);
+    // The manager ends the call when the client has the result.
+    tokio::select! {
+        biased;
+        () = &mut passing => {}
+        _ = output.send(last.into()) => passing.await,
+    }
+}
+
+/// Returns the standard input of a command. For each part that it takes, the client gets a credit.
+fn credited(
+    waiting: mpsc::Receiver<Bytes>,
+    output: mpsc::Sender<ExecOutput>,
+) -> impl Stream<Item = Bytes> {
+    stream::unfold((waiting, output), |(mut waiting, output)| async move {
+        let data = waiting.recv().await.filter(|data| !data.is_empty())?;
+        output.send(Output::Credits(1).into()).await.ok();
+        Some((data, (waiting, output)))
+    })
+}
+
+/// Passes on the messages of the client until they end, or exceed its credits.
+async fn pass_inputs(
+    mut inputs: ManagerStream<ExecInput>,
+    stdin: mpsc::Sender<Bytes>,
+    controls: mpsc::Sender<ExecControl>,
+) {
+    while let Some(Ok(message)) = inputs.next().await {
+        let control = match message.input {
+            Some(Input::Stdin(data)) => {
+                let is_too_large = data.len() > DATA_BYTES_MAX;
+                if is_too_large || matches!(stdin.try_send(data), Err(TrySendError::Full(_))) {
+                    tracing::debug!("exec input exceeds its credits, session ended");
+                    return;
+                }
+                continue;
+            }
+            Some(Input::Resize(size)) => ExecControl::Resize(size),
+            Some(Input::Signal(number)) => match ExecSignal::try_from(number) {
+                Ok(ExecSignal::Unknown) | Err(_) => continue,
+                Ok(_) => ExecControl::Signal(number),
+            },
+            Some(Input::Start(_)) | None => continue,
+        };
+        controls.send(control).await.ok();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    /// Passes messages of a client that stays to a command that reads no input. Returns whether the
+    /// session continues, and the first control.
+    fn pass(inputs: Vec<Input>) -> (bool, Option<ExecControl>) {
+        let inputs = stream::iter(inputs).map(|input| Ok(input.into())).chain(stream::pending());
+        let (stdin, _unread) = mpsc::channel(CREDITS as usize);
+        let (control, mut controls) = mpsc::channel(MESSAGES_MAX);
+        let ended = pass_inputs(inputs.boxed_local(), stdin, control).now_or_never();
+        (ended.is_none(), controls.try_recv().ok())
+    }
+
+    #[test]
+    fn signals_pass_unread_input_within_the_credits() {
+        let inputs = |count: u32, bytes: usize| {
+            let mut inputs = vec![Input::Stdin(vec![0; bytes].into()); count as usize];
+            inputs.extend([9, 0, 15].map(Input::Signal));
+            inputs
+        };
+        assert_eq!(pass(inputs(CREDITS, DATA_BYTES_MAX)), (true, Some(ExecControl::Signal(15))));
+        assert_eq!(pass(inputs(CREDITS + 1, 1)), (false, None));
+        assert_eq!(pass(inputs(1, DATA_BYTES_MAX + 1)), (false, None));
+    }
+}

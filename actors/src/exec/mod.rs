@@ -1,0 +1,178 @@
+//! The exec broker connects a client that runs a command in a task with the agent of the task's
+//! node. It runs while this manager leads.
+
+mod error;
+mod handle;
+mod logic;
+mod session;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, mem, time::Duration};
+
+use actix::{Actor, AsyncContext, Context, Handler, Message};
+use futures_util::stream::BoxStream;
+use protocol::{
+    exec::SESSIONS_MAX,
+    id::{Id, NodeId},
+    objects::Kind,
+    swarm::{ExecInput, ExecOffer, ExecOutput, ExecStart},
+};
+use rand::rngs::StdRng;
+use tokio::sync::mpsc;
+
+pub use error::Error;
+pub use handle::ExecBrokerHandle;
+
+use self::session::{ExecClient, ExecSession};
+use crate::{
+    environment::Environment,
+    store::Store,
+    supervised,
+    supervision::{Address, Incarnation},
+};
+
+/// How often the broker looks for sessions that must end, while one is open.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The actor of the exec broker.
+pub struct ExecBroker {
+    store: Store,
+    random: StdRng,
+    /// The calls over which agents are offered sessions.
+    agents: BTreeMap<NodeId, mpsc::Sender<ExecOffer>>,
+    sessions: BTreeMap<Id, ExecSession>,
+    is_check_scheduled: bool,
+}
+
+supervised!(ExecBroker, mailbox = 4096);
+
+/// Opens the session of a client.
+#[derive(Message)]
+#[rtype(result = "Result<ExecClient, Error>")]
+struct OpenExec {
+    /// The manager that asks, for the log.
+    caller: NodeId,
+    start: ExecStart,
+    /// The messages of the client after `start`.
+    inputs: BoxStream<'static, ExecInput>,
+}
+
+/// Opens the call over which the agent of a node is offered sessions.
+#[derive(Message)]
+#[rtype(result = "Result<mpsc::Receiver<ExecOffer>, Error>")]
+struct ListenForExecs(NodeId);
+
+/// Connects the agent of a node to a session. Returns the messages of the client.
+#[derive(Message)]
+#[rtype(result = "Result<BoxStream<'static, ExecInput>, Error>")]
+struct AttachAgent {
+    node: NodeId,
+    session_id: Id,
+    outputs: BoxStream<'static, ExecOutput>,
+}
+
+impl ExecBroker {
+    /// Creates the exec broker of the leader. It does nothing until a client calls.
+    pub fn new(
+        store: Store,
+        environment: Environment,
+        incarnation: Incarnation,
+        _: &Address<Self>,
+    ) -> Self {
+        Self {
+            store,
+            random: environment.entropy.fork("exec-broker", incarnation.0),
+            agents: BTreeMap::new(),
+            sessions: BTreeMap::new(),
+            is_check_scheduled: false,
+        }
+    }
+
+    fn schedule_check(&mut self, ctx: &mut Context<Self>) {
+        if self.sessions.is_empty() || mem::replace(&mut self.is_check_scheduled, true) {
+            return;
+        }
+        ctx.run_later(CHECK_INTERVAL, |broker, ctx| {
+            broker.is_check_scheduled = false;
+            let view = broker.store.view();
+            for session in broker.sessions.values() {
+                if let Err(reason) = logic::check_session(&view, &session.node, session.waited()) {
+                    session.end(reason);
+                }
+            }
+            broker.sessions.retain(|_, session| session.is_open());
+            broker.schedule_check(ctx);
+        });
+    }
+}
+
+/// Offers a session to an agent. If its call is lost, its next call gets the offer.
+fn offer(agent: &mpsc::Sender<ExecOffer>, id: &Id) {
+    agent.try_send(ExecOffer { session_id: id.to_string() }).ok();
+}
+
+impl Actor for ExecBroker {
+    type Context = Context<Self>;
+}
+
+impl Handler<OpenExec> for ExecBroker {
+    type Result = Result<ExecClient, Error>;
+
+    fn handle(&mut self, asked: OpenExec, ctx: &mut Self::Context) -> Self::Result {
+        let OpenExec { caller, start, inputs } = asked;
+        let node = logic::node_of(&self.store.view(), &start)?;
+        self.sessions.retain(|_, session| session.is_open());
+        if self.sessions.len() >= SESSIONS_MAX {
+            return Err(Error::TooManySessions);
+        }
+        let id = Id::random(&mut self.random);
+        // Arguments may contain secrets.
+        tracing::info!(
+            exec_id = %id,
+            task_id = start.task_id,
+            node_id = %node,
+            %caller,
+            program = start.command.first().map(String::as_str),
+            terminal = start.terminal.is_some(),
+            "exec session opened"
+        );
+        if let Some(agent) = self.agents.get(&node) {
+            offer(agent, &id);
+        }
+        let (session, client) = ExecSession::open(id.clone(), node, start, inputs);
+        self.sessions.insert(id, session);
+        self.schedule_check(ctx);
+        Ok(client)
+    }
+}
+
+impl Handler<ListenForExecs> for ExecBroker {
+    type Result = Result<mpsc::Receiver<ExecOffer>, Error>;
+
+    fn handle(&mut self, asked: ListenForExecs, _: &mut Self::Context) -> Self::Result {
+        let ListenForExecs(node) = asked;
+        let (agent, offers) = mpsc::channel(SESSIONS_MAX);
+        for (id, session) in &self.sessions {
+            if session.node == node && session.waited().is_some() {
+                offer(&agent, id);
+            }
+        }
+        self.agents.insert(node, agent);
+        if self.agents.len() > self.store.view().count(Kind::Node) {
+            // Some nodes were removed from the cluster.
+            self.agents.retain(|_, agent| !agent.is_closed());
+        }
+        Ok(offers)
+    }
+}
+
+impl Handler<AttachAgent> for ExecBroker {
+    type Result = Result<BoxStream<'static, ExecInput>, Error>;
+
+    fn handle(&mut self, asked: AttachAgent, _: &mut Self::Context) -> Self::Result {
+        let AttachAgent { node, session_id, outputs } = asked;
+        let session = self.sessions.get_mut(&session_id).filter(|session| session.node == node);
+        session.and_then(|session| session.attach(outputs)).ok_or(Error::UnknownSession)
+    }
+}

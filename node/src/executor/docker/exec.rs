@@ -1,0 +1,234 @@
+//! Runs a command in a task's container, through the exec API of the engine.
+//!
+//! That API can neither signal nor kill a command. The daemon does both itself, if the command is a
+//! process of this machine that it may signal.
+
+use std::{fs, future::pending, pin::Pin, time::Duration};
+
+use actors::agent::port::{ExecControl, ExecStreams, ExecutorError};
+use bollard::{
+    Docker,
+    container::LogOutput,
+    errors::Error,
+    exec::{ResizeExecOptions, StartExecResults},
+    models::{ExecConfig, ExecInspectResponse},
+};
+use bytes::Bytes;
+use futures_util::{FutureExt, Stream, StreamExt, stream::LocalBoxStream};
+use protocol::{
+    exec::DATA_BYTES_MAX,
+    swarm::{ExecOutput, ExecStart, TerminalSize, exec_output::Output},
+};
+use rustix::process::{Signal, pidfd_send_signal};
+use tokio::{
+    io::{AsyncWrite, AsyncWriteExt},
+    sync::mpsc,
+    time::{sleep, timeout},
+};
+
+use super::{
+    CALL_TIMEOUT, NodeEngine,
+    cleanup::containers_of_task,
+    engine::{Engine, EngineError},
+    read,
+};
+use crate::shim::{self, Stat};
+
+/// How often to look whether a command has started, or has ended after its output.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The keys at which the engine disconnects from a terminal. It always has some, and holds back the
+/// first one, so these are keys that nobody types.
+const DETACH_KEYS: &str = "ctrl-@,ctrl-_,ctrl-@,ctrl-^";
+
+/// What the client is told instead of a signal.
+const NO_SIGNALS: &str = "exec: signal not delivered: swarmd cannot reach the processes of its \
+                          Docker engine; Ctrl-\\ leaves the command running\n";
+
+/// Runs a command to its end, and returns its exit code.
+pub(super) async fn run_command(
+    node: &NodeEngine,
+    task_id: &str,
+    start: ExecStart,
+    streams: ExecStreams,
+) -> Result<i32, ExecutorError> {
+    let container = containers_of_task(node, task_id).await?.pop();
+    let container = &container.ok_or_else(ExecutorError::not_running)?;
+    let (engine, terminal) = (&*node.engine, start.terminal);
+    let create = |docker: Docker| async move { docker.create_exec(container, config(start)).await };
+    let id = &engine.call(CALL_TIMEOUT, create).await?.id;
+    // Started as if it had no terminal, so that the engine sends frames. bollard takes raw output
+    // that begins with certain bytes for a frame.
+    let begin = |docker: Docker| async move { docker.start_exec(id, None).await };
+    let StartExecResults::Attached { output: frames, input } =
+        engine.call(CALL_TIMEOUT, begin).await?
+    else {
+        return Err(ExecutorError::Failed("the engine has detached from the command".to_owned()));
+    };
+    let has_started =
+        |state: &ExecInspectResponse| state.pid > Some(0) || state.exit_code.is_some();
+    let state = timeout(CALL_TIMEOUT, await_state(engine, id, has_started)).await;
+    let late = |_| ExecutorError::Failed("the engine did not start the command".to_owned());
+    let pid = state.map_err(late)??.pid.and_then(|pid| i32::try_from(pid).ok());
+    let processes = ExecProcesses { session: pid.unwrap_or_default(), container };
+
+    let ExecStreams { stdin, mut controls, output } = streams;
+    let controlled = async {
+        // Older engines ignore the size with which a command is created.
+        if let Some(size) = terminal {
+            resize(engine, id, size).await;
+        }
+        while let Some(control) = controls.recv().await {
+            match control {
+                ExecControl::Resize(size) => resize(engine, id, size).await,
+                ExecControl::Signal(number) => {
+                    if !Signal::from_named_raw(number).is_some_and(|it| processes.signal(it)) {
+                        output.try_send(Output::Stderr(NO_SIGNALS.into()).into()).ok();
+                    }
+                }
+            }
+        }
+    };
+    let finished = async {
+        copy_output(frames, &output).await;
+        await_state(engine, id, |state| state.running != Some(true)).await
+    };
+    let code = tokio::select! {
+        biased;
+        () = controlled => None,
+        () = copy_input(stdin, input, terminal.is_some()).then(|()| pending()) => None,
+        state = finished => state?.exit_code.and_then(|code| i32::try_from(code).ok()),
+    };
+    code.ok_or_else(|| ExecutorError::Failed("the engine has no exit code".to_owned()))
+}
+
+/// The engine adds the user, the environment and the directory of the container.
+fn config(start: ExecStart) -> ExecConfig {
+    ExecConfig {
+        attach_stdin: Some(true),
+        attach_stdout: Some(true),
+        attach_stderr: Some(true),
+        tty: Some(start.terminal.is_some()),
+        console_size: start.terminal.map(|size| vec![size.rows as usize, size.columns as usize]),
+        detach_keys: Some(DETACH_KEYS.to_owned()),
+        env: start.terminal.map(|_| vec![format!("TERM={}", start.term)]),
+        cmd: Some(start.command),
+        ..ExecConfig::default()
+    }
+}
+
+async fn await_state(
+    engine: &Engine,
+    id: &str,
+    is_reached: impl Fn(&ExecInspectResponse) -> bool,
+) -> Result<ExecInspectResponse, EngineError> {
+    loop {
+        let state = read(engine, |docker| async move { docker.inspect_exec(id).await }).await?;
+        if is_reached(&state) {
+            return Ok(state);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Fails silently, because the command may just have ended.
+async fn resize(engine: &Engine, id: &str, size: TerminalSize) {
+    let [height, width] =
+        [size.rows, size.columns].map(|count| u16::try_from(count).unwrap_or(u16::MAX));
+    let size = ResizeExecOptions { height, width };
+    engine
+        .call(CALL_TIMEOUT, |docker| async move { docker.resize_exec(id, size).await })
+        .await
+        .ok();
+}
+
+async fn copy_input(
+    mut stdin: LocalBoxStream<'static, Bytes>,
+    mut input: Pin<Box<dyn AsyncWrite + Send>>,
+    has_terminal: bool,
+) {
+    while let Some(data) = stdin.next().await {
+        if input.write_all(&data).await.is_err() {
+            return;
+        }
+    }
+    // With a terminal, the engine would end the output, too.
+    if !has_terminal {
+        input.shutdown().await.ok();
+    }
+}
+
+/// Sends the output at the pace of the client. It also ends with an error, if the engine closes the
+/// connection with unread input.
+async fn copy_output(
+    mut frames: impl Stream<Item = Result<LogOutput, Error>> + Unpin,
+    output: &mpsc::Sender<ExecOutput>,
+) {
+    while let Some(Ok(frame)) = frames.next().await {
+        let is_error = matches!(frame, LogOutput::StdErr { .. });
+        let kind = if is_error { Output::Stderr } else { Output::Stdout };
+        let data = frame.into_bytes();
+        for part in data.chunks(DATA_BYTES_MAX) {
+            output.send(kind(data.slice_ref(part)).into()).await.ok();
+        }
+    }
+}
+
+/// The processes of a command: those in the session that it leads. Dropping this value kills them.
+struct ExecProcesses<'c> {
+    /// The PID that the engine names; 0 if the command did not start.
+    session: i32,
+    container: &'c str,
+}
+
+impl ExecProcesses<'_> {
+    /// Returns whether a process has received the signal.
+    fn signal(&self, signal: Signal) -> bool {
+        let mut is_delivered = false;
+        for stat in shim::processes().unwrap_or_default() {
+            // Checked again after it was opened, because its PID may have been reused.
+            if self.contains(&stat)
+                && let Ok(Some(process)) = shim::open(stat.pid)
+                && Stat::of(stat.pid).is_ok_and(|stat| self.contains(&stat))
+            {
+                is_delivered |= pidfd_send_signal(process, signal).is_ok();
+            }
+        }
+        is_delivered
+    }
+
+    /// The PID of an engine on another machine, or in another namespace, is that of an unrelated
+    /// process here. Only the control groups of a container have its ID in their name.
+    fn contains(&self, stat: &Stat) -> bool {
+        let groups = || fs::read_to_string(format!("/proc/{}/cgroup", stat.pid));
+        self.session > 0
+            && stat.session == self.session
+            && groups().is_ok_and(|groups| groups.contains(self.container))
+    }
+}
+
+impl Drop for ExecProcesses<'_> {
+    fn drop(&mut self) {
+        if self.session > 0 {
+            self.signal(Signal::KILL);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::mem::ManuallyDrop;
+
+    use super::*;
+
+    #[test]
+    fn process_outside_the_container_is_not_the_command() {
+        let own = Stat::of(i32::try_from(std::process::id()).unwrap()).unwrap();
+        let stat = Stat { session: 7, ..own };
+        // Not dropped, so that nothing is signalled. Every list of control groups contains a slash.
+        let of = |session, container| ManuallyDrop::new(ExecProcesses { session, container });
+        assert!(of(7, "/").contains(&stat));
+        assert!(!of(7, "4f1c0de5a7b2").contains(&stat));
+        assert!(!of(8, "/").contains(&stat));
+    }
+}

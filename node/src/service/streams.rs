@@ -1,0 +1,35 @@
+//! What the streaming calls for logs and exec have in common.
+
+use futures_util::{
+    Stream, StreamExt,
+    stream::{self, BoxStream},
+};
+use protocol::id::NodeId;
+use tonic::{Request, Response, Status};
+
+use super::{ShutdownSignal, access, status::stopping};
+
+/// The responses of a streaming call.
+pub(super) type ResponseStream<T> = BoxStream<'static, Result<T, Status>>;
+
+/// Responds with `messages` until they end or the daemon does.
+pub(super) fn until_shutdown<T: Send + 'static>(
+    messages: impl Stream<Item = Result<T, Status>> + Send + Unpin + 'static,
+    end: ShutdownSignal,
+) -> Response<ResponseStream<T>> {
+    let messages = stream::unfold(Some((messages, end)), |open| async move {
+        let (mut messages, mut end) = open?;
+        tokio::select! {
+            biased;
+            () = &mut end => Some((Err(stopping()), None)),
+            message = messages.next() => Some((message?, Some((messages, end)))),
+        }
+    });
+    Response::new(messages.boxed())
+}
+
+/// Returns the node that calls.
+pub(super) fn calling_node<T>(request: &Request<T>) -> Result<NodeId, Status> {
+    let unknown = || Status::permission_denied("Permission denied: no peer info");
+    access::caller(request)?.node().cloned().ok_or_else(unknown)
+}
