@@ -1,7 +1,7 @@
 //! `swarmctl`: controls a cluster through the control socket of one of its managers.
 //!
 //! Each top-level command has its own module. Results go to standard output, errors and warnings to standard
-//! error. Every error ends with exit code 255.
+//! error. Every error ends with exit code 255; `task exec` otherwise ends with that of its command.
 
 #![allow(clippy::print_stderr, reason = "errors are written to standard error")]
 

@@ -1,5 +1,6 @@
 //! `swarmctl task`, and the table of tasks below other pages.
 
+mod exec;
 mod instance;
 mod listing;
 pub(crate) mod ps;
@@ -50,6 +51,8 @@ pub(crate) enum Command {
         #[command(flatten)]
         listing: Listing,
     },
+    /// Run a command in a running task
+    Exec(exec::ExecArguments),
     /// Explain why a task is not running
     Explain {
         /// Task ID
@@ -84,6 +87,9 @@ pub(crate) enum Command {
 }
 
 pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(), Error> {
+    if let Command::Exec(arguments) = &command {
+        arguments.check()?;
+    }
     let mut client = Client::open(connection).await?;
     match command {
         Command::Ls { all, listing: Listing { quiet, output } } => {
@@ -101,6 +107,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             };
             text::print(&page)?;
         }
+        Command::Exec(arguments) => Box::pin(exec::run(client.channel, &arguments)).await?,
         Command::Explain { task, format } => {
             explain::explain_task(&mut client, &task, format).await?;
         }

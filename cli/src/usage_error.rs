@@ -14,7 +14,7 @@ const MISSING: &[(&str, &[&str], &str)] = &[
     ("service", &["history", "pause-update", "resume-update", "rollback"], "service ID missing"),
     ("service", &["logs", "ps"], "missing service IDs"),
     ("service", &["scale"], "missing services (SERVICE=REPLICAS)"),
-    ("task", &["explain", "inspect", "logs", "remove"], "task ID missing"),
+    ("task", &["exec", "explain", "inspect", "logs", "remove"], "task ID missing"),
     ("cluster", &["inspect", "unlock-key", "update"], "cluster name missing"),
     ("network", &["inspect", "remove"], "network ID missing"),
 ];

@@ -24,6 +24,9 @@ pub(crate) struct UpdateCluster {
     /// How long certificates of nodes are valid
     #[arg(long, allow_hyphen_values = true, value_parser = value::duration)]
     certexpiry: Option<Duration>,
+    /// Allow `task exec` (the default); --exec=false also ends the open sessions
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    exec: Option<bool>,
     /// Certificate authorities outside the cluster (protocol=cfssl,url=...)
     #[arg(long, allow_hyphen_values = true)]
     external_ca: Option<Vec<Authority>>,
@@ -66,6 +69,7 @@ pub(crate) struct ClusterChanges {
     pub(super) rotation: KeyRotation,
     autolock: Option<bool>,
     certificate_expiry: Option<Duration>,
+    exec: Option<bool>,
     external: Option<Vec<ExternalCa>>,
     heartbeat_period: Option<Duration>,
     log_driver: Option<Driver>,
@@ -98,6 +102,7 @@ impl UpdateCluster {
             rotation,
             autolock: self.autolock,
             certificate_expiry: self.certexpiry,
+            exec: self.exec,
             external,
             heartbeat_period: self.heartbeatperiod,
             log_driver: self.log_driver.map(|name| Driver { name, options }),
@@ -158,6 +163,7 @@ impl ClusterChanges {
         if let Some(driver) = &self.log_driver {
             spec.task_defaults.get_or_insert_default().log_driver = Some(driver.clone());
         }
+        spec.exec = self.exec.or(spec.exec);
         if let Some(lock) = self.autolock {
             spec.encryption_config.get_or_insert_default().auto_lock_managers = lock;
         }

@@ -60,6 +60,9 @@ pub(super) fn page(cluster: &Cluster, partition: Option<GetDoubtResponse>) -> St
     if let Some(count) = settings.service_history {
         line(format!("  Service history entries: {count}"));
     }
+    if let Some(is_on) = spec.exec {
+        line(format!("  Exec in tasks: {}", if is_on { "on" } else { "off" }));
+    }
     line("Dispatcher settings:".to_owned());
     let period = spec.dispatcher.and_then(|settings| settings.heartbeat_period).unwrap_or_default();
     line(format!("  Dispatcher heartbeat period: {}", human::duration(&period)));

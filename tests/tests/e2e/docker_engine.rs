@@ -33,8 +33,8 @@ pub(crate) const IMAGE: &str = "swarm-test:1";
 const COMMAND: &str = r#"CMD ["sh","-c","trap exit TERM; sleep 1000000 & wait"]"#;
 
 /// The names of the program in the image.
-const PROGRAMS: [&str; 10] =
-    ["cat", "false", "httpd", "id", "rm", "sh", "sleep", "stat", "true", "wget"];
+const PROGRAMS: [&str; 11] =
+    ["cat", "false", "httpd", "id", "rm", "sh", "sleep", "stat", "stty", "true", "wget"];
 
 /// The network bridge that an engine creates on this machine when it is in a cluster.
 const BRIDGE: &str = "docker_gwbridge";

@@ -20,7 +20,7 @@ const LINES: u32 = 200;
 
 /// Creates a service whose tasks run a script. It contains no comma.
 #[track_caller]
-fn create(manager: &Daemon, flags: &str, script: &str) {
+pub(crate) fn create(manager: &Daemon, flags: &str, script: &str) {
     let line = format!("service create --image host --command sh --args -c {flags} --args");
     let words: Vec<_> = line.split_whitespace().chain([script]).collect();
     let created = manager.run_words(&words);
@@ -39,7 +39,7 @@ fn logs(manager: &Daemon, line: &str) -> [String; 2] {
 
 /// The ID of a task of a service in this state.
 #[track_caller]
-fn task_in_state(manager: &Daemon, service: &str, state: &str) -> String {
+pub(crate) fn task_in_state(manager: &Daemon, service: &str, state: &str) -> String {
     eventually(&format!("a task of {service} that is {state}"), || {
         let tasks = tasks(manager, service)?;
         let found = tasks.iter().find(|task| task["status"]["state"] == state);

@@ -13,6 +13,7 @@ mod disks;
 mod docker_engine;
 mod drains;
 mod engine;
+mod exec;
 mod flags;
 mod fleet;
 mod force_new_cluster;

@@ -1,6 +1,7 @@
 //! Services whose tasks are containers in a real Docker Engine.
 
 mod ends;
+mod exec;
 mod faults;
 mod networks;
 mod payloads;

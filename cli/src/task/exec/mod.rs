@@ -1,0 +1,236 @@
+//! `task exec`: runs a command in a task, connected to the standard streams of this process.
+
+mod signals;
+mod terminal;
+
+use std::{
+    cell::Cell,
+    future::pending,
+    io::{self, IsTerminal, Read},
+    process, thread,
+};
+
+use clap::Args;
+use protocol::{
+    exec::DATA_BYTES_MAX,
+    swarm::{
+        ExecInput, ExecSignal, ExecStart, exec_client::ExecClient, exec_input::Input,
+        exec_output::Output,
+    },
+};
+use tokio::{
+    sync::{Semaphore, mpsc},
+    task::spawn_blocking,
+};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Status, transport::Channel};
+
+use self::{
+    signals::{CaughtSignal, Signals},
+    terminal::RawMode,
+};
+use crate::{error::Error, text};
+
+/// The exit code of a process that SIGPIPE ends.
+const BROKEN_PIPE: i32 = 141;
+
+/// The arguments of `task exec`.
+#[derive(Args)]
+pub(crate) struct ExecArguments {
+    /// Pass standard input to the command
+    #[arg(short, long)]
+    interactive: bool,
+    /// Give the command a terminal
+    #[arg(short, long)]
+    tty: bool,
+    /// Task ID
+    task: String,
+    /// The command and its arguments, after --
+    #[arg(trailing_var_arg = true)]
+    command: Vec<String>,
+}
+
+impl ExecArguments {
+    /// Refuses what cannot work, before the client connects.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        if self.command.is_empty() {
+            return Err(Error::usage("command missing: use TASK -- COMMAND"));
+        }
+        if self.is_raw() && !io::stdin().is_terminal() {
+            return Err(Error::usage("standard input is not a terminal: use -i without -t"));
+        }
+        Ok(())
+    }
+
+    /// Whether the keys go to the terminal of the command unchanged.
+    fn is_raw(&self) -> bool {
+        self.interactive && self.tty
+    }
+
+    fn start(&self) -> ExecStart {
+        let term = std::env::var("TERM").ok().filter(|term| !term.is_empty());
+        ExecStart {
+            task_id: self.task.clone(),
+            command: self.command.clone(),
+            terminal: self.tty.then(terminal::size),
+            term: term.unwrap_or_else(|| "xterm".to_owned()),
+        }
+    }
+}
+
+/// Runs the command, and ends this process with its exit code. Returns only errors.
+pub(crate) async fn run(channel: Channel, arguments: &ExecArguments) -> Result<(), Error> {
+    let failed = |error| Error::Failed(format!("signals cannot be received: {error}"));
+    let signals = Signals::catch().map_err(failed)?;
+    let (sender, requests) = mpsc::channel(4);
+    sender.try_send(Input::Start(arguments.start()).into()).expect("a new channel has room");
+    let session =
+        ExecSession { arguments, sender, credits: Semaphore::new(0), attached: false.into() };
+    let code = tokio::select! {
+        biased;
+        code = session.send_signals(signals) => code,
+        code = session.receive(channel, requests) => code?,
+        code = session.send_stdin() => code?,
+    };
+    // The terminal is restored by now. Returning would wait for a write that nobody reads.
+    process::exit(code)
+}
+
+/// One call. Each of its three parts may end it, and returns the exit code then.
+struct ExecSession<'a> {
+    arguments: &'a ExecArguments,
+    sender: mpsc::Sender<ExecInput>,
+    /// How many messages of standard input the node has room for.
+    credits: Semaphore,
+    /// Whether the node has answered.
+    attached: Cell<bool>,
+}
+
+impl ExecSession<'_> {
+    /// Writes the output of the command until its end. The terminal is in raw mode only while this
+    /// future exists.
+    async fn receive(
+        &self,
+        channel: Channel,
+        requests: mpsc::Receiver<ExecInput>,
+    ) -> Result<i32, Error> {
+        let opened = ExecClient::new(channel).run(ReceiverStream::new(requests)).await;
+        let mut outputs = opened.map_err(|status| failure(status, false))?.into_inner();
+        let mut _raw = None;
+        loop {
+            let ended = || Status::unavailable("the manager ended the call");
+            let message = outputs.message().await.and_then(|message| message.ok_or_else(ended));
+            let written = match message.map_err(|it| failure(it, self.attached.get()))?.output {
+                Some(Output::Credits(count)) => {
+                    if !self.attached.replace(true) && self.arguments.is_raw() {
+                        _raw = Some(RawMode::enter()?);
+                    }
+                    self.credits.add_permits(count as usize);
+                    continue;
+                }
+                // On another thread, so that a slow reader does not delay signals.
+                Some(Output::Stdout(data)) => {
+                    spawn_blocking(move || text::write_part(io::stdout(), &data))
+                }
+                Some(Output::Stderr(data)) => {
+                    spawn_blocking(move || text::write_part(io::stderr(), &data))
+                }
+                Some(Output::ExitCode(code)) => return Ok(code),
+                Some(Output::Failure(reason)) => return Err(Error::Failed(reason)),
+                Some(Output::SessionId(_)) | None => continue,
+            };
+            if !written.await.expect("writing does not panic")? {
+                return Ok(BROKEN_PIPE);
+            }
+        }
+    }
+
+    /// Sends standard input and its end, as fast as the command reads it.
+    async fn send_stdin(&self) -> Result<i32, Error> {
+        let mut parts = None;
+        loop {
+            self.credits.acquire().await.expect("the semaphore is never closed").forget();
+            let part = match self.arguments.interactive {
+                true => parts.get_or_insert_with(read_stdin).recv().await,
+                false => None,
+            };
+            let failed = |error| Error::Failed(format!("reading standard input: {error}"));
+            let data = part.transpose().map_err(failed)?.unwrap_or_default();
+            let is_end = data.is_empty();
+            self.send(Input::Stdin(data.into())).await;
+            if is_end {
+                return pending().await;
+            }
+        }
+    }
+
+    /// Passes on signals and sizes of the terminal, until a signal ends this process.
+    async fn send_signals(&self, mut signals: Signals) -> i32 {
+        loop {
+            let caught = signals.next().await;
+            // In raw mode, keys make no signals here, so a signal is meant for this process.
+            let is_for_command = self.attached.get() && !self.arguments.is_raw();
+            match caught {
+                CaughtSignal::Resized if self.arguments.tty => {
+                    self.send(Input::Resize(terminal::size())).await;
+                }
+                CaughtSignal::Resized => {}
+                CaughtSignal::Ending(number) => match ExecSignal::try_from(number) {
+                    Ok(_) if is_for_command => self.send(Input::Signal(number)).await,
+                    Ok(_) | Err(_) => return 128 + number,
+                },
+            }
+        }
+    }
+
+    /// If the call has ended, `receive` learns why.
+    async fn send(&self, input: Input) {
+        self.sender.send(input.into()).await.ok();
+    }
+}
+
+/// Reads standard input on a thread, because a read cannot be cancelled. The last part is empty.
+fn read_stdin() -> mpsc::Receiver<io::Result<Vec<u8>>> {
+    let (sender, parts) = mpsc::channel(1);
+    thread::spawn(move || {
+        let mut buffer = vec![0; DATA_BYTES_MAX];
+        loop {
+            let part = io::stdin().read(&mut buffer).map(|count| buffer[..count].to_vec());
+            let is_last = !part.as_ref().is_ok_and(|part| !part.is_empty());
+            if sender.blocking_send(part).is_err() || is_last {
+                return;
+            }
+        }
+    });
+    parts
+}
+
+/// Returns the error of a call that ends without an exit code.
+fn failure(status: Status, has_attached: bool) -> Error {
+    let is_unknown = status.code() == Code::Unimplemented;
+    let error = Error::from(status);
+    if is_unknown {
+        Error::Failed("this manager or the leader has no exec: both need a newer swarmd".to_owned())
+    } else if has_attached {
+        Error::Failed(format!("exec interrupted, the command may not have finished: {error}"))
+    } else {
+        error
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_say_whether_the_command_has_started() {
+        let text = |status, has_attached| failure(status, has_attached).to_string();
+        let old = text(Status::unimplemented("this method is not known"), false);
+        assert!(old.starts_with("this manager or the leader has no exec"), "{old}");
+        assert_eq!(text(Status::unavailable("no leader"), false), "no leader");
+        assert_eq!(
+            text(Status::unavailable("no leader"), true),
+            "exec interrupted, the command may not have finished: no leader"
+        );
+    }
+}

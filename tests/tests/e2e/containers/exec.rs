@@ -1,0 +1,24 @@
+//! Commands in a container on the leader's own node.
+
+use super::{await_task, clear, create, start};
+use crate::{
+    docker_engine::{Engine, IMAGE},
+    exec::{check_commands, client::ExecTarget},
+};
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn commands_run_in_a_container() {
+    let engine = Engine::isolated();
+    let manager = start(&engine);
+    create(&manager, "--name web --user 4321 --env WORD=hello", &[IMAGE]);
+    let task = await_task(&manager, "web", "RUNNING");
+    let target = ExecTarget { manager: &manager, task: task["id"].as_str().expect("an ID") };
+    assert_eq!(target.run(&["sh", "-c", "echo $WORD $(id -u)"], "").1, ["hello 4321\n", ""]);
+    check_commands(&target, "100975");
+
+    // This output looks like the head of a frame.
+    let (_running, mut terminal) = target.shell();
+    terminal.expect("sleep 0.1; printf '\\1\\0\\0\\0\\1\\0\\0\\0'; echo $((6 * 7))x\r", "42x");
+    clear(&manager, &engine);
+}
