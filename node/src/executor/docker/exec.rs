@@ -41,6 +41,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// first one, so these are keys that nobody types.
 const DETACH_KEYS: &str = "ctrl-@,ctrl-_,ctrl-@,ctrl-^";
 
+/// How engines say that a program does not exist. Their exit code is 126 for every failed start.
+const NOT_FOUND_TEXTS: [&str; 2] = ["executable file not found", "no such file or directory"];
+const NOT_FOUND: i64 = 127;
+
 /// What the client is told instead of a signal.
 const NO_SIGNALS: &str = "exec: signal not delivered: swarmd cannot reach the processes of its \
                           Docker engine; Ctrl-\\ leaves the command running\n";
@@ -90,14 +94,18 @@ pub(super) async fn run_command(
         }
     };
     let finished = async {
-        copy_output(frames, &output).await;
-        await_state(engine, id, |state| state.running != Some(true)).await
+        let last = copy_output(frames, &output).await;
+        if processes.session == 0 && says_not_found(&last) {
+            return Ok(Some(NOT_FOUND));
+        }
+        let state = await_state(engine, id, |state| state.running != Some(true)).await;
+        state.map(|state| state.exit_code)
     };
     let code = tokio::select! {
         biased;
         () = controlled => None,
         () = copy_input(stdin, input, terminal.is_some()).then(|()| pending()) => None,
-        state = finished => state?.exit_code.and_then(|code| i32::try_from(code).ok()),
+        code = finished => code?.and_then(|code| i32::try_from(code).ok()),
     };
     code.ok_or_else(|| ExecutorError::Failed("the engine has no exit code".to_owned()))
 }
@@ -158,20 +166,27 @@ async fn copy_input(
     }
 }
 
-/// Sends the output at the pace of the client. It also ends with an error, if the engine closes the
-/// connection with unread input.
+/// Sends the output at the pace of the client, and returns its last frame. It may end with an error,
+/// if the engine closes the connection with unread input.
 async fn copy_output(
     mut frames: impl Stream<Item = Result<LogOutput, Error>> + Unpin,
     output: &mpsc::Sender<ExecOutput>,
-) {
+) -> Bytes {
+    let mut data = Bytes::new();
     while let Some(Ok(frame)) = frames.next().await {
         let is_error = matches!(frame, LogOutput::StdErr { .. });
         let kind = if is_error { Output::Stderr } else { Output::Stdout };
-        let data = frame.into_bytes();
+        data = frame.into_bytes();
         for part in data.chunks(DATA_BYTES_MAX) {
             output.send(kind(data.slice_ref(part)).into()).await.ok();
         }
     }
+    data
+}
+
+fn says_not_found(output: &[u8]) -> bool {
+    let mut texts = NOT_FOUND_TEXTS.into_iter().map(str::as_bytes);
+    texts.any(|text| output.windows(text.len()).any(|part| part == text))
 }
 
 /// The processes of a command: those in the session that it leads. Dropping this value kills them.

@@ -11,7 +11,10 @@ use crate::{
 fn commands_run_in_a_container() {
     let engine = Engine::isolated();
     let manager = start(&engine);
-    create(&manager, "--name web --user 4321 --env WORD=hello", &[IMAGE]);
+    // With this name, the pull fails at once, in the network of the engine.
+    let image = "127.0.0.1:1/exec:1";
+    engine.docker(&format!("tag {IMAGE} {image}"));
+    create(&manager, "--name web --user 4321 --env WORD=hello", &[image]);
     let task = await_task(&manager, "web", "RUNNING");
     let target = ExecTarget { manager: &manager, task: task["id"].as_str().expect("an ID") };
     assert_eq!(target.run(&["sh", "-c", "echo $WORD $(id -u)"], "").1, ["hello 4321\n", ""]);
