@@ -1,6 +1,7 @@
 //! `swarmctl task`, and the table of tasks below other pages.
 
 pub(crate) mod container_page;
+mod exec;
 mod listing;
 pub(crate) mod ps;
 
@@ -46,6 +47,8 @@ pub(crate) enum Command {
         #[command(flatten)]
         listing: Listing,
     },
+    /// Run a command in a running task
+    Exec(exec::ExecArguments),
     /// Explain why a task is not running
     Explain {
         /// Task ID
@@ -80,6 +83,9 @@ pub(crate) enum Command {
 }
 
 pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(), Error> {
+    if let Command::Exec(arguments) = &command {
+        arguments.check()?;
+    }
     let mut client = Client::open(connection).await?;
     match command {
         Command::Ls { all, listing: Listing { quiet, output } } => {
@@ -97,6 +103,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             };
             text::print(&page)?;
         }
+        Command::Exec(arguments) => Box::pin(exec::run(client.channel, &arguments)).await?,
         Command::Explain { task, format } => {
             explain::explain_task(&mut client, &task, format).await?;
         }

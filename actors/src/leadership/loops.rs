@@ -9,6 +9,7 @@ use crate::{
     ca,
     dispatcher::{Dispatcher, DispatcherHandle},
     environment::Environment,
+    exec::ExecBroker,
     log_broker::LogBroker,
     orchestrator::{
         constraint_enforcer::ConstraintEnforcer, global::GlobalOrchestrator, job::JobOrchestrator,
@@ -82,6 +83,8 @@ pub struct LeaderLoops {
     pub dispatcher: Address<Dispatcher>,
     /// Passes the log lines of tasks from agents to clients.
     pub log_broker: Address<LogBroker>,
+    /// Connects clients that run commands in tasks with agents.
+    pub exec_broker: Address<ExecBroker>,
 }
 
 impl LeaderLoops {
@@ -119,7 +122,9 @@ impl LeaderLoops {
         let for_dispatcher = dispatcher_handle.clone();
         let dispatcher = child!("dispatcher", Dispatcher, leader.clone(), for_dispatcher.clone());
         let log_broker = child!("log-broker", LogBroker);
-        // An agent that reaches the dispatcher also finds the log broker.
+        let exec_broker = child!("exec-broker", ExecBroker);
+        // An agent that reaches the dispatcher also finds both brokers.
+        dispatcher_handle.exec_broker().attach(exec_broker.clone());
         dispatcher_handle.log_broker().attach(log_broker.clone());
         dispatcher_handle.attach(dispatcher.clone());
         let dispatcher_handle = dispatcher_handle.clone();
@@ -140,6 +145,7 @@ impl LeaderLoops {
             roles,
             dispatcher,
             log_broker,
+            exec_broker,
         }
     }
 
@@ -147,6 +153,7 @@ impl LeaderLoops {
     pub async fn stop(self) {
         self.dispatcher_handle.detach();
         self.dispatcher_handle.log_broker().detach();
+        self.dispatcher_handle.exec_broker().detach();
         self.tree.stop().await;
     }
 }
