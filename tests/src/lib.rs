@@ -1,6 +1,7 @@
 //! A simulated cluster: the production actors of raft, log and store on one thread in virtual time. Network
 //! and disks fail as a seed determines, and a checker tests each invariant.
 
+pub mod cargo;
 pub mod checkers;
 pub mod clock;
 pub mod cluster;

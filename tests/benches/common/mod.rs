@@ -2,7 +2,7 @@
 
 use std::{
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    process::Stdio,
     sync::OnceLock,
     time::{Duration, Instant},
 };
@@ -55,7 +55,7 @@ pub(crate) fn now() -> Instant {
 pub(crate) fn binary() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| {
-        let output = Command::new(env!("CARGO"))
+        let output = tests::cargo::command()
             .args(["build", "--release", "--workspace", "--bins", "--locked"])
             .arg("--message-format=json")
             .current_dir(env!("CARGO_MANIFEST_DIR"))

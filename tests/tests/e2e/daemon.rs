@@ -35,7 +35,7 @@ const UNDONE: [&str; 2] = ["does not have a leader", "request not executed"];
 pub(crate) fn binary(name: &str) -> &'static Path {
     static BINARIES: OnceLock<Vec<PathBuf>> = OnceLock::new();
     let binaries = BINARIES.get_or_init(|| {
-        let output = Command::new(env!("CARGO"))
+        let output = tests::cargo::command()
             .args(["build", "--workspace", "--bins", "--locked", "--message-format=json"])
             // With other features, cargo would compile this crate again.
             .args(cfg!(feature = "engine").then_some("--features=tests/engine"))
