@@ -14,7 +14,7 @@ use tokio::{
 };
 
 use super::{
-    logs::LogSources,
+    logs::TaskControllers,
     port::{ExecControl, ExecStreams, ExecutorError, Manager, ManagerStream},
 };
 
@@ -30,7 +30,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Serves the exec sessions of a manager. The session of the agent runs this future; when it is
 /// dropped, the commands are killed.
-pub(super) async fn follow_execs(manager: Arc<dyn Manager>, tasks: LogSources) {
+pub(super) async fn follow_execs(manager: Arc<dyn Manager>, tasks: TaskControllers) {
     let serve = |offer| serve(offer, &*manager, &tasks);
     offers(&*manager).for_each_concurrent(SESSIONS_MAX, serve).await;
 }
@@ -51,7 +51,7 @@ fn offers(manager: &dyn Manager) -> impl Stream<Item = ExecOffer> {
 
 /// Serves one session. The manager names the command only after it has accepted this call, so a
 /// repeated offer does not run it twice.
-async fn serve(offer: ExecOffer, manager: &dyn Manager, tasks: &LogSources) {
+async fn serve(offer: ExecOffer, manager: &dyn Manager, tasks: &TaskControllers) {
     let (output, outputs) = mpsc::channel::<ExecOutput>(MESSAGES_MAX);
     for first in [Output::SessionId(offer.session_id), Output::Credits(CREDITS)] {
         output.try_send(first.into()).expect("a new channel has room");

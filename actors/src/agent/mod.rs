@@ -41,7 +41,7 @@ use crate::{
 use abort_on_drop::AbortOnDrop;
 pub use backoff::session_delay_limit;
 use logic::{Command, DatabaseBatch, TaskTable};
-use logs::{LogSources, TaskLogPublisher};
+use logs::{TaskControllers, TaskLogPublisher};
 use port::{ConnectionBroker, Executor, Payloads, SessionUpdate, TaskDatabase};
 use reporter::{ReportStatuses, StatusReporter};
 use session::{ReopenSession, Session};
@@ -74,7 +74,7 @@ pub struct Ports {
 struct AgentContext {
     ports: Ports,
     payloads: Payloads,
-    log_sources: LogSources,
+    controllers: TaskControllers,
     environment: Environment,
     registry: ActorRegistry,
     /// Set once all actors are started, before any of them runs.
@@ -100,7 +100,7 @@ pub fn start(tree: &Tree, census: ActorRegistry, ports: Ports, environment: Envi
     let shared = Rc::new(AgentContext {
         ports,
         payloads: Payloads::default(),
-        log_sources: LogSources::default(),
+        controllers: TaskControllers::default(),
         environment,
         registry: census,
         peers: OnceCell::new(),
@@ -112,8 +112,8 @@ pub fn start(tree: &Tree, census: ActorRegistry, ports: Ports, environment: Envi
     let for_session = shared.clone();
     let session =
         tree.child("session", move |incarnation| Session::new(for_session.clone(), incarnation));
-    let log_sources = shared.log_sources.clone();
-    let logs = tree.child("logs", move |_| TaskLogPublisher::new(log_sources.clone()));
+    let controllers = shared.controllers.clone();
+    let logs = tree.child("logs", move |_| TaskLogPublisher::new(controllers.clone()));
     let filled = shared.peers.set(AgentActors { agent, reporter, session, logs });
     assert!(filled.is_ok(), "the actors are started once");
 }
@@ -290,7 +290,7 @@ impl Handler<TaskRemoved> for Agent {
     fn handle(&mut self, TaskRemoved { task, clean }: TaskRemoved, ctx: &mut Self::Context) {
         self.task_table.remove(&task);
         self.tasks.remove(&task);
-        self.shared.log_sources.remove(&task);
+        self.shared.controllers.remove(&task);
         self.flush(ctx);
         // The first complete assignment set starts a cleanup in any case.
         if !clean && self.has_complete_set {
@@ -437,13 +437,13 @@ impl Agent {
         );
         let (task, shared) = (id.clone(), self.shared.clone());
         let address = tree.child(id.as_str(), move |_| {
-            let AgentContext { ports, payloads, log_sources, environment, .. } = &*shared;
+            let AgentContext { ports, payloads, controllers, environment, .. } = &*shared;
             TaskRunner::new(
                 task.clone(),
                 shared.peers().agent.clone(),
                 ports.executor.clone(),
                 payloads.clone(),
-                log_sources.clone(),
+                controllers.clone(),
                 environment.clock.clone(),
             )
         });

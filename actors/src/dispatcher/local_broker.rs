@@ -24,26 +24,19 @@ use crate::{
 pub struct LocalBroker {
     node: NodeId,
     handle: DispatcherHandle,
-    has_exec: bool,
 }
 
 impl LocalBroker {
     /// Creates a broker for the agent of `node`.
     pub fn new(node: NodeId, handle: DispatcherHandle) -> Self {
-        Self { node, handle, has_exec: false }
-    }
-
-    /// Lets the agent receive exec sessions, for which it needs an executor that runs commands.
-    #[must_use]
-    pub fn with_exec(self) -> Self {
-        Self { has_exec: true, ..self }
+        Self { node, handle }
     }
 
     /// Returns the manager while it leads.
     pub fn leading(&self) -> Option<Arc<dyn Manager>> {
         let dispatcher = self.handle.dispatcher()?;
-        let (node, handle, has_exec) = (self.node.clone(), self.handle.clone(), self.has_exec);
-        Some(Arc::new(LocalDispatcherConnection { node, handle, has_exec, dispatcher }))
+        let (node, handle) = (self.node.clone(), self.handle.clone());
+        Some(Arc::new(LocalDispatcherConnection { node, handle, dispatcher }))
     }
 }
 
@@ -61,7 +54,6 @@ impl ConnectionBroker for LocalBroker {
 struct LocalDispatcherConnection {
     node: NodeId,
     handle: DispatcherHandle,
-    has_exec: bool,
     dispatcher: Address<Dispatcher>,
 }
 
@@ -118,9 +110,6 @@ impl Manager for LocalDispatcherConnection {
     }
 
     fn listen_execs(&self) -> ManagerStream<ExecOffer> {
-        if !self.has_exec {
-            return stream::empty().boxed_local();
-        }
         let (node, broker) = (self.node.clone(), self.handle.exec_broker().clone());
         let opened = async move { broker.listen(node).await };
         opened.try_flatten_stream().map_err(broker_error).boxed_local()

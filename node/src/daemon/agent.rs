@@ -65,7 +65,7 @@ pub(super) async fn start_agent(
     let heartbeat_thread =
         DedicatedThread::start("heartbeats").context("cannot start heartbeat thread")?;
     let tls = credentials.client_config()?;
-    let local = LocalBroker::new(node_id.clone(), dispatcher_handle.clone()).with_exec();
+    let local = LocalBroker::new(node_id.clone(), dispatcher_handle.clone());
     let tls_info = credentials.tls_info();
     let (remotes, removal) = (parts.remotes.clone(), parts.removal.clone());
     let (last_words, folder) = (given.fatal_errors.clone(), state.path().to_owned());

@@ -19,8 +19,8 @@ use tokio::{
 use super::port::{Manager, ManagerError};
 use crate::{supervised, supervision::Address};
 
-pub(super) use selected_logs::LogSources;
 use selected_logs::SelectedLogs;
+pub(super) use selected_logs::TaskControllers;
 use task_log::SentLogs;
 
 /// How many subscriptions are published at once. Others wait until one has ended.
@@ -67,7 +67,7 @@ async fn pass_subscriptions(
 
 /// The actor that reads and publishes logs.
 pub(super) struct TaskLogPublisher {
-    sources: LogSources,
+    sources: TaskControllers,
     permits: Arc<Semaphore>,
     rate: SharedRate,
     /// How far each subscription was published, by its ID. SwarmKit's managers send the same
@@ -78,7 +78,7 @@ pub(super) struct TaskLogPublisher {
 supervised!(TaskLogPublisher, mailbox = 64);
 
 impl TaskLogPublisher {
-    pub(super) fn new(sources: LogSources) -> Self {
+    pub(super) fn new(sources: TaskControllers) -> Self {
         let permits = Arc::new(Semaphore::new(SUBSCRIPTIONS_MAX));
         let rate = SharedRate(Rc::new(Cell::new(Instant::now())));
         Self { sources, permits, rate, sent: BTreeMap::new() }

@@ -25,11 +25,11 @@ use crate::agent::port::{Controller, LogOptions};
 /// Lines are sent together until they have this size.
 const BATCH_BYTES: usize = 64 << 10;
 
-/// The tasks of this node whose logs can be read. Clones share them.
+/// The controllers of the tasks of this node, for logs and exec. Clones share them.
 #[derive(Clone, Default)]
-pub(in crate::agent) struct LogSources(Rc<watch::Sender<BTreeMap<TaskId, LogSource>>>);
+pub(in crate::agent) struct TaskControllers(Rc<watch::Sender<BTreeMap<TaskId, LogSource>>>);
 
-impl LogSources {
+impl TaskControllers {
     /// Adds a task, or replaces its controller.
     pub(in crate::agent) fn insert(&self, task: &Task, controller: Rc<dyn Controller>) {
         let context = LogContext {
@@ -68,7 +68,7 @@ impl SelectedLogs {
     pub(super) fn open(
         selector: LogSelector,
         options: LogSubscriptionOptions,
-        sources: &LogSources,
+        sources: &TaskControllers,
         sent: SentLogs,
     ) -> Self {
         let wanted = log_options(&options);

@@ -11,7 +11,7 @@ use protocol::wire::{self, LogContext, LogSelector, LogStream, LogSubscriptionOp
 use tokio::time::timeout;
 
 use super::{
-    LogSources, SelectedLogs, SentLogs,
+    SelectedLogs, SentLogs, TaskControllers,
     logic::{is_selected, log_options, skipped_lines},
 };
 use crate::agent::port::{Controller, ExecutorError, LogLine, LogOptions};
@@ -129,7 +129,7 @@ async fn followed_log_continues_after_an_interruption() {
         let time = Timestamp { seconds, nanos: 0 };
         LogLine { time, stream: LogStream::Stdout, data: text.to_string().into() }
     });
-    let sources = LogSources::default();
+    let sources = TaskControllers::default();
     let task = wire::Task { id: "t".to_owned(), ..wire::Task::default() };
     sources.insert(&task, Rc::new(UnreliableTask(lines.collect())));
     // The last interruption lasts, and has one warning.

@@ -213,7 +213,7 @@ impl Session {
                 self.active().subscribing = Some(work);
             }
             Command::FollowExecs => {
-                let tasks = self.shared.log_sources.clone();
+                let tasks = self.shared.controllers.clone();
                 let followed = follow_execs(self.active().manager.clone(), tasks);
                 let work = AbortOnDrop::spawn(ctx, followed, |_: &mut Self, (), _| {});
                 self.active().executing = Some(work);

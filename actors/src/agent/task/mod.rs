@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use super::{
     Agent, GetAssignment, TaskRemoved, TaskStatusChanged,
     abort_on_drop::AbortOnDrop,
-    logs::LogSources,
+    logs::TaskControllers,
     port::{Controller, Executor, ExecutorError, Payloads},
 };
 use crate::{
@@ -42,7 +42,7 @@ pub(super) struct TaskRunner {
     agent: Address<Agent>,
     executor: Rc<dyn Executor>,
     payloads: Payloads,
-    log_sources: LogSources,
+    controllers: TaskControllers,
     clock: Arc<dyn Clock>,
     lifecycle: Option<TaskLifecycle>,
     controller: Option<Rc<dyn Controller>>,
@@ -63,7 +63,7 @@ impl TaskRunner {
         agent: Address<Agent>,
         executor: Rc<dyn Executor>,
         payloads: Payloads,
-        log_sources: LogSources,
+        controllers: TaskControllers,
         clock: Arc<dyn Clock>,
     ) -> Self {
         Self {
@@ -71,7 +71,7 @@ impl TaskRunner {
             agent,
             executor,
             payloads,
-            log_sources,
+            controllers,
             clock,
             lifecycle: None,
             controller: None,
@@ -189,7 +189,7 @@ impl TaskRunner {
         let task = self.lifecycle.as_ref().expect("operations follow the assignment").task();
         if operation == Operation::Resolve {
             let resolved = self.executor.controller(task, &self.payloads).map(|found| {
-                self.log_sources.insert(task, found.clone());
+                self.controllers.insert(task, found.clone());
                 self.controller = Some(found);
             });
             return Box::pin(async { resolved });
