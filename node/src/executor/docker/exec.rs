@@ -3,7 +3,7 @@
 //! That API can neither signal nor kill a command. The daemon does both itself, if the command is a
 //! process of this machine that it may signal.
 
-use std::{fs, future::pending, pin::Pin, time::Duration};
+use std::{fs, future::pending, io::ErrorKind, pin::Pin, rc::Rc, time::Duration};
 
 use actors::agent::port::{ExecControl, ExecStreams, ExecutorError};
 use bollard::{
@@ -29,7 +29,7 @@ use tokio::{
 use super::{
     CALL_TIMEOUT, NodeEngine,
     cleanup::containers_of_task,
-    engine::{Engine, EngineError},
+    engine::{Engine, EngineAddress, EngineError},
     read,
 };
 use crate::shim::{self, Stat};
@@ -57,24 +57,15 @@ pub(super) async fn run_command(
     streams: ExecStreams,
 ) -> Result<i32, ExecutorError> {
     let container = containers_of_task(node, task_id).await?.pop();
-    let container = &container.ok_or_else(ExecutorError::not_running)?;
+    let container = container.ok_or_else(ExecutorError::not_running)?;
     let (engine, terminal) = (&*node.engine, start.terminal);
-    let create = |docker: Docker| async move { docker.create_exec(container, config(start)).await };
+    let name = &container;
+    let create = |docker: Docker| async move { docker.create_exec(name, config(start)).await };
     let id = &engine.call(CALL_TIMEOUT, create).await?.id;
-    // Started as if it had no terminal, so that the engine sends frames. bollard takes raw output
-    // that begins with certain bytes for a frame.
-    let begin = |docker: Docker| async move { docker.start_exec(id, None).await };
-    let StartExecResults::Attached { output: frames, input } =
-        engine.call(CALL_TIMEOUT, begin).await?
-    else {
-        return Err(ExecutorError::Failed("the engine has detached from the command".to_owned()));
-    };
-    let has_started =
-        |state: &ExecInspectResponse| state.pid > Some(0) || state.exit_code.is_some();
-    let state = timeout(CALL_TIMEOUT, await_state(engine, id, has_started)).await;
-    let late = |_| ExecutorError::Failed("the engine did not start the command".to_owned());
-    let pid = state.map_err(late)??.pid.and_then(|pid| i32::try_from(pid).ok());
-    let processes = ExecProcesses { session: pid.unwrap_or_default(), container };
+    // A task of its own, so that the command is also killed if the session ends while it starts.
+    let starting = actix_rt::spawn(start_command(node.engine.clone(), id.clone(), container));
+    let started = starting.await.map_err(|error| ExecutorError::Failed(error.to_string()))?;
+    let StartedCommand { frames, input, processes } = started?;
 
     let ExecStreams { stdin, mut controls, output } = streams;
     let controlled = async {
@@ -94,12 +85,12 @@ pub(super) async fn run_command(
         }
     };
     let finished = async {
-        let last = copy_output(frames, &output).await;
+        let last = copy_output(frames, engine.address(), &output).await?;
         if processes.session == 0 && says_not_found(&last) {
             return Ok(Some(NOT_FOUND));
         }
         let state = await_state(engine, id, |state| state.running != Some(true)).await;
-        state.map(|state| state.exit_code)
+        Ok::<_, ExecutorError>(state?.exit_code)
     };
     let code = tokio::select! {
         biased;
@@ -108,6 +99,44 @@ pub(super) async fn run_command(
         code = finished => code?.and_then(|code| i32::try_from(code).ok()),
     };
     code.ok_or_else(|| ExecutorError::Failed("the engine has no exit code".to_owned()))
+}
+
+/// A command that the engine has started, or has failed to.
+struct StartedCommand {
+    frames: Pin<Box<dyn Stream<Item = Result<LogOutput, Error>> + Send>>,
+    input: Pin<Box<dyn AsyncWrite + Send>>,
+    processes: ExecProcesses,
+}
+
+async fn start_command(
+    engine: Rc<Engine>,
+    id: String,
+    container: String,
+) -> Result<StartedCommand, ExecutorError> {
+    let id = &id;
+    // Started as if it had no terminal, so that the engine sends frames. bollard takes raw output
+    // that begins with certain bytes for a frame.
+    let begin = |docker: Docker| async move { docker.start_exec(id, None).await };
+    let StartExecResults::Attached { output: frames, input } =
+        engine.call(CALL_TIMEOUT, begin).await?
+    else {
+        return Err(ExecutorError::Failed("the engine has detached from the command".to_owned()));
+    };
+    let has_started =
+        |state: &ExecInspectResponse| state.pid > Some(0) || state.exit_code.is_some();
+    // Without its PID, nothing could kill the command.
+    let state = timeout(CALL_TIMEOUT, async {
+        loop {
+            match await_state(&engine, id, has_started).await {
+                Ok(state) => return state,
+                Err(_) => sleep(POLL_INTERVAL).await,
+            }
+        }
+    });
+    let late = |_| ExecutorError::Failed("the engine did not start the command".to_owned());
+    let pid = state.await.map_err(late)?.pid.and_then(|pid| i32::try_from(pid).ok());
+    let processes = ExecProcesses { session: pid.unwrap_or_default(), container };
+    Ok(StartedCommand { frames, input, processes })
 }
 
 /// The engine adds the user, the environment and the directory of the container.
@@ -166,14 +195,21 @@ async fn copy_input(
     }
 }
 
-/// Sends the output at the pace of the client, and returns its last frame. It may end with an error,
-/// if the engine closes the connection with unread input.
+/// Sends the output at the pace of the client, and returns its last frame.
 async fn copy_output(
     mut frames: impl Stream<Item = Result<LogOutput, Error>> + Unpin,
+    address: &EngineAddress,
     output: &mpsc::Sender<ExecOutput>,
-) -> Bytes {
+) -> Result<Bytes, ExecutorError> {
     let mut data = Bytes::new();
-    while let Some(Ok(frame)) = frames.next().await {
+    while let Some(frame) = frames.next().await {
+        let frame = match frame {
+            Ok(frame) => frame,
+            Err(error) if is_end_of_output(&error, address) => break,
+            Err(error) => {
+                return Err(ExecutorError::Failed(format!("the output is incomplete: {error}")));
+            }
+        };
         let is_error = matches!(frame, LogOutput::StdErr { .. });
         let kind = if is_error { Output::Stderr } else { Output::Stdout };
         data = frame.into_bytes();
@@ -181,7 +217,14 @@ async fn copy_output(
             output.send(kind(data.slice_ref(part)).into()).await.ok();
         }
     }
-    data
+    Ok(data)
+}
+
+/// An engine that closes the connection with unread input resets it. A Unix socket reports that
+/// only after all output was read; TCP may discard output.
+fn is_end_of_output(error: &Error, address: &EngineAddress) -> bool {
+    matches!(address, EngineAddress::Unix(_))
+        && matches!(error, Error::IOError { err } if err.kind() == ErrorKind::ConnectionReset)
 }
 
 fn says_not_found(output: &[u8]) -> bool {
@@ -190,13 +233,13 @@ fn says_not_found(output: &[u8]) -> bool {
 }
 
 /// The processes of a command: those in the session that it leads. Dropping this value kills them.
-struct ExecProcesses<'c> {
+struct ExecProcesses {
     /// The PID that the engine names; 0 if the command did not start.
     session: i32,
-    container: &'c str,
+    container: String,
 }
 
-impl ExecProcesses<'_> {
+impl ExecProcesses {
     /// Returns whether a process has received the signal.
     fn signal(&self, signal: Signal) -> bool {
         let mut is_delivered = false;
@@ -218,11 +261,11 @@ impl ExecProcesses<'_> {
         let groups = || fs::read_to_string(format!("/proc/{}/cgroup", stat.pid));
         self.session > 0
             && stat.session == self.session
-            && groups().is_ok_and(|groups| groups.contains(self.container))
+            && groups().is_ok_and(|groups| groups.contains(&self.container))
     }
 }
 
-impl Drop for ExecProcesses<'_> {
+impl Drop for ExecProcesses {
     fn drop(&mut self) {
         if self.session > 0 {
             self.signal(Signal::KILL);
@@ -236,12 +279,29 @@ mod tests {
 
     use super::*;
 
+    #[tokio::test]
+    async fn broken_connection_is_not_the_end_of_the_output() {
+        let unix = EngineAddress::Unix("/engine".into());
+        let tcp = EngineAddress::Tcp("engine:2375".to_owned());
+        for (address, kind, is_complete) in [
+            (&unix, ErrorKind::ConnectionReset, true),
+            (&unix, ErrorKind::UnexpectedEof, false),
+            (&tcp, ErrorKind::ConnectionReset, false),
+        ] {
+            let frames = futures_util::stream::iter([Err(Error::IOError { err: kind.into() })]);
+            let copied = copy_output(frames, address, &mpsc::channel(1).0).await;
+            assert_eq!(copied.is_ok(), is_complete, "{address} {kind}");
+        }
+    }
+
     #[test]
     fn process_outside_the_container_is_not_the_command() {
         let own = Stat::of(i32::try_from(std::process::id()).unwrap()).unwrap();
         let stat = Stat { session: 7, ..own };
         // Not dropped, so that nothing is signalled. Every list of control groups contains a slash.
-        let of = |session, container| ManuallyDrop::new(ExecProcesses { session, container });
+        let of = |session, container: &str| {
+            ManuallyDrop::new(ExecProcesses { session, container: container.to_owned() })
+        };
         assert!(of(7, "/").contains(&stat));
         assert!(!of(7, "4f1c0de5a7b2").contains(&stat));
         assert!(!of(8, "/").contains(&stat));
