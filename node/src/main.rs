@@ -141,6 +141,8 @@ async fn run_node(
         tracing::info!("shutting down, tasks keep running");
     };
     tokio::pin!(asked);
+    // If SIGCHLD stayed ignored as inherited, the kernel would discard the exit codes of children.
+    drop(signal(SignalKind::child()).context("signals cannot be received")?);
     let daemon = tokio::select! {
         biased;
         () = &mut asked => return Ok(()),

@@ -34,7 +34,7 @@ pub enum Error {
     /// The agent has not attached in time.
     #[error(
         "node {} did not answer within {} seconds: it has no connection to the leader, or its \
-         swarmd is too old for exec",
+         swarmd or that of a manager is too old for exec",
         .0,
         ATTACH_TIMEOUT.as_secs()
     )]

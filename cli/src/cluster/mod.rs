@@ -85,13 +85,21 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
     }
 }
 
+const EXEC_NOT_STORED: &str = "the leader does not know the setting --exec and has stored only the \
+                               others: upgrade all managers, then repeat the command";
+
 async fn update(client: &mut Client, name: &str, changes: &ClusterChanges) -> Result<(), Error> {
     let written = async || {
         let cluster = client.cluster(name).await?;
         let spec = cluster.spec.unwrap_or_default();
         let cluster_version = cluster.meta.and_then(|meta| meta.version);
         if let Some(request) = changes.request(&cluster.id, cluster_version, spec) {
-            client.control.update_cluster(request).await?;
+            let wanted = request.spec.as_ref().and_then(|spec| spec.exec);
+            let updated = client.control.update_cluster(request).await?.into_inner().cluster;
+            let stored = updated.and_then(|cluster| cluster.spec?.exec);
+            if wanted == Some(false) && stored.is_none() {
+                return Err(Error::Failed(EXEC_NOT_STORED.to_owned()));
+            }
         }
         Ok(cluster.id)
     };

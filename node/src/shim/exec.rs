@@ -84,6 +84,8 @@ fn supervise(
     command: Vec<OsString>,
 ) -> io::Result<i32> {
     close_inherited()?;
+    // A relative working directory means the same as for the task.
+    env::set_current_dir("/")?;
     let signals = block_signals()?;
     setsid()?;
     set_child_subreaper(Some(getpid()))?;

@@ -1,6 +1,6 @@
 //! The signals that `task exec` catches, so that it can pass them on and restore the terminal.
 
-use std::{future::poll_fn, io, task::Poll};
+use std::{fs, future::poll_fn, io, task::Poll};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -13,19 +13,22 @@ pub(super) enum CaughtSignal {
     Ending(i32),
 }
 
-/// Catches signals for the rest of this process.
+/// Catches signals for the rest of this process, except those that it ignores, as under `nohup`.
 pub(super) struct Signals(Vec<(Signal, CaughtSignal)>);
 
 impl Signals {
     pub(super) fn catch() -> io::Result<Self> {
         let mut signals = vec![(signal(SignalKind::window_change())?, CaughtSignal::Resized)];
+        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         for kind in [
             SignalKind::hangup(),
             SignalKind::interrupt(),
             SignalKind::quit(),
             SignalKind::terminate(),
         ] {
-            signals.push((signal(kind)?, CaughtSignal::Ending(kind.as_raw_value())));
+            if !is_ignored(&status, kind) {
+                signals.push((signal(kind)?, CaughtSignal::Ending(kind.as_raw_value())));
+            }
         }
         Ok(Self(signals))
     }
@@ -38,5 +41,25 @@ impl Signals {
             caught.map_or(Poll::Pending, Poll::Ready)
         })
         .await
+    }
+}
+
+/// Whether a process with this text in `/proc/PID/status` ignores a signal.
+fn is_ignored(status: &str, kind: SignalKind) -> bool {
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+    mask.is_some_and(|mask| mask >> (kind.as_raw_value() - 1) & 1 == 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn signals_that_the_caller_ignores_are_recognized() {
+        let status = "SigBlk:\t0000000000000002\nSigIgn:\t0000000000001001\n";
+        assert!(is_ignored(status, SignalKind::hangup()));
+        assert!(!is_ignored(status, SignalKind::interrupt()));
+        assert!(!is_ignored("", SignalKind::hangup()));
     }
 }

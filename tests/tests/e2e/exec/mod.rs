@@ -75,7 +75,7 @@ fn commands_run_in_a_task_on_a_worker_through_a_follower() {
     let (leader, manager) = (&swarm.managers[leader], &swarm.managers[1 - leader]);
     let user = if geteuid().is_root() { "--user 4321 --group 4322" } else { "" };
     let flags = format!(
-        "--name web --constraint node.hostname==w1 --env WORD=hello --workdir /usr {user} \
+        "--name web --constraint node.hostname==w1 --env WORD=hello --workdir usr {user} \
          --limit-pids 500"
     );
     let whoami = "id; pwd; echo $WORD $SWARM_TASK_ID; cat /proc/self/cgroup";
