@@ -6,6 +6,7 @@ mod fail_over;
 mod forced;
 mod members;
 mod refusals;
+mod removals;
 mod rig;
 mod saving;
 mod snapshots;

@@ -81,7 +81,12 @@ impl RaftNode {
         self.has_started.set(true);
         self.dependencies.group.clear_leader();
         let recovered = RaftEvent::Recovered { view, proposals: self.proposals.clone() };
-        self.stage = NodeStage::Active(Box::new(RaftCore::new(node, recovered)));
+        let mut core = RaftCore::new(node, recovered);
+        if self.config.force_new_cluster {
+            // The others are lost: none needs the vote of a removed member, or tells it to stop.
+            core.leader_commit = core.node.raft.raft_log.committed;
+        }
+        self.stage = NodeStage::Active(Box::new(core));
         self.schedule_tick(ctx);
         self.process_ready(ctx);
     }

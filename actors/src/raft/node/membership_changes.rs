@@ -47,7 +47,8 @@ impl RaftNode {
             return running.membership_queue.fail_all();
         };
         // While a change is pending, raft-rs would accept another one and discard its content.
-        while !running.node.raft.has_pending_conf() {
+        // Only the last removal is tracked, so its commit must be durable before the next one.
+        while !running.node.raft.has_pending_conf() && !running.must_persist_removal() {
             let group = running.progress(range.start as u64);
             let turn = match running.membership_queue.pop() {
                 Some(request) => running.next_step(request, &group, seed),
@@ -120,7 +121,7 @@ impl RaftNode {
             (self.dependencies.transport.clone(), self.config.election_ticks.end);
         let Some(running) = self.core() else { return };
         let raft = &running.node.raft;
-        if raft.promotable() || !running.membership_queue.leader_timed_out(timeout as u64) {
+        if running.is_electable() || !running.membership_queue.leader_timed_out(timeout as u64) {
             return;
         }
         let (from, term) = (raft.id, raft.term);

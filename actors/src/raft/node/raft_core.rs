@@ -47,9 +47,11 @@ pub(in crate::raft) struct RaftCore {
     pub(super) pending_writes: PendingWrites,
     pub(super) campaign: CampaignState,
     pub(super) reads: ReadIndexQueue,
-    /// Committed entries from the removal of this member on. They are withheld while it leads and
-    /// most of the others do not know of the commit.
+    /// Committed entries from the removal of this member on. They are withheld while the other
+    /// voters may not know of the commit.
     withheld_entries: VecDeque<Entry>,
+    /// The highest commit index that this incarnation has received from a leader.
+    pub(super) leader_commit: u64,
     /// Whether this member was removed. raft-rs panics on any call after that.
     pub(super) is_removed: bool,
     /// Ticks since the last one that raft-rs has counted.
@@ -74,6 +76,7 @@ impl RaftCore {
             campaign: CampaignState::default(),
             reads: ReadIndexQueue::default(),
             withheld_entries: VecDeque::new(),
+            leader_commit: 0,
             is_removed: false,
             skipped_ticks: 0,
         }
@@ -148,6 +151,9 @@ impl RaftCore {
                     MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
                 );
                 self.membership_queue.record_contact(message.get_from(), leads);
+                if leads {
+                    self.leader_commit = self.leader_commit.max(message.get_commit());
+                }
                 if let Err(error) = self.node.step(message) {
                     tracing::debug!(raft_id = from, %error, "raft does not take a message");
                 }
@@ -196,8 +202,9 @@ impl RaftCore {
         self.withheld_entries.extend(entries);
         let mut committed = Vec::new();
         while !self.is_removed
-            && let Some(entry) =
-                self.withheld_entries.pop_front_if(|entry| !must_withhold(&self.node, entry))
+            && let Some(entry) = self
+                .withheld_entries
+                .pop_front_if(|entry| !must_withhold(&self.node, self.leader_commit, entry))
         {
             if entry.get_entry_type() != EntryType::EntryNormal {
                 self.apply_membership_change(&entry);
@@ -205,6 +212,11 @@ impl RaftCore {
             committed.push(to_committed(entry));
         }
         self.store_events.push_committed(committed);
+    }
+
+    /// Whether this member can campaign. raft-rs does not while a membership change is withheld.
+    pub(super) fn is_electable(&self) -> bool {
+        self.node.raft.promotable() && self.withheld_entries.is_empty()
     }
 
     /// Converts a message to the wire format. A member that is being removed learns of the commit
@@ -356,16 +368,20 @@ impl RaftCore {
     }
 }
 
-/// Whether an entry removes this member while it leads and most of the others do not know of the
-/// commit. They would wait for the vote of a member that has stopped.
-fn must_withhold(node: &RawNode<EntryStorage>, entry: &Entry) -> bool {
+/// Whether an entry removes this voter, and the others may not know of the commit. They would wait
+/// for the vote of a member that has stopped.
+fn must_withhold(node: &RawNode<EntryStorage>, leader_commit: u64, entry: &Entry) -> bool {
     let raft = &node.raft;
     let ends = RemovalEntry::of(entry).is_some_and(|removal| removal.member == raft.id);
-    if !ends || raft.state != StateRole::Leader {
+    let voters = node.store().members().get_voters();
+    if !ends || !voters.contains(&raft.id) || voters.len() == 1 {
         return false;
     }
-    let voters = node.store().members().get_voters().iter();
-    let others = voters.filter(|voter| **voter != raft.id);
+    // It may have committed the entry itself, before it lost leadership or restarted.
+    if raft.state != StateRole::Leader {
+        return leader_commit < entry.get_index();
+    }
+    let others = voters.iter().filter(|voter| **voter != raft.id);
     let knows = |voter: &&u64| {
         let progress = raft.prs().get(**voter);
         progress.is_some_and(|progress| progress.committed_index >= entry.get_index())
