@@ -128,13 +128,13 @@ async fn start_command(
     let state = timeout(CALL_TIMEOUT, async {
         loop {
             match await_state(&engine, id, has_started).await {
-                Ok(state) => return state,
-                Err(_) => sleep(POLL_INTERVAL).await,
+                Err(EngineError::Unreachable { .. }) => sleep(POLL_INTERVAL).await,
+                state => return state,
             }
         }
     });
     let late = |_| ExecutorError::Failed("the engine did not start the command".to_owned());
-    let pid = state.await.map_err(late)?.pid.and_then(|pid| i32::try_from(pid).ok());
+    let pid = state.await.map_err(late)??.pid.and_then(|pid| i32::try_from(pid).ok());
     let processes = ExecProcesses { session: pid.unwrap_or_default(), container };
     Ok(StartedCommand { frames, input, processes })
 }

@@ -112,7 +112,11 @@ impl Progress {
     }
 
     /// The last state of a replaced instance, which then waits for nothing but the delay.
-    pub(crate) fn delayed(&self, instance: &Instance, delay: Duration) -> Option<InstanceState> {
+    pub(crate) fn delay_state(
+        &self,
+        instance: &Instance,
+        delay: Duration,
+    ) -> Option<InstanceState> {
         let state = &self.instances.get(instance)?.state;
         let is_replaced = state.phase == UpdatePhase::Replaced;
         is_replaced.then(|| InstanceState { holds: delay, ..state.clone() })

@@ -180,7 +180,7 @@ impl ServiceUpdate {
             self.moves.set(instance.clone(), state, now);
             let state = classify_drain(view, service, &move_policy, &tasks);
             // The reaper may delete a new task that has failed before the delay has passed.
-            let state = state.or_else(|| self.drains.delayed(&instance, move_policy.delay));
+            let state = state.or_else(|| self.drains.delay_state(&instance, move_policy.delay));
             self.drains.set(instance.clone(), state, now);
             let state = classify(view, service, &policy, &instance, &tasks);
             self.progress.set(instance, state, now);
