@@ -104,6 +104,12 @@ fn learner_does_not_stop_a_removed_member_whose_vote_is_needed() {
     hold(ClusterSetup::Swarm, 358_338_065_335);
 }
 
+/// Found by this seed: a service returned to constraints that the node of a task had ceased to satisfy.
+#[test]
+fn task_leaves_its_node_after_a_return_to_earlier_constraints() {
+    hold(ClusterSetup::Loops, 252_777_956_750);
+}
+
 #[test]
 fn same_seed_gives_the_same_run() {
     let twice = [7, 7].map(|seed| run(seed, Duration::from_secs(20)));

@@ -8,7 +8,7 @@ use std::{
 use prost_types::Timestamp;
 use protocol::{
     id::NodeId,
-    objects::{Node, Task, TaskState, TaskStatus},
+    objects::{Node, Service, Task, TaskState, TaskStatus},
     wire::{
         GenericResource, Placement, TaskSpec, generic_resource::Resource, node_spec::Availability,
     },
@@ -18,7 +18,7 @@ use super::super::task::{EVICTED, is_other_node, is_wanted};
 use crate::{
     reconciler::TransactionCapacity,
     spec::satisfies_constraints,
-    store::{Changes, Error, Transaction, View},
+    store::{Changes, Error, ObjectChange, Transaction, View},
 };
 
 const ERROR: &str = "assigned node no longer meets constraints";
@@ -62,7 +62,17 @@ pub(super) fn affected_nodes(view: &View, changes: &Changes) -> BTreeSet<NodeId>
         let node = view.node(&after.node_id);
         node.is_some_and(|node| node.meta.version > before.meta.version)
     });
-    nodes.chain(assigned.map(|(_, after)| &after.node_id)).cloned().collect()
+    // Only the former constraints of its service may have allowed a task. If the service returns
+    // to the spec of that task, the updater does not replace it.
+    let services = changes.services.iter().filter(|(_, service)| has_other_placement(service));
+    let of_services = services.flat_map(|(id, _)| view.tasks_of_service(id));
+    let tasks = assigned.map(|(_, after)| after).chain(of_services);
+    nodes.chain(tasks.map(|task| &task.node_id)).cloned().collect()
+}
+
+fn has_other_placement(ObjectChange { before, after }: &ObjectChange<Service>) -> bool {
+    let [before, after] = [before, after].map(|service| service.as_ref()?.task_spec());
+    before.zip(after).is_some_and(|(before, after)| before.placement != after.placement)
 }
 
 /// The tasks on a node that it can no longer run. Each task needs what the tasks before it leave.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use protocol::{
     generic::GenericResources,
-    objects::{Node, Object, Task, TaskState},
+    objects::{Node, Object, Service, Task, TaskState},
     wire::{
         ResourceRequirements, Resources, TaskSpec, node_spec::Availability, node_status::State,
     },
@@ -233,5 +233,23 @@ fn a_new_leader_rejects_the_tasks_whose_label_is_already_gone() {
         let store = start(tree, with_n1(&view, |node| label(node, "disk", "ssd")));
         sleep(Duration::from_secs(1)).await;
         assert_eq!(states(&store), [TaskState::RUNNING, TaskState::REJECTED]);
+    });
+}
+
+#[test]
+fn a_rollback_rejects_the_tasks_that_only_the_later_constraints_allowed() {
+    run(async |tree| {
+        let relaxed = Object::from(service(1, &TaskSpec::default()));
+        let tasks = tasks("1:running@n1", &constrained(SSD)).into_iter().map(Object::from);
+        let store = start(tree, view(tasks.chain([relaxed])));
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(states(&store), [TaskState::RUNNING]);
+        let returned = store.transact(|head| {
+            let meta = head.service(&"s".into()).expect("it exists").meta;
+            head.update(Service { meta, ..service(1, &constrained(SSD)) })
+        });
+        returned.await.unwrap();
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(states(&store), [TaskState::REJECTED]);
     });
 }
