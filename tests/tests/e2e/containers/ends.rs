@@ -74,12 +74,13 @@ fn check_health_settings(manager: &Daemon, engine: &Engine) {
     create("--name born-ill", &["ill:1"]);
     create("--name unchecked --no-healthcheck", &["ill:1"]);
     let checks = "--health-interval 200ms --health-retries 1";
-    let slow = ["--health-cmd", "sleep 1000", IMAGE];
-    create(&format!("--name slow --health-timeout 100ms {checks}"), &slow);
+    // It ends by itself, because the engine waits for a check that it has failed to kill.
+    let slow = ["--health-cmd", "sleep 3", IMAGE];
+    create(&format!("--name slow --health-timeout 1s {checks}"), &slow);
     create(&format!("--name late --health-cmd </fine --health-start-period 1h {checks}"), &[IMAGE]);
     await_end(manager, "born-ill", "FAILED", "unhealthy container: of the image");
     await_containers(manager, engine, "unchecked", 1);
-    await_end(manager, "slow", "FAILED", "exceeded timeout (100ms)");
+    await_end(manager, "slow", "FAILED", "exceeded timeout (1s)");
     let name = eventually("checks that fail in the start period", || {
         let name = engine.running("late")?.pop().ok_or("no container")?;
         let health = &engine.inspect(&name)["State"]["Health"];
