@@ -92,7 +92,7 @@ pub(crate) async fn run(channel: Channel, arguments: &ExecArguments) -> Result<(
         code = session.receive(channel, requests) => code?,
         code = session.send_stdin() => code?,
     };
-    // The terminal is restored by now. Returning would wait for a write that nobody reads.
+    // The terminal is restored by now. Returning would wait for a write that has no reader.
     process::exit(code)
 }
 

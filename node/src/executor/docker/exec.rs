@@ -38,7 +38,7 @@ use crate::shim::{self, Stat};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The keys at which the engine disconnects from a terminal. It always has some, and holds back the
-/// first one, so these are keys that nobody types.
+/// first one, so these are keys that no user types.
 const DETACH_KEYS: &str = "ctrl-@,ctrl-_,ctrl-@,ctrl-^";
 
 /// How engines say that a program does not exist. Their exit code is 126 for every failed start.
