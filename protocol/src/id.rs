@@ -61,6 +61,7 @@ impl Id {
 }
 
 /// An id as integers that have the same order as its bytes. Comparing them needs no function call.
+#[inline]
 fn words(bytes: &[u8; ID_CHARS]) -> (u64, u64, u64, u8) {
     let (words, rest) = bytes.as_chunks::<8>();
     let word = |at: usize| u64::from_be_bytes(words[at]);
@@ -99,13 +100,28 @@ impl PartialEq for Id {
 impl Eq for Id {}
 
 impl PartialOrd for Id {
+    #[inline]
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
 impl Ord for Id {
+    /// Inlined into every search of a table. Random ids almost always differ in their first word.
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
+        if let (Representation::Inline(left), Representation::Inline(right)) = (&self.0, &other.0) {
+            let (left, right) = (words(left).0, words(right).0);
+            if left != right {
+                return left.cmp(&right);
+            }
+        }
+        self.cmp_whole(other)
+    }
+}
+
+impl Id {
+    fn cmp_whole(&self, other: &Self) -> Ordering {
         match (&self.0, &other.0) {
             (Representation::Inline(left), Representation::Inline(right)) => {
                 words(left).cmp(&words(right))

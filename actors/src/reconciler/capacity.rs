@@ -62,13 +62,14 @@ impl TransactionCapacity {
     /// Reserves capacity for tasks that must be written together, and returns whether they fit. The
     /// first reservation always succeeds, so that every transaction makes progress.
     pub(crate) fn reserve<'t>(&mut self, together: impl IntoIterator<Item = &'t Task>) -> bool {
-        let sizes: Vec<_> = together.into_iter().map(encoded_bytes).collect();
-        self.reserve_sizes(&sizes)
+        let add = |(objects, bytes), task| (objects + 1, bytes + encoded_bytes(task));
+        let (objects, bytes) = together.into_iter().fold((0, 0), add);
+        self.reserve_objects(objects, bytes)
     }
 
     /// Reserves capacity for one object of another kind with this encoded size.
     pub(crate) fn reserve_bytes(&mut self, bytes: usize) -> bool {
-        self.reserve_sizes(&[bytes])
+        self.reserve_objects(1, bytes)
     }
 
     /// Whether a reservation has failed. The caller can then skip all remaining keys.
@@ -76,14 +77,13 @@ impl TransactionCapacity {
         self.full
     }
 
-    fn reserve_sizes(&mut self, sizes: &[usize]) -> bool {
-        let bytes = sizes.iter().sum();
+    fn reserve_objects(&mut self, objects: usize, bytes: usize) -> bool {
         let is_first = self.objects == CHANGES_PER_TRANSACTION;
-        if !is_first && (self.objects < sizes.len() || self.bytes < bytes) {
+        if !is_first && (self.objects < objects || self.bytes < bytes) {
             self.full = true;
             return false;
         }
-        self.objects = self.objects.saturating_sub(sizes.len());
+        self.objects = self.objects.saturating_sub(objects);
         self.bytes = self.bytes.saturating_sub(bytes);
         true
     }

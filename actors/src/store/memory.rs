@@ -244,7 +244,8 @@ impl MemoryStore {
     fn apply(&mut self, entries: Vec<CommittedEntry>) {
         // After a restart, raft delivers entries that are already published. Subscribers then get a resync.
         let seen = self.committed.index() < self.published.view().index();
-        let (mut changes, mut settled, mut applied) = (Changes::default(), Vec::new(), Vec::new());
+        let mut changes = Arc::<Changes>::default();
+        let (mut settled, mut applied) = (Vec::new(), Vec::new());
         let mut behind = Vec::new();
         for entry in entries {
             let (index, data) = (entry.index, entry.data.clone());
@@ -266,7 +267,10 @@ impl MemoryStore {
                 }
             };
             if !changed.is_empty() {
-                changes.then(&changed);
+                match changes.is_empty() {
+                    true => changes = changed.clone(),
+                    false => Arc::make_mut(&mut changes).then(&changed),
+                }
                 applied.push(AppliedTransaction::new(index, data, changed));
             }
         }
@@ -275,7 +279,7 @@ impl MemoryStore {
         self.published.watch_cache().push(applied, self.committed.index());
         match seen {
             true => self.subscribers.borrow_mut().resync(),
-            false => self.subscribers.borrow_mut().record(&Arc::new(changes)),
+            false => self.subscribers.borrow_mut().record(&changes),
         }
         settled.into_iter().for_each(CommittedTransaction::resolve);
     }

@@ -144,6 +144,11 @@ impl Tables {
         if self.get(object.kind(), object.id()).is_none() {
             return Err(Error::NotExist);
         }
+        self.replace(object, changes)
+    }
+
+    /// Replaces an object that is known to exist.
+    pub(super) fn replace(&mut self, object: &Object, changes: &mut Changes) -> Result<(), Error> {
         match object {
             Object::Extension(_) => return Err(Error::Immutable),
             // The name of a resource is checked only when the resource is created.

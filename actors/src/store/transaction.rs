@@ -121,7 +121,7 @@ impl Transaction {
             return Err(Error::OutOfSequence);
         }
         let object = self.with_version(object, version);
-        self.tables_and_changes(|moment, changes| moment.tables.update(&object, changes))?;
+        self.tables_and_changes(|moment, changes| moment.tables.replace(&object, changes))?;
         self.writes.push(ObjectWrite { kind: wire::StoreActionKind::StoreActionUpdate, object });
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use prost_types::Timestamp;
 use protocol::{
     id::{NodeId, VolumeId},
-    objects::{List, Task, TaskState, TaskStatus, Volume},
+    objects::{List, Task, TaskState, Volume},
     wire::{GenericResource, VolumeAttachment, VolumePublishStatus, volume_publish_status::State},
 };
 
@@ -54,41 +54,50 @@ pub struct UnusedVolume {
     pub nodes: Vec<NodeId>,
 }
 
+/// The texts of statuses. The tasks of one transaction share them.
+struct StatusTexts {
+    assigned: Arc<str>,
+    confirmed: Arc<str>,
+    no_error: Arc<str>,
+}
+
 impl SchedulingDecision {
     /// The updated task; `now` is the time of the decision.
-    pub(crate) fn result(&self, now: Timestamp) -> Task {
-        let task = &*self.task;
-        let status = TaskStatus { timestamp: Some(now), ..task.status.clone() };
+    fn updated(&self, texts: &StatusTexts, now: Timestamp) -> Arc<Task> {
+        let mut updated = self.task.clone();
+        let task = Arc::make_mut(&mut updated);
+        task.status.timestamp = Some(now);
+        let mut error = &texts.no_error;
         match &self.outcome {
             SchedulingOutcome::Assigned { node, generic, volumes } => {
-                let message = if task.node_id.is_empty() { ASSIGNED } else { CONFIRMED };
-                Task {
-                    node_id: node.clone(),
-                    status: TaskStatus {
-                        state: TaskState::ASSIGNED,
-                        message: message.into(),
-                        err: "".into(),
-                        ..status
-                    },
-                    assigned_generic_resources: generic.clone(),
-                    volumes: volumes.clone(),
-                    ..task.clone()
-                }
+                let message =
+                    if task.node_id.is_empty() { &texts.assigned } else { &texts.confirmed };
+                task.status.message = message.clone();
+                task.status.state = TaskState::ASSIGNED;
+                task.node_id = node.clone();
+                task.assigned_generic_resources = generic.clone();
+                task.volumes = volumes.clone();
             }
-            SchedulingOutcome::Pending { reason } => {
-                Task { status: TaskStatus { err: reason.clone(), ..status }, ..task.clone() }
-            }
-            SchedulingOutcome::Shutdown => Task {
-                status: TaskStatus { state: TaskState::SHUTDOWN, err: "".into(), ..status },
-                ..task.clone()
-            },
+            SchedulingOutcome::Pending { reason } => error = reason,
+            SchedulingOutcome::Shutdown => task.status.state = TaskState::SHUTDOWN,
         }
+        if task.status.err != *error {
+            task.status.err = error.clone();
+        }
+        updated
+    }
+
+    /// The updated task of this decision alone.
+    pub(crate) fn result(&self, now: Timestamp) -> Task {
+        Arc::unwrap_or_clone(results(std::slice::from_ref(self), now).remove(0))
     }
 }
 
 /// Builds the updated tasks. This runs on the thread of the scheduler, not on that of the store.
 pub(crate) fn results(decisions: &[SchedulingDecision], now: Timestamp) -> Vec<Arc<Task>> {
-    decisions.iter().map(|decision| Arc::new(decision.result(now))).collect()
+    let texts =
+        StatusTexts { assigned: ASSIGNED.into(), confirmed: CONFIRMED.into(), no_error: "".into() };
+    decisions.iter().map(|decision| decision.updated(&texts, now)).collect()
 }
 
 /// Writes the results of all decisions that are still valid. Returns the positions of the others.

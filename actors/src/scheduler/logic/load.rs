@@ -17,6 +17,9 @@ use super::{
 };
 use crate::store::View;
 
+/// How many tasks are read at once. They fit into the cache of a processor.
+const TASKS_TOGETHER: usize = 64;
+
 /// How much of the store is loaded.
 #[derive(Debug, Default)]
 pub(super) enum LoadProgress {
@@ -103,14 +106,11 @@ impl SchedulerState {
         }
         if let LoadProgress::Tasks(last) = &self.load {
             let last = last.clone();
-            let mut newest = None;
-            for task in view.tasks_after(last.as_ref()).take(*steps) {
-                *steps -= 1;
-                self.take_in_task(&view, task);
-                newest = Some(task);
-            }
+            let tasks: Vec<_> = view.tasks_after(last.as_ref()).take(*steps).collect();
+            tasks.chunks(TASKS_TOGETHER).for_each(|tasks| self.take_in_tasks(&view, tasks));
+            *steps -= tasks.len();
             if *steps == 0 {
-                self.load = LoadProgress::Tasks(newest.map(|task| task.id.clone()).or(last));
+                self.load = LoadProgress::Tasks(tasks.last().map(|task| task.id.clone()).or(last));
                 return false;
             }
             self.load = LoadProgress::Done;
@@ -118,12 +118,16 @@ impl SchedulerState {
         true
     }
 
-    fn take_in_task(&mut self, view: &View, task: &Arc<Task>) {
-        if counts(task) {
-            self.nodes.add(&task.node_id, &TaskUsage::of(task));
-            self.volumes.reserve_for(task);
-        } else if !self.in_flight.contains_key(&task.id) {
-            Self::enqueue(&mut self.queue, &mut self.unwanted, view, task);
+    fn take_in_tasks(&mut self, view: &View, tasks: &[&Arc<Task>]) {
+        // Tasks are scattered in memory. This short loop lets the processor fetch many at once.
+        let counted: Vec<_> = tasks.iter().map(|task| counts(task)).collect();
+        for (task, is_counted) in tasks.iter().zip(counted) {
+            if is_counted {
+                self.nodes.add(&task.node_id, &TaskUsage::of(task));
+                self.volumes.reserve_for(task);
+            } else if !self.in_flight.contains_key(&task.id) {
+                Self::enqueue(&mut self.queue, &mut self.unwanted, view, task);
+            }
         }
     }
 }
