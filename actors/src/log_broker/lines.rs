@@ -34,7 +34,7 @@ const MESSAGES_MAX: usize = (BUFFER_BYTES / MESSAGE_BYTES_MIN) as usize;
 
 /// Log lines that wait for their client.
 struct BufferedLines {
-    /// The call of the agent that has sent them.
+    /// The call of the agent that has sent them; 0 for the broker.
     call: u64,
     message: wire::SubscribeLogsMessage,
     /// Their share of the buffer, released when they are sent to the client.
@@ -64,6 +64,15 @@ impl ClientBuffer {
     /// Refuses further lines, also those that wait for room.
     pub(super) fn close(&self) {
         self.room.close();
+    }
+
+    /// Adds a warning of the broker. Returns whether there was room for it.
+    pub(super) fn warn(&self, warning: String) -> bool {
+        let message = wire::SubscribeLogsMessage { messages: Vec::new(), warnings: vec![warning] };
+        let held = self.room.clone().try_acquire_many_owned(MESSAGE_BYTES_MIN);
+        held.is_ok_and(|held| {
+            self.lines.try_send(BufferedLines { call: 0, message, _held: held }).is_ok()
+        })
     }
 
     /// Waits for room.

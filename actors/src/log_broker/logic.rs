@@ -24,8 +24,8 @@ use crate::store::View;
 /// The largest encoded request of a client: 2,000 IDs. Every selected node receives a copy.
 pub(super) const REQUEST_BYTES_MAX: usize = 64 << 10;
 
-/// How long a client without `follow` waits for a node that has no connection. The agent of a
-/// running node needs no longer to find a new leader.
+/// How long a node may have no connection before it counts as lost. The agent of a running
+/// node needs no longer to find a new leader.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Longer than a task's next line needs to arrive, and more than the clocks of nodes differ.
@@ -225,8 +225,7 @@ impl NodeProgress {
             ProgressState::Asked => false,
             ProgressState::Finished => true,
             ProgressState::Absent { since } => {
-                let is_up = view.node(id).is_some_and(|node| node.status.state() != State::Down);
-                !is_up || now.saturating_duration_since(since) >= RECONNECT_TIMEOUT
+                !is_up(view, id) || now.saturating_duration_since(since) >= RECONNECT_TIMEOUT
             }
         }
     }
@@ -238,6 +237,46 @@ impl NodeProgress {
             Some(_) => format!("node {id} disconnected unexpectedly"),
         })
     }
+}
+
+/// The nodes whose lines a client that follows does not get at present.
+#[derive(Default)]
+pub(super) struct AbsentNodes {
+    /// Since when each is away; none once the client has been warned.
+    since: BTreeMap<NodeId, Option<Instant>>,
+}
+
+impl AbsentNodes {
+    /// Warns once each time that a node is lost. `warn` returns whether the client will get the warning.
+    pub(super) fn check(
+        &mut self,
+        id: &NodeId,
+        is_connected: bool,
+        view: &View,
+        now: Instant,
+        warn: impl FnOnce(String) -> bool,
+    ) {
+        let is_up = is_up(view, id);
+        if is_connected && is_up {
+            self.forget(id);
+            return;
+        }
+        let absence = self.since.entry(id.clone()).or_insert(Some(now));
+        let is_lost = |since| !is_up || now.saturating_duration_since(since) >= RECONNECT_TIMEOUT;
+        if absence.is_some_and(is_lost)
+            && warn(format!("node {id} is not available: its lines follow when it returns"))
+        {
+            *absence = None;
+        }
+    }
+
+    pub(super) fn forget(&mut self, id: &NodeId) {
+        self.since.remove(id);
+    }
+}
+
+fn is_up(view: &View, node: &NodeId) -> bool {
+    view.node(node).is_some_and(|node| node.status.state() != State::Down)
 }
 
 /// Returns how a subscription ends, with one reason for each node and task whose lines are missing.

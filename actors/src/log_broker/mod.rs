@@ -146,7 +146,10 @@ impl LogBroker {
         ctx.run_later(CHECK_INTERVAL, |broker, ctx| {
             broker.is_check_scheduled = false;
             let ids: Vec<_> = broker.subscriptions.keys().cloned().collect();
-            broker.subscriptions.values_mut().for_each(|open| open.check(&broker.agents, now()));
+            let view = broker.store.view();
+            for open in broker.subscriptions.values_mut() {
+                open.check(&view, &broker.agents, now());
+            }
             broker.end_over(&ids);
             broker.schedule_check(ctx);
         });

@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::{
     Error, LogRequests, SUBSCRIPTIONS_MAX,
     lines::{ClientBuffer, ClientLines, LogPublisher},
-    logic::{NodeProgress, Selection, outcome},
+    logic::{AbsentNodes, NodeProgress, Selection, outcome},
 };
 use crate::{
     environment::Clock,
@@ -70,6 +70,7 @@ pub(super) struct Subscription {
     nodes: BTreeMap<NodeId, NodeProgress>,
     /// The selected tasks without a node.
     unscheduled: BTreeSet<TaskId>,
+    absent: AbsentNodes,
 }
 
 impl Subscription {
@@ -77,7 +78,8 @@ impl Subscription {
     pub(super) fn new(id: Id, selection: Selection, store: Store) -> (Self, ClientLines) {
         let (client, end, lines) = ClientLines::new(store, selection.follows());
         let (nodes, unscheduled) = (BTreeMap::new(), BTreeSet::new());
-        (Self { id, selection, client, unread: None, end, nodes, unscheduled }, lines)
+        let absent = AbsentNodes::default();
+        (Self { id, selection, client, unread: None, end, nodes, unscheduled, absent }, lines)
     }
 
     /// Asks all nodes with selected logs that were not asked yet.
@@ -118,6 +120,7 @@ impl Subscription {
     /// Forgets a node that was removed from the cluster.
     pub(super) fn forget(&mut self, node: &NodeId) {
         self.nodes.remove(node);
+        self.absent.forget(node);
     }
 
     /// Returns the progress of a node that was last asked under this ID.
@@ -142,15 +145,17 @@ impl Subscription {
     }
 
     /// Notes whether the client reads, and which nodes have lost their connection. A client that
-    /// follows waits for all of them anyway.
-    pub(super) fn check(&mut self, agents: &AgentConnections, now: Instant) {
+    /// follows waits for all of them anyway, and is warned.
+    pub(super) fn check(&mut self, view: &View, agents: &AgentConnections, now: Instant) {
         let first = self.client.first_unread();
         if first != self.unread.map(|(number, _)| number) {
             self.unread = first.map(|number| (number, now));
         }
-        if !self.selection.follows() {
-            for (node, progress) in &mut self.nodes {
-                let open = agents.get(node).filter(|agent| agent.is_open());
+        for (node, progress) in &mut self.nodes {
+            let open = agents.get(node).filter(|agent| agent.is_open());
+            if self.selection.follows() {
+                self.absent.check(node, open.is_some(), view, now, |text| self.client.warn(text));
+            } else {
                 progress.check(open.map(|agent| agent.number), now);
             }
         }

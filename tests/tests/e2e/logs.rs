@@ -15,8 +15,11 @@ use crate::{
     swarm::{self, Swarm},
 };
 
-/// How many lines a task writes while its logs are followed, ten per second.
-const LINES: u32 = 200;
+/// How many lines a task writes while its logs are followed, four per second.
+const LINES: u32 = 80;
+
+/// How many tasks write them, on four nodes.
+const TASKS: usize = 20;
 
 /// Creates a service whose tasks run a script. It contains no comma.
 #[track_caller]
@@ -71,8 +74,10 @@ fn logs_come_from_all_nodes_that_can_be_reached() {
         assert!(time.parse::<Timestamp>().is_ok() && line == "out", "{out}");
     }
 
+    let follower = LogFollower::begin(manager, "web");
     worker.kill();
     let lost = swarm::node_id(&worker);
+    follower.await_error(&format!("Warning: node {lost} is not available"));
     eventually("the lines of one task and a warning", || {
         let [out, err] = logs(manager, "service logs web --raw");
         let (warnings, lines): (Vec<_>, Vec<_>) =
@@ -150,15 +155,15 @@ fn followed_logs_lose_and_repeat_no_line_when_the_leader_is_killed() {
     let _worker = swarm.worker(Place::here("w1"));
     let leader = swarm.await_reachable(3);
     let script = format!(
-        "i=0; while [ $i -lt {LINES} ]; do echo $i; i=$((i+1)); sleep 0.1; done; exec sleep 100962"
+        "i=0; while [ $i -lt {LINES} ]; do echo $i; i=$((i+1)); sleep 0.25; done; exec sleep 100962"
     );
-    create(&swarm.managers[leader], "--name web --replicas 8", &script);
+    create(&swarm.managers[leader], &format!("--name web --replicas {TASKS}"), &script);
     // One of them loses its own manager, the others only the leader.
     let followers = swarm.managers.iter().map(|manager| LogFollower::begin(manager, "web"));
     let followers: Vec<_> = followers.collect();
     eventually("lines of all tasks", || {
         let counts: Vec<_> = followers.iter().map(|follower| follower.lines().len()).collect();
-        if counts == [8; 3] { Ok(()) } else { Err(format!("{counts:?} tasks")) }
+        if counts == [TASKS; 3] { Ok(()) } else { Err(format!("{counts:?} tasks")) }
     });
     swarm.managers[leader].kill();
     swarm.await_reachable(2);
@@ -168,7 +173,7 @@ fn followed_logs_lose_and_repeat_no_line_when_the_leader_is_killed() {
     for follower in &followers {
         eventually("each line of each task, once and in order", || {
             let lines = follower.lines();
-            if lines.len() == 8 && lines.values().all(|lines| *lines == expected) {
+            if lines.len() == TASKS && lines.values().all(|lines| *lines == expected) {
                 return Ok(());
             }
             let wrong = lines.iter().find(|(_, lines)| **lines != expected);

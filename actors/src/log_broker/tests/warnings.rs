@@ -1,4 +1,4 @@
-//! What clients learn of logs that an agent cannot read.
+//! What clients learn of lost nodes, and of logs that an agent cannot read.
 
 use super::*;
 
@@ -41,5 +41,29 @@ fn number_and_length_of_warnings_are_limited() {
         warn(&rig, "n2", &mut second, many()).await;
         let error = client.next().await.expect("an end").expect_err("warnings").to_string();
         assert!(error.len() < 2500 && error.ends_with(", further logs cannot be read"), "{error}");
+    });
+}
+
+#[test]
+fn client_that_follows_is_warned_once_each_time_a_node_is_lost() {
+    run(two_nodes(), async |rig| {
+        let (_first, mut second) = (rig.agent("n1").await, rig.agent("n2").await);
+        let mut client = rig.client(following()).await;
+        let mut next_warnings = async || {
+            let message = timeout(60 * SECOND, client.next()).await.ok()?;
+            Some(message.expect("a message").expect("no error").warnings.concat())
+        };
+        drop(second);
+        sleep(10 * SECOND).await;
+        second = rig.agent("n2").await;
+        assert_eq!(next_warnings().await, None, "it was away for a moment only");
+        for _ in 0..2 {
+            drop(second);
+            let lost = "node n2 is not available: its lines follow when it returns";
+            assert_eq!(next_warnings().await.as_deref(), Some(lost));
+            assert_eq!(next_warnings().await, None);
+            second = rig.agent("n2").await;
+            assert_eq!(next_warnings().await, None);
+        }
     });
 }
