@@ -12,13 +12,14 @@ use tempfile::TempDir;
 
 use crate::{
     daemon::{Daemon, Place, eventually, swarmctl},
+    logs,
     swarm::Swarm,
 };
 
 /// What must be on no disk.
 const SECRET: &str = "open sesame";
 
-/// A manager, a worker, and a folder for what tasks write.
+/// Three managers, a worker, and a folder for what tasks write.
 struct Cluster {
     swarm: Swarm,
     worker: Daemon,
@@ -82,7 +83,7 @@ fn contains_secret(folder: &Path) -> bool {
 
 #[test]
 fn secrets_configs_and_networks_serve_tasks() {
-    let swarm = Swarm::of(1);
+    let swarm = Swarm::of(3);
     let worker = swarm.worker(Place::here("w1"));
     let folder = tempfile::tempdir().expect("a temporary folder");
     let cluster = Cluster { swarm, worker, folder };
@@ -166,7 +167,8 @@ fn tasks_read_their_files(cluster: &Cluster) {
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && said.is_empty(), "{said}");
     cluster.await_text("text", &format!("{SECRET}port 80\n"));
-    for daemon in [manager, &cluster.worker] {
+    other_task_has_no_secret(cluster);
+    for daemon in cluster.swarm.running().chain([&cluster.worker]) {
         assert!(!contains_secret(&daemon.state()), "{}", daemon.hostname());
         assert!(!daemon.log().contains(SECRET), "{}", daemon.hostname());
     }
@@ -176,6 +178,21 @@ fn tasks_read_their_files(cluster: &Cluster) {
     };
     in_use("secret", "key");
     in_use("config", "site");
+}
+
+/// A task on the same node gets the secret that it references, and no other.
+fn other_task_has_no_secret(cluster: &Cluster) {
+    let manager = cluster.manager();
+    cluster.create("secret create own", "mine");
+    let script = format!(
+        "(ls $SWARM_SECRETS_DIR; cat $SWARM_SECRETS_DIR/*; env | grep sesame) >{}; echo . >>{0}; \
+         exec sleep 100802",
+        cluster.file("other").display()
+    );
+    logs::create(manager, "--name other --constraint node.hostname==w1 --secret own", &script);
+    cluster.await_text("other", "own\nmine.\n");
+    manager.swarmctl("service rm other");
+    manager.swarmctl("secret rm own");
 }
 
 fn services_move_to_new_versions(cluster: &Cluster) {
