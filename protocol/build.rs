@@ -24,6 +24,7 @@ const FILES: &[&str] = &[
     "swarm/v1/diagnostics.proto",
     "swarm/v1/doubt.proto",
     "swarm/v1/exec.proto",
+    "swarm/v1/extensions.proto",
     "swarm/v1/options.proto",
     "swarm/v1/placement.proto",
     "swarm/v1/updates.proto",
@@ -35,6 +36,7 @@ const OWN: &[&str] = &[
     "swarm/v1/diagnostics.proto",
     "swarm/v1/doubt.proto",
     "swarm/v1/exec.proto",
+    "swarm/v1/extensions.proto",
     "swarm/v1/placement.proto",
     "swarm/v1/updates.proto",
 ];

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 
 use crate::{
-    cluster, connect::Connection, error::Error, events, network, node, payload, service, task,
+    cluster, connect::Connection, error::Error, events, extension, network, node, payload,
+    resource, service, task,
 };
 
 const NAME: &str = "swarmctl";
@@ -39,6 +40,9 @@ pub(crate) enum Command {
     Config(payload::ConfigCommand),
     /// Show what has happened to services, tasks and nodes
     Events(events::Command),
+    /// Extension management: the kinds of resources
+    #[command(subcommand, arg_required_else_help = true)]
+    Extension(extension::Command),
     /// Write the manual pages into a directory
     Man {
         /// Existing directory to write to
@@ -50,6 +54,9 @@ pub(crate) enum Command {
     /// Node management
     #[command(subcommand, arg_required_else_help = true)]
     Node(node::Command),
+    /// Resource management: objects that programs keep in the cluster
+    #[command(subcommand, arg_required_else_help = true)]
+    Resource(resource::Command),
     /// Secret management
     #[command(subcommand, arg_required_else_help = true)]
     Secret(payload::SecretCommand),

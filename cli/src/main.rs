@@ -5,6 +5,7 @@
 
 #![allow(clippy::print_stderr, reason = "errors are written to standard error")]
 
+mod annotations;
 mod arguments;
 mod cluster;
 mod connect;
@@ -12,6 +13,8 @@ mod convergence;
 mod error;
 mod events;
 mod explain;
+mod extension;
+mod input;
 mod listing;
 mod logs;
 mod network;
@@ -20,6 +23,7 @@ mod object;
 mod output;
 mod payload;
 mod resolve;
+mod resource;
 mod retry;
 mod service;
 mod several;
@@ -65,9 +69,11 @@ async fn run(arguments: Arguments) -> Result<(), Error> {
         Command::Completion { shell } => text::print(&arguments::completion(shell)),
         Command::Config(command) => Box::pin(payload::run_config(command, connection)).await,
         Command::Events(command) => Box::pin(events::run(command, connection)).await,
+        Command::Extension(command) => Box::pin(extension::run(command, connection)).await,
         Command::Man { directory } => arguments::man(&directory),
         Command::Network(command) => Box::pin(network::run(command, connection)).await,
         Command::Node(command) => Box::pin(node::run(command, connection)).await,
+        Command::Resource(command) => Box::pin(resource::run(command, connection)).await,
         Command::Secret(command) => Box::pin(payload::run_secret(command, connection)).await,
         Command::Service(command) => Box::pin(service::run(command, connection)).await,
         Command::Task(command) => Box::pin(task::run(command, connection)).await,

@@ -36,7 +36,7 @@ pub(crate) fn only<T>(kind: &str, name: &str, mut found: Vec<T>) -> Result<T, Er
 
 /// Returns the object with an ID; none if the manager does not know the ID. Any other error is returned,
 /// because it does not mean that the object is missing.
-fn by_id<T>(answer: Result<Response<T>, Status>) -> Result<Option<T>, Error> {
+pub(crate) fn by_id<T>(answer: Result<Response<T>, Status>) -> Result<Option<T>, Error> {
     match answer {
         Ok(answer) => Ok(Some(answer.into_inner())),
         Err(status) if [Code::NotFound, Code::InvalidArgument].contains(&status.code()) => Ok(None),

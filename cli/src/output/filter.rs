@@ -4,8 +4,8 @@
 use std::{collections::BTreeMap, str::FromStr};
 
 use protocol::wire::{
-    NodeRole, TaskState, list_nodes_request, list_services_request, list_tasks_request,
-    node_spec::Membership,
+    NodeRole, TaskState, list_nodes_request, list_resources_request, list_services_request,
+    list_tasks_request, node_spec::Membership,
 };
 
 use crate::{connect::Client, error::Error, object::mode, value::Invalid};
@@ -97,6 +97,22 @@ pub(crate) fn common(filters: &[Filter]) -> Result<CommonFilters, Error> {
             "label" => wanted.labels.extend([filter.label()]),
             "name" => wanted.names.push(filter.text()),
             _ => return Err(filter.unknown("id, label, name")),
+        }
+    }
+    Ok(wanted)
+}
+
+/// Converts the filters for resources.
+pub(crate) fn resources(filters: &[Filter]) -> Result<list_resources_request::Filters, Error> {
+    let mut wanted = list_resources_request::Filters::default();
+    for filter in filters {
+        match filter.key.as_str() {
+            "id" => wanted.id_prefixes.push(filter.text()),
+            "kind" if wanted.kind.is_empty() => wanted.kind = filter.text(),
+            "kind" => return Err(filter.wrong("the only kind")),
+            "label" => wanted.labels.extend([filter.label()]),
+            "name" => wanted.names.push(filter.text()),
+            _ => return Err(filter.unknown("id, kind, label, name")),
         }
     }
     Ok(wanted)

@@ -8,7 +8,8 @@ mod tests;
 use clap::{Args, ValueEnum};
 
 pub(crate) use self::filter::{
-    CommonFilters, EventFilters, Filter, ServiceFilters, common, events, nodes, services, tasks,
+    CommonFilters, EventFilters, Filter, ServiceFilters, common, events, nodes, resources,
+    services, tasks,
 };
 
 /// The output format.

@@ -19,13 +19,13 @@ use serde_json::json;
 pub(crate) use self::calls::PayloadKind;
 use self::create::CreatePayload;
 use crate::{
+    annotations::LabelEdits,
     connect::{Client, Connection},
     error::Error,
     output::{self, CommonFilters, Format, Listing, json},
     retry::retry_on_conflict,
     several::{for_each, show_each},
     text,
-    value::{self, List},
 };
 
 /// The secret commands.
@@ -77,12 +77,8 @@ pub(crate) enum Command {
     Update {
         /// ID or name
         name: String,
-        /// Add labels, or change their values (key=value)
-        #[arg(long, allow_hyphen_values = true, value_parser = value::pairs)]
-        label_add: Option<Vec<List>>,
-        /// Remove labels (key)
-        #[arg(long, allow_hyphen_values = true)]
-        label_rm: Option<Vec<List>>,
+        #[command(flatten)]
+        labels: LabelEdits,
     },
 }
 
@@ -137,10 +133,9 @@ async fn run(kind: PayloadKind, command: Command, connection: &Connection) -> Re
             })
             .await
         }
-        Command::Update { name, label_add, label_rm } => {
-            let added = value::labels(&List::join(label_add.as_deref()).unwrap_or_default())?;
-            let removed = List::join(label_rm.as_deref()).unwrap_or_default();
-            update(&mut client.await?, kind, &name, &added, &removed).await
+        Command::Update { name, labels } => {
+            let edit = labels.checked()?;
+            update(&mut client.await?, kind, &name, edit).await
         }
     }
 }
@@ -195,17 +190,12 @@ async fn update(
     client: &mut Client,
     kind: PayloadKind,
     name: &str,
-    added: &BTreeMap<String, String>,
-    removed: &[String],
+    edit: impl Fn(&mut BTreeMap<String, String>) -> bool,
 ) -> Result<(), Error> {
     let written = async || {
         let Secret { id, meta, spec, .. } = client.payload(kind, name).await?;
         let mut spec = spec.unwrap_or_default();
-        let labels = &mut spec.annotations.get_or_insert_default().labels;
-        let before = labels.clone();
-        labels.retain(|key, _| !removed.contains(key));
-        labels.extend(added.clone());
-        if *labels == before {
+        if !edit(&mut spec.annotations.get_or_insert_default().labels) {
             return Err(Error::usage("no changes detected"));
         }
         let request = UpdateSecretRequest {

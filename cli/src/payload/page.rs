@@ -1,20 +1,17 @@
 //! The output of `ls` and `inspect` for secrets and configs.
 
-use std::fmt::Write;
-
 use protocol::wire::Secret;
 
 use super::{PayloadKind, versions};
-use crate::text::{
-    self, human,
-    table::{Layout, Table},
+use crate::{
+    annotations,
+    text::table::{Layout, Table},
 };
 
 pub(super) fn listing(kind: PayloadKind, objects: &[Secret], quiet: bool) -> String {
     if quiet {
         return objects.iter().map(|one| format!("{}\n", one.id)).collect();
     }
-    let now = text::now();
     let mut table = Table::new(match kind {
         PayloadKind::Secret => &["ID", "Name", "Driver", "Created"],
         PayloadKind::Config => &["ID", "Name", "Created"],
@@ -23,8 +20,7 @@ pub(super) fn listing(kind: PayloadKind, objects: &[Secret], quiet: bool) -> Str
         let name = versions::name(one);
         let driver = one.spec.as_ref().and_then(|spec| spec.driver.as_ref());
         let driver = driver.map_or("", |driver| &driver.name);
-        let created = one.meta.as_ref().and_then(|meta| meta.created_at.as_ref());
-        let created = created.map(|time| human::relative(time, &now)).unwrap_or_default();
+        let created = annotations::age(one.meta.as_ref());
         match kind {
             PayloadKind::Secret => table.row(&[&one.id, name, driver, &created]),
             PayloadKind::Config => table.row(&[&one.id, name, &created]),
@@ -36,17 +32,7 @@ pub(super) fn listing(kind: PayloadKind, objects: &[Secret], quiet: bool) -> Str
 /// The page, with the data of a config as it is. No manager returns that of a secret.
 pub(super) fn page(object: &Secret) -> Vec<u8> {
     let spec = object.spec.clone().unwrap_or_default();
-    let annotations = spec.annotations.unwrap_or_default();
-    let mut page = format!("ID\t: {}\nName\t: {}\n", object.id, annotations.name);
-    if !annotations.labels.is_empty() {
-        page.push_str("Labels\t\n");
-        for (key, value) in &annotations.labels {
-            let _ = writeln!(page, "  {key}\t: {value}");
-        }
-    }
-    if let Some(created) = object.meta.as_ref().and_then(|meta| meta.created_at.as_ref()) {
-        let _ = writeln!(page, "Created\t: {}", human::absolute(created));
-    }
+    let page = annotations::page_head(&object.id, spec.annotations.as_ref(), object.meta.as_ref());
     let mut page = Layout::PAGE.align(&page).into_bytes();
     if !spec.data.is_empty() {
         page.extend_from_slice(b"Payload:\n\n");

@@ -1,6 +1,6 @@
 //! Extensions: immutable objects that register kinds of resources.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use protocol::{
     id::ExtensionId,
@@ -18,6 +18,13 @@ use crate::{
 pub fn get<'a>(view: &'a View, id: &str) -> Result<&'a Arc<Extension>, Error> {
     check_id(id)?;
     view.extension(&ExtensionId::from(id)).ok_or_else(|| Error::not_found("extension", id))
+}
+
+/// Returns the extensions with one of these names, or all without any names.
+pub fn list<'a>(view: &'a View, names: &[String]) -> Vec<&'a Arc<Extension>> {
+    let ids: BTreeSet<_> =
+        names.iter().filter_map(|name| view.named(Kind::Extension, name)).collect();
+    view.extensions().filter(|found| names.is_empty() || ids.contains(found.id.as_id())).collect()
 }
 
 fn check_id(id: &str) -> Result<(), Error> {

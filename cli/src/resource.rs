@@ -1,0 +1,223 @@
+//! `swarmctl resource`: objects that programs keep in the cluster, of the kinds that extensions register.
+
+use std::{
+    fmt::Write,
+    path::{Path, PathBuf},
+};
+
+use clap::{Args, Subcommand};
+use prost_types::Any;
+use protocol::wire::{
+    CreateResourceRequest, GetResourceRequest, ListResourcesRequest, RemoveResourceRequest,
+    Resource, UpdateResourceRequest, list_resources_request::Filters,
+};
+use serde_json::json;
+
+use crate::{
+    annotations::{self, LabelEdits, NewLabels},
+    connect::{Client, Connection},
+    error::Error,
+    input::{self, READ_BYTES_MAX},
+    output::{self, Format, Listing, json},
+    resolve::{by_id, only},
+    retry::retry_on_conflict,
+    several::{for_each, show_each},
+    text::{
+        self, human,
+        table::{Layout, Table},
+    },
+};
+
+/// The resource commands.
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    /// Create a resource
+    Create {
+        /// Name, unique among the resources of all kinds
+        name: String,
+        /// Name of an extension
+        #[arg(long)]
+        kind: String,
+        #[command(flatten)]
+        labels: NewLabels,
+        #[command(flatten)]
+        payload: PayloadSource,
+    },
+    /// Inspect resources
+    Inspect {
+        /// IDs or names
+        #[arg(required = true)]
+        names: Vec<String>,
+        /// One of table, json
+        #[arg(long, value_enum, default_value = "table")]
+        format: Format,
+        /// Print only the payload, unchanged
+        #[arg(long, conflicts_with = "format")]
+        payload: bool,
+    },
+    /// List resources
+    Ls(Listing),
+    /// Remove resources
+    #[command(visible_alias = "rm")]
+    Remove {
+        /// IDs or names
+        #[arg(required = true)]
+        names: Vec<String>,
+    },
+    /// Change the labels or the payload of a resource
+    Update {
+        /// ID or name
+        name: String,
+        #[command(flatten)]
+        labels: LabelEdits,
+        #[command(flatten)]
+        payload: PayloadSource,
+    },
+}
+
+/// The flags that set the payload of a resource.
+#[derive(Args)]
+pub(crate) struct PayloadSource {
+    /// File with the payload; - for standard input
+    #[arg(short, long)]
+    file: Option<PathBuf>,
+    /// Tells programs how to decode the payload
+    #[arg(long)]
+    type_url: Option<String>,
+}
+
+impl PayloadSource {
+    /// Reads the file, and returns a function that applies the flags to a payload.
+    fn read(self) -> Result<impl Fn(Option<Any>) -> Option<Any>, Error> {
+        let value = self.file.as_deref().map(read_whole).transpose()?;
+        Ok(move |stored: Option<Any>| {
+            if value.is_none() && self.type_url.is_none() {
+                return stored;
+            }
+            let stored = stored.unwrap_or_default();
+            let type_url = self.type_url.clone().unwrap_or(stored.type_url);
+            Some(Any { type_url, value: value.clone().unwrap_or(stored.value) })
+        })
+    }
+}
+
+fn read_whole(file: &Path) -> Result<Vec<u8>, Error> {
+    let data = input::read(Some(file).filter(|file| *file != Path::new("-")))?;
+    if data.len() as u64 >= READ_BYTES_MAX {
+        return Err(Error::usage(format!("a payload must be less than {READ_BYTES_MAX} bytes")));
+    }
+    Ok(data)
+}
+
+/// Runs a command. Invalid flags are rejected before the client connects.
+pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(), Error> {
+    let client = Client::open(connection);
+    match command {
+        Command::Create { name, kind, labels, payload } => {
+            let (annotations, payload) = (Some(labels.named(name)?), payload.read()?(None));
+            let request = CreateResourceRequest { annotations, kind, payload };
+            let answer = client.await?.control.create_resource(request).await?.into_inner();
+            text::print(&format!("{}\n", answer.resource.unwrap_or_default().id))
+        }
+        Command::Inspect { names, payload: true, .. } => {
+            let mut client = client.await?;
+            for_each(&names, async |name| {
+                let payload = find(&mut client, name).await?.payload.unwrap_or_default();
+                text::write(|output| std::io::Write::write_all(output, &payload.value))
+            })
+            .await
+        }
+        Command::Inspect { names, format, payload: false } => {
+            let mut client = client.await?;
+            show_each(&names, format, async |name| {
+                let found = find(&mut client, name).await?;
+                match format {
+                    Format::Json => {
+                        json::print(&json!({ "resource": json::of("Resource", &found) }))
+                    }
+                    Format::Table => text::print(&page(&found)),
+                }
+            })
+            .await
+        }
+        Command::Ls(Listing { quiet, output }) => {
+            let filters = output::resources(&output.filter)?;
+            let found = list(&mut client.await?, filters).await?;
+            match output.format {
+                Format::Json if !quiet => json::print(&json::all("Resource", &found)),
+                Format::Json | Format::Table => text::print(&listing(&found, quiet)),
+            }
+        }
+        Command::Remove { names } => {
+            let mut client = client.await?;
+            for_each(&names, async |name| {
+                let resource_id = find(&mut client, name).await?.id;
+                client.control.remove_resource(RemoveResourceRequest { resource_id }).await?;
+                text::print(&format!("{name}\n"))
+            })
+            .await
+        }
+        Command::Update { name, labels, payload } => {
+            let (edit, replace) = (labels.checked()?, payload.read()?);
+            let mut client = client.await?;
+            let written = async || {
+                let stored = find(&mut client, &name).await?;
+                let mut annotations = stored.annotations.unwrap_or_default();
+                let payload = replace(stored.payload.clone());
+                if !edit(&mut annotations.labels) && payload == stored.payload {
+                    return Err(Error::usage("no changes detected"));
+                }
+                let request = UpdateResourceRequest {
+                    resource_id: stored.id.clone(),
+                    resource_version: stored.meta.and_then(|meta| meta.version),
+                    annotations: Some(annotations),
+                    payload,
+                };
+                client.control.update_resource(request).await?;
+                Ok(stored.id)
+            };
+            text::print(&format!("{}\n", retry_on_conflict(written).await?))
+        }
+    }
+}
+
+/// Finds a resource by its ID, else by its name.
+async fn find(client: &mut Client, name: &str) -> Result<Resource, Error> {
+    let request = GetResourceRequest { resource_id: name.to_owned() };
+    let answer = by_id(client.control.get_resource(request).await)?;
+    if let Some(found) = answer.and_then(|answer| answer.resource) {
+        return Ok(found);
+    }
+    let filters = Filters { names: vec![name.to_owned()], ..Filters::default() };
+    only("resource", name, list(client, filters).await?)
+}
+
+async fn list(client: &mut Client, filters: Filters) -> Result<Vec<Resource>, Error> {
+    let request = ListResourcesRequest { filters: Some(filters) };
+    Ok(client.control.list_resources(request).await?.into_inner().resources)
+}
+
+fn listing(resources: &[Resource], quiet: bool) -> String {
+    if quiet {
+        return resources.iter().map(|one| format!("{}\n", one.id)).collect();
+    }
+    let mut table = Table::new(&["ID", "Name", "Kind", "Created"]);
+    for one in resources {
+        let name = annotations::name(one.annotations.as_ref());
+        table.row(&[&one.id, name, &one.kind, &annotations::age(one.meta.as_ref())]);
+    }
+    table.align(Layout::LIST)
+}
+
+fn page(resource: &Resource) -> String {
+    let Resource { id, meta, annotations, kind, payload } = resource;
+    let mut page = annotations::page_head(id, annotations.as_ref(), meta.as_ref());
+    let _ = writeln!(page, "Kind\t: {kind}");
+    if let Some(Any { type_url, value }) = payload {
+        if !type_url.is_empty() {
+            let _ = writeln!(page, "Type URL\t: {}", human::one_line(type_url));
+        }
+        let _ = writeln!(page, "Payload\t: {} bytes", value.len());
+    }
+    Layout::PAGE.align(&page)
+}
