@@ -19,7 +19,10 @@ use actors::{
     store::View,
 };
 use http::{HeaderMap, Request, header::HeaderValue};
-use protocol::rpc::{self, Rpc};
+use protocol::{
+    id::NodeId,
+    rpc::{self, Rpc},
+};
 use tonic::Status;
 
 use super::status::access_denied;
@@ -182,6 +185,17 @@ pub(super) fn caller<T>(request: &tonic::Request<T>) -> Result<Caller, Status> {
     let caller = request.extensions().get::<Caller>().cloned();
     caller
         .ok_or_else(|| Status::internal("cannot identify the caller: the call was not authorized"))
+}
+
+/// Returns the node that calls.
+pub(super) fn calling_node<T>(request: &tonic::Request<T>) -> Result<NodeId, Status> {
+    let unknown = || Status::permission_denied("Permission denied: no peer info");
+    caller(request)?.node().cloned().ok_or_else(unknown)
+}
+
+/// Returns the address of the caller, if it is known.
+pub(super) fn calling_address<T>(request: &tonic::Request<T>) -> Option<IpAddr> {
+    request.extensions().get::<CallerAddress>().map(|CallerAddress(address)| address.ip())
 }
 
 /// The headers that a manager adds to a call that it forwards.

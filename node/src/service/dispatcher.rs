@@ -3,8 +3,6 @@
 
 mod task_list;
 
-use std::net::IpAddr;
-
 use actix::Message;
 use actors::{
     dispatcher::{
@@ -31,8 +29,8 @@ use tonic::{Request, Response, Status};
 
 use self::task_list::TaskList;
 use super::{
-    CallerAddress, ShutdownSignal,
-    access::{self, LocalAddress},
+    ShutdownSignal,
+    access::{LocalAddress, calling_address, calling_node},
     status::unimplemented,
 };
 use crate::{managers::session_peers::SessionPeers, remote::MemberAddresses};
@@ -127,14 +125,6 @@ fn refused(error: &Error) -> Status {
     }
 }
 
-/// Returns the node whose agent calls, and its address if that is known.
-fn caller<T>(request: &Request<T>) -> Result<(NodeId, Option<IpAddr>), Status> {
-    let unknown = || Status::permission_denied("Permission denied: no peer info");
-    let node = access::caller(request)?.node().cloned().ok_or_else(unknown)?;
-    let from = request.extensions().get::<CallerAddress>();
-    Ok((node, from.map(|CallerAddress(address)| address.ip())))
-}
-
 #[tonic::async_trait]
 impl dispatcher_server::Dispatcher for Dispatcher {
     type SessionStream = AgentStream<SessionMessage>;
@@ -145,7 +135,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         &self,
         request: Request<SessionRequest>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        let (node, addr) = caller(&request)?;
+        let (node, addr) = (calling_node(&request)?, calling_address(&request));
         let here = request.extensions().get::<LocalAddress>().map(|LocalAddress(here)| *here);
         let request = request.into_inner();
         if request.description.as_ref().is_some_and(|it| it.encoded_len() > DESCRIPTION_BYTES_MAX) {
@@ -170,7 +160,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         &self,
         request: Request<HeartbeatRequest>,
     ) -> Result<Response<HeartbeatResponse>, Status> {
-        let (node, _) = caller(&request)?;
+        let node = calling_node(&request)?;
         let session = request.into_inner().session_id.into();
         let recorded = self.handle.heartbeat(&node, &session);
         let period = recorded.map_err(|error| refused(&error))?;
@@ -182,7 +172,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         &self,
         request: Request<UpdateTaskStatusRequest>,
     ) -> Result<Response<UpdateTaskStatusResponse>, Status> {
-        let (node, _) = caller(&request)?;
+        let node = calling_node(&request)?;
         let update = UpdateTaskStatus::new(node, request.into_inner());
         ask(&self.dispatcher()?, update).await?;
         Ok(Response::new(UpdateTaskStatusResponse {}))
@@ -193,7 +183,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         &self,
         request: Request<UpdateVolumeStatusRequest>,
     ) -> Result<Response<UpdateVolumeStatusResponse>, Status> {
-        let (node, _) = caller(&request)?;
+        let node = calling_node(&request)?;
         let session = request.into_inner().session_id.into();
         ask(&self.dispatcher()?, CheckSession { node, session }).await?;
         Err(unimplemented("volumes"))
@@ -203,7 +193,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         &self,
         request: Request<AssignmentsRequest>,
     ) -> Result<Response<Self::AssignmentsStream>, Status> {
-        let (node, _) = caller(&request)?;
+        let node = calling_node(&request)?;
         let session = request.into_inner().session_id.into();
         self.assigned(node, session).await.map(Response::new)
     }
@@ -212,7 +202,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         &self,
         request: Request<TasksRequest>,
     ) -> Result<Response<Self::TasksStream>, Status> {
-        let (node, _) = caller(&request)?;
+        let node = calling_node(&request)?;
         let session = request.into_inner().session_id.into();
         let assigned = self.assigned(node, session).await?;
         let mut listing = TaskList::default();

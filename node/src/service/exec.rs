@@ -15,8 +15,9 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     ShutdownSignal,
+    access::calling_node,
     status::stopping,
-    streams::{ResponseStream, calling_node, until_shutdown},
+    streams::{ResponseStream, until_shutdown},
 };
 
 /// The largest encoded message in a session. A larger one ends the session.

@@ -14,8 +14,9 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     ShutdownSignal,
+    access::calling_node,
     status::stopping,
-    streams::{ResponseStream, calling_node, until_shutdown},
+    streams::{ResponseStream, until_shutdown},
 };
 
 /// Passes calls to this manager's log broker, which runs only while the manager leads.

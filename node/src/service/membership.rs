@@ -20,7 +20,11 @@ use rustls::ClientConfig;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, metadata::MetadataMap};
 
-use super::{CallerAddress, access, health::RAFT, status::membership_error};
+use super::{
+    access::{calling_address, calling_node},
+    health::RAFT,
+    status::membership_error,
+};
 use crate::{
     join::EMPTY_LOG_KEY,
     remote::{ADDRESS, ExpectedPeer, MemberAddresses, dial, error_chain},
@@ -136,18 +140,10 @@ fn member(founder: GroupMember) -> RaftMember {
     RaftMember { raft_id, node_id, addr: address, status: Some(Default::default()) }
 }
 
-/// Returns the calling node, and its IP address unless the call comes through the control socket.
-fn caller<T>(request: &Request<T>) -> Result<(NodeId, Option<IpAddr>), Status> {
-    let node = access::caller(request)?.node().cloned();
-    let unknown = || Status::permission_denied("Permission denied: no peer info");
-    let from = request.extensions().get::<CallerAddress>();
-    Ok((node.ok_or_else(unknown)?, from.map(|CallerAddress(address)| address.ip())))
-}
-
 #[tonic::async_trait]
 impl raft_membership_server::RaftMembership for Membership {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
-        let (node_id, from) = caller(&request)?;
+        let (node_id, from) = (calling_node(&request)?, calling_address(&request));
         self.check_manager_role(&node_id)?;
         let address = advertised(&request.get_ref().addr, from)?;
         check_reachable(&address, &node_id, self.tls.clone()).await?;
@@ -187,7 +183,7 @@ impl raft_membership_server::RaftMembership for Membership {
         &self,
         request: Request<LeaveRequest>,
     ) -> Result<Response<LeaveResponse>, Status> {
-        let (node_id, _) = caller(&request)?;
+        let node_id = calling_node(&request)?;
         let raft_id = request.into_inner().node.unwrap_or_default().raft_id;
         tracing::info!(%node_id, raft_id, "raft member removal requested");
         self.remove_member(raft_id).await.map_err(membership_error)?;

@@ -5,11 +5,13 @@ mod abortable;
 mod access;
 mod advisor;
 mod api_layer;
+mod attachments;
 mod ca;
 mod control;
 mod diagnostics;
 mod dispatcher;
 mod exec;
+mod extensions;
 mod health;
 mod listing;
 mod log_broker;
@@ -36,13 +38,14 @@ use protocol::{
     swarm::{
         advisor_server::AdvisorServer, diagnostics_server::DiagnosticsServer,
         doubt_server::DoubtServer, exec_broker_server::ExecBrokerServer, exec_server::ExecServer,
-        updates_server::UpdatesServer,
+        extensions_server::ExtensionsServer, updates_server::UpdatesServer,
     },
     wire::{
         ca_server::CaServer, control_server::ControlServer, dispatcher_server::DispatcherServer,
         health_server::HealthServer, log_broker_server::LogBrokerServer, logs_server::LogsServer,
         node_ca_server::NodeCaServer, raft_membership_server::RaftMembershipServer,
-        raft_server::RaftServer, watch_server::WatchServer,
+        raft_server::RaftServer, resource_allocator_server::ResourceAllocatorServer,
+        watch_server::WatchServer,
     },
 };
 use rustls::ServerConfig;
@@ -52,7 +55,7 @@ use tonic::{
     transport::{Error, Server},
 };
 
-use self::{abortable::abortable, exec::EXEC_BYTES_MAX};
+use self::{abortable::abortable, attachments::ATTACHMENT_BYTES_MAX, exec::EXEC_BYTES_MAX};
 pub use self::{
     access::{Access, CallerAddress},
     advisor::Advisor,
@@ -167,6 +170,11 @@ impl Services {
         let advisor = AdvisorServer::new(self.advisor.clone());
         Routes::new(limited!(control).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(updates))
+            .add_service(limited!(ExtensionsServer::new(self.control.clone())))
+            .add_service(
+                ResourceAllocatorServer::new(self.control.clone())
+                    .max_decoding_message_size(ATTACHMENT_BYTES_MAX),
+            )
             .add_service(limited!(WatchServer::new(self.watch.clone())))
             .add_service(
                 CaServer::new(self.certificates.clone()).max_decoding_message_size(OPEN_BYTES_MAX),

@@ -4,10 +4,9 @@ use futures_util::{
     Stream, StreamExt,
     stream::{self, BoxStream},
 };
-use protocol::id::NodeId;
-use tonic::{Request, Response, Status};
+use tonic::{Response, Status};
 
-use super::{ShutdownSignal, access, status::stopping};
+use super::{ShutdownSignal, status::stopping};
 
 /// The responses of a streaming call.
 pub(super) type ResponseStream<T> = BoxStream<'static, Result<T, Status>>;
@@ -26,10 +25,4 @@ pub(super) fn until_shutdown<T: Send + 'static>(
         }
     });
     Response::new(messages.boxed())
-}
-
-/// Returns the node that calls.
-pub(super) fn calling_node<T>(request: &Request<T>) -> Result<NodeId, Status> {
-    let unknown = || Status::permission_denied("Permission denied: no peer info");
-    access::caller(request)?.node().cloned().ok_or_else(unknown)
 }

@@ -1,5 +1,6 @@
 //! Applies valid requests to the store and builds responses.
 
+pub mod attachment;
 pub mod cluster;
 pub mod config;
 pub mod explain;

@@ -1,6 +1,7 @@
 //! Tests of the control API: all checks with their texts and codes, all changes, and lists.
 
 mod advisor;
+mod attachment;
 mod cluster;
 mod decoders;
 mod drains;

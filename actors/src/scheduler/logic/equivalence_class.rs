@@ -94,7 +94,9 @@ impl Requirements {
             generic: reserved.generic.iter().filter_map(wanted).collect(),
             image: match &spec.runtime {
                 Some(Runtime::Container(container)) => container.image.clone(),
-                Some(Runtime::Attachment(_) | Runtime::Generic(_)) | None => image::HOST.to_owned(),
+                // The container exists already, in the engine that has requested the attachment.
+                Some(Runtime::Attachment(_)) => "(network attachment)".to_owned(),
+                Some(Runtime::Generic(_)) | None => image::HOST.to_owned(),
             },
             volume_drivers: mounts.iter().filter_map(volume_driver).collect(),
             log_driver: spec.log_driver.as_ref().map(|driver| driver.name.clone()),
