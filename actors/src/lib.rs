@@ -14,6 +14,7 @@ mod corruption;
 pub mod dispatcher;
 pub mod environment;
 pub mod exec;
+pub mod gossip;
 pub mod leadership;
 pub mod log;
 pub mod log_broker;

@@ -91,6 +91,11 @@ impl View {
         self.moment.tables.count(kind)
     }
 
+    /// Whether both views are known to have the same nodes, without comparing them.
+    pub fn shares_nodes_with(&self, other: &Self) -> bool {
+        self.moment.tables.nodes.ptr_eq(&other.moment.tables.nodes)
+    }
+
     /// An object of any kind.
     pub fn get(&self, kind: Kind, id: &Id) -> Option<Object> {
         self.moment.tables.get(kind, id)

@@ -45,7 +45,7 @@ use crate::{
     metrics,
     remote::{
         LeaderConnections, MemberAddresses, PeerConnections, RaftTransport, RemoteListener,
-        TransportConfig,
+        TransportConfig, relay_gossip,
     },
     service,
     service::{
@@ -203,6 +203,7 @@ impl ManagerRuntime {
         } = self;
         let connections = PeerConnections::default();
         let clock = given.environment.clock.clone();
+        background.spawn(relay_gossip(port.address().ip(), store.clone(), clock.clone()));
         background.spawn(connections.clone().watch(store, directory.clone(), clock));
         background.spawn(record_managers(parts.remotes.clone(), directory.clone()));
         let (on_socket, on_port) = (services.socket_routes(), services.remote_routes());

@@ -3,6 +3,7 @@
 mod broker;
 mod connections;
 mod dial;
+mod gossip_relay;
 mod leader_connections;
 mod listener;
 pub mod peer;
@@ -16,6 +17,7 @@ pub use self::{
     },
     connections::PeerConnections,
     dial::{Error as DialError, ExpectedPeer, ManagerConnection, dial},
+    gossip_relay::relay_gossip,
     leader_connections::{ConnectionKind, Dial, LeaderConnections},
     listener::RemoteListener,
     peer::{ClientCertificate, Peer},

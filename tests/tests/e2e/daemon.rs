@@ -57,8 +57,18 @@ pub(crate) fn binary(name: &str) -> &'static Path {
 
 /// Waits until `seen` succeeds, and returns its value. Fails with its last error after the timeout.
 #[track_caller]
-pub(crate) fn eventually<T>(what: &str, mut seen: impl FnMut() -> Result<T, String>) -> T {
-    let end = now() + WAIT_TIMEOUT;
+pub(crate) fn eventually<T>(what: &str, seen: impl FnMut() -> Result<T, String>) -> T {
+    eventually_after(Duration::ZERO, what, seen)
+}
+
+/// The same for what may not even begin before `delay`.
+#[track_caller]
+pub(crate) fn eventually_after<T>(
+    delay: Duration,
+    what: &str,
+    mut seen: impl FnMut() -> Result<T, String>,
+) -> T {
+    let end = now() + delay + WAIT_TIMEOUT;
     loop {
         match seen() {
             Ok(value) => return value,

@@ -6,6 +6,7 @@ use std::{
     os::unix::fs::symlink,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
+    sync::Arc,
     thread,
     time::Duration,
 };
@@ -45,8 +46,8 @@ pub(crate) struct Engine {
     child: Option<Child>,
     /// Its listen address as a manager.
     address: String,
-    /// Its own network, unless it has that of the machine.
-    network: Option<Network>,
+    /// Its network and the number of its machine there, unless it has the network of the test.
+    network: Option<(Arc<Network>, usize)>,
 }
 
 impl Engine {
@@ -58,12 +59,20 @@ impl Engine {
     /// Starts an engine with a network of its own, to which its bridges, its packet filter and the
     /// ports of its containers belong. It reaches no registry.
     pub(crate) fn isolated() -> Self {
-        Self::start_in(Some(Network::of(1).expect("root may create network namespaces")))
+        Self::on(&Arc::new(Network::of(1).expect("root may create network namespaces")), 0)
     }
 
-    fn start_in(network: Option<Network>) -> Self {
+    /// Starts an isolated engine on one machine of a network.
+    pub(crate) fn on(network: &Arc<Network>, machine: usize) -> Self {
+        Self::start_in(Some((network.clone(), machine)))
+    }
+
+    fn start_in(network: Option<(Arc<Network>, usize)>) -> Self {
         let folder = tempfile::Builder::new().prefix("dk").tempdir().expect("a temporary folder");
-        let address = lasting("docker").address;
+        let address = match &network {
+            Some((network, machine)) => format!("{}:2377", network.host(*machine)),
+            None => lasting("docker").address,
+        };
         let mut engine = Self { folder, child: None, address, network };
         engine.launch();
         engine.pack();
@@ -86,9 +95,9 @@ impl Engine {
     fn spawn(&mut self, flags: &[&str]) -> io::Result<()> {
         let path = |name: &str| self.folder.path().join(name);
         let mut command = match &self.network {
-            Some(network) => {
+            Some((network, machine)) => {
                 let mut enter = Command::new("nsenter");
-                enter.arg(format!("--net={}", network.file(0).display())).arg("dockerd");
+                enter.arg(format!("--net={}", network.file(*machine).display())).arg("dockerd");
                 enter
             }
             None => {
@@ -128,7 +137,8 @@ impl Engine {
 
     /// The file of its own network namespace.
     pub(crate) fn network(&self) -> PathBuf {
-        self.network.as_ref().expect("it is isolated").file(0)
+        let (network, machine) = self.network.as_ref().expect("it is isolated");
+        network.file(*machine)
     }
 
     /// Runs a Docker command whose arguments can contain spaces, and returns its output.
