@@ -102,6 +102,11 @@ fn runtime() {
     assert!(fits(engine("a"), &image("redis:3.0.5")), "no runtime plugin: an engine");
     let host = "no node can run image host";
     check("runtime: an engine", engine, &image("host"), (host, host));
+    let attachment = asking("t", |spec| {
+        spec.runtime =
+            Some(wire::task_spec::Runtime::Attachment(wire::NetworkAttachmentSpec::default()));
+    });
+    assert!(fits(engine("a"), &attachment), "the container of an engine joins a network");
     let containers = |id: &str| with_plugins(id, &[("Runtime", "docker")]);
     assert!(fits(containers("a"), &image("redis:3.0.5")), "a node that runs containers");
     check("runtime: containers alone", containers, &image("host"), (host, host));
