@@ -200,6 +200,7 @@ async fn inspect(client: &mut Client, id: &str, output: &Output) -> Result<(), E
     filters.service_ids = vec![task.service_id.clone()];
     let mut parents = client.tasks(filters).await?;
     let is_global = !client.global_services(std::slice::from_ref(&task)).await?.is_empty();
+    parents.retain(|other| !task.service_id.is_empty() || other.id == task.id);
     parents.retain(|other| Instance::of(other, is_global) == Instance::of(&task, is_global));
     if output.format == Format::Json {
         return json::print(&json!({

@@ -257,7 +257,8 @@ impl AbsentNodes {
         warn: impl FnOnce(String) -> bool,
     ) {
         let is_up = is_up(view, id);
-        if is_connected && is_up {
+        // A removed node does not return, but its tasks stay in the history.
+        if is_connected && is_up || view.node(id).is_none() {
             self.forget(id);
             return;
         }

@@ -81,7 +81,12 @@ fn table<'t>(
             Instance::Slot(slot) => format!("{}.{slot}", service(task)),
             Instance::Node(id) => format!("{}.{id}", service(task)),
         };
-        let name = if last.as_ref() == Some(&place) { format!(" \\_ {name}") } else { name };
+        let name = match last.as_ref() == Some(&place) {
+            // Network attachments have no service, and no history.
+            _ if task.service_id.is_empty() => task.id.clone(),
+            true => format!(" \\_ {name}"),
+            false => name,
+        };
         let image = image(task.spec.as_ref());
         let tag = image.split('@').next().unwrap_or_default();
         let error = failure(task);

@@ -64,7 +64,10 @@ fn plain_container_is_attached(manager: &Daemon, engine: &Engine) {
     engine.docker(&format!("run --detach --name plain --network back --ip {SUBNET}77 {IMAGE}"));
     let address = &engine.inspect("plain")["NetworkSettings"]["Networks"]["back"]["IPAddress"];
     assert_eq!(*address, format!("{SUBNET}77"));
-    assert_eq!(attachments().lines().count(), 1);
+    let attachment = attachments().trim().to_owned();
+    let node = engine.docker("info --format {{.Swarm.NodeID}}");
+    let listed = manager.swarmctl(&format!("node ps {node}"));
+    assert_eq!(listed.matches(&attachment).count(), 2, "it is named by its ID: {listed}");
     await_answer(engine, "plain", "right");
     engine.docker("rm --force plain");
     eventually("no attachment", || match attachments() {

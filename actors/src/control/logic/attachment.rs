@@ -35,12 +35,7 @@ pub fn create(
         return Err(Error::PermissionDenied(format!("network {target} not manually attachable")));
     }
     let target = network.id.to_string();
-    let attachments = transaction.tasks_on_node(&node).filter(|task| is_attachment(task));
-    if attachments.count() >= ATTACHMENTS_MAX {
-        return Err(Error::FailedPrecondition(format!(
-            "node {node} has {ATTACHMENTS_MAX} network attachments, the limit: disconnect containers"
-        )));
-    }
+    make_room(transaction, &node)?;
     let container_id = request.container_id;
     let spec = TaskSpec {
         runtime: Some(Runtime::Attachment(NetworkAttachmentSpec { container_id })),
@@ -56,6 +51,21 @@ pub fn create(
     let (spec, desired_state) = (Arc::new(spec), TaskState::RUNNING);
     let task = Task { id, spec, node_id: node, status, desired_state, ..Task::default() };
     Ok(transaction.create(task)?)
+}
+
+/// Keeps a node below its limit. An attachment whose removal was lost has ended, and gives way.
+fn make_room(transaction: &mut Transaction, node: &NodeId) -> Result<(), Error> {
+    let attachments = || transaction.tasks_on_node(node).filter(|task| is_attachment(task));
+    if attachments().count() < ATTACHMENTS_MAX {
+        return Ok(());
+    }
+    let ended = attachments().find(|task| task.status.state > TaskState::RUNNING);
+    let ended = ended.map(|task| task.id.clone()).ok_or_else(|| {
+        Error::FailedPrecondition(format!(
+            "node {node} has {ATTACHMENTS_MAX} network attachments, the limit: disconnect containers"
+        ))
+    })?;
+    Ok(transaction.remove(Kind::Task, ended.as_id())?)
 }
 
 /// Removes an attachment of `node`. The tasks of services are no attachments.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use protocol::{
-    id::NetworkId,
-    objects::{Kind, Network, TaskState},
+    id::{NetworkId, ServiceId},
+    objects::{Kind, Network, Task, TaskState},
     wire::{self, NetworkAttachmentConfig, ServiceSpec},
 };
 
@@ -44,7 +44,10 @@ pub fn create(
 /// before the transaction of [`remove`].
 pub fn check_unused(view: &View, id: &str) -> Result<(), Error> {
     check_removable(view, id)?;
-    let mut tasks = view.tasks();
+    check_tasks(view.tasks(), id)
+}
+
+fn check_tasks<'a>(mut tasks: impl Iterator<Item = &'a Arc<Task>>, id: &str) -> Result<(), Error> {
     let user = tasks.find(|task| {
         task.desired_state <= TaskState::RUNNING
             && task.status.state <= TaskState::RUNNING
@@ -56,9 +59,10 @@ pub fn check_unused(view: &View, id: &str) -> Result<(), Error> {
     }
 }
 
-/// Removes a network that no service uses.
+/// Removes a network that no service and no attachment uses.
 pub fn remove(transaction: &mut Transaction, id: &str) -> Result<(), Error> {
     check_removable(transaction, id)?;
+    check_tasks(transaction.tasks_of_service(&ServiceId::default()), id)?;
     Ok(transaction.remove(Kind::Network, NetworkId::from(id).as_id())?)
 }
 

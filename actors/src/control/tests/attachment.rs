@@ -10,7 +10,10 @@ use super::{View, named, refusal, write};
 use crate::{
     control::{
         Error,
-        logic::attachment::{self, ATTACHMENTS_MAX},
+        logic::{
+            attachment::{self, ATTACHMENTS_MAX},
+            network,
+        },
     },
     store::Transaction,
 };
@@ -94,4 +97,20 @@ fn attachments_of_a_node_are_limited() {
     let refused = outcome(&full, |head| attach(head, "more", "here", "open"));
     assert!(refused.starts_with("FP: node here has 4096 network attachments"), "{refused}");
     assert_eq!(outcome(&full, |head| attach(head, "more", "there", "open")), "done");
+    let replaced = write(&full, |head| {
+        let mut ended = Task::clone(head.task(&"a0".into()).unwrap());
+        ended.status.state = TaskState::COMPLETE;
+        head.update(ended)?;
+        attach(head, "more", "here", "open")
+    });
+    assert!(replaced.unwrap().task(&"a0".into()).is_none());
+}
+
+#[test]
+fn network_is_not_removed_after_an_attachment_that_is_not_committed_yet() {
+    let refused = outcome(&cluster(), |head| {
+        attach(head, "a1", "here", "open")?;
+        network::remove(head, "n1")
+    });
+    assert_eq!(refused, "FP: network n1 is in use by task a1");
 }

@@ -67,3 +67,11 @@ fn client_that_follows_is_warned_once_each_time_a_node_is_lost() {
         }
     });
 }
+
+#[test]
+fn client_that_follows_does_not_wait_for_a_removed_node() {
+    run(with([task("a", "removed", TaskState::ORPHANED)]), async |rig| {
+        let mut client = rig.client(following()).await;
+        assert!(timeout(60 * SECOND, client.next()).await.is_err());
+    });
+}
