@@ -25,6 +25,7 @@ const FILES: &[&str] = &[
     "swarm/v1/doubt.proto",
     "swarm/v1/exec.proto",
     "swarm/v1/extensions.proto",
+    "swarm/v1/ingress.proto",
     "swarm/v1/options.proto",
     "swarm/v1/placement.proto",
     "swarm/v1/updates.proto",
@@ -37,6 +38,7 @@ const OWN: &[&str] = &[
     "swarm/v1/doubt.proto",
     "swarm/v1/exec.proto",
     "swarm/v1/extensions.proto",
+    "swarm/v1/ingress.proto",
     "swarm/v1/placement.proto",
     "swarm/v1/updates.proto",
 ];

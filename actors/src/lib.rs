@@ -15,6 +15,7 @@ pub mod dispatcher;
 pub mod environment;
 pub mod exec;
 pub mod gossip;
+pub mod ingress;
 pub mod leadership;
 pub mod log;
 pub mod log_broker;

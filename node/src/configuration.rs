@@ -1,7 +1,7 @@
 //! The flags of `swarmd` and their defaults: `docs/compatibility/swarmctl.md`.
 
 use std::{
-    net::{AddrParseError, SocketAddr},
+    net::{AddrParseError, IpAddr, SocketAddr},
     ops::Range,
     path::PathBuf,
     str::FromStr,
@@ -52,6 +52,13 @@ pub struct Configuration {
     /// Listen address for Prometheus metrics; disabled if not set
     #[arg(long, value_parser = listened)]
     pub listen_metrics: Option<SocketAddr>,
+    /// IP address of the published ports of processes and of their relay
+    /// [default: that of --listen-remote-api]
+    #[arg(long)]
+    pub ingress_addr: Option<IpAddr>,
+    /// Port at which other nodes reach the processes with published ports; a free one if it is taken
+    #[arg(long, default_value_t = 7947)]
+    pub ingress_relay_port: u16,
     /// Join the cluster of the manager at this address
     #[arg(long)]
     pub join_addr: Option<String>,

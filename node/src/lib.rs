@@ -14,6 +14,7 @@ mod error_chain;
 pub mod executor;
 pub mod identity;
 pub mod incoming;
+pub mod ingress;
 mod io_delegate;
 pub mod join;
 pub mod listen_addresses;

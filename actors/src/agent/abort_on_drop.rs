@@ -17,13 +17,13 @@ use futures_util::future::LocalBoxFuture;
 type Slot<T> = Rc<RefCell<Option<LocalBoxFuture<'static, T>>>>;
 
 /// A running future of an actor. Dropping this value drops the future.
-pub(super) struct AbortOnDrop {
+pub struct AbortOnDrop {
     forget: Box<dyn Fn()>,
 }
 
 impl AbortOnDrop {
     /// Runs `future` while the actor handles other messages, then calls `ended` with the result.
-    pub(super) fn spawn<A, T>(
+    pub fn spawn<A, T>(
         ctx: &mut Context<A>,
         future: impl Future<Output = T> + 'static,
         ended: impl FnOnce(&mut A, T, &mut Context<A>) + 'static,

@@ -22,6 +22,7 @@ use super::{
 
 /// A command for the agent's actors.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::large_enum_variant, reason = "most commands are reports")]
 pub(super) enum Command {
     /// Starts the task's actor.
     Start(TaskId),

@@ -12,6 +12,7 @@ mod logic;
 mod logs;
 pub mod port;
 mod reporter;
+mod routes;
 mod session;
 #[cfg(any(test, feature = "testing"))]
 pub mod simulated;
@@ -38,7 +39,7 @@ use crate::{
     supervision::{ActorRegistry, Address, Tree, TreeFailed, fail},
 };
 
-use abort_on_drop::AbortOnDrop;
+pub use abort_on_drop::AbortOnDrop;
 pub use backoff::session_delay_limit;
 use logic::{Command, DatabaseBatch, TaskTable};
 use logs::{TaskControllers, TaskLogPublisher};

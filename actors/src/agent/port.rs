@@ -18,13 +18,15 @@ use futures_util::{
 use prost_types::Timestamp;
 use protocol::{
     id::TaskId,
-    swarm::{ExecInput, ExecOffer, ExecOutput, ExecStart, TerminalSize},
+    swarm::{ExecInput, ExecOffer, ExecOutput, ExecStart, RouteUpdate, TerminalSize},
     wire::{
         self, LogStream, assignment::Item, assignment_change::AssignmentAction,
         assignments_message::Type,
     },
 };
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
+
+use crate::ingress::logic::table::RouteTable;
 
 /// The response of a manager to one request. Dropping it cancels the request.
 pub type ManagerFuture<T> = LocalBoxFuture<'static, Result<T, ManagerError>>;
@@ -132,6 +134,12 @@ pub trait Manager: Send + Sync + 'static {
         Box::pin(ready(Err(ManagerError::Failed("no log subscriptions".to_owned()))))
     }
 
+    /// Streams the routes of published ports: complete at first, then as changes. Only the stream of
+    /// a manager without routes ends without an error.
+    fn listen_routes(&self) -> ManagerStream<RouteUpdate> {
+        Box::pin(stream::empty())
+    }
+
     /// Streams the exec sessions that wait for this node. Only the stream of a manager without exec
     /// ends without an error.
     fn listen_execs(&self) -> ManagerStream<ExecOffer> {
@@ -149,6 +157,11 @@ pub trait Manager: Send + Sync + 'static {
 pub trait Executor: 'static {
     /// Returns the node description, without the parts that the agent adds (certificate, FIPS).
     fn describe(&self) -> LocalBoxFuture<'static, Result<wire::NodeDescription, ExecutorError>>;
+
+    /// Returns the table that gets the routes of published ports, if this node forwards them.
+    fn routes(&self) -> Option<watch::Sender<RouteTable>> {
+        None
+    }
 
     /// Returns the controller of one task. Fails if the task can never run on this machine.
     ///
@@ -422,6 +435,7 @@ pub struct StoredTask {
 
 /// One change to the database.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::large_enum_variant, reason = "most changes are statuses")]
 pub enum DatabaseChange {
     /// Stores a task without its status.
     PutTask(Arc<wire::Task>),

@@ -1,5 +1,5 @@
 //! Access to the dispatcher of this process: its address while it runs, the valid sessions and the
-//! suspected partition. It also contains the handles on the log broker and the exec broker.
+//! suspected partition. It also contains the handles on the brokers for logs, exec and routes.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,7 +9,8 @@ use protocol::id::{NodeId, SessionId};
 
 use super::{CountSessions, Dispatcher, Error, now, session_table::SessionTable};
 use crate::{
-    exec::ExecBrokerHandle, log_broker::LogBrokerHandle, raft::RaftGroup, supervision::Address,
+    exec::ExecBrokerHandle, ingress::RouteBrokerHandle, log_broker::LogBrokerHandle,
+    raft::RaftGroup, supervision::Address,
 };
 
 /// Connects this process to its dispatcher, which runs only while this manager leads. Clones share one
@@ -22,6 +23,7 @@ pub struct DispatcherHandle {
     pub(super) sessions: SessionTable,
     log_broker: LogBrokerHandle,
     exec_broker: ExecBrokerHandle,
+    route_broker: RouteBrokerHandle,
 }
 
 /// A suspected partition: most nodes missed their heartbeats at once, and the leader does not replace
@@ -56,6 +58,11 @@ impl DispatcherHandle {
     /// Returns the handle on the exec broker, which runs beside the dispatcher.
     pub fn exec_broker(&self) -> &ExecBrokerHandle {
         &self.exec_broker
+    }
+
+    /// Returns the handle on the route broker, which runs beside the dispatcher.
+    pub fn route_broker(&self) -> &RouteBrokerHandle {
+        &self.route_broker
     }
 
     /// Makes a dispatcher available that has started.

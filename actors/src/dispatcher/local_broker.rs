@@ -7,7 +7,7 @@ use futures_util::{
 };
 use protocol::{
     id::{NodeId, SessionId},
-    swarm::{ExecInput, ExecOffer, ExecOutput},
+    swarm::{ExecInput, ExecOffer, ExecOutput, RouteUpdate},
     wire,
 };
 use tokio::sync::mpsc;
@@ -109,6 +109,12 @@ impl Manager for LocalDispatcherConnection {
         Box::pin(async move { broker.publish(node, messages).await.map_err(broker_error) })
     }
 
+    fn listen_routes(&self) -> ManagerStream<RouteUpdate> {
+        let broker = self.handle.route_broker().clone();
+        let opened = async move { broker.listen().await };
+        opened.try_flatten_stream().map_err(broker_error).boxed_local()
+    }
+
     fn listen_execs(&self) -> ManagerStream<ExecOffer> {
         let (node, broker) = (self.node.clone(), self.handle.exec_broker().clone());
         let opened = async move { broker.listen(node).await };
@@ -123,7 +129,7 @@ impl Manager for LocalDispatcherConnection {
     }
 }
 
-/// Converts an error of the log broker or the exec broker for the agent.
+/// Converts an error of the broker for logs, exec or routes for the agent.
 fn broker_error(error: impl Display) -> ManagerError {
     ManagerError::Failed(error.to_string())
 }

@@ -10,6 +10,7 @@ use crate::{
     dispatcher::{Dispatcher, DispatcherHandle},
     environment::Environment,
     exec::ExecBroker,
+    ingress::RouteBroker,
     log_broker::LogBroker,
     orchestrator::{
         constraint_enforcer::ConstraintEnforcer, global::GlobalOrchestrator, job::JobOrchestrator,
@@ -85,6 +86,8 @@ pub struct LeaderLoops {
     pub log_broker: Address<LogBroker>,
     /// Connects clients that run commands in tasks with agents.
     pub exec_broker: Address<ExecBroker>,
+    /// Tells agents which tasks serve the published ports.
+    pub route_broker: Address<RouteBroker>,
 }
 
 impl LeaderLoops {
@@ -123,7 +126,12 @@ impl LeaderLoops {
         let dispatcher = child!("dispatcher", Dispatcher, leader.clone(), for_dispatcher.clone());
         let log_broker = child!("log-broker", LogBroker);
         let exec_broker = child!("exec-broker", ExecBroker);
-        // An agent that reaches the dispatcher also finds both brokers.
+        let for_routes = store.clone();
+        let route_broker = tree.child_with_address("route-broker", move |_, own| {
+            RouteBroker::new(for_routes.clone(), own)
+        });
+        // An agent that reaches the dispatcher also finds the brokers.
+        dispatcher_handle.route_broker().attach(route_broker.clone());
         dispatcher_handle.exec_broker().attach(exec_broker.clone());
         dispatcher_handle.log_broker().attach(log_broker.clone());
         dispatcher_handle.attach(dispatcher.clone());
@@ -146,6 +154,7 @@ impl LeaderLoops {
             dispatcher,
             log_broker,
             exec_broker,
+            route_broker,
         }
     }
 
@@ -154,6 +163,7 @@ impl LeaderLoops {
         self.dispatcher_handle.detach();
         self.dispatcher_handle.log_broker().detach();
         self.dispatcher_handle.exec_broker().detach();
+        self.dispatcher_handle.route_broker().detach();
         self.tree.stop().await;
     }
 }

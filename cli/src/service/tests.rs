@@ -273,6 +273,12 @@ fn container_ports_in_ingress_mode_cause_a_warning() {
         ["ports in ingress mode reach containers only on Docker engines that are nodes, use \
           mode=host for swarmd nodes: 8080, 443"]
     );
+    assert_eq!(
+        warned("--publish 53:53/udp --image host"),
+        [
+            "ports in ingress mode reach plain processes only over TCP, use mode=host for UDP and SCTP"
+        ]
+    );
     for flags in ["--publish 8080:80 --image host", "--ports http:80", "--env A=1"] {
         assert_eq!(warned(flags), [""; 0], "{flags}");
     }

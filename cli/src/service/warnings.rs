@@ -5,7 +5,8 @@ use std::time::Duration;
 use protocol::{
     image::is_host,
     wire::{
-        ContainerSpec, RestartPolicy, ServiceSpec, TaskSpec, port_config::PublishMode,
+        ContainerSpec, RestartPolicy, ServiceSpec, TaskSpec,
+        port_config::{Protocol, PublishMode},
         restart_policy::RestartCondition,
     },
 };
@@ -49,6 +50,7 @@ pub(super) fn warnings(
             let refused = refused.join(", ");
             warnings.push(format!("no task will run, plain processes cannot have: {refused}"));
         }
+        warnings.extend(unforwarded_ports(before, after));
     } else if let Some(container) = container {
         if changes.is_on("with-registry-auth") && container.pull_options.is_none() {
             let image = &container.image;
@@ -96,6 +98,17 @@ fn ingress_ports(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
             "ports in ingress mode reach containers only on Docker engines that are nodes, use \
              mode=host for swarmd nodes: {ports}"
         )
+    })
+}
+
+/// Warns of the ports of processes in ingress mode that are not TCP ports.
+fn unforwarded_ports(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
+    let endpoint = after.endpoint.as_ref().filter(|_| before.endpoint != after.endpoint)?;
+    let mut ports =
+        endpoint.ports.iter().filter(|port| port.publish_mode() == PublishMode::Ingress);
+    ports.any(|port| port.protocol() != Protocol::Tcp).then(|| {
+        "ports in ingress mode reach plain processes only over TCP, use mode=host for UDP and SCTP"
+            .to_owned()
     })
 }
 

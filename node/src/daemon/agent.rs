@@ -1,6 +1,7 @@
 //! The thread of the agent, which runs the tasks of this node, and of the certificate renewer.
+//! The proxy for published ports has its own, so that its traffic does not delay them.
 
-use std::{path::PathBuf, rc::Rc};
+use std::{net::TcpListener, path::PathBuf, rc::Rc};
 
 use actors::{
     agent,
@@ -25,11 +26,13 @@ use super::{
     removal::{Rejected, mark},
 };
 use crate::{
+    configuration::Configuration,
     executor::{
         self, NodeExecutor, ProcessExecutor,
         docker::{self, DockerExecutor},
     },
     identity::{NodeUpdated, RenewalPorts, Renewer, UpdateRoots},
+    ingress::{self, Ingress},
     remote::{BrokerConfig, DedicatedThread, NodeUpdateHandler, WeightedBroker},
     state_directory::{CONTAINERS, TASKS, WORKER},
     task_database::SledDatabase,
@@ -40,17 +43,19 @@ pub(super) async fn start_agent(
     parts: &NodeContext,
     node_id: NodeId,
     renewal: RenewalPorts,
-) -> Result<(ActorThread, Address<Renewer>)> {
+) -> Result<(Vec<ActorThread>, Address<Renewer>)> {
     let NodeContext { given, configuration, state, dispatcher_handle, credentials, .. } = parts;
     let worker = state.folder(WORKER)?;
     let tasks = state.folder(TASKS)?.canonicalize().context("cannot open task directory")?;
     let open_files = executor::raise_open_files().context("cannot raise the open file limit")?;
     let payload_folder = payload_folder(&node_id);
+    let (proxy_thread, ingress) = start_ingress(parts, open_files.hard).await?;
     let processes = executor::Config {
         payload_folder: payload_folder.with_added_extension("processes"),
         hostname: configuration.hostname.clone(),
         generic_resources: configuration.generic_node_resources.clone().unwrap_or_default().0,
         open_files: Some(open_files),
+        ingress: Some(ingress),
         ..executor::Config::new(tasks)
     };
     let containers = docker::Config {
@@ -104,7 +109,29 @@ pub(super) async fn start_agent(
         agent::start(&tree, census, ports, environment);
         (tree, renewer)
     });
-    started.await.context("cannot start agent thread")
+    let (thread, renewer) = started.await.context("cannot start agent thread")?;
+    Ok((vec![proxy_thread, thread], renewer))
+}
+
+async fn start_ingress(parts: &NodeContext, open_files_max: u64) -> Result<(ActorThread, Ingress)> {
+    let NodeContext { given, configuration, .. } = parts;
+    let ip = configuration.ingress_addr.unwrap_or(configuration.listen_remote_api.ip());
+    let config =
+        ingress::Config { ip, relay_port: configuration.ingress_relay_port, open_files_max };
+    let (census, lost) = (given.census.clone(), on_lost(given));
+    let started = ActorThread::start("ingress", async move || {
+        let tree = Tree::root("ingress", tree::AGENT, census, lost);
+        let ingress = Ingress::start(&tree, config);
+        (tree, ingress)
+    });
+    started.await.context("cannot start ingress thread")
+}
+
+/// Checks that `--ingress-addr` is an address of this machine. Its ports are opened much later.
+pub(super) fn check_ingress_addr(configuration: &Configuration) -> Result<()> {
+    let Some(ip) = configuration.ingress_addr else { return Ok(()) };
+    let bound = TcpListener::bind((ip, 0)).map(drop);
+    bound.with_context(|| format!("--ingress-addr {ip} is not an address of this machine"))
 }
 
 /// Returns the folder for the secrets and configs of this node's containers, on a file system that

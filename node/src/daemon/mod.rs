@@ -40,7 +40,7 @@ use tokio::{
 
 pub use self::removal::Rejected;
 use self::{
-    agent::start_agent,
+    agent::{check_ingress_addr, start_agent},
     issuer_selector::IssuerSelector,
     manager::{ManagerExit, ManagerRuntime},
     removal::ObservedIssuer,
@@ -76,7 +76,8 @@ pub struct Daemon {
     parts: NodeContext,
     manager: Option<ManagerRuntime>,
     renewer: Address<Renewer>,
-    agent: ActorThread,
+    /// The threads of the proxy and of the agent.
+    agent: Vec<ActorThread>,
     /// The metrics server, if it is enabled.
     metrics: Option<metrics::Server>,
     fatal_errors: mpsc::Receiver<anyhow::Error>,
@@ -116,6 +117,7 @@ impl Daemon {
     /// may have no leader yet.
     pub async fn start(configuration: &Configuration) -> Result<Self> {
         let pace = configuration.raft_timing()?;
+        check_ingress_addr(configuration)?;
         let state = StateDirectory::open(&configuration.state_dir)?;
         ListenAddresses::clear(state.path())?;
         remove_old_raft_state(state.path())?;
@@ -235,7 +237,7 @@ impl Daemon {
             outcome = run => outcome,
             never = metrics => match never {},
         };
-        if !stop_all(vec![agent], STOP_TIMEOUT).await {
+        if !stop_all(agent, STOP_TIMEOUT).await {
             tracing::error!("agent did not stop in time, exiting");
         }
         outcome

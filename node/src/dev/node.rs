@@ -2,7 +2,7 @@
 
 use std::{
     io::Write,
-    net::{Ipv4Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
     time::Duration,
@@ -49,6 +49,8 @@ pub(super) struct DevNodeConfig {
     pub(super) hostname: Option<String>,
     pub(super) state: PathBuf,
     pub(super) socket: PathBuf,
+    /// The address of its published ports.
+    pub(super) ingress_addr: IpAddr,
 }
 
 /// The current process of a node.
@@ -148,6 +150,7 @@ fn arguments(
     let mut words = vec![
         format!("--state-dir={}", place.state.display()),
         format!("--listen-control-api={}", place.socket.display()),
+        format!("--ingress-addr={}", place.ingress_addr),
         format!("--log-level={}", configuration.log_level),
         format!("--log-format={}", name(configuration.log_format)),
         format!("--executor={}", name(configuration.executor)),
@@ -267,6 +270,7 @@ mod tests {
         let given =
             Arguments::try_parse_from(given.split(' ')).expect("a command line").configuration;
         let place = DevNodeConfig {
+            ingress_addr: Ipv4Addr::new(127, 0, 0, 2).into(),
             label: Some("worker-1".into()),
             hostname: Some("w".into()),
             state: "/s".into(),
@@ -286,6 +290,7 @@ mod tests {
         assert_eq!(founder.listen_metrics, given.listen_metrics);
         assert_eq!((founder.executor, &founder.engine_addr), (given.executor, &given.engine_addr));
         assert_eq!(founder.hostname.as_deref(), Some("w"));
+        assert_eq!(founder.ingress_addr, Some(place.ingress_addr));
         let digest = "0".repeat(50);
         let token = format!("SWMTKN-1-{digest}-{}", "1".repeat(25)).parse().expect("a token");
         let joins = parsed(Some(&JoinTarget { address: ([127, 0, 0, 1], 5).into(), token }));

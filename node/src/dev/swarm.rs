@@ -2,6 +2,7 @@
 
 use std::{
     io::{self, Write},
+    net::Ipv4Addr,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -174,7 +175,7 @@ fn places(configuration: &Configuration, options: Options, folder: &Path) -> Vec
     let workers = (1..=options.workers).map(|number| format!("worker-{number}"));
     let names: Vec<_> = managers.chain(workers).collect();
     let is_alone = names.len() == 1;
-    let place = |name: String| {
+    let place = |(number, name): (u32, String)| {
         let hostname = match &configuration.hostname {
             Some(prefix) if !is_alone => Some(format!("{prefix}-{name}")),
             None if !is_alone => Some(name.clone()),
@@ -184,11 +185,13 @@ fn places(configuration: &Configuration, options: Options, folder: &Path) -> Vec
         DevNodeConfig {
             state: folder.join(&name),
             socket: folder.join(socket),
+            // Each node has a loopback address of its own, from 127.0.0.1 on.
+            ingress_addr: Ipv4Addr::from_bits(Ipv4Addr::LOCALHOST.to_bits() + number).into(),
             hostname,
             label: Some(name).filter(|_| !is_alone),
         }
     };
-    names.into_iter().map(place).collect()
+    (0..).zip(names).map(place).collect()
 }
 
 /// Reads the state of the cluster from a manager.

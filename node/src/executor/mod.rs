@@ -10,7 +10,10 @@ mod tests;
 
 use std::{collections::BTreeSet, rc::Rc};
 
-use actors::agent::port::{Controller, Executor, ExecutorError, Payloads};
+use actors::{
+    agent::port::{Controller, Executor, ExecutorError, Payloads},
+    ingress::logic::table::RouteTable,
+};
 use clap::ValueEnum;
 use futures_util::future::{LocalBoxFuture, join_all};
 use protocol::{
@@ -18,6 +21,7 @@ use protocol::{
     image::is_host,
     wire::{self, task_spec::Runtime},
 };
+use tokio::sync::watch;
 
 pub use process::{Config, ProcessExecutor, raise_open_files};
 
@@ -54,6 +58,10 @@ impl Executor for NodeExecutor {
         }
         let engine = self.containers.describe();
         Box::pin(async move { Ok(description::combined(machine.await?, engine.await?, kind)) })
+    }
+
+    fn routes(&self) -> Option<watch::Sender<RouteTable>> {
+        self.processes.routes()
     }
 
     /// The selected executor refuses what it cannot run.

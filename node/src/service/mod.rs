@@ -13,6 +13,7 @@ mod dispatcher;
 mod exec;
 mod extensions;
 mod health;
+mod ingress;
 mod listing;
 mod log_broker;
 mod membership;
@@ -38,7 +39,8 @@ use protocol::{
     swarm::{
         advisor_server::AdvisorServer, diagnostics_server::DiagnosticsServer,
         doubt_server::DoubtServer, exec_broker_server::ExecBrokerServer, exec_server::ExecServer,
-        extensions_server::ExtensionsServer, updates_server::UpdatesServer,
+        extensions_server::ExtensionsServer, ingress_server::IngressServer,
+        updates_server::UpdatesServer,
     },
     wire::{
         ca_server::CaServer, control_server::ControlServer, dispatcher_server::DispatcherServer,
@@ -66,6 +68,7 @@ pub use self::{
     dispatcher::Dispatcher,
     exec::ExecService,
     health::Health,
+    ingress::IngressService,
     log_broker::LogBroker,
     membership::Membership,
     proxy::Proxy,
@@ -101,7 +104,7 @@ const CALLS_PER_CONNECTION_MAX: u32 = 64;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Concurrent calls on one connection of the port for other nodes. Further calls wait. A manager
-/// forwards the calls of all its agents on one connection. Each agent has four permanent streams,
+/// forwards the calls of all its agents on one connection. Each agent has five permanent streams,
 /// and one for every log subscription and exec session that concerns its node.
 const CALLS_PER_NODE_MAX: u32 = 65_536;
 
@@ -147,6 +150,8 @@ pub struct Services {
     pub log_broker: LogBroker,
     /// Commands in tasks.
     pub exec: ExecService,
+    /// Routes of published ports.
+    pub ingress: IngressService,
 }
 
 impl Services {
@@ -186,6 +191,7 @@ impl Services {
             .add_service(limited!(advisor).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(DiagnosticsServer::new(self.diagnostics.clone())))
             .add_service(limited!(DoubtServer::new(self.dispatcher.clone())))
+            .add_service(limited!(IngressServer::new(self.ingress.clone())))
             .add_service(limited!(LogsServer::new(self.log_broker.clone())))
             .add_service(limited!(LogBrokerServer::new(self.log_broker.clone())))
             .add_service(

@@ -1,4 +1,4 @@
-//! What the streaming calls for logs and exec have in common.
+//! What the streaming calls for logs, exec and routes have in common.
 
 use futures_util::{
     Stream, StreamExt,

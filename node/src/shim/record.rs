@@ -3,6 +3,8 @@
 //! A record is a protobuf message in a frame. Fields can be added, because the daemon and the shim of a task
 //! may be of different releases. The frame contains a checksum, which detects damage.
 
+use std::collections::BTreeMap;
+
 use prost::{Message, Oneof};
 
 use super::{cgroup::Cgroup, health::HealthCheck, process::ProcessIdentity, ulimit::Ulimit};
@@ -67,6 +69,9 @@ pub struct ProcessSpec {
     /// The links to files in that folder.
     #[prost(string, repeated, tag = "16")]
     pub payload_links: Vec<String>,
+    /// The task's own port for each of its forwarded ports.
+    #[prost(btree_map = "uint32, uint32", tag = "20")]
+    pub own_ports: BTreeMap<u32, u32>,
 }
 
 /// The process that may start the task. A directory has at most one claim, which is never replaced.
@@ -214,6 +219,7 @@ mod tests {
                 let (stop_signal, grace_period_ms, output_file_bytes_max, output_files_max) =
                     numbers;
                 ProcessSpec {
+                    own_ports: [(80, 61_000)].into(),
                     task_id,
                     program,
                     arguments,

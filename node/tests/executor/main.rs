@@ -4,6 +4,7 @@
 
 mod files;
 mod health;
+mod ingress;
 mod isolation;
 mod life;
 mod limits;

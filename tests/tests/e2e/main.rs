@@ -17,6 +17,7 @@ mod exec;
 mod flags;
 mod fleet;
 mod force_new_cluster;
+mod ingress;
 mod kills;
 mod logs;
 mod managers;

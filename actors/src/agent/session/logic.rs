@@ -50,6 +50,8 @@ pub(super) enum Command {
     FollowLogs,
     /// Runs the commands that the manager asks for, until the session ends.
     FollowExecs,
+    /// Receives the routes of published ports, until the session ends.
+    FollowRoutes,
     /// Passes assignments to the agent, then continues to read.
     Apply(wire::AssignmentsMessage),
     /// Drops everything that belongs to the session.
@@ -173,6 +175,7 @@ impl SessionMachine {
             Command::DescribeLater,
             Command::FollowLogs,
             Command::FollowExecs,
+            Command::FollowRoutes,
         ]
     }
 

@@ -30,6 +30,7 @@ use super::{
     heartbeats::{RESPONSE_TIMEOUT, send_heartbeats},
     logs::follow_subscriptions,
     port::{Manager, ManagerError, ManagerStream, SessionUpdate},
+    routes::follow_routes,
 };
 use crate::{supervised, supervision::Incarnation};
 
@@ -72,6 +73,8 @@ struct ActiveSession {
     subscribing: Option<AbortOnDrop>,
     /// Serves exec sessions, and kills their commands when it is dropped.
     executing: Option<AbortOnDrop>,
+    /// Reads the routes of published ports.
+    routing: Option<AbortOnDrop>,
 }
 
 impl Session {
@@ -218,6 +221,7 @@ impl Session {
                 let work = AbortOnDrop::spawn(ctx, followed, |_: &mut Self, (), _| {});
                 self.active().executing = Some(work);
             }
+            Command::FollowRoutes => self.read_routes(ctx),
             Command::Apply(message) => self.apply(message, ctx),
             Command::Close => self.close(ctx),
             Command::Release => {
@@ -298,6 +302,7 @@ impl Session {
                         describing: None,
                         subscribing: None,
                         executing: None,
+                        routing: None,
                     });
                     session.receive(messages, ctx);
                     let id = session.handle_message(first);
@@ -388,6 +393,12 @@ impl Session {
             self.shared.ports.managers.apply_update(update);
         }
         id
+    }
+
+    fn read_routes(&mut self, ctx: &mut Context<Self>) {
+        let Some(table) = self.shared.ports.executor.routes() else { return };
+        let followed = follow_routes(self.active().manager.clone(), table);
+        self.active().routing = Some(AbortOnDrop::spawn(ctx, followed, |_: &mut Self, (), _| {}));
     }
 
     fn read_assignments(&mut self, ctx: &mut Context<Self>) {

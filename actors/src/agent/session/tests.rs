@@ -54,6 +54,7 @@ fn session_is_described_opened_and_then_kept_valid() {
         Command::DescribeLater,
         Command::FollowLogs,
         Command::FollowExecs,
+        Command::FollowRoutes,
     ];
     assert_eq!(sessions.step(received("s1")), all);
 }

@@ -10,8 +10,10 @@ mod controller;
 mod description;
 mod environment;
 mod exec;
+mod forwarding;
 mod health_check;
 mod limits;
+mod listening;
 mod logs;
 mod open_files;
 mod orphans;
@@ -28,17 +30,23 @@ mod unsupported_spec;
 
 use std::{cell::OnceCell, collections::BTreeSet, fs, io, path::PathBuf, rc::Rc};
 
-use actors::agent::port::{Controller, Executor, ExecutorError, Payloads};
+use actors::{
+    agent::port::{Controller, Executor, ExecutorError, Payloads},
+    ingress::logic::table::RouteTable,
+};
 use futures_util::future::{LocalBoxFuture, join_all};
 use protocol::{id::TaskId, wire};
+use tokio::sync::watch;
 
 use self::{
     cgroup_hierarchies::CgroupHierarchies, cleanup::CleanupQueue, controller::ProcessController,
-    exec::TaskExec, limits::TaskLimits, logs::TaskLogs, open_files::OpenFiles,
-    output_history::OutputHistory, task_process::TaskProcess, unsupported_spec::UnsupportedSpec,
+    exec::TaskExec, forwarding::TaskForwarding, limits::TaskLimits, logs::TaskLogs,
+    open_files::OpenFiles, output_history::OutputHistory, task_process::TaskProcess,
+    unsupported_spec::UnsupportedSpec,
 };
 use crate::{
     error_chain::error_chain,
+    ingress::Ingress,
     shim::{self, ProcessSpec, TaskDirectory, Ulimit},
 };
 
@@ -73,6 +81,8 @@ pub struct Config {
     pub daemon_open_files_max: u64,
     /// The limit of open files for tasks whose spec does not set one. `None` means the daemon's own limit.
     pub open_files: Option<Ulimit>,
+    /// The proxy for ports in ingress mode. Without one, they are not forwarded.
+    pub ingress: Option<Ingress>,
 }
 
 impl Config {
@@ -90,6 +100,7 @@ impl Config {
             control_group_parent: "swarm".into(),
             daemon_open_files_max: open_files::limit(),
             open_files: None,
+            ingress: None,
         }
     }
 }
@@ -134,8 +145,12 @@ impl ProcessExecutor {
                 "task resource limits not enforced"
             );
         }
-        process_spec::process_spec(task, &node, &hierarchies, config)
-            .map_err(|error| refused(&error))
+        let mut process = process_spec::process_spec(task, &node, &hierarchies, config)
+            .map_err(|error| refused(&error))?;
+        if let Some(ingress) = &config.ingress {
+            forwarding::add_own_ports(&mut process, task, ingress)?;
+        }
+        Ok(process)
     }
 
     /// Returns the usable cgroup hierarchies. They are detected once.
@@ -184,6 +199,10 @@ impl Executor for ProcessExecutor {
         })
     }
 
+    fn routes(&self) -> Option<watch::Sender<RouteTable>> {
+        self.shared.config.ingress.as_ref().map(Ingress::routes)
+    }
+
     fn controller(
         &self,
         task: &wire::Task,
@@ -201,10 +220,11 @@ impl Executor for ProcessExecutor {
         };
         let (task, payloads, shared) = (task.clone(), payloads.clone(), self.shared.clone());
         let ports = ports::host_ports(&task);
+        let forwarding = TaskForwarding::of(&task, &instructions, &directory, &shared);
         let logs = TaskLogs { directory: directory.clone(), shared: shared.clone() };
         let exec = TaskExec { directory: directory.clone(), shared: shared.clone() };
         let process = TaskProcess::new(directory, instructions, task, payloads, shared);
-        Ok(Rc::new(ProcessController::new(process, ports, logs, exec)))
+        Ok(Rc::new(ProcessController::new(process, ports, forwarding, logs, exec)))
     }
 
     /// Tries to remove every unknown task and returns the first error.

@@ -13,7 +13,8 @@ use futures_util::{
     stream,
 };
 use protocol::swarm::{
-    ExecInput, ExecOffer, ExecOutput, ListenExecsRequest, exec_broker_client::ExecBrokerClient,
+    ExecInput, ExecOffer, ExecOutput, ListenExecsRequest, ListenRoutesRequest, RouteUpdate,
+    exec_broker_client::ExecBrokerClient, ingress_client::IngressClient,
 };
 use protocol::wire::{
     AssignmentsMessage, AssignmentsRequest, HeartbeatRequest, HeartbeatResponse,
@@ -44,6 +45,8 @@ pub(super) struct RemoteDispatcherConnection {
     logs: LogBrokerClient<Channel>,
     /// Exec sessions, on the same connection.
     execs: ExecBrokerClient<Channel>,
+    /// Routes, on the same connection.
+    routes: IngressClient<Channel>,
     /// Heartbeats and status reports, which are small.
     unary: DispatcherClient<Channel>,
     /// The certificates that this node has presented on the two connections.
@@ -79,6 +82,8 @@ impl RemoteDispatcherConnection {
             attempt: Arc::new(attempt),
             logs: LogBrokerClient::new(streams.clone()),
             execs: ExecBrokerClient::new(streams.clone()),
+            routes: IngressClient::new(streams.clone())
+                .max_decoding_message_size(MESSAGE_BYTES_MAX),
             streams: client(streams),
             unary: client(unary),
             shown: [shown, shown_too],
@@ -211,6 +216,11 @@ impl Manager for RemoteDispatcherConnection {
         Box::pin(async move {
             client.publish_logs(ReceiverStream::new(messages)).await.map(drop).map_err(failed)
         })
+    }
+
+    fn listen_routes(&self) -> ManagerStream<RouteUpdate> {
+        let mut client = self.routes.clone();
+        optional_messages(async move { client.listen_routes(ListenRoutesRequest {}).await })
     }
 
     fn listen_execs(&self) -> ManagerStream<ExecOffer> {

@@ -291,6 +291,7 @@ fn manager_without_exec_ends_the_offers_without_an_error() {
         let fake = Fake::start(&world.credentials);
         let manager = world.managers(&[&fake], None).select().await.expect("it answers");
         assert_eq!(manager.listen_execs().next().await, None);
+        assert_eq!(manager.listen_routes().next().await, None);
     });
 }
 

@@ -1,0 +1,28 @@
+//! Receives the routes of published ports from a manager, while a session is open.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::StreamExt;
+use tokio::{sync::watch, time::sleep};
+
+use super::port::Manager;
+use crate::ingress::logic::table::{RouteTable, apply_update};
+
+/// The delay before a manager that has failed to send routes is asked again.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Writes the routes of a manager to `table`. The last ones stay there when this future is dropped.
+pub(super) async fn follow_routes(manager: Arc<dyn Manager>, table: watch::Sender<RouteTable>) {
+    let mut updates = manager.listen_routes();
+    while let Some(update) = updates.next().await {
+        match update {
+            Ok(update) => table.send_modify(|table| apply_update(table, update)),
+            Err(error) => {
+                tracing::debug!(%error, "routes interrupted, retrying");
+                sleep(RETRY_DELAY).await;
+                updates = manager.listen_routes();
+            }
+        }
+    }
+    tracing::info!("manager has no routes for published ports");
+}

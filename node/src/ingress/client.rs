@@ -1,0 +1,83 @@
+//! Finds a task for a client of a published port.
+
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
+
+use protocol::id::TaskId;
+use tokio::{
+    net::TcpStream,
+    time::{Instant, sleep, timeout},
+};
+
+use super::{
+    relay::{TaskConnection, connect_local, connect_remote},
+    state::IngressState,
+};
+
+/// How long a client waits for a task. A new task is RUNNING before it listens.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How long one task may take to admit the client.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The delay after all tasks have refused.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// How long a relay that did not answer is only tried after all others.
+const UNREACHABLE_DELAY: Duration = Duration::from_secs(10);
+
+/// Serves connection number `turn` of a published port.
+pub(super) async fn serve(state: Arc<IngressState>, port: u16, turn: usize, client: TcpStream) {
+    match timeout(SEARCH_TIMEOUT, find_task(&state, port, turn)).await {
+        Ok(Some(connection)) => connection.serve(client).await,
+        Ok(None) | Err(_) => tracing::debug!(port, "no task for a connection, closed"),
+    }
+}
+
+/// Tries the tasks of the current route until one admits the client. `None` if the port is no
+/// longer published.
+async fn find_task(state: &IngressState, port: u16, turn: usize) -> Option<TaskConnection> {
+    let mut tried = BTreeSet::new();
+    loop {
+        let selected = {
+            let (unreachable, now) = (state.unreachable.borrow(), Instant::now());
+            let is_avoided =
+                |relay: &SocketAddr| unreachable.get(relay).is_some_and(|end| *end > now);
+            state.routes.borrow().get(&port)?.select(turn, &tried, is_avoided)
+        };
+        let Some((task, relay)) = selected else {
+            tried.clear();
+            sleep(RETRY_DELAY).await;
+            continue;
+        };
+        if let Some(connection) = connect(state, &task, relay, port).await {
+            return Some(connection);
+        }
+        tried.insert(task);
+    }
+}
+
+async fn connect(
+    state: &IngressState,
+    task: &TaskId,
+    relay: SocketAddr,
+    port: u16,
+) -> Option<TaskConnection> {
+    let is_local = state.tasks.borrow().contains_key(task);
+    if is_local {
+        return timeout(ATTEMPT_TIMEOUT, connect_local(state, task, port)).await.ok()?;
+    }
+    let error = match timeout(ATTEMPT_TIMEOUT, connect_remote(relay, task, port)).await {
+        Ok(Ok(connection)) => return connection,
+        Ok(Err(error)) => error,
+        Err(elapsed) => elapsed.into(),
+    };
+    let (now, mut is_new) = (Instant::now(), false);
+    state.unreachable.send_modify(|unreachable| {
+        unreachable.retain(|_, end| *end > now);
+        is_new = unreachable.insert(relay, now + UNREACHABLE_DELAY).is_none();
+    });
+    if is_new {
+        tracing::warn!(addr = %relay, %error, "relay of another node unreachable");
+    }
+    None
+}
