@@ -29,6 +29,7 @@ const FILES: &[&str] = &[
     "swarm/v1/options.proto",
     "swarm/v1/placement.proto",
     "swarm/v1/updates.proto",
+    "swarm/v1/volumes.proto",
 ];
 
 /// The files that define this project's own services.
@@ -41,6 +42,7 @@ const OWN: &[&str] = &[
     "swarm/v1/ingress.proto",
     "swarm/v1/placement.proto",
     "swarm/v1/updates.proto",
+    "swarm/v1/volumes.proto",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -52,6 +54,12 @@ fn main() -> Result<(), Box<dyn Error>> {
     fs::write(out.join("rpcs.rs"), rpcs(&compiler.descriptor_pool())?)?;
     let raftpb = protox::compile(["raftpb/raft.proto"], ["proto"])?;
     configure().compile_fds(raftpb)?;
+    // Not among the files above: no daemon serves these calls.
+    let csi = protox::compile(["csi/v1/csi.proto"], ["proto"])?;
+    configure()
+        .extern_path(".docker.swarmkit.v1", "crate::wire")
+        .extern_path(".swarm.v1", "crate::swarm")
+        .compile_fds(csi)?;
     let all = compiler.file_descriptor_set();
     configure()
         .extern_path(".raftpb", "crate::raftpb")

@@ -29,4 +29,5 @@ mod spec;
 pub mod store;
 pub mod supervision;
 pub mod tree;
+pub mod volumes;
 pub mod watch;

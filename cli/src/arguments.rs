@@ -6,7 +6,7 @@ use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 
 use crate::{
     cluster, connect::Connection, error::Error, events, extension, network, node, payload,
-    resource, service, task,
+    resource, service, task, volume,
 };
 
 const NAME: &str = "swarmctl";
@@ -68,6 +68,9 @@ pub(crate) enum Command {
     Task(task::Command),
     /// Print version number of swarm
     Version,
+    /// Volume management
+    #[command(subcommand, arg_required_else_help = true)]
+    Volume(volume::Command),
 }
 
 /// The shells that have completion scripts.

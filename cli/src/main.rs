@@ -31,6 +31,7 @@ mod task;
 mod text;
 mod usage_error;
 mod value;
+mod volume;
 
 use std::process::ExitCode;
 
@@ -77,5 +78,6 @@ async fn run(arguments: Arguments) -> Result<(), Error> {
         Command::Secret(command) => Box::pin(payload::run_secret(command, connection)).await,
         Command::Service(command) => Box::pin(service::run(command, connection)).await,
         Command::Task(command) => Box::pin(task::run(command, connection)).await,
+        Command::Volume(command) => Box::pin(volume::run(command, connection)).await,
     }
 }

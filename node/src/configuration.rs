@@ -18,7 +18,10 @@ use protocol::{
 };
 use tracing::level_filters::LevelFilter;
 
-use crate::executor::{ExecutorKind, docker::EngineAddress};
+use crate::{
+    csi::CsiPlugin,
+    executor::{ExecutorKind, docker::EngineAddress},
+};
 
 /// Run a cluster node
 #[derive(Clone, Debug, Parser)]
@@ -87,6 +90,9 @@ pub struct Configuration {
     /// Address of the Docker engine that runs containers
     #[arg(long, default_value = "unix:///var/run/docker.sock")]
     pub engine_addr: EngineAddress,
+    /// A CSI plugin of this machine, for the volumes with the driver NAME; can be repeated
+    #[arg(long, value_name = "NAME=SOCKET")]
+    pub csi_plugin: Vec<CsiPlugin>,
 }
 
 /// Format of the log.

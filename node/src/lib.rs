@@ -7,6 +7,7 @@ pub mod bench;
 pub mod cipher;
 pub mod clock;
 pub mod configuration;
+pub mod csi;
 pub mod daemon;
 pub mod dev;
 pub mod disk;

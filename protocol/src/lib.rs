@@ -3,6 +3,7 @@
 
 pub mod address;
 pub mod constraint;
+pub mod csi;
 pub mod duration;
 pub mod error_code;
 pub mod exec;

@@ -261,6 +261,7 @@ impl SimulatedMachine {
                     dispatcher_handle: dispatcher.clone(),
                     signer: identity::signer(),
                     raft: raft.clone(),
+                    csi: Default::default(),
                 };
                 let on_fatal = Arc::new(|fatal: FatalError| panic!("loops: {fatal}"));
                 let loops =

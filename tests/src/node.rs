@@ -76,6 +76,7 @@ impl Node {
             dispatcher_handle: dispatcher.clone(),
             signer: signer(),
             raft: raft.clone(),
+            csi: Default::default(),
         };
         let member =
             LogIdentity { raft_id: 1, node_id: NODE.to_owned(), cluster_id: "cluster1".to_owned() };

@@ -1,6 +1,7 @@
-//! Runs the commands that a manager asks for in this node's tasks, while a session is open.
+//! Runs the commands that a manager asks for in this node's tasks, while a session is open, and
+//! answers its questions about local volumes.
 
-use std::{future::ready, pin::pin, sync::Arc, time::Duration};
+use std::{future::ready, pin::pin, rc::Rc, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
@@ -15,7 +16,7 @@ use tokio::{
 
 use super::{
     logs::TaskControllers,
-    port::{ExecControl, ExecStreams, ExecutorError, Manager, ManagerStream},
+    port::{ExecControl, ExecStreams, ExecutorError, Manager, ManagerStream, NodeStorage},
 };
 
 /// How many messages of standard input can wait for a command. The client sends no more, so that
@@ -30,8 +31,12 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Serves the exec sessions of a manager. The session of the agent runs this future; when it is
 /// dropped, the commands are killed.
-pub(super) async fn follow_execs(manager: Arc<dyn Manager>, tasks: TaskControllers) {
-    let serve = |offer| serve(offer, &*manager, &tasks);
+pub(super) async fn follow_execs(
+    manager: Arc<dyn Manager>,
+    tasks: TaskControllers,
+    storage: Option<Rc<dyn NodeStorage>>,
+) {
+    let serve = |offer| serve(offer, &*manager, &tasks, storage.as_deref());
     offers(&*manager).for_each_concurrent(SESSIONS_MAX, serve).await;
 }
 
@@ -51,14 +56,27 @@ fn offers(manager: &dyn Manager) -> impl Stream<Item = ExecOffer> {
 
 /// Serves one session. The manager names the command only after it has accepted this call, so a
 /// repeated offer does not run it twice.
-async fn serve(offer: ExecOffer, manager: &dyn Manager, tasks: &TaskControllers) {
+async fn serve(
+    offer: ExecOffer,
+    manager: &dyn Manager,
+    tasks: &TaskControllers,
+    storage: Option<&dyn NodeStorage>,
+) {
     let (output, outputs) = mpsc::channel::<ExecOutput>(MESSAGES_MAX);
     for first in [Output::SessionId(offer.session_id), Output::Credits(CREDITS)] {
         output.try_send(first.into()).expect("a new channel has room");
     }
     let mut inputs = manager.attach_exec(outputs);
-    let Some(Ok(ExecInput { input: Some(Input::Start(start)) })) = inputs.next().await else {
-        return;
+    let Some(Ok(ExecInput { input: Some(first) })) = inputs.next().await else { return };
+    let Input::Start(start) = first else {
+        let Some(storage) = storage else { return };
+        // The manager ends the call when it has the answer.
+        let mut ended = pin!(inputs.count());
+        return tokio::select! {
+            biased;
+            _ = &mut ended => {}
+            () = answer(first, storage, &output) => drop(ended.await),
+        };
     };
     let (stdin, waiting) = mpsc::channel(CREDITS as usize);
     let (control, controls) = mpsc::channel(MESSAGES_MAX);
@@ -86,6 +104,21 @@ async fn serve(offer: ExecOffer, manager: &dyn Manager, tasks: &TaskControllers)
         () = &mut passing => {}
         _ = output.send(last.into()) => passing.await,
     }
+}
+
+/// Answers a question about local volumes.
+async fn answer(question: Input, storage: &dyn NodeStorage, output: &mpsc::Sender<ExecOutput>) {
+    let result = if let Input::RemoveVolume(request) = question {
+        storage.remove_local(request).await
+    } else {
+        let (volumes, result) = storage.list_local().await;
+        for volume in volumes {
+            output.send(Output::Volume(volume).into()).await.ok();
+        }
+        result
+    };
+    let last = result.map_or_else(|error| Output::Failure(error.0), |()| Output::ExitCode(0));
+    output.send(last.into()).await.ok();
 }
 
 /// Returns the standard input of a command. For each part that it takes, the client gets a credit.
@@ -121,7 +154,9 @@ async fn pass_inputs(
                 Ok(ExecSignal::Unknown) | Err(_) => continue,
                 Ok(_) => ExecControl::Signal(number),
             },
-            Some(Input::Start(_)) | None => continue,
+            Some(Input::Start(_) | Input::ListVolumes(_) | Input::RemoveVolume(_)) | None => {
+                continue;
+            }
         };
         controls.send(control).await.ok();
     }

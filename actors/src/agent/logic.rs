@@ -135,7 +135,7 @@ impl TaskTable {
         let mut listed = BTreeSet::new();
         for change in message.changes {
             let action = change.action();
-            // `Payloads` holds the secrets and configs. The agent does not use volumes yet.
+            // `Payloads` holds the secrets and configs, and `AssignedVolumes` the volumes.
             let Some(Item::Task(task)) = change.assignment.and_then(|assignment| assignment.item)
             else {
                 continue;

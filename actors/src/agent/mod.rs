@@ -2,7 +2,8 @@
 //!
 //! The actor `Agent` holds the tasks and is the only writer of the task database. `session` talks
 //! to managers, `reporter` sends statuses, `logs` publishes the logs of tasks, `exec` runs commands
-//! in them, and one `task` actor per task drives its controller.
+//! in them, `volumes` publishes their cluster volumes, and one `task` actor per task drives its
+//! controller.
 
 mod abort_on_drop;
 mod backoff;
@@ -17,6 +18,7 @@ mod session;
 #[cfg(any(test, feature = "testing"))]
 pub mod simulated;
 mod task;
+mod volumes;
 
 #[cfg(test)]
 mod tests;
@@ -47,6 +49,7 @@ use port::{ConnectionBroker, Executor, Payloads, SessionUpdate, TaskDatabase};
 use reporter::{ReportStatuses, StatusReporter};
 use session::{ReopenSession, Session};
 use task::{AssignmentChanged, TaskRunner};
+use volumes::AssignedVolumes;
 
 /// The delay before a failed database write is retried.
 const WRITE_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -75,6 +78,7 @@ pub struct Ports {
 struct AgentContext {
     ports: Ports,
     payloads: Payloads,
+    volumes: AssignedVolumes,
     controllers: TaskControllers,
     environment: Environment,
     registry: ActorRegistry,
@@ -101,6 +105,7 @@ pub fn start(tree: &Tree, census: ActorRegistry, ports: Ports, environment: Envi
     let shared = Rc::new(AgentContext {
         ports,
         payloads: Payloads::default(),
+        volumes: AssignedVolumes::default(),
         controllers: TaskControllers::default(),
         environment,
         registry: census,
@@ -319,6 +324,7 @@ impl Agent {
         let is_complete = message.r#type() == Type::Complete;
         // No task of the message starts before the database write that follows.
         self.shared.payloads.apply(&message);
+        self.shared.volumes.apply(&message);
         self.task_table.apply(message);
         self.flush(ctx);
         if is_complete && !self.has_complete_set {
@@ -444,6 +450,7 @@ impl Agent {
                 shared.peers().agent.clone(),
                 ports.executor.clone(),
                 payloads.clone(),
+                shared.volumes.clone(),
                 controllers.clone(),
                 environment.clock.clone(),
             )

@@ -28,6 +28,8 @@ use tokio::sync::{mpsc, watch};
 
 use crate::ingress::logic::table::RouteTable;
 
+pub use super::volumes::port::{NodeStorage, StorageError, StorageFuture};
+
 /// The response of a manager to one request. Dropping it cancels the request.
 pub type ManagerFuture<T> = LocalBoxFuture<'static, Result<T, ManagerError>>;
 
@@ -121,6 +123,11 @@ pub trait Manager: Send + Sync + 'static {
         request: wire::UpdateTaskStatusRequest,
     ) -> ManagerFuture<wire::UpdateTaskStatusResponse>;
 
+    /// Reports cluster volumes that this node has unpublished.
+    fn update_volume_status(&self, _: wire::UpdateVolumeStatusRequest) -> ManagerFuture<()> {
+        Box::pin(ready(Err(ManagerError::Failed("no cluster volumes".to_owned()))))
+    }
+
     /// Streams the log subscriptions that concern this node: the current ones at first, then new
     /// ones, and each that has ended once more with `close`. Only the stream of a manager without
     /// log subscriptions ends without an error.
@@ -178,6 +185,11 @@ pub trait Executor: 'static {
     /// affects what exists at the time of the call, not tasks that are assigned later.
     fn retain(&self, known: BTreeSet<TaskId>)
     -> LocalBoxFuture<'static, Result<(), ExecutorError>>;
+
+    /// Returns the volumes that its tasks can mount, if it has any.
+    fn storage(&self) -> Option<Rc<dyn NodeStorage>> {
+        None
+    }
 }
 
 /// The secrets and configs that managers have assigned to this node. Clones share them. They exist

@@ -12,7 +12,10 @@ use protocol::{
 };
 use tokio::sync::mpsc;
 
-use super::{Dispatcher, DispatcherHandle, Error, OpenAssignments, OpenSession, UpdateTaskStatus};
+use super::{
+    Dispatcher, DispatcherHandle, Error, OpenAssignments, OpenSession, UpdateTaskStatus,
+    UpdateVolumeStatus,
+};
 use crate::{
     agent::port::{
         ConnectionBroker, Manager, ManagerError, ManagerFuture, ManagerStream, SessionUpdate,
@@ -90,6 +93,11 @@ impl Manager for LocalDispatcherConnection {
             answered(taken.await)?;
             Ok(wire::UpdateTaskStatusResponse {})
         })
+    }
+
+    fn update_volume_status(&self, request: wire::UpdateVolumeStatusRequest) -> ManagerFuture<()> {
+        let written = self.dispatcher.send(UpdateVolumeStatus { node: self.node.clone(), request });
+        Box::pin(written.map(answered))
     }
 
     fn listen_subscriptions(&self) -> ManagerStream<wire::SubscriptionMessage> {

@@ -7,3 +7,4 @@ pub(super) mod partition;
 mod payload_users;
 pub(super) mod pending_updates;
 pub(super) mod registry;
+pub(super) mod volume_set;

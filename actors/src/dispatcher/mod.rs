@@ -14,6 +14,7 @@ mod status_writer;
 mod store_events;
 #[cfg(test)]
 mod tests;
+mod volume_status;
 
 use std::{
     collections::BTreeMap,
@@ -38,6 +39,7 @@ use tokio::sync::{mpsc, oneshot};
 pub use error::Error;
 pub use handle::{DispatcherHandle, PartitionStatus};
 pub use local_broker::LocalBroker;
+pub use volume_status::UpdateVolumeStatus;
 
 use crate::{
     environment::Environment,

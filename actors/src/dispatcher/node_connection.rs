@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use futures_util::future::LocalBoxFuture;
 use protocol::{
-    id::{NodeId, SessionId, TaskId},
+    id::{NodeId, SessionId, TaskId, VolumeId},
     wire,
 };
 use tokio::sync::mpsc::{self, error::TrySendError};
@@ -79,6 +79,12 @@ impl NodeConnection {
     pub(super) fn mark_task_changed(&mut self, task: TaskId) {
         if let Some((stream, _)) = &mut self.assignments {
             stream.touch(task);
+        }
+    }
+
+    pub(super) fn mark_volume_changed(&mut self, volume: VolumeId) {
+        if let Some((stream, _)) = &mut self.assignments {
+            stream.touch_volume(volume);
         }
     }
 

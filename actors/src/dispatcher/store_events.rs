@@ -23,6 +23,16 @@ impl Dispatcher {
                 }
             }
         }
+        for (id, volume) in &changes.volumes {
+            let versions = volume.before.iter().chain(&volume.after);
+            for status in versions.flat_map(|volume| &volume.body.publish_status) {
+                let node = NodeId::from(status.node_id.as_str());
+                if let Some(connection) = self.connections.get_mut(&node) {
+                    connection.mark_volume_changed(id.clone());
+                    touched.insert(node);
+                }
+            }
+        }
         for (id, node) in &changes.nodes {
             if node.after.is_none() {
                 self.registry.remove(id);

@@ -8,6 +8,7 @@ mod pending_updates;
 mod registry;
 mod sessions;
 mod suspected_partition;
+mod volumes;
 
 use prost_types::Timestamp;
 use protocol::objects::{Node, Object, Task, TaskState, TaskStatus};

@@ -70,7 +70,7 @@ impl ExecBrokerHandle {
         self.ask(AttachAgent { node, session_id: Id::from(id.as_str()), outputs }).await
     }
 
-    async fn ask<M, T>(&self, message: M) -> Result<T, Error>
+    pub(super) async fn ask<M, T>(&self, message: M) -> Result<T, Error>
     where
         ExecBroker: Handler<M>,
         M: Message<Result = Result<T, Error>> + Send + 'static,

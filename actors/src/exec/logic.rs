@@ -49,6 +49,15 @@ pub(super) fn check_session(
     waited: Option<Duration>,
 ) -> Result<(), Error> {
     check_switch(view)?;
+    check_answer(view, node, waited)
+}
+
+/// Fails if the node of an open session will not answer. Only this ends a session without a command.
+pub(super) fn check_answer(
+    view: &View,
+    node: &NodeId,
+    waited: Option<Duration>,
+) -> Result<(), Error> {
     check_node(view, node)?;
     if waited.is_some_and(|waited| waited >= ATTACH_TIMEOUT) {
         return Err(Error::NoAnswer(name(view, node)));
@@ -61,7 +70,7 @@ fn check_switch(view: &View) -> Result<(), Error> {
     if is_off { Err(Error::SwitchedOff) } else { Ok(()) }
 }
 
-fn check_node(view: &View, id: &NodeId) -> Result<(), Error> {
+pub(super) fn check_node(view: &View, id: &NodeId) -> Result<(), Error> {
     match view.node(id).filter(|node| node.status.state() != State::Down) {
         None => Err(Error::NodeDown(name(view, id))),
         Some(node) if is_engine(node) => Err(Error::EngineNode(name(view, id))),
@@ -70,7 +79,7 @@ fn check_node(view: &View, id: &NodeId) -> Result<(), Error> {
 }
 
 /// Returns the hostname of a node, or else its ID.
-fn name(view: &View, id: &NodeId) -> String {
+pub(super) fn name(view: &View, id: &NodeId) -> String {
     let hostname = view.node(id).map(|node| node.hostname()).filter(|name| !name.is_empty());
     hostname.unwrap_or(id.as_str()).to_owned()
 }

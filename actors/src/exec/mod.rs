@@ -1,8 +1,10 @@
 //! The exec broker connects a client that runs a command in a task with the agent of the task's
-//! node. It runs while this manager leads.
+//! node. The leader asks agents about their local volumes in the same way. The broker runs while
+//! this manager leads.
 
 mod error;
 mod handle;
+mod local_volumes;
 mod logic;
 mod session;
 #[cfg(test)]
@@ -11,18 +13,22 @@ mod tests;
 use std::{collections::BTreeMap, mem, time::Duration};
 
 use actix::{Actor, AsyncContext, Context, Handler, Message};
-use futures_util::stream::BoxStream;
+use futures_util::{
+    StreamExt,
+    stream::{self, BoxStream},
+};
 use protocol::{
     exec::SESSIONS_MAX,
     id::{Id, NodeId},
     objects::Kind,
-    swarm::{ExecInput, ExecOffer, ExecOutput, ExecStart},
+    swarm::{ExecInput, ExecOffer, ExecOutput, ExecStart, exec_input::Input},
 };
 use rand::rngs::StdRng;
 use tokio::sync::mpsc;
 
 pub use error::Error;
 pub use handle::ExecBrokerHandle;
+pub use local_volumes::LocalVolumeError;
 
 use self::session::{ExecClient, ExecSession};
 use crate::{
@@ -58,6 +64,14 @@ struct OpenExec {
     inputs: BoxStream<'static, ExecInput>,
 }
 
+/// Opens a session in which a node answers one question of the leader.
+#[derive(Message)]
+#[rtype(result = "Result<ExecClient, Error>")]
+struct AskNode {
+    node: NodeId,
+    question: Input,
+}
+
 /// Opens the call over which the agent of a node is offered sessions.
 #[derive(Message)]
 #[rtype(result = "Result<mpsc::Receiver<ExecOffer>, Error>")]
@@ -89,6 +103,33 @@ impl ExecBroker {
         }
     }
 
+    /// Returns the ID for another session, if there is room for one.
+    fn next_session_id(&mut self) -> Result<Id, Error> {
+        self.sessions.retain(|_, session| session.is_open());
+        if self.sessions.len() >= SESSIONS_MAX {
+            return Err(Error::TooManySessions);
+        }
+        Ok(Id::random(&mut self.random))
+    }
+
+    /// Opens a session and offers it to the agent of its node.
+    fn open(
+        &mut self,
+        id: Id,
+        node: NodeId,
+        first: Input,
+        inputs: BoxStream<'static, ExecInput>,
+        ctx: &mut Context<Self>,
+    ) -> ExecClient {
+        if let Some(agent) = self.agents.get(&node) {
+            offer(agent, &id);
+        }
+        let (session, client) = ExecSession::open(id.clone(), node, first, inputs);
+        self.sessions.insert(id, session);
+        self.schedule_check(ctx);
+        client
+    }
+
     fn schedule_check(&mut self, ctx: &mut Context<Self>) {
         if self.sessions.is_empty() || mem::replace(&mut self.is_check_scheduled, true) {
             return;
@@ -97,7 +138,9 @@ impl ExecBroker {
             broker.is_check_scheduled = false;
             let view = broker.store.view();
             for session in broker.sessions.values() {
-                if let Err(reason) = logic::check_session(&view, &session.node, session.waited()) {
+                let check =
+                    if session.has_command { logic::check_session } else { logic::check_answer };
+                if let Err(reason) = check(&view, &session.node, session.waited()) {
                     session.end(reason);
                 }
             }
@@ -122,11 +165,7 @@ impl Handler<OpenExec> for ExecBroker {
     fn handle(&mut self, asked: OpenExec, ctx: &mut Self::Context) -> Self::Result {
         let OpenExec { caller, start, inputs } = asked;
         let node = logic::node_of(&self.store.view(), &start)?;
-        self.sessions.retain(|_, session| session.is_open());
-        if self.sessions.len() >= SESSIONS_MAX {
-            return Err(Error::TooManySessions);
-        }
-        let id = Id::random(&mut self.random);
+        let id = self.next_session_id()?;
         // Arguments may contain secrets.
         tracing::info!(
             exec_id = %id,
@@ -137,13 +176,18 @@ impl Handler<OpenExec> for ExecBroker {
             terminal = start.terminal.is_some(),
             "exec session opened"
         );
-        if let Some(agent) = self.agents.get(&node) {
-            offer(agent, &id);
-        }
-        let (session, client) = ExecSession::open(id.clone(), node, start, inputs);
-        self.sessions.insert(id, session);
-        self.schedule_check(ctx);
-        Ok(client)
+        Ok(self.open(id, node, Input::Start(start), inputs, ctx))
+    }
+}
+
+impl Handler<AskNode> for ExecBroker {
+    type Result = Result<ExecClient, Error>;
+
+    fn handle(&mut self, asked: AskNode, ctx: &mut Self::Context) -> Self::Result {
+        let AskNode { node, question } = asked;
+        logic::check_node(&self.store.view(), &node)?;
+        let id = self.next_session_id()?;
+        Ok(self.open(id, node, question, stream::pending().boxed(), ctx))
     }
 }
 

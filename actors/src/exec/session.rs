@@ -9,7 +9,7 @@ use futures_util::{
 };
 use protocol::{
     id::{Id, NodeId},
-    swarm::{ExecInput, ExecOutput, ExecStart, exec_input::Input, exec_output::Output},
+    swarm::{ExecInput, ExecOutput, exec_input::Input, exec_output::Output},
 };
 use tokio::{
     sync::{oneshot, watch},
@@ -23,6 +23,8 @@ type AgentOutputs = BoxStream<'static, ExecOutput>;
 /// The broker's side of a session. Dropping it ends the session.
 pub(super) struct ExecSession {
     pub(super) node: NodeId,
+    /// Whether it runs a command, and is no question of the leader.
+    pub(super) has_command: bool,
     opened: Instant,
     /// Until the agent attaches: the messages of the client, and the way to the client.
     unattached: Option<(BoxStream<'static, ExecInput>, oneshot::Sender<AgentOutputs>)>,
@@ -34,7 +36,8 @@ pub(super) struct ExecSession {
 
 /// The client's side of a session. Dropping it ends the session.
 pub(super) struct ExecClient {
-    id: Id,
+    /// The ID for the log, which only names sessions with a command.
+    id: Option<Id>,
     outputs: AgentOutputs,
     reason: watch::Receiver<Option<Error>>,
     /// How the session has ended, for the log.
@@ -46,16 +49,19 @@ impl ExecSession {
     pub(super) fn open(
         id: Id,
         node: NodeId,
-        start: ExecStart,
+        first: Input,
         inputs: BoxStream<'static, ExecInput>,
     ) -> (Self, ExecClient) {
-        let inputs = stream::iter([ExecInput::from(Input::Start(start))]).chain(inputs).boxed();
+        let has_command = matches!(first, Input::Start(_));
+        let id = has_command.then_some(id);
+        let inputs = stream::iter([ExecInput::from(first)]).chain(inputs).boxed();
         let (attach, attached) = oneshot::channel::<AgentOutputs>();
         let outputs = stream::once(attached).flat_map(stream::iter).flatten().boxed();
         let (reason, ended) = watch::channel(None);
         let client = ExecClient { id, outputs, reason: ended, outcome: "client left".to_owned() };
         let unattached = Some((inputs, attach));
-        (Self { node, opened: Instant::now(), unattached, _attached: None, reason }, client)
+        let opened = Instant::now();
+        (Self { node, has_command, opened, unattached, _attached: None, reason }, client)
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -134,6 +140,8 @@ impl ExecClient {
 
 impl Drop for ExecClient {
     fn drop(&mut self) {
-        tracing::info!(exec_id = %self.id, outcome = self.outcome, "exec session ended");
+        if let Some(id) = &self.id {
+            tracing::info!(exec_id = %id, outcome = self.outcome, "exec session ended");
+        }
     }
 }

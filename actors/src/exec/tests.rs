@@ -241,3 +241,34 @@ fn number_of_sessions_is_limited() {
         assert!(rig.client().await.is_ok());
     });
 }
+
+#[test]
+fn nodes_that_cannot_list_their_volumes_cost_one_warning_each() {
+    run(async |rig| {
+        // The switch is only for commands.
+        rig.store.transact(|head| head.create(cluster(Some(false)))).await.unwrap();
+        let view = rig.store.view();
+        let answered = async {
+            let id = rig.offered().await;
+            tokio::time::sleep(2 * CHECK_INTERVAL).await;
+            let claimed =
+                protocol::swarm::LocalVolume { node_id: "n2".into(), ..Default::default() };
+            let outputs = vec![Some(Output::Volume(claimed)), Some(Output::ExitCode(0))];
+            rig.attach("n1", &id, outputs).await.map(drop)
+        };
+        let listed = rig.broker.list_volumes(&view, Default::default());
+        let (listed, answered) = tokio::join!(biased; listed, answered);
+        assert_eq!(answered, Ok(()));
+        let listed = listed.unwrap();
+        assert_eq!(listed.volumes.iter().map(|one| &*one.node_id).collect::<Vec<_>>(), ["n1"]);
+        let warnings = [
+            "host-down: it is down",
+            "host-engine: it is a Docker engine, use `docker volume` there",
+            "host-n2: it did not answer, it has no connection to the leader",
+        ];
+        assert_eq!(
+            listed.warnings,
+            warnings.map(|why| format!("cannot list volumes of node {why}"))
+        );
+    });
+}

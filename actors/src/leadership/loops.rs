@@ -21,6 +21,7 @@ use crate::{
     scheduler::Scheduler,
     store::Store,
     supervision::{Address, RestartBudget, Tree},
+    volumes::{VolumeManager, port::CsiControllers},
 };
 
 /// The leadership actor, and the tree with the control loops of a leader.
@@ -39,6 +40,8 @@ pub struct LeaderDependencies {
     pub signer: ca::port::SharedSigner,
     /// The client of the raft actor. The caller binds it after it has started raft.
     pub raft: roles::RaftClient,
+    /// The CSI plugins of this manager.
+    pub csi: CsiControllers,
 }
 
 impl LeaderDependencies {
@@ -76,6 +79,8 @@ pub struct LeaderLoops {
     pub reaper: Address<TaskReaper>,
     /// Moves running tasks to emptier nodes.
     pub rebalancer: Address<Rebalancer>,
+    /// Has CSI plugins create, publish and delete cluster volumes.
+    pub volumes: Address<VolumeManager>,
     /// Signs node certificates.
     pub ca: Address<ca::Server>,
     /// Promotes and demotes nodes.
@@ -94,7 +99,8 @@ impl LeaderLoops {
     /// Starts the loops in field order, in one tree with one restart budget.
     pub fn start(parent: &Tree, store: &Store, parts: &LeaderDependencies) -> Self {
         let tree = parent.subtree("leader", LOOPS);
-        let LeaderDependencies { node_id, environment, dispatcher_handle, signer, raft } = parts;
+        let LeaderDependencies { node_id, environment, dispatcher_handle, signer, raft, csi } =
+            parts;
         macro_rules! child {
             ($name:literal, $actor:ty $(, $more:expr)*) => {{
                 let (store, environment) = (store.clone(), environment.clone());
@@ -116,6 +122,8 @@ impl LeaderLoops {
         let reaper = tree
             .child_with_address("reaper", move |_, own| TaskReaper::new(for_reaper.clone(), own));
         let rebalancer = child!("rebalancer", Rebalancer);
+        let plugins = csi.clone();
+        let volumes = child!("volumes", VolumeManager, plugins.clone());
         let for_ca = signer.clone();
         let ca = child!("ca", ca::Server, for_ca.clone());
         let (for_roles, raft) = (store.clone(), raft.clone());
@@ -149,6 +157,7 @@ impl LeaderLoops {
             constraint_enforcer,
             reaper,
             rebalancer,
+            volumes,
             ca,
             roles,
             dispatcher,

@@ -32,7 +32,7 @@ use crate::{
 };
 
 /// The number of actors that run while this manager leads.
-const LOOPS: usize = 16;
+const LOOPS: usize = 17;
 
 const SECOND: Duration = Duration::from_secs(1);
 const BUDGET: RestartBudget = RestartBudget { restarts: 5, window: Duration::from_secs(60) };
@@ -80,6 +80,7 @@ fn run(
             dispatcher_handle: handle.clone(),
             signer: signer(),
             raft: roles::RaftClient::default(),
+            csi: Default::default(),
         };
         let founded = Arc::<AtomicU32>::default();
         let bootstrap = Box::new(First { founding, founded: founded.clone() });

@@ -199,7 +199,8 @@ pub(crate) fn service_keys<K: Ord, I: IntoIterator<Item = K>>(
     key_page(services, count, |id| id.as_id(), keys)
 }
 
-fn key_page<T, K: Ord, I: IntoIterator<Item = K>>(
+/// Returns the keys of the first `count` objects, which are ordered by their IDs.
+pub(crate) fn key_page<T, K: Ord, I: IntoIterator<Item = K>>(
     objects: impl Iterator<Item = T>,
     count: usize,
     id: impl Fn(&T) -> &Id,

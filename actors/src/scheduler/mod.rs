@@ -22,7 +22,9 @@ pub use self::logic::{
     filter::Filter,
     state::SchedulerState,
 };
-pub(crate) use self::logic::{filter::is_engine, rebalance::PlannedMove, strategy::is_packed};
+pub(crate) use self::logic::{
+    filter::is_engine, rebalance::PlannedMove, strategy::is_packed, volumes::lacks_csi_plugin,
+};
 use crate::{
     environment::Environment,
     reconciler::{

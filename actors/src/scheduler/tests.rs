@@ -49,6 +49,7 @@ fn node(id: &str, change: impl FnOnce(&mut wire::Node)) -> Node {
                 ..Default::default()
             }),
             engine: Some(wire::EngineDescription { plugins: vec![plugin], ..Default::default() }),
+            csi_info: vec![wire::NodeCsiInfo { plugin_name: "disks".into(), ..Default::default() }],
             ..Default::default()
         }),
         status: Some(wire::NodeStatus { state: State::Ready.into(), ..Default::default() }),

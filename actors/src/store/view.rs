@@ -126,6 +126,11 @@ impl View {
         self.moment.tables.tasks.range(after_bound(id)).map(|(_, task)| task)
     }
 
+    /// The volumes after an ID, ordered by ID; all volumes for `None`.
+    pub fn volumes_after(&self, id: Option<&VolumeId>) -> impl Iterator<Item = &Arc<Volume>> {
+        self.moment.tables.volumes.range(after_bound(id)).map(|(_, volume)| volume)
+    }
+
     /// The first service ID after `id`, of a service or of tasks whose service may no longer exist.
     pub fn service_after(&self, id: Option<&ServiceId>) -> Option<ServiceId> {
         let tables = &self.moment.tables;

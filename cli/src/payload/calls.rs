@@ -52,7 +52,7 @@ impl Client {
     }
 
     /// Finds a secret or config by its ID, else by its name, else by the beginning of its ID.
-    pub(super) async fn payload(&mut self, kind: PayloadKind, name: &str) -> Result<Secret, Error> {
+    pub(crate) async fn payload(&mut self, kind: PayloadKind, name: &str) -> Result<Secret, Error> {
         let names = vec![name.to_owned()];
         // An empty prefix would match every object.
         let id_prefixes = if name.is_empty() { Vec::new() } else { names.clone() };

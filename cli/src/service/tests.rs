@@ -222,8 +222,8 @@ fn flags_without_effect_and_endless_restarts_cause_warnings() {
     let flags = "--mount target=/a --read-only --dns 10.0.0.1 --cap-drop ALL --tty=false";
     assert_eq!(
         warned(flags),
-        ["no task will run, plain processes cannot have: mounts, a read-only file system, \
-          capabilities of their own, a resolver of their own"]
+        ["no task will run, plain processes cannot have: mounts other than named volumes, \
+          a read-only file system, capabilities of their own, a resolver of their own"]
     );
     assert_eq!(warned(&format!("{flags} --image redis")), [""; 0], "containers have them");
     let attempts = "--restart-max-attempts 3 --restart-delay 5s --restart-window";

@@ -5,7 +5,7 @@ use std::time::Duration;
 use protocol::{
     image::is_host,
     wire::{
-        ContainerSpec, RestartPolicy, ServiceSpec, TaskSpec,
+        ContainerSpec, Mount, RestartPolicy, ServiceSpec, TaskSpec,
         port_config::{Protocol, PublishMode},
         restart_policy::RestartCondition,
     },
@@ -118,7 +118,7 @@ fn refused(task: &TaskSpec, container: &ContainerSpec) -> Vec<&'static str> {
         !container.capability_add.is_empty() || !container.capability_drop.is_empty();
     let parts = [
         (!task.networks.is_empty(), "networks"),
-        (!container.mounts.is_empty(), "mounts"),
+        (!container.mounts.iter().all(Mount::is_named_volume), "mounts other than named volumes"),
         (container.tty, "a terminal"),
         (container.read_only, "a read-only file system"),
         (is_set(container.privileges.as_ref()), "privileges of their own"),

@@ -21,6 +21,11 @@ pub(crate) fn swap_bytes(text: &str) -> Result<i64, Invalid> {
     if text == "-1" { Ok(-1) } else { Ok(size(text)? as i64) }
 }
 
+/// Parses the capacity of a volume into bytes.
+pub(crate) fn capacity_bytes(text: &str) -> Result<i64, Invalid> {
+    Ok(size(text)? as i64)
+}
+
 /// Parses a size with a binary suffix into bytes.
 pub(super) fn size(text: &str) -> Result<f64, Invalid> {
     let invalid = || Invalid::new(format!("invalid size: '{text}'"));

@@ -17,7 +17,7 @@ mod security;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use amount::{memory_bytes, nano_cpus, swap_bytes};
+pub(crate) use amount::{capacity_bytes, memory_bytes, nano_cpus, swap_bytes};
 pub(crate) use constraint::{constraints, platform, preference};
 pub(crate) use duration::{duration, span};
 pub(crate) use env_file::env_files;

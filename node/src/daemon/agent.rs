@@ -28,13 +28,13 @@ use super::{
 use crate::{
     configuration::Configuration,
     executor::{
-        self, NodeExecutor, ProcessExecutor,
+        self, ClusterVolumes, NodeExecutor, NodeVolumes, ProcessExecutor,
         docker::{self, DockerExecutor},
     },
     identity::{NodeUpdated, RenewalPorts, Renewer, UpdateRoots},
     ingress::{self, Ingress},
     remote::{BrokerConfig, DedicatedThread, NodeUpdateHandler, WeightedBroker},
-    state_directory::{CONTAINERS, TASKS, WORKER},
+    state_directory::{CLUSTER_VOLUMES, CONTAINERS, LOCAL_VOLUMES, TASKS, WORKER},
     task_database::SledDatabase,
     thread::ActorThread,
 };
@@ -47,6 +47,8 @@ pub(super) async fn start_agent(
     let NodeContext { given, configuration, state, dispatcher_handle, credentials, .. } = parts;
     let worker = state.folder(WORKER)?;
     let tasks = state.folder(TASKS)?.canonicalize().context("cannot open task directory")?;
+    let volumes = |name| state.folder(name)?.canonicalize().context("cannot open volume directory");
+    let (plugins, csi_folder) = (configuration.csi_plugin.clone(), volumes(CLUSTER_VOLUMES)?);
     let open_files = executor::raise_open_files().context("cannot raise the open file limit")?;
     let payload_folder = payload_folder(&node_id);
     let (proxy_thread, ingress) = start_ingress(parts, open_files.hard).await?;
@@ -56,6 +58,7 @@ pub(super) async fn start_agent(
         generic_resources: configuration.generic_node_resources.clone().unwrap_or_default().0,
         open_files: Some(open_files),
         ingress: Some(ingress),
+        volume_folder: volumes(LOCAL_VOLUMES)?,
         ..executor::Config::new(tasks)
     };
     let containers = docker::Config {
@@ -85,6 +88,7 @@ pub(super) async fn start_agent(
             state: folder,
             fatal_errors: last_words,
         };
+        let cluster = ClusterVolumes::new(csi_folder, &plugins, node_id.to_string());
         let config = BrokerConfig {
             own: node_id,
             local: Some(local),
@@ -95,14 +99,9 @@ pub(super) async fn start_agent(
             environment: environment.clone(),
             listener: Rc::new(listener),
         };
-        let executor = NodeExecutor::new(
-            kind,
-            ProcessExecutor::new(processes),
-            DockerExecutor::new(containers),
-        );
         let ports = agent::Ports {
             managers: Rc::new(WeightedBroker::new(config)),
-            executor: Rc::new(executor),
+            executor: Rc::new(node_executor(kind, processes, containers, cluster)),
             database: Rc::new(database),
             tls_info,
         };
@@ -132,6 +131,18 @@ pub(super) fn check_ingress_addr(configuration: &Configuration) -> Result<()> {
     let Some(ip) = configuration.ingress_addr else { return Ok(()) };
     let bound = TcpListener::bind((ip, 0)).map(drop);
     bound.with_context(|| format!("--ingress-addr {ip} is not an address of this machine"))
+}
+
+fn node_executor(
+    kind: executor::ExecutorKind,
+    processes: executor::Config,
+    containers: docker::Config,
+    cluster: ClusterVolumes,
+) -> NodeExecutor {
+    let (processes, containers) =
+        (ProcessExecutor::new(processes), DockerExecutor::new(containers));
+    let volumes = NodeVolumes::new(kind, cluster, &processes, &containers);
+    NodeExecutor::new(kind, processes, containers).with_volumes(volumes)
 }
 
 /// Returns the folder for the secrets and configs of this node's containers, on a file system that

@@ -9,7 +9,6 @@ use std::{
 use actors::{
     access::logic::ApiListener,
     ca::logic::Subject,
-    dispatcher::DispatcherHandle,
     leadership::{FatalError, Leadership, OnFatal},
     log,
     log::Disk as _,
@@ -36,6 +35,7 @@ use super::{
 };
 use crate::{
     cipher::LogCipher,
+    csi,
     disk::FileDisk,
     identity::{Credentials, Identity, RootSigner, bootstrap::IdentityBootstrap},
     join,
@@ -152,8 +152,7 @@ impl ManagerRuntime {
         let group = directory.group().clone();
         let wiring = RaftWiring { writer, transport, group, on_removed };
         let node_id = identity.node_id().to_string();
-        let ((store, raft), core, loops) =
-            start_core(given, config, wiring, identity, parts.dispatcher_handle.clone()).await?;
+        let ((store, raft), core, loops) = start_core(parts, config, wiring, identity).await?;
         let mut background = JoinSet::new();
         background.spawn(transport_worker.run(raft.recipient()));
         let announcer = AddressAnnouncer {
@@ -365,19 +364,20 @@ struct RaftWiring {
 /// Starts raft and the store on one thread, and the control loops on another. Each needs a handle
 /// to the other before it starts.
 async fn start_core(
-    given: &DaemonContext,
+    node: &NodeContext,
     config: raft::Config,
     wiring: RaftWiring,
     identity: Identity,
-    dispatcher_handle: DispatcherHandle,
 ) -> Result<((Store, Address<RaftNode>), ActorThread, ActorThread)> {
+    let given = &node.given;
     let bound = roles::RaftClient::default();
     let parts = LeaderDependencies {
         node_id: identity.node_id().clone(),
         environment: given.environment.clone(),
-        dispatcher_handle,
+        dispatcher_handle: node.dispatcher_handle.clone(),
         signer: Arc::new(RootSigner),
         raft: bound.clone(),
+        csi: csi::controllers(&node.configuration.csi_plugin),
     };
     let (give_store, store) = oneshot::channel::<Store>();
     let (give_leadership, leadership) = oneshot::channel::<Address<Leadership>>();

@@ -1,5 +1,6 @@
 //! Runs the tasks of this node: as processes of the machine, or as containers of a Docker engine.
 
+mod cluster_volumes;
 mod description;
 pub mod docker;
 mod payload_files;
@@ -7,15 +8,16 @@ mod payloads;
 pub mod process;
 #[cfg(test)]
 mod tests;
+mod volumes;
 
 use std::{collections::BTreeSet, rc::Rc};
 
 use actors::{
-    agent::port::{Controller, Executor, ExecutorError, Payloads},
+    agent::port::{Controller, Executor, ExecutorError, NodeStorage, Payloads},
     ingress::logic::table::RouteTable,
 };
 use clap::ValueEnum;
-use futures_util::future::{LocalBoxFuture, join_all};
+use futures_util::future::{LocalBoxFuture, join, join_all};
 use protocol::{
     id::TaskId,
     image::is_host,
@@ -23,7 +25,9 @@ use protocol::{
 };
 use tokio::sync::watch;
 
+pub use cluster_volumes::ClusterVolumes;
 pub use process::{Config, ProcessExecutor, raise_open_files};
+pub use volumes::NodeVolumes;
 
 /// How a node runs its tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -41,23 +45,49 @@ pub struct NodeExecutor {
     kind: ExecutorKind,
     processes: Box<dyn Executor>,
     containers: Box<dyn Executor>,
+    volumes: Option<Rc<NodeVolumes>>,
 }
 
 impl NodeExecutor {
     /// Creates an executor from the one for processes and the one for containers.
     pub fn new(kind: ExecutorKind, processes: impl Executor, containers: impl Executor) -> Self {
-        Self { kind, processes: Box::new(processes), containers: Box::new(containers) }
+        Self {
+            kind,
+            processes: Box::new(processes),
+            containers: Box::new(containers),
+            volumes: None,
+        }
     }
-}
 
-impl Executor for NodeExecutor {
-    fn describe(&self) -> LocalBoxFuture<'static, Result<wire::NodeDescription, ExecutorError>> {
+    /// Adds the volumes of the node.
+    pub fn with_volumes(self, volumes: NodeVolumes) -> Self {
+        Self { volumes: Some(Rc::new(volumes)), ..self }
+    }
+
+    fn describe_machine(
+        &self,
+    ) -> LocalBoxFuture<'static, Result<wire::NodeDescription, ExecutorError>> {
         let (kind, machine) = (self.kind, self.processes.describe());
         if kind == ExecutorKind::Process {
             return machine;
         }
         let engine = self.containers.describe();
         Box::pin(async move { Ok(description::combined(machine.await?, engine.await?, kind)) })
+    }
+}
+
+impl Executor for NodeExecutor {
+    fn describe(&self) -> LocalBoxFuture<'static, Result<wire::NodeDescription, ExecutorError>> {
+        let machine = self.describe_machine();
+        let Some(volumes) = self.volumes.clone() else { return machine };
+        Box::pin(async move {
+            let (machine, csi_info) = join(machine, volumes.cluster.describe()).await;
+            Ok(wire::NodeDescription { csi_info, ..machine? })
+        })
+    }
+
+    fn storage(&self) -> Option<Rc<dyn NodeStorage>> {
+        Some(self.volumes.clone()?)
     }
 
     fn routes(&self) -> Option<watch::Sender<RouteTable>> {
@@ -74,7 +104,10 @@ impl Executor for NodeExecutor {
             (ExecutorKind::Auto, true) | (ExecutorKind::Docker, _) => &self.containers,
             (ExecutorKind::Auto, false) | (ExecutorKind::Process, _) => &self.processes,
         };
-        executor.controller(task, payloads)
+        match &self.volumes {
+            Some(volumes) => executor.controller(&volumes.cluster.with_paths(task), payloads),
+            None => executor.controller(task, payloads),
+        }
     }
 
     /// Also removes the known tasks that an earlier daemon has started with another `ExecutorKind`

@@ -4,11 +4,9 @@ mod configs;
 mod delegated;
 mod networks;
 mod secrets;
+mod volumes;
 
-use std::{
-    future::{Ready, ready},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use actors::{
     control::{
@@ -37,7 +35,7 @@ use self::delegated::delegated_calls;
 use super::{
     RaftReader,
     listing::all,
-    status::{control_error, not_leader, transaction_error, unimplemented},
+    status::{control_error, not_leader, transaction_error},
 };
 
 /// Serves the control API. Reads use a linearizable view, and each write is one transaction.
@@ -93,11 +91,6 @@ fn answer<'a, T: 'a, W, R>(
 
 fn checked<T>(verdict: Result<T, Error>) -> Result<T, Status> {
     verdict.map_err(|error| control_error(&error))
-}
-
-/// Answers the calls about volumes, which only other versions support.
-fn no_volumes<Q, R>(_: &Control, _: Q) -> Ready<ControlResult<R>> {
-    ready(Err(unimplemented("volumes")))
 }
 
 #[tonic::async_trait]
@@ -415,10 +408,10 @@ impl control_server::Control for Control {
         update_config(UpdateConfigRequest) -> UpdateConfigResponse = configs::update;
         remove_config(RemoveConfigRequest) -> RemoveConfigResponse = configs::remove;
 
-        create_volume(CreateVolumeRequest) -> CreateVolumeResponse = no_volumes;
-        get_volume(GetVolumeRequest) -> GetVolumeResponse = no_volumes;
-        list_volumes(ListVolumesRequest) -> ListVolumesResponse = no_volumes;
-        update_volume(UpdateVolumeRequest) -> UpdateVolumeResponse = no_volumes;
-        remove_volume(RemoveVolumeRequest) -> RemoveVolumeResponse = no_volumes;
+        create_volume(CreateVolumeRequest) -> CreateVolumeResponse = volumes::create;
+        get_volume(GetVolumeRequest) -> GetVolumeResponse = volumes::get;
+        list_volumes(ListVolumesRequest) -> ListVolumesResponse = volumes::list;
+        update_volume(UpdateVolumeRequest) -> UpdateVolumeResponse = volumes::update;
+        remove_volume(RemoveVolumeRequest) -> RemoveVolumeResponse = volumes::remove;
     }
 }

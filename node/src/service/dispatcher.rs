@@ -6,7 +6,8 @@ mod task_list;
 use actix::Message;
 use actors::{
     dispatcher::{
-        self, CheckSession, DispatcherHandle, Error, OpenAssignments, OpenSession, UpdateTaskStatus,
+        self, CheckSession, DispatcherHandle, Error, OpenAssignments, OpenSession,
+        UpdateTaskStatus, UpdateVolumeStatus,
     },
     supervision::{Address, Closed},
 };
@@ -31,7 +32,6 @@ use self::task_list::TaskList;
 use super::{
     ShutdownSignal,
     access::{LocalAddress, calling_address, calling_node},
-    status::unimplemented,
 };
 use crate::{managers::session_peers::SessionPeers, remote::MemberAddresses};
 
@@ -178,15 +178,14 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         Ok(Response::new(UpdateTaskStatusResponse {}))
     }
 
-    /// This version assigns no volumes, so nodes have no status to report.
     async fn update_volume_status(
         &self,
         request: Request<UpdateVolumeStatusRequest>,
     ) -> Result<Response<UpdateVolumeStatusResponse>, Status> {
         let node = calling_node(&request)?;
-        let session = request.into_inner().session_id.into();
-        ask(&self.dispatcher()?, CheckSession { node, session }).await?;
-        Err(unimplemented("volumes"))
+        ask(&self.dispatcher()?, UpdateVolumeStatus { node, request: request.into_inner() })
+            .await?;
+        Ok(Response::new(UpdateVolumeStatusResponse {}))
     }
 
     async fn assignments(

@@ -26,7 +26,7 @@ pub(super) const EXEC_BYTES_MAX: usize = 256 << 10;
 /// Passes calls to this manager's exec broker, which runs only while the manager leads.
 #[derive(Clone)]
 pub struct ExecService {
-    handle: ExecBrokerHandle,
+    pub(super) handle: ExecBrokerHandle,
     end: ShutdownSignal,
 }
 
@@ -47,7 +47,7 @@ impl ExecService {
 }
 
 /// Returns the status of a refused or interrupted call.
-fn status(error: Error) -> Status {
+pub(super) fn status(error: Error) -> Status {
     let text = error.to_string();
     match error {
         Error::NoCommand | Error::NulCharacter | Error::CommandTooLarge(_) => {

@@ -15,6 +15,7 @@ mod extensions;
 mod health;
 mod ingress;
 mod listing;
+mod local_volumes;
 mod log_broker;
 mod membership;
 mod partition;
@@ -40,7 +41,7 @@ use protocol::{
         advisor_server::AdvisorServer, diagnostics_server::DiagnosticsServer,
         doubt_server::DoubtServer, exec_broker_server::ExecBrokerServer, exec_server::ExecServer,
         extensions_server::ExtensionsServer, ingress_server::IngressServer,
-        updates_server::UpdatesServer,
+        local_volumes_server::LocalVolumesServer, updates_server::UpdatesServer,
     },
     wire::{
         ca_server::CaServer, control_server::ControlServer, dispatcher_server::DispatcherServer,
@@ -57,7 +58,10 @@ use tonic::{
     transport::{Error, Server},
 };
 
-use self::{abortable::abortable, attachments::ATTACHMENT_BYTES_MAX, exec::EXEC_BYTES_MAX};
+use self::{
+    abortable::abortable, attachments::ATTACHMENT_BYTES_MAX, exec::EXEC_BYTES_MAX,
+    local_volumes::LocalVolumeService,
+};
 pub use self::{
     access::{Access, CallerAddress},
     advisor::Advisor,
@@ -173,6 +177,10 @@ impl Services {
         let control = ControlServer::new(self.control.clone());
         let updates = UpdatesServer::new(self.control.clone());
         let advisor = AdvisorServer::new(self.advisor.clone());
+        let volumes = LocalVolumesServer::new(LocalVolumeService {
+            control: self.control.clone(),
+            broker: self.exec.handle.clone(),
+        });
         Routes::new(limited!(control).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(updates))
             .add_service(limited!(ExtensionsServer::new(self.control.clone())))
@@ -200,6 +208,7 @@ impl Services {
             .add_service(
                 ExecBrokerServer::new(self.exec.clone()).max_decoding_message_size(EXEC_BYTES_MAX),
             )
+            .add_service(limited!(volumes).max_encoding_message_size(ANSWER_BYTES_MAX))
             // Assignments have no limit: a node opens the stream again until it has received them.
             .add_service(limited!(DispatcherServer::new(self.dispatcher.clone())))
     }

@@ -207,8 +207,3 @@ pub(super) fn forwarder_rejected(reason: &str) -> Status {
 pub(super) fn list_too_large(count: usize, kind: &str, by: &str) -> Status {
     Status::resource_exhausted(format!("response too large: {count} {kind}, filter by {by}"))
 }
-
-/// The status of a call that only other versions support.
-pub(super) fn unimplemented(what: &str) -> Status {
-    Status::unimplemented(format!("{what} are not supported by this version of swarmd"))
-}

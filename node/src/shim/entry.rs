@@ -30,6 +30,7 @@ use super::{
     CHECK_VARIABLE,
     directory::TaskDirectory,
     exec::TERM,
+    mounts,
     record::{ProcessSpec, StartError},
     report,
     ulimit::Ulimit,
@@ -152,6 +153,8 @@ fn prepare(
             .and_then(|nothing| Ok(dup2_stdin(nothing)?))
             .map_err(|error| cannot_run(&error))?;
     }
+    // Health checks and the commands of exec mount the same directories as the task.
+    mounts::enter(&instructions.mounts, rights.ids()).map_err(|error| cannot_run(&error))?;
     // Set after everything that needs a file or much memory, because the limits may allow none. Set before
     // the change of user, because the task may not have the right to raise a limit.
     for limit in &instructions.ulimits {

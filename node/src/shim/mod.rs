@@ -15,6 +15,7 @@ mod exec;
 mod health;
 mod health_check;
 mod limited_log;
+mod mounts;
 mod output;
 mod process;
 mod pump;
@@ -48,6 +49,7 @@ pub use cgroup::{Cgroup, CgroupSetting};
 pub use directory::{Error, OutputSize, TaskDirectory};
 pub use exec::{main_process, spawn_exec};
 pub use health::HealthCheck;
+pub use mounts::VolumeMount;
 pub use output::{DamagedLine, OutputLine, Stream};
 pub use process::{ProcessIdentity, Stat, boot_id, carries, open, processes};
 pub use record::{

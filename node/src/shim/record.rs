@@ -72,6 +72,9 @@ pub struct ProcessSpec {
     /// The task's own port for each of its forwarded ports.
     #[prost(btree_map = "uint32, uint32", tag = "20")]
     pub own_ports: BTreeMap<u32, u32>,
+    /// The volumes, in the order in which they are mounted.
+    #[prost(message, repeated, tag = "30")]
+    pub mounts: Vec<super::VolumeMount>,
 }
 
 /// The process that may start the task. A directory has at most one claim, which is never replaced.
@@ -236,6 +239,7 @@ mod tests {
                     health_check,
                     payload_folder,
                     payload_links,
+                    mounts: Vec::new(),
                 }
             },
         )

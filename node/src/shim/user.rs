@@ -124,6 +124,11 @@ impl ProcessUser {
         chown(folder, Some(self.user), None).map_err(|source| self.refused(source))
     }
 
+    /// The user and its first group.
+    pub(super) fn ids(&self) -> (Uid, Gid) {
+        (self.user, self.group)
+    }
+
     /// Switches this process to the user and its groups, unless it has them already.
     pub(super) fn take(&self) -> Result<(), Error> {
         let refused = |source| self.refused(source);

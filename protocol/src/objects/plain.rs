@@ -75,3 +75,30 @@ impl wire::Network {
         spec.ingress || spec.annotations.as_ref().is_some_and(is_marked)
     }
 }
+
+impl Volume {
+    /// The name of its CSI plugin.
+    pub fn driver(&self) -> &str {
+        let driver = self.body.spec.as_ref().and_then(|spec| spec.driver.as_ref());
+        driver.map_or("", |driver| &driver.name)
+    }
+
+    /// What its plugin has returned when it created the volume; `None` before that.
+    pub fn info(&self) -> Option<&wire::VolumeInfo> {
+        self.body.volume_info.as_ref().filter(|info| !info.volume_id.is_empty())
+    }
+
+    /// Its publish status for a node.
+    pub fn status_on(&self, node: &str) -> Option<&wire::VolumePublishStatus> {
+        self.body.publish_status.iter().find(|status| status.node_id == node)
+    }
+}
+
+impl wire::Mount {
+    /// Whether it mounts a local volume with a name or a cluster volume, as processes can.
+    pub fn is_named_volume(&self) -> bool {
+        let kind = self.r#type();
+        kind == wire::mount::Type::Cluster
+            || kind == wire::mount::Type::Volume && !self.source.is_empty()
+    }
+}

@@ -31,6 +31,7 @@ use super::{
     logs::follow_subscriptions,
     port::{Manager, ManagerError, ManagerStream, SessionUpdate},
     routes::follow_routes,
+    volumes::VolumePublisher,
 };
 use crate::{supervised, supervision::Incarnation};
 
@@ -75,6 +76,8 @@ struct ActiveSession {
     executing: Option<AbortOnDrop>,
     /// Reads the routes of published ports.
     routing: Option<AbortOnDrop>,
+    /// Publishes and unpublishes cluster volumes.
+    publishing: Option<AbortOnDrop>,
 }
 
 impl Session {
@@ -217,7 +220,8 @@ impl Session {
             }
             Command::FollowExecs => {
                 let tasks = self.shared.controllers.clone();
-                let followed = follow_execs(self.active().manager.clone(), tasks);
+                let storage = self.shared.ports.executor.storage();
+                let followed = follow_execs(self.active().manager.clone(), tasks, storage);
                 let work = AbortOnDrop::spawn(ctx, followed, |_: &mut Self, (), _| {});
                 self.active().executing = Some(work);
             }
@@ -303,6 +307,7 @@ impl Session {
                         subscribing: None,
                         executing: None,
                         routing: None,
+                        publishing: None,
                     });
                     session.receive(messages, ctx);
                     let id = session.handle_message(first);
@@ -355,6 +360,12 @@ impl Session {
     fn register(&mut self, id: String, ctx: &mut Context<Self>) {
         let session_number = self.session_number;
         let manager = self.active().manager.clone();
+        if let Some(storage) = self.shared.ports.executor.storage() {
+            let (shared, manager, session_id) = (self.shared.clone(), manager.clone(), id.clone());
+            let published = VolumePublisher { shared, storage, manager, session_id }.run();
+            let work = AbortOnDrop::spawn(ctx, published, |_: &mut Self, (), _| {});
+            self.active().publishing = Some(work);
+        }
         let peers = self.shared.peers();
         let connected = peers.reporter.send(SessionOpened { manager, id, session_number });
         let registered = peers.agent.send(Registered);

@@ -17,6 +17,7 @@ use super::{
     abort_on_drop::AbortOnDrop,
     logs::TaskControllers,
     port::{Controller, Executor, ExecutorError, Payloads},
+    volumes::AssignedVolumes,
 };
 use crate::{
     environment::Clock,
@@ -42,6 +43,7 @@ pub(super) struct TaskRunner {
     agent: Address<Agent>,
     executor: Rc<dyn Executor>,
     payloads: Payloads,
+    volumes: AssignedVolumes,
     controllers: TaskControllers,
     clock: Arc<dyn Clock>,
     lifecycle: Option<TaskLifecycle>,
@@ -63,6 +65,7 @@ impl TaskRunner {
         agent: Address<Agent>,
         executor: Rc<dyn Executor>,
         payloads: Payloads,
+        volumes: AssignedVolumes,
         controllers: TaskControllers,
         clock: Arc<dyn Clock>,
     ) -> Self {
@@ -71,6 +74,7 @@ impl TaskRunner {
             agent,
             executor,
             payloads,
+            volumes,
             controllers,
             clock,
             lifecycle: None,
@@ -194,12 +198,12 @@ impl TaskRunner {
             });
             return Box::pin(async { resolved });
         }
-        let controller = self.controller.as_ref().expect("a task is resolved before anything else");
+        let controller = self.controller.clone().expect("a task is resolved before anything else");
         match operation {
             Operation::Resolve | Operation::Advance(_) => Box::pin(async { Ok(()) }),
             Operation::Update => controller.update(task),
-            Operation::Prepare => controller.prepare(),
-            Operation::Start => controller.start(),
+            Operation::Prepare => self.volumes.when_published(task, move || controller.prepare()),
+            Operation::Start => self.volumes.when_published(task, move || controller.start()),
             Operation::Wait => controller.wait(),
             Operation::Shutdown | Operation::End => controller.shutdown(),
             Operation::Remove => controller.remove(),

@@ -4,11 +4,11 @@ use std::{borrow::Cow, sync::Arc};
 
 use protocol::{
     id::{NodeId, ServiceId},
-    objects::{Cluster, Config, Network, Node, Resource, Secret, Service, Task, TaskState},
+    objects::{Cluster, Config, Network, Node, Resource, Secret, Service, Task, TaskState, Volume},
     wire::{
         Annotations, ListClustersRequest, ListConfigsRequest, ListNetworksRequest,
         ListNodesRequest, ListResourcesRequest, ListSecretsRequest, ListServicesRequest,
-        ListTasksRequest, TaskSpec, list_tasks_request, task_spec::Runtime,
+        ListTasksRequest, ListVolumesRequest, TaskSpec, list_tasks_request, task_spec::Runtime,
     },
 };
 
@@ -84,6 +84,22 @@ pub fn networks<'a>(view: &'a View, request: &ListNetworksRequest) -> Vec<&'a Ar
         labels: labels(network.body.spec.as_ref().and_then(|spec| spec.annotations.as_ref())),
     };
     select(view.networks(), subject, &filters, |_| true)
+}
+
+/// Returns the cluster volumes that match a request.
+pub fn volumes<'a>(view: &'a View, request: &ListVolumesRequest) -> Vec<&'a Arc<Volume>> {
+    let wanted = request.filters.clone().unwrap_or_default();
+    let filters = common_filters!(wanted);
+    let subject = |volume: &'a Arc<Volume>| FilterTarget {
+        id: volume.id.as_str(),
+        name: volume.name().into(),
+        labels: labels(volume.body.spec.as_ref().and_then(|spec| spec.annotations.as_ref())),
+    };
+    select(view.volumes(), subject, &filters, |volume| {
+        let group = volume.body.spec.as_ref().map_or("", |spec| &spec.group);
+        any(&wanted.groups, |wanted| wanted == group)
+            && any(&wanted.drivers, |wanted| wanted == volume.driver())
+    })
 }
 
 /// Returns the secrets that match a request, without those that the cluster has made itself. One

@@ -10,7 +10,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-pub use kinds::{clusters, configs, networks, nodes, resources, secrets, services, tasks};
+pub use kinds::{clusters, configs, networks, nodes, resources, secrets, services, tasks, volumes};
 
 type Labels = BTreeMap<String, String>;
 

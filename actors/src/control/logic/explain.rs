@@ -3,12 +3,13 @@
 mod nodes;
 mod restarts;
 mod update;
+mod volumes;
 
 use std::sync::Arc;
 
 use protocol::{
     constraint::Constraint,
-    id::ServiceId,
+    id::{NodeId, ServiceId},
     objects::{Task, TaskState},
     swarm::{self, ExplainRequest, ExplainResponse, FailedFilter, NearestMiss, TaskExplanation},
     wire::{node_spec::Availability, node_status::State, port_config::Protocol},
@@ -56,7 +57,11 @@ fn of_service(view: &View, id: &str) -> Result<ExplainResponse, Error> {
         tasks: tasks.collect(),
         left_out: left_out(missing.len()),
         excluded_nodes_left_out: left_out(excluded.len()),
-        excluded_nodes: excluded.into_iter().take(EXPLAINED_MAX).map(nearest).collect(),
+        excluded_nodes: excluded
+            .into_iter()
+            .take(EXPLAINED_MAX)
+            .map(|node| nearest(view, node))
+            .collect(),
         update: update::clauses(view, service),
     })
 }
@@ -78,7 +83,7 @@ fn explained(view: &View, task: &Arc<Task>) -> TaskExplanation {
         state: status.state.number(),
         desired_state: task.desired_state.number(),
         node_id: task.node_id.as_str().to_owned(),
-        reason: reason.to_string(),
+        reason: volumes::awaited(view, task).unwrap_or_else(|| reason.to_string()),
         since: status.timestamp,
         ..TaskExplanation::default()
     };
@@ -91,15 +96,15 @@ fn explained(view: &View, task: &Arc<Task>) -> TaskExplanation {
         };
         explanation.failed = placement.failed.iter().map(counted).collect();
         explanation.suitable_nodes = placement.suitable as u64;
-        explanation.nearest = placement.closest.map(nearest);
+        explanation.nearest = placement.closest.map(|node| nearest(view, node));
     }
     explanation
 }
 
-fn nearest(ClosestNode { node, lacks }: ClosestNode) -> NearestMiss {
+fn nearest(view: &View, ClosestNode { node, lacks }: ClosestNode) -> NearestMiss {
     NearestMiss {
         node_id: node.as_str().to_owned(),
-        lacks: lacks.iter().map(to_response).collect(),
+        lacks: lacks.iter().map(|lack| to_response(view, &node, lack)).collect(),
     }
 }
 
@@ -118,7 +123,7 @@ fn name(filter: Filter) -> &'static str {
 }
 
 /// Describes a missing requirement and its remedy, in one clause each.
-fn to_response(lack: &MissingRequirement) -> swarm::Lack {
+fn to_response(view: &View, node: &NodeId, lack: &MissingRequirement) -> swarm::Lack {
     let (text, remedy) = match lack {
         MissingRequirement::Ready { state, availability } => not_ready(*state, *availability),
         MissingRequirement::NanoCpus { wanted, free } => {
@@ -169,10 +174,7 @@ fn to_response(lack: &MissingRequirement) -> swarm::Lack {
             format!("it has {active} tasks of the service, of at most {most}"),
             "allow more replicas per node, or add a node".to_owned(),
         ),
-        MissingRequirement::Volume { source } => (
-            format!("no volume for {source} can be had there"),
-            "make such a volume, or make it available there".to_owned(),
-        ),
+        MissingRequirement::Volume { source } => volumes::lack(view, node, source),
     };
     swarm::Lack { filter: name(lack.filter()).to_owned(), text, remedy }
 }

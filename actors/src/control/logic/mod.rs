@@ -17,6 +17,7 @@ pub mod service_defaults;
 pub mod service_status;
 pub mod task;
 pub mod updates;
+pub mod volume;
 
 use protocol::objects::Object;
 

@@ -11,6 +11,7 @@ use protocol::{
 use super::{
     create_named,
     payload::{check_unused, update_labels},
+    volume::check_secret_unused,
 };
 use crate::{
     control::{Error, validate::ValidSecret},
@@ -72,5 +73,6 @@ pub fn remove(transaction: &mut Transaction, id: &str) -> Result<(), Error> {
     check_unused(transaction, "secret", secret.name(), |container| {
         container.secrets.iter().any(|reference| reference.secret_id == id)
     })?;
+    check_secret_unused(transaction, id, secret.name())?;
     Ok(transaction.remove(Kind::Secret, known.as_id())?)
 }

@@ -21,6 +21,7 @@ mod size;
 mod spec;
 mod status;
 mod updates;
+mod volume;
 
 use prost_types::Timestamp;
 use protocol::wire::{

@@ -12,12 +12,15 @@ mod payload;
 mod service;
 mod task;
 mod template;
+mod volume;
 
 pub use cluster::{SERVICE_HISTORY_MAX, TASK_DEFAULTS_BYTES_MAX, ValidCluster};
 pub use network::ValidNetwork;
 pub use payload::{ValidConfig, ValidSecret};
 use protocol::wire::Version;
 pub use service::ValidService;
+pub use volume::ValidVolume;
+pub(super) use volume::check_volume_size;
 
 use super::Error;
 

@@ -1,5 +1,5 @@
-//! The assignment stream of one node: all of its tasks at first, with the secrets and configs that
-//! they need, then changes. The rules are in `docs/compatibility/dispatcher.md`.
+//! The assignment stream of one node: all of its tasks at first, with the secrets, configs and
+//! volumes that they need, then changes. The rules are in `docs/compatibility/dispatcher.md`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,14 +8,17 @@ use std::{
 };
 
 use protocol::{
-    id::{NodeId, TaskId},
+    id::{NodeId, TaskId, VolumeId},
     objects::{Task, TaskState},
     wire::{
         self, assignment::Item, assignment_change::AssignmentAction, assignments_message::Type,
     },
 };
 
-use super::payload_users::{PayloadUsers, item};
+use super::{
+    payload_users::{PayloadUsers, item},
+    volume_set::VolumeSet,
+};
 use crate::store::View;
 
 /// Changes within this time after a message wait until it has passed, and are sent together. Later ones are
@@ -38,6 +41,7 @@ pub(crate) struct AssignmentSet {
     payload_users: PayloadUsers,
     /// The tasks that may have changed since the last message.
     changed: BTreeSet<TaskId>,
+    volumes: VolumeSet,
     began: Instant,
     /// When the last message was sent, or was skipped because it would have been empty.
     last_sent: Instant,
@@ -53,6 +57,7 @@ impl AssignmentSet {
             sent_tasks: BTreeMap::new(),
             payload_users: PayloadUsers::default(),
             changed: BTreeSet::new(),
+            volumes: VolumeSet::default(),
             began: now,
             last_sent: now,
             sent: 0,
@@ -64,10 +69,16 @@ impl AssignmentSet {
         self.changed.insert(task);
     }
 
-    /// Records that every task of the node may have changed.
+    /// Records that a volume of the node may have changed.
+    pub(crate) fn touch_volume(&mut self, volume: VolumeId) {
+        self.volumes.touch(volume);
+    }
+
+    /// Records that every task and volume of the node may have changed.
     pub(crate) fn touch_all(&mut self, view: &View) {
         self.changed.extend(self.sent_tasks.keys().cloned());
         self.changed.extend(view.tasks_on_node(&self.node).map(|task| task.id.clone()));
+        self.volumes.touch_all(view, &self.node);
     }
 
     /// Returns when the next message is due, or `None` while nothing has changed.
@@ -76,7 +87,8 @@ impl AssignmentSet {
         if at_once {
             return Some(self.began);
         }
-        (!self.changed.is_empty()).then(|| self.last_sent + BATCHING_DELAY)
+        let has_changes = !self.changed.is_empty() || self.volumes.has_changes();
+        has_changes.then(|| self.last_sent + BATCHING_DELAY)
     }
 
     /// Returns the next message, or `None` if no change concerns the node.
@@ -130,10 +142,13 @@ impl AssignmentSet {
                 (None, None) => {}
             }
         }
+        let users = &mut self.payload_users;
+        let volumes = self.volumes.take_changes(view, &self.node, users, &mut payloads).into_iter();
+        let volumes = volumes.map(|(action, volume)| change(action, Item::Volume(volume)));
         let payloads = payloads.into_iter().filter_map(|(payload, action)| {
             item(view, &payload, action).map(|item| change(action, item))
         });
-        payloads.chain(tasks).collect()
+        payloads.chain(volumes).chain(tasks).collect()
     }
 }
 

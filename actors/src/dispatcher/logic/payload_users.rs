@@ -20,7 +20,7 @@ pub(super) enum PayloadId {
     Config(ConfigId),
 }
 
-/// The number of tasks that need each secret and config.
+/// The number of tasks and volumes that need each secret and config.
 #[derive(Debug, Default)]
 pub(super) struct PayloadUsers(BTreeMap<PayloadId, usize>);
 
@@ -35,10 +35,21 @@ impl PayloadUsers {
         changes: &mut BTreeMap<PayloadId, AssignmentAction>,
         view: &View,
     ) -> usize {
-        let mut bytes = 0;
         let before = before.map(needed).unwrap_or_default();
         let after = after.map(needed).unwrap_or_default();
-        for payload in after.difference(&before) {
+        self.replace_needed(&before, &after, changes, view)
+    }
+
+    /// Like `replace`, for any user with the secrets and configs that it needs before and after.
+    pub(super) fn replace_needed(
+        &mut self,
+        before: &BTreeSet<PayloadId>,
+        after: &BTreeSet<PayloadId>,
+        changes: &mut BTreeMap<PayloadId, AssignmentAction>,
+        view: &View,
+    ) -> usize {
+        let mut bytes = 0;
+        for payload in after.difference(before) {
             let users = self.0.entry(payload.clone()).or_default();
             *users += 1;
             if *users == 1 {
@@ -47,7 +58,7 @@ impl PayloadUsers {
                 changes.insert(payload.clone(), action);
             }
         }
-        for payload in before.difference(&after) {
+        for payload in before.difference(after) {
             match self.0.get_mut(payload) {
                 Some(1) | None => {
                     self.0.remove(payload);

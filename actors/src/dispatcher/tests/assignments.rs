@@ -34,7 +34,7 @@ pub(super) fn text(message: Option<wire::AssignmentsMessage>) -> String {
             Item::Task(task) => task.id,
             Item::Secret(secret) => format!("secret:{}", secret.id),
             Item::Config(config) => format!("config:{}", config.id),
-            Item::Volume(_) => panic!("no volumes are assigned"),
+            Item::Volume(volume) => format!("volume:{}", volume.id),
         };
         text += &format!(" {sign}{id}");
     }

@@ -134,10 +134,9 @@ pub(crate) fn write(
 fn is_still_valid(head: &View, outcome: &SchedulingOutcome) -> bool {
     match outcome {
         SchedulingOutcome::Assigned { node, volumes, .. } => {
-            let spec =
-                |id: &str| head.volume(&id.into()).and_then(|found| found.body.spec.as_ref());
+            let is_usable = |id: &str| head.volume(&id.into()).is_some_and(|one| is_active(one));
             head.node(node).is_some_and(|node| is_ready(node))
-                && volumes.iter().all(|one| spec(&one.id).is_some_and(is_active))
+                && volumes.iter().all(|one| is_usable(&one.id))
         }
         SchedulingOutcome::Pending { .. } | SchedulingOutcome::Shutdown => true,
     }

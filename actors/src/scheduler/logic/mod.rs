@@ -18,4 +18,4 @@ mod spread;
 pub(super) mod state;
 pub(super) mod strategy;
 mod substitution;
-mod volumes;
+pub(super) mod volumes;

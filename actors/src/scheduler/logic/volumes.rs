@@ -18,6 +18,7 @@ use protocol::{
 
 use super::{
     equivalence_class::{ClusterMount, EquivalenceClass},
+    filter::is_engine,
     node_set::counts,
 };
 use crate::store::View;
@@ -54,9 +55,7 @@ impl Volumes {
     /// Adds or replaces a volume. Volumes that no storage plugin has created yet are ignored.
     pub(crate) fn put(&mut self, volume: Arc<Volume>) {
         self.remove(&volume.id);
-        let is_made =
-            volume.body.volume_info.as_ref().is_some_and(|info| !info.volume_id.is_empty());
-        if is_made {
+        if volume.info().is_some() {
             for source in sources(&volume) {
                 self.by_source.entry(source).or_default().insert(volume.id.clone());
             }
@@ -154,7 +153,7 @@ impl Volumes {
             Sharing::OneWriter => mount.is_readonly || users().all(|user| user.is_readonly),
             Sharing::All => true,
         };
-        is_active(spec) && is_in_scope && is_shared && is_reachable(volume, spec, node)
+        is_active(volume) && is_in_scope && is_shared && is_reachable(volume, node)
     }
 
     /// The nodes where a volume is published although no task there uses it.
@@ -183,13 +182,24 @@ fn sources(volume: &Volume) -> Vec<String> {
 }
 
 /// Whether new tasks may use a volume.
-pub(crate) fn is_active(spec: &VolumeSpec) -> bool {
-    spec.availability() == VolumeAvailability::Active
+pub(crate) fn is_active(volume: &Volume) -> bool {
+    let availability = volume.body.spec.as_ref().map(VolumeSpec::availability);
+    availability == Some(VolumeAvailability::Active) && !volume.body.pending_delete
 }
 
-/// Whether a node can reach a volume. It can if one of the two reports no topology.
-fn is_reachable(volume: &Volume, spec: &VolumeSpec, node: &Node) -> bool {
-    let driver = spec.driver.as_ref().map_or("", |driver| &driver.name);
+/// Whether a node runs `swarmd` and does not report a CSI plugin. Other agents need not report theirs.
+pub(crate) fn lacks_csi_plugin(node: &Node, driver: &str) -> bool {
+    let Some(description) = &node.description else { return false };
+    let is_swarmd = description.engine.is_some() && !is_engine(node);
+    is_swarmd && description.csi_info.iter().all(|info| info.plugin_name != driver)
+}
+
+/// Whether a node can reach a volume. With the plugin, it can if one of the two reports no topology.
+fn is_reachable(volume: &Volume, node: &Node) -> bool {
+    let driver = volume.driver();
+    if lacks_csi_plugin(node, driver) {
+        return false;
+    }
     let accessible = volume.body.volume_info.as_ref();
     let accessible = accessible.map_or(&[][..], |info| &info.accessible_topology);
     let known = node.description.iter().flat_map(|description| &description.csi_info);

@@ -125,6 +125,36 @@ fn volume_matches() {
 }
 
 #[test]
+fn volume_needs_its_plugin_on_the_node_and_no_pending_deletion() {
+    let without_plugin = |is_engine: bool| {
+        node("a", |node| {
+            let description = node.description.as_mut().expect("a description");
+            description.csi_info.clear();
+            if is_engine {
+                description.engine = Some(wire::EngineDescription::default());
+            }
+        })
+    };
+    let container = asking("t", |spec| {
+        let Some(wire::task_spec::Runtime::Container(mut container)) =
+            mounting("t", &["v"]).spec.runtime.clone()
+        else {
+            unreachable!("it has a container")
+        };
+        container.image = "redis".to_owned();
+        spec.runtime = Some(wire::task_spec::Runtime::Container(container));
+    });
+    for (node, task, pending_delete, expected) in [
+        (without_plugin(false), mounting("t", &["v"]), false, NO_VOLUME),
+        (without_plugin(true), container, false, "t@a"),
+        (plain("a"), mounting("t", &["v"]), true, NO_VOLUME),
+    ] {
+        let volume = volume("v", |volume| volume.pending_delete = pending_delete);
+        assert_eq!(outcome([node.into(), volume.into(), task.into()]), [expected]);
+    }
+}
+
+#[test]
 fn topology() {
     let segments = |segments: &[(&str, &str)]| wire::Topology {
         segments: segments
@@ -149,7 +179,7 @@ fn topology() {
     };
     let cases = [
         ("the node says nothing", in_zone(None), vec![segments(&[("zone", "x")])], true),
-        ("nothing is known of the driver", plain("a"), vec![segments(&[("zone", "x")])], true),
+        ("the plugin reports no topology", plain("a"), vec![segments(&[("zone", "x")])], true),
         ("the volume says nothing", in_zone(Some("y")), vec![], true),
         ("every segment", in_zone(Some("x")), vec![segments(&[("zone", "x")])], true),
         ("another value", in_zone(Some("y")), vec![segments(&[("zone", "x")])], false),

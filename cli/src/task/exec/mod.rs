@@ -137,7 +137,7 @@ impl ExecSession<'_> {
                 }
                 Some(Output::ExitCode(code)) => return Ok(code),
                 Some(Output::Failure(reason)) => return Err(Error::Failed(reason)),
-                Some(Output::SessionId(_)) | None => continue,
+                Some(Output::SessionId(_) | Output::Volume(_)) | None => continue,
             };
             if !written.await.expect("writing does not panic")? {
                 return Ok(BROKEN_PIPE);

@@ -16,6 +16,7 @@ mod plan;
 mod records;
 #[cfg(test)]
 mod tests;
+mod volumes;
 
 use std::{
     cell::{Cell, RefCell},
@@ -49,6 +50,7 @@ use self::{
 };
 
 pub use engine::{EngineAddress, InvalidEngineAddress};
+pub(super) use volumes::EngineVolumes;
 
 /// How long the engine may take to describe the machine. The agent waits for five seconds.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -122,6 +124,11 @@ impl DockerExecutor {
             was_reachable: Cell::default(),
         };
         Self { node: Rc::new(node) }
+    }
+
+    /// Returns the named volumes of the engine.
+    pub(super) fn volumes(&self) -> EngineVolumes {
+        EngineVolumes(self.node.clone())
     }
 }
 

@@ -15,6 +15,7 @@ mod health_check;
 mod limits;
 mod listening;
 mod logs;
+mod mounts;
 mod open_files;
 mod orphans;
 mod output_history;
@@ -27,6 +28,7 @@ mod stop_signal;
 mod task_process;
 mod ulimits;
 mod unsupported_spec;
+mod volumes;
 
 use std::{cell::OnceCell, collections::BTreeSet, fs, io, path::PathBuf, rc::Rc};
 
@@ -53,6 +55,8 @@ use crate::{
 pub(super) use self::{
     environment::generic_resources,
     process_spec::{GRACE_PERIOD_MS, milliseconds},
+    unsupported_spec::is_name,
+    volumes::ProcessVolumes,
 };
 pub use open_files::raise as raise_open_files;
 
@@ -63,6 +67,8 @@ pub struct Config {
     pub folder: PathBuf,
     /// The folder for the secrets and configs of tasks. It must be on a tmpfs.
     pub payload_folder: PathBuf,
+    /// The folder that contains one directory per local volume. Its path is absolute.
+    pub volume_folder: PathBuf,
     /// The daemon's own executable, which also runs as shim.
     pub program: PathBuf,
     /// The hostname to report instead of the machine's own.
@@ -89,6 +95,7 @@ impl Config {
     /// Returns the default settings, with the folder for tasks.
     pub fn new(folder: PathBuf) -> Self {
         Self {
+            volume_folder: folder.with_added_extension("volumes"),
             folder,
             payload_folder: "/dev/shm/swarmd".into(),
             program: "/proc/self/exe".into(),
@@ -131,6 +138,12 @@ impl ProcessExecutor {
             outputs: OutputHistory::default(),
         };
         Self { shared: Rc::new(shared), hierarchies: OnceCell::new() }
+    }
+
+    /// Returns the local volumes of processes.
+    pub(super) fn volumes(&self) -> ProcessVolumes {
+        let Config { folder, volume_folder, .. } = &self.shared.config;
+        ProcessVolumes { folder: volume_folder.clone(), tasks: folder.clone() }
     }
 
     fn instructions(&self, task: &wire::Task) -> Result<ProcessSpec, ExecutorError> {
@@ -208,7 +221,7 @@ impl Executor for ProcessExecutor {
         task: &wire::Task,
         payloads: &Payloads,
     ) -> Result<Rc<dyn Controller>, ExecutorError> {
-        if !unsupported_spec::is_name(&task.id) {
+        if !is_name(&task.id) {
             return Err(refused(&UnsupportedSpec::TaskId(task.id.clone())));
         }
         let directory = TaskDirectory::new(self.shared.config.folder.join(&task.id));

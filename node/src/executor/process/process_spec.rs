@@ -13,6 +13,7 @@ use super::{
     environment::environment,
     health_check::health_check,
     limits::TaskLimits,
+    mounts::mounts,
     payloads::add_payloads,
     stop_signal,
     ulimits::ulimits,
@@ -55,6 +56,7 @@ pub(super) fn process_spec(
         control_groups: TaskLimits::of(task).control_groups(&task.id, hierarchies),
         ulimits: ulimits(&container.ulimits, config.open_files.as_ref())?,
         health_check: container.healthcheck.as_ref().map_or(Ok(None), health_check)?,
+        mounts: mounts(&container.mounts, &config.volume_folder)?,
         ..Default::default()
     };
     add_payloads(&mut process, task, &config.payload_folder)?;

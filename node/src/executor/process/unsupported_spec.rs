@@ -34,12 +34,21 @@ pub(super) enum UnsupportedSpec {
     Network(String),
     #[error("a secret or config cannot have the target {0:?}")]
     Target(String),
+    #[error(
+        "invalid volume name {0:?}: use letters, digits, \"_\", \".\" and \"-\", and begin with a \
+         letter or digit"
+    )]
+    VolumeName(String),
+    #[error("a volume cannot have the target {0:?}: use an absolute path below /, without \"..\"")]
+    MountTarget(String),
+    #[error("the scheduler has chosen no cluster volume for the mount at {0}")]
+    ClusterVolume(String),
     #[error(transparent)]
     Owner(#[from] InvalidOwner),
 }
 
 /// Whether a text can be the name of a file or directory. It comes from a manager and becomes part of a path.
-pub(super) fn is_name(text: &str) -> bool {
+pub(in crate::executor) fn is_name(text: &str) -> bool {
     let unusual = |character: char| character == '/' || character.is_control();
     !matches!(text, "" | "." | "..") && text.len() <= NAME_BYTES_MAX && !text.contains(unusual)
 }
@@ -100,7 +109,7 @@ fn unsupported(container: &wire::ContainerSpec) -> Option<&'static str> {
         isolation,
     } = container;
     let parts = [
-        (!mounts.is_empty(), "mounts"),
+        (!mounts.iter().all(wire::Mount::is_named_volume), "mounts other than named volumes"),
         (*tty, "a terminal"),
         (*read_only, "a read-only file system"),
         (is_set(privileges.as_ref()), "privileges of its own"),
@@ -172,7 +181,10 @@ mod tests {
         let nameservers = vec!["10.0.0.1".into()];
         let resolver = Some(wire::container_spec::DnsConfig { nameservers, ..Default::default() });
         let cases = [
-            (wire::ContainerSpec { mounts: vec![Default::default()], ..plain() }, "mounts"),
+            (
+                wire::ContainerSpec { mounts: vec![Default::default()], ..plain() },
+                "mounts other than named volumes",
+            ),
             (wire::ContainerSpec { tty: true, ..plain() }, "a terminal"),
             (wire::ContainerSpec { read_only: true, ..plain() }, "a read-only file system"),
             (

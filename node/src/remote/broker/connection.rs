@@ -20,7 +20,8 @@ use protocol::wire::{
     AssignmentsMessage, AssignmentsRequest, HeartbeatRequest, HeartbeatResponse,
     ListenSubscriptionsRequest, PublishLogsMessage, SessionMessage, SessionRequest,
     SubscriptionMessage, TasksRequest, UpdateTaskStatusRequest, UpdateTaskStatusResponse,
-    dispatcher_client::DispatcherClient, log_broker_client::LogBrokerClient,
+    UpdateVolumeStatusRequest, dispatcher_client::DispatcherClient,
+    log_broker_client::LogBrokerClient,
 };
 use rustls::ClientConfig;
 use tokio::sync::mpsc;
@@ -202,6 +203,13 @@ impl Manager for RemoteDispatcherConnection {
         Box::pin(async move {
             client.update_task_status(request).await.map(Response::into_inner).map_err(failed)
         })
+    }
+
+    fn update_volume_status(&self, request: UpdateVolumeStatusRequest) -> ManagerFuture<()> {
+        let mut client = self.unary.clone();
+        Box::pin(
+            async move { client.update_volume_status(request).await.map(drop).map_err(failed) },
+        )
     }
 
     fn listen_subscriptions(&self) -> ManagerStream<SubscriptionMessage> {

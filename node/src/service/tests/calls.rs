@@ -203,12 +203,13 @@ fn request_without_id_version_or_spec_is_refused() {
 }
 
 #[test]
-fn unsupported_call_is_unimplemented() {
+fn volume_without_a_spec_is_refused() {
     run(&View::default(), async |world| {
         let mut control = world.control();
-        let text = "volumes are not supported by this version of swarmd";
-        let request = ListVolumesRequest::default();
-        check(control.list_volumes(request).await, Code::Unimplemented, text);
+        let created = control.create_volume(CreateVolumeRequest::default()).await;
+        check(created, Code::InvalidArgument, "spec must not be nil");
+        let listed = control.list_volumes(ListVolumesRequest::default()).await;
+        assert_eq!(listed.unwrap().into_inner().volumes, []);
     });
 }
 

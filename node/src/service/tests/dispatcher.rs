@@ -252,8 +252,7 @@ fn refusals_have_the_codes_that_agents_know() {
         let reported = manager.report(&session_id, &["foreign"]).await;
         check(reported, Code::PermissionDenied, text);
         let volumes = wire::UpdateVolumeStatusRequest { session_id, ..Default::default() };
-        let text = "volumes are not supported by this version of swarmd";
-        check(manager.client.update_volume_status(volumes).await, Code::Unimplemented, text);
+        manager.client.update_volume_status(volumes).await.expect("the session is valid");
         drop(messages);
         for _ in 0..3 {
             manager.register("lost").await;

@@ -24,8 +24,10 @@ fn mount(mount: &wire::Mount) -> Result<Mount, UnsupportedContainer> {
         Ok(Type::Volume) => MountType::VOLUME,
         Ok(Type::Tmpfs) => MountType::TMPFS,
         Ok(Type::Npipe) => MountType::NPIPE,
+        // The node has replaced the name of the volume by the path at which it is published.
+        Ok(Type::Cluster) if mount.source.starts_with('/') => MountType::BIND,
         Ok(Type::Cluster) => {
-            return Err(UnsupportedContainer::ClusterVolume(mount.source.clone()));
+            return Err(UnsupportedContainer::ClusterVolume(mount.target.clone()));
         }
         Err(_) => return Err(UnsupportedContainer::MountType(mount.target.clone())),
     };

@@ -16,10 +16,7 @@ pub(in crate::executor::docker) enum UnsupportedContainer {
          use Docker Engines as workers for this service (docs/docker.md)"
     )]
     Overlay(String),
-    #[error(
-        "volume {0} belongs to the cluster, and a plain container cannot mount it: \
-         use Docker Engines as workers for this service (docs/docker.md)"
-    )]
+    #[error("the scheduler has chosen no cluster volume for the mount at {0}")]
     ClusterVolume(String),
     #[error("the mount at {0} has a type that this node does not know")]
     MountType(String),

@@ -146,11 +146,13 @@ fn mount_is_refused_if_the_engine_would_ignore_an_option() {
 }
 
 #[test]
-fn named_pipes_are_passed_on_and_cluster_volumes_refused() {
+fn named_pipes_are_passed_on_and_cluster_volumes_bound() {
     check_mount(mount(Type::Npipe, "s"), json!({ "Type": "npipe", "Source": "s", "Target": "/t" }));
     let refused = |mount| refusal(&task(wire::ContainerSpec { mounts: vec![mount], ..plain() }));
-    let text = refused(mount(Type::Cluster, "data"));
-    assert!(text.starts_with("volume data belongs to the cluster"), "{text}");
+    let bound = json!({ "Type": "bind", "Source": "/csi/v", "Target": "/t" });
+    check_mount(mount(Type::Cluster, "/csi/v"), bound);
+    let text = refused(mount(Type::Cluster, ""));
+    assert_eq!(text, "the scheduler has chosen no cluster volume for the mount at /t");
     let unknown = Mount { r#type: 99, ..mount(Type::Bind, "/s") };
     assert_eq!(refused(unknown), "the mount at /t has a type that this node does not know");
 }

@@ -1,0 +1,168 @@
+//! Publishes and unpublishes the cluster volumes of this node while a session is open, and makes
+//! tasks wait for them.
+
+mod logic;
+pub(super) mod port;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};
+
+use actix::{Handler, Message};
+use futures_util::{StreamExt, future::LocalBoxFuture, stream::FuturesUnordered};
+use protocol::{
+    csi,
+    wire::{self, update_volume_status_request::VolumeStatusUpdate},
+};
+use tokio::{
+    sync::{Semaphore, watch},
+    time::{sleep, timeout},
+};
+
+use self::{
+    logic::{VolumeStep, VolumeTable},
+    port::NodeStorage,
+};
+use super::{
+    Agent, AgentContext,
+    port::{ExecutorError, Manager},
+};
+use crate::volumes::{CALLING_VOLUMES_MAX, PLUGIN_BACKOFF};
+
+/// How long a task waits for its volumes before its status says so.
+const QUIET_WAIT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The cluster volumes of this node. Clones share them.
+#[derive(Clone, Default)]
+pub(super) struct AssignedVolumes(Rc<watch::Sender<VolumeTable>>);
+
+impl AssignedVolumes {
+    /// Applies the volumes of an assignment message. No task starts with one that it removes.
+    pub(super) fn apply(&self, message: &wire::AssignmentsMessage) {
+        self.0.send_modify(|table| table.apply(message));
+    }
+
+    /// Runs an operation of a task once its volumes are published. If they are not after a while,
+    /// fails with what the task waits for.
+    pub(super) fn when_published(
+        &self,
+        task: &wire::Task,
+        operation: impl FnOnce() -> LocalBoxFuture<'static, Result<(), ExecutorError>> + 'static,
+    ) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        if task.volumes.is_empty() {
+            return operation();
+        }
+        let (mut table, attachments) = (self.0.subscribe(), task.volumes.clone());
+        Box::pin(async move {
+            let published = table.wait_for(|table| table.awaited(&attachments).is_none());
+            timeout(QUIET_WAIT_TIMEOUT, published).await.ok();
+            let awaited = table.borrow().awaited(&attachments);
+            match awaited {
+                Some(reason) => Err(ExecutorError::Temporary(reason)),
+                None => operation().await,
+            }
+        })
+    }
+}
+
+/// Asks whether a task of this node may still use the volume with this ID.
+#[derive(Message)]
+#[rtype(result = "bool")]
+struct IsVolumeUsed(String);
+
+impl Handler<IsVolumeUsed> for Agent {
+    type Result = bool;
+
+    fn handle(&mut self, IsVolumeUsed(volume): IsVolumeUsed, _: &mut Self::Context) -> bool {
+        let ids = self.task_table.task_ids();
+        let mut tasks = ids.iter().filter_map(|id| self.task_table.assignment(id));
+        tasks.any(|task| logic::is_user(task, &volume))
+    }
+}
+
+/// Runs the steps of volumes in one session. The next session repeats those that it interrupts.
+pub(super) struct VolumePublisher {
+    pub(super) shared: Rc<AgentContext>,
+    pub(super) storage: Rc<dyn NodeStorage>,
+    pub(super) manager: Arc<dyn Manager>,
+    pub(super) session_id: String,
+}
+
+impl VolumePublisher {
+    /// Never returns. A volume has one step in progress at most.
+    pub(super) async fn run(self) {
+        let table = &self.shared.volumes.0;
+        match self.storage.recorded() {
+            Ok(recorded) => table.send_modify(|table| table.restore(recorded)),
+            Err(error) => tracing::warn!(%error, "records of cluster volumes are unreadable"),
+        }
+        let calls = Semaphore::new(CALLING_VOLUMES_MAX);
+        let (mut busy, mut running) = (BTreeSet::new(), FuturesUnordered::new());
+        let mut changes = table.subscribe();
+        loop {
+            for step in changes.borrow_and_update().steps() {
+                if busy.insert(step.volume.id.clone()) {
+                    running.push(self.persist(step.clone(), &calls));
+                }
+            }
+            tokio::select! {
+                biased;
+                Some(id) = running.next() => drop(busy.remove(&id)),
+                _ = changes.changed() => {}
+            }
+        }
+    }
+
+    /// Repeats a step until it succeeds or another one replaces it. Returns the ID of its volume.
+    async fn persist(&self, step: VolumeStep, calls: &Semaphore) -> String {
+        let table = &self.shared.volumes.0;
+        let mut failures = 0_u32;
+        loop {
+            let permit = calls.acquire().await;
+            if !table.borrow().is_current(&step) {
+                break;
+            }
+            let volume = &step.volume;
+            let result = if step.is_wanted {
+                self.publish(volume).await
+            } else {
+                self.release(volume).await
+            };
+            drop(permit);
+            table.send_modify(|table| table.finish(&step, result.clone()));
+            let Err(error) = result else { break };
+            failures = failures.saturating_add(1);
+            if failures == 1 {
+                tracing::warn!(volume_id = volume.id, error, "volume operation failed, retrying");
+            }
+            let mut changes = table.subscribe();
+            let replaced = changes.wait_for(|table| !table.is_current(&step));
+            tokio::select! {
+                biased;
+                _ = replaced => {}
+                () = sleep(PLUGIN_BACKOFF.delay(failures)) => {}
+            }
+        }
+        step.volume.id
+    }
+
+    async fn publish(&self, volume: &wire::VolumeAssignment) -> Result<(), String> {
+        let secrets = csi::secrets(&volume.secrets, |id| self.shared.payloads.secret("", id));
+        let secrets = secrets.map_err(|error| error.to_string())?;
+        self.storage.publish(volume.clone(), secrets).await.map_err(|error| error.0)
+    }
+
+    /// Unpublishes a volume and reports that. The leader counts a task that it has rejected or
+    /// deleted as ended, but its process may still write.
+    async fn release(&self, volume: &wire::VolumeAssignment) -> Result<(), String> {
+        let is_used = self.shared.peers().agent.send(IsVolumeUsed(volume.id.clone())).await;
+        if is_used.unwrap_or(true) {
+            return Err("an earlier task with the volume has not stopped yet".to_owned());
+        }
+        self.storage.unpublish(volume.clone()).await.map_err(|error| error.0)?;
+        let updates = vec![VolumeStatusUpdate { id: volume.id.clone(), unpublished: true }];
+        let request =
+            wire::UpdateVolumeStatusRequest { session_id: self.session_id.clone(), updates };
+        self.manager.update_volume_status(request).await.map_err(|error| error.to_string())
+    }
+}

@@ -1,0 +1,101 @@
+//! Tests of the table of this node's cluster volumes.
+
+use protocol::wire::{
+    TaskState, VolumeAssignment, assignment::Item, assignment_change::AssignmentAction,
+    assignments_message::Type,
+};
+
+use super::*;
+use crate::agent::Assignment;
+
+fn volume(id: &str) -> VolumeAssignment {
+    VolumeAssignment { id: id.into(), ..Default::default() }
+}
+
+/// Applies a message such as `+a -b`.
+fn apply(table: &mut VolumeTable, kind: Type, changes: &str) {
+    let change = |word: &str| {
+        let action =
+            if word.starts_with('+') { AssignmentAction::Update } else { AssignmentAction::Remove };
+        let assignment = Some(wire::Assignment { item: Some(Item::Volume(volume(&word[1..]))) });
+        wire::AssignmentChange { assignment, action: action.into() }
+    };
+    let changes = changes.split_whitespace().map(change).collect();
+    table.apply(&wire::AssignmentsMessage { r#type: kind.into(), changes, ..Default::default() });
+}
+
+fn steps(table: &VolumeTable) -> String {
+    let word =
+        |step: &VolumeStep| format!("{}{}", if step.is_wanted { '+' } else { '-' }, step.volume.id);
+    table.steps().map(word).collect::<Vec<_>>().join(" ")
+}
+
+fn first_step(table: &VolumeTable) -> VolumeStep {
+    table.steps().next().expect("a step").clone()
+}
+
+fn attachment() -> wire::VolumeAttachment {
+    wire::VolumeAttachment { id: "a".into(), source: "data".into(), target: "/t".into() }
+}
+
+#[test]
+fn volumes_of_an_earlier_daemon_stay_until_a_manager_has_listed_all() {
+    let mut table = VolumeTable::default();
+    table.restore(vec![volume("a"), volume("b")]);
+    assert_eq!(steps(&table), "");
+    apply(&mut table, Type::Complete, "+a -c");
+    assert_eq!(steps(&table), "+a -b -c");
+    for step in table.steps().cloned().collect::<Vec<_>>() {
+        table.finish(&step, Ok(()));
+    }
+    // The next session.
+    table.restore(vec![volume("a")]);
+    apply(&mut table, Type::Complete, "+a");
+    assert_eq!(steps(&table), "");
+    apply(&mut table, Type::Complete, "");
+    assert_eq!(steps(&table), "-a");
+}
+
+#[test]
+fn task_waits_with_a_reason_unless_its_volume_is_published() {
+    let mut table = VolumeTable::default();
+    let awaited = |table: &VolumeTable| table.awaited(&[attachment()]).unwrap_or_default();
+    assert!(awaited(&table).starts_with("waiting for volume data: the leader has not published"));
+    apply(&mut table, Type::Complete, "+a");
+    assert_eq!(awaited(&table), "waiting for volume data: its CSI plugin is publishing it");
+    let step = first_step(&table);
+    table.finish(&step, Err("no plugin".into()));
+    assert_eq!(awaited(&table), "waiting for volume data: no plugin");
+    table.finish(&step, Ok(()));
+    assert_eq!(awaited(&table), "");
+    apply(&mut table, Type::Incremental, "-a");
+    assert_ne!(awaited(&table), "");
+}
+
+#[test]
+fn result_of_a_replaced_step_is_ignored() {
+    for (first, second) in [("+a", "-a"), ("-a", "+a"), ("-a", "-a")] {
+        let mut table = VolumeTable::default();
+        apply(&mut table, Type::Complete, first);
+        let step = first_step(&table);
+        apply(&mut table, Type::Incremental, second);
+        table.finish(&step, Ok(()));
+        assert_eq!(steps(&table), second);
+    }
+}
+
+#[test]
+fn only_tasks_that_may_have_a_process_keep_a_volume() {
+    for (state, volume, expected) in [
+        (TaskState::Preparing, "a", false),
+        (TaskState::Starting, "a", true),
+        (TaskState::Running, "a", true),
+        (TaskState::Running, "b", false),
+        (TaskState::Shutdown, "a", false),
+    ] {
+        let task = Arc::new(wire::Task { volumes: vec![attachment()], ..Default::default() });
+        let status = wire::TaskStatus { state: state.into(), ..Default::default() };
+        let assignment = Assignment { task, status, is_assigned: false };
+        assert_eq!(logic::is_user(&assignment, volume), expected, "{state:?}");
+    }
+}

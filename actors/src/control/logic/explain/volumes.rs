@@ -1,0 +1,51 @@
+//! Explains why a task has no cluster volume yet.
+
+use protocol::{
+    id::{NodeId, VolumeId},
+    objects::{Kind, Task, TaskState},
+    wire::{VolumeAttachment, volume_publish_status::State, volume_spec::VolumeAvailability},
+};
+
+use crate::{scheduler::lacks_csi_plugin, store::View};
+
+/// Returns why no volume for the source of a mount fits a node, and the remedy.
+pub(super) fn lack(view: &View, node: &NodeId, source: &str) -> (String, String) {
+    if let Some(group) = source.strip_prefix("group:") {
+        let text = format!("no volume of group {group} is free and available there");
+        return (text, "add a volume to the group, see `swarmctl volume ls`".to_owned());
+    }
+    let id = view.named(Kind::Volume, source).map(|id| VolumeId::from(id.clone()));
+    let volume = id.and_then(|id| view.volume(&id)).filter(|volume| volume.name() == source);
+    let Some(volume) = volume.filter(|volume| !volume.body.pending_delete) else {
+        let text = format!("volume {source} does not exist");
+        return (text, "create it with `swarmctl volume create`".to_owned());
+    };
+    let driver = volume.driver();
+    let availability = volume.body.spec.as_ref().map(|spec| spec.availability());
+    if volume.info().is_none() {
+        let message = &volume.body.message;
+        let cause = if message.is_empty() { String::new() } else { format!(" ({message})") };
+        let text = format!("volume {source} waits for CSI plugin {driver} to create it{cause}");
+        (text, "run the plugin on every manager".to_owned())
+    } else if let Some(paused) = availability.filter(|is| *is != VolumeAvailability::Active) {
+        let text = format!("the availability of volume {source} is {}", paused.as_str_name());
+        (text, "activate it with `swarmctl volume update`".to_owned())
+    } else if view.node(node).is_some_and(|node| lacks_csi_plugin(node, driver)) {
+        let text = format!("it has no CSI plugin {driver} for volume {source}");
+        (text, format!("run the plugin there, and swarmd with --csi-plugin {driver}=SOCKET"))
+    } else {
+        let text = format!("the access mode or the topology of volume {source} excludes the task");
+        (text, format!("see `swarmctl volume inspect {source}` for both, and for its nodes"))
+    }
+}
+
+/// Returns why the leader has not published a volume for a task that waits on its node.
+pub(super) fn awaited(view: &View, task: &Task) -> Option<String> {
+    let reason = |attachment: &VolumeAttachment| {
+        let volume = view.volume(&attachment.id.as_str().into())?;
+        let status = volume.status_on(task.node_id.as_str())?;
+        let is_stuck = status.state() != State::Published && !status.message.is_empty();
+        is_stuck.then(|| format!("waiting for volume {}: {}", volume.name(), status.message))
+    };
+    task.volumes.iter().filter(|_| task.status.state < TaskState::RUNNING).find_map(reason)
+}

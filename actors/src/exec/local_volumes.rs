@@ -1,0 +1,122 @@
+//! Lists and removes local volumes. Each node answers in a session of its own, which begins with
+//! the question instead of a command.
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use protocol::{
+    id::NodeId,
+    swarm::{
+        ListLocalVolumesRequest, ListLocalVolumesResponse, LocalVolume, RemoveLocalVolumeRequest,
+        exec_input::Input, exec_output::Output,
+    },
+};
+
+use super::{AskNode, Error, ExecBrokerHandle, logic::name};
+use crate::store::View;
+
+/// How many nodes one listing asks at a time. Their sessions count towards the limit of the broker.
+const NODES_AT_ONCE_MAX: usize = 32;
+
+/// The most volumes that one node can list.
+const VOLUMES_PER_NODE_MAX: usize = 10_000;
+
+/// Why a node has not answered a question about its volumes, or not completely.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum LocalVolumeError {
+    /// The node has refused, or cannot be asked.
+    #[error("node {0}: {1}")]
+    Node(String, String),
+    /// The broker has failed.
+    #[error(transparent)]
+    Broker(Error),
+}
+
+impl ExecBrokerHandle {
+    /// Lists the local volumes of one node or of all. A node that does not answer costs one warning.
+    pub async fn list_volumes(
+        &self,
+        view: &View,
+        request: ListLocalVolumesRequest,
+    ) -> Result<ListLocalVolumesResponse, Error> {
+        let nodes: Vec<NodeId> = match request.node_id.as_str() {
+            "" => view.nodes().map(|node| node.id.clone()).collect(),
+            id => vec![id.into()],
+        };
+        let answers = stream::iter(nodes).map(|node| async move {
+            let mut volumes = Vec::new();
+            let question = Input::ListVolumes(ListLocalVolumesRequest::default());
+            let result = self.ask_node(view, &node, question, &mut volumes).await;
+            (volumes, result)
+        });
+        let mut answers = answers.buffer_unordered(NODES_AT_ONCE_MAX);
+        let mut response = ListLocalVolumesResponse::default();
+        while let Some((volumes, result)) = answers.next().await {
+            response.volumes.extend(volumes);
+            match result {
+                Ok(()) => {}
+                Err(LocalVolumeError::Broker(error)) => return Err(error),
+                Err(error) => response.warnings.push(format!("cannot list volumes of {error}")),
+            }
+        }
+        let order = |one: &LocalVolume| (one.name.clone(), one.node_id.clone());
+        response.volumes.sort_by_cached_key(order);
+        response.warnings.sort();
+        Ok(response)
+    }
+
+    /// Has a node delete one of its volumes.
+    pub async fn remove_volume(
+        &self,
+        view: &View,
+        request: RemoveLocalVolumeRequest,
+    ) -> Result<(), LocalVolumeError> {
+        let node = NodeId::from(request.node_id.as_str());
+        self.ask_node(view, &node, Input::RemoveVolume(request), &mut Vec::new()).await
+    }
+
+    /// Adds the volumes in the answer of a node to `volumes`, even if it ends with an error.
+    async fn ask_node(
+        &self,
+        view: &View,
+        node: &NodeId,
+        question: Input,
+        volumes: &mut Vec<LocalVolume>,
+    ) -> Result<(), LocalVolumeError> {
+        let refused = |reason: String| LocalVolumeError::Node(name(view, node), reason);
+        let failed = |error: Error| reason(&error).map_or(LocalVolumeError::Broker(error), refused);
+        let client = self.ask(AskNode { node: node.clone(), question }).await.map_err(failed)?;
+        let mut outputs = client.into_stream();
+        while let Some(message) = outputs.try_next().await.map_err(failed)? {
+            match message.output {
+                Some(Output::Volume(_)) if volumes.len() == VOLUMES_PER_NODE_MAX => {
+                    return Err(refused(format!("it has more than {VOLUMES_PER_NODE_MAX}")));
+                }
+                Some(Output::Volume(volume)) => {
+                    volumes.push(LocalVolume { node_id: node.to_string(), ..volume });
+                }
+                Some(Output::Failure(reason)) => return Err(refused(reason)),
+                Some(_) | None => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns what an error of a session says about its node; `None` if it concerns the broker.
+fn reason(error: &Error) -> Option<String> {
+    let text = match error {
+        Error::NodeDown(_) => "it is down",
+        Error::EngineNode(_) => "it is a Docker engine, use `docker volume` there",
+        Error::NoAnswer(_) => "it did not answer, it has no connection to the leader",
+        Error::AgentLost => "its connection was lost, or its swarmd is too old for volumes",
+        Error::TooManySessions => return Some(error.to_string()),
+        Error::NoCommand
+        | Error::NulCharacter
+        | Error::CommandTooLarge(_)
+        | Error::SwitchedOff
+        | Error::UnknownTask(_)
+        | Error::NotRunning(..)
+        | Error::UnknownSession
+        | Error::Stopped => return None,
+    };
+    Some(text.to_owned())
+}

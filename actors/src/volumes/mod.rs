@@ -1,0 +1,261 @@
+//! The volume manager: has CSI plugins create, publish, unpublish and delete cluster volumes, and
+//! rejects the tasks of drained volumes. It runs while this manager leads.
+
+mod logic;
+pub mod port;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, fut::wrap_future};
+use futures_util::future::{LocalBoxFuture, ready};
+use protocol::{
+    id::{Id, VolumeId},
+    objects::Volume,
+};
+
+use self::{
+    logic::{
+        calls::{PluginCall, next_calls, request},
+        changes::{self, CallResult},
+        drain,
+    },
+    port::{ControllerResponse, CsiControllers, PluginError},
+};
+use crate::{
+    environment::Environment,
+    reconciler::{
+        KeyPage, ReconcileFn, ReconcilePlan, Reconciler, TransactionCapacity, WorkQueue, key_page,
+        process_queue, schedule_resync,
+    },
+    store::{Store, StoreEvent, Transaction, View},
+    supervised,
+    supervision::{Address, ExponentialBackoff, Incarnation},
+};
+
+/// The delay before a failed call of a plugin is repeated, on the leader and on agents.
+pub(crate) const PLUGIN_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff { first: Duration::from_millis(100), max: Duration::from_secs(10) };
+
+/// How many volumes can have a call in flight, on the leader and on each agent.
+pub(crate) const CALLING_VOLUMES_MAX: usize = 16;
+
+/// The volume manager. A volume has one call in flight at most, and no further call until the
+/// results of the last ones are committed.
+pub struct VolumeManager {
+    store: Store,
+    environment: Environment,
+    plugins: CsiControllers,
+    own: Address<Self>,
+    queue: WorkQueue<VolumeId>,
+    /// The volumes that wait for their turn to call.
+    due: BTreeSet<VolumeId>,
+    calling: BTreeSet<VolumeId>,
+    /// The results that are not committed yet.
+    results: BTreeMap<VolumeId, Vec<CallResult>>,
+    /// How often in a row calls of a volume have failed.
+    failures: BTreeMap<VolumeId, u32>,
+    /// The volumes that wait for their back-off.
+    delayed: BTreeSet<VolumeId>,
+}
+
+// The store sends one event at a time, and one `StartCalls` is enough.
+supervised!(VolumeManager, mailbox = 4);
+
+/// Volumes have become due.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct StartCalls;
+
+impl VolumeManager {
+    /// Creates the volume manager; for `Tree::child_with_address`.
+    pub fn new(
+        store: Store,
+        environment: Environment,
+        plugins: CsiControllers,
+        _: Incarnation,
+        own: &Address<Self>,
+    ) -> Self {
+        Self {
+            store,
+            environment,
+            plugins,
+            own: own.clone(),
+            queue: WorkQueue::default(),
+            due: BTreeSet::new(),
+            calling: BTreeSet::new(),
+            results: BTreeMap::new(),
+            failures: BTreeMap::new(),
+            delayed: BTreeSet::new(),
+        }
+    }
+
+    /// Processes the queue, and starts the calls of due volumes as the committed view needs them.
+    fn proceed(&mut self, ctx: &mut Context<Self>) {
+        process_queue(self, ctx);
+        let view = self.store.view();
+        while self.calling.len() < CALLING_VOLUMES_MAX
+            && let Some(id) = self.due.pop_first()
+        {
+            let Some(volume) = view.volume(&id) else { continue };
+            let calls = next_calls(&view, volume).into_iter();
+            let calls: Vec<_> = calls.map(|call| (self.call(&view, volume, &call), call)).collect();
+            let called = async move {
+                let mut results = Vec::new();
+                for (response, call) in calls {
+                    results.push((call, response.await));
+                }
+                results
+            };
+            self.calling.insert(id.clone());
+            let called = wrap_future::<_, Self>(called);
+            ctx.spawn(called.map(|results, manager, ctx| manager.finish_calls(id, results, ctx)));
+        }
+    }
+
+    /// Returns a call, which begins when it is polled.
+    fn call(
+        &self,
+        view: &View,
+        volume: &Volume,
+        call: &PluginCall,
+    ) -> LocalBoxFuture<'static, Result<ControllerResponse, PluginError>> {
+        let Some(plugin) = self.plugins.get(volume.driver()).cloned() else {
+            return Box::pin(ready(Err(PluginError::unknown("the leader", volume.driver()))));
+        };
+        let request = request(view, volume, call);
+        Box::pin(async move { plugin.call(request?).await })
+    }
+
+    fn finish_calls(&mut self, id: VolumeId, results: Vec<CallResult>, ctx: &mut Context<Self>) {
+        self.calling.remove(&id);
+        if let Some(error) = results.iter().find_map(|(_, result)| result.as_ref().err()) {
+            let failures = self.failures.entry(id.clone()).or_default();
+            *failures = failures.saturating_add(1);
+            if *failures == 1 {
+                tracing::warn!(volume_id = %id, %error, "CSI controller call failed, retrying");
+            }
+            self.delayed.insert(id.clone());
+            let again = id.clone();
+            ctx.run_later(PLUGIN_BACKOFF.delay(*failures), |manager, ctx| {
+                manager.delayed.remove(&again);
+                manager.queue.enqueue([again]);
+                manager.proceed(ctx);
+            });
+        } else {
+            self.failures.remove(&id);
+        }
+        self.results.insert(id.clone(), results);
+        self.queue.enqueue([id]);
+        self.proceed(ctx);
+    }
+}
+
+impl Actor for VolumeManager {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        self.store.subscribe("volumes", self.own.recipient());
+        schedule_resync(ctx);
+    }
+}
+
+impl Handler<StoreEvent> for VolumeManager {
+    type Result = ();
+
+    fn handle(&mut self, event: StoreEvent, ctx: &mut Self::Context) {
+        match &event {
+            StoreEvent::Committed { view, changes } => {
+                self.queue.enqueue(logic::affected_volumes(view, changes));
+            }
+            StoreEvent::Resync { .. } => {
+                // The scan does not find volumes that were removed.
+                self.queue.enqueue(self.results.keys().cloned());
+                self.queue.enqueue_all();
+            }
+        }
+        self.proceed(ctx);
+    }
+}
+
+impl Handler<StartCalls> for VolumeManager {
+    type Result = ();
+
+    fn handle(&mut self, _: StartCalls, ctx: &mut Self::Context) {
+        self.proceed(ctx);
+    }
+}
+
+impl Reconciler for VolumeManager {
+    type Key = VolumeId;
+
+    fn queue(&mut self) -> &mut WorkQueue<VolumeId> {
+        &mut self.queue
+    }
+
+    fn store(&self) -> &Store {
+        &self.store
+    }
+
+    fn next(
+        &mut self,
+        view: &View,
+        after: Option<&Id>,
+        count: usize,
+        _: &mut Context<Self>,
+    ) -> KeyPage<VolumeId> {
+        let after = after.map(|id| VolumeId::from(id.clone()));
+        let volumes = view.volumes_after(after.as_ref());
+        key_page(volumes, count, |volume| volume.id.as_id(), |volume| [volume.id.clone()])
+    }
+
+    fn is_needed(&self, view: &View, id: &VolumeId) -> bool {
+        let Some(volume) = view.volume(id) else { return false };
+        let results = self.results.get(id).map_or(&[][..], Vec::as_slice);
+        // The result of a call in flight must find the volume as the call has seen it.
+        let may_change = !self.calling.contains(id);
+        may_change && changes::change(view, volume, results).is_some()
+            || !drain::drained_tasks(view, volume).is_empty()
+    }
+
+    /// A volume that needs no transaction has all its results committed, and may call again.
+    fn plan(&mut self, view: &View, id: VolumeId, looks: &mut usize) -> ReconcilePlan<VolumeId> {
+        let volume = view.volume(&id);
+        *looks = looks.saturating_sub(1 + volume.map_or(0, |one| one.body.publish_status.len()));
+        if self.is_needed(view, &id) {
+            self.due.remove(&id);
+            return ReconcilePlan { keys: vec![id], remaining: None };
+        }
+        self.results.remove(&id);
+        if volume.is_none_or(|volume| next_calls(view, volume).is_empty()) {
+            self.failures.remove(&id);
+        } else if !self.calling.contains(&id) && !self.delayed.contains(&id) {
+            self.due.insert(id);
+            // Any message in a full mailbox starts the calls as well.
+            self.own.try_send(StartCalls).ok();
+        }
+        ReconcilePlan { keys: Vec::new(), remaining: None }
+    }
+
+    fn reconcile(&mut self, ids: BTreeSet<VolumeId>) -> ReconcileFn<VolumeId> {
+        let now = self.environment.clock.now();
+        let idle = ids.iter().filter(|id| !self.calling.contains(*id));
+        let results: BTreeMap<_, _> = idle
+            .map(|id| (id.clone(), self.results.get(id).cloned().unwrap_or_default()))
+            .collect();
+        Box::new(move |head: &mut Transaction| {
+            TransactionCapacity::fill(ids, |id, room| {
+                let Some(volume) = head.volume(id).cloned() else { return Ok(true) };
+                let Some(results) = results.get(id) else {
+                    return drain::reject(head, &volume, now, room);
+                };
+                Ok(drain::reject(head, &volume, now, room)?
+                    && changes::write(head, &volume, results, room)?)
+            })
+        })
+    }
+}

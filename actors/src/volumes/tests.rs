@@ -1,0 +1,251 @@
+//! Tests of the volume manager: its decisions as tables, then the actor with a plugin.
+
+use std::sync::Arc;
+
+use prost_types::Timestamp;
+use protocol::{
+    csi,
+    objects::{Node, Object, Task, TaskState, TaskStatus},
+    swarm::ExplainRequest,
+    wire::{self, volume_publish_status::State, volume_spec::VolumeAvailability},
+};
+use tokio::{sync::watch, task::LocalSet, time::sleep};
+
+use super::{
+    logic::{calls::CallTarget, changes::VolumeChange},
+    port::{ControllerRequest, CsiController},
+    *,
+};
+use crate::{
+    control::logic::{explain, volume::remove},
+    environment::testing::environment,
+    store::testing,
+    supervision::{ActorRegistry, RestartBudget, Tree},
+};
+
+/// The created volume `v` for a single node, with these states on nodes.
+fn volume(states: &[(&str, State)]) -> wire::Volume {
+    let status = |(node, state): &(&str, State)| wire::VolumePublishStatus {
+        node_id: (*node).into(),
+        state: (*state).into(),
+        // Only the leader knows the ID of a node that was removed.
+        csi_node_id: if *node == "removed" { "csi-removed".into() } else { String::new() },
+        ..Default::default()
+    };
+    let spec = wire::VolumeSpec {
+        annotations: Some(wire::Annotations { name: "data".into(), ..Default::default() }),
+        driver: Some(wire::Driver { name: "disks".into(), ..Default::default() }),
+        access_mode: Some(wire::VolumeAccessMode::default()),
+        ..Default::default()
+    };
+    wire::Volume {
+        id: "v".into(),
+        spec: Some(spec),
+        volume_info: Some(wire::VolumeInfo { volume_id: "made".into(), ..Default::default() }),
+        publish_status: states.iter().map(status).collect(),
+        ..Default::default()
+    }
+}
+
+/// The nodes `a` and `b` with the plugin and `bare` without, a volume, and a task with it on each
+/// of `users`.
+fn view(volume: wire::Volume, users: &[&str]) -> View {
+    let node = |id: &str| {
+        let (plugin_name, node_id) = ("disks".into(), format!("csi-{id}"));
+        let info = wire::NodeCsiInfo { plugin_name, node_id, ..Default::default() };
+        let csi_info = if id == "bare" { Vec::new() } else { vec![info] };
+        let description = Some(wire::NodeDescription { csi_info, ..Default::default() });
+        Object::from(Node::from(wire::Node { id: id.into(), description, ..Default::default() }))
+    };
+    let task = |node: &&str| {
+        Object::from(Task {
+            id: format!("on-{node}").into(),
+            node_id: (*node).into(),
+            desired_state: TaskState::RUNNING,
+            status: TaskStatus { state: TaskState::PREPARING, ..TaskStatus::default() },
+            volumes: [wire::VolumeAttachment { id: "v".into(), ..Default::default() }].into(),
+            ..Task::default()
+        })
+    };
+    let mut head = Transaction::begin(&View::default());
+    let objects = ["a", "b", "bare"].map(node).into_iter().chain(users.iter().map(task));
+    objects.chain([Volume::from(volume).into()]).for_each(|one| head.create(one).unwrap());
+    head.seal(1, Timestamp::default()).view
+}
+
+fn target(node: &str) -> CallTarget {
+    CallTarget { node_id: node.into(), csi_node_id: format!("csi-{node}") }
+}
+
+fn stored(view: &View) -> &Volume {
+    view.volume(&"v".into()).expect("it exists")
+}
+
+/// The statuses after a change, as text.
+fn changed(view: &View, results: &[CallResult]) -> String {
+    let text = |one: &wire::VolumePublishStatus| {
+        format!("[{} {:?} {}]", one.node_id, one.state(), one.message).replace(" ]", "]")
+    };
+    match changes::change(view, stored(view), results) {
+        None => "unchanged".to_owned(),
+        Some(VolumeChange::Remove) => "removed".to_owned(),
+        Some(VolumeChange::Update(volume)) => volume.body.publish_status.iter().map(text).collect(),
+    }
+}
+
+#[test]
+fn states_and_users_select_the_calls() {
+    use {PluginCall::*, State::*};
+    let check = |states: &[_], users: &[&str], calls: &[PluginCall], expected: &str| {
+        let view = view(volume(states), users);
+        assert_eq!(next_calls(&view, stored(&view)), calls, "{states:?}");
+        let changed = changed(&view, &[]);
+        assert!(
+            changed.contains(expected) && changed.is_empty() == expected.is_empty(),
+            "{changed}"
+        );
+    };
+    check(&[("a", PendingPublish)], &["a"], &[Publish(target("a"))], "unchanged");
+    check(&[("a", PendingPublish)], &[], &[Unpublish(target("a"))], "unchanged");
+    check(&[("a", Published)], &[], &[], "unchanged");
+    check(&[("a", PendingNodeUnpublish)], &[], &[], "unchanged");
+    check(&[("a", PendingUnpublish)], &[], &[Unpublish(target("a"))], "unchanged");
+    check(&[("removed", PendingNodeUnpublish)], &[], &[Unpublish(target("removed"))], "unchanged");
+    // An empty node ID would unpublish the volume from all nodes.
+    check(&[("unknown", PendingNodeUnpublish)], &[], &[], "");
+    check(&[("bare", PendingPublish)], &[], &[], "");
+    check(&[("bare", PendingPublish)], &["bare"], &[], "node bare has no CSI plugin disks");
+    let moving = [("a", PendingNodeUnpublish), ("b", PendingPublish)];
+    check(&moving, &["b"], &[], "[b PendingPublish node a has not released the volume yet]");
+}
+
+#[test]
+fn data_is_deleted_only_on_request_and_after_the_last_node() {
+    for (is_made, pending_delete, states, calls, expected) in [
+        (false, false, &[][..], &[PluginCall::Create][..], "unchanged"),
+        (false, true, &[], &[], "removed"),
+        (true, false, &[], &[], "unchanged"),
+        (true, true, &[("a", State::Published)], &[], "unchanged"),
+        (true, true, &[], &[PluginCall::Delete], "unchanged"),
+    ] {
+        let mut volume = wire::Volume { pending_delete, ..volume(states) };
+        volume.volume_info.take_if(|_| !is_made);
+        let view = view(volume, &[]);
+        assert_eq!((&*next_calls(&view, stored(&view)), &*changed(&view, &[])), (calls, expected));
+    }
+}
+
+#[test]
+fn results_change_the_status_once() {
+    use State::*;
+    let (publish, unpublish) =
+        (PluginCall::Publish(target("a")), PluginCall::Unpublish(target("a")));
+    let published = || (publish.clone(), Ok(ControllerResponse::Published(BTreeMap::new())));
+    let unpublished = || (unpublish.clone(), Ok(ControllerResponse::Unpublished));
+    let failed = |call: &PluginCall| (call.clone(), Err(PluginError("no".into())));
+    for (state, users, result, expected) in [
+        (PendingPublish, &["a"][..], published(), "[a Published]"),
+        (PendingNodeUnpublish, &[], published(), "unchanged"),
+        (
+            PendingPublish,
+            &["a"],
+            failed(&publish),
+            "[a PendingPublish error publishing volume: no]",
+        ),
+        (PendingUnpublish, &[], unpublished(), ""),
+        // The scheduler has given the node another task meanwhile.
+        (PendingUnpublish, &["a"], unpublished(), "[a PendingPublish]"),
+        (PendingPublish, &["a"], unpublished(), "unchanged"),
+        (
+            PendingUnpublish,
+            &[],
+            failed(&unpublish),
+            "[a PendingUnpublish error unpublishing volume: no]",
+        ),
+    ] {
+        assert_eq!(changed(&view(volume(&[("a", state)]), users), &[result]), expected);
+    }
+}
+
+/// A plugin that records its calls, and fails the first two of each kind.
+#[derive(Clone, Default)]
+struct FlakyPlugin(watch::Sender<Vec<&'static str>>);
+
+impl CsiController for FlakyPlugin {
+    fn call(
+        &self,
+        request: ControllerRequest,
+    ) -> LocalBoxFuture<'static, Result<ControllerResponse, PluginError>> {
+        let made = csi::Volume { volume_id: "made".into(), ..Default::default() };
+        let (name, response) = match request {
+            ControllerRequest::Create(_) => ("create", ControllerResponse::Created(made)),
+            ControllerRequest::Publish(_) => {
+                ("publish", ControllerResponse::Published(BTreeMap::new()))
+            }
+            ControllerRequest::Unpublish(_) => ("unpublish", ControllerResponse::Unpublished),
+            ControllerRequest::Delete(_) => ("delete", ControllerResponse::Deleted),
+        };
+        self.0.send_modify(|calls| calls.push(name));
+        let count = self.0.borrow().iter().filter(|call| **call == name).count();
+        Box::pin(async move {
+            sleep(Duration::from_secs(1)).await;
+            if count > 2 { Ok(response) } else { Err(PluginError("busy".into())) }
+        })
+    }
+}
+
+/// Runs the volume manager on a paused clock.
+fn run(view: View, test: impl AsyncFnOnce(&Store, &FlakyPlugin)) {
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    LocalSet::new().block_on(&runtime.expect("a runtime"), async {
+        let budget = RestartBudget { restarts: 0, window: Duration::from_secs(60) };
+        let tree = Tree::root("test", budget, ActorRegistry::default(), |lost| panic!("{lost}"));
+        let store = testing::start(&tree, view);
+        testing::wait_for_leader(&store).await;
+        let (of, plugin) = (store.clone(), FlakyPlugin::default());
+        let shared: Arc<dyn CsiController> = Arc::new(plugin.clone());
+        let plugins = CsiControllers::from([("disks".to_owned(), shared)]);
+        tree.child_with_address("volumes", move |incarnation, own| {
+            VolumeManager::new(of.clone(), environment(), plugins.clone(), incarnation, own)
+        });
+        test(&store, &plugin).await;
+        tree.stop().await;
+    });
+}
+
+const A_WHILE: Duration = Duration::from_secs(60);
+
+#[test]
+fn volume_that_is_removed_during_its_creation_is_deleted() {
+    run(view(wire::Volume { volume_info: None, ..volume(&[]) }, &[]), async |store, plugin| {
+        plugin.0.subscribe().wait_for(|calls| calls.len() == 3).await.unwrap();
+        assert_eq!(stored(&store.view()).body.message, "error creating volume: busy");
+        store.transact(|head| remove(head, "v", false)).await.unwrap();
+        sleep(A_WHILE).await;
+        assert_eq!(*plugin.0.borrow(), [["create"; 3], ["delete"; 3]].concat());
+        assert_eq!(store.view().volumes().count(), 0);
+    });
+}
+
+#[test]
+fn failed_publication_is_explained_and_repeated_and_a_drain_rejects_the_task() {
+    run(view(volume(&[("a", State::PendingPublish)]), &["a"]), async |store, plugin| {
+        plugin.0.subscribe().wait_for(|calls| calls.len() == 2).await.unwrap();
+        let request = ExplainRequest { task_id: "on-a".into(), ..Default::default() };
+        let reason = explain::answer(&store.view(), &request).unwrap().tasks.remove(0).reason;
+        assert_eq!(reason, "waiting for volume data: error publishing volume: busy");
+        sleep(A_WHILE).await;
+        assert_eq!(*plugin.0.borrow(), ["publish"; 3]);
+        let mut volume = stored(&store.view()).clone();
+        let status = volume.status_on("a").unwrap();
+        assert_eq!((status.state(), &*status.csi_node_id), (State::Published, "csi-a"));
+        let spec = Arc::make_mut(&mut volume.body).spec.as_mut().unwrap();
+        spec.set_availability(VolumeAvailability::Drain);
+        store.transact(|head| head.update(volume)).await.unwrap();
+        sleep(A_WHILE).await;
+        let status = store.view().task(&"on-a".into()).unwrap().status.clone();
+        assert_eq!(status.state, TaskState::REJECTED);
+        assert_eq!(&*status.err, "attached to volume which is being drained");
+    });
+}

@@ -1,0 +1,254 @@
+//! `swarmctl volume`: cluster volumes, and the local volumes of nodes.
+
+mod calls;
+mod create;
+mod page;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, slice};
+
+use clap::{Args, Subcommand};
+use protocol::{
+    swarm::{LocalVolume, RemoveLocalVolumeRequest},
+    wire::{
+        CreateVolumeRequest, RemoveVolumeRequest, UpdateVolumeRequest, Volume,
+        list_volumes_request::Filters,
+    },
+};
+use serde_json::{Value, json};
+
+use self::create::{AvailabilityFlag, CreateVolume, items};
+use crate::{
+    connect::{Client, Connection},
+    error::Error,
+    output::{self, CommonFilters, Format, Listing, json},
+    payload::PayloadKind,
+    retry::retry_on_conflict,
+    several::{for_each, show_each},
+    text,
+    value::{self, List},
+};
+
+/// The volume commands.
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    /// Create a cluster volume with a CSI plugin
+    Create(Box<CreateVolume>),
+    /// Inspect volumes
+    Inspect {
+        /// Volume IDs or names; without such a cluster volume, the local volumes with the name
+        #[arg(required = true)]
+        volumes: Vec<String>,
+        /// Inspect local volumes of this node
+        #[arg(long)]
+        node: Option<String>,
+        /// One of table, json
+        #[arg(long, value_enum, default_value = "table")]
+        format: Format,
+    },
+    /// List cluster volumes, and the local volumes of all nodes
+    Ls {
+        #[command(flatten)]
+        listing: Listing,
+        /// List only the local volumes of this node; --quiet then displays their names
+        #[arg(long)]
+        node: Option<String>,
+    },
+    /// Remove volumes that no task uses, with their data
+    #[command(visible_alias = "rm")]
+    Remove(RemoveVolumes),
+    /// Update a cluster volume
+    Update(UpdateVolume),
+}
+
+/// `volume remove`.
+#[derive(Args)]
+pub(crate) struct RemoveVolumes {
+    /// Volume IDs or names
+    #[arg(required = true)]
+    volumes: Vec<String>,
+    /// Remove local volumes of this node instead of cluster volumes
+    #[arg(long)]
+    node: Option<String>,
+    /// Whose local volume, if both executors have one with the name
+    #[arg(long, requires = "node", value_parser = ["process", "docker"])]
+    executor: Option<String>,
+    /// Forget a cluster volume even if it is in use; its plugin keeps the data
+    #[arg(short, long, conflicts_with = "node")]
+    force: bool,
+}
+
+/// `volume update`.
+#[derive(Args)]
+pub(crate) struct UpdateVolume {
+    /// Volume ID or name
+    volume: String,
+    /// pause keeps new tasks from the volume, drain also stops those that have it
+    #[arg(long, value_enum)]
+    availability: Option<AvailabilityFlag>,
+    /// Add or update labels (key=value)
+    #[arg(long, allow_hyphen_values = true, value_parser = value::pairs)]
+    label_add: Option<Vec<List>>,
+    /// Remove labels (key)
+    #[arg(long, allow_hyphen_values = true)]
+    label_rm: Option<Vec<List>>,
+}
+
+/// Runs a command. Invalid flags are rejected before the client connects.
+pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(), Error> {
+    let client = Client::open(connection);
+    match command {
+        Command::Create(flags) => {
+            let mut spec = flags.spec()?;
+            let mut client = client.await?;
+            for reference in &mut spec.secrets {
+                reference.secret = client.payload(PayloadKind::Secret, &reference.secret).await?.id;
+            }
+            let answer = client.control.create_volume(CreateVolumeRequest { spec: Some(spec) });
+            text::print(&format!("{}\n", answer.await?.into_inner().volume.unwrap_or_default().id))
+        }
+        Command::Inspect { volumes, node, format } => {
+            let (mut client, node) = (client.await?, node.as_deref());
+            show_each(&volumes, format, async |name| inspect(&mut client, name, node, format).await)
+                .await
+        }
+        Command::Ls { listing, node } => {
+            let filters = output::common(&listing.output.filter)?;
+            ls(&mut client.await?, &listing, node.as_deref(), filters).await
+        }
+        Command::Remove(flags) => {
+            let mut client = client.await?;
+            for_each(&flags.volumes, async |name| {
+                remove(&mut client, name, &flags).await?;
+                text::print(&format!("{name}\n"))
+            })
+            .await
+        }
+        Command::Update(flags) => {
+            let added = value::labels(&items(flags.label_add.as_deref()))?;
+            let mut client = client.await?;
+            let id = retry_on_conflict(async || update(&mut client, &flags, &added).await).await?;
+            text::print(&format!("{id}\n"))
+        }
+    }
+}
+
+async fn ls(
+    client: &mut Client,
+    listing: &Listing,
+    node: Option<&str>,
+    wanted: CommonFilters,
+) -> Result<(), Error> {
+    let (mut cluster, mut local) = (Vec::new(), Vec::new());
+    // Local volumes have no ID.
+    if wanted.id_prefixes.is_empty() && (node.is_some() || !listing.quiet) {
+        local = client.local_volumes(node).await?;
+        local.retain(|volume| is_wanted(volume, &wanted));
+    }
+    if node.is_none() {
+        let CommonFilters { id_prefixes, labels, names } = wanted;
+        let filters = Filters { id_prefixes, labels, names, ..Filters::default() };
+        cluster = client.cluster_volumes(filters).await?;
+    }
+    if listing.quiet {
+        let words = cluster.iter().map(|one| &one.id).chain(local.iter().map(|one| &one.name));
+        return text::print(&words.map(|word| format!("{word}\n")).collect::<String>());
+    }
+    match listing.output.format {
+        Format::Json => json::print(&json!({
+            "volumes": json::all("Volume", &cluster),
+            "local_volumes": local_json(&local),
+        })),
+        Format::Table => {
+            let names = client.volume_nodes(&cluster, &local).await;
+            text::print(&page::listing(&cluster, &local, &names))
+        }
+    }
+}
+
+/// Whether a local volume has one of the names and all of the labels.
+fn is_wanted(volume: &LocalVolume, wanted: &CommonFilters) -> bool {
+    let has_label = |(key, value): (&String, &String)| {
+        volume.labels.get(key).is_some_and(|found| value.is_empty() || found == value)
+    };
+    (wanted.names.is_empty() || wanted.names.contains(&volume.name))
+        && wanted.labels.iter().all(has_label)
+}
+
+fn local_json(volumes: &[LocalVolume]) -> Value {
+    volumes.iter().map(|volume| json::ours("LocalVolume", volume)).collect()
+}
+
+async fn inspect(
+    client: &mut Client,
+    name: &str,
+    node: Option<&str>,
+    format: Format,
+) -> Result<(), Error> {
+    if node.is_none()
+        && let Some(volume) = client.cluster_volume(name).await?
+    {
+        if format == Format::Json {
+            return json::print(&json!({ "volume": json::of("Volume", &volume) }));
+        }
+        let names = client.volume_nodes(slice::from_ref(&volume), &[]).await;
+        return text::print(&page::cluster_page(&volume, &names));
+    }
+    let mut local = client.local_volumes(node).await?;
+    local.retain(|volume| volume.name == name);
+    if local.is_empty() {
+        return Err(Error::usage(format!("volume {name} not found")));
+    }
+    if format == Format::Json {
+        return json::print(&json!({ "local_volumes": local_json(&local) }));
+    }
+    let names = client.volume_nodes(&[], &local).await;
+    let pages: Vec<_> = local.iter().map(|volume| page::local_page(volume, &names)).collect();
+    text::print(&pages.join("\n"))
+}
+
+/// Finds a cluster volume. `hint` says what to do about a local one.
+async fn find(client: &mut Client, name: &str, hint: &str) -> Result<Volume, Error> {
+    let missing = || Error::usage(format!("cluster volume {name} not found; {hint}"));
+    client.cluster_volume(name).await?.ok_or_else(missing)
+}
+
+/// Never guesses the node of a local volume: several can have one with the name.
+async fn remove(client: &mut Client, name: &str, flags: &RemoveVolumes) -> Result<(), Error> {
+    if let Some(node) = &flags.node {
+        let request = RemoveLocalVolumeRequest {
+            node_id: client.node(node).await?.id,
+            name: name.to_owned(),
+            executor: flags.executor.clone().unwrap_or_default(),
+        };
+        return client.remove_local_volume(request).await;
+    }
+    let volume_id = find(client, name, "a local volume needs --node").await?.id;
+    client.control.remove_volume(RemoveVolumeRequest { volume_id, force: flags.force }).await?;
+    Ok(())
+}
+
+/// Returns the ID of the volume.
+async fn update(
+    client: &mut Client,
+    flags: &UpdateVolume,
+    added: &BTreeMap<String, String>,
+) -> Result<String, Error> {
+    let volume = find(client, &flags.volume, "a local volume cannot be updated").await?;
+    let mut spec = volume.spec.unwrap_or_default();
+    let labels = &mut spec.annotations.get_or_insert_default().labels;
+    let removed = items(flags.label_rm.as_deref());
+    labels.retain(|key, _| !removed.contains(key));
+    labels.extend(added.clone());
+    if let Some(availability) = flags.availability {
+        spec.set_availability(availability.into());
+    }
+    let request = UpdateVolumeRequest {
+        volume_id: volume.id.clone(),
+        volume_version: volume.meta.and_then(|meta| meta.version),
+        spec: Some(spec),
+    };
+    client.control.update_volume(request).await?;
+    Ok(volume.id)
+}

@@ -1,0 +1,119 @@
+//! The output of `volume ls` and `volume inspect`.
+
+use std::{collections::BTreeMap, fmt::Write};
+
+use protocol::{
+    swarm::LocalVolume,
+    wire::{
+        Topology, Volume, VolumePublishStatus, volume_access_mode::AccessType,
+        volume_publish_status::State,
+    },
+};
+
+use crate::{
+    resolve::NodeNames,
+    text::{
+        human,
+        table::{Layout, Table},
+    },
+};
+
+/// Returns the name of a value of an enum as words.
+fn words(name: &str) -> String {
+    name.to_lowercase().replace('_', " ")
+}
+
+fn status(volume: &Volume) -> &'static str {
+    let is_published = |status: &VolumePublishStatus| status.state() == State::Published;
+    match &volume.publish_status[..] {
+        _ if volume.pending_delete => "pending removal",
+        _ if volume.volume_info.is_none() => "pending creation",
+        [] => "created",
+        statuses if statuses.iter().any(is_published) => "in use",
+        statuses if statuses.iter().any(|one| one.state() == State::PendingPublish) => "publishing",
+        _ => "unpublishing",
+    }
+}
+
+pub(super) fn listing(cluster: &[Volume], local: &[LocalVolume], names: &NodeNames) -> String {
+    let mut table = Table::new(&["ID", "Name", "Type", "Driver", "Availability", "Status", "Node"]);
+    for volume in cluster {
+        let spec = volume.spec.clone().unwrap_or_default();
+        let availability = words(spec.availability().as_str_name());
+        let name = spec.annotations.unwrap_or_default().name;
+        let driver = spec.driver.unwrap_or_default().name;
+        let nodes = volume.publish_status.iter().map(|status| names.name(&status.node_id));
+        let nodes = nodes.collect::<Vec<_>>().join(",");
+        table.row(&[&volume.id, &name, "cluster", &driver, &availability, status(volume), &nodes]);
+    }
+    for volume in local {
+        let status = if volume.task_ids.is_empty() { "created" } else { "in use" };
+        let node = names.name(&volume.node_id);
+        table.row(&["-", &volume.name, &volume.executor, &volume.driver, "-", status, node]);
+    }
+    table.align(Layout::LIST)
+}
+
+pub(super) fn cluster_page(volume: &Volume, names: &NodeNames) -> String {
+    let spec = volume.spec.clone().unwrap_or_default();
+    let availability = words(spec.availability().as_str_name());
+    let (annotations, driver) =
+        (spec.annotations.unwrap_or_default(), spec.driver.unwrap_or_default());
+    let (access, info) =
+        (spec.access_mode.unwrap_or_default(), volume.volume_info.clone().unwrap_or_default());
+    let kind = match &access.access_type {
+        Some(AccessType::Mount(mount)) => format!("mount {}", mount.fs_type),
+        Some(AccessType::Block(_)) => "block".to_owned(),
+        None => String::new(),
+    };
+    let capacity = Some(info.capacity_bytes).filter(|bytes| *bytes > 0).map(human::bytes);
+    let topology = info.accessible_topology.iter().map(|Topology { segments }| pairs(segments));
+    let mut page = lines(&[
+        ("ID", &volume.id),
+        ("Name", &annotations.name),
+        ("Labels", &pairs(&annotations.labels)),
+        ("Group", &spec.group),
+        ("Driver", &driver.name),
+        ("Options", &pairs(&driver.options)),
+        ("Access", kind.trim_end()),
+        ("Scope", &words(access.scope().as_str_name())),
+        ("Sharing", &words(access.sharing().as_str_name())),
+        ("Availability", &availability),
+        ("Status", status(volume)),
+        ("Error", &volume.message),
+        ("Volume ID", &info.volume_id),
+        ("Capacity", &capacity.unwrap_or_default()),
+        ("Topology", &topology.collect::<Vec<_>>().join("; ")),
+    ]);
+    if !volume.publish_status.is_empty() {
+        page.push_str("Nodes:\t\n");
+    }
+    for status in &volume.publish_status {
+        let (node, state) = (names.name(&status.node_id), words(status.state().as_str_name()));
+        let colon = if status.message.is_empty() { "" } else { ": " };
+        let _ = writeln!(page, "  {node}\t: {state}{colon}{}", human::one_line(&status.message));
+    }
+    Layout::PAGE.align(&page)
+}
+
+pub(super) fn local_page(volume: &LocalVolume, names: &NodeNames) -> String {
+    Layout::PAGE.align(&lines(&[
+        ("Name", &volume.name),
+        ("Labels", &pairs(&volume.labels)),
+        ("Node", names.name(&volume.node_id)),
+        ("Executor", &volume.executor),
+        ("Driver", &volume.driver),
+        ("Path", &volume.path),
+        ("Tasks", &volume.task_ids.join(", ")),
+    ]))
+}
+
+/// Returns one line for each field that has a value.
+fn lines(fields: &[(&str, &str)]) -> String {
+    let given = fields.iter().filter(|(_, value)| !value.is_empty());
+    given.map(|(label, value)| format!("{label}\t: {}\n", human::one_line(value))).collect()
+}
+
+fn pairs(pairs: &BTreeMap<String, String>) -> String {
+    pairs.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(", ")
+}
