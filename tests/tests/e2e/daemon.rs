@@ -114,6 +114,8 @@ pub(crate) struct Place {
     pub(crate) open_files: Option<u32>,
     /// The address of the engine that runs its containers.
     pub(crate) engine: String,
+    /// Its CSI plugin, as `NAME=SOCKET`.
+    pub(crate) csi_plugin: Option<String>,
 }
 
 impl Place {
@@ -127,6 +129,7 @@ impl Place {
             metrics: false,
             open_files: None,
             engine: NO_ENGINE.to_owned(),
+            csi_plugin: None,
         }
     }
 }
@@ -200,7 +203,8 @@ impl Daemon {
 
     /// The command line of a daemon on this state directory.
     pub(crate) fn command(&self) -> Command {
-        let Place { hostname, address, network, metrics, open_files, engine } = &self.place;
+        let Place { hostname, address, network, metrics, open_files, engine, csi_plugin } =
+            &self.place;
         let mut command = match network {
             None if open_files.is_some() => {
                 let limit = open_files.unwrap_or_default();
@@ -222,6 +226,7 @@ impl Daemon {
             .arg("--listen-control-api")
             .arg(self.socket())
             .args(["--listen-remote-api", address, "--engine-addr", engine])
+            .args(csi_plugin.iter().flat_map(|plugin| ["--csi-plugin", plugin]))
             .env("DOCKER_CONFIG", self.docker_config())
             .stdin(Stdio::null())
             .stdout(Stdio::null());

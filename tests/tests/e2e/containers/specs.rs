@@ -9,9 +9,11 @@ use super::{
     start,
 };
 use crate::{
-    daemon::{Daemon, eventually},
+    csi_plugin::Storage,
+    daemon::{Daemon, Place, eventually},
     docker_engine::{Engine, IMAGE},
     swarm,
+    volumes::{await_holder, await_output, create_volume},
 };
 
 /// Checks what the engine knows of a container. The parts are named by JSON pointers.
@@ -211,7 +213,12 @@ fn check_profiles_and_swap(manager: &Daemon, engine: &Engine) {
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn container_gets_its_mounts_and_leaves_only_named_volumes() {
     let engine = Engine::isolated();
-    let manager = start(&engine);
+    let storage = Storage::new();
+    let _plugin = storage.serve("n1");
+    let mut manager =
+        Daemon::at(Place { csi_plugin: Some(storage.flag("n1")), ..beside(&engine, "n1") });
+    manager.launch();
+    create_volume(&manager);
     let given = engine.folder().join("given");
     fs::create_dir(&given).expect("a folder");
     fs::write(given.join("greeting"), "hello").expect("a file");
@@ -223,7 +230,8 @@ fn container_gets_its_mounts_and_leaves_only_named_volumes() {
                  volume-nocopy,volume-label=team=a";
     let driven = "--mount type=volume,source=fast,target=/fast,volume-driver=local,\
                   volume-opt=type=tmpfs,volume-opt=device=tmpfs,volume-opt=o=size=1m";
-    let others = "--volume /scratch --tmpfs /memory:size=1m,mode=700";
+    let others = "--volume /scratch --tmpfs /memory:size=1m,mode=700 \
+                  --mount type=cluster,source=data,target=/cluster";
     create(&manager, &format!("--name web {bind} {named} {driven} {others}"), &[IMAGE]);
     let name = &await_containers(&manager, &engine, "web", 1)[0];
     assert_eq!(engine.shell(name, "cat /given/greeting"), "hello");
@@ -242,7 +250,12 @@ fn container_gets_its_mounts_and_leaves_only_named_volumes() {
     }
     let volumes = || engine.docker("volume ls --quiet").lines().count();
     assert_eq!(volumes(), 3, "two with a name, and one without");
+    engine.shell(name, ">/cluster/kept");
+    await_output(&manager, "volume ls", "- data-1 docker local - in use n1 - fast docker");
+    assert!(manager.refused("volume rm --node n1 fast").contains("fast is in use by task "));
     manager.swarmctl("service remove web");
+    await_holder(&storage, None);
+    assert!(storage.data("data").join("kept").exists());
     eventually("the end of the nameless volume", || match volumes() {
         2 => Ok(()),
         count => Err(format!("{count} volumes")),
@@ -253,6 +266,7 @@ fn container_gets_its_mounts_and_leaves_only_named_volumes() {
         create(&manager, &format!("--name part --restart-condition none {part}"), &[IMAGE]);
         await_end(&manager, "part", "REJECTED", "/data needs Docker Engine 26");
     }
-    engine.docker("volume rm data-1 fast");
+    manager.swarmctl("volume rm --node n1 data-1 fast");
+    assert_eq!(volumes(), 0);
     clear(&manager, &engine);
 }
