@@ -24,5 +24,7 @@ pub(super) async fn follow_routes(manager: Arc<dyn Manager>, table: watch::Sende
             }
         }
     }
+    // Routes that no manager removes would keep their ports from later tasks.
+    table.send_if_modified(|table| !std::mem::take(table).is_empty());
     tracing::info!("manager has no routes for published ports");
 }

@@ -42,7 +42,7 @@ impl RouteBrokerHandle {
         let updates = stream::unfold(updates, |mut updates| async move {
             updates.recv().await.ok().map(|update| (update, updates))
         });
-        let updates = stream::iter([all]).chain(updates).map(Ok);
+        let updates = stream::iter([Arc::unwrap_or_clone(all)]).chain(updates).map(Ok);
         Ok(updates.chain(stream::iter([Err(RoutesInterrupted)])).boxed())
     }
 }

@@ -6,7 +6,7 @@ pub mod logic;
 #[cfg(test)]
 mod tests;
 
-use std::{mem, time::Duration};
+use std::{mem, sync::Arc, time::Duration};
 
 use actix::{Actor, AsyncContext, Context, Handler, Message, MessageResult};
 use protocol::swarm::RouteUpdate;
@@ -32,6 +32,8 @@ pub struct RouteBroker {
     store: Store,
     own: Recipient<StoreEvent>,
     routes: ClusterRoutes,
+    /// All routes, once an agent has asked for them since they changed. After an election all agents do.
+    complete: Option<Arc<RouteUpdate>>,
     /// The view of the last event, while an update is scheduled.
     pending: Option<View>,
     updates: broadcast::Sender<RouteUpdate>,
@@ -42,7 +44,7 @@ supervised!(RouteBroker, mailbox = 1024);
 
 /// Returns all routes, and the updates that follow them.
 #[derive(Message)]
-#[rtype(result = "(RouteUpdate, broadcast::Receiver<RouteUpdate>)")]
+#[rtype(result = "(Arc<RouteUpdate>, broadcast::Receiver<RouteUpdate>)")]
 struct ListenForRoutes;
 
 impl RouteBroker {
@@ -52,6 +54,7 @@ impl RouteBroker {
             store,
             own: own.recipient(),
             routes: ClusterRoutes::default(),
+            complete: None,
             pending: None,
             updates: broadcast::Sender::new(UPDATES_MAX),
             is_subscribed: false,
@@ -74,7 +77,8 @@ impl Handler<ListenForRoutes> for RouteBroker {
             self.routes.refresh(&view);
             self.store.subscribe("route-broker", self.own.clone());
         }
-        MessageResult((self.routes.complete(), self.updates.subscribe()))
+        let complete = self.complete.get_or_insert_with(|| Arc::new(self.routes.complete()));
+        MessageResult((complete.clone(), self.updates.subscribe()))
     }
 }
 
@@ -93,6 +97,7 @@ impl Handler<StoreEvent> for RouteBroker {
             if let Some(update) =
                 broker.pending.take().and_then(|view| broker.routes.refresh(&view))
             {
+                broker.complete = None;
                 // No agent may be listening.
                 broker.updates.send(update).ok();
             }

@@ -77,9 +77,9 @@ fn tcp_ports_of_processes_in_ingress_mode_get_variables() {
 
 #[test]
 fn node_leaves_the_ports_that_a_task_may_need() {
-    use TaskListener::{OwnPort, Target, Unknown};
+    use TaskListener::{Fixed, OwnPort, Unknown};
     let (shared, alone) = (Ipv4Addr::LOCALHOST, Ipv4Addr::UNSPECIFIED);
-    let on_target = Target((shared, 80).into());
+    let on_target = Fixed((shared, 80).into());
     // The published port, the target and the listener of a local task; whether port 80 is opened.
     for (local, is_target, ip, expected) in [
         (None, false, shared, true),
@@ -89,7 +89,9 @@ fn node_leaves_the_ports_that_a_task_may_need() {
         (Some((80, 80, on_target)), true, alone, false),
         (Some((80, 80, OwnPort)), true, alone, true),
         (Some((80, 80, OwnPort)), true, shared, true),
-        (Some((80, 3000, Unknown)), false, alone, true),
+        (Some((80, 3000, Unknown)), false, alone, false),
+        (Some((80, 3000, on_target)), false, alone, false),
+        (Some((80, 3000, Fixed((shared, 3000).into()))), false, alone, true),
         (Some((9000, 80, Unknown)), false, alone, false),
         (Some((9000, 80, OwnPort)), false, alone, true),
     ] {
@@ -101,8 +103,13 @@ fn node_leaves_the_ports_that_a_task_may_need() {
             listener,
         });
         let routes = RouteTable::from([(80, route(is_target, &[]))]);
-        let wanted = wanted_ports(&routes, &Vec::from_iter(&port), ip.into());
-        assert_eq!(wanted.contains(&80), expected, "{local:?} {is_target} {ip}");
+        let is_wanted = |on_own_ports: BTreeSet<u16>| {
+            wanted_ports(&routes, &Vec::from_iter(&port), &on_own_ports, ip.into()).contains(&80)
+        };
+        assert_eq!(is_wanted([].into()), expected, "{local:?} {is_target} {ip}");
+        if matches!(local, Some((80, _, Unknown))) {
+            assert!(is_wanted([80].into()), "the tasks of this service use their own ports");
+        }
     }
 }
 
@@ -237,9 +244,27 @@ fn broker_sends_all_routes_and_then_only_changes() {
         let remove = |kind, id: &'static str| store.transact(move |it| it.remove(kind, &id.into()));
         remove(Kind::Node, "n2").await.unwrap();
         assert_eq!(updates.next().await, removal(&["b", "c"]));
+        let mut late = RouteTable::new();
+        apply_update(&mut late, broker.listen().await.unwrap().next().await.unwrap().unwrap());
+        assert_eq!(late[&80], route(false, &[]), "an agent that calls now gets the present routes");
         remove(Kind::Service, "web").await.unwrap();
         assert_eq!(updates.next().await.unwrap().unwrap().removed_ports, [80]);
         tree.stop().await;
         assert_eq!(updates.next().await, Some(Err(RoutesInterrupted)));
     });
+}
+
+#[test]
+fn service_that_runs_only_on_older_daemons_has_no_route() {
+    let mut transaction = Transaction::begin(&View::default());
+    transaction.create(node("n2", State::Ready, "10.0.0.2")).unwrap();
+    transaction.create(service("web", "host", port("", 80, 8080))).unwrap();
+    transaction.create(task("older", "n2", wire::TaskState::Running, "")).unwrap();
+    let mut routes = ClusterRoutes::default();
+    routes.resync(&transaction);
+    assert_eq!(routes.refresh(&transaction), None);
+    transaction.create(task("newer", "n2", wire::TaskState::Running, "0.0.0.0:2")).unwrap();
+    let added = transaction.seal(1, Timestamp::default());
+    routes.resync(&added.view);
+    assert!(routes.refresh(&added.view).unwrap().routes.contains_key(&80));
 }

@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 use protocol::id::TaskId;
 use tokio::{
     net::TcpStream,
+    sync::OwnedSemaphorePermit,
     time::{Instant, sleep, timeout},
 };
 
@@ -25,10 +26,23 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How long a relay that did not answer is only tried after all others.
 const UNREACHABLE_DELAY: Duration = Duration::from_secs(10);
 
-/// Serves connection number `turn` of a published port.
-pub(super) async fn serve(state: Arc<IngressState>, port: u16, turn: usize, client: TcpStream) {
-    match timeout(SEARCH_TIMEOUT, find_task(&state, port, turn)).await {
-        Ok(Some(connection)) => connection.serve(client).await,
+/// Serves connection number `turn` of a published port. It holds `searching` until it has a task.
+pub(super) async fn serve(
+    state: Arc<IngressState>,
+    port: u16,
+    turn: usize,
+    client: TcpStream,
+    searching: OwnedSemaphorePermit,
+) {
+    let found = timeout(SEARCH_TIMEOUT, find_task(&state, port, turn)).await;
+    drop(searching);
+    match found {
+        Ok(Some(connection)) => {
+            if connection.is_own_port {
+                state.set_on_own_ports(port, true);
+            }
+            connection.serve(client).await;
+        }
         Ok(None) | Err(_) => tracing::debug!(port, "no task for a connection, closed"),
     }
 }
@@ -65,6 +79,11 @@ async fn connect(
     let is_local = state.tasks.borrow().contains_key(task);
     if is_local {
         return timeout(ATTEMPT_TIMEOUT, connect_local(state, task, port)).await.ok()?;
+    }
+    // A node that names a published port as its relay would make proxies call each other without end.
+    if relay.port() != state.config.relay_port && state.routes.borrow().contains_key(&relay.port())
+    {
+        return None;
     }
     let error = match timeout(ATTEMPT_TIMEOUT, connect_remote(relay, task, port)).await {
         Ok(Ok(connection)) => return connection,

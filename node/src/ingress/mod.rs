@@ -125,6 +125,7 @@ impl Ingress {
 
     /// Records where a task listens for a published port.
     pub fn set_listener(&self, task: &TaskId, published: u16, listener: TaskListener) {
+        self.state.set_on_own_ports(published, listener == TaskListener::OwnPort);
         self.state.tasks.send_modify(|tasks| {
             let ports = tasks.get_mut(task).into_iter().flat_map(|task| &mut task.ports);
             for port in ports.filter(|port| port.published == published) {
@@ -150,8 +151,16 @@ impl Ingress {
         }
     }
 
-    /// Forgets a task that has ended.
+    /// Forgets a task that has ended. One that never listened may have needed the published port, so the
+    /// next one gets it.
     pub fn close(&self, task: &TaskId) {
+        if let Some(failed) =
+            self.state.tasks.borrow().get(task).filter(|it| it.drain_end.is_none())
+        {
+            for port in failed.ports.iter().filter(|port| port.listener == TaskListener::Unknown) {
+                self.state.set_on_own_ports(port.published, false);
+            }
+        }
         self.state.tasks.send_if_modified(|tasks| tasks.remove(task).is_some());
     }
 }

@@ -14,7 +14,7 @@ use actix::{Actor, Context, Handler, Message};
 use actors::{agent::AbortOnDrop, ingress::logic::listeners::wanted_ports, supervised};
 use tokio::{
     net::{TcpListener, TcpStream},
-    sync::Semaphore,
+    sync::{OwnedSemaphorePermit, Semaphore},
     task::JoinSet,
     time::sleep,
 };
@@ -26,6 +26,10 @@ const LISTEN_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The delay after a failed accept, which usually means that no descriptors are left.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The limit of clients is divided by this number for those of one port that have no task yet. A service
+/// without tasks thus leaves room for the others.
+const SEARCHES_SHARE: usize = 8;
 
 /// Listens on the ports that the shared state asks for.
 pub(super) struct IngressProxy {
@@ -78,9 +82,11 @@ impl IngressProxy {
     fn update(&mut self, ctx: &mut Context<Self>) {
         let (mut routes, mut tasks) = (self.state.routes.subscribe(), self.state.tasks.subscribe());
         let wanted = {
-            let tasks = tasks.borrow();
+            let (tasks, routes) = (tasks.borrow(), routes.borrow());
+            let on_own_ports = &self.state.on_own_ports;
+            on_own_ports.send_modify(|ports| ports.retain(|port| routes.contains_key(port)));
             let local: Vec<_> = tasks.values().flat_map(|task| &task.ports).collect();
-            wanted_ports(&routes.borrow(), &local, self.state.config.ip)
+            wanted_ports(&routes, &local, &on_own_ports.borrow(), self.state.config.ip)
         };
         self.listeners.retain(|port, _| wanted.contains(port));
         self.failed.retain(|port| wanted.contains(port));
@@ -113,16 +119,21 @@ impl IngressProxy {
         if self.listeners.contains_key(&port) {
             return Ok(());
         }
-        if self.listeners.len() >= self.state.listeners_max {
+        if port == self.state.config.relay_port {
+            return Err(io::Error::other("it is the port of the relay, see --ingress-relay-port"));
+        }
+        if self.listeners.len() >= self.state.sockets_max {
             return Err(io::Error::other("too many published ports for the limit of open files"));
         }
         let listener = sockets::listen(SocketAddr::new(self.state.config.ip, port))?;
         let (state, mut turn) = (self.state.clone(), 0_usize);
-        let serve = move |stream| {
+        let serve = move |stream, searching| {
             turn = turn.wrapping_add(1);
-            client::serve(state.clone(), port, turn, stream)
+            client::serve(state.clone(), port, turn, stream, searching)
         };
-        let accepting = self.accept(listener, self.state.client_permits.clone(), serve, ctx);
+        let searches = self.state.sockets_max.div_ceil(SEARCHES_SHARE);
+        let accepting =
+            self.accept(listener, self.state.client_permits.clone(), searches, serve, ctx);
         self.listeners.insert(port, accepting);
         Ok(())
     }
@@ -131,21 +142,25 @@ impl IngressProxy {
         if let (None, Some(socket)) = (&self.relay, self.state.relay.get()) {
             let listener = TcpListener::from_std(socket.try_clone()?)?;
             let state = self.state.clone();
-            let serve = move |stream| relay::serve(state.clone(), stream);
-            self.relay = Some(self.accept(listener, self.state.relay_permits.clone(), serve, ctx));
+            let serve = move |stream, _| relay::serve(state.clone(), stream);
+            let permits = self.state.relay_permits.clone();
+            self.relay = Some(self.accept(listener, permits, 1, serve, ctx));
         }
         Ok(())
     }
 
-    /// Serves the connections of a listener, each with a permit. Further ones wait in its backlog.
+    /// Serves the connections of a listener, each with a permit, and with one of `searches` more that
+    /// `serve` drops when it has a task. Further ones wait in its backlog.
     fn accept<F: Future<Output = ()> + Send + 'static>(
         &self,
         listener: TcpListener,
         permits: Arc<Semaphore>,
-        mut serve: impl FnMut(TcpStream) -> F + 'static,
+        searches: usize,
+        mut serve: impl FnMut(TcpStream, OwnedSemaphorePermit) -> F + 'static,
         ctx: &mut Context<Self>,
     ) -> AbortOnDrop {
-        let connections = self.connections.clone();
+        let (connections, searches) =
+            (self.connections.clone(), Arc::new(Semaphore::new(searches)));
         let accepting = async move {
             loop {
                 let stream = match listener.accept().await {
@@ -156,9 +171,10 @@ impl IngressProxy {
                         continue;
                     }
                 };
+                let Ok(searching) = searches.clone().acquire_owned().await else { return };
                 // After the accept, so that an idle listener holds no permit.
                 let Ok(permit) = permits.clone().acquire_owned().await else { return };
-                let served = serve(stream);
+                let served = serve(stream, searching);
                 let mut connections = connections.borrow_mut();
                 while connections.try_join_next().is_some() {}
                 connections.spawn(async move {

@@ -1,8 +1,8 @@
 //! The relay: connects other nodes to the tasks of this one, and counts the connections of each task.
 //!
 //! A caller sends `MAGIC`, the published port as two bytes, the length of a task's ID as one byte,
-//! and the ID. The relay answers `ADMITTED` when it is connected to the task, or closes the
-//! connection. Until then no byte of the client is passed on, so the caller can try another task.
+//! and the ID. The relay answers `OWN_PORT` or `FIXED_PORT` when it is connected to the task, or closes
+//! the connection. Until then no byte of the client is passed on, so the caller can try another task.
 
 use std::{
     io,
@@ -23,7 +23,8 @@ use tokio::{
 use super::{sockets::copy_both_ways, state::IngressState};
 
 const MAGIC: [u8; 4] = *b"SWI1";
-const ADMITTED: u8 = 1;
+const OWN_PORT: u8 = 1;
+const FIXED_PORT: u8 = 2;
 
 /// How long a caller may take to name a task, and the task to accept.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,6 +32,8 @@ const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection that leads to a task.
 pub(super) struct TaskConnection {
     stream: TcpStream,
+    /// Whether the task uses the port in its variable.
+    pub(super) is_own_port: bool,
     /// For a task of this node: its drain waits until this is dropped.
     open: Option<watch::Receiver<()>>,
 }
@@ -38,7 +41,7 @@ pub(super) struct TaskConnection {
 impl TaskConnection {
     /// Serves a client to the end of its connection.
     pub(super) async fn serve(self, client: TcpStream) {
-        let Self { stream, open } = self;
+        let Self { stream, open, .. } = self;
         copy_both_ways(client, stream).await;
         drop(open);
     }
@@ -50,13 +53,13 @@ pub(super) async fn connect_local(
     task: &TaskId,
     published: u16,
 ) -> Option<TaskConnection> {
-    let (addresses, open) = {
+    let (addresses, is_own_port, open) = {
         // A drain begins under the same lock, so it misses no connection.
         let tasks = state.tasks.borrow();
         let task = tasks.get(task).filter(|task| task.drain_end.is_none())?;
         let port = task.ports.iter().find(|port| port.published == published)?;
         let addresses: Vec<SocketAddr> = match port.listener {
-            TaskListener::Target(address) => vec![address],
+            TaskListener::Fixed(address) => vec![address],
             TaskListener::Unknown | TaskListener::OwnPort => {
                 vec![
                     (Ipv4Addr::LOCALHOST, port.own?).into(),
@@ -64,10 +67,10 @@ pub(super) async fn connect_local(
                 ]
             }
         };
-        (addresses, task.connections.subscribe())
+        (addresses, !matches!(port.listener, TaskListener::Fixed(_)), task.connections.subscribe())
     };
     let stream = TcpStream::connect(&addresses[..]).await.ok()?;
-    Some(TaskConnection { stream, open: Some(open) })
+    Some(TaskConnection { stream, is_own_port, open: Some(open) })
 }
 
 /// Connects to a task through the relay of its node. `None` if the relay refuses.
@@ -81,8 +84,8 @@ pub(super) async fn connect_remote(
     let request = [&MAGIC[..], &published.to_be_bytes(), &[length], id].concat();
     let mut stream = TcpStream::connect(relay).await?;
     stream.write_all(&request).await?;
-    let is_admitted = stream.read_u8().await.is_ok_and(|answer| answer == ADMITTED);
-    Ok(is_admitted.then_some(TaskConnection { stream, open: None }))
+    let Ok(answer @ (OWN_PORT | FIXED_PORT)) = stream.read_u8().await else { return Ok(None) };
+    Ok(Some(TaskConnection { stream, is_own_port: answer == OWN_PORT, open: None }))
 }
 
 /// Serves a connection from another node.
@@ -103,6 +106,6 @@ async fn admit(state: &IngressState, caller: &mut TcpStream) -> Option<TaskConne
     caller.read_exact(&mut id).await.ok()?;
     let task = TaskId::from(String::from_utf8(id).ok()?);
     let connection = connect_local(state, &task, u16::from_be_bytes([high, low])).await?;
-    caller.write_u8(ADMITTED).await.ok()?;
+    caller.write_u8(if connection.is_own_port { OWN_PORT } else { FIXED_PORT }).await.ok()?;
     Some(connection)
 }

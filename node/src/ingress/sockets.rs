@@ -1,11 +1,17 @@
 //! The sockets of the proxy, and the copying between two of them.
 
-use std::{io, net::SocketAddr, pin::pin, time::Duration};
+use std::{
+    io,
+    net::SocketAddr,
+    pin::pin,
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
 
-use futures_util::future::select;
+use futures_util::future::{Either, select};
 use nix::sys::socket::{setsockopt, sockopt};
 use tokio::{
-    io::{AsyncWriteExt, copy},
+    io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     net::{
         TcpListener, TcpSocket, TcpStream,
         tcp::{ReadHalf, WriteHalf},
@@ -19,8 +25,8 @@ const BACKLOG: u32 = 1024;
 /// After how many idle seconds the kernel checks that the peer still exists.
 const KEEPALIVE_IDLE_S: u32 = 60;
 
-/// How long one direction may continue after the other has failed. A server that closes early makes
-/// writes fail while its response is still on the way.
+/// How long one direction may be idle after the other has failed, or after the task has closed its side.
+/// A server that closes early makes writes fail while its response is still on the way.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
@@ -39,17 +45,45 @@ pub(super) async fn copy_both_ways(mut client: TcpStream, mut server: TcpStream)
         setsockopt(stream, sockopt::TcpKeepIdle, &KEEPALIVE_IDLE_S).ok();
     }
     let ((from_client, to_client), (from_server, to_server)) = (client.split(), server.split());
-    let requests = pin!(copy_to_end(from_client, to_server));
-    let responses = pin!(copy_to_end(from_server, to_client));
-    let (first, other) = select(requests, responses).await.factor_first();
-    match first {
-        Ok(_) => drop(other.await),
-        Err(_) => drop(timeout(LINGER_TIMEOUT, other).await),
+    let (sent, received) = (AtomicU64::new(0), AtomicU64::new(0));
+    let requests = pin!(copy_to_end(from_client, to_server, &sent));
+    let responses = pin!(copy_to_end(from_server, to_client, &received));
+    match select(requests, responses).await {
+        Either::Left((Ok(()), responses)) => drop(responses.await),
+        Either::Left((Err(_), responses)) => while_active(responses, &received).await,
+        Either::Right((_, requests)) => while_active(requests, &sent).await,
     }
 }
 
-async fn copy_to_end(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<u64> {
-    let copied = copy(&mut from, &mut to).await;
+/// Continues a copy as long as its count of bytes grows.
+async fn while_active(mut copying: impl Future + Unpin, bytes: &AtomicU64) {
+    loop {
+        let before = bytes.load(Ordering::Relaxed);
+        let has_ended = timeout(LINGER_TIMEOUT, &mut copying).await.is_ok();
+        if has_ended || bytes.load(Ordering::Relaxed) == before {
+            return;
+        }
+    }
+}
+
+async fn copy_to_end(
+    from: ReadHalf<'_>,
+    mut to: WriteHalf<'_>,
+    bytes: &AtomicU64,
+) -> io::Result<()> {
+    let mut from = BufReader::new(from);
+    let copying = async {
+        loop {
+            let read = from.fill_buf().await?;
+            if read.is_empty() {
+                return Ok(());
+            }
+            let written = to.write(read).await?;
+            from.consume(written);
+            bytes.fetch_add(written as u64, Ordering::Relaxed);
+        }
+    };
+    let copied = copying.await;
     to.shutdown().await.ok();
     copied
 }

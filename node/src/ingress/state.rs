@@ -1,7 +1,7 @@
 //! What the proxy, its connections and the executor share. It survives restarts of the proxy.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::{self, IpAddr, SocketAddr},
     sync::{Arc, OnceLock},
 };
@@ -47,11 +47,14 @@ pub(super) struct IngressState {
     pub(super) config: Config,
     pub(super) routes: watch::Sender<RouteTable>,
     pub(super) tasks: watch::Sender<BTreeMap<TaskId, LocalTask>>,
+    /// The published ports whose tasks were seen to use their own ports, here or on other nodes.
+    pub(super) on_own_ports: watch::Sender<BTreeSet<u16>>,
     /// The socket of the relay, from the first task with forwarded ports on.
     pub(super) relay: OnceLock<net::TcpListener>,
     /// The relays that did not answer, each with the time until which it is avoided.
     pub(super) unreachable: watch::Sender<BTreeMap<SocketAddr, Instant>>,
-    pub(super) listeners_max: usize,
+    /// The limit for each of listeners, clients and relayed connections.
+    pub(super) sockets_max: usize,
     pub(super) client_permits: Arc<Semaphore>,
     /// Separate permits, so that the clients of two nodes cannot block each other.
     pub(super) relay_permits: Arc<Semaphore>,
@@ -64,11 +67,20 @@ impl IngressState {
             config,
             routes: watch::Sender::default(),
             tasks: watch::Sender::default(),
+            on_own_ports: watch::Sender::default(),
             relay: OnceLock::new(),
             unreachable: watch::Sender::default(),
-            listeners_max: share,
+            sockets_max: share,
             client_permits: Arc::new(Semaphore::new(share)),
             relay_permits: Arc::new(Semaphore::new(share)),
         }
+    }
+
+    /// Records whether the tasks of a published port use their own ports.
+    pub(super) fn set_on_own_ports(&self, published: u16, is_so: bool) {
+        self.on_own_ports.send_if_modified(|ports| match is_so {
+            true => ports.insert(published),
+            false => ports.remove(&published),
+        });
     }
 }

@@ -162,8 +162,53 @@ fn client_beyond_the_limit_waits_for_the_end_of_another() {
         let first = (rig.client().await, task.accept().await.unwrap());
         let second = rig.client().await;
         assert_eq!(rig.entry.state.client_permits.available_permits(), 0);
+        assert!(timeout(Duration::from_millis(100), task.accept()).await.is_err(), "it waits");
         drop(first);
         exchange(second, &task).await;
+    });
+}
+
+#[test]
+fn client_that_stays_after_its_task_has_closed_loses_its_permit() {
+    run(5, 32, async |rig| {
+        let task = rig.task("a").await.listen(8).unwrap();
+        let _idle = rig.client().await;
+        drop(task.accept().await.unwrap());
+        exchange(rig.client().await, &task).await;
+    });
+}
+
+#[test]
+fn port_without_tasks_leaves_room_for_other_clients_and_is_no_relay() {
+    run(6, 8 * 32, async |rig| {
+        // Another node has the same port.
+        let other = TcpListener::bind((Ipv4Addr::new(127, 17, 5, 9), rig.port)).await.unwrap();
+        rig.route("looping", other.local_addr().unwrap()).await;
+        let _clients = futures_util::future::join_all((0..8).map(|_| rig.client())).await;
+        assert!(timeout(Duration::from_millis(300), other.accept()).await.is_err(), "no relay");
+        assert!(rig.entry.state.client_permits.available_permits() >= 7);
+    });
+}
+
+#[test]
+fn port_stays_open_for_a_new_task_until_one_fails_without_listening() {
+    run(7, 1024, async |rig| {
+        let task = rig.task("a").await.listen(8).unwrap();
+        exchange(rig.client().await, &task).await;
+        let new = [TaskPort {
+            published: rig.port,
+            target: 1,
+            variable: String::new(),
+            own: None,
+            listener: TaskListener::Unknown,
+        }];
+        rig.entry.open(&"b".into(), &new).await;
+        exchange(rig.client().await, &task).await;
+        rig.entry.close(&"b".into());
+        rig.entry.open(&"c".into(), &new).await;
+        while sockets::listen((IP, rig.port).into()).is_err() {
+            sleep(Duration::from_millis(10)).await;
+        }
     });
 }
 

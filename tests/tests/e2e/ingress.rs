@@ -98,7 +98,7 @@ fn web_service_answers_on_every_node_during_an_update() {
             "service create --image host --command sh --args {script},{swarmd} {flags}"
         ));
     };
-    let [web, same, published, target] = [(); 4].map(|()| free_port());
+    let [web, same, published, target, outer] = [(); 5].map(|()| free_port());
     create(format!(
         "--name web --replicas 3 --env VERSION=first --update-order start-first \
          --constraint node.role==worker --constraint node.hostname!=w3 \
@@ -108,6 +108,9 @@ fn web_service_answers_on_every_node_during_an_update() {
     let fixed = "--constraint node.role==manager --restart-condition none --env VERSION=fixed";
     create(format!("--name same {fixed} --env FIXED={same} --publish {same}:{same}"));
     create(format!("--name other {fixed} --env FIXED={target} --publish {published}:{target}"));
+    // This one listens on its published port.
+    create(format!("--name outer {fixed} --env FIXED={outer} --publish {outer}:80"));
+    await_version(&IPS[..1], outer, "fixed");
     manager.await_replicas("web", "3/3");
     await_version(&IPS, web, "first");
     await_version(&IPS[..1], same, "fixed");

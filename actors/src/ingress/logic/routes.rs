@@ -64,8 +64,7 @@ impl ClusterRoutes {
         let (mut before, mut after) = (RouteTable::new(), RouteTable::new());
         for id in mem::take(&mut self.outdated) {
             before.extend(self.services.remove(&id).unwrap_or_default());
-            let routes = view.service(&id).map(|service| routes_of(view, service));
-            if let Some(routes) = routes.filter(|routes| !routes.is_empty()) {
+            if let Some(routes) = view.service(&id).and_then(|service| routes_of(view, service)) {
                 after.extend(routes.clone());
                 self.services.insert(id, routes);
             }
@@ -84,7 +83,8 @@ fn has_ports(service: &Service) -> bool {
     service.endpoint.as_ref().is_some_and(|endpoint| !endpoint.ports.is_empty())
 }
 
-fn routes_of(view: &View, service: &Service) -> RouteTable {
+/// Returns the routes of a service; `None` if it has no ports to forward.
+fn routes_of(view: &View, service: &Service) -> Option<RouteTable> {
     let ports = task_ports(service.spec.task.as_ref(), service.endpoint.as_deref());
     let mut routes = RouteTable::new();
     for port in &ports {
@@ -92,9 +92,12 @@ fn routes_of(view: &View, service: &Service) -> RouteTable {
         routes.insert(port.published, Route { is_target, ..Route::default() });
     }
     if routes.is_empty() {
-        return routes;
+        return None;
     }
+    let (mut is_running, mut has_relay) = (false, false);
     for task in view.tasks_of_service(&service.id) {
+        is_running |= task.status.state == TaskState::RUNNING;
+        has_relay |= task.status.port_status.as_ref().is_some_and(|ports| !ports.relay.is_empty());
         let Some(relay) = relay_of(view, task) else { continue };
         let ports = task.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
         for port in ports.filter_map(forwarded_port) {
@@ -103,7 +106,8 @@ fn routes_of(view: &View, service: &Service) -> RouteTable {
             }
         }
     }
-    routes
+    // Older daemons have no relay. A port that refuses lets clients look for the node with the task.
+    Some(if is_running && !has_relay { RouteTable::new() } else { routes })
 }
 
 /// Returns the relay of a task that takes connections. An unspecified IP becomes the one from which

@@ -16,8 +16,8 @@ pub enum TaskListener {
     Unknown,
     /// The task uses the port in its variable.
     OwnPort,
-    /// The task listens on its target port, at this address.
-    Target(std::net::SocketAddr),
+    /// The task listens on its target port or on the published one, at this address.
+    Fixed(std::net::SocketAddr),
 }
 
 /// A TCP port in ingress mode of one task.
@@ -38,7 +38,12 @@ pub struct TaskPort {
 impl TaskPort {
     /// Whether the task uses this port of its machine, or may still do so.
     pub fn needs(&self, port: u16) -> bool {
-        self.own == Some(port) || (self.target == port && self.listener != TaskListener::OwnPort)
+        self.own == Some(port)
+            || match self.listener {
+                TaskListener::Unknown => self.target == port,
+                TaskListener::OwnPort => false,
+                TaskListener::Fixed(address) => address.port() == port,
+            }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Finds out whether a task listens on its own port or on its target port, without connecting to it.
+//! Finds out whether a task listens on its own port or on a fixed one, without connecting to it.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -17,10 +17,11 @@ pub(super) fn find_listeners(ports: &[TaskPort], main: i32) -> Vec<(u16, TaskLis
         if sockets.iter().any(|socket| Some(socket.local_address.port()) == port.own) {
             return Some((port.published, TaskListener::OwnPort));
         }
-        // Any program of the machine may have the target port, and must not become reachable.
-        let mut targets = sockets.iter().filter(|it| it.local_address.port() == port.target);
-        let socket = targets.find(|socket| has_socket(main, socket.inode))?;
-        Some((port.published, TaskListener::Target(reachable(socket.local_address))))
+        // Any program of the machine may have these ports, and must not become reachable.
+        let with_port = |number| sockets.iter().filter(move |it| it.local_address.port() == number);
+        let mut fixed = with_port(port.target).chain(with_port(port.published));
+        let socket = fixed.find(|socket| has_socket(main, socket.inode))?;
+        Some((port.published, TaskListener::Fixed(reachable(socket.local_address))))
     };
     ports.iter().filter_map(listener).collect()
 }
@@ -61,8 +62,11 @@ mod tests {
             listener: TaskListener::Unknown,
         };
         let ignoring = [port(address.port(), None)];
-        assert_eq!(find_listeners(&ignoring, session), [(80, TaskListener::Target(address))]);
+        assert_eq!(find_listeners(&ignoring, session), [(80, TaskListener::Fixed(address))]);
         assert_eq!(find_listeners(&ignoring, i32::MAX), []);
+        let published = [TaskPort { published: address.port(), ..port(0, None) }];
+        let expected = [(address.port(), TaskListener::Fixed(address))];
+        assert_eq!(find_listeners(&published, session), expected);
         let following = [port(0, Some(address.port()))];
         assert_eq!(find_listeners(&following, session), [(80, TaskListener::OwnPort)]);
     }
