@@ -1,5 +1,5 @@
 //! The volume manager: has CSI plugins create, publish, unpublish and delete cluster volumes, and
-//! rejects the tasks of drained volumes. It runs while this manager leads.
+//! rejects the tasks of drained and removed volumes. It runs while this manager leads.
 
 mod logic;
 pub mod port;
@@ -7,7 +7,7 @@ pub mod port;
 mod tests;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
 };
 
@@ -15,7 +15,7 @@ use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, fut:
 use futures_util::future::{LocalBoxFuture, ready};
 use protocol::{
     id::{Id, VolumeId},
-    objects::Volume,
+    objects::{Kind, Volume},
 };
 
 use self::{
@@ -54,6 +54,8 @@ pub struct VolumeManager {
     queue: WorkQueue<VolumeId>,
     /// The volumes that wait for their turn to call.
     due: BTreeSet<VolumeId>,
+    /// The same in the order of their arrival, so that those of a hung plugin starve no others.
+    turns: VecDeque<VolumeId>,
     calling: BTreeSet<VolumeId>,
     /// The results that are not committed yet.
     results: BTreeMap<VolumeId, Vec<CallResult>>,
@@ -87,6 +89,7 @@ impl VolumeManager {
             own: own.clone(),
             queue: WorkQueue::default(),
             due: BTreeSet::new(),
+            turns: VecDeque::new(),
             calling: BTreeSet::new(),
             results: BTreeMap::new(),
             failures: BTreeMap::new(),
@@ -99,8 +102,9 @@ impl VolumeManager {
         process_queue(self, ctx);
         let view = self.store.view();
         while self.calling.len() < CALLING_VOLUMES_MAX
-            && let Some(id) = self.due.pop_first()
+            && let Some(id) = self.turns.pop_front()
         {
+            self.due.remove(&id);
             let Some(volume) = view.volume(&id) else { continue };
             let calls = next_calls(&view, volume).into_iter();
             let calls: Vec<_> = calls.map(|call| (self.call(&view, volume, &call), call)).collect();
@@ -175,6 +179,7 @@ impl Handler<StoreEvent> for VolumeManager {
             StoreEvent::Resync { .. } => {
                 // The scan does not find volumes that were removed.
                 self.queue.enqueue(self.results.keys().cloned());
+                self.queue.enqueue(drain::missing_volumes(&self.store.view()));
                 self.queue.enqueue_all();
             }
         }
@@ -214,27 +219,32 @@ impl Reconciler for VolumeManager {
     }
 
     fn is_needed(&self, view: &View, id: &VolumeId) -> bool {
-        let Some(volume) = view.volume(id) else { return false };
         let results = self.results.get(id).map_or(&[][..], Vec::as_slice);
         // The result of a call in flight must find the volume as the call has seen it.
         let may_change = !self.calling.contains(id);
-        may_change && changes::change(view, volume, results).is_some()
-            || !drain::drained_tasks(view, volume).is_empty()
+        let volume = view.volume(id).filter(|_| may_change);
+        volume.is_some_and(|volume| changes::change(view, volume, results).is_some())
+            || !drain::drained_tasks(view, id).is_empty()
     }
 
     /// A volume that needs no transaction has all its results committed, and may call again.
     fn plan(&mut self, view: &View, id: VolumeId, looks: &mut usize) -> ReconcilePlan<VolumeId> {
         let volume = view.volume(&id);
-        *looks = looks.saturating_sub(1 + volume.map_or(0, |one| one.body.publish_status.len()));
+        let looked = volume.map_or(view.count(Kind::Task), |one| one.body.publish_status.len());
+        *looks = looks.saturating_sub(1 + looked);
         if self.is_needed(view, &id) {
-            self.due.remove(&id);
+            if self.due.remove(&id) {
+                self.turns.retain(|other| *other != id);
+            }
             return ReconcilePlan { keys: vec![id], remaining: None };
         }
         self.results.remove(&id);
         if volume.is_none_or(|volume| next_calls(view, volume).is_empty()) {
             self.failures.remove(&id);
         } else if !self.calling.contains(&id) && !self.delayed.contains(&id) {
-            self.due.insert(id);
+            if self.due.insert(id.clone()) {
+                self.turns.push_back(id);
+            }
             // Any message in a full mailbox starts the calls as well.
             self.own.try_send(StartCalls).ok();
         }
@@ -249,11 +259,10 @@ impl Reconciler for VolumeManager {
             .collect();
         Box::new(move |head: &mut Transaction| {
             TransactionCapacity::fill(ids, |id, room| {
-                let Some(volume) = head.volume(id).cloned() else { return Ok(true) };
-                let Some(results) = results.get(id) else {
-                    return drain::reject(head, &volume, now, room);
+                let Some((volume, results)) = head.volume(id).cloned().zip(results.get(id)) else {
+                    return drain::reject(head, id, now, room);
                 };
-                Ok(drain::reject(head, &volume, now, room)?
+                Ok(drain::reject(head, id, now, room)?
                     && changes::write(head, &volume, results, room)?)
             })
         })

@@ -120,6 +120,33 @@ fn states_and_users_select_the_calls() {
 }
 
 #[test]
+fn volume_for_several_nodes_waits_for_a_task_that_may_still_write() {
+    use {
+        State::*,
+        wire::volume_access_mode::{Scope, Sharing},
+    };
+    for (sharing, state, users, waits) in [
+        (Sharing::None, PendingNodeUnpublish, &["b"][..], true),
+        (Sharing::None, Published, &["b"], true),
+        (Sharing::OneWriter, PendingNodeUnpublish, &["b"], true),
+        (Sharing::OneWriter, Published, &["b"], true),
+        (Sharing::OneWriter, Published, &["a", "b"], false),
+        (Sharing::OneWriter, PendingUnpublish, &["b"], false),
+        (Sharing::ReadOnly, PendingNodeUnpublish, &["b"], false),
+        (Sharing::All, PendingNodeUnpublish, &["b"], false),
+    ] {
+        let mut volume = volume(&[("a", state), ("b", PendingPublish)]);
+        let mode = volume.spec.as_mut().unwrap().access_mode.as_mut().unwrap();
+        mode.set_scope(Scope::MultiNode);
+        mode.set_sharing(sharing);
+        let view = view(volume, users);
+        let publishes =
+            next_calls(&view, stored(&view)).contains(&PluginCall::Publish(target("b")));
+        assert_eq!(publishes, !waits, "{sharing:?} {state:?} {users:?}");
+    }
+}
+
+#[test]
 fn data_is_deleted_only_on_request_and_after_the_last_node() {
     for (is_made, pending_delete, states, calls, expected) in [
         (false, false, &[][..], &[PluginCall::Create][..], "unchanged"),
@@ -167,7 +194,33 @@ fn results_change_the_status_once() {
     }
 }
 
-/// A plugin that records its calls, and fails the first two of each kind.
+#[test]
+fn node_that_is_down_is_named_as_the_holder_of_a_volume() {
+    let view = view(volume(&[("a", State::Published)]), &["a"]);
+    let mut head = Transaction::begin(&view);
+    for (id, state) in
+        [("a", wire::node_status::State::Down), ("b", wire::node_status::State::Ready)]
+    {
+        let mut node = wire::Node::from(&**view.node(&id.into()).unwrap());
+        node.status.get_or_insert_default().set_state(state);
+        node.description.as_mut().unwrap().hostname = format!("host-{id}");
+        head.update(Node::from(node)).unwrap();
+    }
+    let r#type = wire::mount::Type::Cluster.into();
+    let mounts = vec![wire::Mount { r#type, source: "data".into(), ..Default::default() }];
+    let container = wire::ContainerSpec { mounts, ..Default::default() };
+    let runtime = Some(wire::task_spec::Runtime::Container(container));
+    let spec = Arc::new(wire::TaskSpec { runtime, ..Default::default() });
+    let desired_state = TaskState::RUNNING;
+    head.create(Task { id: "next".into(), spec, desired_state, ..Task::default() }).unwrap();
+    let request = ExplainRequest { task_id: "next".into(), ..Default::default() };
+    let nearest = explain::answer(&head, &request).unwrap().tasks.remove(0).nearest;
+    let text = format!("{nearest:?}");
+    assert!(text.contains("node host-a is down and still has volume data"), "{text}");
+}
+
+/// A plugin that records its calls, and fails the first two of each kind. The creation of a volume
+/// named `hung…` always times out.
 #[derive(Clone, Default)]
 struct FlakyPlugin(watch::Sender<Vec<&'static str>>);
 
@@ -176,6 +229,13 @@ impl CsiController for FlakyPlugin {
         &self,
         request: ControllerRequest,
     ) -> LocalBoxFuture<'static, Result<ControllerResponse, PluginError>> {
+        if matches!(&request, ControllerRequest::Create(create) if create.name.starts_with("hung"))
+        {
+            return Box::pin(async {
+                sleep(Duration::from_secs(15)).await;
+                Err(PluginError("timeout".into()))
+            });
+        }
         let made = csi::Volume { volume_id: "made".into(), ..Default::default() };
         let (name, response) = match request {
             ControllerRequest::Create(_) => ("create", ControllerResponse::Created(made)),
@@ -248,4 +308,43 @@ fn failed_publication_is_explained_and_repeated_and_a_drain_rejects_the_task() {
         assert_eq!(status.state, TaskState::REJECTED);
         assert_eq!(&*status.err, "attached to volume which is being drained");
     });
+}
+
+#[test]
+fn calls_that_hang_do_not_starve_other_volumes() {
+    let unmade = || wire::Volume { volume_info: None, ..volume(&[]) };
+    run(view(unmade(), &[]), async |store, _| {
+        let hung = (0..3 * CALLING_VOLUMES_MAX).map(|number| {
+            let mut volume = wire::Volume { id: format!("hung{number}"), ..unmade() };
+            volume.spec.as_mut().unwrap().annotations.as_mut().unwrap().name = volume.id.clone();
+            Volume::from(volume)
+        });
+        let hung: Vec<_> = hung.collect();
+        let created = store.transact(|head| hung.into_iter().try_for_each(|one| head.create(one)));
+        created.await.unwrap();
+        sleep(5 * A_WHILE).await;
+        assert!(stored(&store.view()).info().is_some());
+    });
+}
+
+#[test]
+fn forced_removal_rejects_the_tasks_that_have_not_started() {
+    // With the ID `other`, an earlier leader has removed the volume of the tasks.
+    for id in ["v", "other"] {
+        let states = [("a", State::Published), ("b", State::Published)];
+        let view = view(wire::Volume { id: id.into(), ..volume(&states) }, &["a", "b"]);
+        let mut running = Task::clone(view.task(&"on-b".into()).unwrap());
+        running.status.state = TaskState::RUNNING;
+        let mut head = Transaction::begin(&view);
+        head.update(running).unwrap();
+        run(head.seal(2, Timestamp::default()).view, async |store, _| {
+            sleep(A_WHILE).await;
+            store.transact(move |head| remove(head, id, true)).await.unwrap();
+            sleep(A_WHILE).await;
+            let status = |task: &str| store.view().task(&task.into()).unwrap().status.clone();
+            assert_eq!(status("on-a").state, TaskState::REJECTED, "{id}");
+            assert_eq!(&*status("on-a").err, "attached to volume which was removed");
+            assert_eq!(status("on-b").state, TaskState::RUNNING);
+        });
+    }
 }

@@ -18,7 +18,6 @@ use protocol::{
 
 use super::{
     equivalence_class::{ClusterMount, EquivalenceClass},
-    filter::is_engine,
     node_set::counts,
 };
 use crate::store::View;
@@ -187,11 +186,10 @@ pub(crate) fn is_active(volume: &Volume) -> bool {
     availability == Some(VolumeAvailability::Active) && !volume.body.pending_delete
 }
 
-/// Whether a node runs `swarmd` and does not report a CSI plugin. Other agents need not report theirs.
+/// Whether a node does not report a CSI plugin. The leader cannot publish a volume for such a node.
 pub(crate) fn lacks_csi_plugin(node: &Node, driver: &str) -> bool {
-    let Some(description) = &node.description else { return false };
-    let is_swarmd = description.engine.is_some() && !is_engine(node);
-    is_swarmd && description.csi_info.iter().all(|info| info.plugin_name != driver)
+    let mut plugins = node.description.iter().flat_map(|description| &description.csi_info);
+    plugins.all(|info| info.plugin_name != driver)
 }
 
 /// Whether a node can reach a volume. With the plugin, it can if one of the two reports no topology.

@@ -146,7 +146,7 @@ fn volume_needs_its_plugin_on_the_node_and_no_pending_deletion() {
     });
     for (node, task, pending_delete, expected) in [
         (without_plugin(false), mounting("t", &["v"]), false, NO_VOLUME),
-        (without_plugin(true), container, false, "t@a"),
+        (without_plugin(true), container, false, NO_VOLUME),
         (plain("a"), mounting("t", &["v"]), true, NO_VOLUME),
     ] {
         let volume = volume("v", |volume| volume.pending_delete = pending_delete);

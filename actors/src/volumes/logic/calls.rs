@@ -3,7 +3,11 @@
 use protocol::{
     csi,
     objects::Volume,
-    wire::{VolumePublishStatus, volume_access_mode::Scope, volume_publish_status::State},
+    wire::{
+        VolumePublishStatus,
+        volume_access_mode::{Scope, Sharing},
+        volume_publish_status::State,
+    },
 };
 
 use super::users;
@@ -70,7 +74,7 @@ pub(super) fn status_step(
         State::PendingNodeUnpublish | State::Published => StatusStep::Nothing,
         // A call that has failed may have published it.
         State::PendingPublish if users(view, volume, &status.node_id).next().is_none() => release(),
-        State::PendingPublish => match (other_node(volume, status), target(reported)) {
+        State::PendingPublish => match (other_node(view, volume, status), target(reported)) {
             (Some(other), _) => StatusStep::Wait(format!(
                 "node {} has not released the volume yet",
                 name(view, other)
@@ -84,11 +88,25 @@ pub(super) fn status_step(
     }
 }
 
-/// Returns another node that may still have a volume which only one node can have.
-fn other_node<'a>(volume: &'a Volume, status: &VolumePublishStatus) -> Option<&'a str> {
+/// Returns another node that must release a volume first. The scheduler counts a task that the
+/// leader has rejected as ended, but it may write until its node reports.
+fn other_node<'a>(
+    view: &View,
+    volume: &'a Volume,
+    status: &VolumePublishStatus,
+) -> Option<&'a str> {
     let access = volume.body.spec.as_ref()?.access_mode.as_ref()?;
-    let other = volume.body.publish_status.iter().find(|other| other.node_id != status.node_id)?;
-    (access.scope() == Scope::SingleNode).then_some(&other.node_id)
+    let is_exclusive = access.scope() == Scope::SingleNode || access.sharing() == Sharing::None;
+    let is_leaving = |other: &VolumePublishStatus| match other.state() {
+        State::PendingNodeUnpublish => true,
+        // The scheduler is about to ask the node for the volume.
+        State::Published => users(view, volume, &other.node_id).next().is_none(),
+        State::PendingPublish | State::PendingUnpublish => false,
+    };
+    let has_one_writer = access.sharing() == Sharing::OneWriter;
+    let mut others = volume.body.publish_status.iter().filter(|one| one.node_id != status.node_id);
+    let other = others.find(|other| is_exclusive || has_one_writer && is_leaving(other))?;
+    Some(&other.node_id)
 }
 
 /// Returns the hostname of a node, or else its ID.

@@ -1,10 +1,11 @@
-//! Rejects the tasks of a volume whose availability is DRAIN.
+//! Rejects the tasks of a volume whose availability is DRAIN, and those that wait for a removed one.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use prost_types::Timestamp;
 use protocol::{
-    objects::{Task, TaskState, TaskStatus, Volume},
+    id::VolumeId,
+    objects::{Task, TaskState, TaskStatus},
     wire::{VolumeSpec, volume_spec::VolumeAvailability},
 };
 
@@ -15,7 +16,12 @@ use crate::{
 };
 
 /// Returns the tasks that must leave a volume. The volume has a status for the node of each task.
-pub(in crate::volumes) fn drained_tasks(view: &View, volume: &Volume) -> Vec<Arc<Task>> {
+/// For a removed one, this looks at all tasks.
+pub(in crate::volumes) fn drained_tasks(view: &View, id: &VolumeId) -> Vec<Arc<Task>> {
+    let Some(volume) = view.volume(id) else {
+        let has_it = |task: &&Arc<Task>| task.volumes.iter().any(|one| one.id == id.as_str());
+        return waiting_tasks(view).filter(has_it).cloned().collect();
+    };
     if volume.body.spec.as_ref().map(VolumeSpec::availability) != Some(VolumeAvailability::Drain) {
         return Vec::new();
     }
@@ -24,18 +30,36 @@ pub(in crate::volumes) fn drained_tasks(view: &View, volume: &Volume) -> Vec<Arc
     tasks.filter(|task| task.desired_state <= TaskState::COMPLETE).cloned().collect()
 }
 
-/// Rejects these tasks. Returns false if the transaction is full.
+/// Returns the removed volumes that tasks wait for.
+pub(in crate::volumes) fn missing_volumes(view: &View) -> BTreeSet<VolumeId> {
+    let attachments = waiting_tasks(view).flat_map(|task| task.volumes.iter());
+    let ids = attachments.map(|attachment| VolumeId::from(attachment.id.as_str()));
+    ids.filter(|id| view.volume(id).is_none()).collect()
+}
+
+/// The tasks that should start and have not.
+fn waiting_tasks(view: &View) -> impl Iterator<Item = &Arc<Task>> {
+    view.tasks().filter(|task| {
+        task.status.state < TaskState::RUNNING && task.desired_state <= TaskState::COMPLETE
+    })
+}
+
+/// Rejects the tasks that must leave a volume. Returns false if the transaction is full.
 pub(in crate::volumes) fn reject(
     head: &mut Transaction,
-    volume: &Volume,
+    id: &VolumeId,
     now: Timestamp,
     room: &mut TransactionCapacity,
 ) -> Result<bool, Error> {
-    for task in drained_tasks(head, volume) {
+    let reason = match head.volume(id) {
+        Some(_) => "attached to volume which is being drained",
+        None => "attached to volume which was removed",
+    };
+    for task in drained_tasks(head, id) {
         let status = TaskStatus {
             state: TaskState::REJECTED,
             message: "task rejected by volume enforcer".into(),
-            err: "attached to volume which is being drained".into(),
+            err: reason.into(),
             applied_at: Some(now),
             ..task.status.clone()
         };

@@ -1,5 +1,5 @@
 //! The decisions of the volume manager: `calls` selects the next calls of a volume, `changes`
-//! writes their results, and `drain` rejects the tasks of a drained volume.
+//! writes their results, and `drain` rejects the tasks of a drained or removed volume.
 
 pub(super) mod calls;
 pub(super) mod changes;

@@ -2,11 +2,19 @@
 
 use protocol::{
     id::{NodeId, VolumeId},
-    objects::{Kind, Task, TaskState},
-    wire::{VolumeAttachment, volume_publish_status::State, volume_spec::VolumeAvailability},
+    objects::{Kind, Task, TaskState, Volume},
+    wire::{
+        VolumeAttachment, node_status,
+        volume_access_mode::{Scope, Sharing},
+        volume_publish_status::State,
+        volume_spec::VolumeAvailability,
+    },
 };
 
-use crate::{scheduler::lacks_csi_plugin, store::View};
+use crate::{
+    scheduler::{is_engine, lacks_csi_plugin},
+    store::View,
+};
 
 /// Returns why no volume for the source of a mount fits a node, and the remedy.
 pub(super) fn lack(view: &View, node: &NodeId, source: &str) -> (String, String) {
@@ -30,13 +38,30 @@ pub(super) fn lack(view: &View, node: &NodeId, source: &str) -> (String, String)
     } else if let Some(paused) = availability.filter(|is| *is != VolumeAvailability::Active) {
         let text = format!("the availability of volume {source} is {}", paused.as_str_name());
         (text, "activate it with `swarmctl volume update`".to_owned())
-    } else if view.node(node).is_some_and(|node| lacks_csi_plugin(node, driver)) {
+    } else if let Some(node) = view.node(node).filter(|node| lacks_csi_plugin(node, driver)) {
         let text = format!("it has no CSI plugin {driver} for volume {source}");
+        if is_engine(node) {
+            return (text, "install the plugin in its Docker engine".to_owned());
+        }
         (text, format!("run the plugin there, and swarmd with --csi-plugin {driver}=SOCKET"))
+    } else if let Some(down) = down_holder(view, volume) {
+        let text = format!("node {down} is down and still has volume {source}");
+        (text, format!("bring it up, or switch it off and run `swarmctl node rm --force {down}`"))
     } else {
         let text = format!("the access mode or the topology of volume {source} excludes the task");
         (text, format!("see `swarmctl volume inspect {source}` for both, and for its nodes"))
     }
+}
+
+/// Returns the hostname of a node that is down and keeps a volume from other nodes. Its task stays
+/// RUNNING in the store.
+fn down_holder<'a>(view: &'a View, volume: &Volume) -> Option<&'a str> {
+    let access = volume.body.spec.as_ref()?.access_mode.as_ref()?;
+    let is_limited = access.scope() == Scope::SingleNode
+        || matches!(access.sharing(), Sharing::None | Sharing::OneWriter);
+    let statuses = volume.body.publish_status.iter().filter(|_| is_limited);
+    let mut nodes = statuses.filter_map(|status| view.node(&status.node_id.as_str().into()));
+    nodes.find(|node| node.status.state() == node_status::State::Down).map(|node| node.hostname())
 }
 
 /// Returns why the leader has not published a volume for a task that waits on its node.
