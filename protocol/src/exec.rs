@@ -5,8 +5,11 @@ use crate::swarm::{ExecInput, ExecOutput, exec_input::Input, exec_output::Output
 /// The most bytes of input or output in one message.
 pub const DATA_BYTES_MAX: usize = 32 << 10;
 
-/// How many sessions can be open in a cluster.
+/// How many sessions with a command can be open in a cluster.
 pub const SESSIONS_MAX: usize = 128;
+
+/// How many sessions with a question of the leader can be open besides.
+pub const QUESTIONS_MAX: usize = 256;
 
 impl From<Input> for ExecInput {
     fn from(input: Input) -> Self {

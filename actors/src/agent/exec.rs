@@ -6,7 +6,7 @@ use std::{future::ready, pin::pin, rc::Rc, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use protocol::{
-    exec::{DATA_BYTES_MAX, SESSIONS_MAX},
+    exec::{DATA_BYTES_MAX, QUESTIONS_MAX, SESSIONS_MAX},
     swarm::{ExecInput, ExecOffer, ExecOutput, ExecSignal, exec_input::Input, exec_output::Output},
 };
 use tokio::{
@@ -37,7 +37,7 @@ pub(super) async fn follow_execs(
     storage: Option<Rc<dyn NodeStorage>>,
 ) {
     let serve = |offer| serve(offer, &*manager, &tasks, storage.as_deref());
-    offers(&*manager).for_each_concurrent(SESSIONS_MAX, serve).await;
+    offers(&*manager).for_each_concurrent(SESSIONS_MAX + QUESTIONS_MAX, serve).await;
 }
 
 /// Returns the offers of a manager, across interruptions. They end if it has no exec.

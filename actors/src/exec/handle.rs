@@ -9,27 +9,39 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use protocol::{
+    exec::QUESTIONS_MAX,
     id::{Id, NodeId},
     swarm::{ExecInput, ExecOffer, ExecOutput, exec_input::Input, exec_output::Output},
 };
+use tokio::sync::Semaphore;
 
 use super::{AttachAgent, Error, ExecBroker, ListenForExecs, OpenExec};
 use crate::supervision::Address;
 
 /// Connects this process to its exec broker, which runs only while this manager leads. Clones share
 /// one state. Any thread may call it.
-#[derive(Clone, Default)]
-pub struct ExecBrokerHandle(Arc<ArcSwapOption<Address<ExecBroker>>>);
+#[derive(Clone)]
+pub struct ExecBrokerHandle {
+    broker: Arc<ArcSwapOption<Address<ExecBroker>>>,
+    /// One permit for each open question to a node. Further ones wait for their turn.
+    pub(super) questions: Arc<Semaphore>,
+}
+
+impl Default for ExecBrokerHandle {
+    fn default() -> Self {
+        Self { broker: Arc::default(), questions: Arc::new(Semaphore::new(QUESTIONS_MAX)) }
+    }
+}
 
 impl ExecBrokerHandle {
     /// Makes an exec broker available that has started.
     pub fn attach(&self, broker: Address<ExecBroker>) {
-        self.0.store(Some(Arc::new(broker)));
+        self.broker.store(Some(Arc::new(broker)));
     }
 
     /// Removes the exec broker, which is about to stop.
     pub fn detach(&self) {
-        self.0.store(None);
+        self.broker.store(None);
     }
 
     /// Runs the command that the first of `inputs` names. The returned stream ends with the result
@@ -76,7 +88,7 @@ impl ExecBrokerHandle {
         M: Message<Result = Result<T, Error>> + Send + 'static,
         T: Send + 'static,
     {
-        let broker = self.0.load_full().ok_or(Error::Stopped)?;
+        let broker = self.broker.load_full().ok_or(Error::Stopped)?;
         broker.send(message).await.unwrap_or(Err(Error::Stopped))
     }
 }

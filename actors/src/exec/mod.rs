@@ -18,7 +18,7 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use protocol::{
-    exec::SESSIONS_MAX,
+    exec::{QUESTIONS_MAX, SESSIONS_MAX},
     id::{Id, NodeId},
     objects::Kind,
     swarm::{ExecInput, ExecOffer, ExecOutput, ExecStart, exec_input::Input},
@@ -64,7 +64,7 @@ struct OpenExec {
     inputs: BoxStream<'static, ExecInput>,
 }
 
-/// Opens a session in which a node answers one question of the leader.
+/// Opens a session in which a node answers one question of the leader. The handle limits their number.
 #[derive(Message)]
 #[rtype(result = "Result<ExecClient, Error>")]
 struct AskNode {
@@ -103,13 +103,10 @@ impl ExecBroker {
         }
     }
 
-    /// Returns the ID for another session, if there is room for one.
-    fn next_session_id(&mut self) -> Result<Id, Error> {
+    /// Forgets the sessions that have ended, and returns the ID for another one.
+    fn next_session_id(&mut self) -> Id {
         self.sessions.retain(|_, session| session.is_open());
-        if self.sessions.len() >= SESSIONS_MAX {
-            return Err(Error::TooManySessions);
-        }
-        Ok(Id::random(&mut self.random))
+        Id::random(&mut self.random)
     }
 
     /// Opens a session and offers it to the agent of its node.
@@ -165,7 +162,10 @@ impl Handler<OpenExec> for ExecBroker {
     fn handle(&mut self, asked: OpenExec, ctx: &mut Self::Context) -> Self::Result {
         let OpenExec { caller, start, inputs } = asked;
         let node = logic::node_of(&self.store.view(), &start)?;
-        let id = self.next_session_id()?;
+        let id = self.next_session_id();
+        if self.sessions.values().filter(|session| session.has_command).count() >= SESSIONS_MAX {
+            return Err(Error::TooManySessions);
+        }
         // Arguments may contain secrets.
         tracing::info!(
             exec_id = %id,
@@ -186,7 +186,7 @@ impl Handler<AskNode> for ExecBroker {
     fn handle(&mut self, asked: AskNode, ctx: &mut Self::Context) -> Self::Result {
         let AskNode { node, question } = asked;
         logic::check_node(&self.store.view(), &node)?;
-        let id = self.next_session_id()?;
+        let id = self.next_session_id();
         Ok(self.open(id, node, question, stream::pending().boxed(), ctx))
     }
 }
@@ -196,7 +196,7 @@ impl Handler<ListenForExecs> for ExecBroker {
 
     fn handle(&mut self, asked: ListenForExecs, _: &mut Self::Context) -> Self::Result {
         let ListenForExecs(node) = asked;
-        let (agent, offers) = mpsc::channel(SESSIONS_MAX);
+        let (agent, offers) = mpsc::channel(SESSIONS_MAX + QUESTIONS_MAX);
         for (id, session) in &self.sessions {
             if session.node == node && session.waited().is_some() {
                 offer(&agent, id);

@@ -264,11 +264,57 @@ fn nodes_that_cannot_list_their_volumes_cost_one_warning_each() {
         let warnings = [
             "host-down: it is down",
             "host-engine: it is a Docker engine, use `docker volume` there",
-            "host-n2: it did not answer, it has no connection to the leader",
+            "host-n2: it did not answer: it has no connection to the leader, or its swarmd is too old",
         ];
         assert_eq!(
             listed.warnings,
             warnings.map(|why| format!("cannot list volumes of node {why}"))
         );
     });
+}
+
+fn of_n1() -> protocol::swarm::ListLocalVolumesRequest {
+    protocol::swarm::ListLocalVolumesRequest { node_id: "n1".into() }
+}
+
+#[test]
+fn questions_share_a_limit_apart_from_that_of_commands() {
+    run(async |rig| {
+        let view = rig.store.view();
+        let mut clients = vec![rig.client().await.unwrap()];
+        let listings = (0..=QUESTIONS_MAX).map(|_| rig.broker.list_volumes(&view, of_n1()));
+        let commands = async {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            while let Ok(client) = rig.client().await {
+                clients.push(client);
+            }
+            assert_eq!(clients.len(), SESSIONS_MAX);
+            let offers = rig.broker.listen("n1".into()).await.unwrap();
+            let offers = offers.take_until(tokio::time::sleep(CHECK_INTERVAL));
+            assert_eq!(offers.count().await, SESSIONS_MAX + QUESTIONS_MAX);
+        };
+        let (listed, ()) = tokio::join!(biased; futures_util::future::join_all(listings), commands);
+        assert!(
+            listed.iter().all(|listed| listed.as_ref().is_ok_and(|one| one.warnings.len() == 1))
+        );
+    });
+}
+
+#[test]
+fn listing_is_limited_in_time_and_size() {
+    for (volumes_max, expected, reason) in [
+        (9, 3, "its answer was not complete after 20s"),
+        (2, 2, "the listing is full with 2, use --node"),
+    ] {
+        run(async |rig| {
+            let view = rig.store.view();
+            let outputs = vec![Some(Output::Volume(Default::default())); 3];
+            let answered = async { rig.attach("n1", &rig.offered().await, outputs).await };
+            let listed = rig.broker.list_at_most(&view, of_n1(), volumes_max);
+            let (listed, _agent) = tokio::join!(biased; listed, answered);
+            let listed = listed.unwrap();
+            assert_eq!(listed.volumes.len(), expected);
+            assert_eq!(listed.warnings, [format!("cannot list volumes of node host-n1: {reason}")]);
+        });
+    }
 }

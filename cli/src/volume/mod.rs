@@ -110,8 +110,11 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         }
         Command::Inspect { volumes, node, format } => {
             let (mut client, node) = (client.await?, node.as_deref());
-            show_each(&volumes, format, async |name| inspect(&mut client, name, node, format).await)
-                .await
+            let mut listed = None;
+            show_each(&volumes, format, async |name| {
+                inspect(&mut client, name, node, format, &mut listed).await
+            })
+            .await
         }
         Command::Ls { listing, node } => {
             let filters = output::common(&listing.output.filter)?;
@@ -180,11 +183,13 @@ fn local_json(volumes: &[LocalVolume]) -> Value {
     volumes.iter().map(|volume| json::ours("LocalVolume", volume)).collect()
 }
 
+/// `listed` keeps the local volumes for the next name, because a listing asks every node.
 async fn inspect(
     client: &mut Client,
     name: &str,
     node: Option<&str>,
     format: Format,
+    listed: &mut Option<Vec<LocalVolume>>,
 ) -> Result<(), Error> {
     if node.is_none()
         && let Some(volume) = client.cluster_volume(name).await?
@@ -195,8 +200,10 @@ async fn inspect(
         let names = client.volume_nodes(slice::from_ref(&volume), &[]).await;
         return text::print(&page::cluster_page(&volume, &names));
     }
-    let mut local = client.local_volumes(node).await?;
-    local.retain(|volume| volume.name == name);
+    if listed.is_none() {
+        *listed = Some(client.local_volumes(node).await?);
+    }
+    let local: Vec<_> = listed.iter().flatten().filter(|one| one.name == name).cloned().collect();
     if local.is_empty() {
         return Err(Error::usage(format!("volume {name} not found")));
     }
