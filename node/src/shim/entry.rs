@@ -154,7 +154,8 @@ fn prepare(
             .map_err(|error| cannot_run(&error))?;
     }
     // Health checks and the commands of exec mount the same directories as the task.
-    mounts::enter(&instructions.mounts, rights.ids()).map_err(|error| cannot_run(&error))?;
+    let owner = (*program == EntryProgram::Task).then(|| rights.ids());
+    mounts::enter(&instructions.mounts, owner).map_err(|error| cannot_run(&error))?;
     // Set after everything that needs a file or much memory, because the limits may allow none. Set before
     // the change of user, because the task may not have the right to raise a limit.
     for limit in &instructions.ulimits {

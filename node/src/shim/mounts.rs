@@ -6,9 +6,9 @@ use std::{
     io,
     os::{
         fd::AsRawFd,
-        unix::fs::{MetadataExt, OpenOptionsExt, chown},
+        unix::fs::{OpenOptionsExt, chown},
     },
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use nix::{
@@ -20,6 +20,9 @@ use nix::{
     unistd::{Gid, Uid, geteuid},
 };
 use prost::Message;
+
+/// The kernel's list of the mounts that this process sees.
+pub const MOUNT_TABLE: &str = "/proc/self/mounts";
 
 /// A directory or device that a task finds at another path.
 #[derive(Clone, Eq, PartialEq, Message)]
@@ -48,8 +51,8 @@ pub(super) enum MountError {
 }
 
 /// Moves this process into a new mount namespace with these mounts, if there are any. An empty local
-/// volume of the daemon's user is given to `owner`.
-pub(super) fn enter(mounts: &[VolumeMount], owner: (Uid, Gid)) -> Result<(), MountError> {
+/// volume that is mounted for writing is given to `owner`, unless that is the daemon's user.
+pub(super) fn enter(mounts: &[VolumeMount], owner: Option<(Uid, Gid)>) -> Result<(), MountError> {
     if mounts.is_empty() {
         return Ok(());
     }
@@ -65,35 +68,65 @@ pub(super) fn enter(mounts: &[VolumeMount], owner: (Uid, Gid)) -> Result<(), Mou
     pairs.try_for_each(|(mount, source)| bind(source, mount).map_err(|error| failed(mount, error)))
 }
 
-fn open(mount: &VolumeMount, (user, group): (Uid, Gid)) -> io::Result<File> {
+/// The source of a mount, before any target can hide it.
+struct OpenSource {
+    file: File,
+    /// The mount points in it, relative to it.
+    inner_mounts: Vec<PathBuf>,
+}
+
+fn open(mount: &VolumeMount, owner: Option<(Uid, Gid)>) -> io::Result<OpenSource> {
     let source = &mount.source;
     if mount.is_local {
         fs::create_dir_all(source)?;
-        let is_ours = fs::metadata(source)?.uid() == geteuid().as_raw();
-        if is_ours && user != geteuid() && fs::read_dir(source)?.next().is_none() {
+        let owner = owner.filter(|(user, _)| !mount.is_readonly && *user != geteuid());
+        if let Some((user, group)) = owner
+            && fs::read_dir(source)?.next().is_none()
+        {
             chown(source, Some(user.as_raw()), Some(group.as_raw()))?;
         }
     }
-    File::options().read(true).custom_flags(OFlag::O_PATH.bits()).open(source)
+    let file = File::options().read(true).custom_flags(OFlag::O_PATH.bits()).open(source)?;
+    let (source, table) = (fs::canonicalize(source)?, fs::read(MOUNT_TABLE)?);
+    let points = mounts_below(&String::from_utf8_lossy(&table), &source);
+    let inner = points.iter().filter(|point| **point != source);
+    let inner = inner.filter_map(|point| point.strip_prefix(&source).ok());
+    Ok(OpenSource { file, inner_mounts: inner.map(Path::to_owned).collect() })
 }
 
-fn bind(source: &File, volume: &VolumeMount) -> io::Result<()> {
+/// Mounts a volume with the file systems that are mounted in it.
+fn bind(source: &OpenSource, volume: &VolumeMount) -> io::Result<()> {
     let target = Path::new(&volume.target);
-    if source.metadata()?.is_dir() {
+    if source.file.metadata()?.is_dir() {
         fs::create_dir_all(target)?;
     } else if !target.exists() {
         fs::create_dir_all(target.parent().unwrap_or(target))?;
         File::options().append(true).create(true).open(target)?;
     }
-    let source = format!("/proc/self/fd/{}", source.as_raw_fd());
-    mount(Some(&*source), target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
+    let path = format!("/proc/self/fd/{}", source.file.as_raw_fd());
+    mount(Some(&*path), target, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)?;
     if volume.is_readonly {
-        // A remount clears the flags that it does not name.
-        let kept = FsFlags::ST_NOSUID | FsFlags::ST_NODEV | FsFlags::ST_NOEXEC;
-        let kept = MsFlags::from_bits_truncate((statvfs(target)?.flags() & kept).bits());
-        change(target, MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY | kept)?;
+        make_readonly(target)?;
+        source.inner_mounts.iter().try_for_each(|inner| make_readonly(&target.join(inner)))?;
     }
     Ok(())
+}
+
+fn make_readonly(point: &Path) -> Result<(), Errno> {
+    // A remount clears the flags that it does not name.
+    let kept = FsFlags::ST_NOSUID | FsFlags::ST_NODEV | FsFlags::ST_NOEXEC;
+    let kept = MsFlags::from_bits_truncate((statvfs(point)?.flags() & kept).bits());
+    change(point, MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY | kept)
+}
+
+/// Returns the mount points at or below a path. The kernel's table writes some characters as numbers.
+pub fn mounts_below(table: &str, path: &Path) -> Vec<PathBuf> {
+    let escapes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
+    let plain = |point: &str| {
+        escapes.iter().fold(point.to_owned(), |point, (code, text)| point.replace(code, text))
+    };
+    let points = table.lines().filter_map(|line| line.split(' ').nth(1)).map(plain);
+    points.map(PathBuf::from).filter(|point| point.starts_with(path)).collect()
 }
 
 /// Changes the flags of a mount.

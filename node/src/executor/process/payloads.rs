@@ -52,6 +52,12 @@ pub(super) fn add_payloads(
     if files.is_empty() {
         return Ok(());
     }
+    for path in files.iter().map(|file| Path::new(&file.target)).chain([&*folder]) {
+        if let Some(mount) = process.mounts.iter().find(|mount| path.starts_with(&mount.target)) {
+            let (volume, path) = (mount.target.clone(), path.display().to_string());
+            return Err(UnsupportedSpec::HiddenPayload { volume, path });
+        }
+    }
     for (variable, name) in VARIABLES {
         if files.iter().any(|file| file.path.starts_with(name)) {
             process.environment.push(format!("{variable}={}", folder.join(name).display()));
@@ -250,6 +256,26 @@ mod tests {
             let secrets = vec![secret(name)];
             let refused = add(&wire::ContainerSpec { secrets, ..Default::default() });
             assert_eq!(refused, Err(UnsupportedSpec::Target(target.to_owned())));
+        }
+    }
+
+    #[test]
+    fn volume_must_not_hide_a_secret() {
+        for (target, volume, hidden) in [
+            ("/data/key", "/data/", Some("/data/key")),
+            ("/data2/key", "/data", None),
+            ("key", "/run", Some("/run/x/t/secrets/key")),
+            ("/etc/key", "/run", Some("/run/x/t")),
+        ] {
+            let mount = crate::shim::VolumeMount { target: volume.into(), ..Default::default() };
+            let mut process = ProcessSpec { mounts: vec![mount], ..Default::default() };
+            let secrets = vec![secret(target)];
+            let task = task(wire::ContainerSpec { secrets, ..Default::default() });
+            let expected = hidden.map(|path| UnsupportedSpec::HiddenPayload {
+                volume: volume.into(),
+                path: path.into(),
+            });
+            assert_eq!(add_payloads(&mut process, &task, Path::new("/run/x")).err(), expected);
         }
     }
 }

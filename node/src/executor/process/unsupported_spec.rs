@@ -41,6 +41,11 @@ pub(super) enum UnsupportedSpec {
     VolumeName(String),
     #[error("a volume cannot have the target {0:?}: use an absolute path below /, without \"..\"")]
     MountTarget(String),
+    #[error(
+        "the volume at {volume} would hide secrets or configs at {path}: choose another target for \
+         one of them"
+    )]
+    HiddenPayload { volume: String, path: String },
     #[error("the scheduler has chosen no cluster volume for the mount at {0}")]
     ClusterVolume(String),
     #[error(transparent)]

@@ -13,7 +13,7 @@ use rand::rngs::OsRng;
 use tokio::task::spawn_blocking;
 
 use super::mounts::is_volume_name;
-use crate::shim::{Claim, ProcessSpec, TaskDirectory};
+use crate::shim::{Claim, MOUNT_TABLE, ProcessSpec, TaskDirectory, mounts_below};
 
 /// The beginning of the name of a directory while it is deleted. No volume has such a name.
 const REMOVED: &str = ".removed-";
@@ -74,14 +74,24 @@ impl ProcessVolumes {
         }
         check_unmounted(&path)?;
         let removed = self.folder.join(format!("{REMOVED}{}", Id::random(&mut OsRng)));
-        fs::rename(&path, removed).map_err(|error| failed(&path, &error))?;
+        fs::rename(&path, &removed).map_err(|error| failed(&path, &error))?;
         let folder = self.folder.clone();
         let deleted = spawn_blocking(move || {
-            // Also those whose deletion a crash has interrupted.
-            let names = entry_names(&folder)?.into_iter().filter(|name| name.starts_with(REMOVED));
-            names.map(|name| folder.join(name)).try_for_each(|path| delete(&path))
+            let deleted = delete(&removed);
+            delete_leftovers(&folder, &removed);
+            deleted
         });
         deleted.await.unwrap_or_else(|error| Err(StorageError(error.to_string())))
+    }
+}
+
+/// Deletes the volumes other than `own` whose deletion has failed or was interrupted.
+fn delete_leftovers(folder: &Path, own: &Path) {
+    let names = entry_names(folder).into_iter().flatten().filter(|name| name.starts_with(REMOVED));
+    for path in names.map(|name| folder.join(name)).filter(|path| path != own) {
+        if let Err(error) = delete(&path) {
+            tracing::warn!(path = %path.display(), %error, "rest of a removed volume is kept");
+        }
     }
 }
 
@@ -95,22 +105,14 @@ fn delete(path: &Path) -> Result<(), StorageError> {
 
 /// Fails if a file system is mounted in a directory, because its data is not part of the volume.
 fn check_unmounted(path: &Path) -> Result<(), StorageError> {
-    let table = Path::new("/proc/self/mounts");
+    let table = Path::new(MOUNT_TABLE);
     let mounts = fs::read(table).map_err(|error| failed(table, &error))?;
-    match mount_below(&String::from_utf8_lossy(&mounts), path) {
-        Some(point) => Err(StorageError(format!("{point} is a mount point: unmount it first"))),
+    match mounts_below(&String::from_utf8_lossy(&mounts), path).first() {
+        Some(point) => {
+            Err(StorageError(format!("{} is a mount point: unmount it first", point.display())))
+        }
         None => Ok(()),
     }
-}
-
-/// Returns a mount point at or below a path. The kernel's table writes some characters as numbers.
-fn mount_below(table: &str, path: &Path) -> Option<String> {
-    let escapes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
-    let plain = |point: &str| {
-        escapes.iter().fold(point.to_owned(), |point, (code, text)| point.replace(code, text))
-    };
-    let mut points = table.lines().filter_map(|line| line.split(' ').nth(1)).map(plain);
-    points.find(|point| Path::new(point).starts_with(path))
 }
 
 /// Returns the names in a folder, which need not exist.
@@ -137,10 +139,10 @@ mod tests {
     #[test]
     fn mount_points_in_a_volume_are_found() {
         let table = "a / ext4 rw 0 0\nb /my\\040state/data2 nfs rw 0 0\nc /v/data/x nfs rw\n\nd";
-        let found = |path| mount_below(table, Path::new(path));
-        assert_eq!(found("/my state/data2").as_deref(), Some("/my state/data2"));
-        assert_eq!(found("/v/data").as_deref(), Some("/v/data/x"));
-        assert_eq!(found("/my state/data"), None);
+        let found = |path| mounts_below(table, Path::new(path));
+        assert_eq!(found("/my state/data2"), [Path::new("/my state/data2")]);
+        assert_eq!(found("/v/data"), [Path::new("/v/data/x")]);
+        assert!(found("/my state/data").is_empty());
     }
 
     #[tokio::test]
@@ -152,6 +154,8 @@ mod tests {
         for path in [&data, &folder.join(".removed-earlier"), &tasks, &outside.join("kept")] {
             fs::create_dir_all(path).unwrap();
         }
+        // It is no directory, so its deletion fails.
+        fs::write(folder.join(".removed-stuck"), "").unwrap();
         symlink(&outside, data.join("link")).unwrap();
         let task = TaskDirectory::new(tasks.join("t1"));
         let mount = VolumeMount { source: data.to_str().unwrap().into(), ..Default::default() };
@@ -163,7 +167,7 @@ mod tests {
         assert_eq!(volumes.remove("data").await, Err(StorageError::in_use("data", &["t1".into()])));
         task.claim(&Claim { shim: None }).unwrap();
         assert_eq!(volumes.remove("data").await, Ok(()));
-        assert_eq!(entry_names(&folder), Ok(Vec::new()));
+        assert_eq!(entry_names(&folder).unwrap(), [".removed-stuck"]);
         assert!(outside.join("kept").exists());
     }
 }
