@@ -333,12 +333,15 @@ impl Agent {
         }
     }
 
-    /// Notifies the daemon once all tasks of a removed node are gone.
-    fn report_removal(&mut self) {
+    /// Once all tasks of a removed node are gone, unpublishes its volumes and notifies the daemon.
+    fn report_removal(&mut self, ctx: &mut Context<Self>) {
         let is_idle = self.saving.is_none() && self.cleanup.is_none() && self.task_table.is_empty();
         if self.is_removed && self.has_complete_set && is_idle {
             self.is_removed = false;
-            self.shared.ports.managers.apply_update(SessionUpdate::Removed);
+            let released = volumes::unpublish_all(self.shared.ports.executor.storage());
+            ctx.spawn(wrap_future::<_, Self>(released).map(|_, agent, _| {
+                agent.shared.ports.managers.apply_update(SessionUpdate::Removed);
+            }));
         }
     }
 
@@ -365,7 +368,7 @@ impl Agent {
         if again {
             self.remove_unknown_tasks(ctx);
         }
-        self.report_removal();
+        self.report_removal(ctx);
     }
 
     /// Writes all unsaved changes. During a write it does nothing, since the end of the write calls
@@ -376,7 +379,7 @@ impl Agent {
         {
             self.save(batch, ctx);
         }
-        self.report_removal();
+        self.report_removal(ctx);
     }
 
     fn save(&mut self, batch: DatabaseBatch, ctx: &mut Context<Self>) {

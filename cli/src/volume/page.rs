@@ -47,7 +47,8 @@ pub(super) fn listing(cluster: &[Volume], local: &[LocalVolume], names: &NodeNam
         table.row(&[&volume.id, &name, "cluster", &driver, &availability, status(volume), &nodes]);
     }
     for volume in local {
-        let status = if volume.task_ids.is_empty() { "created" } else { "in use" };
+        let is_unused = volume.task_ids.is_empty() && volume.containers.is_empty();
+        let status = if is_unused { "created" } else { "in use" };
         let node = names.name(&volume.node_id);
         table.row(&["-", &volume.name, &volume.executor, &volume.driver, "-", status, node]);
     }
@@ -105,6 +106,7 @@ pub(super) fn local_page(volume: &LocalVolume, names: &NodeNames) -> String {
         ("Driver", &volume.driver),
         ("Path", &volume.path),
         ("Tasks", &volume.task_ids.join(", ")),
+        ("Containers", &volume.containers.join(", ")),
     ]))
 }
 

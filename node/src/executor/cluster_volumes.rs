@@ -127,7 +127,7 @@ impl ClusterVolumes {
         in_folder(&folder, remove_empty).await
     }
 
-    fn folder_of(&self, id: &str) -> Result<PathBuf, StorageError> {
+    pub(super) fn folder_of(&self, id: &str) -> Result<PathBuf, StorageError> {
         let invalid = || StorageError(format!("volume ID {id:?} is not a valid directory name"));
         is_name(id).then(|| self.folder.join(id)).ok_or_else(invalid)
     }

@@ -36,7 +36,7 @@ impl NodeVolumes {
         processes: &ProcessExecutor,
         containers: &DockerExecutor,
     ) -> Self {
-        let containers = (kind != ExecutorKind::Process).then(|| containers.volumes());
+        let containers = (kind != ExecutorKind::Process).then(|| containers.volumes(kind));
         Self { cluster: Rc::new(cluster), processes: processes.volumes(), containers }
     }
 
@@ -58,7 +58,7 @@ impl NodeVolumes {
     }
 
     async fn remove(&self, request: RemoveLocalVolumeRequest) -> Result<(), StorageError> {
-        let RemoveLocalVolumeRequest { name, executor, .. } = request;
+        let RemoveLocalVolumeRequest { name, executor, node_id } = request;
         if !["", PROCESS, DOCKER].contains(&&*executor) {
             let text = format!("unknown executor {executor}: must be {PROCESS} or {DOCKER}");
             return Err(StorageError(text));
@@ -66,19 +66,28 @@ impl NodeVolumes {
         let (mut volumes, listed) = self.list(&executor).await;
         listed?;
         volumes.retain(|volume| volume.name == name);
-        match (&volumes[..], &self.containers) {
+        let removed = match (&volumes[..], &self.containers) {
             ([], _) => Err(StorageError(format!("volume {name} not found"))),
             ([volume], _) if !volume.task_ids.is_empty() => {
                 Err(StorageError::in_use(&name, &volume.task_ids))
             }
+            ([volume], _) if !volume.containers.is_empty() => Err(StorageError(format!(
+                "volume {name} is in use by container {}: remove it first, or its service if it \
+                 belongs to an ended task",
+                volume.containers[0]
+            ))),
             ([volume], Some(containers)) if volume.executor == DOCKER => {
-                containers.remove(name).await
+                containers.remove(name.clone()).await
             }
             ([_], _) => self.processes.remove(&name).await,
             _ => Err(StorageError(format!(
                 "processes and containers each have a volume {name}: select one with --executor"
             ))),
-        }
+        };
+        removed.inspect(|()| {
+            let executor = &volumes[0].executor;
+            tracing::info!(node_id, volume = name, executor, "local volume deleted");
+        })
     }
 }
 
@@ -99,6 +108,10 @@ impl NodeStorage for NodeVolumes {
     fn unpublish(&self, volume: VolumeAssignment) -> StorageFuture<()> {
         let cluster = self.cluster.clone();
         Box::pin(async move { cluster.unpublish(volume).await })
+    }
+
+    fn path(&self, volume: &VolumeAssignment) -> String {
+        self.cluster.folder_of(&volume.id).unwrap_or_default().display().to_string()
     }
 
     fn list_local(&self) -> LocalBoxFuture<'static, (Vec<LocalVolume>, Result<(), StorageError>)> {

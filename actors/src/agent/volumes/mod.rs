@@ -1,5 +1,5 @@
 //! Publishes and unpublishes the cluster volumes of this node while a session is open, and makes
-//! tasks wait for them.
+//! tasks wait for them. A removed node unpublishes all.
 
 mod logic;
 pub(super) mod port;
@@ -9,7 +9,11 @@ mod tests;
 use std::{collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};
 
 use actix::{Handler, Message};
-use futures_util::{StreamExt, future::LocalBoxFuture, stream::FuturesUnordered};
+use futures_util::{
+    StreamExt,
+    future::{LocalBoxFuture, join_all},
+    stream::FuturesUnordered,
+};
 use protocol::{
     csi,
     wire::{self, update_volume_status_request::VolumeStatusUpdate},
@@ -31,6 +35,9 @@ use crate::volumes::{CALLING_VOLUMES_MAX, PLUGIN_BACKOFF};
 
 /// How long a task waits for its volumes before its status says so.
 const QUIET_WAIT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a removed node tries to unpublish its volumes.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The cluster volumes of this node. Clones share them.
 #[derive(Clone, Default)]
@@ -165,4 +172,32 @@ impl VolumePublisher {
             wire::UpdateVolumeStatusRequest { session_id: self.session_id.clone(), updates };
         self.manager.update_volume_status(request).await.map_err(|error| error.to_string())
     }
+}
+
+/// Unpublishes the volumes of a removed node, which has no tasks and no session any more. Logs and
+/// returns the paths of those that remain.
+pub(super) async fn unpublish_all(storage: Option<Rc<dyn NodeStorage>>) -> Vec<String> {
+    let Some(storage) = storage.as_deref() else { return Vec::new() };
+    let recorded = storage.recorded().unwrap_or_else(|error| {
+        tracing::warn!(%error, "records of cluster volumes are unreadable");
+        Vec::new()
+    });
+    let calls = &Semaphore::new(CALLING_VOLUMES_MAX);
+    let remaining = recorded.iter().map(|volume| async move {
+        let mut error = "its CSI plugin has not answered".to_owned();
+        let attempts = async {
+            for failures in 1..=u32::MAX {
+                let permit = calls.acquire().await;
+                let Err(failure) = storage.unpublish(volume.clone()).await else { return };
+                drop(permit);
+                error = failure.0;
+                sleep(PLUGIN_BACKOFF.delay(failures)).await;
+            }
+        };
+        timeout(REMOVAL_TIMEOUT, attempts).await.err()?;
+        let path = storage.path(volume);
+        tracing::warn!(volume_id = volume.id, path, error, "cluster volume may still be mounted");
+        Some(path)
+    });
+    join_all(remaining).await.into_iter().flatten().collect()
 }

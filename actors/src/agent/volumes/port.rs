@@ -28,6 +28,9 @@ pub trait NodeStorage: 'static {
     /// data, and can be repeated.
     fn unpublish(&self, volume: VolumeAssignment) -> StorageFuture<()>;
 
+    /// Returns the directory below which a cluster volume is mounted, for the operator.
+    fn path(&self, volume: &VolumeAssignment) -> String;
+
     /// Returns the local volumes, and why some may be missing.
     fn list_local(&self) -> LocalBoxFuture<'static, (Vec<LocalVolume>, Result<(), StorageError>)>;
 

@@ -1,11 +1,21 @@
-//! Tests of the table of this node's cluster volumes.
+//! Tests of the table of this node's cluster volumes, and of their end on a removed node.
 
+use std::{
+    cell::Cell,
+    collections::BTreeMap,
+    future::{pending, ready},
+};
+
+use protocol::swarm::{LocalVolume, RemoveLocalVolumeRequest};
 use protocol::wire::{
     TaskState, VolumeAssignment, assignment::Item, assignment_change::AssignmentAction,
     assignments_message::Type,
 };
 
-use super::*;
+use super::{
+    port::{StorageError, StorageFuture},
+    *,
+};
 use crate::agent::Assignment;
 
 fn volume(id: &str) -> VolumeAssignment {
@@ -98,4 +108,47 @@ fn only_tasks_that_may_have_a_process_keep_a_volume() {
         let assignment = Assignment { task, status, is_assigned: false };
         assert_eq!(logic::is_user(&assignment, volume), expected, "{state:?}");
     }
+}
+
+/// Volumes whose plugins behave as their IDs say.
+#[derive(Default)]
+struct UnreliableStorage {
+    has_failed: Cell<bool>,
+}
+
+impl NodeStorage for UnreliableStorage {
+    fn recorded(&self) -> Result<Vec<VolumeAssignment>, StorageError> {
+        Ok(["hangs", "fails", "fails-once", "works"].map(volume).into())
+    }
+
+    fn publish(&self, _: VolumeAssignment, _: BTreeMap<String, String>) -> StorageFuture<()> {
+        unreachable!("a removed node publishes nothing")
+    }
+
+    fn unpublish(&self, volume: VolumeAssignment) -> StorageFuture<()> {
+        let fails = match &*volume.id {
+            "hangs" => return Box::pin(pending()),
+            "fails-once" => !self.has_failed.replace(true),
+            id => id == "fails",
+        };
+        Box::pin(ready(if fails { Err(StorageError("busy".into())) } else { Ok(()) }))
+    }
+
+    fn path(&self, volume: &VolumeAssignment) -> String {
+        format!("/csi/{}", volume.id)
+    }
+
+    fn list_local(&self) -> LocalBoxFuture<'static, (Vec<LocalVolume>, Result<(), StorageError>)> {
+        unreachable!("a removed node keeps its local volumes")
+    }
+
+    fn remove_local(&self, _: RemoveLocalVolumeRequest) -> StorageFuture<()> {
+        unreachable!("a removed node keeps its local volumes")
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn removed_node_gives_up_on_volumes_that_it_cannot_unpublish() {
+    let remaining = unpublish_all(Some(Rc::new(UnreliableStorage::default()))).await;
+    assert_eq!(remaining, ["/csi/hangs", "/csi/fails"]);
 }

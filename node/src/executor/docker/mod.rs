@@ -126,9 +126,9 @@ impl DockerExecutor {
         Self { node: Rc::new(node) }
     }
 
-    /// Returns the named volumes of the engine.
-    pub(super) fn volumes(&self) -> EngineVolumes {
-        EngineVolumes(self.node.clone())
+    /// Returns the named volumes that tasks have created in the engine.
+    pub(super) fn volumes(&self, kind: super::ExecutorKind) -> EngineVolumes {
+        EngineVolumes { node: self.node.clone(), kind }
     }
 }
 

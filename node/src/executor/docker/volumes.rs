@@ -1,5 +1,5 @@
-//! The named volumes of the engine. The engine creates them, and refuses to remove one that a
-//! container has.
+//! The named volumes that the engine has created for tasks. They have the label of this executor.
+//! All others belong to the engine's own users, even if a task mounts them.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -12,54 +12,76 @@ use bollard::{
 use protocol::swarm::LocalVolume;
 
 use super::{
-    CALL_TIMEOUT, NodeEngine, cleanup::own_labels, engine::EngineError, plan::TASK_LABEL, read,
+    CALL_TIMEOUT, NodeEngine,
+    engine::EngineError,
+    plan::{NODE_LABEL, OWNER, OWNER_LABEL, TASK_LABEL},
+    read,
 };
+use crate::executor::{ExecutorKind, description::ENGINE};
 
-/// Lists and removes the volumes of this node's engine.
+/// Lists and removes the volumes of tasks in this node's engine.
 #[derive(Clone)]
-pub(in crate::executor) struct EngineVolumes(pub(super) Rc<NodeEngine>);
+pub(in crate::executor) struct EngineVolumes {
+    pub(super) node: Rc<NodeEngine>,
+    pub(super) kind: ExecutorKind,
+}
 
 impl EngineVolumes {
-    /// Returns all named volumes, also those that no task has created. Without an engine there are none.
+    /// Returns the volumes of tasks. Without an engine that this node uses there are none.
     pub(in crate::executor) async fn list(&self) -> Result<Vec<LocalVolume>, StorageError> {
-        if !self.0.has_socket() {
+        if !self.node.has_socket() || self.is_left_alone().await.map_err(|error| failed(&error))? {
             return Ok(Vec::new());
         }
         let list =
             |docker: Docker| async move { docker.list_volumes(None::<ListVolumesOptions>).await };
-        let found = read(&self.0.engine, list).await.map_err(|error| failed(&error))?;
-        let mut users = self.users().await.map_err(|error| failed(&error))?;
-        let named = found.volumes.into_iter().flatten().filter(|one| !is_anonymous(&one.name));
-        let volumes = named.map(|volume| LocalVolume {
-            task_ids: users.remove(&volume.name).unwrap_or_default(),
-            name: volume.name,
-            driver: volume.driver,
-            path: volume.mountpoint,
-            labels: volume.labels.into_iter().collect(),
-            ..LocalVolume::default()
+        let found = read(&self.node.engine, list).await.map_err(|error| failed(&error))?;
+        let volumes = found.volumes.into_iter().flatten().filter_map(|mut volume| {
+            volume.labels.remove(OWNER_LABEL).filter(|owner| owner == OWNER)?;
+            let local = LocalVolume {
+                name: volume.name.clone(),
+                driver: volume.driver,
+                path: volume.mountpoint,
+                labels: volume.labels.into_iter().collect(),
+                ..LocalVolume::default()
+            };
+            Some((volume.name, local))
         });
-        Ok(volumes.collect())
+        let mut volumes = volumes.collect();
+        self.add_users(&mut volumes).await.map_err(|error| failed(&error))?;
+        Ok(volumes.into_values().collect())
     }
 
-    /// Returns the tasks that have not ended, by the names of their volumes.
-    async fn users(&self) -> Result<BTreeMap<String, Vec<String>>, EngineError> {
-        let options = ListContainersOptions {
-            all: true,
-            filters: Some([("label".to_owned(), own_labels(&self.0.config.node_id))].into()),
-            ..ListContainersOptions::default()
-        };
+    /// Whether the engine gets no containers from this node, because it is in swarm mode.
+    async fn is_left_alone(&self) -> Result<bool, EngineError> {
+        if self.kind == ExecutorKind::Docker {
+            return Ok(false);
+        }
+        let engine = self.node.new_description().await?.engine;
+        Ok(engine.is_some_and(|engine| engine.labels.contains_key(ENGINE)))
+    }
+
+    /// Adds to each volume the tasks of this node that have not ended, and all other containers.
+    async fn add_users(
+        &self,
+        volumes: &mut BTreeMap<String, LocalVolume>,
+    ) -> Result<(), EngineError> {
+        let options = ListContainersOptions { all: true, ..ListContainersOptions::default() };
         let list = |docker: Docker| async move { docker.list_containers(Some(options)).await };
-        let containers = read(&self.0.engine, list).await?.into_iter();
-        let mut users: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for container in
-            containers.filter(|one| one.state != Some(ContainerSummaryStateEnum::EXITED))
-        {
-            let task = container.labels.and_then(|mut labels| labels.remove(TASK_LABEL));
-            for name in container.mounts.into_iter().flatten().filter_map(|mount| mount.name) {
-                users.entry(name).or_default().extend(task.clone());
+        for container in read(&self.node.engine, list).await? {
+            let labels = container.labels.unwrap_or_default();
+            let is_task = labels.get(NODE_LABEL) == Some(&self.node.config.node_id)
+                && container.state != Some(ContainerSummaryStateEnum::EXITED);
+            let task = labels.get(TASK_LABEL).filter(|_| is_task);
+            let name = container.names.into_iter().flatten().next().unwrap_or_default();
+            for mounted in container.mounts.into_iter().flatten().filter_map(|mount| mount.name) {
+                let Some(volume) = volumes.get_mut(&mounted) else { continue };
+                match task {
+                    Some(task) => volume.task_ids.push(task.clone()),
+                    None => volume.containers.push(name.trim_start_matches('/').to_owned()),
+                }
             }
         }
-        Ok(users)
+        Ok(())
     }
 
     /// Removes a volume that `list` has returned.
@@ -67,18 +89,8 @@ impl EngineVolumes {
         let remove = |docker: Docker| async move {
             docker.remove_volume(&name, None::<RemoveVolumeOptions>).await
         };
-        match self.0.engine.call(CALL_TIMEOUT, remove).await {
-            Err(error) if error.is_conflict() => Err(StorageError(format!(
-                "{error}: the containers of ended tasks count until their service is removed"
-            ))),
-            result => result.map_err(|error| failed(&error)),
-        }
+        self.node.engine.call(CALL_TIMEOUT, remove).await.map_err(|error| failed(&error))
     }
-}
-
-/// Whether the engine has chosen the name of a volume. Such a one is removed with its container.
-fn is_anonymous(name: &str) -> bool {
-    name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 fn failed(error: &EngineError) -> StorageError {

@@ -266,7 +266,10 @@ fn container_gets_its_mounts_and_leaves_only_named_volumes() {
         create(&manager, &format!("--name part --restart-condition none {part}"), &[IMAGE]);
         await_end(&manager, "part", "REJECTED", "/data needs Docker Engine 26");
     }
+    engine.docker("volume create foreign");
+    assert!(manager.refused("volume rm --node n1 foreign").contains("volume foreign not found"));
     manager.swarmctl("volume rm --node n1 data-1 fast");
-    assert_eq!(volumes(), 0);
+    assert_eq!(engine.docker("volume ls --quiet"), "foreign");
+    engine.docker("volume rm foreign");
     clear(&manager, &engine);
 }

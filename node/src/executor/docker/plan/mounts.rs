@@ -11,7 +11,7 @@ use protocol::wire::{
     },
 };
 
-use super::{UnsupportedContainer, flag, list, map, text};
+use super::{OWNER, OWNER_LABEL, UnsupportedContainer, flag, list, map, text};
 
 /// Returns the mounts of a container.
 pub(super) fn mounts(mounts: &[wire::Mount]) -> Result<Vec<Mount>, UnsupportedContainer> {
@@ -40,7 +40,7 @@ fn mount(mount: &wire::Mount) -> Result<Mount, UnsupportedContainer> {
         consistency: (consistency != Consistency::Default)
             .then(|| consistency.as_str_name().to_lowercase()),
         bind_options: mount.bind_options.as_ref().map(bind_options),
-        volume_options: mount.volume_options.clone().map(volume_options),
+        volume_options: labelled_options(mount).map(volume_options),
         tmpfs_options: mount.tmpfs_options.as_ref().map(tmpfs_options),
         ..Mount::default()
     })
@@ -61,6 +61,16 @@ fn bind_options(options: &BindOptions) -> MountBindOptions {
         read_only_non_recursive: flag(options.readonlynonrecursive),
         read_only_force_recursive: flag(options.readonlyforcerecursive),
     }
+}
+
+/// Returns the volume options of a mount. A named volume gets the label of this executor, which the
+/// engine applies only if it creates the volume.
+fn labelled_options(mount: &wire::Mount) -> Option<VolumeOptions> {
+    let mut options = mount.volume_options.clone();
+    if mount.r#type() == Type::Volume && !mount.source.is_empty() {
+        options.get_or_insert_default().labels.insert(OWNER_LABEL.to_owned(), OWNER.to_owned());
+    }
+    options
 }
 
 fn volume_options(options: VolumeOptions) -> MountVolumeOptions {
@@ -101,7 +111,7 @@ pub(super) fn volumes(mounts: &[wire::Mount]) -> Vec<VolumeCreateRequest> {
     let volumes = mounts.iter().filter(|mount| mount.r#type() == Type::Volume);
     let named = volumes.filter(|mount| !mount.source.is_empty());
     let requests = named.filter_map(|mount| {
-        let options = mount.volume_options.clone()?;
+        let options = labelled_options(mount)?;
         let driver = options.driver_config?;
         Some(VolumeCreateRequest {
             name: text(&mount.source),

@@ -85,6 +85,16 @@ impl FakeEngine {
         self.state.borrow_mut().versions = versions.into_inner();
     }
 
+    pub(crate) fn enter_swarm_mode(&self) {
+        self.state.borrow_mut().is_in_swarm_mode = true;
+    }
+
+    pub(crate) fn add_volume(&self, name: &str, labels: &Value) {
+        let volume = json!({ "Name": name, "Driver": "local", "Mountpoint": "/", "Scope": "local",
+                             "Labels": labels, "Options": {} });
+        self.state.borrow_mut().volumes.push(volume);
+    }
+
     /// Adds an image to the machine. All others are in a registry.
     pub(crate) fn add_image(&self, name: &str) {
         self.state.borrow_mut().images.insert(name.to_owned(), Value::Null);

@@ -6,6 +6,7 @@ pub(super) mod fake_engine;
 mod interruptions;
 mod logs;
 mod payloads;
+mod volumes;
 
 use protocol::wire::task_spec::Runtime;
 use tempfile::TempDir;

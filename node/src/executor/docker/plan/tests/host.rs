@@ -70,7 +70,7 @@ fn volumes_with_a_driver_are_created_first() {
         "Target": "/t",
         "VolumeOptions": {
             "NoCopy": true,
-            "Labels": { "l": "v" },
+            "Labels": { "l": "v", "swarm.executor": "swarmd" },
             "DriverConfig": { "Name": "nfs", "Options": { "o": "ro" } },
             "Subpath": "p",
         },
@@ -81,7 +81,8 @@ fn volumes_with_a_driver_are_created_first() {
     let mounts = vec![volume, nameless, mount(Type::Volume, "plain")];
     let found = plan(&task(wire::ContainerSpec { mounts, ..plain() })).volumes;
     let expected = json!([
-        { "Name": "data", "Driver": "nfs", "DriverOpts": { "o": "ro" }, "Labels": { "l": "v" } },
+        { "Name": "data", "Driver": "nfs", "DriverOpts": { "o": "ro" },
+          "Labels": { "l": "v", "swarm.executor": "swarmd" } },
     ]);
     assert_eq!(serde_json::to_value(found).unwrap(), expected);
 }

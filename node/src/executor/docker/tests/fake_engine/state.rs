@@ -22,6 +22,8 @@ pub(super) struct State {
     /// The logs of containers, by name, as the engine sends them.
     pub(super) logs: BTreeMap<String, Vec<u8>>,
     pub(super) networks: BTreeMap<String, Value>,
+    pub(super) volumes: Vec<Value>,
+    pub(super) is_in_swarm_mode: bool,
     pub(super) failures: Vec<(String, u16, String)>,
     pub(super) delays: Vec<(String, Duration)>,
     pub(super) calls: Vec<String>,
@@ -60,6 +62,10 @@ impl State {
         match parts[..] {
             ["GET", "_ping"] => (200, json!("OK")),
             ["GET", "version"] => (200, json!({ "ApiVersion": format!("1.{}", self.versions.1) })),
+            ["GET", "info"] if self.is_in_swarm_mode => {
+                (200, json!({ "Swarm": { "LocalNodeState": "active" } }))
+            }
+            ["GET", "volumes"] => (200, json!({ "Volumes": self.volumes })),
             ["GET", "info"] => (200, json!({ "Name": "engine", "Labels": ["zone=a"] })),
             ["GET", "plugins"] => (200, json!([])),
             ["GET", "images", ref image @ .., "json"] => self.inspect_image(&image.join("/")),
@@ -154,7 +160,8 @@ impl State {
         });
         let summary = |one: &Value| {
             json!({ "Id": one["Id"], "Names": [one["Name"]], "Labels": one["Config"]["Labels"],
-                    "ImageID": one["Config"]["Image"], "State": one["State"]["Status"] })
+                    "ImageID": one["Config"]["Image"], "State": one["State"]["Status"],
+                    "Mounts": one["Config"]["Mounts"] })
         };
         listed.map(summary).collect()
     }
