@@ -63,6 +63,10 @@ pub async fn run(
         configuration.join_addr.is_none() && configuration.join_token.is_none(),
         "swarmd dev cannot join a cluster: remove --join-addr and --join-token"
     );
+    ensure!(
+        configuration.csi_plugin.is_empty(),
+        "swarmd dev cannot use CSI plugins: remove --csi-plugin"
+    );
     let folder = tempfile::Builder::new()
         .prefix("swarmd-dev-")
         .tempdir()
