@@ -9,10 +9,10 @@ use std::{
 use crate::daemon::{Daemon, ends, error_line, eventually};
 
 /// An in-memory file system, mounted on a daemon's state directory.
-struct Mounted(PathBuf);
+pub(crate) struct Mounted(PathBuf);
 
 impl Mounted {
-    fn new(at: &Path) -> Self {
+    pub(crate) fn new(at: &Path) -> Self {
         fs::create_dir_all(at).expect("the folder can be made");
         mount(&["-t", "tmpfs", "-o", "size=40m,mode=700", "tmpfs"], at);
         Self(at.to_owned())

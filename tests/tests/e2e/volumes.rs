@@ -1,20 +1,27 @@
 //! Local volumes and cluster volumes of processes. Only root can mount them.
 
-use std::{fs, path::Path};
+use std::{
+    env, fs,
+    os::unix::fs::{MetadataExt, chown},
+    path::Path,
+    process::Command,
+};
 
 use nix::unistd::geteuid;
 
 use crate::{
     csi_plugin::{PASSWORD, Storage},
-    daemon::{Daemon, Place, eventually},
+    daemon::{Daemon, Place, binary, ends, eventually},
+    disks::Mounted,
     fleet,
-    swarm::Swarm,
+    swarm::{Swarm, nodes},
 };
 
 #[expect(clippy::print_stderr, reason = "the output of the test says what it has left out")]
 fn is_root() -> bool {
     let is_root = geteuid().is_root();
     if !is_root {
+        assert_ne!(env::var("CI").as_deref(), Ok("true"), "CI needs root for this test");
         eprintln!("not checked: only root can mount volumes");
     }
     is_root
@@ -115,6 +122,12 @@ fn local_volumes_outlive_their_tasks_until_they_are_removed() {
     assert_eq!(manager.swarmctl(&format!("task exec {id} -- cat log")), "run\n");
     manager.swarmctl("volume rm --node w1 data-2");
     assert!(first.exists() && !second.exists());
+    eventually("the deletion in the log", || {
+        let log = worker.log();
+        let names_it =
+            |line: &str| line.contains("local volume deleted") && line.contains("data-2");
+        if log.lines().any(names_it) { Ok(()) } else { Err(log) }
+    });
     assert_eq!(manager.swarmctl("volume ls --node w1 -q"), "data-1\n");
 
     manager.swarmctl("cluster update default --heartbeatperiod 500ms");
@@ -123,6 +136,10 @@ fn local_volumes_outlive_their_tasks_until_they_are_removed() {
     let warned = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && warned.lines().count() == 1, "{warned}");
     assert!(warned.starts_with("Warning: cannot list volumes of node w1: it"), "{warned}");
+    await_output(manager, "node ls", "DOWN");
+    let output = manager.run_words(&["volume", "inspect", "a", "b", "c"]);
+    let warned = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(warned.matches("Warning:").count(), 1, "one listing serves all names: {warned}");
 }
 
 #[test]
@@ -145,6 +162,13 @@ fn cluster_volume_follows_its_task_while_plugins_and_daemons_are_killed() {
     );
 
     // The node keeps what a plugin that is gone has reported, so the task goes there and waits.
+    eventually("the plugin of w1", || {
+        let nodes = nodes(manager)?;
+        let mut descriptions = nodes.iter().map(|node| &node["description"]);
+        let has_it =
+            descriptions.any(|one| one["hostname"] == "w1" && one["csi_info"][0].is_object());
+        if has_it { Ok(()) } else { Err(format!("{nodes:?}")) }
+    });
     drop(worker_plugin);
     let folder = tempfile::tempdir().expect("a temporary folder");
     let target = folder.path().display();
@@ -189,6 +213,79 @@ fn cluster_volume_follows_its_task_while_plugins_and_daemons_are_killed() {
     });
     assert!(!storage.data("data").exists() && storage.facts().is_empty());
     assert_eq!(fs::read_dir(worker.state().join("csi")).expect("it exists").count(), 0);
+}
+
+#[test]
+fn removed_node_unmounts_its_cluster_volumes_and_keeps_its_local_ones() {
+    if !is_root() {
+        return;
+    }
+    let storage = Storage::new();
+    let place = |name| Place { csi_plugin: Some(storage.flag(name)), ..Place::here(name) };
+    let (manager_plugin, _worker_plugin) = (storage.serve("m1"), storage.serve("w1"));
+    let swarm = Swarm::on(vec![place("m1")]);
+    let (manager, mut worker) = (&swarm.managers[0], swarm.worker(place("w1")));
+    create_volume(manager);
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let at = folder.path().display();
+    let mounts = format!(
+        "--mount type=cluster,source=data,target={at}/cluster --mount source=own,target={at}/own"
+    );
+    let flags = format!("--name db --constraint node.hostname==w1 --workdir {at} {mounts}");
+    create(manager, &flags, "echo kept >own/file; exec sleep 7204");
+    let file = worker.state().join("volumes/own/file");
+    await_text(manager, &file, "kept\n");
+    // The leader would detach the volume without waiting for the node.
+    drop(manager_plugin);
+    manager.swarmctl("node rm --force w1");
+    assert_eq!(worker.wait().code(), Some(78), "{}", worker.log());
+    assert_eq!(storage.facts(), ["attached id-data w1"]);
+    worker.spawn_with_words(&crate::swarm::invitation(manager, "worker"));
+    await_output(manager, "volume ls", "- own process local");
+    await_text(manager, &file, "kept\n");
+}
+
+#[test]
+fn only_writers_get_an_empty_volume_and_inner_mounts_come_along() {
+    if !is_root() {
+        return;
+    }
+    let manager = Daemon::start();
+    let [read, empty, disk] =
+        ["read", "empty", "outer/disk"].map(|name| manager.state().join("volumes").join(name));
+    let _disk = Mounted::new(&disk);
+    fs::create_dir(&empty).expect("a folder");
+    for (path, user) in [(&empty, 4712), (&disk, 4711)] {
+        chown(path, Some(user), None).expect("root may");
+    }
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    chown(folder.path(), Some(4711), None).expect("root may");
+    let at = folder.path().display();
+    let mounts =
+        [("read", "read,readonly"), ("empty", "empty"), ("outer", "rw"), ("outer", "ro,readonly")];
+    let mounts = mounts.map(|(name, target)| format!("--mount source={name},target={at}/{target}"));
+    let flags = format!("--name db --user 4711 --workdir {at} {}", mounts.join(" "));
+    create(&manager, &flags, "touch ro/disk/new || ls -d ro/disk >rw/disk/log; exec sleep 7205");
+    await_text(&manager, &disk.join("log"), "ro/disk\n");
+    let owner = |path: &Path| fs::metadata(path).expect("a volume").uid();
+    assert_eq!((owner(&read), owner(&empty)), (0, 4711));
+
+    manager.await_replicas("db", "1/1");
+    chown(&empty, Some(4712), None).expect("root may");
+    let task = fleet::tasks(&manager, "db").expect("a list").remove(0);
+    let id = task["id"].as_str().expect("an ID");
+    assert_eq!(manager.swarmctl(&format!("task exec {id} -- ls ro/disk")), "log\n");
+    assert_eq!(owner(&empty), 4712, "only the main program takes a volume");
+}
+
+#[test]
+fn temporary_cluster_refuses_a_plugin() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let socket = folder.path().join("none.sock").display().to_string();
+    let (engine, flag) = (format!("unix://{socket}"), format!("folders={socket}"));
+    let words = ["--engine-addr", &engine, "--csi-plugin", &flag, "dev", "--sample", "false"];
+    let (status, said) = ends(Command::new(binary("swarmd")).args(words));
+    assert!(!status.success() && said.contains("remove --csi-plugin"), "{said}");
 }
 
 #[test]
