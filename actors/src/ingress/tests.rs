@@ -24,7 +24,7 @@ use tokio::{task::LocalSet, time::timeout};
 
 use super::{
     logic::{
-        listeners::wanted_ports,
+        listeners::{PortUsage, wanted_ports},
         table::{Route, RouteTable, apply_update, difference},
         task_ports::{TaskListener, TaskPort, task_ports},
     },
@@ -49,9 +49,9 @@ fn endpoint(ports: Vec<wire::PortConfig>) -> wire::Endpoint {
     wire::Endpoint { ports, ..Default::default() }
 }
 
-fn route(is_target: bool, tasks: &[(&str, &str)]) -> Route {
+fn route(is_contested: bool, tasks: &[(&str, &str)]) -> Route {
     let tasks = tasks.iter().map(|(id, relay)| (TaskId::from(*id), relay.parse().unwrap()));
-    Route { is_target, tasks: tasks.collect() }
+    Route { is_contested, tasks: tasks.collect() }
 }
 
 #[test]
@@ -78,22 +78,21 @@ fn tcp_ports_of_processes_in_ingress_mode_get_variables() {
 #[test]
 fn node_leaves_the_ports_that_a_task_may_need() {
     use TaskListener::{Fixed, OwnPort, Unknown};
-    let (shared, alone) = (Ipv4Addr::LOCALHOST, Ipv4Addr::UNSPECIFIED);
-    let on_target = Fixed((shared, 80).into());
-    // The published port, the target and the listener of a local task; whether port 80 is opened.
-    for (local, is_target, ip, expected) in [
-        (None, false, shared, true),
-        (None, true, alone, true),
-        (None, true, shared, false),
-        (Some((80, 80, Unknown)), true, alone, false),
-        (Some((80, 80, on_target)), true, alone, false),
-        (Some((80, 80, OwnPort)), true, alone, true),
-        (Some((80, 80, OwnPort)), true, shared, true),
-        (Some((80, 3000, Unknown)), false, alone, false),
-        (Some((80, 3000, on_target)), false, alone, false),
-        (Some((80, 3000, Fixed((shared, 3000).into()))), false, alone, true),
-        (Some((9000, 80, Unknown)), false, alone, false),
-        (Some((9000, 80, OwnPort)), false, alone, true),
+    let fixed = |port| Fixed((Ipv4Addr::LOCALHOST, port).into());
+    // The published port, the target and the listener of a local task; whether the nodes share a
+    // machine; whether port 80 is opened.
+    for (local, is_contested, expected) in [
+        (None, false, true),
+        (None, true, false),
+        (Some((80, 80, Unknown)), false, false),
+        (Some((80, 80, fixed(80))), false, false),
+        (Some((80, 80, OwnPort)), false, true),
+        (Some((80, 80, OwnPort)), true, true),
+        (Some((80, 3000, Unknown)), false, false),
+        (Some((80, 3000, fixed(80))), false, false),
+        (Some((80, 3000, fixed(3000))), true, true),
+        (Some((9000, 80, Unknown)), false, false),
+        (Some((9000, 80, OwnPort)), false, true),
     ] {
         let port = local.map(|(published, target, listener)| TaskPort {
             published,
@@ -102,13 +101,16 @@ fn node_leaves_the_ports_that_a_task_may_need() {
             own: Some(61_000),
             listener,
         });
-        let routes = RouteTable::from([(80, route(is_target, &[]))]);
-        let is_wanted = |on_own_ports: BTreeSet<u16>| {
-            wanted_ports(&routes, &Vec::from_iter(&port), &on_own_ports, ip.into()).contains(&80)
+        let routes = RouteTable::from([(80, route(is_contested, &[]))]);
+        let is_wanted = |usage: Option<PortUsage>| {
+            let usage = usage.into_iter().map(|usage| (80, usage)).collect();
+            wanted_ports(&routes, &Vec::from_iter(&port), &usage).contains(&80)
         };
-        assert_eq!(is_wanted([].into()), expected, "{local:?} {is_target} {ip}");
+        for usage in [None, Some(PortUsage::FailedHere)] {
+            assert_eq!(is_wanted(usage), expected, "{local:?} {is_contested}");
+        }
         if matches!(local, Some((80, _, Unknown))) {
-            assert!(is_wanted([80].into()), "the tasks of this service use their own ports");
+            assert!(is_wanted(Some(PortUsage::OwnPorts)));
         }
     }
 }
@@ -148,7 +150,7 @@ fn any_table() -> impl Strategy<Value = RouteTable> {
     let id = "[a-c]".prop_map(TaskId::from);
     let relay = (1..3_u16).prop_map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
     let route = (any::<bool>(), prop::collection::btree_map(id, relay, 0..3));
-    let route = route.prop_map(|(is_target, tasks)| Route { is_target, tasks });
+    let route = route.prop_map(|(is_contested, tasks)| Route { is_contested, tasks });
     prop::collection::btree_map(1..4_u16, route, 0..3)
 }
 
@@ -227,7 +229,7 @@ fn broker_sends_all_routes_and_then_only_changes() {
         let mut table = RouteTable::new();
         apply_update(&mut table, updates.next().await.unwrap().unwrap());
         let web = route(false, &[("a", "127.0.0.1:1"), ("b", "10.0.0.2:2"), ("c", "10.1.1.1:3")]);
-        assert_eq!(table, RouteTable::from([(80, web), (81, route(true, &[]))]));
+        assert_eq!(table, RouteTable::from([(80, web), (81, route(false, &[]))]));
         assert!(timeout(UPDATE_DELAY * 10, updates.next()).await.is_err(), "nothing has changed");
 
         let removal = |tasks: &[&str]| {

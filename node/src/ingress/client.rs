@@ -38,9 +38,7 @@ pub(super) async fn serve(
     drop(searching);
     match found {
         Ok(Some(connection)) => {
-            if connection.is_own_port {
-                state.set_on_own_ports(port, true);
-            }
+            state.record_connection(port, connection.is_own_port);
             connection.serve(client).await;
         }
         Ok(None) | Err(_) => tracing::debug!(port, "no task for a connection, closed"),

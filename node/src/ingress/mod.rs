@@ -22,6 +22,7 @@ use std::{
 
 use actors::{
     ingress::logic::{
+        listeners::PortUsage,
         table::RouteTable,
         task_ports::{TaskListener, TaskPort},
     },
@@ -125,7 +126,8 @@ impl Ingress {
 
     /// Records where a task listens for a published port.
     pub fn set_listener(&self, task: &TaskId, published: u16, listener: TaskListener) {
-        self.state.set_on_own_ports(published, listener == TaskListener::OwnPort);
+        let usage = (listener == TaskListener::OwnPort).then_some(PortUsage::OwnPorts);
+        self.state.set_usage(published, usage);
         self.state.tasks.send_modify(|tasks| {
             let ports = tasks.get_mut(task).into_iter().flat_map(|task| &mut task.ports);
             for port in ports.filter(|port| port.published == published) {
@@ -158,7 +160,7 @@ impl Ingress {
             self.state.tasks.borrow().get(task).filter(|it| it.drain_end.is_none())
         {
             for port in failed.ports.iter().filter(|port| port.listener == TaskListener::Unknown) {
-                self.state.set_on_own_ports(port.published, false);
+                self.state.set_usage(port.published, Some(PortUsage::FailedHere));
             }
         }
         self.state.tasks.send_if_modified(|tasks| tasks.remove(task).is_some());

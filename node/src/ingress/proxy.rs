@@ -83,10 +83,9 @@ impl IngressProxy {
         let (mut routes, mut tasks) = (self.state.routes.subscribe(), self.state.tasks.subscribe());
         let wanted = {
             let (tasks, routes) = (tasks.borrow(), routes.borrow());
-            let on_own_ports = &self.state.on_own_ports;
-            on_own_ports.send_modify(|ports| ports.retain(|port| routes.contains_key(port)));
+            self.state.usage.send_modify(|ports| ports.retain(|port, _| routes.contains_key(port)));
             let local: Vec<_> = tasks.values().flat_map(|task| &task.ports).collect();
-            wanted_ports(&routes, &local, &on_own_ports.borrow(), self.state.config.ip)
+            wanted_ports(&routes, &local, &self.state.usage.borrow())
         };
         self.listeners.retain(|port, _| wanted.contains(port));
         self.failed.retain(|port| wanted.contains(port));

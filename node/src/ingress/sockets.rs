@@ -55,12 +55,12 @@ pub(super) async fn copy_both_ways(mut client: TcpStream, mut server: TcpStream)
     }
 }
 
-/// Continues a copy as long as its count of bytes grows.
-async fn while_active(mut copying: impl Future + Unpin, bytes: &AtomicU64) {
+/// Continues a copy until it only waits for input. It counts the start and the end of each write in `steps`.
+async fn while_active(mut copying: impl Future + Unpin, steps: &AtomicU64) {
     loop {
-        let before = bytes.load(Ordering::Relaxed);
+        let before = steps.load(Ordering::Relaxed);
         let has_ended = timeout(LINGER_TIMEOUT, &mut copying).await.is_ok();
-        if has_ended || bytes.load(Ordering::Relaxed) == before {
+        if has_ended || steps.load(Ordering::Relaxed) == before && before.is_multiple_of(2) {
             return;
         }
     }
@@ -69,7 +69,7 @@ async fn while_active(mut copying: impl Future + Unpin, bytes: &AtomicU64) {
 async fn copy_to_end(
     from: ReadHalf<'_>,
     mut to: WriteHalf<'_>,
-    bytes: &AtomicU64,
+    steps: &AtomicU64,
 ) -> io::Result<()> {
     let mut from = BufReader::new(from);
     let copying = async {
@@ -78,9 +78,10 @@ async fn copy_to_end(
             if read.is_empty() {
                 return Ok(());
             }
+            steps.fetch_add(1, Ordering::Relaxed);
             let written = to.write(read).await?;
             from.consume(written);
-            bytes.fetch_add(written as u64, Ordering::Relaxed);
+            steps.fetch_add(1, Ordering::Relaxed);
         }
     };
     let copied = copying.await;

@@ -1,12 +1,12 @@
 //! What the proxy, its connections and the executor share. It survives restarts of the proxy.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     net::{self, IpAddr, SocketAddr},
     sync::{Arc, OnceLock},
 };
 
-use actors::ingress::logic::{table::RouteTable, task_ports::TaskPort};
+use actors::ingress::logic::{listeners::PortUsage, table::RouteTable, task_ports::TaskPort};
 use protocol::id::TaskId;
 use tokio::{
     sync::{Semaphore, watch},
@@ -47,8 +47,8 @@ pub(super) struct IngressState {
     pub(super) config: Config,
     pub(super) routes: watch::Sender<RouteTable>,
     pub(super) tasks: watch::Sender<BTreeMap<TaskId, LocalTask>>,
-    /// The published ports whose tasks were seen to use their own ports, here or on other nodes.
-    pub(super) on_own_ports: watch::Sender<BTreeSet<u16>>,
+    /// What this node has seen of the tasks behind each published port.
+    pub(super) usage: watch::Sender<BTreeMap<u16, PortUsage>>,
     /// The socket of the relay, from the first task with forwarded ports on.
     pub(super) relay: OnceLock<net::TcpListener>,
     /// The relays that did not answer, each with the time until which it is avoided.
@@ -67,7 +67,7 @@ impl IngressState {
             config,
             routes: watch::Sender::default(),
             tasks: watch::Sender::default(),
-            on_own_ports: watch::Sender::default(),
+            usage: watch::Sender::default(),
             relay: OnceLock::new(),
             unreachable: watch::Sender::default(),
             sockets_max: share,
@@ -76,11 +76,20 @@ impl IngressState {
         }
     }
 
-    /// Records whether the tasks of a published port use their own ports.
-    pub(super) fn set_on_own_ports(&self, published: u16, is_so: bool) {
-        self.on_own_ports.send_if_modified(|ports| match is_so {
-            true => ports.insert(published),
-            false => ports.remove(&published),
+    /// Records what a task of this node has shown of a published port.
+    pub(super) fn set_usage(&self, published: u16, usage: Option<PortUsage>) {
+        self.usage.send_modify(|ports| match usage {
+            Some(usage) => drop(ports.insert(published, usage)),
+            None => drop(ports.remove(&published)),
         });
+    }
+
+    /// Records where a connection to a published port has led.
+    pub(super) fn record_connection(&self, published: u16, is_own_port: bool) {
+        let usage = is_own_port.then_some(PortUsage::OwnPorts);
+        let known = self.usage.borrow().get(&published).copied();
+        if known != usage && known != Some(PortUsage::FailedHere) {
+            self.set_usage(published, usage);
+        }
     }
 }

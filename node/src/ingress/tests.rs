@@ -205,6 +205,7 @@ fn port_stays_open_for_a_new_task_until_one_fails_without_listening() {
         rig.entry.open(&"b".into(), &new).await;
         exchange(rig.client().await, &task).await;
         rig.entry.close(&"b".into());
+        exchange(rig.client().await, &task).await;
         rig.entry.open(&"c".into(), &new).await;
         while sockets::listen((IP, rig.port).into()).is_err() {
             sleep(Duration::from_millis(10)).await;

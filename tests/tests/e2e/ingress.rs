@@ -1,9 +1,10 @@
-//! Published ports of processes, on four daemons with a loopback address each.
+//! Published ports of processes, on four machines and on one.
 
 use std::{
     fs,
     io::{self, Read, Write},
     net::TcpStream,
+    path::Path,
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::Duration,
@@ -12,12 +13,10 @@ use std::{
 use crate::{
     daemon::{Daemon, Place, binary, ends, error_line, eventually},
     fleet::{self, lasting},
+    network::{Network, within},
     swarm::Swarm,
     updates::await_update,
 };
-
-/// The addresses of the manager and of the workers `w1` to `w3`.
-const IPS: [&str; 4] = ["127.0.0.1", "127.17.5.2", "127.17.5.3", "127.17.5.4"];
 
 /// A web server that listens a moment after its start, and drops its connections when it is stopped.
 /// It answers with `VERSION`. With `FIXED` it ignores its own port.
@@ -47,7 +46,7 @@ fn get(ip: &str, port: u16) -> Result<String, String> {
 }
 
 #[track_caller]
-fn await_version(ips: &[&str], port: u16, version: &str) {
+fn await_version(ips: &[String], port: u16, version: &str) {
     for ip in ips {
         eventually(version, || {
             let response = get(ip, port)?;
@@ -57,7 +56,7 @@ fn await_version(ips: &[&str], port: u16, version: &str) {
 }
 
 /// Returns the failures of the requests that all nodes get during `work`.
-fn failures_during(port: u16, work: impl FnOnce() + Send) -> Vec<String> {
+fn failures_during(ips: &[String], port: u16, work: impl FnOnce() + Send) -> Vec<String> {
     let is_done = &AtomicBool::new(false);
     thread::scope(|scope| {
         let client = |ip| {
@@ -66,7 +65,7 @@ fn failures_during(port: u16, work: impl FnOnce() + Send) -> Vec<String> {
                 running.filter_map(|_: u64| get(ip, port).err()).take(3).collect::<Vec<_>>()
             })
         };
-        let clients: Vec<_> = IPS.into_iter().chain(IPS).map(client).collect();
+        let clients: Vec<_> = ips.iter().chain(ips).map(String::as_str).map(client).collect();
         let worked = scope.spawn(work).join();
         is_done.store(true, Ordering::Relaxed);
         worked.expect("the work succeeds");
@@ -82,61 +81,84 @@ fn await_running(manager: &Daemon, count: usize) {
     });
 }
 
+/// Creates a service of `SERVER`, whose script is in `folder`.
+fn create(manager: &Daemon, folder: &Path, flags: &str) {
+    let script = folder.join("server");
+    if !script.exists() {
+        fs::write(&script, SERVER).expect("written");
+    }
+    let (script, swarmd) = (script.display(), binary("swarmd").display());
+    manager.swarmctl(&format!(
+        "service create --image host --command sh --args {script},{swarmd} {flags}"
+    ));
+}
+
 #[test]
 fn web_service_answers_on_every_node_during_an_update() {
-    let mut swarm = Swarm::of(1);
-    let place =
-        |n: usize| Place { address: format!("{}:0", IPS[n]), ..Place::here(&format!("w{n}")) };
-    let mut workers = [1, 2, 3].map(|number| swarm.worker(place(number)));
+    // The last machine has the clients.
+    let Some(network) = Network::of(5) else { return };
+    within(&network.file(4), || update_under_load(&network));
+}
+
+fn update_under_load(network: &Network) {
+    let ips: Vec<_> = (0..4).map(|machine| network.host(machine)).collect();
+    let place = |name: &str, machine, ip: &str| Place {
+        address: format!("{ip}:0"),
+        network: Some(network.file(machine)),
+        ..Place::here(&format!("{name}{machine}"))
+    };
+    let mut swarm = Swarm::on(vec![place("m", 0, &ips[0])]);
+    let mut workers = [1, 2, 3].map(|machine| swarm.worker(place("w", machine, "0.0.0.0")));
     let manager = &swarm.managers[0];
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let script = folder.path().join("server");
-    fs::write(&script, SERVER).expect("written");
-    let create = |flags: String| {
-        let (script, swarmd) = (script.display(), binary("swarmd").display());
-        manager.swarmctl(&format!(
-            "service create --image host --command sh --args {script},{swarmd} {flags}"
-        ));
-    };
-    let [web, same, published, target, outer] = [(); 5].map(|()| free_port());
-    create(format!(
+    let create = |flags: &str| create(manager, folder.path(), flags);
+    create(
         "--name web --replicas 3 --env VERSION=first --update-order start-first \
          --constraint node.role==worker --constraint node.hostname!=w3 \
-         --publish name=http,published={web},target=80"
-    ));
-    // These two listen on their target ports.
+         --publish name=http,published=8000,target=80",
+    );
+    // These two ignore their variables, and listen on loopback.
     let fixed = "--constraint node.role==manager --restart-condition none --env VERSION=fixed";
-    create(format!("--name same {fixed} --env FIXED={same} --publish {same}:{same}"));
-    create(format!("--name other {fixed} --env FIXED={target} --publish {published}:{target}"));
-    // This one listens on its published port.
-    create(format!("--name outer {fixed} --env FIXED={outer} --publish {outer}:80"));
-    await_version(&IPS[..1], outer, "fixed");
+    create(&format!("--name outer {fixed} --env FIXED=8001 --publish 8001:81"));
+    create(&format!("--name inner {fixed} --env FIXED=8082 --publish 8002:8082"));
     manager.await_replicas("web", "3/3");
-    await_version(&IPS, web, "first");
-    await_version(&IPS[..1], same, "fixed");
-    await_version(&IPS, published, "fixed");
+    await_version(&ips, 8000, "first");
+    await_version(&ips[1..], 8001, "fixed");
+    await_version(&ips, 8002, "fixed");
 
-    let failures = failures_during(web, || {
+    let failures = failures_during(&ips, 8000, || {
         manager.swarmctl("service update web --env VERSION=second");
         await_update(manager, "web", "COMPLETED");
         await_running(manager, 3);
     });
     assert_eq!(failures, [""; 0]);
-    await_version(&IPS, web, "second");
+    await_version(&ips, 8000, "second");
 
     // The next daemons adopt the tasks.
     for worker in &mut workers[..2] {
         worker.kill();
         worker.spawn();
     }
-    await_version(&IPS, web, "second");
-    manager.swarmctl("service remove other");
-    eventually("a closed port", || match TcpStream::connect((IPS[3], published)) {
+    await_version(&ips, 8000, "second");
+    manager.swarmctl("service remove inner");
+    eventually("a closed port", || match TcpStream::connect((&*ips[3], 8002)) {
         Ok(_) => Err("it is open".to_owned()),
         Err(_) => Ok(()),
     });
     swarm.managers[0].kill();
-    await_version(&IPS[1..], web, "second");
+    await_version(&ips[1..], 8000, "second");
+}
+
+#[test]
+fn daemons_on_one_machine_leave_the_published_port_to_a_program_that_listens_there() {
+    let swarm = Swarm::of(1);
+    let _worker = swarm.worker(Place::here("w1"));
+    let (folder, port) = (tempfile::tempdir().expect("a temporary folder"), free_port());
+    let flags = format!(
+        "--name web --restart-condition none --env VERSION=fixed --env FIXED={port} --publish {port}:80"
+    );
+    create(&swarm.managers[0], folder.path(), &flags);
+    await_version(&["127.0.0.1".to_owned()], port, "fixed");
 }
 
 #[test]

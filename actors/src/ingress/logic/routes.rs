@@ -15,7 +15,7 @@ use protocol::{
 
 use super::{
     table::{Route, RouteTable, difference},
-    task_ports::{forwarded_port, task_ports},
+    task_ports::{TaskListener, forwarded_port, task_ports},
 };
 use crate::store::{Changes, View};
 
@@ -88,8 +88,8 @@ fn routes_of(view: &View, service: &Service) -> Option<RouteTable> {
     let ports = task_ports(service.spec.task.as_ref(), service.endpoint.as_deref());
     let mut routes = RouteTable::new();
     for port in &ports {
-        let is_target = ports.iter().any(|other| other.needs(port.published));
-        routes.insert(port.published, Route { is_target, ..Route::default() });
+        let is_contested = port.listener == TaskListener::Unknown && is_one_machine(view);
+        routes.insert(port.published, Route { is_contested, ..Route::default() });
     }
     if routes.is_empty() {
         return None;
@@ -108,6 +108,12 @@ fn routes_of(view: &View, service: &Service) -> Option<RouteTable> {
     }
     // Older daemons have no relay. A port that refuses lets clients look for the node with the task.
     Some(if is_running && !has_relay { RouteTable::new() } else { routes })
+}
+
+/// Whether the cluster has several nodes, and all of them call from the leader's machine.
+fn is_one_machine(view: &View) -> bool {
+    let addresses = || view.nodes().filter_map(|node| node.status.addr.parse::<IpAddr>().ok());
+    addresses().all(|ip| ip.to_canonical().is_loopback()) && addresses().nth(1).is_some()
 }
 
 /// Returns the relay of a task that takes connections. An unspecified IP becomes the one from which

@@ -16,8 +16,8 @@ pub type RouteTable = BTreeMap<u16, Route>;
 /// Where the connections to one published port go.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Route {
-    /// Whether the tasks may listen on the published port themselves.
-    pub is_target: bool,
+    /// Whether the nodes share a machine, on which a task may listen on the published port itself.
+    pub is_contested: bool,
     /// The running tasks, each with the relay of its node.
     pub tasks: BTreeMap<TaskId, SocketAddr>,
 }
@@ -53,7 +53,7 @@ pub(in crate::ingress) fn difference(before: &RouteTable, after: &RouteTable) ->
         let new = route.tasks.iter().filter(|(task, relay)| known.get(*task) != Some(relay));
         let gone = known.keys().filter(|task| !route.tasks.contains_key(*task));
         let change = RouteChange {
-            is_target: route.is_target,
+            is_contested: route.is_contested,
             tasks: new.map(|(task, relay)| (task.to_string(), relay.to_string())).collect(),
             removed_tasks: gone.map(TaskId::to_string).collect(),
         };
@@ -79,7 +79,7 @@ pub fn apply_update(table: &mut RouteTable, update: RouteUpdate) {
     for (port, change) in update.routes {
         let Some(port) = valid(port) else { continue };
         let route = table.entry(port).or_default();
-        route.is_target = change.is_target;
+        route.is_contested = change.is_contested;
         for task in change.removed_tasks {
             route.tasks.remove(&TaskId::from(task));
         }

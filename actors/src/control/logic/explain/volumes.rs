@@ -57,8 +57,8 @@ pub(super) fn lack(view: &View, node: &NodeId, source: &str) -> (String, String)
 /// RUNNING in the store.
 fn down_holder<'a>(view: &'a View, volume: &Volume) -> Option<&'a str> {
     let access = volume.body.spec.as_ref()?.access_mode.as_ref()?;
-    let is_limited = access.scope() == Scope::SingleNode
-        || matches!(access.sharing(), Sharing::None | Sharing::OneWriter);
+    // With one writer, a node that is down may have only readers.
+    let is_limited = access.scope() == Scope::SingleNode || access.sharing() == Sharing::None;
     let statuses = volume.body.publish_status.iter().filter(|_| is_limited);
     let mut nodes = statuses.filter_map(|status| view.node(&status.node_id.as_str().into()));
     nodes.find(|node| node.status.state() == node_status::State::Down).map(|node| node.hostname())
