@@ -26,7 +26,7 @@ fn decide(view: &View, tasks: usize) -> Figures {
     let mut board = SchedulerState::default();
     board.resync(view.clone());
     let mut placed = 0;
-    while placed == 0 {
+    while placed == 0 && !board.is_idle() {
         placed += slice(&mut board);
     }
     let (taken_in, busy_then) = (began.elapsed(), busy(DECIDES));

@@ -16,6 +16,9 @@ use crate::{Figures, busy, now, peak, shape::Shape};
 /// How often the view is checked.
 const LOOK: Duration = Duration::from_millis(1);
 
+/// After this time some task is taken to fit no node.
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(120);
+
 const BUDGET: RestartBudget = RestartBudget { restarts: 0, window: Duration::from_secs(1) };
 
 /// A supervision tree that panics if an actor fails.
@@ -60,6 +63,7 @@ pub(crate) async fn until_placed(store: &Store, census: &ActorRegistry) -> (Figu
     let (loops, ()) = started.await.expect("a thread starts");
     let mut waiting = &ids[..];
     while !waiting.is_empty() {
+        assert!(began.elapsed() < PLACEMENT_TIMEOUT, "every task gets a node");
         sleep(LOOK);
         waiting = still_waiting(&store.view(), waiting);
     }

@@ -9,7 +9,7 @@ use protocol::{
     objects::{Node, Service, Task, TaskState},
     wire::{
         self, NetworkAttachment, PlacementPreference, PluginDescription, SpreadOver, TaskSpec,
-        placement_preference::Preference,
+        placement_preference::Preference, task_spec::Runtime,
     },
 };
 use rand::{RngCore, SeedableRng, rngs::StdRng};
@@ -112,8 +112,9 @@ impl Shape {
             ..Default::default()
         };
         let plugin = PluginDescription { r#type: "Network".to_owned(), name: DRIVER.to_owned() };
-        let runtime =
-            PluginDescription { r#type: "Runtime".to_owned(), name: "process".to_owned() };
+        // Only containers use the plugins of a node.
+        let name = if matches!(self.asks, Asks::Plugin) { "docker" } else { "process" };
+        let runtime = PluginDescription { r#type: "Runtime".to_owned(), name: name.to_owned() };
         let plugins = match number % 3 {
             0 => vec![runtime, plugin],
             _ => vec![runtime],
@@ -151,7 +152,11 @@ impl Shape {
 
     fn spec(self) -> TaskSpec {
         match self.asks {
-            Asks::Nothing | Asks::Plugin => TaskSpec::default(),
+            Asks::Nothing => TaskSpec::default(),
+            Asks::Plugin => {
+                let container = wire::ContainerSpec { image: "web".into(), ..Default::default() };
+                TaskSpec { runtime: Some(Runtime::Container(container)), ..Default::default() }
+            }
             Asks::Service => {
                 let over = SpreadOver { spread_descriptor: "node.labels.rack".to_owned() };
                 let reservations = wire::Resources {
