@@ -10,7 +10,7 @@ use protocol::{
 use super::super::{
     attempts,
     instance::Instance,
-    task::{creation_order, is_current, is_global, is_job, is_wanted},
+    task::{creation_order, is_current, is_evicted, is_global, is_job, is_wanted},
     updater::is_in_progress,
 };
 use crate::{
@@ -32,7 +32,7 @@ pub(crate) enum ReapTarget {
 
 /// The targets that a change may affect.
 pub(super) fn affected_targets(view: &View, changes: &Changes) -> BTreeSet<ReapTarget> {
-    let tasks = changes.tasks.values().filter(|touched| affects_history(touched));
+    let tasks = changes.tasks.values().filter(|touched| affects_history(view, touched));
     let tasks = tasks.filter_map(|ObjectChange { after, .. }| after.as_deref());
     let deleted_nodes = changes.nodes.iter().filter(|(_, node)| node.after.is_none());
     let left_behind = deleted_nodes.flat_map(|(id, _)| view.tasks_on_node(id));
@@ -66,10 +66,22 @@ pub(super) fn targets(view: &View, task: &Task) -> impl Iterator<Item = ReapTarg
     instance.into_iter().chain(removable)
 }
 
-/// Whether a change may make tasks deletable: a task is new, has ended or has become removable.
-fn affects_history(ObjectChange { before, after }: &ObjectChange<Task>) -> bool {
+/// Whether a change may make tasks deletable: a task is new, has ended, has become removable, or no
+/// longer waits for an evicted one.
+fn affects_history(view: &View, ObjectChange { before, after }: &ObjectChange<Task>) -> bool {
     let (Some(before), Some(after)) = (before, after) else { return true };
-    is_removable(before) != is_removable(after) || is_over(before) != is_over(after)
+    let has_evicted = || {
+        let tasks = Instance::in_view(view, after).tasks(view, &after.service_id);
+        tasks.into_iter().any(|task| is_evicted(task))
+    };
+    is_removable(before) != is_removable(after)
+        || is_over(before) != is_over(after)
+        || (is_waiting(before) && !is_waiting(after) && has_evicted())
+}
+
+/// Whether the restart supervisor has yet to start a task.
+fn is_waiting(task: &Task) -> bool {
+    task.desired_state == TaskState::READY
 }
 
 /// Whether a task has ended or will never get a node.
@@ -123,9 +135,13 @@ fn reap_history(head: &View, id: &ServiceId, instance: &Instance) -> Vec<TaskId>
     // If the newest task has ended for good, the instance would be filled again without it.
     let newest = tasks.last().copied();
     let of_update = tasks.iter().copied().rfind(|task| is_counted(service, task));
+    // An evicted task may still run. Without it, a task that waits would start beside it.
+    let has_waiting = tasks.iter().any(|task| is_waiting(task));
     let is_needed = |task: &Task| {
         let mut needed = [newest, of_update].into_iter().flatten();
-        has_completed(service, task) || !is_lost && needed.any(|needed| needed.id == task.id)
+        let is_awaited = has_waiting && is_evicted(task);
+        has_completed(service, task)
+            || !is_lost && (is_awaited || needed.any(|needed| needed.id == task.id))
     };
     let over = tasks.into_iter().filter(|task| is_over(task) && !is_needed(task));
     over.take(surplus).map(|task| task.id.clone()).collect()

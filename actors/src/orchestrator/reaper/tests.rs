@@ -2,7 +2,7 @@
 
 use protocol::{
     id::TaskId,
-    objects::{Kind, Object, Service},
+    objects::{Kind, Object, Service, TaskState},
     wire::{
         ContainerSpec, TaskSpec, UpdateStatus, restart_policy::RestartCondition,
         service_spec::Mode, task_spec::Runtime, update_status::UpdateState,
@@ -71,6 +71,20 @@ fn tasks_that_run_or_may_run_are_never_deleted() {
 fn the_last_task_of_a_slot_stays() {
     check(0, 0, "1:complete>shutdown", "");
     check(0, 0, "1:failed>shutdown 1:complete>shutdown", "t1");
+}
+
+#[test]
+fn an_evicted_task_stays_until_the_task_that_waits_for_it_starts() {
+    let view = served(&service(1, &TaskSpec::default()), "1:rejected>shutdown 1:ready>ready");
+    let view = with_limit(&view, 1);
+    assert_eq!(reaped(&view), "t1", "it has never run");
+    let view = commit(&view, 0, |head| change(head, "t1", |task| task.running_since = 1));
+    assert_eq!(reaped(&view), "");
+    let mut head = Transaction::begin(&view);
+    change(&mut head, "t2", |task| task.desired_state = TaskState::RUNNING);
+    let started = head.seal(view.index() + 1, at(9));
+    assert_eq!(affected_targets(&started.view, &started.changes), [first_slot()].into());
+    assert_eq!(reaped(&started.view), "t1");
 }
 
 #[test]
