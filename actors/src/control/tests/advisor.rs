@@ -201,20 +201,21 @@ fn old_tasks_that_have_stopped_leave_room_for_later_new_ones() {
 
 #[test]
 fn room_that_later_slots_would_leave_does_not_hide_a_stuck_update() {
-    let spec = |memory_mib: i64| {
-        let order = UpdateOrder::StartFirst.into();
-        let update = Some(UpdateConfig { order, parallelism: 1, ..UpdateConfig::default() });
-        ServiceSpec { update, ..wanted(3, memory_mib * MIB) }
-    };
-    // The slots 2 and 3 fill the only node that accepts tasks.
-    let view = write(&running_as(3, &spec(16)), |transaction| {
-        let first = Task::clone(transaction.task(&"t1".into()).expect("it exists"));
-        transaction.update(Task { node_id: "drained".into(), ..first })
-    });
-    let (tasks, ..) = plan_update(&view.unwrap(), spec(4)).unwrap();
-    let nodes: Vec<_> = tasks.iter().map(|task| task.node_id.as_str()).collect();
-    assert_eq!(nodes, ["", "small", "small"]);
-    assert!(tasks[0].reason.starts_with("no suitable node"), "{tasks:?}");
+    for order in [UpdateOrder::StartFirst, UpdateOrder::StopFirst].map(i32::from) {
+        let spec = |memory_mib: i64| {
+            let update = Some(UpdateConfig { order, parallelism: 1, ..UpdateConfig::default() });
+            ServiceSpec { update, ..wanted(3, memory_mib * MIB) }
+        };
+        // The slots 2 and 3 fill the only node that accepts tasks.
+        let view = write(&running_as(3, &spec(16)), |transaction| {
+            let first = Task::clone(transaction.task(&"t1".into()).expect("it exists"));
+            transaction.update(Task { node_id: "drained".into(), ..first })
+        });
+        let (tasks, ..) = plan_update(&view.unwrap(), spec(4)).unwrap();
+        let nodes: Vec<_> = tasks.iter().map(|task| task.node_id.as_str()).collect();
+        assert_eq!(nodes, ["", "small", "small"]);
+        assert!(tasks[0].reason.starts_with("no suitable node"), "{tasks:?}");
+    }
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Finds the nodes of the new tasks of a plan with the scheduler. With START_FIRST it proceeds in
-//! rounds, as the updater does: each old task that stops leaves room for a later new one.
+//! Finds the nodes of the new tasks of a plan with the scheduler. It proceeds in rounds, as the
+//! updater does: each old task that stops leaves room for a later new one.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,6 +19,7 @@ use crate::{
     orchestrator::{
         instance::Instance,
         task::{is_job, is_wanted, started_state},
+        updater::UpdatePolicy,
     },
     scheduler::{Filter, SchedulerState, SchedulingOutcome},
     store::{Error, Transaction, View},
@@ -46,10 +47,10 @@ pub(super) fn placed<'c>(
     random: &mut impl RngCore,
 ) -> Result<BTreeMap<&'c Instance, PlannedPlace>, Error> {
     let mut plan = PlacementPlan::new(view, service);
-    let parallelism = overlapping_max(service);
+    let UpdatePolicy { parallelism, order, .. } = UpdatePolicy::of(service);
     let mut later = Vec::new();
     for &(instance, action) in changes {
-        if *action == Action::Replace && parallelism > 0 {
+        if *action == Action::Replace && !is_job(service) {
             later.push(instance);
             continue;
         }
@@ -60,19 +61,19 @@ pub(super) fn placed<'c>(
     }
     let mut later = later.into_iter();
     for _ in 0..EVALUATIONS_MAX / view.nodes().count().max(1) {
-        for instance in later.by_ref().take(parallelism - plan.overlapping.len()) {
-            plan.stop_old(instance, |old| !is_running(old))?;
+        for instance in later.by_ref().take(parallelism - plan.in_transition.len()) {
+            plan.stop_old(instance, |old| order == UpdateOrder::StopFirst || !is_running(old))?;
             let id = plan.create(instance, random)?;
-            plan.overlapping.insert(id, instance);
+            plan.in_transition.insert(id, instance);
         }
-        if plan.overlapping.is_empty() {
+        if plan.in_transition.is_empty() {
             break;
         }
         if !plan.schedule(now)? {
             plan.make_room()?;
         }
     }
-    for instance in std::mem::take(&mut plan.overlapping).into_values() {
+    for instance in std::mem::take(&mut plan.in_transition).into_values() {
         plan.stop_old(instance, |_| true)?;
     }
     for instance in later {
@@ -81,16 +82,6 @@ pub(super) fn placed<'c>(
     }
     plan.schedule(now)?;
     Ok(plan.places)
-}
-
-/// How many new tasks may wait beside old ones at a time; 0 if old tasks stop first.
-fn overlapping_max(service: &Service) -> usize {
-    let update = service.spec.update.filter(|_| !is_job(service));
-    match update.filter(|update| update.order() == UpdateOrder::StartFirst) {
-        None => 0,
-        Some(update) if update.parallelism == 0 => usize::MAX,
-        Some(update) => usize::try_from(update.parallelism).unwrap_or(usize::MAX),
-    }
 }
 
 fn is_running(task: &Task) -> bool {
@@ -109,7 +100,7 @@ struct PlacementPlan<'c> {
     template: Task,
     new: BTreeMap<TaskId, &'c Instance>,
     /// The new tasks that count towards the parallelism.
-    overlapping: BTreeMap<TaskId, &'c Instance>,
+    in_transition: BTreeMap<TaskId, &'c Instance>,
     /// The instances whose old task has stopped to make room.
     stopped_first: BTreeSet<&'c Instance>,
     places: BTreeMap<&'c Instance, PlannedPlace>,
@@ -142,7 +133,7 @@ impl<'c> PlacementPlan<'c> {
             passes_left: PASSES_MAX,
             template,
             new: BTreeMap::new(),
-            overlapping: BTreeMap::new(),
+            in_transition: BTreeMap::new(),
             stopped_first: BTreeSet::new(),
             places: BTreeMap::new(),
         }
@@ -164,7 +155,11 @@ impl<'c> PlacementPlan<'c> {
     }
 
     /// Ends some of the old tasks of an instance.
-    fn stop_old(&mut self, instance: &Instance, is_meant: fn(&Task) -> bool) -> Result<(), Error> {
+    fn stop_old(
+        &mut self,
+        instance: &Instance,
+        is_meant: impl Fn(&Task) -> bool,
+    ) -> Result<(), Error> {
         let old = instance.tasks(&self.head, &self.template.service_id).into_iter();
         let old = old.filter(|task| task.status.state <= TaskState::RUNNING && is_meant(task));
         let old: Vec<_> = old.filter(|task| !self.new.contains_key(&task.id)).cloned().collect();
@@ -196,7 +191,7 @@ impl<'c> PlacementPlan<'c> {
                     SchedulingOutcome::Assigned { node, .. } => {
                         has_placed = true;
                         self.head.update(decision.result(now.wall))?;
-                        self.overlapping.remove(&decision.task.id);
+                        self.in_transition.remove(&decision.task.id);
                         self.stop_old(instance, |_| true)?;
                         let is_first = self.stopped_first.contains(instance);
                         let reason = if is_first { "stops first: no room" } else { "" };
@@ -215,7 +210,7 @@ impl<'c> PlacementPlan<'c> {
     /// hold up the update for good: they keep their reasons, and the plan goes on without them.
     fn make_room(&mut self) -> Result<(), Error> {
         let mut crowded = Vec::new();
-        for (id, &instance) in &self.overlapping {
+        for (id, &instance) in &self.in_transition {
             let new = self.view.task(id).ok_or(Error::NotExist)?;
             let mut old = instance.tasks(&self.view, &new.service_id).into_iter();
             if old.any(|old| is_running(old) && Filter::all_pass_without(&self.view, new, old)) {
@@ -223,7 +218,7 @@ impl<'c> PlacementPlan<'c> {
             }
         }
         if crowded.is_empty() {
-            let mut stuck = std::mem::take(&mut self.overlapping).into_keys();
+            let mut stuck = std::mem::take(&mut self.in_transition).into_keys();
             return stuck.try_for_each(|id| self.head.remove(Kind::Task, id.as_id()));
         }
         for instance in crowded {
