@@ -24,7 +24,7 @@ use tokio::{task::LocalSet, time::timeout};
 
 use super::{
     logic::{
-        listeners::{PortUsage, wanted_ports},
+        listeners::{PortUsages, wanted_ports},
         table::{Route, RouteTable, apply_update, difference},
         task_ports::{TaskListener, TaskPort, task_ports},
     },
@@ -102,17 +102,29 @@ fn node_leaves_the_ports_that_a_task_may_need() {
             listener,
         });
         let routes = RouteTable::from([(80, route(is_contested, &[]))]);
-        let is_wanted = |usage: Option<PortUsage>| {
-            let usage = usage.into_iter().map(|usage| (80, usage)).collect();
-            wanted_ports(&routes, &Vec::from_iter(&port), &usage).contains(&80)
-        };
-        for usage in [None, Some(PortUsage::FailedHere)] {
-            assert_eq!(is_wanted(usage), expected, "{local:?} {is_contested}");
-        }
-        if matches!(local, Some((80, _, Unknown))) {
-            assert!(is_wanted(Some(PortUsage::OwnPorts)));
-        }
+        let wanted = wanted_ports(&routes, &Vec::from_iter(&port), &PortUsages::default());
+        assert_eq!(wanted.contains(&80), expected, "{local:?} {is_contested}");
     }
+}
+
+#[test]
+fn port_stays_open_beside_a_new_task_while_tasks_are_known_to_use_their_own() {
+    let (variable, listener) = (String::new(), TaskListener::Unknown);
+    let new = [TaskPort { published: 80, target: 80, variable, own: None, listener }];
+    let routes = RouteTable::from([(80, route(false, &[]))]);
+    let is_open = |usage: &PortUsages| wanted_ports(&routes, &[&new[0]], usage).contains(&80);
+    let mut usage = PortUsages::default();
+    usage.record_connection(80, true);
+    assert!(is_open(&usage));
+    usage.record_connection(80, false);
+    assert!(!is_open(&usage), "the program has changed");
+    usage.record_failure(&new);
+    usage.record_connection(80, true);
+    assert!(!is_open(&usage), "tasks of other nodes do not outweigh a failure here");
+    usage.record_listener(80, TaskListener::OwnPort);
+    assert!(is_open(&usage));
+    usage.retain(&RouteTable::default());
+    assert!(!is_open(&usage), "another service may publish the port");
 }
 
 #[test]

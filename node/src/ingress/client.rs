@@ -38,7 +38,7 @@ pub(super) async fn serve(
     drop(searching);
     match found {
         Ok(Some(connection)) => {
-            state.record_connection(port, connection.is_own_port);
+            state.usage.send_modify(|usage| usage.record_connection(port, connection.is_own_port));
             connection.serve(client).await;
         }
         Ok(None) | Err(_) => tracing::debug!(port, "no task for a connection, closed"),

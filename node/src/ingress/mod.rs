@@ -22,7 +22,6 @@ use std::{
 
 use actors::{
     ingress::logic::{
-        listeners::PortUsage,
         table::RouteTable,
         task_ports::{TaskListener, TaskPort},
     },
@@ -126,8 +125,7 @@ impl Ingress {
 
     /// Records where a task listens for a published port.
     pub fn set_listener(&self, task: &TaskId, published: u16, listener: TaskListener) {
-        let usage = (listener == TaskListener::OwnPort).then_some(PortUsage::OwnPorts);
-        self.state.set_usage(published, usage);
+        self.state.usage.send_modify(|usage| usage.record_listener(published, listener));
         self.state.tasks.send_modify(|tasks| {
             let ports = tasks.get_mut(task).into_iter().flat_map(|task| &mut task.ports);
             for port in ports.filter(|port| port.published == published) {
@@ -159,9 +157,7 @@ impl Ingress {
         if let Some(failed) =
             self.state.tasks.borrow().get(task).filter(|it| it.drain_end.is_none())
         {
-            for port in failed.ports.iter().filter(|port| port.listener == TaskListener::Unknown) {
-                self.state.set_usage(port.published, Some(PortUsage::FailedHere));
-            }
+            self.state.usage.send_modify(|usage| usage.record_failure(&failed.ports));
         }
         self.state.tasks.send_if_modified(|tasks| tasks.remove(task).is_some());
     }

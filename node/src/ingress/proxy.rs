@@ -83,7 +83,7 @@ impl IngressProxy {
         let (mut routes, mut tasks) = (self.state.routes.subscribe(), self.state.tasks.subscribe());
         let wanted = {
             let (tasks, routes) = (tasks.borrow(), routes.borrow());
-            self.state.usage.send_modify(|ports| ports.retain(|port, _| routes.contains_key(port)));
+            self.state.usage.send_modify(|usage| usage.retain(&routes));
             let local: Vec<_> = tasks.values().flat_map(|task| &task.ports).collect();
             wanted_ports(&routes, &local, &self.state.usage.borrow())
         };

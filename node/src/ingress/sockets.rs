@@ -88,3 +88,20 @@ async fn copy_to_end(
     to.shutdown().await.ok();
     copied
 }
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn lingering_ends_an_idle_copy_but_not_a_blocked_write() {
+        for (steps, ends) in [(2, true), (3, false)] {
+            let steps = AtomicU64::new(steps);
+            let lingered =
+                timeout(10 * LINGER_TIMEOUT, while_active(pending::<()>(), &steps)).await;
+            assert_eq!(lingered.is_ok(), ends, "{steps:?}");
+        }
+    }
+}

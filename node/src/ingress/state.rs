@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use actors::ingress::logic::{listeners::PortUsage, table::RouteTable, task_ports::TaskPort};
+use actors::ingress::logic::{listeners::PortUsages, table::RouteTable, task_ports::TaskPort};
 use protocol::id::TaskId;
 use tokio::{
     sync::{Semaphore, watch},
@@ -48,7 +48,7 @@ pub(super) struct IngressState {
     pub(super) routes: watch::Sender<RouteTable>,
     pub(super) tasks: watch::Sender<BTreeMap<TaskId, LocalTask>>,
     /// What this node has seen of the tasks behind each published port.
-    pub(super) usage: watch::Sender<BTreeMap<u16, PortUsage>>,
+    pub(super) usage: watch::Sender<PortUsages>,
     /// The socket of the relay, from the first task with forwarded ports on.
     pub(super) relay: OnceLock<net::TcpListener>,
     /// The relays that did not answer, each with the time until which it is avoided.
@@ -73,23 +73,6 @@ impl IngressState {
             sockets_max: share,
             client_permits: Arc::new(Semaphore::new(share)),
             relay_permits: Arc::new(Semaphore::new(share)),
-        }
-    }
-
-    /// Records what a task of this node has shown of a published port.
-    pub(super) fn set_usage(&self, published: u16, usage: Option<PortUsage>) {
-        self.usage.send_modify(|ports| match usage {
-            Some(usage) => drop(ports.insert(published, usage)),
-            None => drop(ports.remove(&published)),
-        });
-    }
-
-    /// Records where a connection to a published port has led.
-    pub(super) fn record_connection(&self, published: u16, is_own_port: bool) {
-        let usage = is_own_port.then_some(PortUsage::OwnPorts);
-        let known = self.usage.borrow().get(&published).copied();
-        if known != usage && known != Some(PortUsage::FailedHere) {
-            self.set_usage(published, usage);
         }
     }
 }
