@@ -217,6 +217,16 @@ fn node_that_is_down_is_named_as_the_holder_of_a_volume() {
     let nearest = explain::answer(&head, &request).unwrap().tasks.remove(0).nearest;
     let text = format!("{nearest:?}");
     assert!(text.contains("node host-a is down and still has volume data"), "{text}");
+
+    // With one writer, the node that is down may have only readers.
+    let mut shared = stored(&head).clone();
+    let spec = Arc::make_mut(&mut shared.body).spec.as_mut().unwrap();
+    let mode = spec.access_mode.as_mut().unwrap();
+    mode.set_scope(wire::volume_access_mode::Scope::MultiNode);
+    mode.set_sharing(wire::volume_access_mode::Sharing::OneWriter);
+    head.update(shared).unwrap();
+    let text = format!("{:?}", explain::answer(&head, &request).unwrap().tasks.remove(0).nearest);
+    assert!(text.contains("the access mode or the topology of volume data"), "{text}");
 }
 
 /// A plugin that records its calls, and fails the first two of each kind. The creation of a volume

@@ -16,7 +16,10 @@ use nix::{
 };
 use serde_json::Value;
 
-use crate::daemon::{Daemon, binary, eventually, now, swarmctl};
+use crate::{
+    daemon::{Daemon, binary, eventually, now, swarmctl},
+    logs::LogFollower,
+};
 
 fn json(daemon: &Daemon, line: &str) -> Value {
     let text = daemon.swarmctl(&format!("{line} --format json"));
@@ -317,6 +320,25 @@ fn tasks_and_events_are_listed() {
     ] {
         assert!(events.lines().any(|line| line.ends_with(event)), "no{event} in:\n{events}");
     }
+}
+
+#[test]
+fn events_begin_now_if_followed_or_after_a_given_version() {
+    let daemon = Daemon::start();
+    daemon.swarmctl("service create --name web --image host --replicas 0");
+    let created = daemon.swarmctl("events --filter type=service --format json");
+    let created: Value = serde_json::from_str(&created).expect("one event");
+    let follower = LogFollower::run(&daemon, &["events", "--follow", "--filter", "type=service"]);
+    let mut round = 0;
+    let followed = eventually("an event after the start of swarmctl", || {
+        round += 1;
+        daemon.swarmctl(&format!("service update web --label round={round}"));
+        follower.lines().into_values().next().ok_or("none".to_owned())
+    });
+    assert!(followed[0].contains(" service web updated: "), "{followed:?}");
+    let version = created["version"].to_string().replace('"', "");
+    let later = daemon.swarmctl(&format!("events --filter type=service --since {version}"));
+    assert_eq!((later.matches(" web updated: ").count(), later.lines().count()), (round, round));
 }
 
 #[test]

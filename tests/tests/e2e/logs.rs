@@ -114,10 +114,14 @@ pub(crate) struct LogFollower {
 
 impl LogFollower {
     pub(crate) fn begin(manager: &Daemon, service: &str) -> Self {
+        Self::run(manager, &["service", "logs", "--follow", service])
+    }
+
+    /// Starts any command that follows.
+    pub(crate) fn run(manager: &Daemon, words: &[&str]) -> Self {
         let [output, errors] = [(); 2].map(|()| NamedTempFile::new().expect("a temporary file"));
         let [out, err] = [&output, &errors].map(|file| file.reopen().expect("it can be opened"));
-        let words = ["service", "logs", "--follow", service];
-        let child = swarmctl(&manager.socket(), &words).stdout(out).stderr(err).spawn();
+        let child = swarmctl(&manager.socket(), words).stdout(out).stderr(err).spawn();
         Self { child: child.expect("swarmctl starts"), output, errors }
     }
 

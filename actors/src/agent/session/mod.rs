@@ -408,7 +408,8 @@ impl Session {
 
     fn read_routes(&mut self, ctx: &mut Context<Self>) {
         let Some(table) = self.shared.ports.executor.routes() else { return };
-        let followed = follow_routes(self.active().manager.clone(), table);
+        let manager = self.active().manager.clone();
+        let followed = follow_routes(move || manager.listen_routes(), table);
         self.active().routing = Some(AbortOnDrop::spawn(ctx, followed, |_: &mut Self, (), _| {}));
     }
 

@@ -90,6 +90,8 @@ fn create(head: &mut Transaction, number: usize) -> Result<(), store::Error> {
 struct QueuedWriter {
     store: Store,
     queue: WorkQueue<()>,
+    /// The number of each secret that it has tried to create.
+    tried: Rc<RefCell<Vec<usize>>>,
 }
 
 supervised!(QueuedWriter, mailbox = 4);
@@ -124,6 +126,7 @@ impl Reconciler for QueuedWriter {
 
     fn reconcile(&mut self, keys: BTreeSet<()>) -> ReconcileFn<()> {
         let number = self.store.view().secrets().count();
+        self.tried.borrow_mut().push(number);
         Box::new(move |head| create(head, number).map(|()| keys))
     }
 }
@@ -178,15 +181,18 @@ impl PipelinedLoop for PipelinedWriter {
     }
 }
 
+fn start_queued(tree: &Tree, store: Store, tried: Rc<RefCell<Vec<usize>>>) {
+    tree.child("loop", move |_| QueuedWriter {
+        store: store.clone(),
+        queue: WorkQueue::default(),
+        tried: tried.clone(),
+    });
+}
+
 type StartFn = fn(&Tree, Store);
 
 const LOOPS: [(&str, StartFn); 2] = [
-    ("work queue", |tree, store| {
-        tree.child("loop", move |_| QueuedWriter {
-            store: store.clone(),
-            queue: WorkQueue::default(),
-        });
-    }),
+    ("work queue", |tree, store| start_queued(tree, store, Rc::default())),
     ("pipeline", |tree, store| {
         tree.child("loop", move |_| PipelinedWriter {
             store: store.clone(),
@@ -197,7 +203,7 @@ const LOOPS: [(&str, StartFn); 2] = [
 ];
 
 /// Runs a loop until all secrets exist. Returns the tenths of seconds between its proposals.
-fn pauses(start: StartFn, fates: &[ProposalFate]) -> Vec<u128> {
+fn pauses(start: impl FnOnce(&Tree, Store), fates: &[ProposalFate]) -> Vec<u128> {
     let proposed = Rc::<RefCell<Vec<Instant>>>::default();
     run(async |tree| {
         let published = CommittedState::default();
@@ -233,4 +239,11 @@ fn after_an_unknown_outcome_the_next_decision_knows_what_was_committed() {
         let pauses = pauses(start, &[ProposalFate::CommittedLater]);
         assert!(matches!(pauses[..], [pause] if pause >= 10), "{name}: {pauses:?}");
     }
+}
+
+#[test]
+fn after_an_unknown_outcome_the_work_queue_decides_nothing_before_the_barrier() {
+    let tried = Rc::<RefCell<Vec<usize>>>::default();
+    pauses(|tree, store| start_queued(tree, store, tried.clone()), &[ProposalFate::CommittedLater]);
+    assert_eq!(tried.take(), [0, 1]);
 }
