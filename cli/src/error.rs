@@ -77,10 +77,9 @@ impl Error {
     /// Whether another update changed the object first, so that a retry with its new version may succeed.
     pub(crate) fn is_conflict(&self) -> bool {
         match self {
-            Self::Status(status) => match ErrorCode::of(status) {
-                Some(code) => code == ErrorCode::OutOfSequence,
-                None => status.message().ends_with(OUT_OF_SEQUENCE),
-            },
+            Self::Status(status) => {
+                ErrorCode::OutOfSequence.matches(status, |text| text.ends_with(OUT_OF_SEQUENCE))
+            }
             Self::Connection(_) | Self::Usage(_) | Self::Failed(_) | Self::Output(_) => false,
         }
     }

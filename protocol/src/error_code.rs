@@ -16,18 +16,30 @@ pub enum ErrorCode {
     OutOfSequence,
     /// The sender of the raft message was removed from the raft group.
     MemberRemoved,
+    /// The manager no longer has the version at which a watch begins.
+    VersionCompacted,
+    /// The manager does not have that version yet.
+    VersionInFuture,
+    /// The agent reports the status of a task of another node.
+    TaskNotAssigned,
+    /// The logs have ended, and those of some tasks are missing.
+    LogsIncomplete,
 }
 
 impl ErrorCode {
     /// The metadata key.
     pub const KEY: &str = "swarm-error";
 
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 9] = [
         Self::NotLeader,
         Self::ForwarderRejected,
         Self::OutcomeUnknown,
         Self::OutOfSequence,
         Self::MemberRemoved,
+        Self::VersionCompacted,
+        Self::VersionInFuture,
+        Self::TaskNotAssigned,
+        Self::LogsIncomplete,
     ];
 
     fn value(self) -> &'static str {
@@ -37,6 +49,10 @@ impl ErrorCode {
             Self::OutcomeUnknown => "outcome-unknown",
             Self::OutOfSequence => "out-of-sequence",
             Self::MemberRemoved => "member-removed",
+            Self::VersionCompacted => "version-compacted",
+            Self::VersionInFuture => "version-in-future",
+            Self::TaskNotAssigned => "task-not-assigned",
+            Self::LogsIncomplete => "logs-incomplete",
         }
     }
 
@@ -51,6 +67,11 @@ impl ErrorCode {
         let value = status.metadata().get(Self::KEY)?.to_str().ok()?;
         Self::ALL.into_iter().find(|code| code.value() == value)
     }
+
+    /// Whether a status has this code, or has none and a text that `is_text` accepts.
+    pub fn matches(self, status: &Status, is_text: impl FnOnce(&str) -> bool) -> bool {
+        Self::of(status).map_or_else(|| is_text(status.message()), |code| code == self)
+    }
 }
 
 #[cfg(test)]
@@ -62,6 +83,18 @@ mod tests {
         for code in ErrorCode::ALL {
             let status = code.add_to(Status::unknown("text"));
             assert_eq!((ErrorCode::of(&status), status.message()), (Some(code), "text"));
+        }
+    }
+
+    #[test]
+    fn text_counts_only_without_a_code() {
+        for (status, expected) in [
+            (Status::unknown("text"), true),
+            (Status::unknown("other"), false),
+            (ErrorCode::NotLeader.add_to(Status::unknown("other")), true),
+            (ErrorCode::OutOfSequence.add_to(Status::unknown("text")), false),
+        ] {
+            assert_eq!(ErrorCode::NotLeader.matches(&status, |text| text == "text"), expected);
         }
     }
 

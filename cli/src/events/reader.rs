@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use protocol::wire::{WatchMessage, select_by::By};
+use protocol::{
+    error_code::ErrorCode,
+    wire::{WatchMessage, select_by::By},
+};
 use tokio::time::timeout;
 use tonic::{Code, Status, Streaming};
 
@@ -94,11 +97,11 @@ impl<S: ChangeSource> ChangeReader<S> {
                     return Ok(Some(ReadChanges::Transaction(message)));
                 }
                 Ok(None) => return Ok(None),
-                Err(status) if status.message() == COMPACTED => {
+                Err(status) if is_compacted(&status) => {
                     self.position = self.oldest(source, &status).await?;
                     return Ok(Some(ReadChanges::Compacted(self.position)));
                 }
-                Err(status) if status.message() == IN_FUTURE => {
+                Err(status) if is_in_future(&status) => {
                     let restarted = Status::unavailable("the manager still reads its log");
                     self.retry(source, restarted.into()).await?;
                 }
@@ -167,12 +170,20 @@ pub(super) async fn newest(source: &mut impl ChangeSource) -> Result<u64, Error>
     while unknown - known > 1 {
         let middle = known + (unknown - known) / 2;
         match source.watch(Some(middle)).await {
-            Err(status) if status.message() == IN_FUTURE => unknown = middle,
-            Err(status) if status.message() != COMPACTED => return Err(status.into()),
+            Err(status) if is_in_future(&status) => unknown = middle,
+            Err(status) if !is_compacted(&status) => return Err(status.into()),
             Ok(_) | Err(_) => known = middle,
         }
     }
     Ok(known)
+}
+
+fn is_compacted(status: &Status) -> bool {
+    ErrorCode::VersionCompacted.matches(status, |text| text == COMPACTED)
+}
+
+fn is_in_future(status: &Status) -> bool {
+    ErrorCode::VersionInFuture.matches(status, |text| text == IN_FUTURE)
 }
 
 #[cfg(test)]
@@ -214,7 +225,7 @@ mod tests {
             self.newest += self.pace;
             let after = after.unwrap_or(self.newest);
             if after > self.newest {
-                return Err(Status::unknown(IN_FUTURE));
+                return Err(ErrorCode::VersionInFuture.add_to(Status::unknown("another text")));
             }
             let message = |index| {
                 Ok(WatchMessage { version: Some(Version { index }), ..WatchMessage::default() })

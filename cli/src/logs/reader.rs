@@ -1,5 +1,6 @@
 //! Reads logs, with `--follow` also across changes of the leader and restarts of the manager.
 
+use protocol::error_code::ErrorCode;
 use protocol::wire::{
     LogMessage, LogSelector, LogSubscriptionOptions, SubscribeLogsMessage, SubscribeLogsRequest,
 };
@@ -83,8 +84,8 @@ impl<S: LogSource> LogReader<S> {
                 Ok(None) => (RECEIVING, Status::unavailable("the manager ended the logs")),
                 Err(failure) => failure,
             };
-            if let Some(warning) = status.message().strip_prefix(WARNING) {
-                text::warn(&[warning.to_owned()]);
+            if ErrorCode::LogsIncomplete.matches(&status, |text| text.starts_with(WARNING)) {
+                text::warn(&[status.message().trim_start_matches(WARNING).to_owned()]);
                 return Ok(None);
             }
             self.progress.receive(Vec::new(), waited, now);
@@ -144,8 +145,9 @@ impl<S: LogSource> LogReader<S> {
 /// Whether a manager refuses or ends a subscription because it does not lead, or not yet. Managers
 /// of SwarmKit say that only in the text.
 fn is_from_other_leader(status: &Status) -> bool {
+    let is_text = |text: &str| ["broker is not running", "context canceled"].contains(&text);
     matches!(status.code(), Code::Aborted | Code::Cancelled)
-        || ["broker is not running", "context canceled"].contains(&status.message())
+        || ErrorCode::NotLeader.matches(status, is_text)
 }
 
 #[cfg(test)]

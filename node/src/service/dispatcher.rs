@@ -17,6 +17,7 @@ use futures_util::{
 };
 use prost::Message as _;
 use protocol::{
+    error_code::ErrorCode,
     id::{NodeId, SessionId},
     wire::{
         AssignmentsMessage, AssignmentsRequest, HeartbeatRequest, HeartbeatResponse,
@@ -120,7 +121,7 @@ fn refused(error: &Error) -> Status {
         Error::NodeNotFound => Status::unknown(text),
         Error::TooManyRegistrations(_) | Error::SessionInUse(_) => Status::unavailable(text),
         Error::Duplicate { .. } => Status::already_exists(text),
-        Error::NotAssigned => Status::permission_denied(text),
+        Error::NotAssigned => ErrorCode::TaskNotAssigned.add_to(Status::permission_denied(text)),
         Error::Stopped => Status::aborted(text),
     }
 }
@@ -207,5 +208,15 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let mut listing = TaskList::default();
         let lists = assigned.map(move |message| message.map(|message| listing.apply(message)));
         Ok(Response::new(lists.boxed()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_for_a_task_of_another_node_has_a_code() {
+        assert_eq!(ErrorCode::of(&refused(&Error::NotAssigned)), Some(ErrorCode::TaskNotAssigned));
     }
 }

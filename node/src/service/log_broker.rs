@@ -56,7 +56,8 @@ fn status(error: &Error) -> Status {
         Error::TooManySubscriptions => Status::resource_exhausted(text),
         // `swarmctl` subscribes again if it follows.
         Error::Unread => Status::unavailable(text),
-        Error::Incomplete(_) | Error::Interrupted(_) => Status::unknown(text),
+        Error::Incomplete(_) => ErrorCode::LogsIncomplete.add_to(Status::unknown(text)),
+        Error::Interrupted(_) => Status::unknown(text),
         // A manager that forwards the call waits for the next leader.
         Error::Stopped => ErrorCode::NotLeader.add_to(Status::unavailable(text)),
     }
@@ -102,5 +103,16 @@ impl log_broker_server::LogBroker for LogBroker {
                 Err(error) => Err(status(&error)),
             },
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_for_incomplete_logs_has_a_code() {
+        let status = status(&Error::Incomplete(String::new()));
+        assert_eq!(ErrorCode::of(&status), Some(ErrorCode::LogsIncomplete));
     }
 }

@@ -10,7 +10,10 @@ use futures_util::{
     StreamExt,
     stream::{self, BoxStream},
 };
-use protocol::wire::{WatchMessage, WatchRequest, watch_server};
+use protocol::{
+    error_code::ErrorCode,
+    wire::{WatchMessage, WatchRequest, watch_server},
+};
 use tonic::{Request, Response, Status};
 
 use super::{ShutdownSignal, status::stopping};
@@ -67,9 +70,9 @@ fn status(error: Error) -> Status {
         Error::NoKind | Error::UnknownAction | Error::ConflictingFilters => {
             Status::invalid_argument(text)
         }
-        Error::OutOfOrder => Status::unknown(text),
+        Error::OutOfOrder => ErrorCode::VersionInFuture.add_to(Status::unknown(text)),
         Error::Compacted(oldest) => {
-            let mut status = Status::unknown(text);
+            let mut status = ErrorCode::VersionCompacted.add_to(Status::unknown(text));
             status.metadata_mut().insert(OLDEST_VERSION, oldest.into());
             status
         }
@@ -88,5 +91,11 @@ mod tests {
         let oldest = status.metadata().get(OLDEST_VERSION).and_then(|oldest| oldest.to_str().ok());
         assert_eq!(oldest, Some("42"));
         assert_eq!(status.message(), "requested index is unavailable due to compaction");
+        assert_eq!(ErrorCode::of(&status), Some(ErrorCode::VersionCompacted));
+    }
+
+    #[test]
+    fn error_for_a_future_version_has_a_code() {
+        assert_eq!(ErrorCode::of(&status(Error::OutOfOrder)), Some(ErrorCode::VersionInFuture));
     }
 }

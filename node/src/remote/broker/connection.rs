@@ -12,6 +12,7 @@ use futures_util::{
     future::{join, ready},
     stream,
 };
+use protocol::error_code::ErrorCode;
 use protocol::swarm::{
     ExecInput, ExecOffer, ExecOutput, ListenExecsRequest, ListenRoutesRequest, RouteUpdate,
     exec_broker_client::ExecBrokerClient, ingress_client::IngressClient,
@@ -105,9 +106,9 @@ fn opened(
 /// Maps a gRPC status to the agent's error. Only the refusal of a task status keeps the session.
 fn failed(status: Status) -> ManagerError {
     let text = status.message().to_owned();
-    // The code alone can also mean that this node may not make the call.
-    let is_refusal = text == dispatcher::Error::NotAssigned.to_string();
-    if status.code() == Code::PermissionDenied && is_refusal {
+    // PermissionDenied alone can also mean that this node may not make the call.
+    let is_refusal = |text: &str| text == dispatcher::Error::NotAssigned.to_string();
+    if ErrorCode::TaskNotAssigned.matches(&status, is_refusal) {
         ManagerError::Refused(text)
     } else if status.code() == Code::AlreadyExists {
         // SwarmKit's dispatchers never return this code.
@@ -250,6 +251,7 @@ mod tests {
     fn only_a_task_of_another_node_counts_as_a_refused_status() {
         for (status, expected) in [
             (Status::permission_denied("cannot update a task not assigned this node"), true),
+            (ErrorCode::TaskNotAssigned.add_to(Status::permission_denied("another text")), true),
             (Status::permission_denied("Permission denied: no peer info"), false),
             (Status::invalid_argument("session invalid"), false),
             (Status::not_found("node not registered"), false),

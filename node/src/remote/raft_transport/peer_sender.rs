@@ -227,7 +227,11 @@ impl PeerSender {
                 true
             }
             Err(status) => {
-                tracing::debug!(raft_id = self.to, error = status.message(), "a message got lost");
+                tracing::debug!(
+                    raft_id = self.to,
+                    error = status.message(),
+                    "raft message not delivered"
+                );
                 self.report_lost(message).await;
                 false
             }
@@ -356,10 +360,8 @@ pub(super) async fn report_lost(raft: &Recipient<DeliveryReport>, message: &raft
 }
 
 fn is_removal(status: &Status) -> bool {
-    match ErrorCode::of(status) {
-        Some(code) => code == ErrorCode::MemberRemoved,
-        None => status.code() == Code::NotFound && status.message() == MemberRemoved.to_string(),
-    }
+    let is_text = |text: &str| status.code() == Code::NotFound && text == MemberRemoved.to_string();
+    ErrorCode::MemberRemoved.matches(status, is_text)
 }
 
 /// Sends one message and waits until the member has accepted it.
