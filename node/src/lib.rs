@@ -21,6 +21,7 @@ pub mod join;
 pub mod listen_addresses;
 pub mod managers;
 pub mod metrics;
+mod mount_table;
 pub mod remote;
 pub mod service;
 pub mod shim;

@@ -4,10 +4,7 @@
 mod controller;
 mod node;
 
-use std::{
-    collections::BTreeMap, error::Error, iter::successors, path::PathBuf, str::FromStr, sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, path::PathBuf, str::FromStr, sync::Arc, time::Duration};
 
 use actors::volumes::port::{CsiController, CsiControllers, PluginError};
 use hyper_util::rt::TokioIo;
@@ -16,6 +13,8 @@ use tonic::{
     Response, Status,
     transport::{Channel, Endpoint},
 };
+
+use crate::error_chain::root_cause;
 
 /// How long a plugin may take for one call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
@@ -72,10 +71,7 @@ impl CsiPlugin {
         let connected = timeout(CALL_TIMEOUT, Box::pin(endpoint.connect_with_connector(connector)));
         let reason = match connected.await {
             Ok(Ok(channel)) => return Ok(channel),
-            Ok(Err(error)) => {
-                let causes = successors(Some(&error as &dyn Error), |&error| error.source());
-                causes.last().map(ToString::to_string).unwrap_or_default()
-            }
+            Ok(Err(error)) => root_cause(&error),
             Err(_) => "no answer".to_owned(),
         };
         let (name, socket) = (&self.name, self.socket.display());

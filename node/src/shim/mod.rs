@@ -49,7 +49,7 @@ pub use cgroup::{Cgroup, CgroupSetting};
 pub use directory::{Error, OutputSize, TaskDirectory};
 pub use exec::{main_process, spawn_exec};
 pub use health::HealthCheck;
-pub use mounts::{MOUNT_TABLE, VolumeMount, mounts_below};
+pub use mounts::VolumeMount;
 pub use output::{DamagedLine, OutputLine, Stream};
 pub use process::{ProcessIdentity, Stat, boot_id, carries, open, processes};
 pub use record::{

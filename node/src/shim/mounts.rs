@@ -21,8 +21,7 @@ use nix::{
 };
 use prost::Message;
 
-/// The kernel's list of the mounts that this process sees.
-pub const MOUNT_TABLE: &str = "/proc/self/mounts";
+use crate::mount_table::{MOUNT_TABLE, mounts_below};
 
 /// A directory or device that a task finds at another path.
 #[derive(Clone, Eq, PartialEq, Message)]
@@ -117,16 +116,6 @@ fn make_readonly(point: &Path) -> Result<(), Errno> {
     let kept = FsFlags::ST_NOSUID | FsFlags::ST_NODEV | FsFlags::ST_NOEXEC;
     let kept = MsFlags::from_bits_truncate((statvfs(point)?.flags() & kept).bits());
     change(point, MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY | kept)
-}
-
-/// Returns the mount points at or below a path. The kernel's table writes some characters as numbers.
-pub fn mounts_below(table: &str, path: &Path) -> Vec<PathBuf> {
-    let escapes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
-    let plain = |point: &str| {
-        escapes.iter().fold(point.to_owned(), |point, (code, text)| point.replace(code, text))
-    };
-    let points = table.lines().filter_map(|line| line.split(' ').nth(1)).map(plain);
-    points.map(PathBuf::from).filter(|point| point.starts_with(path)).collect()
 }
 
 /// Changes the flags of a mount.

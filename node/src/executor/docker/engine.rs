@@ -2,9 +2,7 @@
 
 use std::{
     cell::{Cell, RefCell},
-    error::Error as StdError,
     fmt,
-    iter::successors,
     path::PathBuf,
     pin::pin,
     str::FromStr,
@@ -280,8 +278,7 @@ fn root_cause(error: &Error) -> String {
     if let Error::SocketNotFoundError(_) = error {
         return "no such socket".to_owned();
     }
-    let errors = successors(Some(error as &dyn StdError), |&error| error.source());
-    errors.last().map(ToString::to_string).unwrap_or_default()
+    crate::error_chain::root_cause(error)
 }
 
 #[cfg(test)]

@@ -10,6 +10,8 @@ use std::{
 
 use nix::errno::Errno;
 
+use crate::mount_table::mount_point;
+
 /// The number of probe groups created so far, which makes their names unique.
 static PROBES: AtomicU64 = AtomicU64::new(0);
 
@@ -128,31 +130,11 @@ fn mounts(text: &[u8]) -> Vec<Mount> {
             "cgroup2" => CgroupVersion::Two,
             _ => return None,
         };
-        let top = PathBuf::from(unescape(fields.split(' ').nth(4)?));
+        let top = mount_point(fields.split(' ').nth(4)?);
         let options = behind.nth(1).unwrap_or_default().split(',').map(str::to_owned).collect();
         Some(Mount { version, top, options })
     };
     text.lines().filter_map(parse).collect()
-}
-
-/// Decodes spaces and similar characters, which are written as a backslash and three octal digits.
-fn unescape(text: &str) -> String {
-    let mut parts = text.split('\\');
-    let mut path = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        let code = part.get(..3).and_then(|digits| u8::from_str_radix(digits, 8).ok());
-        match (code.filter(u8::is_ascii), part.get(3..)) {
-            (Some(code), Some(rest)) => {
-                path.push(char::from(code));
-                path.push_str(rest);
-            }
-            _ => {
-                path.push('\\');
-                path.push_str(part);
-            }
-        }
-    }
-    path
 }
 
 /// Creates the parent group for a controller in the first hierarchy that permits it, or returns the

@@ -13,7 +13,10 @@ use rand::rngs::OsRng;
 use tokio::task::spawn_blocking;
 
 use super::mounts::is_volume_name;
-use crate::shim::{Claim, MOUNT_TABLE, ProcessSpec, TaskDirectory, mounts_below};
+use crate::{
+    mount_table::{MOUNT_TABLE, mounts_below},
+    shim::{Claim, ProcessSpec, TaskDirectory},
+};
 
 /// The beginning of the name of a directory while it is deleted. No volume has such a name.
 const REMOVED: &str = ".removed-";
