@@ -258,9 +258,14 @@ pub(crate) trait Reconciler: Supervised {
 
     /// Returns the keys to decide about for `key`: by default `key` itself, if it is needed. A key
     /// that requires much work can be split into many smaller ones, over several passes. Every
-    /// object that is read decrements `looks`.
-    fn plan(&mut self, view: &View, key: Self::Key, looks: &mut usize) -> ReconcilePlan<Self::Key> {
-        *looks = looks.saturating_sub(1);
+    /// object that is read decrements `reads_left`.
+    fn plan(
+        &mut self,
+        view: &View,
+        key: Self::Key,
+        reads_left: &mut usize,
+    ) -> ReconcilePlan<Self::Key> {
+        *reads_left = reads_left.saturating_sub(1);
         let needed = self.is_needed(view, &key).then_some(key);
         ReconcilePlan { keys: needed.into_iter().collect(), remaining: None }
     }
@@ -271,95 +276,96 @@ pub(crate) trait Reconciler: Supervised {
 
 /// Schedules the periodic resync.
 pub(crate) fn schedule_resync<P: Reconciler>(ctx: &mut Context<P>) {
-    ctx.run_interval(RESYNC_INTERVAL, |planner, ctx| {
+    ctx.run_interval(RESYNC_INTERVAL, |reconciler, ctx| {
         // A scan in progress was requested, or has taken a whole interval.
-        planner
+        reconciler
             .queue()
             .resync_scan
             .get_or_insert(ResyncScan { is_periodic: true, ..ResyncScan::default() });
-        process_queue(planner, ctx);
+        process_queue(reconciler, ctx);
     });
 }
 
 /// Processes the pending keys, unless a transaction is in flight.
-pub(crate) fn process_queue<P: Reconciler>(planner: &mut P, ctx: &mut Context<P>) {
-    if planner.queue().has_transaction && !injected_bug!(SlotsOfCommitted) {
+pub(crate) fn process_queue<P: Reconciler>(reconciler: &mut P, ctx: &mut Context<P>) {
+    if reconciler.queue().has_transaction && !injected_bug!(SlotsOfCommitted) {
         return;
     }
-    let view = planner.store().view();
-    let mut due = mem::take(&mut planner.queue().pending);
+    let view = reconciler.store().view();
+    let mut due = mem::take(&mut reconciler.queue().pending);
     let mut share = if due.is_empty() { KEYS_PER_PASS_MAX } else { SCANNED_WITH_PENDING_MAX };
-    let mut looks = KEYS_PER_PASS_MAX - share;
-    let (mut walked, is_periodic) = scan_store(planner, &view, share, ctx);
+    let mut reads_left = KEYS_PER_PASS_MAX - share;
+    let (mut scanned, is_periodic) = scan_store(reconciler, &view, share, ctx);
     if is_periodic {
-        walked.retain(|key| !P::is_covered(&due, key));
+        scanned.retain(|key| !P::is_covered(&due, key));
     }
-    let announced: BTreeSet<_> = walked.iter().filter(|key| due.remove(key)).cloned().collect();
+    let announced: BTreeSet<_> = scanned.iter().filter(|key| due.remove(key)).cloned().collect();
     let mut keys = BTreeSet::new();
     let announced = is_periodic.then_some(&announced);
     let mut turn = Bound::Unbounded;
-    due.extend(plan(planner, &view, walked, &mut turn, &mut share, &mut keys, announced));
-    looks += share;
-    turn = mem::replace(&mut planner.queue().next_key, Bound::Unbounded);
-    let mut due = plan(planner, &view, due, &mut turn, &mut looks, &mut keys, None);
-    let keys_max = planner.queue().keys_max;
+    due.extend(plan(reconciler, &view, scanned, &mut turn, &mut share, &mut keys, announced));
+    reads_left += share;
+    turn = mem::replace(&mut reconciler.queue().next_key, Bound::Unbounded);
+    let mut due = plan(reconciler, &view, due, &mut turn, &mut reads_left, &mut keys, None);
+    let keys_max = reconciler.queue().keys_max;
     while keys.len() > keys_max {
         due.extend(keys.pop_last());
     }
     if !due.is_empty() {
-        planner.queue().next_key = turn;
+        reconciler.queue().next_key = turn;
     }
-    planner.queue().pending = due;
+    reconciler.queue().pending = due;
     if keys.is_empty() {
-        return schedule_pass(planner, ctx);
+        return schedule_pass(reconciler, ctx);
     }
-    planner.queue().has_transaction = true;
-    let (asked, decide) = (keys.clone(), planner.reconcile(keys));
-    let outcome = planner.store().transact(decide);
-    let outcome = outcome.into_actor(planner);
+    reconciler.queue().has_transaction = true;
+    let (asked, decide) = (keys.clone(), reconciler.reconcile(keys));
+    let outcome = reconciler.store().transact(decide);
+    let outcome = outcome.into_actor(reconciler);
     ctx.spawn(
-        outcome.map(|outcome, planner, ctx| finish_transaction(planner, ctx, asked, outcome)),
+        outcome.map(|outcome, reconciler, ctx| finish_transaction(reconciler, ctx, asked, outcome)),
     );
 }
 
 /// Continues the scan of the store by `count` objects. Also returns whether it is a periodic
 /// resync, which should find no work.
 fn scan_store<P: Reconciler>(
-    planner: &mut P,
+    reconciler: &mut P,
     view: &View,
     count: usize,
     ctx: &mut Context<P>,
 ) -> (BTreeSet<P::Key>, bool) {
-    let Some(walk) = planner.queue().resync_scan.take() else { return (BTreeSet::new(), false) };
-    let is_periodic = walk.is_periodic;
-    let KeyPage { keys, last } = planner.next(view, walk.after.as_ref(), count, ctx);
-    planner.queue().resync_scan = walk.behind(last);
+    let Some(scan) = reconciler.queue().resync_scan.take() else { return (BTreeSet::new(), false) };
+    let is_periodic = scan.is_periodic;
+    let KeyPage { keys, last } = reconciler.next(view, scan.after.as_ref(), count, ctx);
+    reconciler.queue().resync_scan = scan.behind(last);
     (keys, is_periodic)
 }
 
-/// Plans keys in turn until there are enough for a transaction or `looks` is exhausted, and returns
+/// Plans keys in turn until there are enough for a transaction or `reads_left` is exhausted, and returns
 /// the keys that are still pending. `announced` is set during a periodic resync: only the keys that
 /// it contains should need work.
 fn plan<P: Reconciler>(
-    planner: &mut P,
+    reconciler: &mut P,
     view: &View,
     mut due: BTreeSet<P::Key>,
     turn: &mut Bound<P::Key>,
-    looks: &mut usize,
+    reads_left: &mut usize,
     keys: &mut BTreeSet<P::Key>,
     announced: Option<&BTreeSet<P::Key>>,
 ) -> BTreeSet<P::Key> {
-    let keys_max = planner.queue().keys_max;
-    let (walked, mut rest) = (keys.len(), Vec::new());
-    while *looks > 0
+    let keys_max = reconciler.queue().keys_max;
+    let (earlier_count, mut rest) = (keys.len(), Vec::new());
+    while *reads_left > 0
         && keys.len() < keys_max
         && let Some(key) = {
-            let has_turns = keys.len() > walked && keys.last().is_some_and(P::is_round_robin);
+            let has_turns =
+                keys.len() > earlier_count && keys.last().is_some_and(P::is_round_robin);
             pop_key::<P>(&mut due, turn, !has_turns)
         }
     {
         let is_unreported = announced.is_some_and(|announced| !announced.contains(&key));
-        let planned = planner.plan(view, key.clone(), looks);
+        let planned = reconciler.plan(view, key.clone(), reads_left);
         if is_unreported && !planned.keys.is_empty() {
             let count = planned.keys.len();
             tracing::warn!(?key, count, "resync found work that no store event had reported");
@@ -389,14 +395,14 @@ fn pop_key<P: Reconciler>(
 }
 
 /// Schedules the next pass if any work remains. Other messages are handled first.
-fn schedule_pass<P: Reconciler>(planner: &mut P, ctx: &mut Context<P>) {
-    let queue = planner.queue();
+fn schedule_pass<P: Reconciler>(reconciler: &mut P, ctx: &mut Context<P>) {
+    let queue = reconciler.queue();
     let is_over = queue.pending.is_empty() && queue.resync_scan.is_none();
     if !is_over && !queue.is_pass_scheduled {
         queue.is_pass_scheduled = true;
-        ctx.run_later(Duration::ZERO, |planner, ctx| {
-            planner.queue().is_pass_scheduled = false;
-            process_queue(planner, ctx);
+        ctx.run_later(Duration::ZERO, |reconciler, ctx| {
+            reconciler.queue().is_pass_scheduled = false;
+            process_queue(reconciler, ctx);
         });
     }
 }
@@ -413,16 +419,16 @@ pub(crate) async fn wait_until_committed(store: &Store) {
 }
 
 fn finish_transaction<P: Reconciler>(
-    planner: &mut P,
+    reconciler: &mut P,
     ctx: &mut Context<P>,
     mut asked: BTreeSet<P::Key>,
     outcome: TransactionResult<BTreeSet<P::Key>>,
 ) {
     let pause = match outcome {
         Ok(left) => {
-            planner.queue().keys_max = KEYS_MAX;
-            planner.queue().failures = 0;
-            planner.queue().requeue::<P>(left);
+            reconciler.queue().keys_max = KEYS_MAX;
+            reconciler.queue().failures = 0;
+            reconciler.queue().requeue::<P>(left);
             Duration::ZERO
         }
         // The decision and the write used the same state of the store, so only a bug in this loop
@@ -430,21 +436,21 @@ fn finish_transaction<P: Reconciler>(
         Err(TransactError::Aborted(error)) => fail(&error),
         Err(error @ TransactError::NotWritten(_)) => {
             tracing::debug!(%error, "transaction not committed, retrying");
-            planner.queue().requeue::<P>(asked);
-            retry_delay(&mut planner.queue().failures)
+            reconciler.queue().requeue::<P>(asked);
+            retry_delay(&mut reconciler.queue().failures)
         }
         Err(error @ TransactError::OutcomeUnknown) => {
             tracing::debug!(%error, "transaction outcome unknown, waiting for barrier");
-            planner.queue().requeue::<P>(asked);
-            let store = planner.store().clone();
-            let pause = retry_delay(&mut planner.queue().failures);
+            reconciler.queue().requeue::<P>(asked);
+            let store = reconciler.store().clone();
+            let pause = retry_delay(&mut reconciler.queue().failures);
             let committed = async move {
                 sleep(pause).await;
                 wait_until_committed(&store).await;
             };
-            ctx.spawn(committed.into_actor(planner).map(|(), planner, ctx| {
-                planner.queue().has_transaction = false;
-                process_queue(planner, ctx);
+            ctx.spawn(committed.into_actor(reconciler).map(|(), reconciler, ctx| {
+                reconciler.queue().has_transaction = false;
+                process_queue(reconciler, ctx);
             }));
             return;
         }
@@ -458,18 +464,18 @@ fn finish_transaction<P: Reconciler>(
                     "reconcile result exceeds transaction size limit, key dropped"
                 );
             }
-            planner.queue().keys_max = (asked.len() / 2).max(1);
-            planner.queue().requeue::<P>(asked);
+            reconciler.queue().keys_max = (asked.len() / 2).max(1);
+            reconciler.queue().requeue::<P>(asked);
             Duration::ZERO
         }
     };
     if pause.is_zero() {
-        planner.queue().has_transaction = false;
-        process_queue(planner, ctx);
+        reconciler.queue().has_transaction = false;
+        process_queue(reconciler, ctx);
     } else {
-        ctx.run_later(pause, |planner, ctx| {
-            planner.queue().has_transaction = false;
-            process_queue(planner, ctx);
+        ctx.run_later(pause, |reconciler, ctx| {
+            reconciler.queue().has_transaction = false;
+            process_queue(reconciler, ctx);
         });
     }
 }

@@ -68,83 +68,83 @@ pub(crate) trait PipelinedLoop: Supervised {
 }
 
 /// Continues the work: sends prepared transactions and schedules the next pass.
-pub(crate) fn schedule_pass<P: PipelinedLoop>(planner: &mut P, ctx: &mut Context<P>) {
-    let pipeline = planner.pipeline();
+pub(crate) fn schedule_pass<P: PipelinedLoop>(control_loop: &mut P, ctx: &mut Context<P>) {
+    let pipeline = control_loop.pipeline();
     if pipeline.is_pausing || pipeline.barrier != BarrierState::Passed {
         return;
     }
-    planner.send_prepared(ctx);
-    if planner.pipeline().is_pass_scheduled || !planner.can_decide() {
+    control_loop.send_prepared(ctx);
+    if control_loop.pipeline().is_pass_scheduled || !control_loop.can_decide() {
         return;
     }
-    planner.pipeline().is_pass_scheduled = true;
+    control_loop.pipeline().is_pass_scheduled = true;
     // The actor would handle a message to itself before other actors of this thread run.
-    ctx.spawn(yield_now().into_actor(planner).map(|(), planner, ctx| {
-        planner.pipeline().is_pass_scheduled = false;
-        if planner.pipeline().barrier == BarrierState::Passed {
-            planner.run_pass(ctx);
+    ctx.spawn(yield_now().into_actor(control_loop).map(|(), control_loop, ctx| {
+        control_loop.pipeline().is_pass_scheduled = false;
+        if control_loop.pipeline().barrier == BarrierState::Passed {
+            control_loop.run_pass(ctx);
         }
-        schedule_pass(planner, ctx);
+        schedule_pass(control_loop, ctx);
     }));
 }
 
 /// Waits until everything written so far is committed, by earlier incarnations as well. The loop
 /// then loads the whole store again. Until then it neither decides nor writes.
-pub(crate) fn wait_for_barrier<P: PipelinedLoop>(planner: &mut P, ctx: &mut Context<P>) {
-    planner.pipeline().barrier = BarrierState::Pending;
-    let store = planner.store().clone();
+pub(crate) fn wait_for_barrier<P: PipelinedLoop>(control_loop: &mut P, ctx: &mut Context<P>) {
+    control_loop.pipeline().barrier = BarrierState::Pending;
+    let store = control_loop.store().clone();
     let committed = async move {
         wait_until_committed(&store).await;
         store.view().index()
     };
-    ctx.spawn(committed.into_actor(planner).map(|index, planner, ctx| {
-        planner.pipeline().barrier = BarrierState::Committed(index);
-        planner.reload();
-        schedule_pass(planner, ctx);
+    ctx.spawn(committed.into_actor(control_loop).map(|index, control_loop, ctx| {
+        control_loop.pipeline().barrier = BarrierState::Committed(index);
+        control_loop.reload();
+        schedule_pass(control_loop, ctx);
     }));
 }
 
 /// Runs a transaction, then `finish` with its result. Decisions that no longer apply are not an
 /// error: `decide` returns them.
 pub(crate) fn transact<P: PipelinedLoop, T: Send + 'static>(
-    planner: &mut P,
+    control_loop: &mut P,
     ctx: &mut Context<P>,
     decide: impl FnOnce(&mut Transaction) -> Result<T, store::Error> + Send + 'static,
     finish: impl FnOnce(&mut P, &mut Context<P>, TransactionResult<T>) + 'static,
 ) {
-    planner.pipeline().writes += 1;
-    let result = planner.store().transact(decide);
-    ctx.spawn(result.into_actor(planner).map(move |result, planner, ctx| {
-        planner.pipeline().writes -= 1;
+    control_loop.pipeline().writes += 1;
+    let result = control_loop.store().transact(decide);
+    ctx.spawn(result.into_actor(control_loop).map(move |result, control_loop, ctx| {
+        control_loop.pipeline().writes -= 1;
         if let Err(TransactError::Aborted(error)) = &result {
             fail(error);
         }
         if result.is_ok() {
-            planner.pipeline().failures = 0;
+            control_loop.pipeline().failures = 0;
         }
-        finish(planner, ctx, result);
-        schedule_pass(planner, ctx);
+        finish(control_loop, ctx, result);
+        schedule_pass(control_loop, ctx);
     }));
 }
 
 /// Pauses the loop after a transaction that was not written or whose outcome is unknown. The caller
 /// puts back its decisions.
 pub(crate) fn back_off<P: PipelinedLoop>(
-    planner: &mut P,
+    control_loop: &mut P,
     ctx: &mut Context<P>,
     error: &TransactError<store::Error>,
 ) {
     tracing::debug!(%error, "transaction not committed, retrying");
     let is_unknown = *error == TransactError::OutcomeUnknown;
     // A barrier in flight covers this transaction, too.
-    if is_unknown && planner.pipeline().barrier != BarrierState::Pending {
-        wait_for_barrier(planner, ctx);
+    if is_unknown && control_loop.pipeline().barrier != BarrierState::Pending {
+        wait_for_barrier(control_loop, ctx);
     }
-    if !mem::replace(&mut planner.pipeline().is_pausing, true) {
-        let pause = retry_delay(&mut planner.pipeline().failures);
-        ctx.run_later(pause, |planner, ctx| {
-            planner.pipeline().is_pausing = false;
-            schedule_pass(planner, ctx);
+    if !mem::replace(&mut control_loop.pipeline().is_pausing, true) {
+        let pause = retry_delay(&mut control_loop.pipeline().failures);
+        ctx.run_later(pause, |control_loop, ctx| {
+            control_loop.pipeline().is_pausing = false;
+            schedule_pass(control_loop, ctx);
         });
     }
 }

@@ -268,9 +268,9 @@ fn scan_that_is_requested_again_ends_at_its_position_of_that_time() {
         if asked_again {
             queue.enqueue_all();
         }
-        let walk = queue.resync_scan.take()?;
-        let after = walk.after.clone();
-        queue.resync_scan = walk.behind(last.map(id));
+        let scan = queue.resync_scan.take()?;
+        let after = scan.after.clone();
+        queue.resync_scan = scan.behind(last.map(id));
         Some(after)
     };
     assert_eq!(step(Some(3), true), Some(None), "from the start");

@@ -186,7 +186,7 @@ impl Scheduler {
                 Err(error @ TransactError::TooLarge { .. }) => {
                     let first = unused.remove(0);
                     tracing::error!(
-                        volume = %first.volume,
+                        volume_id = %first.volume,
                         %error,
                         "volume release exceeds transaction size limit, skipped"
                     );

@@ -228,10 +228,15 @@ impl Reconciler for VolumeManager {
     }
 
     /// A volume that needs no transaction has all its results committed, and may call again.
-    fn plan(&mut self, view: &View, id: VolumeId, looks: &mut usize) -> ReconcilePlan<VolumeId> {
+    fn plan(
+        &mut self,
+        view: &View,
+        id: VolumeId,
+        reads_left: &mut usize,
+    ) -> ReconcilePlan<VolumeId> {
         let volume = view.volume(&id);
         let looked = volume.map_or(view.count(Kind::Task), |one| one.body.publish_status.len());
-        *looks = looks.saturating_sub(1 + looked);
+        *reads_left = reads_left.saturating_sub(1 + looked);
         if self.is_needed(view, &id) {
             if self.due.remove(&id) {
                 self.turns.retain(|other| *other != id);

@@ -55,9 +55,9 @@ impl AllocatorState {
                 sweep.has_services |= with_services;
             }
             None => {
-                let walk = ScanCursor::from(Kind::Node);
+                let cursor = ScanCursor::from(Kind::Node);
                 self.dependents_scan =
-                    Some(DependentsScan { walk, has_services: with_services, again: false });
+                    Some(DependentsScan { cursor, has_services: with_services, again: false });
             }
         }
     }
@@ -66,12 +66,12 @@ impl AllocatorState {
     pub(crate) fn scan_dependents(&mut self, steps: &mut usize) {
         let Some(mut sweep) = self.dependents_scan.take() else { return };
         let last = if sweep.has_services { Kind::Service } else { Kind::Node };
-        for object in sweep.walk.next(&self.view, steps) {
+        for object in sweep.cursor.next(&self.view, steps) {
             if object.kind() == Kind::Node || object.kind() == last {
                 self.pending.extend(due(&object));
             }
         }
-        if !sweep.walk.has_passed(last) {
+        if !sweep.cursor.has_passed(last) {
             self.dependents_scan = Some(sweep);
         } else if sweep.again {
             self.start_dependents_scan(sweep.has_services);

@@ -80,7 +80,7 @@ pub(crate) struct AllocatorState {
 /// A scan of the objects that a change of networks may affect.
 #[derive(Debug)]
 pub(crate) struct DependentsScan {
-    pub(super) walk: ScanCursor,
+    pub(super) cursor: ScanCursor,
     pub(super) has_services: bool,
     /// Networks have changed during the scan, so another one follows.
     pub(super) again: bool,

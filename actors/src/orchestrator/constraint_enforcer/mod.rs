@@ -126,8 +126,8 @@ impl Reconciler for ConstraintEnforcer {
     }
 
     /// Records whether the node lacks resources. Every task on it counts as read.
-    fn plan(&mut self, view: &View, node: NodeId, looks: &mut usize) -> ReconcilePlan<NodeId> {
-        *looks = looks.saturating_sub(1 + view.tasks_on_node(&node).count());
+    fn plan(&mut self, view: &View, node: NodeId, reads_left: &mut usize) -> ReconcilePlan<NodeId> {
+        *reads_left = reads_left.saturating_sub(1 + view.tasks_on_node(&node).count());
         let MisplacedTasks { disallowed, crowded_out } = logic::misplaced(view, &node);
         if crowded_out.is_empty() {
             self.shortages.remove(&node);

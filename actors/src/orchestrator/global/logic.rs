@@ -59,9 +59,9 @@ impl GlobalServices {
     }
 
     /// Continues the scan, and returns whether it has read all services.
-    pub(super) fn scan(&mut self, view: &View, looks: &mut usize) -> bool {
-        while !self.is_complete && *looks > 0 {
-            *looks -= 1;
+    pub(super) fn scan(&mut self, view: &View, reads_left: &mut usize) -> bool {
+        while !self.is_complete && *reads_left > 0 {
+            *reads_left -= 1;
             self.last = view.service_after(self.last.as_ref());
             match self.last.clone() {
                 Some(id) => self.update(view, &id),
@@ -76,7 +76,7 @@ impl GlobalServices {
         &self,
         view: &View,
         node: &NodeId,
-        looks: &mut usize,
+        reads_left: &mut usize,
     ) -> Vec<PlannedInstance> {
         let mut planned = Vec::new();
         if self.ids.is_empty() {
@@ -84,11 +84,11 @@ impl GlobalServices {
         }
         let mut tasks = BTreeMap::<_, Vec<_>>::new();
         for task in view.tasks_on_node(node) {
-            *looks = looks.saturating_sub(1);
+            *reads_left = reads_left.saturating_sub(1);
             tasks.entry(&task.service_id).or_default().push(task);
         }
         for id in &self.ids {
-            *looks = looks.saturating_sub(1);
+            *reads_left = reads_left.saturating_sub(1);
             let service = view.service(id).filter(|service| !service.pending_delete);
             let Some(service) = service else { continue };
             let tasks = tasks.remove(id).unwrap_or_default();

@@ -127,16 +127,21 @@ impl Reconciler for GlobalOrchestrator {
         })
     }
 
-    fn plan(&mut self, view: &View, key: GlobalKey, looks: &mut usize) -> ReconcilePlan<GlobalKey> {
-        *looks = looks.saturating_sub(1);
+    fn plan(
+        &mut self,
+        view: &View,
+        key: GlobalKey,
+        reads_left: &mut usize,
+    ) -> ReconcilePlan<GlobalKey> {
+        *reads_left = reads_left.saturating_sub(1);
         let id = match key {
             GlobalKey::Planned(_) => return ReconcilePlan { keys: vec![key], remaining: None },
             GlobalKey::Node(id) => id,
         };
-        if !self.services.scan(view, looks) {
+        if !self.services.scan(view, reads_left) {
             return ReconcilePlan { keys: Vec::new(), remaining: Some(GlobalKey::Node(id)) };
         }
-        let planned = self.services.plan(view, &id, looks).into_iter();
+        let planned = self.services.plan(view, &id, reads_left).into_iter();
         ReconcilePlan { keys: planned.map(GlobalKey::Planned).collect(), remaining: None }
     }
 

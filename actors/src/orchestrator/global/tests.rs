@@ -202,9 +202,9 @@ fn global_services_are_found_in_portions() {
     let mut services = GlobalServices::default();
     let passes = (1..9).find(|_| services.scan(&view, &mut 1)).expect("the scan ends");
     assert_eq!(passes, 4, "one for each service and one for the end");
-    let mut looks = 10;
-    assert_eq!(services.plan(&view, &"n1".into(), &mut looks).len(), 1);
-    assert_eq!(looks, 9, "it reads the global service only");
+    let mut reads_left = 10;
+    assert_eq!(services.plan(&view, &"n1".into(), &mut reads_left).len(), 1);
+    assert_eq!(reads_left, 9, "it reads the global service only");
 }
 
 /// A service with another ID and no name.

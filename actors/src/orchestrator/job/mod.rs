@@ -68,16 +68,21 @@ impl JobOrchestrator {
         ReconcilePlan { keys, remaining: Some(JobKey::Job(id)) }
     }
 
-    fn plan_job(&mut self, view: &View, id: ServiceId, looks: &mut usize) -> ReconcilePlan<JobKey> {
+    fn plan_job(
+        &mut self,
+        view: &View,
+        id: ServiceId,
+        reads_left: &mut usize,
+    ) -> ReconcilePlan<JobKey> {
         let slots = self.slots.remove(&id);
         let Some(job) = logic::replicated_job(view, &id) else {
             return ReconcilePlan { keys: Vec::new(), remaining: None };
         };
         let mut slots =
             slots.filter(|slots| slots.are_current(job)).unwrap_or_else(|| JobSlots::new(job));
-        let keys = slots.plan(view, job, looks).into_iter().map(JobKey::Planned).collect();
+        let keys = slots.plan(view, job, reads_left).into_iter().map(JobKey::Planned).collect();
         self.slots.insert(id.clone(), slots);
-        ReconcilePlan { keys, remaining: (*looks == 0).then_some(JobKey::Job(id)) }
+        ReconcilePlan { keys, remaining: (*reads_left == 0).then_some(JobKey::Job(id)) }
     }
 }
 
@@ -143,12 +148,12 @@ impl Reconciler for JobOrchestrator {
         !matches!(key, JobKey::Planned(_))
     }
 
-    fn plan(&mut self, view: &View, key: JobKey, looks: &mut usize) -> ReconcilePlan<JobKey> {
-        *looks = looks.saturating_sub(1);
+    fn plan(&mut self, view: &View, key: JobKey, reads_left: &mut usize) -> ReconcilePlan<JobKey> {
+        *reads_left = reads_left.saturating_sub(1);
         match key {
             JobKey::Planned(_) => ReconcilePlan { keys: vec![key], remaining: None },
             JobKey::Slot(id, slot) => self.plan_slot(view, id, slot),
-            JobKey::Job(id) => self.plan_job(view, id, looks),
+            JobKey::Job(id) => self.plan_job(view, id, reads_left),
             // No store event contains a task that was created and deleted since the previous event.
             // Its slot would count as active for ever.
             JobKey::Reread(id) => {

@@ -31,14 +31,14 @@ fn job(max_concurrent: u64, total_completions: u64, condition: RestartCondition)
     service_in(mode, &spec(condition, 0))
 }
 
-/// The changes that the slots of the job `s` get, found by reading `looks` tasks at a time: the
+/// The changes that the slots of the job `s` get, found by reading `reads_left` tasks at a time: the
 /// slots of new tasks, and the tasks with a higher desired state.
-fn plan(view: &View, looks: usize) -> String {
+fn plan(view: &View, reads_left: usize) -> String {
     let job = replicated_job(view, &"s".into()).expect("the job exists");
     let (mut slots, mut planned) = (JobSlots::new(job), BTreeSet::new());
     let mut left = 0;
     while left == 0 {
-        left = looks;
+        left = reads_left;
         planned.extend(slots.plan(view, job, &mut left));
     }
     let mut head = Transaction::begin(view);
@@ -59,8 +59,8 @@ fn plan(view: &View, looks: usize) -> String {
 #[track_caller]
 fn check(job: &Service, tasks: &str, expected: &str) {
     let view = served(job, tasks);
-    for looks in [1, 2, 5, usize::MAX] {
-        assert_eq!(plan(&view, looks), expected, "{tasks}, {looks} looks at a time");
+    for reads_left in [1, 2, 5, usize::MAX] {
+        assert_eq!(plan(&view, reads_left), expected, "{tasks}, {reads_left} reads at a time");
     }
 }
 
@@ -128,11 +128,11 @@ fn a_completion_costs_no_look_at_the_other_tasks() {
     let after = served(&job, &words(1_001));
     let tasks = Instance::Slot(1_000).tasks(&after, &job.id);
     slots.record(1_000, usage(&job, &tasks));
-    let mut looks = 2;
-    let planned = slots.plan(&after, &job, &mut looks);
+    let mut reads_left = 2;
+    let planned = slots.plan(&after, &job, &mut reads_left);
     assert_eq!(planned, [PlannedInstance::filled(&job, Instance::Slot(1_007))]);
-    assert_eq!(looks, 1);
-    assert!(slots.plan(&after, &job, &mut looks).is_empty(), "it is planned once");
+    assert_eq!(reads_left, 1);
+    assert!(slots.plan(&after, &job, &mut reads_left).is_empty(), "it is planned once");
 }
 
 #[test]

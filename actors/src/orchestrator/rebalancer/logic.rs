@@ -109,20 +109,20 @@ pub(crate) fn moves_left(view: &View, service: &ServiceId, now: &Timestamp) -> u
 }
 
 /// Plans the moves of one service, at most `count_max`. `scheduler` must be loaded, and then counts
-/// the tasks on their new nodes. Movable tasks and evaluated nodes decrement `looks`.
+/// the tasks on their new nodes. Movable tasks and evaluated nodes decrement `reads_left`.
 pub(crate) fn plan_moves(
     scheduler: &mut SchedulerState,
     id: &ServiceId,
     count_max: usize,
     now: PlanTime,
-    looks: &mut usize,
+    reads_left: &mut usize,
 ) -> Vec<PlannedMove> {
     let view = scheduler.view().clone();
     let service = view.service(id).filter(|service| obstacle(&view, service).is_none());
     let Some(service) = service else { return Vec::new() };
     let tasks = movable(&view, id, &now.wall);
-    *looks = looks.saturating_sub(tasks.len());
-    scheduler.plan_moves(service, tasks, count_max, now.instant, looks)
+    *reads_left = reads_left.saturating_sub(tasks.len());
+    scheduler.plan_moves(service, tasks, count_max, now.instant, reads_left)
 }
 
 /// Marks the tasks that still run, so that the updater moves them. Returns false if the transaction

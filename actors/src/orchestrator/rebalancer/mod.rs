@@ -70,12 +70,12 @@ impl Rebalancer {
         }
     }
 
-    /// Plans the moves of a service. Returns false if that needs more reads than `looks`.
-    fn plan_moves(&mut self, id: &ServiceId, looks: &mut usize) -> bool {
+    /// Plans the moves of a service. Returns false if that needs more reads than `reads_left`.
+    fn plan_moves(&mut self, id: &ServiceId, reads_left: &mut usize) -> bool {
         if self.budget == 0 || self.planned.contains_key(id) {
             return true;
         }
-        if !self.scheduler.load_next(looks) {
+        if !self.scheduler.load_next(reads_left) {
             return false;
         }
         if logic::is_too_large(self.scheduler.view(), id) {
@@ -84,7 +84,7 @@ impl Rebalancer {
         let instant = Instant::now().into_std();
         let now = PlanTime { wall: self.environment.clock.now(), instant };
         let count_max = self.budget.min(logic::MOVES_MAX);
-        let moves = logic::plan_moves(&mut self.scheduler, id, count_max, now, looks);
+        let moves = logic::plan_moves(&mut self.scheduler, id, count_max, now, reads_left);
         self.budget -= moves.len();
         if !moves.is_empty() {
             let tasks = moves.into_iter().map(|one| one.task.id.clone());
@@ -131,9 +131,14 @@ impl Reconciler for Rebalancer {
         true
     }
 
-    fn plan(&mut self, _: &View, id: ServiceId, looks: &mut usize) -> ReconcilePlan<ServiceId> {
-        *looks = looks.saturating_sub(1);
-        if !self.plan_moves(&id, looks) {
+    fn plan(
+        &mut self,
+        _: &View,
+        id: ServiceId,
+        reads_left: &mut usize,
+    ) -> ReconcilePlan<ServiceId> {
+        *reads_left = reads_left.saturating_sub(1);
+        if !self.plan_moves(&id, reads_left) {
             return ReconcilePlan { keys: Vec::new(), remaining: Some(id) };
         }
         let moves = Some(id).filter(|id| self.planned.contains_key(id));

@@ -131,9 +131,9 @@ impl Reconciler for ReplicatedOrchestrator {
         &mut self,
         view: &View,
         due: ReplicatedKey,
-        looks: &mut usize,
+        reads_left: &mut usize,
     ) -> ReconcilePlan<ReplicatedKey> {
-        *looks = looks.saturating_sub(1);
+        *reads_left = reads_left.saturating_sub(1);
         let (id, plan) = match due {
             ReplicatedKey::Step(_) => return ReconcilePlan { keys: vec![due], remaining: None },
             // The service has changed during its scan. It is planned again when the current plan is
@@ -152,7 +152,7 @@ impl Reconciler for ReplicatedOrchestrator {
             // the other keys.
             return ReconcilePlan { keys: Vec::new(), remaining: Some(ReplicatedKey::Service(id)) };
         };
-        let keys = plan.next(self.turn, looks).into_iter().map(ReplicatedKey::Step).collect();
+        let keys = plan.next(self.turn, reads_left).into_iter().map(ReplicatedKey::Step).collect();
         if plan.is_over() {
             return ReconcilePlan { keys, remaining: None };
         }

@@ -24,12 +24,12 @@ fn reconcile(view: &View, id: &ServiceId) -> Vec<Step> {
     plan(view, id).map(|step| step.change().clone()).collect()
 }
 
-/// The same with `looks` tasks per pass. Also returns the number of passes.
-fn reconcile_by(looks: usize, view: &View, id: &ServiceId) -> (Vec<Step>, usize) {
+/// The same with `reads_left` tasks per pass. Also returns the number of passes.
+fn reconcile_by(reads_left: usize, view: &View, id: &ServiceId) -> (Vec<Step>, usize) {
     let mut survey = ServiceScan::new(view.clone(), id.clone());
     let (mut changes, mut count) = (Vec::new(), 0);
     while !survey.is_finished() {
-        let mut left = looks;
+        let mut left = reads_left;
         changes.extend(survey.advance(&mut left, usize::MAX));
         assert!(left == 0 || survey.is_finished(), "it ends before it has to");
         count += 1;
@@ -263,10 +263,13 @@ fn a_large_service_is_scanned_a_few_tasks_at_a_time() {
     let slots = 3_000;
     for (replicas, passes) in [(slots, 2), (slots + 10, 2), (0, 4), (slots / 2, 4)] {
         let view = full(replicas, slots);
-        let (changes, looks) = reconcile_by(100, &view, &"s".into());
+        let (changes, reads_left) = reconcile_by(100, &view, &"s".into());
         // Slots are counted and then emitted. If there are too many, two ranking rounds come between.
         let expected = passes * slots as usize / 100;
-        assert!((expected..expected + 3).contains(&looks), "{looks} looks for {replicas}");
+        assert!(
+            (expected..expected + 3).contains(&reads_left),
+            "{reads_left} reads for {replicas}"
+        );
         assert_eq!(changes.len() as u64, replicas.abs_diff(slots));
     }
 }
@@ -275,9 +278,12 @@ fn a_large_service_is_scanned_a_few_tasks_at_a_time() {
 fn a_service_of_any_size_is_scanned_once_to_create_its_tasks() {
     for replicas in [10_000, 40_000] {
         let view = full(replicas, 1_000);
-        let (changes, looks) = reconcile_by(1_000, &view, &"s".into());
+        let (changes, reads_left) = reconcile_by(1_000, &view, &"s".into());
         assert_eq!(changes.len() as u64, replicas - 1_000);
-        assert!(looks as u64 <= 3 + replicas / 1_000, "{looks} looks at a thousand tasks each");
+        assert!(
+            reads_left as u64 <= 3 + replicas / 1_000,
+            "{reads_left} reads at a thousand tasks each"
+        );
     }
 }
 
@@ -381,9 +387,9 @@ proptest! {
     ) {
         let condition = RestartCondition::try_from(condition).unwrap();
         let before = served(&service(replicas, &spec(condition, attempts)), &words);
-        for looks in [1, 2, 5] {
-            let (changes, _) = reconcile_by(looks, &before, &"s".into());
-            prop_assert_eq!(changes, reconcile(&before, &"s".into()), "{} at a time", looks);
+        for reads_left in [1, 2, 5] {
+            let (changes, _) = reconcile_by(reads_left, &before, &"s".into());
+            prop_assert_eq!(changes, reconcile(&before, &"s".into()), "{} at a time", reads_left);
         }
         let after = converge(&before);
         let (mut slots, mut current) = (BTreeSet::new(), BTreeSet::new());

@@ -239,8 +239,13 @@ impl Reconciler for Updater {
         true
     }
 
-    fn plan(&mut self, view: &View, id: ServiceId, looks: &mut usize) -> ReconcilePlan<ServiceId> {
-        *looks = looks.saturating_sub(1);
+    fn plan(
+        &mut self,
+        view: &View,
+        id: ServiceId,
+        reads_left: &mut usize,
+    ) -> ReconcilePlan<ServiceId> {
+        *reads_left = reads_left.saturating_sub(1);
         self.steps.remove(&id);
         let nothing = ReconcilePlan { keys: Vec::new(), remaining: None };
         let Some(service) = view.service(&id).filter(|service| has_updates(service)) else {
@@ -249,7 +254,7 @@ impl Reconciler for Updater {
         };
         let now = self.now();
         let update = self.updates.entry(id.clone()).or_insert_with(|| ServiceUpdate::new(service));
-        if !update.follow(view, service, now, looks) {
+        if !update.follow(view, service, now, reads_left) {
             return ReconcilePlan { keys: Vec::new(), remaining: Some(id) };
         }
         match update.decide(service, now) {

@@ -66,25 +66,25 @@ impl JobSlots {
         }
     }
 
-    /// Continues the scan, then fills free slots, until `looks` tasks are read or created. Returns
+    /// Continues the scan, then fills free slots, until `reads_left` tasks are read or created. Returns
     /// the slots that need a change.
     pub(crate) fn plan(
         &mut self,
         view: &View,
         job: &Service,
-        looks: &mut usize,
+        reads_left: &mut usize,
     ) -> Vec<PlannedInstance> {
-        let mut planned = self.scan(view, job, looks);
+        let mut planned = self.scan(view, job, reads_left);
         if self.unread.is_none() {
-            planned.extend(self.fill(job, looks));
+            planned.extend(self.fill(job, reads_left));
         }
         planned
     }
 
     /// Reads the next slots. Returns those with superfluous tasks.
-    fn scan(&mut self, view: &View, job: &Service, looks: &mut usize) -> Vec<PlannedInstance> {
+    fn scan(&mut self, view: &View, job: &Service, reads_left: &mut usize) -> Vec<PlannedInstance> {
         let mut planned = Vec::new();
-        while *looks > 0
+        while *reads_left > 0
             && let Some(from) = self.unread
         {
             let next = view.tasks_of_service_from(&job.id, from).next().map(|task| task.slot);
@@ -92,7 +92,7 @@ impl JobSlots {
             let Some(slot) = next else { break };
             let instance = Instance::Slot(slot);
             let tasks = instance.tasks(view, &job.id);
-            *looks = looks.saturating_sub(tasks.len());
+            *reads_left = reads_left.saturating_sub(tasks.len());
             self.set(slot, usage(job, &tasks));
             if !removed(job, &tasks).is_empty() {
                 planned.push(PlannedInstance::cleared(job, instance));
@@ -104,15 +104,15 @@ impl JobSlots {
     /// Selects the lowest free slots while fewer tasks are active than the job allows. They count
     /// as active from now on. If one gets no task after all, because it has one or the job has
     /// changed, a store event follows and corrects it.
-    fn fill(&mut self, job: &Service, looks: &mut usize) -> Vec<PlannedInstance> {
+    fn fill(&mut self, job: &Service, reads_left: &mut usize) -> Vec<PlannedInstance> {
         let Some(JobLimits { concurrent, total }) = limits(job) else { return Vec::new() };
         let mut planned = Vec::new();
-        while *looks > 0 && (self.active.len() as u64) < concurrent {
+        while *reads_left > 0 && (self.active.len() as u64) < concurrent {
             let slot = self.free.first().copied().unwrap_or(self.end);
             if slot >= total {
                 break;
             }
-            *looks -= 1;
+            *reads_left -= 1;
             self.set(slot, InstanceUse::Active);
             planned.push(PlannedInstance::filled(job, Instance::Slot(slot)));
         }

@@ -90,10 +90,11 @@ impl Plan {
     }
 
     /// Plans the next changes, at the position `turn` or later.
-    pub(crate) fn next(&mut self, turn: u64, looks: &mut usize) -> Vec<PlannedChange> {
+    pub(crate) fn next(&mut self, turn: u64, reads_left: &mut usize) -> Vec<PlannedChange> {
         self.turn = self.turn.max(turn);
         let (service, version) = (self.survey.service().clone(), self.survey.version());
-        let changes = self.survey.advance(looks, (CHANGES_PER_TRANSACTION / self.weight).max(1));
+        let changes =
+            self.survey.advance(reads_left, (CHANGES_PER_TRANSACTION / self.weight).max(1));
         let steps = changes.into_iter().map(|change| {
             let turn = self.turn;
             self.turn += self.weight as u64;

@@ -109,17 +109,21 @@ impl ServiceScan {
         matches!(self.stage, ScanStage::Done)
     }
 
-    /// Continues the scan until `looks` tasks are read or `changes_max` changes are found, and returns the
+    /// Continues the scan until `reads_left` tasks are read or `changes_max` changes are found, and returns the
     /// changes. A slot is never split, so it can exceed both limits.
-    pub(crate) fn advance(&mut self, looks: &mut usize, changes_max: usize) -> Vec<SlotChange> {
+    pub(crate) fn advance(
+        &mut self,
+        reads_left: &mut usize,
+        changes_max: usize,
+    ) -> Vec<SlotChange> {
         let mut changes = Vec::new();
-        while *looks > 0 && changes.len() < changes_max {
+        while *reads_left > 0 && changes.len() < changes_max {
             self.stage = match mem::replace(&mut self.stage, ScanStage::Done) {
-                ScanStage::Count(slot) => self.count(slot, looks),
-                ScanStage::Rank(ranking) => self.rank(ranking, looks),
-                ScanStage::Emit(slot) => self.emit_changes(slot, looks, &mut changes),
+                ScanStage::Count(slot) => self.count(slot, reads_left),
+                ScanStage::Rank(ranking) => self.rank(ranking, reads_left),
+                ScanStage::Emit(slot) => self.emit_changes(slot, reads_left, &mut changes),
                 ScanStage::Create => {
-                    *looks -= 1;
+                    *reads_left -= 1;
                     let free = self.next_free();
                     changes.extend(free.map(SlotChange::Create));
                     free.map_or(ScanStage::Done, |_| ScanStage::Create)
@@ -131,16 +135,16 @@ impl ServiceScan {
     }
 
     /// The first slot from `from` on that has tasks, with its tasks.
-    fn slot(&self, from: u64, looks: &mut usize) -> Option<(u64, Vec<&Arc<Task>>)> {
+    fn slot(&self, from: u64, reads_left: &mut usize) -> Option<(u64, Vec<&Arc<Task>>)> {
         let mut tasks = self.view.tasks_of_service_from(&self.id, from).peekable();
         let slot = tasks.peek()?.slot;
         let tasks: Vec<_> = tasks.take_while(|task| task.slot == slot).collect();
-        *looks = looks.saturating_sub(tasks.len());
+        *reads_left = reads_left.saturating_sub(tasks.len());
         Some((slot, tasks))
     }
 
-    fn count(&mut self, from: u64, looks: &mut usize) -> ScanStage {
-        let Some((slot, tasks)) = self.slot(from, looks) else {
+    fn count(&mut self, from: u64, reads_left: &mut usize) -> ScanStage {
+        let Some((slot, tasks)) = self.slot(from, reads_left) else {
             self.note_free(from.max(1)..u64::MAX);
             return self.counted();
         };
@@ -205,9 +209,9 @@ impl ServiceScan {
         }
     }
 
-    fn rank(&mut self, mut ranking: SlotRanking, looks: &mut usize) -> ScanStage {
+    fn rank(&mut self, mut ranking: SlotRanking, reads_left: &mut usize) -> ScanStage {
         let Some(DesiredService { replicas, .. }) = self.wanted else { return ScanStage::Done };
-        *looks -= 1;
+        *reads_left -= 1;
         let behind = ranking.after.map_or(Bound::Unbounded, Bound::Excluded);
         let Some((slot, place)) = self.live.range((behind, Bound::Unbounded)).next() else {
             if ranking.is_among_others {
@@ -239,10 +243,10 @@ impl ServiceScan {
     fn emit_changes(
         &mut self,
         from: u64,
-        looks: &mut usize,
+        reads_left: &mut usize,
         changes: &mut Vec<SlotChange>,
     ) -> ScanStage {
-        let Some((slot, tasks)) = self.slot(from, looks) else { return ScanStage::Create };
+        let Some((slot, tasks)) = self.slot(from, reads_left) else { return ScanStage::Create };
         let place = self.live.get(&slot);
         match &self.wanted {
             Some(DesiredService { service, .. }) if place.is_some_and(|place| place.is_kept) => {

@@ -139,14 +139,14 @@ impl ServiceUpdate {
         self.touched.extend(instances);
     }
 
-    /// Examines instances until all states are those of the view, or `looks` objects are read.
+    /// Examines instances until all states are those of the view, or `reads_left` objects are read.
     /// Returns whether all are.
     pub(crate) fn follow(
         &mut self,
         view: &View,
         service: &Service,
         now: ClockReading,
-        looks: &mut usize,
+        reads_left: &mut usize,
     ) -> bool {
         let basis = UpdateBasis::of(service);
         if self.basis != basis {
@@ -165,7 +165,7 @@ impl ServiceUpdate {
             self.touched.extend(self.progress.unplaced().iter().cloned());
         }
         let (policy, move_policy) = (UpdatePolicy::of(service), UpdatePolicy::of_moves(service));
-        while *looks > 0 {
+        while *reads_left > 0 {
             let touched = self.touched.pop_first();
             let Some(instance) = touched.or_else(|| self.scan_next(view, service)) else {
                 return true;
@@ -175,7 +175,7 @@ impl ServiceUpdate {
                 Instance::Slot(_) => tasks.len(),
                 Instance::Node(id) => view.tasks_on_node(id).count(),
             };
-            *looks = looks.saturating_sub(read.max(1));
+            *reads_left = reads_left.saturating_sub(read.max(1));
             let state = classify_move(view, service, &move_policy, &tasks);
             self.moves.set(instance.clone(), state, now);
             let state = classify_drain(view, service, &move_policy, &tasks);

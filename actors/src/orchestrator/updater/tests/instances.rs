@@ -126,8 +126,8 @@ fn next(config: UpdateConfig, tasks: &str, after: i64) -> String {
     let view = observed(&service, tasks, 2);
     let uptime = after * 1_000_000_000;
     let now = ClockReading { wall: unix_nanos(&at(0)) + uptime, uptime };
-    let (mut update, mut looks) = (ServiceUpdate::new(&service), usize::MAX);
-    assert!(update.follow(&view, &service, now, &mut looks));
+    let (mut update, mut reads_left) = (ServiceUpdate::new(&service), usize::MAX);
+    assert!(update.follow(&view, &service, now, &mut reads_left));
     let UpdateDecision::Write(planned) = update.decide(&service, now) else {
         return "none".to_owned();
     };

@@ -58,9 +58,9 @@ fn objects_read(slots: usize) -> usize {
     loop {
         uptime += 1_000_000_000;
         let now = ClockReading { wall: unix_nanos(&at(0)) + uptime, uptime };
-        let (service, mut looks) = (view.service(&"s".into()).unwrap().clone(), usize::MAX);
-        assert!(update.follow(&view, &service, now, &mut looks));
-        read += usize::MAX - looks;
+        let (service, mut reads_left) = (view.service(&"s".into()).unwrap().clone(), usize::MAX);
+        assert!(update.follow(&view, &service, now, &mut reads_left));
+        read += usize::MAX - reads_left;
         view = match update.decide(&service, now) {
             UpdateDecision::Write(planned) if planned.step == UpdateStep::Complete => return read,
             UpdateDecision::Write(planned) => write(&view, &mut update, |head| {
