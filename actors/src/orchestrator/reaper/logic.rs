@@ -135,16 +135,15 @@ fn reap_history(head: &View, id: &ServiceId, instance: &Instance) -> Vec<TaskId>
     // If the newest task has ended for good, the instance would be filled again without it.
     let newest = tasks.last().copied();
     let of_update = tasks.iter().copied().rfind(|task| is_counted(service, task));
-    // An evicted task may still run. Without it, a task that waits would start beside it.
-    let has_waiting = tasks.iter().any(|task| is_waiting(task));
     let is_needed = |task: &Task| {
         let mut needed = [newest, of_update].into_iter().flatten();
-        let is_awaited = has_waiting && is_evicted(task);
-        has_completed(service, task)
-            || !is_lost && (is_awaited || needed.any(|needed| needed.id == task.id))
+        has_completed(service, task) || !is_lost && needed.any(|needed| needed.id == task.id)
     };
-    let over = tasks.into_iter().filter(|task| is_over(task) && !is_needed(task));
-    over.take(surplus).map(|task| task.id.clone()).collect()
+    // An evicted task may still run. Without it, a task that waits would start beside it. It is
+    // deleted later, and no newer task in its place.
+    let has_waiting = !is_lost && tasks.iter().any(|task| is_waiting(task));
+    let over = tasks.into_iter().filter(|task| is_over(task) && !is_needed(task)).take(surplus);
+    over.filter(|task| !(has_waiting && is_evicted(task))).map(|task| task.id.clone()).collect()
 }
 
 /// Whether a task has completed its part of the current iteration of a job.

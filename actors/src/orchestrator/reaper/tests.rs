@@ -88,6 +88,14 @@ fn an_evicted_task_stays_until_the_task_that_waits_for_it_starts() {
 }
 
 #[test]
+fn an_evicted_task_that_stays_displaces_no_newer_one() {
+    let tasks = "1:rejected>shutdown 1:failed>shutdown 1:ready>ready";
+    let view = with_limit(&served(&service(1, &TaskSpec::default()), tasks), 2);
+    let view = commit(&view, 0, |head| change(head, "t1", |task| task.running_since = 1));
+    assert_eq!(reaped(&view), "");
+}
+
+#[test]
 fn a_late_status_report_does_not_make_a_task_the_newest() {
     let view = served(&service(1, &TaskSpec::default()), "1:orphaned>shutdown 1:complete>shutdown");
     let view = commit(&with_limit(&view, 0), 0, |head| {
