@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use protocol::{
-    objects::{Node, Task, TaskState, TaskStatus},
+    objects::{Node, Task, TaskState, TaskStatus, Volume},
     swarm::{ExplainRequest, PlanRequest, PlannedTask, planned_task::Action},
     wire::{
         self, NodeSpec, NodeStatus, Placement, ReplicatedService, Resources, ServiceSpec,
@@ -216,6 +216,26 @@ fn room_that_later_slots_would_leave_does_not_hide_a_stuck_update() {
         assert_eq!(nodes, ["", "small", "small"]);
         assert!(tasks[0].reason.starts_with("no suitable node"), "{tasks:?}");
     }
+}
+
+#[test]
+fn slot_that_waits_for_room_is_replaced_last_and_a_volume_changes_nothing() {
+    let view = write(&running_as(3, &wanted(3, 16 * MIB)), |transaction| {
+        let mut first = Task::clone(transaction.task(&"t1".into()).expect("it exists"));
+        first.node_id = Default::default();
+        (first.status.state, first.status.err) = (TaskState::PENDING, "no suitable node".into());
+        transaction.update(first)?;
+        let annotations = Some(wire::Annotations { name: "data".into(), ..Default::default() });
+        let spec = Some(wire::VolumeSpec { annotations, ..Default::default() });
+        transaction.create(Volume::from(wire::Volume {
+            id: "v".into(),
+            spec,
+            ..Default::default()
+        }))
+    });
+    let (tasks, ..) = plan_update(&view.unwrap(), wanted(3, 4 * MIB)).unwrap();
+    let nodes: Vec<_> = tasks.iter().map(|task| task.node_id.as_str()).collect();
+    assert_eq!(nodes, ["small"; 3], "{tasks:?}");
 }
 
 #[test]

@@ -33,7 +33,7 @@ use self::logic::{
 };
 pub(crate) use self::logic::{
     moves::is_moving,
-    outdated,
+    outdated, outdated_state,
     policy::{UpdatePolicy, is_in_progress, next_iteration},
 };
 use super::instance::Instance;

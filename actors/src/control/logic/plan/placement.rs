@@ -19,7 +19,7 @@ use crate::{
     orchestrator::{
         instance::Instance,
         task::{is_job, is_wanted, started_state},
-        updater::UpdatePolicy,
+        updater::{UpdatePolicy, outdated_state},
     },
     scheduler::{Filter, SchedulerState, SchedulingOutcome},
     store::{Error, Transaction, View},
@@ -47,6 +47,8 @@ pub(super) fn placed<'c>(
     random: &mut impl RngCore,
 ) -> Result<BTreeMap<&'c Instance, PlannedPlace>, Error> {
     let mut plan = PlacementPlan::new(view, service);
+    // Outdated tasks that find no room in the present state do not get what the update frees.
+    plan.schedule(now)?;
     let UpdatePolicy { parallelism, order, .. } = UpdatePolicy::of(service);
     let mut later = Vec::new();
     for &(instance, action) in changes {
@@ -59,6 +61,7 @@ pub(super) fn placed<'c>(
             plan.create(instance, random)?;
         }
     }
+    later.sort_by_cached_key(|instance| outdated_state(view, service, instance));
     let mut later = later.into_iter();
     for _ in 0..EVALUATIONS_MAX / view.nodes().count().max(1) {
         for instance in later.by_ref().take(parallelism - plan.in_transition.len()) {
@@ -202,6 +205,8 @@ impl<'c> PlacementPlan<'c> {
                 };
                 self.places.insert(instance, place);
             }
+            // A plan releases no volumes, but the scheduler is not idle while it has some to offer.
+            self.scheduler.take_unused(usize::MAX);
         }
         Ok(has_placed)
     }

@@ -206,14 +206,24 @@ pub(crate) fn outdated<'v>(
         view.tasks_of_service(&service.id).map(move |task| Instance::of(service, task))
     });
     let instances: BTreeSet<_> = tasks.collect();
-    let is_outdated = move |instance: &Instance| {
-        service.is_some_and(|service| {
-            let tasks = instance.tasks(view, &service.id);
-            let state = classify(view, service, &UpdatePolicy::of(service), instance, &tasks);
-            state.is_some_and(|state| matches!(state.phase, UpdatePhase::Outdated(_)))
-        })
-    };
-    instances.into_iter().filter(is_outdated)
+    instances.into_iter().filter(move |instance| {
+        service.is_some_and(|service| outdated_state(view, service, instance).is_some())
+    })
+}
+
+/// The state of an instance that the update has yet to replace.
+pub(crate) fn outdated_state(
+    view: &View,
+    service: &Service,
+    instance: &Instance,
+) -> Option<OutdatedState> {
+    let tasks = instance.tasks(view, &service.id);
+    match classify(view, service, &UpdatePolicy::of(service), instance, &tasks)?.phase {
+        UpdatePhase::Outdated(state) => Some(state),
+        UpdatePhase::Starting { .. } | UpdatePhase::Overlapping { .. } | UpdatePhase::Replaced => {
+            None
+        }
+    }
 }
 
 fn is_outdated(view: &View, service: &Service, task: &Task) -> bool {
