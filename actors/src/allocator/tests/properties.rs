@@ -178,7 +178,12 @@ proptest! {
     #[test]
     fn nothing_is_handed_out_twice_and_following_is_counting(events in vec(event(), 0..60)) {
         let mut rig = Rig::new([]);
+        let mut networks = BTreeSet::new();
         for event in events {
+            // IDs are random in a cluster, so that of a removed network never returns.
+            if matches!(event, Event::Network(id, _) if !networks.insert(id)) {
+                continue;
+            }
             happen(&mut rig, event);
             rig.board.verify();
         }
