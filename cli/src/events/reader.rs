@@ -225,7 +225,8 @@ mod tests {
             self.newest += self.pace;
             let after = after.unwrap_or(self.newest);
             if after > self.newest {
-                return Err(ErrorCode::VersionInFuture.add_to(Status::unknown("another text")));
+                let coded = ErrorCode::VersionInFuture.add_to(Status::unknown("another text"));
+                return Err(if self.is_old { Status::unknown(IN_FUTURE) } else { coded });
             }
             let message = |index| {
                 Ok(WatchMessage { version: Some(Version { index }), ..WatchMessage::default() })

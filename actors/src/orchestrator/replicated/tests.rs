@@ -261,15 +261,12 @@ fn full(replicas: u64, slots: u64) -> View {
 #[test]
 fn a_large_service_is_scanned_a_few_tasks_at_a_time() {
     let slots = 3_000;
-    for (replicas, passes) in [(slots, 2), (slots + 10, 2), (0, 4), (slots / 2, 4)] {
+    for (replicas, rounds) in [(slots, 2), (slots + 10, 2), (0, 4), (slots / 2, 4)] {
         let view = full(replicas, slots);
-        let (changes, reads_left) = reconcile_by(100, &view, &"s".into());
+        let (changes, passes) = reconcile_by(100, &view, &"s".into());
         // Slots are counted and then emitted. If there are too many, two ranking rounds come between.
-        let expected = passes * slots as usize / 100;
-        assert!(
-            (expected..expected + 3).contains(&reads_left),
-            "{reads_left} reads for {replicas}"
-        );
+        let expected = rounds * slots as usize / 100;
+        assert!((expected..expected + 3).contains(&passes), "{passes} passes for {replicas}");
         assert_eq!(changes.len() as u64, replicas.abs_diff(slots));
     }
 }
@@ -278,12 +275,9 @@ fn a_large_service_is_scanned_a_few_tasks_at_a_time() {
 fn a_service_of_any_size_is_scanned_once_to_create_its_tasks() {
     for replicas in [10_000, 40_000] {
         let view = full(replicas, 1_000);
-        let (changes, reads_left) = reconcile_by(1_000, &view, &"s".into());
+        let (changes, passes) = reconcile_by(1_000, &view, &"s".into());
         assert_eq!(changes.len() as u64, replicas - 1_000);
-        assert!(
-            reads_left as u64 <= 3 + replicas / 1_000,
-            "{reads_left} reads at a thousand tasks each"
-        );
+        assert!(passes as u64 <= 3 + replicas / 1_000, "{passes} passes of a thousand tasks each");
     }
 }
 
