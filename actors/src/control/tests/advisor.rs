@@ -227,11 +227,9 @@ fn slot_that_waits_for_room_is_replaced_last_and_a_volume_changes_nothing() {
         transaction.update(first)?;
         let annotations = Some(wire::Annotations { name: "data".into(), ..Default::default() });
         let spec = Some(wire::VolumeSpec { annotations, ..Default::default() });
-        transaction.create(Volume::from(wire::Volume {
-            id: "v".into(),
-            spec,
-            ..Default::default()
-        }))
+        let volume_info = Some(wire::VolumeInfo { volume_id: "made".into(), ..Default::default() });
+        let volume = wire::Volume { id: "v".into(), spec, volume_info, ..Default::default() };
+        transaction.create(Volume::from(volume))
     });
     let (tasks, ..) = plan_update(&view.unwrap(), wanted(3, 4 * MIB)).unwrap();
     let nodes: Vec<_> = tasks.iter().map(|task| task.node_id.as_str()).collect();
