@@ -110,6 +110,12 @@ fn task_leaves_its_node_after_a_return_to_earlier_constraints() {
     hold(ClusterSetup::Loops, 252_777_956_750);
 }
 
+/// Found by this seed: a drain was revoked just as the new task of a start-first move began to run.
+#[test]
+fn slot_keeps_one_task_after_a_revoked_drain() {
+    hold(ClusterSetup::Loops, 582_709_514_755);
+}
+
 #[test]
 fn same_seed_gives_the_same_run() {
     let twice = [7, 7].map(|seed| run(seed, Duration::from_secs(20)));

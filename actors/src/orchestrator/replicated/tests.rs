@@ -321,6 +321,24 @@ fn called(id: &str, replicas: u64) -> Service {
 }
 
 #[test]
+fn a_planned_shutdown_stops_the_task_that_is_surplus_when_it_is_written() {
+    use TaskState as State;
+    for (words, planned, state, expected) in [
+        ("1:starting 1:running", "t1", State::RUNNING, [State::RUNNING, State::SHUTDOWN]),
+        ("1:running 1:running", "t2", State::FAILED, [State::SHUTDOWN, State::RUNNING]),
+    ] {
+        let view = served(&service(1, &spec(RestartCondition::Any, 0)), words);
+        assert_eq!(describe(&reconcile(&view, &"s".into())), format!("shutdown 1 {planned}"));
+        let steps = plan(&view, &"s".into()).collect();
+        let mut head = Transaction::begin(&view);
+        change(&mut head, "t1", |task| task.status.state = state);
+        apply(&mut head, steps, at(200), &mut StdRng::seed_from_u64(1)).unwrap();
+        let desired: Vec<_> = head.tasks().map(|task| task.desired_state).collect();
+        assert_eq!(desired, expected, "{words}");
+    }
+}
+
+#[test]
 fn a_planned_change_that_is_no_longer_needed_is_skipped() {
     let wish = |replicas| service(replicas, &spec(RestartCondition::Any, 0));
     let written = |replicas, words: &str, write: &dyn Fn(&mut Transaction)| {
@@ -354,10 +372,6 @@ fn a_planned_change_that_is_no_longer_needed_is_skipped() {
     };
     assert_eq!(written(0, "1:running", &stopped), 0, "it goes already");
     assert_eq!(written(1, "1:running 1:running", &nothing), 1);
-    let kept_ends = |head: &mut Transaction| {
-        change(head, "t1", |task| task.status.state = TaskState::FAILED);
-    };
-    assert_eq!(written(1, "1:running 1:running", &kept_ends), 0, "it is the one that runs");
 }
 
 fn words() -> impl Strategy<Value = String> {

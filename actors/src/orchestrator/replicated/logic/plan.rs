@@ -136,6 +136,7 @@ pub(crate) fn apply(
             left.insert(step);
             continue;
         }
+        let step = with_current_surplus(head, step);
         if !injected_bug!(SlotsOfCommitted) && !is_still_valid(head, &step) {
             continue;
         }
@@ -160,6 +161,21 @@ pub(crate) fn apply(
         }
     }
     Ok(left)
+}
+
+/// Lets a planned shutdown stop the task that its slot has too many by now. That is another one if the
+/// planned one has started meanwhile, and a start does not cause a new plan.
+fn with_current_surplus(head: &View, mut step: PlannedChange) -> PlannedChange {
+    if let SlotChange::Shutdown { slot, .. } = step.change
+        && let Some(service) = head.service(&step.service)
+    {
+        let tasks: Vec<_> = head.tasks_in_slot(&step.service, slot).collect();
+        let mut surplus = updated(head, service, slot, &updatable(&tasks));
+        if !surplus.contains(&step.change) {
+            step.change = surplus.pop().unwrap_or(step.change);
+        }
+    }
+    step
 }
 
 /// Whether the speculative state still needs a planned change. If it does not, the store reports what has
