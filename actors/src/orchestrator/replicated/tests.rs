@@ -2,13 +2,13 @@
 
 mod actor;
 
-use std::mem;
+use std::{mem, sync::Arc};
 
 use proptest::prelude::*;
 use protocol::{
     id::ServiceId,
     objects::{Kind, Meta, Node, Object, Service, TaskState},
-    wire::{restart_policy::RestartCondition, service_spec::Mode},
+    wire::{Placement, restart_policy::RestartCondition, service_spec::Mode},
 };
 use rand::{SeedableRng, rngs::StdRng};
 
@@ -318,6 +318,27 @@ fn called(id: &str, replicas: u64) -> Service {
     let mut wish = service.spec.as_ref().clone();
     wish.annotations = None;
     Service { id: id.into(), spec: wish.into(), ..service }
+}
+
+#[test]
+fn a_task_on_a_lost_node_does_not_displace_one_that_runs() {
+    check(RestartCondition::Any, 1, "1:running@down 1:running@n1", "shutdown 1 t1");
+}
+
+#[test]
+fn a_task_that_its_node_makes_up_to_date_affects_its_service() {
+    let view = served(&service(1, &spec(RestartCondition::Any, 0)), "1:running@n1 1~:pending");
+    let view = commit(&view, 0, |head| {
+        let constraints = vec!["node.id==n2".to_owned()];
+        let placement = Some(Placement { constraints, ..Placement::default() });
+        change(head, "t2", |task| Arc::make_mut(&mut task.spec).placement = placement);
+    });
+    assert_eq!(describe(&reconcile(&view, &"s".into())), "");
+    let mut head = Transaction::begin(&view);
+    change(&mut head, "t2", |task| observe(task, "n2", "assigned"));
+    let assigned = head.seal(view.index() + 1, at(9));
+    assert!(affected_services(&assigned.view, &assigned.changes).contains(&"s".into()));
+    assert_eq!(describe(&reconcile(&assigned.view, &"s".into())), "shutdown 1 t2");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use protocol::{
     objects::{Service, Task, TaskState},
 };
 
-use super::super::task::{is_leaving, is_other_node, is_wanted};
+use super::super::task::{is_leaving, is_node_invalid, is_other_node, is_wanted};
 use crate::{
     spec::is_dirty,
     store::{Changes, ObjectChange, View},
@@ -34,7 +34,7 @@ pub(crate) enum SlotChange {
 /// The services that a change may affect.
 pub(super) fn affected_services(view: &View, changes: &Changes) -> BTreeSet<ServiceId> {
     let services = changes.services.keys().cloned();
-    let tasks = changes.tasks.values().filter(|task| affects_slots(task));
+    let tasks = changes.tasks.values().filter(|task| affects_slots(view, task));
     let tasks =
         tasks.filter_map(|ObjectChange { before, after }| after.as_ref().or(before.as_ref()));
     let nodes = changes.nodes.iter().filter(|(_, node)| is_other_node(node));
@@ -44,10 +44,16 @@ pub(super) fn affected_services(view: &View, changes: &Changes) -> BTreeSet<Serv
 }
 
 /// Whether a change of a task may affect its slot. Most status reports do not.
-fn affects_slots(ObjectChange { before, after }: &ObjectChange<Task>) -> bool {
+fn affects_slots(view: &View, ObjectChange { before, after }: &ObjectChange<Task>) -> bool {
     let (Some(before), Some(after)) = (before, after) else { return true };
+    // A task of an earlier spec can become up to date by getting a node or its image.
+    let is_outdated = |task: &Task| {
+        let service = view.service(&task.service_id);
+        service.is_some_and(|service| is_dirty(task, service, view.node(&task.node_id)))
+    };
     before.desired_state != after.desired_state
         || (before.status.state <= TaskState::RUNNING && after.status.state > TaskState::RUNNING)
+        || (is_outdated(before) && !is_outdated(after))
 }
 
 pub(super) fn removed(task: &Arc<Task>) -> Option<SlotChange> {
@@ -78,7 +84,8 @@ pub(super) fn updated(
     let current: Vec<_> = tasks.iter().copied().filter(is_current).collect();
     let kept = current.iter().min_by_key(|task| {
         let has_ended = task.status.state > TaskState::RUNNING;
-        (!is_running(task), task.desired_state != TaskState::RUNNING, has_ended, &task.id)
+        let runs = is_running(task) && !is_node_invalid(head, &task.node_id);
+        (!runs, task.desired_state != TaskState::RUNNING, has_ended, &task.id)
     });
     let kept = kept.map(|task| &task.id);
     let surplus = current.iter().filter(|task| is_wanted(task) && Some(&task.id) != kept);
