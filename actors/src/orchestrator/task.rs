@@ -103,11 +103,10 @@ pub(super) fn accepts_global_tasks(service: &Service, node: &Node) -> bool {
 
 /// Whether a node may have other resources than before, or satisfy other constraints. These can
 /// also name its role and its address.
-pub(super) fn is_other_node(ObjectChange { before, after }: &ObjectChange<Node>) -> bool {
-    let (Some(before), Some(after)) = (before, after) else { return true };
-    before.spec != after.spec
-        || before.description != after.description
-        || (before.role, &before.status.addr) != (after.role, &after.status.addr)
+pub(super) fn is_other_node(change: &ObjectChange<Node>) -> bool {
+    change.is_creation_or_removal()
+        || change
+            .may_have_changed(|node| (&node.spec, &node.description, node.role, &node.status.addr))
 }
 
 /// Whether a node cannot keep its tasks because it is deleted, DOWN or drained. False for a task without a

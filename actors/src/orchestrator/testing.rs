@@ -18,7 +18,7 @@ use tokio::task::LocalSet;
 use super::task::{is_job, job_iteration};
 use crate::{
     environment::testing::BEGINNING,
-    store::{Transaction, View},
+    store::{Changes, Transaction, View},
     supervision::{ActorRegistry, RestartBudget, Tree},
 };
 
@@ -198,6 +198,22 @@ pub(super) fn commit(view: &View, seconds: i64, write: impl FnOnce(&mut Transact
     let mut transaction = Transaction::begin(view);
     write(&mut transaction);
     transaction.seal(view.index() + 1, at(seconds)).view
+}
+
+/// The view after two transactions, and their changes as one store event.
+pub(super) fn merged(
+    view: &View,
+    first: impl FnOnce(&mut Transaction),
+    second: impl FnOnce(&mut Transaction),
+) -> (View, Changes) {
+    let mut transaction = Transaction::begin(view);
+    first(&mut transaction);
+    let mut one = transaction.seal(view.index() + 1, at(9));
+    let mut transaction = Transaction::begin(&one.view);
+    second(&mut transaction);
+    let two = transaction.seal(view.index() + 2, at(9));
+    one.changes.then(&two.changes);
+    (two.view, one.changes)
 }
 
 /// Changes a task in a transaction.

@@ -23,6 +23,23 @@ pub struct ObjectChange<T> {
     pub before: Option<Arc<T>>,
     /// The object after the change.
     pub after: Option<Arc<T>>,
+    /// Whether several transactions wrote the object. A reader of views may then have seen a state
+    /// that is neither `before` nor `after`.
+    pub is_merged: bool,
+}
+
+impl<T> ObjectChange<T> {
+    /// Whether the object exists on one side only.
+    pub fn is_creation_or_removal(&self) -> bool {
+        self.before.is_none() || self.after.is_none()
+    }
+
+    /// Whether a part of an object may have changed, even if it has changed back. False for an object
+    /// that was created or removed.
+    pub fn may_have_changed<'c, P: PartialEq>(&'c self, part: impl Fn(&'c T) -> P) -> bool {
+        let both = self.before.as_deref().zip(self.after.as_deref());
+        both.is_some_and(|(before, after)| self.is_merged || part(before) != part(after))
+    }
 }
 
 /// Selects the objects before or after a change.
@@ -54,13 +71,15 @@ macro_rules! changes {
                     $(
                         (Some(Object::$kind(before)), Some(Object::$kind(after))) => {
                             let id = before.id.clone();
-                            merge_change(&mut self.$table, id, Some(before), Some(after));
+                            merge_change(&mut self.$table, id, written(Some(before), Some(after)));
                         }
                         (Some(Object::$kind(before)), None) => {
-                            merge_change(&mut self.$table, before.id.clone(), Some(before), None);
+                            let id = before.id.clone();
+                            merge_change(&mut self.$table, id, written(Some(before), None));
                         }
                         (None, Some(Object::$kind(after))) => {
-                            merge_change(&mut self.$table, after.id.clone(), None, Some(after));
+                            let id = after.id.clone();
+                            merge_change(&mut self.$table, id, written(None, Some(after)));
                         }
                     )*
                     (None, None) => {}
@@ -105,7 +124,7 @@ macro_rules! changes {
             #[cfg(any(test, feature = "testing"))]
             pub fn versions(&self) -> Vec<(Kind, protocol::id::Id, Option<u64>, Option<u64>)> {
                 let mut versions = Vec::new();
-                $(for (id, ObjectChange { before, after }) in &self.$table {
+                $(for (id, ObjectChange { before, after, .. }) in &self.$table {
                     let before = before.as_ref().map(|object| object.meta.version);
                     let after = after.as_ref().map(|object| object.meta.version);
                     versions.push((Kind::$kind, id.as_id().clone(), before, after));
@@ -115,8 +134,10 @@ macro_rules! changes {
 
             /// Adds the changes that follow these.
             pub fn then(&mut self, next: &Self) {
-                $(for (id, ObjectChange { before, after }) in &next.$table {
-                    merge_change(&mut self.$table, id.clone(), before.clone(), after.clone());
+                $(for (id, change) in &next.$table {
+                    let is_merged = change.is_merged || self.$table.contains_key(id);
+                    let change = ObjectChange { is_merged, ..change.clone() };
+                    merge_change(&mut self.$table, id.clone(), change);
                 })*
             }
         }
@@ -143,19 +164,22 @@ impl Changes {
     }
 }
 
-fn merge_change<I: Ord, T>(
-    table: &mut BTreeMap<I, ObjectChange<T>>,
-    id: I,
-    before: Option<Arc<T>>,
-    after: Option<Arc<T>>,
-) {
+/// A write of one transaction.
+fn written<T>(before: Option<Arc<T>>, after: Option<Arc<T>>) -> ObjectChange<T> {
+    ObjectChange { before, after, is_merged: false }
+}
+
+fn merge_change<I: Ord, T>(table: &mut BTreeMap<I, ObjectChange<T>>, id: I, next: ObjectChange<T>) {
     match table.entry(id) {
-        Entry::Occupied(first) if first.get().before.is_none() && after.is_none() => {
+        Entry::Occupied(first) if first.get().before.is_none() && next.after.is_none() => {
             first.remove();
         }
-        Entry::Occupied(mut first) => first.get_mut().after = after,
+        Entry::Occupied(first) => {
+            let first = first.into_mut();
+            (first.after, first.is_merged) = (next.after, next.is_merged);
+        }
         Entry::Vacant(free) => {
-            free.insert(ObjectChange { before, after });
+            free.insert(next);
         }
     }
 }

@@ -375,11 +375,13 @@ proptest! {
         };
         let one = run(&start, &first);
         let two = run(&one.view, &second);
-        let mut joined = one.changes;
+        let mut joined = one.changes.clone();
         joined.then(&two.changes);
         for (id, touched) in &joined.secrets {
             prop_assert_eq!(touched.before.as_ref(), start.secret(id));
             prop_assert_eq!(touched.after.as_ref(), two.view.secret(id));
+            let is_in_both = [&one.changes, &two.changes].iter().all(|part| part.secrets.contains_key(id));
+            prop_assert_eq!(touched.is_merged, is_in_both);
         }
         let created = two.view.secrets().filter(|secret| start.secret(&secret.id).is_none());
         for secret in created {

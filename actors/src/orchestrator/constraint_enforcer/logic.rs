@@ -70,9 +70,8 @@ pub(super) fn affected_nodes(view: &View, changes: &Changes) -> BTreeSet<NodeId>
     nodes.chain(tasks.map(|task| &task.node_id)).cloned().collect()
 }
 
-fn has_other_placement(ObjectChange { before, after }: &ObjectChange<Service>) -> bool {
-    let [before, after] = [before, after].map(|service| service.as_ref()?.task_spec());
-    before.zip(after).is_some_and(|(before, after)| before.placement != after.placement)
+fn has_other_placement(change: &ObjectChange<Service>) -> bool {
+    change.may_have_changed(|service| service.task_spec().map(|spec| &spec.placement))
 }
 
 /// The tasks on a node that it can no longer run. Each task needs what the tasks before it leave.

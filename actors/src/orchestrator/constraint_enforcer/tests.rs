@@ -13,8 +13,8 @@ use tokio::time::sleep;
 
 use super::{
     super::testing::{
-        at, change, change_node, commit, constrained, label, observe, offer, run, served, service,
-        set_availability, tasks, view,
+        at, change, change_node, commit, constrained, label, merged, observe, offer, run, served,
+        service, set_availability, tasks, view,
     },
     logic::{affected_nodes, misplaced, reject},
     *,
@@ -160,6 +160,20 @@ fn nodes_are_examined_after_relevant_changes_and_assignments_that_may_ignore_the
         |node: &str| affected(&|head| change(head, "t1", |task| observe(task, node, "assigned")));
     assert_eq!(assigned("n1"), "n1", "the node may have changed after the decision");
     assert_eq!(assigned("n2"), "", "the node is as old as the task");
+}
+
+#[test]
+fn constraint_that_is_undone_within_one_event_is_examined() {
+    let before = served(&service(1, &constrained(SSD)), "1:running@n1");
+    let with = |spec| {
+        move |head: &mut Transaction| {
+            let mut changed = service(1, &spec);
+            changed.meta = head.service(&changed.id).unwrap().meta;
+            head.update(changed).unwrap();
+        }
+    };
+    let (view, changes) = merged(&before, with(Default::default()), with(constrained(SSD)));
+    assert_eq!(affected_nodes(&view, &changes), ["n1".into()].into());
 }
 
 /// Starts the actor.

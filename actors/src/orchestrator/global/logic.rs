@@ -105,7 +105,7 @@ pub(super) fn affected_nodes(view: &View, changes: &Changes) -> BTreeSet<NodeId>
     let nodes = changes.nodes.iter().filter(|(_, change)| affects_tasks(change));
     let tasks = changes.tasks.values().filter(|change| affects_use(change));
     let tasks =
-        tasks.filter_map(|ObjectChange { before, after }| after.as_ref().or(before.as_ref()));
+        tasks.filter_map(|ObjectChange { before, after, .. }| after.as_ref().or(before.as_ref()));
     let tasks = tasks.filter(|task| {
         let service = view.service(&task.service_id);
         !task.node_id.is_empty() && service.is_some_and(|service| is_global(service))
@@ -115,20 +115,16 @@ pub(super) fn affected_nodes(view: &View, changes: &Changes) -> BTreeSet<NodeId>
 
 /// Whether a change of a node may affect its tasks. Heartbeats and most statuses do not.
 fn affects_tasks(change: &ObjectChange<Node>) -> bool {
-    let state = |node: &Option<Arc<Node>>| node.as_ref().map(|node| node.status.state);
-    is_other_node(change) || state(&change.before) != state(&change.after)
+    is_other_node(change) || change.may_have_changed(|node| node.status.state)
 }
 
 /// Whether a change may affect all nodes: a global service is new, or its spec or iteration has
 /// changed.
 pub(super) fn affects_all_nodes(changes: &Changes) -> bool {
-    changes.services.values().any(|ObjectChange { before, after }| {
-        let after = after.as_ref().filter(|after| is_global(after));
-        after.is_some_and(|after| {
-            before.as_ref().is_none_or(|before| {
-                before.spec != after.spec || before.job_status != after.job_status
-            })
-        })
+    changes.services.values().any(|change| {
+        change.after.as_deref().is_some_and(is_global)
+            && (change.before.is_none()
+                || change.may_have_changed(|service| (&service.spec, service.job_status)))
     })
 }
 

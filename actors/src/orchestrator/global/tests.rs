@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::{
     super::testing::{
-        GLOBAL, GLOBAL_JOB, JOB, at, change, change_node, commit, constrained, label, node,
+        GLOBAL, GLOBAL_JOB, JOB, at, change, change_node, commit, constrained, label, merged, node,
         observe, run, served, service, service_in, set_availability, spec, view,
     },
     logic::{affected_nodes, affects_all_nodes, decide},
@@ -166,6 +166,31 @@ fn only_changes_that_matter_are_examined() {
     assert!(!of_task("running"));
     assert!(of_task("failed"));
     assert!(affects(&|head| head.remove(Kind::Task, &"t1".into()).unwrap()));
+}
+
+/// A transaction that ran between the two writes has decided on a state that the event does not contain.
+#[test]
+fn change_that_is_undone_within_one_event_is_examined() {
+    let before = served(&service_in(GLOBAL, &Default::default()), "");
+    let undone = |write: &dyn Fn(&mut Transaction), undo: &dyn Fn(&mut Transaction)| {
+        let (after, merged) = merged(&before, write, undo);
+        (affected_nodes(&after, &merged).contains(&"n1".into()), affects_all_nodes(&merged))
+    };
+    let available = |to| {
+        move |head: &mut Transaction| change_node(head, "n1", |node| set_availability(node, to))
+    };
+    let state = |to| {
+        move |head: &mut Transaction| change_node(head, "n1", |node| node.status.set_state(to))
+    };
+    assert_eq!(
+        undone(&available(Availability::Pause), &available(Availability::Active)),
+        (true, false)
+    );
+    assert_eq!(undone(&state(State::Down), &state(State::Ready)), (true, false));
+    let spec = &before.service(&"s".into()).unwrap().spec;
+    let restore =
+        |head: &mut Transaction| change_service(head, "s", |service| service.spec = spec.clone());
+    assert_eq!(undone(&|head| change_service(head, "s", force), &restore), (false, true));
 }
 
 fn change_service(head: &mut Transaction, id: &str, write: impl FnOnce(&mut Service)) {

@@ -1,6 +1,6 @@
 //! Which tasks the reaper deletes.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::BTreeSet;
 
 use protocol::{
     id::{ServiceId, TaskId},
@@ -48,13 +48,17 @@ pub(super) fn affected_targets(view: &View, changes: &Changes) -> BTreeSet<ReapT
 /// - the end of an update: with a limit below 2, an instance may have kept one task more for the
 ///   updater.
 pub(super) fn affects_all(view: &View, changes: &Changes) -> bool {
-    let limit = |cluster: &Option<Arc<_>>| cluster.as_deref().map(history_limit);
     let has_low_limit = retained_count(view) < 2;
-    changes.clusters.values().any(|touched| limit(&touched.before) != limit(&touched.after))
-        || changes.services.values().any(|ObjectChange { before, after }| {
-            let (Some(before), Some(after)) = (before, after) else { return false };
+    changes
+        .clusters
+        .values()
+        .any(|change| change.is_creation_or_removal() || change.may_have_changed(history_limit))
+        || changes.services.values().any(|change| {
+            let (Some(before), Some(after)) = (&change.before, &change.after) else { return false };
             (is_global(after) && before.job_status != after.job_status)
-                || (has_low_limit && is_in_progress(before) && !is_in_progress(after))
+                || (has_low_limit
+                    && !is_in_progress(after)
+                    && change.may_have_changed(is_in_progress))
         })
 }
 
@@ -68,7 +72,7 @@ pub(super) fn targets(view: &View, task: &Task) -> impl Iterator<Item = ReapTarg
 
 /// Whether a change may make tasks deletable: a task is new, has ended, has become removable, or no
 /// longer waits for an evicted one.
-fn affects_history(view: &View, ObjectChange { before, after }: &ObjectChange<Task>) -> bool {
+fn affects_history(view: &View, ObjectChange { before, after, .. }: &ObjectChange<Task>) -> bool {
     let (Some(before), Some(after)) = (before, after) else { return true };
     let has_evicted = || {
         let tasks = Instance::in_view(view, after).tasks(view, &after.service_id);

@@ -15,8 +15,8 @@ use super::{
         instance::Instance,
         restart_policy::should_restart,
         testing::{
-            GLOBAL, GLOBAL_JOB, JOB, at, change, cluster, commit, observe, run, served, service,
-            service_in, spec, tasks, view,
+            GLOBAL, GLOBAL_JOB, JOB, at, change, cluster, commit, merged, observe, run, served,
+            service, service_in, spec, tasks, view,
         },
     },
     logic::{affected_targets, affects_all, delete_tasks, reap, targets},
@@ -378,6 +378,29 @@ fn the_end_of_an_update_affects_every_slot_if_the_limit_is_low() {
         let sealed = transaction.seal(before.index() + 1, at(9));
         assert_eq!(affects_all(&sealed.view, &sealed.changes), expected, "{limit}");
     }
+}
+
+#[test]
+fn limit_or_update_that_is_undone_within_one_event_affects_every_slot() {
+    let before = with_limit(&served(&in_update(UpdateState::Paused), "1:running"), 1);
+    let limit = |limit| {
+        move |head: &mut Transaction| {
+            let mut cluster = cluster(limit);
+            cluster.meta = head.cluster(&"c".into()).unwrap().meta;
+            head.update(cluster).unwrap();
+        }
+    };
+    let update = |state| {
+        move |head: &mut Transaction| {
+            let meta = head.service(&"s".into()).unwrap().meta;
+            head.update(Service { meta, ..in_update(state) }).unwrap();
+        }
+    };
+    let (view, changes) = merged(&before, limit(10), limit(1));
+    assert!(affects_all(&view, &changes));
+    let (view, changes) =
+        merged(&before, update(UpdateState::Updating), update(UpdateState::Paused));
+    assert!(affects_all(&view, &changes));
 }
 
 #[test]

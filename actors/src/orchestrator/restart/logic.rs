@@ -187,7 +187,7 @@ fn time_between(ended: &Task, created: &Task) -> Duration {
 pub(super) fn affected_tasks(view: &View, changes: &Changes) -> BTreeSet<TaskId> {
     let tasks = changes.tasks.values();
     let tasks =
-        tasks.filter_map(|ObjectChange { before, after }| after.as_ref().or(before.as_ref()));
+        tasks.filter_map(|ObjectChange { before, after, .. }| after.as_ref().or(before.as_ref()));
     let on_nodes = changes.nodes.keys().flat_map(|node| view.tasks_on_node(node));
     // With other update settings, tasks may have to leave drained nodes at once.
     let nodes = changes.services.values().any(drains_differently).then(|| view.nodes());
@@ -209,10 +209,8 @@ pub(super) fn affected_tasks(view: &View, changes: &Changes) -> BTreeSet<TaskId>
     touched
 }
 
-fn drains_differently(ObjectChange { before, after }: &ObjectChange<Service>) -> bool {
-    let services = before.as_ref().zip(after.as_ref());
-    let manner = |service: &Service| (starts_first(service), stops_in_turns(service));
-    services.is_some_and(|(before, after)| manner(before) != manner(after))
+fn drains_differently(change: &ObjectChange<Service>) -> bool {
+    change.may_have_changed(|service| (starts_first(service), stops_in_turns(service)))
 }
 
 /// The instance in which another task may wait for this one. Nothing waits in a deleted service. Its

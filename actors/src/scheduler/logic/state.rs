@@ -279,7 +279,7 @@ pub(super) fn build_node_set(view: &View) -> NodeSet {
 }
 
 /// Whether an existing service has another spec than before.
-fn has_other_spec(ObjectChange { before, after }: &ObjectChange<Service>) -> bool {
+fn has_other_spec(ObjectChange { before, after, .. }: &ObjectChange<Service>) -> bool {
     let services = before.as_ref().zip(after.as_ref());
     services.is_some_and(|(before, after)| before.spec_version != after.spec_version)
 }

@@ -36,7 +36,7 @@ pub(super) fn affected_services(view: &View, changes: &Changes) -> BTreeSet<Serv
     let services = changes.services.keys().cloned();
     let tasks = changes.tasks.values().filter(|task| affects_slots(view, task));
     let tasks =
-        tasks.filter_map(|ObjectChange { before, after }| after.as_ref().or(before.as_ref()));
+        tasks.filter_map(|ObjectChange { before, after, .. }| after.as_ref().or(before.as_ref()));
     let nodes = changes.nodes.iter().filter(|(_, node)| is_other_node(node));
     let on_nodes = nodes.flat_map(|(id, _)| view.tasks_on_node(id));
     let of_tasks = tasks.chain(on_nodes).map(|task| task.service_id.clone());
@@ -44,7 +44,7 @@ pub(super) fn affected_services(view: &View, changes: &Changes) -> BTreeSet<Serv
 }
 
 /// Whether a change of a task may affect its slot. Most status reports do not.
-fn affects_slots(view: &View, ObjectChange { before, after }: &ObjectChange<Task>) -> bool {
+fn affects_slots(view: &View, ObjectChange { before, after, .. }: &ObjectChange<Task>) -> bool {
     let (Some(before), Some(after)) = (before, after) else { return true };
     // A task of an earlier spec can become up to date by getting a node or its image.
     let is_outdated = |task: &Task| {

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::{
     super::{
-        super::testing::starting_first,
+        super::testing::{merged, starting_first},
         logic::{IgnoreReason, RestartDecision, affected_tasks},
     },
     LEFT, at, change_node, commit, decided, desired, run, served, service, set_availability, start,
@@ -102,4 +102,14 @@ fn another_update_order_affects_the_tasks_on_drained_nodes() {
     let sealed = transaction.seal(in_turns.index() + 1, at(9));
     assert_eq!(affected_tasks(&sealed.view, &sealed.changes), stops_first);
     assert!(affected(|service| service.update_iteration = 9).is_empty());
+    let with = |update| {
+        move |head: &mut Transaction| {
+            let mut service = Service::clone(head.service(&"s".into()).unwrap());
+            Arc::make_mut(&mut service.spec).update = update;
+            head.update(service).unwrap();
+        }
+    };
+    let starts_first = before.service(&"s".into()).unwrap().spec.update;
+    let (view, undone) = merged(&before, with(None), with(starts_first));
+    assert_eq!(affected_tasks(&view, &undone), stops_first);
 }

@@ -31,20 +31,19 @@ pub(crate) fn affected_tasks<'c>(
 ) -> impl Iterator<Item = &'c Arc<Task>> {
     let tasks = changes.tasks.values().filter(|change| affects_update(change));
     let tasks =
-        tasks.filter_map(|ObjectChange { before, after }| after.as_ref().or(before.as_ref()));
+        tasks.filter_map(|ObjectChange { before, after, .. }| after.as_ref().or(before.as_ref()));
     let nodes = changes.nodes.iter();
     let nodes = nodes.filter(|(_, node)| is_other_node(node) || has_returned(node));
     tasks.chain(nodes.flat_map(move |(id, _)| view.tasks_on_node(id)))
 }
 
 /// Whether a node that was DOWN may get tasks of global services again.
-fn has_returned(ObjectChange { before, after }: &ObjectChange<Node>) -> bool {
-    before.as_ref().is_some_and(|node| is_down(node))
-        && after.as_ref().is_some_and(|node| !is_down(node))
+fn has_returned(change: &ObjectChange<Node>) -> bool {
+    change.after.as_ref().is_some_and(|node| !is_down(node)) && change.may_have_changed(is_down)
 }
 
 /// Whether a change of a task may affect its instance. Most status reports do not.
-fn affects_update(ObjectChange { before, after }: &ObjectChange<Task>) -> bool {
+fn affects_update(ObjectChange { before, after, .. }: &ObjectChange<Task>) -> bool {
     let (Some(before), Some(after)) = (before, after) else { return true };
     let relevant = |task: &Task| {
         let status = &task.status;
@@ -55,10 +54,10 @@ fn affects_update(ObjectChange { before, after }: &ObjectChange<Task>) -> bool {
 }
 
 /// Whether a change of a service may start an update, or continue one.
-pub(crate) fn starts_update(ObjectChange { before, after }: &ObjectChange<Service>) -> bool {
-    let Some(after) = after else { return false };
-    before.as_ref().is_none_or(|before| {
-        UpdateBasis::of(before) != UpdateBasis::of(after)
+pub(crate) fn starts_update(change: &ObjectChange<Service>) -> bool {
+    let Some(after) = &change.after else { return false };
+    change.before.as_ref().is_none_or(|before| {
+        change.may_have_changed(UpdateBasis::of)
             || (is_in_progress(after) && !is_in_progress(before))
     })
 }
