@@ -8,10 +8,10 @@ use protocol::wire::{
     JoinRequest, JoinResponse, LeaveRequest, LeaveResponse, RaftMember,
     raft_membership_client::RaftMembershipClient,
 };
-use tonic::{Code, Status};
+use tonic::{Code, Request, Status};
 
 use super::{Answers, Heard, World, check, run};
-use crate::{remote::RemoteListener, service::serve_joining};
+use crate::{join::EMPTY_LOG_KEY, remote::RemoteListener, service::serve_joining};
 
 /// Joins as the manager `node_id` that advertises `addr`.
 async fn join(world: &World, node_id: &str, addr: &str) -> Result<JoinResponse, Status> {
@@ -118,5 +118,28 @@ fn node_that_answers_at_its_address_joins() {
         let (node_id, address) = ("newcomer".to_owned(), format!("127.0.0.1:{number}"));
         // The request does not announce support for learners.
         assert_eq!(world.hears(1).await, [Heard::Join { node_id, address, learns: false }]);
+    });
+}
+
+/// With its previous raft ID, it would have lost votes and entries that the others count on.
+#[test]
+fn member_that_joins_without_its_log_is_removed_first() {
+    let joins = Ok(MemberAdded { raft_id: 9, members: Vec::new() });
+    run(&Answers { joins, ..Answers::default() }, async |world| {
+        let port = RemoteListener::bind(([127, 0, 0, 1], 0).into()).await.expect("a port");
+        let address = port.address().to_string();
+        let member = world.node("n2");
+        let tls = member.remote_config().expect("a configuration");
+        let serving = serve_joining(port, tls, pending().boxed().shared());
+        let mut request = Request::new(JoinRequest { addr: address.clone() });
+        request.metadata_mut().insert(EMPTY_LOG_KEY, "true".parse().expect("a word"));
+        let mut client = RaftMembershipClient::new(world.called_by(&member).await);
+        tokio::select! {
+            biased;
+            joined = client.join(request) => joined.expect("it joins"),
+            _ = serving => panic!("it serves"),
+        };
+        let join = Heard::Join { node_id: "n2".to_owned(), address, learns: false };
+        assert_eq!(world.hears(2).await, [Heard::Remove(2), join]);
     });
 }
