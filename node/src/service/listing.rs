@@ -47,15 +47,18 @@ mod tests {
         static MOST_KEPT: Cell<usize> = const { Cell::new(0) };
     }
 
-    /// A message of one megabyte that counts its instances.
+    /// A message of one megabyte that counts its instances. No machine has room for millions of them,
+    /// so a list that only reserves it fails, too.
     #[derive(Debug)]
-    struct Megabyte(());
+    struct Megabyte {
+        _memory: [u8; 16 << 10],
+    }
 
     impl Default for Megabyte {
         fn default() -> Self {
             KEPT.set(KEPT.get() + 1);
             MOST_KEPT.set(MOST_KEPT.get().max(KEPT.get()));
-            Self(())
+            Self { _memory: [0; _] }
         }
     }
 
@@ -89,7 +92,7 @@ mod tests {
     fn list_that_is_too_large_is_refused_without_being_kept() {
         let object = Arc::new(());
         let list = |count| all(vec![&object; count], |()| Megabyte::default(), "things", "name");
-        let refused = list(400_000).expect_err("it is too large");
+        let refused = list(16_000_000).expect_err("it is too large");
         assert_eq!(refused.code(), Code::ResourceExhausted);
         assert_eq!(MOST_KEPT.get(), 1);
         assert_eq!(list(63).expect("it fits").len(), 63);
