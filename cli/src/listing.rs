@@ -101,6 +101,16 @@ mod tests {
     }
 
     #[test]
+    fn an_object_is_written_before_the_next_is_decoded() {
+        let first = Task { id: "first".to_owned(), ..Task::default() }.encode_to_vec();
+        let objects = vec![first.into(), Bytes::from_static(b"\xff")];
+        let mut written = Vec::new();
+        serde_json::to_writer(&mut written, &Objects { kind: "Task", answer: Answer { objects } })
+            .unwrap_err();
+        assert!(String::from_utf8(written).unwrap().contains("first"));
+    }
+
+    #[test]
     fn an_answer_without_objects_is_an_empty_list() {
         let objects = Objects { kind: "Node", answer: Answer::default() };
         assert_eq!(serde_json::to_string_pretty(&objects).unwrap(), "[]");

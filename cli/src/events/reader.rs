@@ -235,6 +235,7 @@ mod tests {
             if after < self.oldest {
                 let mut status = Status::unknown(COMPACTED);
                 if !self.is_old {
+                    status = ErrorCode::VersionCompacted.add_to(Status::unknown("another text"));
                     status.metadata_mut().insert(OLDEST_VERSION, self.oldest.into());
                 }
                 changes = VecDeque::from([Err(status)]);

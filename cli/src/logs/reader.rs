@@ -260,6 +260,7 @@ mod tests {
             Status::cancelled("context canceled"),
             Status::unknown("context canceled"),
             Status::unknown("broker is not running"),
+            ErrorCode::NotLeader.add_to(Status::unknown("any text")),
         ];
         let mut cluster = FakeCluster {
             log: vec![line("a", 1, "a1")],
@@ -267,7 +268,20 @@ mod tests {
             ..FakeCluster::default()
         };
         assert_eq!(read(&mut cluster, following()).await.unwrap(), ["a1"]);
-        assert_eq!(cluster.requests.len(), 5);
+        assert_eq!(cluster.requests.len(), 6);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn incomplete_logs_end_without_an_error() {
+        let coded = ErrorCode::LogsIncomplete.add_to(Status::unknown("any text"));
+        for end in [coded, Status::unknown(format!("{WARNING}a node is missing"))] {
+            let mut cluster = FakeCluster {
+                log: vec![line("a", 1, "a1")],
+                ends: [(1, Some(end))].into(),
+                ..FakeCluster::default()
+            };
+            assert_eq!(read(&mut cluster, Default::default()).await.unwrap(), ["a1"]);
+        }
     }
 
     #[tokio::test(start_paused = true)]
