@@ -157,6 +157,29 @@ fn locked_managers_are_not_joined_until_they_are_unlocked() {
     assert_eq!(managers.lines().count(), 2, "it is the same node: {managers}");
 }
 
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn promoted_worker_stays_a_worker_until_the_managers_are_unlocked() {
+    let engine = Engine::start();
+    engine.found();
+    engine.docker("swarm update --autolock=true");
+    let mut daemon = Daemon::at(lasting("w1"));
+    daemon.spawn_with_words(&engine.invitation("worker"));
+    let id = eventually("a worker", || {
+        let id = engine.docker("node ls --filter role=worker --quiet").trim().to_owned();
+        if id.is_empty() { Err(daemon.log()) } else { Ok(id) }
+    });
+    engine.docker(&format!("node promote {id}"));
+    eventually("the reason in its log", || match daemon.log() {
+        log if log.contains("docker swarm update --autolock=false") => Ok(()),
+        log => Err(log),
+    });
+    let member = || engine.docker(&format!("node inspect {id} --format {{{{.ManagerStatus}}}}"));
+    assert_eq!(member().trim(), "<nil>");
+    engine.docker("swarm update --autolock=false");
+    await_node(&daemon, &engine, &id, "READY", "REACHABLE");
+}
+
 /// The manager must start as the same member, because the engine alone has no quorum to remove it.
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
