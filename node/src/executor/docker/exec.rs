@@ -66,13 +66,13 @@ pub(super) async fn run_command(
     let starting = actix_rt::spawn(start_command(node.engine.clone(), id.clone(), container));
     let started = starting.await.map_err(|error| ExecutorError::Failed(error.to_string()))?;
     let StartedCommand { frames, input, processes } = started?;
+    // Older engines ignore the size with which a command is created. Input must not overtake it.
+    if let Some(size) = terminal {
+        resize(engine, id, size).await;
+    }
 
     let ExecStreams { stdin, mut controls, output } = streams;
     let controlled = async {
-        // Older engines ignore the size with which a command is created.
-        if let Some(size) = terminal {
-            resize(engine, id, size).await;
-        }
         while let Some(control) = controls.recv().await {
             match control {
                 ExecControl::Resize(size) => resize(engine, id, size).await,

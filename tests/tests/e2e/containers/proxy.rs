@@ -16,7 +16,7 @@ use tokio::sync::watch::{self, Receiver, Sender};
 /// How often threads look whether the fault has changed.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The delay of each part of a response.
+/// The delay of a late request, or of each part of a late response.
 const DELAY: Duration = Duration::from_millis(500);
 
 const ERROR: &[u8] = b"HTTP/1.1 500 Internal Server Error\r\nContent-Type: application/json\r\n\
@@ -31,6 +31,8 @@ pub(super) enum Fault {
     None,
     /// Every part of a response is late.
     Slow,
+    /// Requests to resize a terminal are late.
+    LateResize,
     /// The engine makes a change, but the connection ends before the response.
     Cut,
     /// The response is an error.
@@ -104,7 +106,10 @@ fn serve(mut client: UnixStream, engine: &Path, mut faults: Receiver<Fault>) -> 
     match fault {
         Fault::Error => return client.write_all(ERROR),
         Fault::Garbage => return client.write_all(GARBAGE),
-        Fault::None | Fault::Slow | Fault::Cut | Fault::Refuse => {}
+        Fault::LateResize if String::from_utf8_lossy(&request[..length]).contains("/resize?") => {
+            thread::sleep(DELAY);
+        }
+        Fault::None | Fault::Slow | Fault::LateResize | Fault::Cut | Fault::Refuse => {}
     }
     let mut server = UnixStream::connect(engine)?;
     server.write_all(&request[..length])?;
