@@ -180,27 +180,28 @@ mod tests {
 
     use procfs::process::Process;
 
-    fn resident_mib() -> u64 {
+    fn used_mib() -> u64 {
         let status = Process::myself().and_then(|process| process.status());
-        status.expect("a status").vmrss.expect("resident memory") >> 10
+        let status = status.expect("a status");
+        (status.vmrss.expect("resident memory") + status.vmswap.unwrap_or(0)) >> 10
     }
 
     /// Like a cluster that is emptied: many small objects are freed, and a newer one stays.
     #[test]
     fn freed_memory_returns_to_the_system() {
         let allocate = |count| black_box(Vec::from_iter((0..count).map(|_| vec![1_u8; 1 << 10])));
-        let idle = resident_mib();
+        let idle = used_mib();
         let mut objects = allocate(400 << 10);
-        assert!(resident_mib() > idle + 350);
+        assert!(used_mib() > idle + 350, "{} MiB, {idle} at first", used_mib());
         let newest = objects.pop();
         drop(objects);
         // The allocator returns memory after a delay, and only while it is in use.
         let has_returned = (0..600).any(|_| {
             thread::sleep(Duration::from_millis(100));
             allocate(1 << 10);
-            resident_mib() < idle + 100
+            used_mib() < idle + 100
         });
-        assert!(has_returned, "{} MiB, {idle} at first", resident_mib());
+        assert!(has_returned, "{} MiB, {idle} at first", used_mib());
         drop(black_box(newest));
     }
 }

@@ -47,8 +47,8 @@ mod tests {
         static MOST_KEPT: Cell<usize> = const { Cell::new(0) };
     }
 
-    /// A message of one megabyte that counts its instances. No machine has room for millions of them,
-    /// so a list that only reserves it fails, too.
+    /// A message that counts its instances: one megabyte encoded, 16 KiB in memory. A list that reserves
+    /// room for millions of them aborts the tests, unless the kernel always overcommits.
     #[derive(Debug)]
     struct Megabyte {
         _memory: [u8; 16 << 10],
@@ -56,6 +56,7 @@ mod tests {
 
     impl Default for Megabyte {
         fn default() -> Self {
+            assert!(KEPT.get() < 64, "more objects are kept than fit into a response");
             KEPT.set(KEPT.get() + 1);
             MOST_KEPT.set(MOST_KEPT.get().max(KEPT.get()));
             Self { _memory: [0; _] }

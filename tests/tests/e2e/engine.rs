@@ -169,7 +169,8 @@ fn promoted_worker_stays_a_worker_until_the_managers_are_unlocked() {
         let id = engine.docker("node ls --filter role=worker --quiet").trim().to_owned();
         if id.is_empty() { Err(daemon.log()) } else { Ok(id) }
     });
-    engine.docker(&format!("node promote {id}"));
+    // The engine may still write the node, which refuses an update as out of sequence.
+    eventually("a promotion", || engine.try_docker(&format!("node promote {id}")));
     eventually("the reason in its log", || match daemon.log() {
         log if log.contains("docker swarm update --autolock=false") => Ok(()),
         log => Err(log),
