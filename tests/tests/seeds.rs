@@ -116,6 +116,12 @@ fn slot_keeps_one_task_after_a_revoked_drain() {
     hold(ClusterSetup::Loops, 582_709_514_755);
 }
 
+/// Found by this seed: an agent was cut off with most others, 25 ms after a long silence of its own.
+#[test]
+fn node_that_was_silent_before_a_mass_outage_may_be_down() {
+    hold(ClusterSetup::Swarm, 904_901_265_112);
+}
+
 #[test]
 fn same_seed_gives_the_same_run() {
     let twice = [7, 7].map(|seed| run(seed, Duration::from_secs(20)));

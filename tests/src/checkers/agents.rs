@@ -25,6 +25,9 @@ use crate::{
 /// rounding of the simulated clock.
 const GRACE: Duration = Duration::from_millis(13_400);
 
+/// The longest heartbeat period, and the time for a response.
+const PERIOD_MAX: Duration = Duration::from_secs(6);
+
 /// The longest silence after which a node must be DOWN: three of the longest heartbeat periods, a check, and
 /// a write.
 const LOSS_TIMEOUT: Duration = Duration::from_secs(18);
@@ -115,7 +118,7 @@ impl Agents {
                 continue;
             }
             grace_is_over(&node.id, agent.last_response.map(|at| now - at));
-            let is_held = mass.as_ref().is_some_and(|mass| agent.silent == Some(mass.since));
+            let is_held = mass.as_ref().is_some_and(|mass| mass.has_hit(&agent));
             assert!(!is_held, "agents: {} is given up, and most fell silent with it", node.id);
             cluster.counts.count("check: nodes have their grace");
         }
@@ -217,16 +220,28 @@ impl MassOutage {
     /// The current outage of these agents under a leader, if it is that large.
     fn of(agents: &BTreeMap<NodeId, Agent>, epoch: Epoch) -> Option<Self> {
         let since = agents.values().filter_map(|agent| agent.silent).min()?;
+        let outage = Self { since };
         // An agent that still responds in an older session shows that the dispatcher has not restarted.
         let before = |agent: &&Agent| {
             agent.session.is_some_and(|(of, began)| of == epoch && began + POLL_INTERVAL < since)
+                && outage.was_heard(agent)
         };
         let all = agents.len();
-        let hit = agents.values().filter(|agent| agent.silent == Some(since)).filter(before);
+        let hit = agents.values().filter(|agent| outage.has_hit(agent)).filter(before);
         let (hit, spoke) = (hit.count(), agents.values().filter(before).count());
         // The real agent is not among these.
         let is_mass = hit >= 3 && 2 * hit > all + 1 && spoke > hit;
-        is_mass.then_some(Self { since })
+        is_mass.then_some(outage)
+    }
+
+    fn has_hit(&self, agent: &Agent) -> bool {
+        agent.silent == Some(self.since) && self.was_heard(agent)
+    }
+
+    /// Whether the leader heard an agent until the outage. An agent whose earlier silence has just ended may
+    /// have sent nothing since; for the leader, that silence goes on.
+    fn was_heard(&self, agent: &Agent) -> bool {
+        agent.last_response.is_some_and(|at| at + PERIOD_MAX >= self.since)
     }
 }
 
@@ -287,6 +302,7 @@ mod tests {
             let agent = |number| Agent {
                 silent: (number <= silent).then_some(since),
                 session: Some(((1, 2), began)),
+                last_response: Some(since - Duration::from_secs(5)),
                 ..Agent::default()
             };
             (1..=5).map(|number| (agent_id(number), agent(number))).collect()
@@ -295,5 +311,13 @@ mod tests {
         assert!(MassOutage::of(&agents(4), (1, 2)).is_some());
         assert!(MassOutage::of(&agents(4), (1, 3)).is_none(), "it is another leader");
         assert!(MassOutage::of(&agents(5), (1, 2)).is_none(), "nobody shows that it is the same");
+
+        let mut agents = agents(4);
+        let outage = MassOutage::of(&agents, (1, 2)).expect("four are silent");
+        let first = agents.get_mut(&agent_id(1)).expect("it exists");
+        assert!(outage.has_hit(first));
+        first.last_response = Some(began);
+        assert!(!outage.has_hit(first), "for the leader, it fell silent earlier");
+        assert!(MassOutage::of(&agents, (1, 2)).is_none(), "only three fell silent together");
     }
 }
