@@ -34,8 +34,13 @@ impl<T> ObjectChange<T> {
         self.before.is_none() || self.after.is_none()
     }
 
-    /// Whether a part of an object may have changed, even if it has changed back. False for an object
-    /// that was created or removed.
+    /// The object after the change, or before it if it was removed.
+    pub fn latest(&self) -> Option<&Arc<T>> {
+        self.after.as_ref().or(self.before.as_ref())
+    }
+
+    /// Whether a part of an object may have changed. True for every merged change, whatever the part,
+    /// because it may have changed and changed back. False for an object that was created or removed.
     pub fn may_have_changed<'c, P: PartialEq>(&'c self, part: impl Fn(&'c T) -> P) -> bool {
         let both = self.before.as_deref().zip(self.after.as_deref());
         both.is_some_and(|(before, after)| self.is_merged || part(before) != part(after))

@@ -104,8 +104,7 @@ impl GlobalServices {
 pub(super) fn affected_nodes(view: &View, changes: &Changes) -> BTreeSet<NodeId> {
     let nodes = changes.nodes.iter().filter(|(_, change)| affects_tasks(change));
     let tasks = changes.tasks.values().filter(|change| affects_use(change));
-    let tasks =
-        tasks.filter_map(|ObjectChange { before, after, .. }| after.as_ref().or(before.as_ref()));
+    let tasks = tasks.filter_map(ObjectChange::latest);
     let tasks = tasks.filter(|task| {
         let service = view.service(&task.service_id);
         !task.node_id.is_empty() && service.is_some_and(|service| is_global(service))

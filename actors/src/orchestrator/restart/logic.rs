@@ -186,8 +186,7 @@ fn time_between(ended: &Task, created: &Task) -> Duration {
 /// The tasks that may have ended, lost their node or become ready to start.
 pub(super) fn affected_tasks(view: &View, changes: &Changes) -> BTreeSet<TaskId> {
     let tasks = changes.tasks.values();
-    let tasks =
-        tasks.filter_map(|ObjectChange { before, after, .. }| after.as_ref().or(before.as_ref()));
+    let tasks = tasks.filter_map(ObjectChange::latest);
     let on_nodes = changes.nodes.keys().flat_map(|node| view.tasks_on_node(node));
     // With other update settings, tasks may have to leave drained nodes at once.
     let nodes = changes.services.values().any(drains_differently).then(|| view.nodes());

@@ -74,12 +74,10 @@ pub(super) fn replicated_job<'v>(view: &'v View, id: &ServiceId) -> Option<&'v A
 /// The jobs and slots that a change may affect.
 pub(super) fn affected_keys(view: &View, changes: &Changes) -> BTreeSet<JobKey> {
     let services = changes.services.values();
-    let services = services
-        .filter_map(|ObjectChange { before, after, .. }| after.as_ref().or(before.as_ref()));
+    let services = services.filter_map(ObjectChange::latest);
     let jobs = services.filter(|service| limits(service).is_some());
     let tasks = changes.tasks.values().filter(|change| affects_use(change));
-    let tasks =
-        tasks.filter_map(|ObjectChange { before, after, .. }| after.as_ref().or(before.as_ref()));
+    let tasks = tasks.filter_map(ObjectChange::latest);
     let tasks = tasks.filter(|task| {
         task.job_iteration.is_some() && replicated_job(view, &task.service_id).is_some()
     });

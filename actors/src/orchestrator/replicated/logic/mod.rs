@@ -35,8 +35,7 @@ pub(crate) enum SlotChange {
 pub(super) fn affected_services(view: &View, changes: &Changes) -> BTreeSet<ServiceId> {
     let services = changes.services.keys().cloned();
     let tasks = changes.tasks.values().filter(|task| affects_slots(view, task));
-    let tasks =
-        tasks.filter_map(|ObjectChange { before, after, .. }| after.as_ref().or(before.as_ref()));
+    let tasks = tasks.filter_map(ObjectChange::latest);
     let nodes = changes.nodes.iter().filter(|(_, node)| is_other_node(node));
     let on_nodes = nodes.flat_map(|(id, _)| view.tasks_on_node(id));
     let of_tasks = tasks.chain(on_nodes).map(|task| task.service_id.clone());

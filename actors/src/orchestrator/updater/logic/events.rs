@@ -30,8 +30,7 @@ pub(crate) fn affected_tasks<'c>(
     changes: &'c Changes,
 ) -> impl Iterator<Item = &'c Arc<Task>> {
     let tasks = changes.tasks.values().filter(|change| affects_update(change));
-    let tasks =
-        tasks.filter_map(|ObjectChange { before, after, .. }| after.as_ref().or(before.as_ref()));
+    let tasks = tasks.filter_map(ObjectChange::latest);
     let nodes = changes.nodes.iter();
     let nodes = nodes.filter(|(_, node)| is_other_node(node) || has_returned(node));
     tasks.chain(nodes.flat_map(move |(id, _)| view.tasks_on_node(id)))
