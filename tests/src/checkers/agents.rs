@@ -25,8 +25,9 @@ use crate::{
 /// rounding of the simulated clock.
 const GRACE: Duration = Duration::from_millis(13_400);
 
-/// The longest heartbeat period, and the time for a response.
-const PERIOD_MAX: Duration = Duration::from_secs(6);
+/// An agent that was heard at most this long before an outage expires only when all others are late: three of
+/// the shortest heartbeat periods, minus one and a half of the longest and the time for a response.
+const HEARD_WITHIN: Duration = Duration::from_secs(5);
 
 /// The longest silence after which a node must be DOWN: three of the longest heartbeat periods, a check, and
 /// a write.
@@ -226,9 +227,12 @@ impl MassOutage {
             agent.session.is_some_and(|(of, began)| of == epoch && began + POLL_INTERVAL < since)
                 && outage.was_heard(agent)
         };
-        let all = agents.len();
-        let hit = agents.values().filter(|agent| outage.has_hit(agent)).filter(before);
-        let (hit, spoke) = (hit.count(), agents.values().filter(before).count());
+        let is_silent = |agent: &&Agent| agent.silent == Some(since);
+        // The leader counts these as silent or has forgotten them, so they do not make the outage smaller.
+        let unheard = agents.values().filter(is_silent).filter(|agent| !outage.was_heard(agent));
+        let all = agents.len() - unheard.count();
+        let spoke = agents.values().filter(before);
+        let (hit, spoke) = (spoke.clone().filter(is_silent).count(), spoke.count());
         // The real agent is not among these.
         let is_mass = hit >= 3 && 2 * hit > all + 1 && spoke > hit;
         is_mass.then_some(outage)
@@ -241,7 +245,7 @@ impl MassOutage {
     /// Whether the leader heard an agent until the outage. An agent whose earlier silence has just ended may
     /// have sent nothing since; for the leader, that silence goes on.
     fn was_heard(&self, agent: &Agent) -> bool {
-        agent.last_response.is_some_and(|at| at + PERIOD_MAX >= self.since)
+        agent.last_response.is_some_and(|at| at + HEARD_WITHIN >= self.since)
     }
 }
 
@@ -313,11 +317,12 @@ mod tests {
         assert!(MassOutage::of(&agents(5), (1, 2)).is_none(), "nobody shows that it is the same");
 
         let mut agents = agents(4);
-        let outage = MassOutage::of(&agents, (1, 2)).expect("four are silent");
-        let first = agents.get_mut(&agent_id(1)).expect("it exists");
-        assert!(outage.has_hit(first));
-        first.last_response = Some(began);
-        assert!(!outage.has_hit(first), "for the leader, it fell silent earlier");
-        assert!(MassOutage::of(&agents, (1, 2)).is_none(), "only three fell silent together");
+        let earlier = Some(since - Duration::from_millis(5_900));
+        agents.get_mut(&agent_id(1)).expect("it exists").last_response = earlier;
+        let outage = MassOutage::of(&agents, (1, 2)).expect("three of the other four are silent");
+        assert!(!outage.has_hit(&agents[&agent_id(1)]), "it may expire before the others are late");
+        assert!(outage.has_hit(&agents[&agent_id(2)]));
+        agents.get_mut(&agent_id(2)).expect("it exists").last_response = earlier;
+        assert!(MassOutage::of(&agents, (1, 2)).is_none(), "only two fell silent together");
     }
 }
