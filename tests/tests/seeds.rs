@@ -122,6 +122,13 @@ fn node_that_was_silent_before_a_mass_outage_may_be_down() {
     hold(ClusterSetup::Swarm, 904_901_265_112);
 }
 
+/// Found by this seed: the cluster converged before the worker had found the new leader, and a task of a
+/// global job completed there meanwhile.
+#[test]
+fn job_may_complete_on_a_node_without_a_session() {
+    hold(ClusterSetup::Swarm, 940_112_446_622);
+}
+
 #[test]
 fn same_seed_gives_the_same_run() {
     let twice = [7, 7].map(|seed| run(seed, Duration::from_secs(20)));

@@ -47,11 +47,13 @@ pub fn finish(cluster: &Cluster) {
 
 /// The services of which a task waits until a node has room for it, or may stay on a node that it
 /// has to leave. They can go on at any time, when a node returns, when an update makes room or
-/// after a delay.
+/// after a delay. So can a job that runs on a node which is not READY.
 pub fn held_up(cluster: &Cluster) -> BTreeSet<ServiceId> {
     let Some((store, _)) = cluster.leader() else { return BTreeSet::new() };
     let (view, now) = (store.view(), now(cluster));
-    let held_up = view.services().filter(|service| is_held_up(&view, service, now));
+    let may_go_on =
+        |service: &Service| is_held_up(&view, service, now) || may_end_unheard(&view, service);
+    let held_up = view.services().filter(|service| may_go_on(service));
     held_up.map(|service| service.id.clone()).collect()
 }
 
@@ -132,6 +134,15 @@ fn is_held_up(view: &View, service: &Service, now: Option<i64>) -> bool {
     })
 }
 
+/// Whether a task of a job runs on a node that is not READY. Its process ends by itself, and the
+/// store learns that only when the agent has a session again.
+fn may_end_unheard(view: &View, service: &Service) -> bool {
+    let tasks = view.tasks_of_service(&service.id);
+    let running = tasks.filter(|task| is_wanted(task) && is_running(task));
+    let mut nodes = running.filter_map(|task| view.node(&task.node_id));
+    is_job(service) && nodes.any(|node| node.status.state() != State::Ready)
+}
+
 /// Whether a task may stay on a node that it has to leave: until the deadline of the drain or,
 /// without a deadline, because another one has failed beside it.
 fn may_stay(view: &View, task: &Task, now: Option<i64>) -> bool {
@@ -194,8 +205,11 @@ mod tests {
 
     use prost_types::Timestamp;
     use protocol::{
-        objects::Object,
-        wire::{Placement, ReplicatedService, node_spec::Availability},
+        objects::{Node, Object},
+        wire::{
+            GlobalJob, GlobalService, NodeStatus, Placement, ReplicatedService,
+            node_spec::Availability,
+        },
     };
 
     use super::*;
@@ -261,6 +275,20 @@ mod tests {
         };
         assert!(is_fit("s"));
         assert!(!is_fit("other"));
+    }
+
+    #[test]
+    fn only_a_job_on_a_node_that_is_not_ready_may_end_unheard() {
+        let may_end = |mode, state: State| {
+            let status = NodeStatus { state: state.into(), ..Default::default() };
+            let node = Node { status, ..node() };
+            let running = task("a", 0, RUNNING, RUNNING);
+            let store = view([Object::from(node), service(mode, 0).into(), running.into()]);
+            may_end_unheard(&store, store.service(&"s".into()).unwrap())
+        };
+        assert!(may_end(Mode::GlobalJob(GlobalJob {}), State::Unknown));
+        assert!(!may_end(Mode::GlobalJob(GlobalJob {}), State::Ready));
+        assert!(!may_end(Mode::Global(GlobalService {}), State::Unknown));
     }
 
     /// Seconds are counted from the deadline.
