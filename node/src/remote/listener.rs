@@ -17,7 +17,7 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
-use super::{Peer, PeerConnections};
+use super::{Peer, PeerConnections, rejections::RejectionLog};
 use crate::incoming::{Acceptor, HANDSHAKE_TIMEOUT, IncomingConnections, ServerConnection};
 
 /// Concurrent connections, including those that have not finished their handshake. An agent has two.
@@ -72,6 +72,7 @@ impl RemoteListener {
             tls: tls.into(),
             connections,
             anonymous_permits,
+            rejections: Arc::default(),
         };
         IncomingConnections::new(remote, CONNECTIONS_MAX).stream()
     }
@@ -84,6 +85,7 @@ struct RemoteAcceptor {
     connections: PeerConnections,
     /// Limits the connections of anonymous clients.
     anonymous_permits: Arc<Semaphore>,
+    rejections: Arc<RejectionLog>,
 }
 
 impl Acceptor for RemoteAcceptor {
@@ -103,12 +105,11 @@ impl Acceptor for RemoteAcceptor {
     ) -> BoxFuture<'static, io::Result<ServerConnection<Peer>>> {
         let (connections, anonymous) = (self.connections.clone(), self.anonymous_permits.clone());
         let begun = handshake((stream, address), self.tls.clone(), connections, anonymous, room);
+        let rejections = self.rejections.clone();
         Box::pin(async move {
             let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "it did not begin in time"));
             let begun = timeout(TLS_HANDSHAKE_TIMEOUT, begun).await.unwrap_or_else(late);
-            begun.inspect_err(|error| {
-                tracing::warn!(addr = %address, %error, "remote connection rejected");
-            })
+            begun.inspect_err(|error| rejections.record(address, error))
         })
     }
 }
@@ -164,6 +165,7 @@ mod tests {
             tls,
             connections: PeerConnections::default(),
             anonymous_permits,
+            rejections: Arc::default(),
         };
         let mut accepting = IncomingConnections::new(remote, 8);
         let anonymous = anonymous_config(None).expect("a configuration");

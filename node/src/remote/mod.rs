@@ -9,6 +9,7 @@ mod listener;
 pub mod peer;
 mod presented_certificate;
 mod raft_transport;
+mod rejections;
 
 pub use self::{
     broker::{

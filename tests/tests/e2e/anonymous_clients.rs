@@ -166,6 +166,12 @@ fn connections_without_a_tls_handshake_are_rejected() {
             if found > number { Ok(()) } else { Err(format!("{found}\n{}", manager.log())) }
         });
     }
+    for _ in 0..200 {
+        let mut stream = TcpStream::connect(swarm::address(&manager)).expect("it listens");
+        let _ = stream.write_all(&[0xff; 64]);
+        let _ = stream.read_to_end(&mut Vec::new());
+    }
+    assert!(refusals() < 100, "a flood is not logged line by line:\n{}", manager.log());
     assert_eq!(count(&manager), 1);
 }
 
