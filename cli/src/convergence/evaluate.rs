@@ -43,7 +43,7 @@ pub(super) struct ServiceSnapshot {
 impl ServiceSnapshot {
     /// Returns the tasks that should stop and have not stopped on their nodes.
     pub(super) fn leaving(&self) -> impl Iterator<Item = &Task> {
-        self.tasks.iter().filter(|task| !is_wanted(task) && is_on_node(task))
+        self.tasks.iter().filter(|task| is_stopping(task))
     }
 
     /// Whether every task that should run is running.
@@ -142,6 +142,11 @@ pub(super) fn is_to_go(task: &Task) -> bool {
 /// Whether a node has the task and has not reported its end.
 fn is_on_node(task: &Task) -> bool {
     (TaskState::Assigned..=TaskState::Running).contains(&state(task))
+}
+
+/// Whether a task should stop and its node has not reported its end.
+fn is_stopping(task: &Task) -> bool {
+    !is_wanted(task) && is_on_node(task)
 }
 
 fn error(task: &Task) -> &str {
@@ -249,6 +254,11 @@ fn progress(
         let _ = write!(text, ", task {} {instance} is {}", task.id, state(task).as_str_name());
         if is_running(task) && !seen.up_to_date.contains(&task.id) {
             text.push_str(" as the service was before");
+        }
+        let is_replacement = task.desired_state < TaskState::Running as i32;
+        let stopping = instances[instance].iter().find(|other| is_stopping(other));
+        if let Some(stopping) = stopping.filter(|_| is_replacement) {
+            let _ = write!(text, " and task {} has not stopped", stopping.id);
         }
         if let Some(InstanceExits { count, why }) = ends.of(instance) {
             let _ = write!(text, " ({count} before it ended, the last one: {why})");

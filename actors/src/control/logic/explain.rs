@@ -75,7 +75,6 @@ fn is_not_running(task: &Task) -> bool {
 
 fn explained(view: &View, task: &Arc<Task>) -> TaskExplanation {
     let status = &task.status;
-    let reason = if status.err.is_empty() { &status.message } else { &status.err };
     let mut explanation = TaskExplanation {
         task_id: task.id.as_str().to_owned(),
         service_id: task.service_id.as_str().to_owned(),
@@ -83,7 +82,7 @@ fn explained(view: &View, task: &Arc<Task>) -> TaskExplanation {
         state: status.state.number(),
         desired_state: task.desired_state.number(),
         node_id: task.node_id.as_str().to_owned(),
-        reason: volumes::awaited(view, task).unwrap_or_else(|| reason.to_string()),
+        reason: reason(view, task),
         since: status.timestamp,
         ..TaskExplanation::default()
     };
@@ -99,6 +98,14 @@ fn explained(view: &View, task: &Arc<Task>) -> TaskExplanation {
         explanation.nearest = placement.closest.map(|node| nearest(view, node));
     }
     explanation
+}
+
+/// What a task waits for, otherwise the error or the message of its status.
+fn reason(view: &View, task: &Task) -> String {
+    let status = &task.status;
+    let own = if status.err.is_empty() { &status.message } else { &status.err };
+    let awaited = volumes::awaited(view, task).or_else(|| restarts::awaited(view, task));
+    awaited.unwrap_or_else(|| own.to_string())
 }
 
 fn nearest(view: &View, ClosestNode { node, lacks }: ClosestNode) -> NearestMiss {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use prost_types::Timestamp;
 use protocol::{
-    objects::{Meta, Task, TaskState, TaskStatus},
+    objects::{Meta, Node, Task, TaskState, TaskStatus},
     swarm::{ExplainRequest, TaskExplanation, task_explanation::Restart},
     wire::{self, RestartPolicy, restart_policy::RestartCondition},
 };
@@ -112,6 +112,19 @@ fn delayed_replacement_names_the_previous_failure() {
     let end = explanation.last_end.as_ref().unwrap();
     assert_eq!((&*end.task_id, end.exit_code), ("t0", Some(137)));
     assert_eq!(end.error, "task: non-zero exit (137)");
+}
+
+#[test]
+fn replacement_names_the_task_that_still_stops() {
+    let tasks = [(ENDED, TaskState::RUNNING, 1), (TaskState::READY, TaskState::READY, 0)];
+    let view = slot(policy(RestartCondition::Any, 0), &tasks);
+    assert_eq!(explained(&view)[0].reason, "", "the node does not exist");
+    let node = Node::from(wire::Node { id: "n1".into(), ..Default::default() });
+    let view = write(&view, |transaction| transaction.create(node)).unwrap();
+    assert_eq!(
+        explained(&view)[0].reason,
+        "waiting for task t0 to stop on n1: task: non-zero exit (1)"
+    );
 }
 
 #[test]

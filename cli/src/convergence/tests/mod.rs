@@ -106,6 +106,17 @@ fn service_has_not_converged_while_a_task_has_to_stop() {
 }
 
 #[test]
+fn waiting_replacement_names_the_task_that_has_not_stopped() {
+    let check = |previous, text| {
+        let replacement = task("bb", 1, TaskState::Ready, TaskState::Ready, "");
+        let seen = seen(vec![task("o", 1, Shutdown, previous, ""), replacement]);
+        assert_eq!(judge(&seen), progressing(text));
+    };
+    check(Running, "0 of 2 tasks run, task bb in slot 1 is READY and task o has not stopped");
+    check(Shutdown, "0 of 2 tasks run, task bb in slot 1 is READY");
+}
+
+#[test]
 fn stopping_task_is_waited_for_from_assigned_to_running() {
     let running = |id, slot| task(id, slot, Running, Running, "");
     let check = |state, is_waited_for| {

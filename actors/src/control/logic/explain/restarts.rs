@@ -14,7 +14,7 @@ use crate::{
     orchestrator::{
         attempts,
         instance::{Instance, tasks_beside},
-        task::{creation_order, is_current, is_wanted},
+        task::{creation_order, is_current, is_stopping, is_wanted},
     },
     store::View,
 };
@@ -35,6 +35,20 @@ pub(super) fn given_up<'v>(view: &'v View, service: &Service) -> Vec<&'v Arc<Tas
     ended
         .filter(|task| task.desired_state < TaskState::REMOVE && !is_excluded(view, service, task))
         .collect()
+}
+
+/// Returns the reason of a replacement that waits for the previous task to stop, unless it has an error of
+/// its own.
+pub(super) fn awaited(view: &View, task: &Task) -> Option<String> {
+    if task.desired_state >= TaskState::RUNNING || !task.status.err.is_empty() {
+        return None;
+    }
+    let stopping = tasks_beside(view, task).into_iter().find(|other| is_stopping(view, other))?;
+    let node = view.node(&stopping.node_id)?;
+    let node = Some(node.hostname()).filter(|name| !name.is_empty()).unwrap_or(node.id.as_str());
+    let waiting = format!("waiting for task {} to stop on {node}", stopping.id);
+    let error = &stopping.status.err;
+    Some(if error.is_empty() { waiting } else { format!("{waiting}: {error}") })
 }
 
 /// Adds the restarts of the slot to the explanation of a task.

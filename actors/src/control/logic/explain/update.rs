@@ -1,12 +1,11 @@
 //! Explains why the update of a service waits or is paused.
 
-use std::sync::Arc;
-
 use protocol::{
     objects::{Service, Task, TaskState},
     wire::{update_config::UpdateOrder, update_status::UpdateState},
 };
 
+use super::reason;
 use crate::{
     orchestrator::{
         task::{is_job, is_stopping, is_wanted},
@@ -44,9 +43,9 @@ fn waits(view: &View, service: &Service) -> Vec<String> {
     let waits = match (&starting[..], outdated) {
         ([], 0) => "all tasks are replaced; it waits to see whether they fail".to_owned(),
         ([], _) => between_steps(view, service),
-        ([task], _) => format!("waits until {} runs", described(task)),
+        ([task], _) => format!("waits until {} runs", described(view, task)),
         ([first, others @ ..], _) => {
-            let (first, others) = (described(first), others.len());
+            let (first, others) = (described(view, first), others.len());
             format!("waits until {first} and {others} more run")
         }
     };
@@ -74,8 +73,6 @@ fn is_starting(service: &Service, task: &Task) -> bool {
         && task.status.state < TaskState::RUNNING
 }
 
-fn described(task: &Arc<Task>) -> String {
-    let status = &task.status;
-    let reason = if status.err.is_empty() { &status.message } else { &status.err };
-    format!("task {} ({}, {reason})", task.id, status.state)
+fn described(view: &View, task: &Task) -> String {
+    format!("task {} ({}, {})", task.id, task.status.state, reason(view, task))
 }
