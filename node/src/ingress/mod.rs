@@ -44,7 +44,7 @@ use self::{
 /// The own ports of tasks. Linux takes the ports of outgoing connections from below them.
 const OWN_PORTS: RangeInclusive<u16> = 61_000..=u16::MAX;
 
-/// The longest drain. The leader waits for a task that stops for its grace period and a minute.
+/// The longest drain. A SwarmKit leader waits only a minute for a task that stops.
 const DRAIN_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
 /// The executor's handle on the proxy. Clones share it, and any thread may use it.

@@ -58,7 +58,6 @@ pub struct Checkers {
     agents: agents::Agents,
     identities: identities::Identities,
     replay: Replay,
-    restarts: restarts::Restarts,
     attempts: attempts::Attempts,
     failures: failures::Failures,
 }
@@ -111,7 +110,7 @@ impl Checkers {
         assignments::check(transition, counts);
         global_services::check(transition, counts);
         jobs::check(transition, counts);
-        self.restarts.check(transition, counts);
+        restarts::check(transition, counts);
         self.attempts.check(transition, counts);
         updates::check(transition, counts);
         availability::check(transition, counts);

@@ -28,9 +28,9 @@ use crate::{
     store::{Changes, Error, ObjectChange, Transaction, View},
 };
 
-/// How much longer than its grace period a task may take to stop before its replacement starts. In this
-/// time the node receives the change, kills the task and reports its end.
-pub(super) const STOP_MARGIN: Duration = Duration::from_secs(60);
+/// The wait for a task that still stops. No time ends it, only a change in the store: the task ends or is
+/// deleted, or its node is down or deleted. Any limit would let two copies run at once.
+pub(super) const UNTIL_STOPPED: Duration = Duration::MAX;
 
 /// The decision on a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -167,7 +167,7 @@ pub(super) fn starts_after(
     }
     let stopped = others(head, task).filter_map(|other| {
         if is_stopping(head, other) {
-            return Some(stop_grace_period(&other.spec).saturating_add(STOP_MARGIN));
+            return Some(UNTIL_STOPPED);
         }
         // Its node stops an evicted task, too, but the observed state stays REJECTED.
         let node = head.node(&other.node_id).filter(|node| is_evicted(other) && !is_down(node));

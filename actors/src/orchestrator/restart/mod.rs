@@ -50,8 +50,8 @@ pub struct RestartSupervisor {
 
 /// A task that waits for its start. Its delay depends on the previous task, which may be deleted meanwhile,
 /// so it is determined when the waiting task is first seen. From then on the monotonic clock measures the
-/// time. The wait for a task that still stops begins only then: the clock of the previous leader may differ,
-/// and two tasks would run at once.
+/// time. The wait for an evicted task begins only then: the clock of the previous leader may differ, and two
+/// tasks would run at once.
 #[derive(Clone, Copy, Debug)]
 struct DelayedStart {
     /// The rest of the restart delay when the task was first seen.
@@ -122,7 +122,7 @@ impl RestartSupervisor {
         });
         if let Some(after) = logic::starts_after(view, task, delayed.delay, delayed.waited()) {
             let at = delayed.seen.checked_add(after);
-            // A task whose start time exceeds the range of the clock never starts.
+            // A wait that exceeds the range of the clock, such as `UNTIL_STOPPED`, needs no timer.
             self.start_times.extend(at.map(|at| (at, id.clone())));
         }
     }

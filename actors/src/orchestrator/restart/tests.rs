@@ -8,8 +8,8 @@ use protocol::{
     id::ServiceId,
     objects::{Kind, Node, Object, Task, TaskState},
     wire::{
-        ContainerSpec, TaskSpec, node_spec::Availability, restart_policy::RestartCondition,
-        task_spec::Runtime,
+        ContainerSpec, TaskSpec, node_spec::Availability, node_status::State,
+        restart_policy::RestartCondition, task_spec::Runtime,
     },
 };
 use tokio::time::sleep;
@@ -23,7 +23,7 @@ use super::{
         },
     },
     logic::{
-        IgnoreReason, STOP_MARGIN, affected_tasks, apply, decide_restart, delay, left_instance,
+        IgnoreReason, UNTIL_STOPPED, affected_tasks, apply, decide_restart, delay, left_instance,
         starts_after,
     },
     *,
@@ -220,10 +220,9 @@ fn a_replacement_waits_for_its_delay_and_for_the_previous_task() {
     check_start("1:failed>shutdown@n1 1:new>ready", 4, delay);
     check_start("1:failed>shutdown@n1 1:new>ready", 5, None);
     check_start("1:running>shutdown@n1 1:new>ready", 4, delay);
-    let stopped = Some(Duration::from_secs(120) + STOP_MARGIN);
+    let stopped = Some(UNTIL_STOPPED);
     check_start("1:running>shutdown@n1 1:new>ready", 5, stopped);
-    check_start("1:running>shutdown@n1 1:new>ready", 179, stopped);
-    check_start("1:running>shutdown@n1 1:new>ready", 180, None);
+    check_start("1:running>shutdown@n1 1:new>ready", 86_400, stopped);
     check_start("1:pending>shutdown 1:new>ready", 5, None);
     check_start("1:pending>shutdown@n1 1:new>ready", 5, None);
     check_start("1:running>shutdown@down 1:new>ready", 5, None);
@@ -332,20 +331,25 @@ fn slow_commits_replace_each_task_once() {
 }
 
 #[test]
-fn a_replacement_waits_at_most_for_the_grace_period_and_the_margin() {
-    run(async |tree| {
-        let view = served(&service(1, &stopped_within(120)), "1:running@n1 1:new>ready");
-        let view = commit(&view, 0, |head| {
-            change(head, "t1", |task| task.desired_state = TaskState::SHUTDOWN);
-            // The clock of this leader may be ahead of that of the previous one.
-            change(head, "t2", |task| task.meta.created_at = Some(at(-10_000)));
+fn a_replacement_waits_as_long_as_the_node_of_the_previous_task_answers() {
+    let ends: [fn(&mut Transaction); 4] = [
+        |head| change(head, "t1", |task| observe(task, "n1", "shutdown")),
+        |head| head.remove(Kind::Task, &"t1".into()).unwrap(),
+        |head| change_node(head, "n1", |node| node.status.set_state(State::Down)),
+        |head| head.remove(Kind::Node, &"n1".into()).unwrap(),
+    ];
+    for end in ends {
+        run(async |tree| {
+            let tasks = "1:running>shutdown@n1 1:new>ready";
+            let view = served(&service(1, &stopped_within(120)), tasks);
+            let store = start(tree, view, Duration::ZERO);
+            sleep(Duration::from_secs(3_601)).await;
+            assert!(!desired(&store).contains(&TaskState::RUNNING));
+            write(&store, end).await;
+            sleep(Duration::from_millis(100)).await;
+            assert!(desired(&store).contains(&TaskState::RUNNING));
         });
-        let store = start(tree, view, Duration::ZERO);
-        sleep(Duration::from_secs(179)).await;
-        assert_eq!(desired(&store)[0], TaskState::READY);
-        sleep(Duration::from_secs(2)).await;
-        assert_eq!(desired(&store)[0], TaskState::RUNNING);
-    });
+    }
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The decisions of the restart supervisor as a table: what happens to a task, and when its replacement
 //! starts.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use prost_types::Duration as Stored;
 use protocol::{
@@ -16,9 +16,9 @@ use rand::{SeedableRng, rngs::StdRng};
 use super::{
     super::{
         super::testing::node,
-        logic::{RestartDecision, apply, decide_restart, delay, starts_after},
+        logic::{RestartDecision, UNTIL_STOPPED, apply, decide_restart, delay, starts_after},
     },
-    GLOBAL, GLOBAL_JOB, JOB, at, change, commit, served, service, service_in, waiting,
+    GLOBAL, GLOBAL_JOB, JOB, at, change, commit, served, service_in, waiting,
 };
 use crate::{reconciler::TransactionCapacity, store::View};
 
@@ -97,7 +97,7 @@ const ROWS: &[Row] = &[
     row("delay 0", policy(Any, Some(0)), "1:failed@n1", "slot 1 after 0ns"),
     row("negative delay", policy(Any, Some(-1)), "1:failed@n1", "slot 1 after 5s"),
     row("ended on a drained node", ANY, "1:failed@drained", "slot 1 after 0ns"),
-    row("on a drained node", ANY, "1:running@drained", "slot 1 after 0ns, at 70s if it runs on"),
+    row("on a drained node", ANY, "1:running@drained", "slot 1 after 0ns, once it has stopped"),
     row("node DOWN", ANY, "1:running@down", "slot 1 after 5s"),
     row("node deleted", ANY, "1:running@gone", "slot 1 after 5s"),
     row("NONE, complete", policy(Never, None), "1:complete@n1", "ended"),
@@ -156,8 +156,7 @@ const ROWS: &[Row] = &[
         "a stopping task does not have the slot",
         ANY,
         "1:running>shutdown@n1 1:failed",
-        "slot 1 after 5s, at \
-        70s if it runs on",
+        "slot 1 after 5s, once it has stopped",
     ),
     changed(
         row(
@@ -270,6 +269,7 @@ fn outcome(row: &Row) -> String {
     };
     let started = format!("{place} after {delay:?}");
     match starts_after(&view, new, delay, delay) {
+        Some(UNTIL_STOPPED) => format!("{started}, once it has stopped"),
         Some(at_last) => format!("{started}, at {at_last:?} if it runs on"),
         None => started,
     }
@@ -280,19 +280,4 @@ fn restart_decisions_match_the_table() {
     for row in ROWS {
         assert_eq!(outcome(row), row.expected, "{}", row.name);
     }
-}
-
-#[test]
-fn the_wait_for_the_previous_task_starts_with_the_delay() {
-    let view = served(&service(1, &TaskSpec::default()), "1:running>shutdown@n1 1:new>ready");
-    let check = |delay: u64, waited: u64, expected: Option<u64>| {
-        let (delay, waited) = (Duration::from_secs(delay), Duration::from_secs(waited));
-        let expected = expected.map(Duration::from_secs);
-        assert_eq!(starts_after(&view, waiting(&view), delay, waited), expected);
-    };
-    check(50, 49, Some(50));
-    check(50, 50, Some(70));
-    check(50, 70, None);
-    check(90, 70, Some(90));
-    check(90, 90, None);
 }
