@@ -109,7 +109,10 @@ impl Acceptor for RemoteAcceptor {
         Box::pin(async move {
             let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "it did not begin in time"));
             let begun = timeout(TLS_HANDSHAKE_TIMEOUT, begun).await.unwrap_or_else(late);
-            begun.inspect_err(|error| rejections.record(address, error))
+            if let Err(error) = &begun {
+                rejections.record(address, error).await;
+            }
+            begun
         })
     }
 }

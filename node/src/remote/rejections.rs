@@ -1,13 +1,8 @@
 //! Logs rejected connections at a limited rate, so that a port scanner cannot fill the disk.
 
-use std::{
-    io,
-    net::SocketAddr,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{io, net::SocketAddr, time::Duration};
 
-use tokio::time::Instant;
+use tokio::{sync::Mutex, time::Instant};
 
 /// The number of lines per [`WINDOW`].
 const LINES_MAX: u32 = 20;
@@ -19,8 +14,8 @@ pub(super) struct RejectionLog(Mutex<LineBudget>);
 
 impl RejectionLog {
     /// Logs a rejection, or counts it for the next line.
-    pub(super) fn record(&self, address: SocketAddr, error: &io::Error) {
-        let taken = self.0.lock().unwrap_or_else(PoisonError::into_inner).take(Instant::now());
+    pub(super) async fn record(&self, address: SocketAddr, error: &io::Error) {
+        let taken = self.0.lock().await.take(Instant::now());
         if let Some(skipped) = taken {
             let skipped = (skipped > 0).then_some(skipped);
             tracing::warn!(addr = %address, %error, skipped, "remote connection rejected");
