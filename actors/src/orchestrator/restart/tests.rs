@@ -353,6 +353,25 @@ fn a_replacement_waits_as_long_as_the_node_of_the_previous_task_answers() {
 }
 
 #[test]
+fn a_new_leader_begins_the_wait_for_an_evicted_task_again() {
+    run(async |tree| {
+        let tasks = "1:rejected>shutdown@n1 1:new>ready";
+        let view = served(&service(1, &stopped_within(120)), tasks);
+        // The clock of this leader may be ahead of that of the previous one.
+        let before = Some(at(-10_000));
+        let view = commit(&view, 0, |head| {
+            change(head, "t1", |task| (task.running_since, task.status.applied_at) = (1, before));
+            change(head, "t2", |task| task.meta.created_at = before);
+        });
+        let store = start(tree, view, Duration::ZERO);
+        sleep(Duration::from_secs(119)).await;
+        assert!(!desired(&store).contains(&TaskState::RUNNING));
+        sleep(Duration::from_secs(2)).await;
+        assert!(desired(&store).contains(&TaskState::RUNNING));
+    });
+}
+
+#[test]
 fn a_new_leader_waits_for_the_rest_of_the_delay() {
     run(async |tree| {
         let view = served(&service(1, &spec(ANY, 0)), "1:failed>shutdown@n1 1:new>ready");
