@@ -50,28 +50,7 @@ pub(crate) fn arguments(text: &str) -> Result<List, Invalid> {
 
 /// Splits a command into words as a shell does: quotes and backslashes protect spaces.
 pub(crate) fn words(text: &str) -> Result<List, Invalid> {
-    let mut words = Vec::new();
-    let mut word: Option<String> = None;
-    let mut open = None;
-    let mut letters = text.chars();
-    while let Some(letter) = letters.next() {
-        match (open, letter) {
-            (Some(quote), _) if letter == quote => open = None,
-            (None, '"' | '\'') => {
-                open = Some(letter);
-                // Two quotes are an empty word.
-                word.get_or_insert_default();
-            }
-            (None | Some('"'), '\\') => word.get_or_insert_default().extend(letters.next()),
-            (None, _) if letter.is_whitespace() => words.extend(word.take()),
-            _ => word.get_or_insert_default().push(letter),
-        }
-    }
-    if open.is_some() {
-        return Err(Invalid::new("an opened quote is never closed"));
-    }
-    words.extend(word);
-    Ok(List(words))
+    compose::notation::words(text).map(List)
 }
 
 /// Parses plain values, which commas separate, or one record of `key=value` fields.

@@ -1,7 +1,6 @@
 //! Parsers for the values of flags: lists, sizes, CPUs, durations, ports, labels, mounts and references.
 //! `docs/compatibility/swarmctl.md` describes their syntax and errors.
 
-mod amount;
 mod constraint;
 mod duration;
 mod env_file;
@@ -17,7 +16,9 @@ mod security;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use amount::{capacity_bytes, memory_bytes, nano_cpus, swap_bytes};
+pub(crate) use compose::notation::{
+    Invalid, capacity_bytes, memory_bytes, nano_cpus, swap_bytes, tmpfs,
+};
 pub(crate) use constraint::{constraints, platform, preference};
 pub(crate) use duration::{duration, span};
 pub(crate) use env_file::env_files;
@@ -25,31 +26,15 @@ pub(crate) use list::{
     List, arguments, file_systems, labels, network_options, node_labels, options, pairs, records,
     sysctls, words,
 };
-pub(crate) use mount::{bind, mount, npipe, tmpfs, volume};
+pub(crate) use mount::{bind, mount, npipe, volume};
 pub(crate) use network::{address, attachment, host};
 pub(crate) use port::{port, published};
 pub(crate) use reference::{Authority, Reference, reference};
-pub(crate) use registry::registry_auth;
+pub(crate) use registry::{registry, registry_auth};
 pub(crate) use resource::{generic_resources, ulimit};
 pub(crate) use security::{add_security_option, credential_spec};
 
 use crate::error::Error;
-
-/// Why the value of a flag is invalid.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct Invalid(String);
-
-impl Invalid {
-    pub(crate) fn new(text: impl Into<String>) -> Self {
-        Self(text.into())
-    }
-
-    /// The error for an unknown key in a record.
-    fn key(key: &str, record: &str) -> Self {
-        Self(format!("unexpected key '{key}' in '{record}'"))
-    }
-}
 
 impl From<Invalid> for Error {
     fn from(invalid: Invalid) -> Self {

@@ -35,7 +35,7 @@ pub(crate) fn registry_auth(image: &str) -> Result<String, Invalid> {
 }
 
 /// The registry in the name of an image; none if the image is not known yet.
-pub(super) fn registry(image: &str) -> Option<&str> {
+pub(crate) fn registry(image: &str) -> Option<&str> {
     match image.split_once('/') {
         _ if image.is_empty() => None,
         Some((host, _)) if DOCKER_HUB_HOSTS.contains(&host) => Some(DOCKER_HUB),

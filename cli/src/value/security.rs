@@ -2,13 +2,8 @@
 
 use std::fs;
 
-use protocol::wire::{
-    Privileges,
-    privileges::{
-        AppArmorOpts, SeLinuxContext, SeccompOpts, app_armor_opts::AppArmorMode,
-        credential_spec::Source, seccomp_opts::SeccompMode,
-    },
-};
+use compose::notation;
+use protocol::wire::{Privileges, privileges::credential_spec::Source};
 
 use super::Invalid;
 
@@ -26,46 +21,5 @@ pub(crate) fn credential_spec(text: &str) -> Result<Source, Invalid> {
 
 /// Adds an option that restricts a container, or lifts a restriction.
 pub(crate) fn add_security_option(privileges: &mut Privileges, text: &str) -> Result<(), Invalid> {
-    let invalid = || Invalid::new(format!("invalid security option: {text}"));
-    let seccomp = |mode: SeccompMode, profile: Vec<u8>| {
-        Some(SeccompOpts { mode: mode.into(), profile: profile.into() })
-    };
-    match text.split_once(['=', ':']).unwrap_or((text, "")) {
-        ("no-new-privileges", "" | "true") => privileges.no_new_privileges = true,
-        ("no-new-privileges", "false") => privileges.no_new_privileges = false,
-        ("apparmor", "unconfined") => {
-            privileges.apparmor = Some(AppArmorOpts { mode: AppArmorMode::Disabled.into() });
-        }
-        ("seccomp", "unconfined") => {
-            privileges.seccomp = seccomp(SeccompMode::Unconfined, Vec::new());
-        }
-        ("seccomp", path) => {
-            let profile = fs::read(path)
-                .map_err(|error| Invalid::new(format!("seccomp profile {path}: {error}")))?;
-            privileges.seccomp = seccomp(SeccompMode::Custom, profile);
-        }
-        ("label", label) => {
-            let context = privileges.selinux_context.get_or_insert_default();
-            set_label(context, label).ok_or_else(invalid)?;
-        }
-        _ => return Err(invalid()),
-    }
-    Ok(())
-}
-
-fn set_label(context: &mut SeLinuxContext, label: &str) -> Option<()> {
-    if label == "disable" {
-        context.disable = true;
-        return Some(());
-    }
-    let (part, value) = label.split_once(':')?;
-    let field = match part {
-        "user" => &mut context.user,
-        "role" => &mut context.role,
-        "type" => &mut context.r#type,
-        "level" => &mut context.level,
-        _ => return None,
-    };
-    value.clone_into(field);
-    Some(())
+    notation::add_security_option(privileges, text, |path| fs::read(path))
 }

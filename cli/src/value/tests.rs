@@ -356,10 +356,10 @@ fn swap_can_be_unlimited() {
 #[test]
 fn env_files_have_one_variable_per_line() {
     let own = |name: &str| (name == "HOME").then(|| "/h".to_owned());
-    let read = env_file::variables("# no\n\nA=1 = 2\r\n B=\nHOME\nNONE\n", own).unwrap();
+    let read = compose::notation::variables("# no\n\nA=1 = 2\r\n B=\nHOME\nNONE\n", own).unwrap();
     assert_eq!(read, ["A=1 = 2", "B=", "HOME=/h"]);
     let why = "'A B=1' has no valid name of a variable";
-    refuse(|text| env_file::variables(text, own), &[("A B=1", why)]);
+    refuse(|text| compose::notation::variables(text, own), &[("A B=1", why)]);
 }
 
 #[test]

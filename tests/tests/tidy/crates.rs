@@ -115,8 +115,10 @@ fn crates_depend_only_on_allowed_crates() {
     let allowed: BTreeMap<&str, &[&str]> = BTreeMap::from([
         ("protocol", &[][..]),
         ("actors", &["protocol"]),
-        ("swarmd", &["actors", "protocol"]),
-        ("swarmctl", &["protocol"]),
+        ("network", &["actors", "protocol"]),
+        ("swarmd", &["actors", "network", "protocol"]),
+        ("compose", &["protocol"]),
+        ("swarmctl", &["compose", "protocol"]),
         ("tests", &["actors", "protocol", "swarmd"]),
     ]);
     let metadata = metadata();

@@ -7,7 +7,7 @@ const MEMORY_BYTES_MIN: f64 = (4 << 20) as f64;
 
 /// Parses the memory of a task (`64m`, `1.5 GiB`) into bytes; 0 is no limit. A smaller value than any program
 /// needs is refused, because its unit is probably missing.
-pub(crate) fn memory_bytes(text: &str) -> Result<i64, Invalid> {
+pub fn memory_bytes(text: &str) -> Result<i64, Invalid> {
     let bytes = size(text)?;
     if bytes > 0.0 && bytes < MEMORY_BYTES_MIN {
         let text = format!("invalid memory value {bytes}: Must be at least 4MiB, as in 64m");
@@ -17,17 +17,17 @@ pub(crate) fn memory_bytes(text: &str) -> Result<i64, Invalid> {
 }
 
 /// Parses the swap space of a task into bytes; -1 is no limit.
-pub(crate) fn swap_bytes(text: &str) -> Result<i64, Invalid> {
+pub fn swap_bytes(text: &str) -> Result<i64, Invalid> {
     if text == "-1" { Ok(-1) } else { Ok(size(text)? as i64) }
 }
 
 /// Parses the capacity of a volume into bytes.
-pub(crate) fn capacity_bytes(text: &str) -> Result<i64, Invalid> {
+pub fn capacity_bytes(text: &str) -> Result<i64, Invalid> {
     Ok(size(text)? as i64)
 }
 
 /// Parses a size with a binary suffix into bytes.
-pub(super) fn size(text: &str) -> Result<f64, Invalid> {
+pub fn size(text: &str) -> Result<f64, Invalid> {
     let invalid = || Invalid::new(format!("invalid size: '{text}'"));
     let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, suffix) = text.split_at(digits);
@@ -50,7 +50,7 @@ pub(super) fn size(text: &str) -> Result<f64, Invalid> {
 }
 
 /// Parses CPUs as a decimal (`0.5`) or a fraction (`1/2`), exactly, into billionths.
-pub(crate) fn nano_cpus(text: &str) -> Result<i64, Invalid> {
+pub fn nano_cpus(text: &str) -> Result<i64, Invalid> {
     let invalid = || Invalid::new(format!("invalid cpu: {text}"));
     let (numerator, denominator) = match text.split_once('/') {
         Some((above, below)) => {

@@ -1,0 +1,139 @@
+//! What all steps share: access to files, the limits on their content, and the warnings.
+
+use std::{
+    collections::BTreeSet,
+    fmt::Display,
+    fs::File,
+    io::{self, Read},
+    path::{Component, Path, PathBuf},
+};
+
+use crate::{
+    diagnostic::{Diagnostic, Place, Result},
+    encoding::decode,
+};
+
+/// The maximum size of one file.
+pub(crate) const FILE_BYTES_MAX: usize = 4 << 20;
+/// The maximum number of times that files are read for one stack.
+const READS_MAX: usize = 10_000;
+/// The maximum number of keys and values, after aliases, `extends` and port ranges are expanded.
+const VALUES_MAX: usize = 500_000;
+/// The maximum size of all files and of all text that is expanded from them.
+const TEXT_BYTES_MAX: usize = 64 << 20;
+/// The maximum length of a chain of `include` or `extends`, and of variables within variables.
+pub(crate) const NESTING_MAX: usize = 16;
+
+/// Returns the content of a file.
+pub type FileReader<'r> = &'r dyn Fn(&Path) -> io::Result<Vec<u8>>;
+
+/// Reads a file, or standard input for `-`. Stops one byte after the maximum size.
+pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+    let source: Box<dyn Read> = match path == Path::new("-") {
+        true => Box::new(io::stdin()),
+        false => Box::new(File::open(path)?),
+    };
+    let mut bytes = Vec::new();
+    source.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// The state of reading one stack.
+pub(crate) struct Context<'r> {
+    reader: FileReader<'r>,
+    /// The working directory. Messages name files relative to it.
+    folder: PathBuf,
+    reads: usize,
+    values: usize,
+    bytes: usize,
+    pub(crate) warnings: BTreeSet<Diagnostic>,
+}
+
+impl<'r> Context<'r> {
+    pub(crate) fn new(reader: FileReader<'r>, folder: PathBuf) -> Self {
+        Self { reader, folder, reads: 0, values: 0, bytes: 0, warnings: BTreeSet::new() }
+    }
+
+    pub(crate) fn warn(&mut self, place: &Place, text: impl Display) {
+        self.warnings.insert(place.says(text));
+    }
+
+    /// Counts values and bytes before they are created. Fails past the limits.
+    pub(crate) fn count(&mut self, place: &Place, values: usize, bytes: usize) -> Result<()> {
+        self.values += values;
+        self.bytes += bytes;
+        if self.values <= VALUES_MAX && self.bytes <= TEXT_BYTES_MAX {
+            return Ok(());
+        }
+        Err(place.says(format!(
+            "the stack expands to more than {VALUES_MAX} values or {} MiB: use fewer aliases, \
+             variables and port ranges, or split it",
+            TEXT_BYTES_MAX >> 20
+        )))
+    }
+
+    /// Returns the place that stands for a whole file.
+    pub(crate) fn place_of(&self, path: &Path) -> Place {
+        match path.strip_prefix(&self.folder).unwrap_or(path).to_string_lossy().as_ref() {
+            "-" => Place::file("standard input"),
+            name => Place::file(name),
+        }
+    }
+
+    /// Reads a file; none if it does not exist. `asker` is the place that names it.
+    pub(crate) fn bytes_if_present(
+        &mut self,
+        path: &Path,
+        asker: &Place,
+    ) -> Result<Option<Vec<u8>>> {
+        self.reads += 1;
+        if self.reads > READS_MAX {
+            return Err(
+                asker.says(format!("the stack reads more than {READS_MAX} files: split it"))
+            );
+        }
+        // Python's virtual environments are often folders called `.env`.
+        let missing = [io::ErrorKind::NotFound, io::ErrorKind::IsADirectory];
+        let bytes = match (self.reader)(path) {
+            Err(error) if missing.contains(&error.kind()) => return Ok(None),
+            read => read.map_err(|error| unreadable(path, asker, error.kind()))?,
+        };
+        if bytes.len() > FILE_BYTES_MAX {
+            let why = format!("it is larger than {} MiB", FILE_BYTES_MAX >> 20);
+            return Err(unreadable(path, asker, why));
+        }
+        self.count(asker, 0, bytes.len())?;
+        Ok(Some(bytes))
+    }
+
+    /// Reads a file that must exist.
+    pub(crate) fn bytes(&mut self, path: &Path, asker: &Place) -> Result<Vec<u8>> {
+        self.bytes_if_present(path, asker)?.ok_or_else(|| unreadable(path, asker, "no such file"))
+    }
+
+    /// Reads a text file. One that is missing and not required is empty.
+    pub(crate) fn text(&mut self, path: &Path, asker: &Place, is_required: bool) -> Result<String> {
+        let bytes = match is_required {
+            true => self.bytes(path, asker)?,
+            false => self.bytes_if_present(path, asker)?.unwrap_or_default(),
+        };
+        decode(&bytes, &self.place_of(path))
+    }
+}
+
+fn unreadable(path: &Path, asker: &Place, why: impl Display) -> Diagnostic {
+    asker.says(format!("cannot read {}: {why}", path.display()))
+}
+
+/// Joins a path to a folder and resolves `.` and `..`, without looking at any file.
+pub(crate) fn absolute(folder: &Path, path: impl AsRef<Path>) -> PathBuf {
+    let mut whole = PathBuf::new();
+    for part in folder.join(path).components() {
+        if part == Component::ParentDir {
+            whole.pop();
+        } else {
+            whole.push(part);
+        }
+    }
+    whole
+}

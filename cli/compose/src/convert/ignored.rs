@@ -1,0 +1,61 @@
+//! The keys of a service that a spec cannot express, and what happens instead.
+
+use super::scope::StackScope;
+use crate::tree::Keys;
+
+const IGNORED: &[(&[&str], &str)] = &[
+    (
+        &["privileged"],
+        "the container runs without privileges; `cap_add` grants single capabilities",
+    ),
+    (&["devices", "device_cgroup_rules"], "the container gets no devices of its machine"),
+    (&["gpus"], "the container gets no GPUs; `deploy.resources` reserves generic resources"),
+    (&["pid"], "the container sees only its own processes"),
+    (&["ipc", "uts", "cgroup"], "the container has a namespace of its own"),
+    (&["shm_size"], "/dev/shm keeps its default size; mount a `tmpfs` there for another one"),
+    (&["volumes_from"], "the volumes are not mounted; list them under `volumes`"),
+    (&["use_api_socket"], "the socket of the engine is not mounted; list it under `volumes`"),
+    (
+        &["container_name"],
+        "containers are named after their tasks; `aliases` add names on a network",
+    ),
+    (&["links", "external_links"], "services on a network reach each other by name and `aliases`"),
+    (&["expose"], "services on a network reach all ports of each other"),
+    (&["post_start", "pre_start", "pre_stop"], "the hook does not run"),
+    (&["pull_policy", "pull_refresh_after"], "a node pulls the image when it prepares a task"),
+    (&["models", "provider"], "no model or provider is started"),
+    (&["annotations", "attach", "develop"], "it has no meaning in a cluster"),
+    (
+        &[
+            "cpu_count",
+            "cpu_percent",
+            "cpu_period",
+            "cpu_quota",
+            "cpu_rt_period",
+            "cpu_rt_runtime",
+            "cpu_shares",
+            "cpuset",
+        ],
+        "only `cpus` and `deploy.resources` limit the CPU",
+    ),
+    (
+        &[
+            "blkio_config",
+            "cgroup_parent",
+            "domainname",
+            "mac_address",
+            "oom_kill_disable",
+            "runtime",
+            "storage_opt",
+            "userns_mode",
+        ],
+        "the container keeps the default of its engine",
+    ),
+];
+
+/// Warns about each of these keys that a service has.
+pub(super) fn warn(keys: &mut Keys<'_>, scope: &mut StackScope<'_, '_>) {
+    for (names, instead) in IGNORED {
+        names.iter().for_each(|name| scope.ignore(keys.take(name), instead));
+    }
+}

@@ -1,0 +1,102 @@
+//! Converts the merged files to the specs that Docker's command line and engine would write.
+
+mod container;
+mod deploy;
+mod ignored;
+mod mounts;
+mod networks;
+mod order;
+mod payloads;
+mod ports;
+mod resources;
+mod scope;
+mod service;
+
+use std::collections::BTreeMap;
+
+use protocol::wire::{NetworkSpec, SecretSpec, ServiceSpec};
+
+use self::scope::StackScope;
+pub use self::{order::Condition, scope::NAMESPACE_LABEL, service::IMAGE_LABEL};
+use crate::{
+    diagnostic::{Diagnostic, Place},
+    load::Project,
+    tree::Field,
+};
+
+/// The objects of a stack. Services refer to the others by name only.
+#[derive(Clone, Debug)]
+pub struct Stack {
+    pub name: String,
+    /// The networks to create: those that a service uses.
+    pub networks: Vec<Declared<NetworkSpec>>,
+    /// The names of the networks that must exist.
+    pub external_networks: Vec<Declared<String>>,
+    pub secrets: PayloadSet,
+    pub configs: PayloadSet,
+    /// Each service follows those that it depends on.
+    pub services: Vec<StackService>,
+    pub warnings: Vec<Diagnostic>,
+    /// What a manager or a node would refuse. A stack with any must not be deployed.
+    pub refusals: Vec<Diagnostic>,
+}
+
+/// A value, and the place that defines it.
+#[derive(Clone, Debug)]
+pub struct Declared<T> {
+    pub place: Place,
+    pub value: T,
+}
+
+/// The secrets or the configs of a stack. The spec of a config is that of a secret without a driver.
+#[derive(Clone, Debug, Default)]
+pub struct PayloadSet {
+    pub own: Vec<Declared<SecretSpec>>,
+    /// The names of those that services use and that must exist.
+    pub external: Vec<Declared<String>>,
+}
+
+/// A service of a stack.
+#[derive(Clone, Debug)]
+pub struct StackService {
+    pub place: Place,
+    pub spec: ServiceSpec,
+    /// The full names of the services that it waits for.
+    pub depends_on: BTreeMap<String, Condition>,
+}
+
+/// Converts a project to the stack with a name.
+pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
+    let lookup = project.lookup();
+    let Project { root, mut context, .. } = project;
+    let section = |key| Field(root.get(key));
+    if let Some(own) = section("name").0
+        && own.text()? != name
+    {
+        context.warn(&own.place, format!("ignored: the command line calls the stack {name}"));
+    }
+    let mut scope = StackScope::new(name, &root, context);
+    let services = section("services").required(&root, "services")?;
+    let jobs = order::awaited_jobs(services)?;
+    let mut converted = BTreeMap::new();
+    for (key, node) in services.map()? {
+        let spec = service::convert(key, node, jobs.contains(&**key), &mut scope)?;
+        converted.insert(&**key, spec);
+    }
+    ports::check_conflicts(services, &converted, &mut scope);
+    let services = order::sorted(services, converted, &mut scope)?;
+    let (networks, external_networks) = networks::definitions(&mut scope)?;
+    let secrets = payloads::definitions("secrets", &lookup, &mut scope)?;
+    let configs = payloads::definitions("configs", &lookup, &mut scope)?;
+    mounts::check_definitions(&mut scope)?;
+    Ok(Stack {
+        name: name.to_owned(),
+        networks,
+        external_networks,
+        secrets,
+        configs,
+        services,
+        warnings: scope.context.warnings.into_iter().collect(),
+        refusals: scope.refusals.into_iter().collect(),
+    })
+}

@@ -1,0 +1,210 @@
+//! The networks of a stack, and the attachments of its services.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use protocol::wire::{
+    Driver, IpamConfig, IpamOptions, NetworkAttachmentConfig, NetworkSpec,
+    ipam_config::AddressFamily,
+};
+
+use super::{
+    Declared,
+    scope::{Definition, StackScope},
+};
+use crate::{
+    diagnostic::Result,
+    tree::{Field, Keys, Node, Value},
+};
+
+/// The networks that every node has. They have no aliases.
+const PREDEFINED: [&str; 2] = ["bridge", "host"];
+/// The drivers of networks that end at their node.
+const LOCAL_DRIVERS: [&str; 4] = ["bridge", "host", "ipvlan", "macvlan"];
+
+/// Returns the attachments of the service with a key, and whether it has `network_mode: host`.
+pub(super) fn attachments(
+    key: &str,
+    service: &Node,
+    keys: &mut Keys<'_>,
+    is_process: bool,
+    scope: &mut StackScope<'_, '_>,
+) -> Result<(Vec<NetworkAttachmentConfig>, bool)> {
+    let (networks, mode) = (keys.take("networks"), keys.take("network_mode"));
+    let mut named: Vec<_> = networks.entries()?.map(|(name, node)| (&**name, node)).collect();
+    let is_on_host = mode.text()? == "host";
+    if is_process {
+        for field in [networks, Field(mode.0.filter(|_| !is_on_host))] {
+            scope.ignore(field, "a process (`image: host`) is on the network of its machine");
+        }
+        return Ok((Vec::new(), false));
+    }
+    if is_on_host && named.is_empty() {
+        let host = NetworkAttachmentConfig { target: "host".to_owned(), ..Default::default() };
+        return Ok((vec![host], true));
+    }
+    let no_options = service.with(Value::Null);
+    if named.is_empty() {
+        named.push(("default", &no_options));
+    }
+    let mut attachments = Vec::new();
+    for (name, node) in named {
+        let target = scope.resolve("networks", name, node)?.name;
+        attachments.push(attachment(key, target, node.unless_null(), scope)?);
+    }
+    attachments.sort_by(|one, other| one.target.cmp(&other.target));
+    let targets: Vec<_> = attachments.iter().map(|one| &*one.target).collect();
+    let instead =
+        format!("the container has a network stack of its own, on {}", targets.join(", "));
+    scope.ignore(mode, &instead);
+    Ok((attachments, false))
+}
+
+fn attachment(
+    service: &str,
+    target: String,
+    options: Field<'_>,
+    scope: &mut StackScope<'_, '_>,
+) -> Result<NetworkAttachmentConfig> {
+    let [aliases, driver_options, ipv4, ipv6, others @ ..] = options.fields([
+        "aliases",
+        "driver_opts",
+        "ipv4_address",
+        "ipv6_address",
+        "gw_priority",
+        "interface_name",
+        "link_local_ips",
+        "mac_address",
+        "priority",
+    ])?;
+    for address in [ipv4, ipv6] {
+        scope.ignore(address, "each task gets a free address; reach the service by its name");
+    }
+    others.into_iter().for_each(|other| scope.ignore(other, "the node sets up the interface"));
+    let mut aliases = aliases.texts()?;
+    if !PREDEFINED.contains(&&*target) {
+        aliases.push(service.to_owned());
+    }
+    let driver_attachment_opts = driver_options.pairs()?;
+    Ok(NetworkAttachmentConfig { target, aliases, driver_attachment_opts, addresses: Vec::new() })
+}
+
+/// The networks to create, and the names of those that must exist.
+type NetworkLists = (Vec<Declared<NetworkSpec>>, Vec<Declared<String>>);
+
+/// Returns the networks that services use.
+pub(super) fn definitions(scope: &mut StackScope<'_, '_>) -> Result<NetworkLists> {
+    let section = Field(scope.root.get("networks"));
+    let mut definitions = Vec::new();
+    for (key, node) in section.entries()? {
+        definitions.push((scope.is_used("networks", key), scope.definition(key, node)?));
+    }
+    if scope.is_used("networks", "default")
+        && section.0.and_then(|all| all.get("default")).is_none()
+    {
+        definitions.push((true, scope.default_network()));
+    }
+    let (mut own, mut external) = (Vec::new(), Vec::new());
+    for (is_used, definition) in definitions {
+        let fields = definition.keys.fields(KEYS)?;
+        let place = definition.place.clone();
+        scope.ignore_external(&definition)?;
+        match (is_used, definition.is_external) {
+            (false, _) => scope.context.warn(&place, "ignored: no service joins it"),
+            (true, true) => external.push(Declared { place, value: definition.name }),
+            (true, false) => own.push(Declared { place, value: spec(definition, fields, scope)? }),
+        }
+    }
+    Ok((own, external))
+}
+
+const KEYS: [&str; 10] = [
+    "driver",
+    "driver_opts",
+    "ipam",
+    "internal",
+    "attachable",
+    "enable_ipv4",
+    "enable_ipv6",
+    "labels",
+    "name",
+    "external",
+];
+
+fn spec(
+    definition: Definition<'_>,
+    [driver, options, ipam, internal, attachable, ipv4, ipv6, labels, ..]: [Field<'_>; 10],
+    scope: &mut StackScope<'_, '_>,
+) -> Result<NetworkSpec> {
+    let name = Some(driver.text()?).filter(|name| !name.is_empty()).unwrap_or("overlay".to_owned());
+    if let Some(driver) = driver.0.filter(|_| !name.eq_ignore_ascii_case("overlay")) {
+        match LOCAL_DRIVERS.contains(&&*name.to_lowercase()) {
+            true => scope.warn(driver, format!(
+                "a {name} network ends at its node and has no service names: remove this key to get \
+                 an overlay"
+            )),
+            false => scope.refuse(&driver.place, "network plugins are not supported: use overlay"),
+        }
+    }
+    if let Some(encrypted) = options.0.and_then(|options| options.get("encrypted")) {
+        let text = "swarmd nodes cannot encrypt networks: tasks on this one wait there, and never run \
+                    in plain text; remove the option, or use Docker engines as nodes";
+        scope.warn(encrypted, text);
+    }
+    if ipv4.read(Node::flag)? == Some(false) {
+        scope.ignore(ipv4, "every network has IPv4 addresses");
+    }
+    let ipam = ipam.read(|ipam| addresses(ipam, scope))?;
+    Ok(NetworkSpec {
+        annotations: Some(scope.annotations(
+            "networks",
+            &definition.place,
+            definition.name,
+            labels,
+        )?),
+        driver_config: Some(Driver { name, options: options.pairs()? }),
+        ipv6_enabled: ipv6.flag()?,
+        internal: internal.flag()?,
+        ipam: ipam.flatten(),
+        attachable: attachable.flag()?,
+        ..NetworkSpec::default()
+    })
+}
+
+fn addresses(ipam: &Node, scope: &mut StackScope<'_, '_>) -> Result<Option<IpamOptions>> {
+    let [driver, configs, options] = ipam.fields(["driver", "config", "options"])?;
+    scope.ignore(options, "the cluster manages the addresses");
+    let configs =
+        configs.list()?.iter().map(|config| subnet(config, scope)).collect::<Result<Vec<_>>>()?;
+    let name = match driver.text()? {
+        name if name.is_empty() && configs.is_empty() => return Ok(None),
+        name if name.is_empty() => "default".to_owned(),
+        name => name,
+    };
+    if let Some(driver) = driver.0.filter(|_| !name.eq_ignore_ascii_case("default")) {
+        scope.refuse(&driver.place, "plugins for addresses are not supported: use default");
+    }
+    Ok(Some(IpamOptions { driver: Some(Driver { name, ..Driver::default() }), configs }))
+}
+
+fn subnet(config: &Node, scope: &mut StackScope<'_, '_>) -> Result<IpamConfig> {
+    let [subnet, range, gateway, reserved] =
+        config.fields(["subnet", "ip_range", "gateway", "aux_addresses"])?;
+    let subnet = subnet.required(config, "subnet")?;
+    let net: IpNet =
+        subnet.text()?.parse().map_err(|_| subnet.mismatch("a subnet such as 10.9.0.0/24"))?;
+    let has_range = range.text()?.parse::<IpNet>().is_ok_and(|range| net.contains(&range));
+    let has_gateway = gateway.text()?.parse::<IpAddr>().is_ok_and(|gateway| net.contains(&gateway));
+    if let Some(outside) = range.0.filter(|_| !has_range).or(gateway.0.filter(|_| !has_gateway)) {
+        return Err(outside.mismatch(&format!("within {net}")));
+    }
+    scope.ignore(reserved, "tasks can get these addresses; `ip_range` excludes them");
+    let family = if net.addr().is_ipv4() { AddressFamily::Ipv4 } else { AddressFamily::Ipv6 };
+    Ok(IpamConfig {
+        family: family.into(),
+        subnet: subnet.text()?.to_owned(),
+        range: range.text()?,
+        gateway: gateway.text()?,
+        ..IpamConfig::default()
+    })
+}

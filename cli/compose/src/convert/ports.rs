@@ -1,0 +1,114 @@
+//! The published ports of services.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::wire::{
+    EndpointSpec, PortConfig, ServiceSpec,
+    endpoint_spec::ResolutionMode,
+    port_config::{Protocol, PublishMode},
+};
+
+use super::scope::StackScope;
+use crate::{
+    diagnostic::Result,
+    notation::port,
+    tree::{Field, Keys, Node},
+};
+
+const MODES: [(&str, PublishMode); 2] =
+    [("ingress", PublishMode::Ingress), ("host", PublishMode::Host)];
+const PROTOCOLS: [(&str, Protocol); 3] =
+    [("tcp", Protocol::Tcp), ("udp", Protocol::Udp), ("sctp", Protocol::Sctp)];
+
+/// Returns how a service is reached. `is_on_host` says that it has `network_mode: host`.
+pub(super) fn endpoint(
+    keys: &mut Keys<'_>,
+    deploy: &mut Keys<'_>,
+    is_on_host: bool,
+    is_process: bool,
+    scope: &mut StackScope<'_, '_>,
+) -> Result<EndpointSpec> {
+    let modes = [("vip", ResolutionMode::Vip), ("dnsrr", ResolutionMode::Dnsrr)];
+    let (mode, items) = (deploy.take("endpoint_mode").choice(&modes)?, keys.take("ports"));
+    let (mut ports, mut published) = (BTreeMap::new(), BTreeSet::new());
+    for (index, item) in items.list()?.iter().enumerate() {
+        let port = convert(item, scope)?;
+        let is_ingress = port.publish_mode() == PublishMode::Ingress;
+        if is_ingress && mode == ResolutionMode::Dnsrr {
+            scope.refuse(&item.place, "with `endpoint_mode: dnsrr`, a port needs `mode: host`");
+        }
+        if is_ingress && is_process && port.protocol() != Protocol::Tcp {
+            scope.warn(item, "only TCP reaches a process in ingress mode: use `mode: host`");
+        }
+        // Files list a port twice for two addresses. A port that the cluster selects can repeat.
+        let serial = if port.published_port == 0 { index } else { 0 };
+        let key = (port.target_port, port.published_port, port.protocol, port.publish_mode, serial);
+        let outside = (port.published_port, port.protocol);
+        if ports.insert(key, port).is_none() && outside.0 != 0 && !published.insert(outside) {
+            scope.refuse(&item.place, format!("port {} is published twice: remove one", outside.0));
+        }
+    }
+    if is_on_host {
+        scope.ignore(items, "with `network_mode: host`, the container listens on its node itself");
+        ports.clear();
+    }
+    Ok(EndpointSpec { mode: mode.into(), ports: ports.into_values().collect() })
+}
+
+fn convert(item: &Node, scope: &mut StackScope<'_, '_>) -> Result<PortConfig> {
+    let [target, published, protocol, mode, name, address, application] = item.fields([
+        "target",
+        "published",
+        "protocol",
+        "mode",
+        "name",
+        "host_ip",
+        "app_protocol",
+    ])?;
+    let number = |node: &Node| node.parsed(port::plain_number);
+    let published = Field(published.0.filter(|node| node.as_text() != Some("")));
+    let target_port = number(target.required(item, "target")?)?;
+    if target_port == 0 {
+        return Err(item.error("the target must be a port from 1 to 65535"));
+    }
+    let text = address.text()?;
+    if !matches!(&*text, "" | "0.0.0.0" | "::") {
+        let instead = "the port is open on all addresses, to everyone who reaches a node; remove it \
+                       or block it in a firewall";
+        scope.warn(item, format!("the address {text} is ignored: {instead}"));
+    }
+    scope.ignore(application, "it has no meaning in a cluster");
+    Ok(PortConfig {
+        name: name.text()?,
+        protocol: protocol.choice(&PROTOCOLS)?.into(),
+        target_port,
+        published_port: published.read(number)?.unwrap_or_default(),
+        publish_mode: mode.choice(&MODES)?.into(),
+    })
+}
+
+/// Refuses a port that two services publish, unless both do so in host mode.
+pub(super) fn check_conflicts(
+    services: &Node,
+    specs: &BTreeMap<&str, ServiceSpec>,
+    scope: &mut StackScope<'_, '_>,
+) {
+    let mut owners = BTreeMap::new();
+    for (key, spec) in specs {
+        let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+        for port in ports.filter(|port| port.published_port != 0) {
+            let (number, mode) = (port.published_port, port.publish_mode());
+            let (owner, other) = *owners.entry((number, port.protocol)).or_insert((key, mode));
+            if let Some(node) = services.get(key).and_then(|service| service.get("ports"))
+                && owner != key
+                && [mode, other].contains(&PublishMode::Ingress)
+            {
+                scope.refuse(
+                    &node.place,
+                    format!("{owner} publishes port {number}, too: change one"),
+                );
+                break;
+            }
+        }
+    }
+}

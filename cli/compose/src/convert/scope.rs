@@ -1,0 +1,165 @@
+//! The names and labels of a stack's objects, and which of them its services use.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+};
+
+use protocol::wire::Annotations;
+
+use crate::{
+    context::Context,
+    diagnostic::{Diagnostic, Place, Result, suggestion},
+    tree::{Field, Node},
+};
+
+/// The label with the name of the stack that an object belongs to.
+pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
+
+/// The maximum length of the name of a service or network. That of a secret or config has one more.
+const NAME_BYTES_MAX: usize = 63;
+
+/// The state of converting one stack.
+pub(super) struct StackScope<'s, 'r> {
+    pub(super) name: &'s str,
+    pub(super) root: &'s Node,
+    pub(super) context: Context<'r>,
+    pub(super) refusals: BTreeSet<Diagnostic>,
+    /// The section and the key of every object that a service refers to.
+    used: BTreeSet<(&'static str, String)>,
+    /// The section and the full name of every object to create.
+    taken: BTreeSet<(&'static str, String)>,
+}
+
+/// A network, volume, secret or config of the top level.
+pub(super) struct Definition<'s> {
+    /// Its keys; none if it has no value.
+    pub(super) keys: Field<'s>,
+    pub(super) place: Place,
+    /// Its name in the cluster.
+    pub(super) name: String,
+    pub(super) is_external: bool,
+}
+
+impl<'s, 'r> StackScope<'s, 'r> {
+    pub(super) fn new(name: &'s str, root: &'s Node, context: Context<'r>) -> Self {
+        let (refusals, used, taken) = Default::default();
+        Self { name, root, context, refusals, used, taken }
+    }
+
+    pub(super) fn warn(&mut self, node: &Node, text: impl Display) {
+        self.context.warn(&node.place, text);
+    }
+
+    /// Warns about a key if it is present. `instead` says what happens.
+    pub(super) fn ignore(&mut self, field: Field<'_>, instead: &str) {
+        if let Some(node) = field.0 {
+            self.warn(node, format!("ignored: {instead}"));
+        }
+    }
+
+    /// Notes a value that a manager or a node would refuse.
+    pub(super) fn refuse(&mut self, place: &Place, text: impl Display) {
+        self.refusals.insert(place.says(text));
+    }
+
+    pub(super) fn scoped(&self, key: &str) -> String {
+        format!("{}_{key}", self.name)
+    }
+
+    /// Returns labels together with that of the stack.
+    pub(super) fn labels(&self, labels: Field<'_>) -> Result<BTreeMap<String, String>> {
+        let mut labels = labels.pairs()?;
+        labels.insert(NAMESPACE_LABEL.to_owned(), self.name.to_owned());
+        Ok(labels)
+    }
+
+    /// Returns the name and the labels of an object to create.
+    pub(super) fn annotations(
+        &mut self,
+        section: &'static str,
+        place: &Place,
+        name: String,
+        labels: Field<'_>,
+    ) -> Result<Annotations> {
+        let (separators, bytes_max) = match section {
+            "secrets" | "configs" => ("-_.", NAME_BYTES_MAX + 1),
+            _ => ("-_", NAME_BYTES_MAX),
+        };
+        let is_word = |one: char| one.is_ascii_alphanumeric();
+        let is_valid = name.chars().all(|one| is_word(one) || separators.contains(one))
+            && name.starts_with(is_word)
+            && name.ends_with(is_word);
+        if !is_valid || name.len() > bytes_max {
+            let rule =
+                format!("at most {bytes_max} letters and digits, with {separators} between them");
+            self.refuse(place, format!("invalid name: use {rule}, not {name}"));
+        }
+        if !self.taken.insert((section, name.to_lowercase())) {
+            self.refuse(place, format!("two {section} have the name {name}: rename one"));
+        }
+        Ok(Annotations { name, labels: self.labels(labels)?, ..Annotations::default() })
+    }
+
+    /// Reads what all objects of the top level have.
+    pub(super) fn definition(&self, key: &str, node: &'s Node) -> Result<Definition<'s>> {
+        let keys = node.unless_null();
+        keys.read(Node::map)?;
+        let (external, name) = (Field(node.get("external")), Field(node.get("name")));
+        let (is_external, name) = match external.0.filter(|external| external.as_map().is_some()) {
+            Some(external) => (true, name.or(external.fields(["name"])?[0]).text()?),
+            None => (external.flag()?, name.text()?),
+        };
+        let name = match &*name {
+            "" if is_external => key.to_owned(),
+            "" => self.scoped(key),
+            _ => name,
+        };
+        Ok(Definition { keys, place: node.place.clone(), name, is_external })
+    }
+
+    /// Returns the object that a service refers to at `user`.
+    pub(super) fn resolve(
+        &mut self,
+        section: &'static str,
+        key: &str,
+        user: &Node,
+    ) -> Result<Definition<'s>> {
+        self.used.insert((section, key.to_owned()));
+        let objects = Field(self.root.get(section));
+        let Some(node) = objects.read(Node::map)?.and_then(|objects| objects.get(key)) else {
+            if (section, key) == ("networks", "default") {
+                return Ok(self.default_network());
+            }
+            let keys = objects.entries()?.map(|(key, _)| &**key);
+            let advice = suggestion(key, keys, "add it there");
+            return Err(
+                user.error(format!("{key} is not among the top-level `{section}`: {advice}"))
+            );
+        };
+        // Each use can copy the definition.
+        let extent = node.extent();
+        self.context.count(&user.place, extent.values, extent.bytes)?;
+        self.definition(key, node)
+    }
+
+    /// The network of services that name none, unless a file defines it.
+    pub(super) fn default_network(&self) -> Definition<'s> {
+        let place = Place { key: "networks.default".into(), ..self.root.place.clone() };
+        Definition { keys: Field(None), place, name: self.scoped("default"), is_external: false }
+    }
+
+    pub(super) fn is_used(&self, section: &'static str, key: &str) -> bool {
+        self.used.contains(&(section, key.to_owned()))
+    }
+
+    /// Warns about the keys that an external object has beside its name.
+    pub(super) fn ignore_external(&mut self, definition: &Definition<'_>) -> Result<()> {
+        for (key, node) in definition.keys.entries()?.filter(|_| definition.is_external) {
+            if !matches!(&**key, "name" | "external") && !key.starts_with("x-") {
+                self.ignore(Field(Some(node)), "an external object is used as it is");
+            }
+        }
+        Ok(())
+    }
+}

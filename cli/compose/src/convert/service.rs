@@ -1,0 +1,135 @@
+//! Assembles the spec of one service.
+
+use protocol::{
+    image::is_host,
+    wire::{ContainerSpec, Driver, Mount, ServiceSpec, TaskSpec, task_spec::Runtime},
+};
+
+use super::{
+    container, deploy, ignored, mounts, networks, payloads, ports, resources, scope::StackScope,
+};
+use crate::{
+    diagnostic::Result,
+    tree::{Field, Keys, Mapping, Node, Value},
+};
+
+/// The label with the image of a service as the file names it.
+pub const IMAGE_LABEL: &str = "com.docker.stack.image";
+
+/// The keys that only containers obey.
+const FOR_CONTAINERS: [&str; 7] =
+    ["init", "labels", "logging", "mem_swappiness", "memswap_limit", "oom_score_adj", "stdin_open"];
+
+/// Converts the service with a key. `is_awaited_job` says that another one waits for its completion.
+pub(super) fn convert(
+    key: &str,
+    node: &Node,
+    is_awaited_job: bool,
+    scope: &mut StackScope<'_, '_>,
+) -> Result<ServiceSpec> {
+    let mut keys = Keys::of(node)?;
+    let no_deploy = node.with(Value::Map(Mapping::new()));
+    let mut deploy =
+        Keys::of(keys.take("deploy").0.filter(|one| !one.is_null()).unwrap_or(&no_deploy))?;
+    let (image, build) = (keys.take("image"), keys.take("build"));
+    let is_process = image.0.is_some_and(|image| image.as_text().is_some_and(is_host));
+    let mut container = container::convert(&mut keys, scope)?;
+    container.mounts = mounts::convert(&mut keys, scope)?;
+    payloads::add_references(&mut keys, &mut container, scope)?;
+    let (networks, is_on_host) = networks::attachments(key, node, &mut keys, is_process, scope)?;
+    let resources = resources::convert(&mut keys, &mut deploy, &mut container, scope)?;
+    let mut task = TaskSpec {
+        resources: Some(resources),
+        restart: deploy::restart_policy(&mut keys, &mut deploy, scope)?,
+        placement: Some(deploy::placement(&mut keys, &mut deploy, scope)?),
+        log_driver: keys.take("logging").read(log_driver)?,
+        networks,
+        ..TaskSpec::default()
+    };
+    let mut spec = deploy::mode_and_updates(node, &mut keys, &mut deploy, is_awaited_job, scope)?;
+    spec.endpoint = Some(ports::endpoint(&mut keys, &mut deploy, is_on_host, is_process, scope)?);
+    let mut annotations =
+        scope.annotations("services", &node.place, scope.scoped(key), deploy.take("labels"))?;
+    ignored::warn(&mut keys, scope);
+    // Other steps read these keys.
+    for key in ["depends_on", "env_file", "extends", "label_file", "profiles"] {
+        keys.take(key);
+    }
+    deploy.finish()?;
+    keys.finish()?;
+    let image = image_name(key, node, image, build, scope)?;
+    container.image = tagged(&image);
+    annotations.labels.insert(IMAGE_LABEL.to_owned(), image);
+    if is_process {
+        check_process(node, &container, scope);
+    }
+    task.runtime = Some(Runtime::Container(container));
+    Ok(ServiceSpec { annotations: Some(annotations), task: Some(task), ..spec })
+}
+
+fn log_driver(logging: &Node) -> Result<Driver> {
+    let [driver, options] = logging.fields(["driver", "options"])?;
+    Ok(Driver { name: driver.text()?, options: options.pairs()? })
+}
+
+/// Returns the image as it is written. A service that is only built has the name that Compose gives it.
+fn image_name(
+    key: &str,
+    service: &Node,
+    image: Field<'_>,
+    build: Field<'_>,
+    scope: &mut StackScope<'_, '_>,
+) -> Result<String> {
+    let name = match (image.0, build.0) {
+        (None, Some(_)) => format!("{}-{key}", scope.name).to_lowercase(),
+        _ => image.required(service, "image")?.text()?.to_owned(),
+    };
+    if name.is_empty() {
+        return Err(image.0.unwrap_or(service).error("the image is empty: name one"));
+    }
+    scope.ignore(build, &format!("nothing is built, so nodes must have or pull the image {name}"));
+    Ok(name)
+}
+
+/// Returns the short name of an image, with the tag `latest` unless it has a tag or a digest.
+fn tagged(image: &str) -> String {
+    let hub = ["docker.io/", "index.docker.io/"].iter().find_map(|host| image.strip_prefix(host));
+    let name = hub.unwrap_or(image);
+    let name = name.strip_prefix("library/").filter(|rest| !rest.contains('/')).unwrap_or(name);
+    let last = name.rsplit('/').next().unwrap_or(name);
+    if last.contains([':', '@']) { name.to_owned() } else { format!("{name}:latest") }
+}
+
+/// Names the keys that a process cannot have, and those that have no effect on it.
+fn check_process(service: &Node, container: &ContainerSpec, scope: &mut StackScope<'_, '_>) {
+    for key in FOR_CONTAINERS {
+        scope.ignore(Field(service.get(key)), "it has no effect on a process (`image: host`)");
+    }
+    if container.command.is_empty() && container.args.is_empty() {
+        scope.refuse(&service.place, "a process (`image: host`) needs a `command`");
+    }
+    let has_resolver = container.dns_config.is_some();
+    let has_privileges =
+        container.privileges.as_ref().is_some_and(|one| *one != Default::default());
+    let has_mounts = !container.mounts.iter().all(Mount::is_named_volume);
+    let refused = [
+        (&["tty"][..], container.tty),
+        (&["read_only"], container.read_only),
+        (&["cap_add"], !container.capability_add.is_empty()),
+        (&["cap_drop"], !container.capability_drop.is_empty()),
+        (&["sysctls"], !container.sysctls.is_empty()),
+        (&["extra_hosts"], !container.hosts.is_empty()),
+        (&["isolation"], container.isolation != 0),
+        (&["dns", "dns_search", "dns_opt"], has_resolver),
+        (&["security_opt", "credential_spec"], has_privileges),
+    ];
+    for (keys, _) in refused.into_iter().filter(|(_, is_set)| *is_set) {
+        for node in keys.iter().filter_map(|key| service.get(key)) {
+            let text = "a process (`image: host`) cannot have this: remove it, or name an image";
+            scope.refuse(&node.place, text);
+        }
+    }
+    if let Some(node) = service.get("tmpfs").or(service.get("volumes")).filter(|_| has_mounts) {
+        scope.refuse(&node.place, "a process (`image: host`) can mount only named volumes");
+    }
+}

@@ -1,0 +1,89 @@
+//! Errors and warnings, and the places in files that they refer to.
+
+use std::{
+    fmt::{self, Write},
+    rc::Rc,
+};
+
+/// The maximum length of a message. It can quote a value of any size.
+const TEXT_CHARS_MAX: usize = 600;
+
+pub(crate) type Result<T> = std::result::Result<T, Diagnostic>;
+
+/// A position in a file, and the key that stands there.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Place {
+    pub(crate) file: Rc<str>,
+    /// Counts from one. Zero stands for the whole file.
+    pub(crate) line: usize,
+    pub(crate) column: usize,
+    /// The path from the top of the file: `services.web.ports[0]`.
+    pub(crate) key: Rc<str>,
+}
+
+impl Place {
+    /// A whole file.
+    pub(crate) fn file(name: &str) -> Self {
+        Self { file: name.into(), line: 0, column: 0, key: "".into() }
+    }
+
+    /// A position in the same file.
+    pub(crate) fn at(&self, line: usize, column: usize) -> Self {
+        Self { line, column, ..self.clone() }
+    }
+
+    /// Returns an error or a warning about this place.
+    pub fn says(&self, text: impl fmt::Display) -> Diagnostic {
+        let mut text = text.to_string();
+        if let Some((end, _)) = text.char_indices().nth(TEXT_CHARS_MAX) {
+            text.replace_range(end.., "...");
+        }
+        Diagnostic { place: self.clone(), text }
+    }
+}
+
+/// An error or a warning. It is shown as one line without control characters.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Diagnostic {
+    place: Place,
+    text: String,
+}
+
+impl fmt::Display for Diagnostic {
+    fn fmt(&self, output: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Place { file, line, column, key } = &self.place;
+        let position = if *line == 0 { String::new() } else { format!(":{line}:{column}") };
+        let separator = if key.is_empty() { "" } else { ": " };
+        let whole = format!("{file}{position}{separator}{key}: {}", self.text);
+        whole.chars().try_for_each(|one| match one.is_control() {
+            true => write!(output, "{}", one.escape_default()),
+            false => output.write_char(one),
+        })
+    }
+}
+
+impl std::error::Error for Diagnostic {}
+
+/// Returns the candidate that a mistyped word probably means.
+pub(crate) fn nearest<'c>(
+    word: &str,
+    candidates: impl IntoIterator<Item = &'c str>,
+) -> Option<&'c str> {
+    // The comparison is quadratic, and no key is this long.
+    let word: String = word.to_lowercase().chars().take(100).collect();
+    let candidates = candidates.into_iter().filter(|one| one.len() <= 100);
+    let scored = candidates.map(|one| (strsim::damerau_levenshtein(&word, one), one));
+    let is_near = |(distance, one): &(usize, &str)| {
+        *distance <= (word.len() / 3).max(1) || word.len() > 2 && one.starts_with(&word)
+    };
+    scored.filter(is_near).min().map(|(_, one)| one)
+}
+
+/// Returns what to write instead of a word: the nearest candidate, else `otherwise`.
+pub(crate) fn suggestion<'c>(
+    word: &str,
+    candidates: impl IntoIterator<Item = &'c str>,
+    otherwise: &str,
+) -> String {
+    nearest(word, candidates).map_or(otherwise.to_owned(), |one| format!("did you mean `{one}`?"))
+}

@@ -1,0 +1,25 @@
+//! Reads compose files and converts them to the specs of a stack. Nothing here reaches a cluster.
+//!
+//! `yaml` parses a file into a tree whose nodes know their positions. `load` interpolates variables,
+//! expands short forms, and merges several files into one tree. `convert` turns that into specs.
+//! `docs/compose.md` describes every key.
+
+mod context;
+mod convert;
+mod diagnostic;
+mod encoding;
+mod load;
+pub mod notation;
+#[cfg(test)]
+mod tests;
+mod tree;
+mod yaml;
+
+pub use self::{
+    context::{FileReader, read_file},
+    convert::{
+        Condition, Declared, IMAGE_LABEL, NAMESPACE_LABEL, PayloadSet, Stack, StackService, convert,
+    },
+    diagnostic::{Diagnostic, Place},
+    load::{Options, Project, load},
+};

@@ -1,0 +1,99 @@
+//! Files of variables in the syntax of Compose: `.env`, and the long form of `env_file`. Values can
+//! have quotes, comments and variables.
+
+use std::{collections::BTreeMap, path::Path};
+
+use super::variables::{Variables, interpolate};
+use crate::{
+    context::Context,
+    diagnostic::{Place, Result},
+};
+
+/// Reads a file. Its values can use `outer` and the variables of earlier lines.
+pub(super) fn read(
+    path: &Path,
+    asker: &Place,
+    is_required: bool,
+    outer: &Variables,
+    context: &mut Context<'_>,
+) -> Result<BTreeMap<String, String>> {
+    let (text, file) = (context.text(path, asker, is_required)?, context.place_of(path));
+    let mut found = BTreeMap::<String, String>::new();
+    let mut lines = (1..).zip(text.lines());
+    while let Some((number, line)) = lines.next() {
+        let line = line.trim_start();
+        if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+        let line = line.strip_prefix("export ").unwrap_or(line);
+        let (name, value) = line.split_once(['=', ':']).map_or((line, None), |(a, b)| (a, Some(b)));
+        let (name, mut place) = (name.trim(), file.at(number, 1));
+        if name.is_empty() || name.contains(char::is_whitespace) {
+            return Err(place.says("write NAME=value, or begin a comment with #"));
+        }
+        context.count(&place, 2, 0)?;
+        place.key = name.chars().take(100).collect::<String>().into();
+        let Some(value) = value else {
+            found.extend(outer.get(name).map(|value| (name.to_owned(), value.to_owned())));
+            continue;
+        };
+        let template = match value.trim_start().chars().next() {
+            Some(quote @ ('"' | '\'')) => {
+                let later = lines.by_ref().map(|(_, line)| line);
+                quoted(quote, &value.trim_start()[1..], later, &place)?
+            }
+            Some(_) | None => without_comment(value).trim().to_owned(),
+        };
+        let lookup =
+            |name: &str| outer.get(name).or(found.get(name).map(|one| &**one)).map(Into::into);
+        let value = interpolate(&template, &lookup, &place, context)?;
+        found.insert(name.to_owned(), value);
+    }
+    Ok(found)
+}
+
+fn without_comment(value: &str) -> &str {
+    let start = [" #", "\t#"].iter().filter_map(|mark| value.find(mark)).min();
+    &value[..start.unwrap_or(value.len())]
+}
+
+/// Reads up to the closing quote, which can be in a later line. Literal dollar signs are doubled.
+fn quoted<'t>(
+    quote: char,
+    first: &'t str,
+    later: impl Iterator<Item = &'t str>,
+    place: &Place,
+) -> Result<String> {
+    let mut value = String::new();
+    for line in [first].into_iter().chain(later) {
+        let mut letters = line.chars();
+        while let Some(letter) = letters.next() {
+            let rest = letters.as_str();
+            if letter == quote {
+                return match rest.trim_start().chars().next() {
+                    None | Some('#') => Ok(value),
+                    Some(_) => Err(place.says("text follows the closing quote: quote all of it")),
+                };
+            }
+            let escaped = match (quote, letter, rest.chars().next()) {
+                ('"', '\\', Some('n')) => "\n",
+                ('"', '\\', Some('r')) => "\r",
+                ('"', '\\', Some('t')) => "\t",
+                ('"', '\\', Some('$')) => "$$",
+                ('"', '\\', Some('"' | '\\')) | ('\'', '\\', Some('\'')) => &rest[..1],
+                ('\'', '$', _) => {
+                    value.push_str("$$");
+                    continue;
+                }
+                _ => {
+                    value.push(letter);
+                    continue;
+                }
+            };
+            value.push_str(escaped);
+            letters.next();
+        }
+        value.push('\n');
+    }
+    Err(place.says(format!("the quote is never closed: add {quote}")))
+}

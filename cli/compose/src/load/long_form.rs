@@ -1,0 +1,181 @@
+//! Rewrites one file so that every key has one form, and every path is absolute. Files can then be
+//! merged key by key.
+
+use std::path::Path;
+
+use super::{environment, short_syntax, variables::Variables};
+use crate::{
+    context::{Context, absolute},
+    diagnostic::Result,
+    tree::{Mapping, MergeTag, Node, Value},
+};
+
+/// The maximum length of a name in DNS.
+const HOST_BYTES_MAX: usize = 253;
+
+/// Expands the short forms of a file whose paths are relative to `folder`.
+pub(super) struct LongForm<'l, 'r> {
+    pub(super) folder: &'l Path,
+    pub(super) variables: &'l Variables,
+    pub(super) context: &'l mut Context<'r>,
+}
+
+impl LongForm<'_, '_> {
+    pub(super) fn file(&mut self, root: &mut Node) -> Result<()> {
+        for (section, node) in entries(root) {
+            for (_, object) in entries(node) {
+                for (key, value) in entries(object) {
+                    match (&**section, &**key) {
+                        ("services", _) => self.service_key(key, value)?,
+                        (_, "labels") => self.pairs(value)?,
+                        ("secrets" | "configs", "file") => self.path(value)?,
+                        _ => {}
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn service_key(&mut self, key: &str, node: &mut Node) -> Result<()> {
+        match key {
+            "labels" | "sysctls" => self.pairs(node)?,
+            "environment" => {
+                self.pairs(node)?;
+                self.inherit(node)?;
+            }
+            "env_file" | "label_file" => {
+                let read = environment::read_files(node, self.folder, self.variables, self.context);
+                node.value = read.map_or_else(|error| Value::Fault(error.into()), Value::Map);
+                self.inherit(node)?;
+            }
+            "deploy" => {
+                let mut labels = entries(node).filter(|(key, _)| *key == "labels");
+                labels.try_for_each(|(_, labels)| self.pairs(labels))?;
+            }
+            "dns" | "dns_search" | "tmpfs" if node.as_text().is_some() => {
+                node.value = Value::List(vec![node.with(node.value.clone())]);
+            }
+            "networks" => names(node, |item| item.with(Value::Null))?,
+            "depends_on" => {
+                names(node, |item| item.with_fields([("condition", "service_started")]))?
+            }
+            "extra_hosts" => hosts(node)?,
+            "ports" => expand_items(node, |item| short_syntax::ports(item, self.context))?,
+            "volumes" => expand_items(node, |item| Ok(vec![self.volume(item)?]))?,
+            "secrets" | "configs" => expand_items(node, |item| {
+                let source = item.as_text().map(|source| item.with_fields([("source", source)]));
+                Ok(vec![source.unwrap_or_else(|| item.clone())])
+            })?,
+            "security_opt" => expand_items(node, |item| Ok(vec![self.security_option(item)?]))?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn inherit(&mut self, node: &mut Node) -> Result<()> {
+        let Some(entries) = node.as_map_mut() else { return Ok(()) };
+        environment::inherit(entries, self.variables, self.context)
+    }
+
+    /// Turns a list of `name=value` into a mapping, and numbers and booleans into strings.
+    fn pairs(&mut self, node: &mut Node) -> Result<()> {
+        if let Value::List(items) = &node.value {
+            let mut pairs = Mapping::new();
+            for item in items {
+                let text = item.as_text().ok_or_else(|| item.mismatch("NAME=value"))?;
+                let (name, value) = match text.split_once('=') {
+                    Some((name, value)) => (name, item.with_text(value)),
+                    None => (text, item.with(Value::Null)),
+                };
+                pairs.insert(name.to_owned(), value);
+            }
+            node.value = Value::Map(pairs);
+        }
+        for (_, value) in entries(node) {
+            let Some(printed) = value.printed() else { continue };
+            let written = value.text()?;
+            if printed != written {
+                let text =
+                    format!("YAML reads {written} as {printed}: quote it to keep it as it is");
+                self.context.warn(&value.place, text);
+            }
+            *value = value.with_text(printed);
+        }
+        Ok(())
+    }
+
+    fn path(&self, node: &mut Node) -> Result<()> {
+        *node = node.with_text(self.joined(node, node.text()?)?);
+        Ok(())
+    }
+
+    fn joined(&self, node: &Node, path: &str) -> Result<String> {
+        let whole = absolute(self.folder, path).into_os_string().into_string();
+        whole.map_err(|_| node.error("the path of this folder is not UTF-8: rename or move it"))
+    }
+
+    fn volume(&mut self, item: &Node) -> Result<Node> {
+        let mut volume = short_syntax::volume(item, self.context)?;
+        let is_bind = volume.text_of("type") == "bind";
+        let Some(source) = volume.get_mut("source").filter(|_| is_bind) else { return Ok(volume) };
+        let path = source.text()?;
+        if let Some(rest) = path.strip_prefix('~') {
+            let home = self.variables.get("HOME");
+            let home = home.ok_or_else(|| source.error("`~` needs the variable HOME: set it"))?;
+            *source = source.with_text(format!("{home}{rest}"));
+        } else if !path.is_empty() && !short_syntax::is_absolute(path) {
+            self.path(source)?;
+        }
+        Ok(volume)
+    }
+
+    fn security_option(&self, item: &Node) -> Result<Node> {
+        Ok(match item.text()?.split_once(['=', ':']) {
+            Some(("seccomp", path)) if path != "unconfined" => {
+                item.with_text(format!("seccomp={}", self.joined(item, path)?))
+            }
+            Some(_) | None => item.clone(),
+        })
+    }
+}
+
+/// The entries of a mapping that are not reset. Other values have none.
+fn entries(node: &mut Node) -> impl Iterator<Item = (&String, &mut Node)> {
+    node.as_map_mut().into_iter().flatten().filter(|(_, node)| node.tag != MergeTag::Reset)
+}
+
+fn expand_items(node: &mut Node, expand: impl FnMut(&Node) -> Result<Vec<Node>>) -> Result<()> {
+    let items = node.list()?.iter().filter(|item| item.tag != MergeTag::Reset);
+    let expanded = items.map(expand).collect::<Result<Vec<_>>>()?;
+    node.value = Value::List(expanded.into_iter().flatten().collect());
+    Ok(())
+}
+
+/// Turns a list of names into a mapping.
+fn names(node: &mut Node, value: impl Fn(&Node) -> Node) -> Result<()> {
+    if let Value::List(items) = &node.value {
+        let entry = |item: &Node| Ok((item.text()?.to_owned(), value(item)));
+        node.value = Value::Map(items.iter().map(entry).collect::<Result<_>>()?);
+    }
+    Ok(())
+}
+
+/// Turns a mapping of hosts into a sorted list.
+fn hosts(node: &mut Node) -> Result<()> {
+    let Some(hosts) = node.as_map() else { return Ok(()) };
+    let mut items = Vec::new();
+    for (name, addresses) in hosts {
+        for address in addresses.one_or_more() {
+            if name.len() > HOST_BYTES_MAX {
+                return Err(
+                    address.error(format!("a host name has at most {HOST_BYTES_MAX} bytes"))
+                );
+            }
+            items.push(address.with_text(format!("{name}:{}", address.unless_null().text()?)));
+        }
+    }
+    items.sort_by(|one, other| one.as_text().cmp(&other.as_text()));
+    node.value = Value::List(items);
+    Ok(())
+}

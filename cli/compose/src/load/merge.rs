@@ -1,0 +1,114 @@
+//! Merges a later file into an earlier one, and a service into the one that it extends. Where Docker
+//! and Compose differ, these are Docker's rules.
+
+use std::collections::BTreeSet;
+
+use crate::tree::{MergeTag, Node, Value};
+
+/// Merges the top level of two files.
+pub(super) fn files(base: &mut Node, over: Node) {
+    entries(base, over, |section, base, over| match section {
+        "services" => entries(base, over, |_, base, over| {
+            // Docker reads the `env_file` of each file before it merges them.
+            for name in over.get("env_file").and_then(Node::as_map).into_iter().flatten() {
+                base.get_mut("environment").and_then(|environment| environment.remove(name.0));
+            }
+            service(base, over);
+        }),
+        _ => entries(base, over, |_, base, over| *base = over),
+    });
+}
+
+/// Merges two definitions of a service.
+pub(super) fn service(base: &mut Node, over: Node) {
+    let had_volumes = base.get("volumes").is_some();
+    entries(base, over, |key, base, over| match key {
+        "command" | "entrypoint" => *base = over,
+        "environment" | "healthcheck" | "labels" | "sysctls" | "ulimits" => {
+            entries(base, over, |_, base, over| *base = over);
+        }
+        "networks" => entries(base, over, |_, base, over| {
+            if over.get("aliases").is_some() {
+                base.remove("aliases");
+            }
+            values(base, over);
+        }),
+        "logging" => {
+            let drivers = [base.text_of("driver"), over.text_of("driver")];
+            match drivers.contains(&"") || drivers[0] == drivers[1] {
+                true => values(base, over),
+                false => *base = over,
+            }
+        }
+        "ports" => items(base, over, port_identity),
+        "volumes" => items(base, over, |item| item.text_of("target").to_owned()),
+        "secrets" | "configs" => items(base, over, |item| item.text_of("source").to_owned()),
+        _ => values(base, over),
+    });
+    if let Some(Node { value: Value::List(volumes), .. }) = base.get_mut("volumes")
+        && had_volumes
+    {
+        volumes.sort_by(|one, other| one.text_of("target").cmp(other.text_of("target")));
+    }
+}
+
+fn port_identity(port: &Node) -> String {
+    let protocol = port.text_of("protocol").to_lowercase();
+    let protocol = if protocol.is_empty() { "tcp" } else { &protocol };
+    match port.text_of("published") {
+        "" | "0" => format!(":{}/{protocol}", port.text_of("target")),
+        published => format!("{published}/{protocol}"),
+    }
+}
+
+/// Merges mappings by key and appends lists. Any other value replaces the earlier one.
+fn values(base: &mut Node, over: Node) {
+    if let (Value::List(earlier), Value::List(later)) = (&mut base.value, &over.value) {
+        earlier.extend(later.iter().cloned());
+    } else {
+        entries(base, over, |_, base, over| values(base, over));
+    }
+}
+
+/// Merges two mappings, with `both` for the keys that both have.
+fn entries(base: &mut Node, over: Node, both: impl Fn(&str, &mut Node, Node)) {
+    match (&mut base.value, over) {
+        (Value::Map(earlier), Node { value: Value::Map(later), .. }) => {
+            for (key, over) in later {
+                match earlier.get_mut(&key) {
+                    Some(base) if over.tag == MergeTag::Merge && base.tag != MergeTag::Reset => {
+                        both(&key, base, over);
+                    }
+                    Some(_) | None => drop(earlier.insert(key, over)),
+                }
+            }
+        }
+        (Value::Map(_), Node { value: Value::Null, .. }) | (Value::Fault(_), _) => {}
+        (_, over) => *base = over,
+    }
+}
+
+/// Appends a list whose items replace earlier ones with the same identity.
+fn items(base: &mut Node, over: Node, identity: impl Fn(&Node) -> String) {
+    if let (Value::List(earlier), Value::List(later)) = (&mut base.value, &over.value) {
+        let replaced: BTreeSet<_> = later.iter().map(&identity).collect();
+        earlier.retain(|item| !replaced.contains(&identity(item)));
+    }
+    values(base, over);
+}
+
+/// Removes the values that are reset, once nothing is left to merge.
+pub(super) fn remove_reset(node: &mut Node) {
+    node.tag = MergeTag::Merge;
+    match &mut node.value {
+        Value::Map(entries) => {
+            entries.retain(|_, child| child.tag != MergeTag::Reset);
+            entries.values_mut().for_each(remove_reset);
+        }
+        Value::List(items) => {
+            items.retain(|item| item.tag != MergeTag::Reset);
+            items.iter_mut().for_each(remove_reset);
+        }
+        Value::Null | Value::Scalar { .. } | Value::Fault(_) => {}
+    }
+}

@@ -1,0 +1,123 @@
+//! Reads compose files into one tree: interpolated, in long form, merged, and with the active profiles.
+
+mod dotenv;
+mod environment;
+mod files;
+mod long_form;
+mod merge;
+mod short_syntax;
+mod variables;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
+    rc::Rc,
+};
+
+use self::{files::FileScope, variables::Variables};
+use crate::{
+    context::{Context, FileReader, absolute},
+    diagnostic::{Diagnostic, Place, suggestion},
+    tree::{Field, Node},
+    yaml,
+};
+
+/// The maximum number of unknown profiles that warnings name.
+const NAMED_MAX: usize = 10;
+
+/// What to read, and the surroundings of the caller.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// The compose files, of which a later one overrides an earlier one. `-` is standard input.
+    pub files: Vec<PathBuf>,
+    /// The files with variables to use instead of `.env`.
+    pub env_files: Vec<PathBuf>,
+    /// The active profiles. Without any, the variable `COMPOSE_PROFILES` names them.
+    pub profiles: Vec<String>,
+    /// The environment of the caller.
+    pub environment: BTreeMap<String, String>,
+    /// The working directory, an absolute path.
+    pub folder: PathBuf,
+}
+
+/// The merged content of compose files.
+pub struct Project<'r> {
+    pub(crate) root: Node,
+    pub(crate) context: Context<'r>,
+    variables: Variables,
+}
+
+impl Project<'_> {
+    /// The value of the top-level key `name`.
+    pub fn name(&self) -> Option<&str> {
+        self.root.get("name").and_then(Node::as_text)
+    }
+
+    /// Returns one compose file with the same meaning.
+    pub fn to_yaml(&self) -> String {
+        yaml::print(&self.root)
+    }
+
+    /// Returns a function that looks up variables.
+    pub(crate) fn lookup(&self) -> impl Fn(&str) -> Option<String> + use<> {
+        let variables = self.variables.clone();
+        move |name| variables.get(name).map(str::to_owned)
+    }
+}
+
+/// Reads and merges compose files. Their paths are relative to the folder of the first one.
+pub fn load<'r>(options: &Options, reader: FileReader<'r>) -> Result<Project<'r>, Diagnostic> {
+    let mut context = Context::new(reader, options.folder.clone());
+    let is_input = |path: &Path| path == Path::new("-");
+    let named = |path: &PathBuf| {
+        let path = if is_input(path) { path.clone() } else { absolute(&options.folder, path) };
+        let place = context.place_of(&path);
+        (path, place)
+    };
+    let files: Vec<_> = options.files.iter().map(named).collect();
+    let env_files: Vec<_> = options.env_files.iter().map(named).collect();
+    let first = files.first().filter(|(path, _)| !is_input(path));
+    let folder = first.map_or(options.folder.clone(), |(path, _)| absolute(path, ".."));
+    let variables = Variables { caller: Rc::new(options.environment.clone()), files: Vec::new() };
+    let scope = FileScope::new(folder, variables, &env_files, &mut context)?;
+    let root = scope.read_all(&files, &mut context)?;
+    let mut root = root.ok_or_else(|| Place::file("--compose-file").says("name a file"))?;
+    merge::remove_reset(&mut root);
+    let profiles = match &options.profiles[..] {
+        [] => scope.variables.get("COMPOSE_PROFILES").unwrap_or_default().to_owned(),
+        given => given.join(","),
+    };
+    select_profiles(&mut root, &profiles, &mut context)?;
+    let services = root.get_mut("services").and_then(Node::as_map_mut).into_iter().flatten();
+    services.map(|(_, service)| service).try_for_each(environment::inline_files)?;
+    Ok(Project { root, context, variables: scope.variables })
+}
+
+/// Removes the services that have profiles, of which none is among the comma-separated active ones.
+fn select_profiles(
+    root: &mut Node,
+    active: &str,
+    context: &mut Context<'_>,
+) -> Result<(), Diagnostic> {
+    let file = Place::file(&root.place.file);
+    let Some(services) = root.get_mut("services").and_then(Node::as_map_mut) else { return Ok(()) };
+    let active: BTreeSet<_> =
+        active.split(',').map(str::trim).filter(|one| !one.is_empty()).collect();
+    let mut known = BTreeSet::from(["*".to_owned()]);
+    for (name, mut service) in std::mem::take(services) {
+        let profiles = Field(service.remove("profiles").as_ref()).texts()?;
+        let is_active = |profile: &String| active.contains(&**profile) || active.contains("*");
+        match profiles.first().filter(|_| !profiles.iter().any(is_active)) {
+            Some(first) => {
+                context.warn(&service.place, format!("left out without --profile {first}"))
+            }
+            None => drop(services.insert(name, service)),
+        }
+        known.extend(profiles);
+    }
+    for unknown in active.into_iter().filter(|profile| !known.contains(*profile)).take(NAMED_MAX) {
+        let advice = suggestion(unknown, known.iter().map(String::as_str), "it has no effect");
+        context.warn(&file, format!("no service has the profile {unknown}: {advice}"));
+    }
+    Ok(())
+}

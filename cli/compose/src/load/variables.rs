@@ -1,0 +1,163 @@
+//! Variables, and their interpolation in the values of a file.
+
+use std::{collections::BTreeMap, rc::Rc};
+
+use crate::{
+    context::{Context, NESTING_MAX},
+    diagnostic::{Place, Result},
+    tree::{Node, Value},
+};
+
+/// The maximum length of the key that a message shows. Deeper values show that of their parent.
+const KEY_BYTES_MAX: usize = 200;
+
+/// The variables that a file can use.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Variables {
+    /// The environment of the caller, which wins.
+    pub(super) caller: Rc<BTreeMap<String, String>>,
+    /// The variables of `.env` files. An earlier file wins.
+    pub(super) files: Vec<Rc<BTreeMap<String, String>>>,
+}
+
+impl Variables {
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        [&self.caller]
+            .into_iter()
+            .chain(&self.files)
+            .find_map(|map| map.get(name))
+            .map(|one| &**one)
+    }
+}
+
+/// Returns the value of a variable.
+pub(super) type Lookup<'l> = &'l dyn Fn(&str) -> Option<String>;
+
+/// Interpolates all values of a tree, and gives each the key that messages show.
+pub(super) fn interpolate_tree(
+    node: &mut Node,
+    lookup: Lookup<'_>,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let parent = node.place.key.clone();
+    let key = |step: String| match parent.len() + step.len() > KEY_BYTES_MAX {
+        true => parent.clone(),
+        false => format!("{parent}{step}").into(),
+    };
+    match &mut node.value {
+        Value::Scalar { text, is_plain } if text.contains('$') => {
+            *text = interpolate(text, lookup, &node.place, context)?;
+            *is_plain = false;
+        }
+        Value::List(items) => {
+            for (index, item) in items.iter_mut().enumerate() {
+                item.place.key = key(format!("[{index}]"));
+                interpolate_tree(item, lookup, context)?;
+            }
+        }
+        Value::Map(entries) => {
+            for (name, child) in entries {
+                child.place.key =
+                    key(format!("{}{name}", if parent.is_empty() { "" } else { "." }));
+                interpolate_tree(child, lookup, context)?;
+            }
+        }
+        Value::Null | Value::Scalar { .. } | Value::Fault(_) => {}
+    }
+    Ok(())
+}
+
+/// Replaces the variables in a text. A dollar sign that begins none stays.
+pub(super) fn interpolate(
+    text: &str,
+    lookup: Lookup<'_>,
+    place: &Place,
+    context: &mut Context<'_>,
+) -> Result<String> {
+    Interpolation { lookup, place, context }.expand(text, 0)
+}
+
+struct Interpolation<'i, 'r> {
+    lookup: Lookup<'i>,
+    place: &'i Place,
+    context: &'i mut Context<'r>,
+}
+
+impl Interpolation<'_, '_> {
+    fn expand(&mut self, mut text: &str, depth: usize) -> Result<String> {
+        if depth > NESTING_MAX {
+            return Err(self
+                .place
+                .says(format!("variables are nested more than {NESTING_MAX} deep")));
+        }
+        let mut expanded = String::new();
+        while let Some((before, after)) = text.split_once('$') {
+            let (value, rest) = match (after.strip_prefix('{'), split_name(after)) {
+                (Some(braced), _) => {
+                    let end = closing_brace(braced).ok_or_else(|| {
+                        self.place.says("`${` is not closed: add `}`, or write `$$` for a dollar")
+                    })?;
+                    (self.braced(&braced[..end], depth)?, &braced[end + 1..])
+                }
+                (None, ("", _)) => ("$".to_owned(), after.strip_prefix('$').unwrap_or(after)),
+                (None, (name, rest)) => (self.value(name), rest),
+            };
+            self.context.count(self.place, 1, value.len())?;
+            expanded.extend([before, &value]);
+            text = rest;
+        }
+        Ok(expanded + text)
+    }
+
+    fn value(&mut self, name: &str) -> String {
+        (self.lookup)(name).unwrap_or_else(|| {
+            self.context
+                .warn(self.place, format!("the variable {name} is not set, so it is empty"));
+            String::new()
+        })
+    }
+
+    /// Expands what stands between `${` and `}`.
+    fn braced(&mut self, inner: &str, depth: usize) -> Result<String> {
+        let (name, rest) = split_name(inner);
+        if !name.is_empty() && rest.is_empty() {
+            return Ok(self.value(name));
+        }
+        let value = (self.lookup)(name).filter(|value| !rest.starts_with(':') || !value.is_empty());
+        let operation = rest.strip_prefix(':').unwrap_or(rest).split_at_checked(1);
+        match (operation.filter(|_| !name.is_empty()), value) {
+            (Some(("-" | "?", _)), Some(value)) => Ok(value),
+            (Some(("-", word)), None) | (Some(("+", word)), Some(_)) => {
+                self.expand(word, depth + 1)
+            }
+            (Some(("+", _)), None) => Ok(String::new()),
+            (Some(("?", word)), None) => {
+                let why = self.expand(word, depth + 1)?;
+                let why =
+                    if why.is_empty() { "set it in the environment or in .env" } else { &why };
+                Err(self.place.says(format!("the variable {name} needs a value: {why}")))
+            }
+            _ => Err(self.place.says(format!(
+                "invalid variable: use ${{NAME}} or ${{NAME:-default}}, or write `$$` for a dollar \
+                 in ${{{inner}}}"
+            ))),
+        }
+    }
+}
+
+/// Splits a text after the name of a variable, which may be empty.
+fn split_name(text: &str) -> (&str, &str) {
+    if text.starts_with(|one: char| one.is_ascii_digit()) {
+        return ("", text);
+    }
+    let end = text.find(|one: char| !one.is_ascii_alphanumeric() && one != '_');
+    text.split_at(end.unwrap_or(text.len()))
+}
+
+fn closing_brace(text: &str) -> Option<usize> {
+    let mut open = 1_usize;
+    text.bytes().position(|byte| {
+        open = open + usize::from(byte == b'{') - usize::from(byte == b'}');
+        open == 0
+    })
+}

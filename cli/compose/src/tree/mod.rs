@@ -1,0 +1,155 @@
+//! The content of a file before it has types: scalars, lists and mappings with their places.
+
+mod fields;
+mod scalar;
+
+use std::{collections::BTreeMap, fmt::Display};
+
+pub(crate) use self::fields::{Field, Keys};
+use crate::diagnostic::{Diagnostic, Place, Result};
+
+pub(crate) type Mapping = BTreeMap<String, Node>;
+
+#[derive(Clone, Debug)]
+pub(crate) enum Value {
+    Null,
+    /// Only a plain scalar, one without quotes and variables, can be a number or a boolean of YAML.
+    Scalar {
+        text: String,
+        is_plain: bool,
+    },
+    List(Vec<Node>),
+    Map(Mapping),
+    /// An error that counts only if the value is used: its service may not be deployed.
+    Fault(Box<Diagnostic>),
+}
+
+/// How a value is combined with that of an earlier file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MergeTag {
+    Merge,
+    /// `!override` replaces it.
+    Override,
+    /// `!reset` removes it.
+    Reset,
+}
+
+/// A value. Its place is that of its key, if it has one.
+#[derive(Clone, Debug)]
+pub(crate) struct Node {
+    pub(crate) value: Value,
+    pub(crate) place: Place,
+    pub(crate) tag: MergeTag,
+}
+
+/// The size of a tree.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Extent {
+    pub(crate) values: usize,
+    pub(crate) bytes: usize,
+    pub(crate) depth: usize,
+}
+
+impl Node {
+    pub(crate) fn new(value: Value, place: Place) -> Self {
+        Self { value, place, tag: MergeTag::Merge }
+    }
+
+    /// Returns another value at the same place.
+    pub(crate) fn with(&self, value: Value) -> Self {
+        Self::new(value, self.place.clone())
+    }
+
+    /// Returns a string at the same place.
+    pub(crate) fn with_text(&self, text: impl Into<String>) -> Self {
+        self.with(Value::Scalar { text: text.into(), is_plain: false })
+    }
+
+    /// Returns a mapping of strings at the same place.
+    pub(crate) fn with_fields<'f>(
+        &self,
+        fields: impl IntoIterator<Item = (&'f str, &'f str)>,
+    ) -> Self {
+        let entries = fields.into_iter().map(|(key, text)| (key.to_owned(), self.with_text(text)));
+        self.with(Value::Map(entries.collect()))
+    }
+
+    pub(crate) fn error(&self, text: impl Display) -> Diagnostic {
+        self.place.says(text)
+    }
+
+    /// Returns the error for a value of another type than `wanted`.
+    pub(crate) fn mismatch(&self, wanted: &str) -> Diagnostic {
+        self.error(match &self.value {
+            Value::Fault(error) => return Diagnostic::clone(error),
+            Value::Null => format!("has no value: write {wanted}, or remove it"),
+            Value::Scalar { text, .. } => format!("must be {wanted}, not \"{text}\""),
+            Value::List(_) => format!("must be {wanted}, not a list"),
+            Value::Map(_) => format!("must be {wanted}, not a mapping"),
+        })
+    }
+
+    pub(crate) fn is_null(&self) -> bool {
+        matches!(self.value, Value::Null)
+    }
+
+    pub(crate) fn as_text(&self) -> Option<&str> {
+        if let Value::Scalar { text, .. } = &self.value { Some(text) } else { None }
+    }
+
+    pub(crate) fn as_map(&self) -> Option<&Mapping> {
+        if let Value::Map(entries) = &self.value { Some(entries) } else { None }
+    }
+
+    pub(crate) fn as_map_mut(&mut self) -> Option<&mut Mapping> {
+        if let Value::Map(entries) = &mut self.value { Some(entries) } else { None }
+    }
+
+    pub(crate) fn map(&self) -> Result<&Mapping> {
+        self.as_map().ok_or_else(|| self.mismatch("a mapping"))
+    }
+
+    pub(crate) fn list(&self) -> Result<&[Self]> {
+        if let Value::List(items) = &self.value { Ok(items) } else { Err(self.mismatch("a list")) }
+    }
+
+    /// The items of a list. Any other value stands for a list of itself.
+    pub(crate) fn one_or_more(&self) -> &[Self] {
+        self.list().unwrap_or(std::slice::from_ref(self))
+    }
+
+    /// The value of a key, if this is a mapping that has it.
+    pub(crate) fn get(&self, key: &str) -> Option<&Self> {
+        self.as_map()?.get(key)
+    }
+
+    pub(crate) fn get_mut(&mut self, key: &str) -> Option<&mut Self> {
+        self.as_map_mut()?.get_mut(key)
+    }
+
+    pub(crate) fn remove(&mut self, key: &str) -> Option<Self> {
+        self.as_map_mut()?.remove(key)
+    }
+
+    /// The text of a key, or an empty one.
+    pub(crate) fn text_of(&self, key: &str) -> &str {
+        self.get(key).and_then(Self::as_text).unwrap_or_default()
+    }
+
+    pub(crate) fn extent(&self) -> Extent {
+        let add = |sum: Extent, (key, child): (&str, &Self)| {
+            let child = child.extent();
+            Extent {
+                values: sum.values + child.values + usize::from(!key.is_empty()),
+                bytes: sum.bytes + child.bytes + key.len(),
+                depth: sum.depth.max(child.depth + 1),
+            }
+        };
+        let own = Extent { values: 1, bytes: self.as_text().map_or(0, str::len), depth: 0 };
+        match &self.value {
+            Value::List(items) => items.iter().map(|item| ("", item)).fold(own, add),
+            Value::Map(entries) => entries.iter().map(|(key, one)| (&**key, one)).fold(own, add),
+            Value::Null | Value::Scalar { .. } | Value::Fault(_) => own,
+        }
+    }
+}

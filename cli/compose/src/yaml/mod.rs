@@ -1,0 +1,170 @@
+//! Builds a tree from the events of the YAML parser, with aliases and `<<` resolved.
+
+mod print;
+
+use std::collections::BTreeMap;
+
+use saphyr_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
+
+pub(crate) use self::print::print;
+use crate::{
+    context::Context,
+    diagnostic::{Diagnostic, Place, Result},
+    tree::{Extent, Mapping, MergeTag, Node, Value},
+};
+
+/// The maximum depth of lists and mappings, after aliases are expanded.
+const DEPTH_MAX: usize = 64;
+
+/// Parses the one document of a file.
+pub(crate) fn parse(text: &str, file: &Place, context: &mut Context<'_>) -> Result<Node> {
+    let parser = Parser::new_from_str(text);
+    let mut builder = TreeBuilder { parser, file, context, anchors: BTreeMap::new() };
+    let mut document = None;
+    loop {
+        let (event, place) = builder.next()?;
+        if event == Event::StreamEnd {
+            return document.ok_or_else(|| file.says("the file is empty: add `services`"));
+        }
+        if matches!(event, Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd) {
+            continue;
+        }
+        let node = builder.node(event, place.clone(), 0)?;
+        if !node.is_null() && document.replace(node).is_some() {
+            return Err(place.says("a second document begins: move it to a file of its own"));
+        }
+    }
+}
+
+struct TreeBuilder<'b, 'r> {
+    parser: Parser<'b, StrInput<'b>>,
+    file: &'b Place,
+    context: &'b mut Context<'r>,
+    anchors: BTreeMap<usize, (Node, Extent)>,
+}
+
+impl<'b> TreeBuilder<'b, '_> {
+    fn next(&mut self) -> Result<(Event<'b>, Place)> {
+        match self.parser.next_event() {
+            None => Ok((Event::StreamEnd, self.file.clone())),
+            Some(Ok((event, span))) => {
+                Ok((event, self.file.at(span.start.line(), span.start.col() + 1)))
+            }
+            Some(Err(error)) => {
+                let place = self.file.at(error.marker().line(), error.marker().col() + 1);
+                Err(place.says(format!("invalid YAML: {}", error.info())))
+            }
+        }
+    }
+
+    /// Builds the value that begins with `event`.
+    fn node(&mut self, event: Event<'b>, place: Place, depth: usize) -> Result<Node> {
+        if depth > DEPTH_MAX {
+            return Err(too_deep(&place));
+        }
+        self.context.count(&place, 1, 0)?;
+        let (value, anchor, tag) = match event {
+            Event::Alias(anchor) => return self.alias(anchor, place, depth),
+            Event::Scalar(text, style, anchor, tag) => {
+                let is_string = tag.as_ref().is_some_and(|tag| tag.suffix == "str");
+                let is_plain = style == ScalarStyle::Plain && !is_string;
+                let value = match is_plain && matches!(&*text, "" | "~" | "null" | "Null" | "NULL")
+                {
+                    true => Value::Null,
+                    false => Value::Scalar { text: text.into_owned(), is_plain },
+                };
+                (value, anchor, tag)
+            }
+            Event::SequenceStart(anchor, tag) => (Value::List(self.items(depth)?), anchor, tag),
+            Event::MappingStart(anchor, tag) => (Value::Map(self.entries(depth)?), anchor, tag),
+            Event::Nothing
+            | Event::StreamStart
+            | Event::StreamEnd
+            | Event::DocumentStart(_)
+            | Event::DocumentEnd
+            | Event::SequenceEnd
+            | Event::MappingEnd => return Err(place.says("invalid YAML: a value is missing")),
+        };
+        let tag = tag.map_or(Ok(MergeTag::Merge), |tag| merge_tag(&tag, &place))?;
+        let node =
+            Node { value: if tag == MergeTag::Reset { Value::Null } else { value }, place, tag };
+        if anchor != 0 {
+            let extent = node.extent();
+            self.context.count(&node.place, extent.values, extent.bytes)?;
+            self.anchors.insert(anchor, (node.clone(), extent));
+        }
+        Ok(node)
+    }
+
+    fn alias(&mut self, anchor: usize, place: Place, depth: usize) -> Result<Node> {
+        let Some((node, extent)) = self.anchors.get(&anchor) else {
+            return Err(place.says("an alias cannot be used within its own anchor"));
+        };
+        if depth + extent.depth > DEPTH_MAX {
+            return Err(too_deep(&place));
+        }
+        self.context.count(&place, extent.values, extent.bytes)?;
+        Ok(Node { place, ..node.clone() })
+    }
+
+    fn items(&mut self, depth: usize) -> Result<Vec<Node>> {
+        let mut items = Vec::new();
+        loop {
+            match self.next()? {
+                (Event::SequenceEnd, _) => return Ok(items),
+                (event, place) => items.push(self.node(event, place, depth + 1)?),
+            }
+        }
+    }
+
+    /// Own keys win over merged ones, and earlier merged mappings over later ones.
+    fn entries(&mut self, depth: usize) -> Result<Mapping> {
+        let (mut entries, mut merged) = (Mapping::new(), Vec::new());
+        loop {
+            let (event, place) = self.next()?;
+            if event == Event::MappingEnd {
+                break;
+            }
+            let is_merge =
+                matches!(&event, Event::Scalar(key, ScalarStyle::Plain, ..) if key == "<<");
+            let key = self.node(event, place.clone(), depth + 1)?;
+            let Some(key) = key.as_text() else {
+                return Err(place.says("a key must be a string: put the text in quotes"));
+            };
+            let (event, value_place) = self.next()?;
+            let value = Node { place, ..self.node(event, value_place, depth + 1)? };
+            if is_merge {
+                merged.push(value);
+            } else if let Some(first) = entries.get(key) {
+                let line = first.place.line;
+                return Err(value.error(format!("the key `{key}` is already in line {line}")));
+            } else {
+                entries.insert(key.to_owned(), value);
+            }
+        }
+        for source in merged.iter().flat_map(Node::one_or_more) {
+            let source = source.as_map().ok_or_else(|| source.error("`<<` needs a mapping"))?;
+            for (key, value) in source {
+                entries.entry(key.clone()).or_insert_with(|| value.clone());
+            }
+        }
+        Ok(entries)
+    }
+}
+
+fn too_deep(place: &Place) -> Diagnostic {
+    place.says(format!("values are nested more than {DEPTH_MAX} deep"))
+}
+
+fn merge_tag(tag: &Tag, place: &Place) -> Result<MergeTag> {
+    match (tag.is_yaml_core_schema(), &*tag.suffix) {
+        (true, "str" | "int" | "float" | "bool" | "null" | "seq" | "map" | "merge") => {
+            Ok(MergeTag::Merge)
+        }
+        (false, "reset") => Ok(MergeTag::Reset),
+        (false, "override") => Ok(MergeTag::Override),
+        (_, other) => Err(place.says(format!(
+            "unknown tag !{other}: use !reset or !override, or put the value in quotes"
+        ))),
+    }
+}
