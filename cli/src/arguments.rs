@@ -6,7 +6,7 @@ use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 
 use crate::{
     cluster, connect::Connection, error::Error, events, extension, network, node, payload,
-    resource, service, task, volume,
+    resource, service, stack, task, volume,
 };
 
 const NAME: &str = "swarmctl";
@@ -63,6 +63,9 @@ pub(crate) enum Command {
     /// Service management
     #[command(subcommand, arg_required_else_help = true, visible_alias = "svc")]
     Service(service::Command),
+    /// Stack management: applications from compose files
+    #[command(subcommand, arg_required_else_help = true)]
+    Stack(stack::Command),
     /// Task management
     #[command(subcommand, arg_required_else_help = true)]
     Task(task::Command),

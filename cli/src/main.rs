@@ -27,6 +27,7 @@ mod resource;
 mod retry;
 mod service;
 mod several;
+mod stack;
 mod task;
 mod text;
 mod usage_error;
@@ -77,6 +78,7 @@ async fn run(arguments: Arguments) -> Result<(), Error> {
         Command::Resource(command) => Box::pin(resource::run(command, connection)).await,
         Command::Secret(command) => Box::pin(payload::run_secret(command, connection)).await,
         Command::Service(command) => Box::pin(service::run(command, connection)).await,
+        Command::Stack(command) => Box::pin(stack::run(command, connection)).await,
         Command::Task(command) => Box::pin(task::run(command, connection)).await,
         Command::Volume(command) => Box::pin(volume::run(command, connection)).await,
     }

@@ -1,6 +1,7 @@
 //! Waits until a service has converged to its spec, and shows progress bars on a terminal.
 
 mod evaluate;
+mod group;
 mod poll;
 mod progress;
 mod progress_bars;
@@ -17,12 +18,15 @@ use std::{
 
 use tokio::time::{Instant, sleep, timeout};
 
-pub(crate) use self::poll::{ChangeSignal, POLL_TIMEOUT, Unreachable, unreachable, watch, within};
 use self::{
     evaluate::{ServiceSnapshot, Slot},
     poll::ServicePoller,
     progress::{ProgressTracker, Step},
     progress_bars::ProgressBars,
+};
+pub(crate) use self::{
+    group::{ServiceWaits, Stage},
+    poll::{ChangeSignal, POLL_TIMEOUT, Unreachable, lost, unreachable, watch, within},
 };
 use crate::{connect::Client, error::Error};
 

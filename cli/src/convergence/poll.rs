@@ -35,8 +35,10 @@ pub(crate) type ChangeSignal = Pin<Box<dyn Future<Output = ()>>>;
 
 /// Polls one service.
 #[derive(Debug)]
-pub(super) struct ServicePoller<'w> {
-    id: &'w str,
+pub(super) struct ServicePoller {
+    id: String,
+    /// Whether a poll also returns a signal of later changes. Otherwise the signal is ready at once.
+    is_watching: bool,
     /// The spec version of the last poll.
     version: Option<u64>,
     has_looked: bool,
@@ -44,9 +46,20 @@ pub(super) struct ServicePoller<'w> {
     is_cut: bool,
 }
 
-impl<'w> ServicePoller<'w> {
-    pub(super) fn new(id: &'w str) -> Self {
-        Self { id, version: None, has_looked: false, is_cut: false }
+impl ServicePoller {
+    pub(super) fn new(id: &str) -> Self {
+        Self {
+            id: id.to_owned(),
+            is_watching: true,
+            version: None,
+            has_looked: false,
+            is_cut: false,
+        }
+    }
+
+    /// A poller that opens no watch, for a caller that polls many services in turn.
+    pub(super) fn without_watch(id: &str) -> Self {
+        Self { is_watching: false, ..Self::new(id) }
     }
 
     /// Polls once. The inner error may be temporary, the outer one is permanent.
@@ -73,8 +86,11 @@ impl<'w> ServicePoller<'w> {
             self.is_cut = false;
         }
         // The watch begins before the requests, so it reports every change that their responses do not show.
-        let changed = watch_service(client, self.id).await;
-        let id = self.id.to_owned();
+        let changed = match self.is_watching {
+            true => watch_service(client, &self.id).await,
+            false => Box::pin(ready(())),
+        };
+        let id = self.id.clone();
         let request = GetServiceRequest { service_id: id.clone(), insert_defaults: false };
         let service = client.control.get_service(request).await?.into_inner().service;
         let service = service.unwrap_or_default();
@@ -163,7 +179,10 @@ async fn without_paused(client: &mut Client, seen: &mut ServiceSnapshot) -> Resu
 }
 
 /// Returns those of the given nodes that are down or removed.
-async fn lost(client: &mut Client, mut ids: BTreeSet<String>) -> Result<BTreeSet<String>, Error> {
+pub(crate) async fn lost(
+    client: &mut Client,
+    mut ids: BTreeSet<String>,
+) -> Result<BTreeSet<String>, Error> {
     let found = client.nodes(&ids.iter().cloned().collect::<Vec<_>>()).await?;
     for node in found.iter().filter(|node| !is_down(node)) {
         ids.remove(&node.id);

@@ -87,6 +87,11 @@ impl ProgressTracker {
         }
     }
 
+    /// Whether the last poll showed all tasks running, and at least one.
+    pub(super) fn has_all_running(&self) -> bool {
+        self.up.as_ref().is_some_and(|(tasks, _)| !tasks.is_empty())
+    }
+
     /// Handles a poll without a response. `now` is the time since the start of the wait.
     pub(super) fn update_unreachable(&mut self, why: &str, now: Duration) -> Step {
         let since = *self.silent.get_or_insert(now);

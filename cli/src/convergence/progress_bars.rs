@@ -65,6 +65,26 @@ impl ProgressBars {
         slots: &[Slot],
         waits_for: &str,
         now: Duration,
+        size: (u16, u16),
+    ) -> String {
+        self.next_labelled(slots, |slot| slot.number.to_string(), waits_for, now, size)
+    }
+
+    /// Returns the output that erases the last frame, so that other lines can follow.
+    pub(super) fn erase(&mut self) -> String {
+        match std::mem::take(&mut self.lines) {
+            0 => String::new(),
+            lines => format!("\u{1b}[{lines}A\u{1b}[J"),
+        }
+    }
+
+    /// Returns the next frame, with a label of the caller before each bar.
+    pub(super) fn next_labelled(
+        &mut self,
+        slots: &[Slot],
+        label: impl Fn(&Slot) -> String,
+        waits_for: &str,
+        now: Duration,
         (columns, lines): (u16, u16),
     ) -> String {
         let mut drawn = String::new();
@@ -86,7 +106,8 @@ impl ProgressBars {
         let high = usize::from(if lines == 0 { LINES } else { lines }).saturating_sub(2);
         let text = wrapped(waits_for, wide);
         let bars = high.saturating_sub(TEXT_LINES_MAX + 1).clamp(1, BARS_MAX);
-        let mut frame: Vec<_> = slots.iter().take(bars).map(|slot| self.bar(slot, wide)).collect();
+        let mut frame: Vec<_> =
+            slots.iter().take(bars).map(|slot| self.bar(slot, &label(slot), wide)).collect();
         let rest = slots.get(bars..).unwrap_or_default();
         let running = rest.iter().filter(|slot| slot.state == TaskState::Running).count();
         if !rest.is_empty() {
@@ -99,7 +120,7 @@ impl ProgressBars {
         drawn
     }
 
-    fn bar(&self, slot: &Slot, wide: usize) -> String {
+    fn bar(&self, slot: &Slot, label: &str, wide: usize) -> String {
         let far = (slot.state as usize).min(TaskState::Running as usize);
         let full = far * WIDTH / TaskState::Running as usize;
         let bar = format!("{}{}", "=".repeat(full), " ".repeat(WIDTH - full));
@@ -120,7 +141,7 @@ impl ProgressBars {
             room -= clipped.chars().count();
             clipped
         };
-        let bar = clip(&format!("{:>6} [{bar}] ", slot.number));
+        let bar = clip(&format!("{label:>6} [{bar}] "));
         let (name, error) = (clip(slot.state.as_str_name()), clip(&format!(" {}", slot.error)));
         format!("{bar}{colour}{name}{plain}{error}")
     }

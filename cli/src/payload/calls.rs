@@ -2,8 +2,11 @@
 //! driver, so those of secrets serve for configs, too.
 
 use protocol::wire::{
-    ListSecretsRequest, ListSecretsResponse, Secret, list_secrets_request::Filters,
+    CreateSecretRequest, CreateSecretResponse, ListSecretsRequest, ListSecretsResponse,
+    RemoveSecretRequest, RemoveSecretResponse, Secret, SecretSpec, UpdateSecretRequest,
+    UpdateSecretResponse, Version, list_secrets_request::Filters,
 };
+use tonic::Code;
 
 use super::versions;
 use crate::{connect::Client, error::Error, resolve::only};
@@ -25,7 +28,7 @@ impl PayloadKind {
     }
 
     /// The word that users read.
-    pub(super) fn noun(self) -> &'static str {
+    pub(crate) fn noun(self) -> &'static str {
         match self {
             Self::Secret => "secret",
             Self::Config => "config",
@@ -40,7 +43,7 @@ impl PayloadKind {
 
 impl Client {
     /// Returns the secrets or configs that match any of the names and IDs, and all labels.
-    pub(super) async fn payloads(
+    pub(crate) async fn payloads(
         &mut self,
         kind: PayloadKind,
         filters: Filters,
@@ -49,6 +52,60 @@ impl Client {
         let method = format!("List{}s", kind.name());
         let answer: ListSecretsResponse = self.call(&method, request).await?;
         Ok(answer.secrets)
+    }
+
+    /// Creates a secret or config, and returns its ID.
+    pub(crate) async fn create_payload(
+        &mut self,
+        kind: PayloadKind,
+        spec: SecretSpec,
+    ) -> Result<String, Error> {
+        let request = CreateSecretRequest { spec: Some(spec) };
+        let answer: CreateSecretResponse = self.call(&kind.method("Create"), request).await?;
+        Ok(answer.secret.unwrap_or_default().id)
+    }
+
+    /// Writes the labels of an object, which has the version at which it was read.
+    pub(crate) async fn update_payload(
+        &mut self,
+        kind: PayloadKind,
+        object: Secret,
+    ) -> Result<(), Error> {
+        let secret_version = object.meta.and_then(|meta| meta.version);
+        let request =
+            UpdateSecretRequest { secret_id: object.id, secret_version, spec: object.spec };
+        let _: UpdateSecretResponse = self.call(&kind.method("Update"), request).await?;
+        Ok(())
+    }
+
+    /// Removes a secret or config by its ID.
+    pub(crate) async fn remove_payload(
+        &mut self,
+        kind: PayloadKind,
+        id: &str,
+    ) -> Result<(), Error> {
+        let request = RemoveSecretRequest { secret_id: id.to_owned() };
+        let _: RemoveSecretResponse = self.call(&kind.method("Remove"), request).await?;
+        Ok(())
+    }
+
+    /// Whether an object has the data of a spec. Managers never return the data of a secret, but they
+    /// compare it before they check the version of an update. An update of a version that no object
+    /// has thus tells the answer and writes nothing.
+    pub(crate) async fn has_data(
+        &mut self,
+        kind: PayloadKind,
+        object: &Secret,
+        spec: &SecretSpec,
+    ) -> Result<bool, Error> {
+        let mut probe = object.clone();
+        probe.meta.get_or_insert_default().version = Some(Version { index: u64::MAX });
+        probe.spec.get_or_insert_default().data = spec.data.clone();
+        match self.update_payload(kind, probe).await {
+            Err(Error::Status(status)) if status.code() == Code::InvalidArgument => Ok(false),
+            Err(error) if !error.is_conflict() => Err(error),
+            Ok(()) | Err(_) => Ok(true),
+        }
     }
 
     /// Finds a secret or config by its ID, else by its name, else by the beginning of its ID.

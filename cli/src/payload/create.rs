@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use protocol::wire::{CreateSecretRequest, CreateSecretResponse, Driver, SecretSpec};
+use protocol::wire::{Driver, SecretSpec};
 
 use super::{PayloadKind, versions};
 use crate::{
@@ -59,7 +59,5 @@ pub(super) async fn create(
         templating: flags.template_driver.map(named),
         driver: driver.map(named),
     };
-    let request = CreateSecretRequest { spec: Some(spec) };
-    let answer: CreateSecretResponse = client.call(&kind.method("Create"), request).await?;
-    text::print(&format!("{}\n", answer.secret.unwrap_or_default().id))
+    text::print(&format!("{}\n", client.create_payload(kind, spec).await?))
 }

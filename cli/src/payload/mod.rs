@@ -10,10 +10,7 @@ pub(crate) mod versions;
 use std::{cmp::Reverse, collections::BTreeMap, io::Write};
 
 use clap::Subcommand;
-use protocol::wire::{
-    RemoveSecretRequest, RemoveSecretResponse, Secret, UpdateSecretRequest, UpdateSecretResponse,
-    list_secrets_request::Filters,
-};
+use protocol::wire::{Secret, list_secrets_request::Filters};
 use serde_json::json;
 
 pub(crate) use self::calls::PayloadKind;
@@ -127,8 +124,7 @@ async fn run(kind: PayloadKind, command: Command, connection: &Connection) -> Re
             let mut client = client.await?;
             for_each(&names, async |name| {
                 let id = client.payload(kind, name).await?.id;
-                let request = RemoveSecretRequest { secret_id: id.clone() };
-                let _: RemoveSecretResponse = client.call(&kind.method("Remove"), request).await?;
+                client.remove_payload(kind, &id).await?;
                 text::print(&format!("{id}\n"))
             })
             .await
@@ -193,17 +189,14 @@ async fn update(
     edit: impl Fn(&mut BTreeMap<String, String>) -> bool,
 ) -> Result<(), Error> {
     let written = async || {
-        let Secret { id, meta, spec, .. } = client.payload(kind, name).await?;
-        let mut spec = spec.unwrap_or_default();
-        if !edit(&mut spec.annotations.get_or_insert_default().labels) {
+        let mut object = client.payload(kind, name).await?;
+        if !edit(
+            &mut object.spec.get_or_insert_default().annotations.get_or_insert_default().labels,
+        ) {
             return Err(Error::usage("no changes detected"));
         }
-        let request = UpdateSecretRequest {
-            secret_id: id.clone(),
-            secret_version: meta.and_then(|meta| meta.version),
-            spec: Some(spec),
-        };
-        let _: UpdateSecretResponse = client.call(&kind.method("Update"), request).await?;
+        let id = object.id.clone();
+        client.update_payload(kind, object).await?;
         Ok(id)
     };
     let id = retry_on_conflict(written).await?;

@@ -10,7 +10,7 @@ use super::PayloadKind;
 use crate::error::Error;
 
 /// The label with the name that all versions share. The first version has none.
-const SHARED_NAME: &str = "swarm.name";
+pub(crate) const SHARED_NAME: &str = "swarm.name";
 
 fn annotations(object: &Secret) -> Option<&Annotations> {
     object.spec.as_ref()?.annotations.as_ref()
@@ -37,7 +37,7 @@ fn number(shared: &str, object: &Secret) -> Option<u64> {
 
 /// The filters for all versions of an object, given the name of any of them. Other objects can match,
 /// too.
-pub(super) fn filters(name: &str) -> Filters {
+pub(crate) fn filters(name: &str) -> Filters {
     let shared = match name.rsplit_once('.') {
         Some((shared, number)) if number.parse::<u64>().is_ok() => shared,
         Some(_) | None => name,
@@ -47,7 +47,7 @@ pub(super) fn filters(name: &str) -> Filters {
 }
 
 /// Returns the newest of the versions that share a name.
-pub(super) fn newest<'o>(shared: &str, objects: &'o [Secret]) -> Option<&'o Secret> {
+pub(crate) fn newest<'o>(shared: &str, objects: &'o [Secret]) -> Option<&'o Secret> {
     let versions = objects.iter().filter(|one| shared_name(one) == shared);
     versions.max_by_key(|one| number(shared, one))
 }
@@ -69,7 +69,7 @@ pub(super) fn check_first(kind: PayloadKind, new: &str, objects: &[Secret]) -> R
 }
 
 /// Turns the name of a new object into that of the next version, if there is a version already.
-pub(super) fn name_next(new: &mut Annotations, objects: &[Secret]) {
+pub(crate) fn name_next(new: &mut Annotations, objects: &[Secret]) {
     let same = objects.iter().find(|one| name(one) == new.name);
     let shared = same.map_or(&*new.name, shared_name).to_owned();
     if newest(&shared, objects).is_none() {

@@ -19,10 +19,10 @@ use crate::{
 pub(crate) struct ApplyOptions {
     /// Show the planned changes and placements without applying them
     #[arg(long)]
-    pub(super) dry_run: bool,
+    pub(crate) dry_run: bool,
     /// How the outcome is shown: table or json
     #[arg(long, value_enum, default_value = "table")]
-    pub(super) format: Format,
+    pub(crate) format: Format,
     /// Wait until all tasks run and stay up, or until it is clear that they will not; where both
     /// outputs are a terminal that is so unless it is false
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -32,7 +32,7 @@ pub(crate) struct ApplyOptions {
     detach: Option<bool>,
     /// Show no progress while waiting
     #[arg(short, long)]
-    quiet: bool,
+    pub(crate) quiet: bool,
     /// Maximum time to wait, 0 for no limit (default 10m). Waits where there is no
     /// terminal, too
     #[arg(long, allow_hyphen_values = true, value_parser = value::span)]
@@ -59,7 +59,7 @@ impl ApplyOptions {
     }
 
     /// Returns the timeout of the wait; none if the command does not wait.
-    pub(super) fn wait(self, is_terminal: bool) -> Option<Duration> {
+    pub(crate) fn wait(self, is_terminal: bool) -> Option<Duration> {
         let waits = self.must_wait() || self.wants_wait().is_none() && is_terminal;
         let limit = match self.wait_timeout {
             Some(Duration::ZERO) => Duration::MAX,
@@ -67,6 +67,12 @@ impl ApplyOptions {
             None => WAIT_MAX,
         };
         waits.then_some(limit)
+    }
+
+    /// The same for the outputs of this process.
+    pub(crate) fn wait_here(self) -> Option<Duration> {
+        // If standard output is a pipe, its reader would be blocked by the wait without seeing progress bars.
+        self.wait(std::io::stdout().is_terminal() && std::io::stderr().is_terminal())
     }
 
     /// Prints the ID of a service.
@@ -86,9 +92,7 @@ impl ApplyOptions {
         name: &str,
         written: Option<Version>,
     ) -> Result<(), Error> {
-        // If standard output is a pipe, its reader would be blocked by the wait without seeing progress bars.
-        let is_terminal = std::io::stdout().is_terminal() && std::io::stderr().is_terminal();
-        let Some(limit) = self.wait(is_terminal) else { return Ok(()) };
+        let Some(limit) = self.wait_here() else { return Ok(()) };
         let written = written.map(|version| version.index);
         let wait = Wait { id, name, written, limit, is_quiet: self.quiet };
         Box::pin(convergence::wait(client, wait)).await

@@ -22,7 +22,7 @@ use protocol::wire::{
 use serde_json::json;
 use tonic::Code;
 
-pub(crate) use self::flags::strategy;
+pub(crate) use self::{change::ApplyOptions, flags::strategy};
 use crate::{
     connect::{Client, Connection},
     error::Error,
@@ -36,7 +36,6 @@ use crate::{
     },
     output::{self, Format, Listing, Output, ServiceFilters, json},
     service::{
-        change::ApplyOptions,
         flags::{CreateService, UpdateService},
         spec_change::ServiceScale,
     },
@@ -214,7 +213,12 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
     }
 }
 
-async fn ls(client: &mut Client, listing: &Listing, filters: ServiceFilters) -> Result<(), Error> {
+/// Lists the services that match the filters.
+pub(crate) async fn ls(
+    client: &mut Client,
+    listing: &Listing,
+    filters: ServiceFilters,
+) -> Result<(), Error> {
     let ServiceFilters { filters, modes } = filters;
     let request = ListServicesRequest { filters: Some(filters) };
     // The manager has no filter for the mode.

@@ -1,0 +1,187 @@
+//! Waits for several services at once, with one progress bar for each.
+
+use std::{
+    collections::BTreeMap,
+    io::{IsTerminal, Write},
+};
+
+use protocol::wire::{Task, TaskState, service_spec::Mode};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    REQUEST_INTERVAL,
+    evaluate::{self, ServiceSnapshot, Slot},
+    poll::ServicePoller,
+    progress::{ProgressTracker, Step},
+    progress_bars::{self, ProgressBars},
+};
+use crate::{
+    connect::Client,
+    error::Error,
+    object::{
+        mode::{is_job, mode},
+        task::{container, is_wanted, state},
+    },
+    text::human::one_line,
+};
+
+/// How far the tasks of a service have come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Stage {
+    Written,
+    /// All tasks have started, or one of a job. They may still wait for their health check.
+    Started,
+    /// All tasks run, which includes that they have passed their health check.
+    Running,
+    /// All tasks are stable, or have completed.
+    Converged,
+}
+
+/// The wait for one of the services.
+struct ServiceWait {
+    poller: ServicePoller,
+    tracker: ProgressTracker,
+    reached: Stage,
+    goal: Stage,
+    /// How many tasks are done, and how many should be.
+    count: String,
+    /// The task that is furthest behind.
+    slowest: Slot,
+    status: String,
+}
+
+impl ServiceWait {
+    fn record(&mut self, seen: &ServiceSnapshot) {
+        let done = seen.tasks.iter().filter(|task| seen.is_done(task)).count() as u64;
+        let all = match mode(&seen.service) {
+            Some(Mode::ReplicatedJob(job)) => job.total_completions,
+            // Tasks that have completed are not desired any more.
+            Some(Mode::GlobalJob(_)) => done + seen.desired,
+            Some(Mode::Replicated(_) | Mode::Global(_)) | None => seen.desired,
+        };
+        self.count = format!("{done}/{all}");
+        let ended = if is_job(&seen.service) { TaskState::Complete } else { TaskState::Running };
+        let idle = Slot { state: if done > 0 { ended } else { TaskState::New }, ..no_slot() };
+        self.slowest =
+            evaluate::slots(seen).into_iter().min_by_key(|slot| slot.state).unwrap_or(idle);
+        if has_started(seen) {
+            self.reached = self.reached.max(Stage::Started);
+        }
+        if self.tracker.has_all_running() {
+            self.reached = self.reached.max(Stage::Running);
+        }
+    }
+}
+
+fn no_slot() -> Slot {
+    Slot { number: 0, state: TaskState::New, error: String::new() }
+}
+
+/// Whether the tasks of the current spec have started. One with a health check is `STARTING` until it passes.
+pub(super) fn has_started(seen: &ServiceSnapshot) -> bool {
+    let task = seen.service.spec.as_ref().and_then(|spec| spec.task.as_ref());
+    let has_check =
+        task.and_then(container).is_some_and(|container| container.healthcheck.is_some());
+    let first = if has_check { TaskState::Starting } else { TaskState::Running };
+    let is_started = |task: &&Task| {
+        let is_current = is_wanted(task) && seen.up_to_date.contains(&task.id);
+        seen.is_done(task) || is_current && (first..=TaskState::Running).contains(&state(task))
+    };
+    let started = seen.tasks.iter().filter(is_started).count() as u64;
+    started > 0 && (is_job(&seen.service) || started >= seen.desired)
+}
+
+/// The waits for several services, by their names.
+pub(crate) struct ServiceWaits {
+    waits: BTreeMap<String, ServiceWait>,
+    bars: ProgressBars,
+    start: Instant,
+    /// The earliest time of the next round of polls.
+    next_poll: Instant,
+}
+
+impl ServiceWaits {
+    pub(crate) fn new(is_quiet: bool) -> Self {
+        let bars = ProgressBars::new(std::io::stderr().is_terminal(), is_quiet);
+        Self { waits: BTreeMap::new(), bars, start: Instant::now(), next_poll: Instant::now() }
+    }
+
+    /// Follows a service until it has reached `goal` with the spec of a version.
+    pub(crate) fn add(&mut self, name: &str, id: &str, version: Option<u64>, goal: Stage) {
+        let wait = ServiceWait {
+            poller: ServicePoller::without_watch(id),
+            tracker: ProgressTracker::since(version),
+            reached: Stage::Written,
+            goal,
+            count: String::new(),
+            slowest: no_slot(),
+            status: "no response from a manager yet".to_owned(),
+        };
+        self.waits.insert(name.to_owned(), wait);
+    }
+
+    pub(crate) fn has_reached(&self, name: &str, stage: Stage) -> bool {
+        self.waits.get(name).is_some_and(|wait| wait.reached >= stage)
+    }
+
+    /// Returns what the first service waits for; none if all have reached their goals.
+    pub(crate) fn status(&self) -> Option<String> {
+        let (name, wait) = self.waits.iter().find(|(_, wait)| wait.reached < wait.goal)?;
+        Some(format!("{name}: {}", one_line(&wait.status)))
+    }
+
+    /// Erases the bars, so that a line can be printed.
+    pub(crate) fn erase(&mut self) {
+        let _ = std::io::stderr().write_all(self.bars.erase().as_bytes());
+    }
+
+    /// Polls every service that has not reached its goal. Fails if one cannot.
+    pub(crate) async fn poll(&mut self, client: &mut Client) -> Result<(), Error> {
+        sleep(self.next_poll.saturating_duration_since(Instant::now())).await;
+        let (begin, mut outcome) = (Instant::now(), Ok(()));
+        for (name, wait) in self.waits.iter_mut().filter(|(_, wait)| wait.reached < wait.goal) {
+            let polled = wait.poller.next(client).await;
+            let polled = polled
+                .map_err(|error| Error::Failed(format!("no longer waiting for {name}: {error}")))?;
+            let step = match &polled {
+                Ok((seen, _)) => {
+                    let step = wait.tracker.update(seen, self.start.elapsed());
+                    wait.record(seen);
+                    step
+                }
+                Err(why) => wait.tracker.update_unreachable(why, self.start.elapsed()),
+            };
+            match step {
+                Step::Done => wait.reached = Stage::Converged,
+                Step::Wait(status) => wait.status = status,
+                Step::Failed(why) => {
+                    let advice = format!("`swarmctl service explain {name}` tells more");
+                    outcome =
+                        Err(Error::Failed(format!("service {name}: {}; {advice}", one_line(&why))));
+                }
+            }
+            // The other services have the same manager.
+            if outcome.is_err() || polled.is_err() {
+                break;
+            }
+        }
+        // Polls of many services are expensive for the manager, so the pause lasts at least as long.
+        self.next_poll = Instant::now() + REQUEST_INTERVAL.max(begin.elapsed());
+        self.draw();
+        outcome
+    }
+
+    fn draw(&mut self) {
+        let width = self.waits.keys().map(String::len).max().unwrap_or_default();
+        let label =
+            |(name, wait): (&String, &ServiceWait)| format!("{name:<width$} {:>7}", wait.count);
+        let labels: Vec<_> = self.waits.iter().map(label).collect();
+        let slot = |(wait, number): (&ServiceWait, u64)| Slot { number, ..wait.slowest.clone() };
+        let slots: Vec<_> = self.waits.values().zip(0..).map(slot).collect();
+        let label = |slot: &Slot| labels[slot.number as usize].clone();
+        let (status, now) = (self.status().unwrap_or_default(), self.start.elapsed());
+        let drawn = self.bars.next_labelled(&slots, label, &status, now, progress_bars::size());
+        // The wait continues if the bars cannot be drawn.
+        let _ = std::io::stderr().write_all(drawn.as_bytes());
+    }
+}

@@ -1,0 +1,73 @@
+//! The flags that name compose files, and `stack config`.
+
+use std::{env, path::PathBuf};
+
+use clap::Args;
+use compose::{Diagnostic, Options, Project, Stack};
+
+use crate::{
+    error::{self, Error},
+    text,
+};
+
+/// The files of a stack.
+#[derive(Args)]
+pub(crate) struct ComposeFiles {
+    /// Compose file, or - for standard input; a later one overrides an earlier one
+    #[arg(short, long, required = true, value_delimiter = ',', value_name = "FILE")]
+    compose_file: Vec<PathBuf>,
+    /// File with variables to interpolate, instead of .env beside the first compose file
+    #[arg(long, value_name = "FILE")]
+    env_file: Vec<PathBuf>,
+    /// Include the services of a profile; by default those in COMPOSE_PROFILES
+    #[arg(long)]
+    profile: Vec<String>,
+}
+
+impl From<Diagnostic> for Error {
+    fn from(diagnostic: Diagnostic) -> Self {
+        Self::Failed(diagnostic.to_string())
+    }
+}
+
+impl ComposeFiles {
+    fn load(self) -> Result<Project<'static>, Error> {
+        let folder = env::current_dir().map_err(|error| {
+            Error::Failed(format!("cannot read the working directory: {}", error::reason(&error)))
+        })?;
+        // A spec cannot have a variable that is not UTF-8, so it counts as unset.
+        let environment = env::vars_os()
+            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
+            .collect();
+        let Self { compose_file: files, env_file: env_files, profile: profiles } = self;
+        let options = Options { files, env_files, profiles, environment, folder };
+        Ok(compose::load(&options, &compose::read_file)?)
+    }
+
+    /// Returns the stack with a name, by default that in the files. Prints its warnings.
+    pub(super) fn stack(self, name: Option<String>) -> Result<Stack, Error> {
+        let project = self.load()?;
+        let name = name.or(project.name().map(str::to_owned));
+        let name = name.ok_or_else(|| {
+            Error::usage("name the stack, as an argument or with `name:` in the file")
+        })?;
+        checked(project, &name)
+    }
+
+    /// Prints the files as one.
+    pub(super) fn print(self) -> Result<(), Error> {
+        let project = self.load()?;
+        let (merged, name) = (project.to_yaml(), project.name().unwrap_or("stack").to_owned());
+        checked(project, &name)?;
+        text::print(&merged)
+    }
+}
+
+fn checked(project: Project<'_>, name: &str) -> Result<Stack, Error> {
+    let stack = compose::convert(project, name)?;
+    if let Some(refusal) = stack.refusals.first() {
+        return Err(refusal.clone().into());
+    }
+    text::warn(&stack.warnings.iter().map(ToString::to_string).collect::<Vec<_>>());
+    Ok(stack)
+}

@@ -1,0 +1,134 @@
+//! `swarmctl stack`: applications from compose files. A stack is only a label on its objects.
+
+mod changes;
+mod compare;
+mod deploy;
+mod files;
+mod objects;
+mod plan;
+mod references;
+mod remove;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use clap::{Subcommand, builder::NonEmptyStringValueParser};
+use compose::NAMESPACE_LABEL;
+use serde_json::json;
+
+use self::{deploy::DeployStack, files::ComposeFiles};
+use crate::{
+    connect::{Client, Connection},
+    error::Error,
+    logs::{self, LogFlags},
+    output::{self, Format, Listing, json},
+    service,
+    several::for_each,
+    task::{self, ps::PsOptions},
+    text::{
+        self,
+        table::{Layout, Table},
+    },
+};
+
+/// The stack commands. An empty name is refused, because as a filter it would match every stack.
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    /// Check compose files, and print them as one, merged and interpolated
+    Config(ComposeFiles),
+    /// Create or update a stack from compose files
+    #[command(visible_alias = "up")]
+    Deploy(DeployStack),
+    /// Show the logs of all services of a stack
+    Logs {
+        /// Stack name
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        stack: String,
+        #[command(flatten)]
+        flags: LogFlags,
+    },
+    /// List stacks
+    #[command(visible_alias = "list")]
+    Ls {
+        /// One of table, json
+        #[arg(long, value_enum, default_value = "table")]
+        format: Format,
+    },
+    /// List the tasks of a stack
+    Ps {
+        /// Stack name
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        stack: String,
+        #[command(flatten)]
+        options: PsOptions,
+    },
+    /// Remove the services, secrets, configs and networks of stacks; volumes stay
+    #[command(visible_aliases = ["rm", "down"])]
+    Remove {
+        /// Stack names
+        #[arg(required = true, value_parser = NonEmptyStringValueParser::new())]
+        stacks: Vec<String>,
+        /// Do not wait until the tasks have stopped
+        #[arg(short, long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        detach: Option<bool>,
+    },
+    /// List the services of a stack
+    Services {
+        /// Stack name
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        stack: String,
+        #[command(flatten)]
+        listing: Listing,
+    },
+}
+
+/// Runs a command. Invalid files and flags are rejected before the client connects.
+pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(), Error> {
+    let client = Client::open(connection);
+    match command {
+        Command::Config(files) => files.print(),
+        Command::Deploy(flags) => Box::pin(deploy::deploy(flags, connection)).await,
+        Command::Logs { stack, flags } => {
+            let mut client = client.await?;
+            let ids = objects::service_ids(&mut client, &stack).await?;
+            Box::pin(logs::of_services(&mut client, &ids, &flags)).await
+        }
+        Command::Ls { format } => ls(&mut client.await?, format).await,
+        Command::Ps { stack, options } => {
+            let mut client = client.await?;
+            let ids = objects::service_ids(&mut client, &stack).await?;
+            task::ps::print(&mut client, &options, |filters| filters.service_ids = ids).await
+        }
+        Command::Remove { stacks, detach } => {
+            let (mut client, waits) = (client.await?, detach != Some(true));
+            for_each(&stacks, async |stack| remove::remove(&mut client, stack, waits).await).await
+        }
+        Command::Services { stack, listing } => {
+            let mut filters = output::services(&listing.output.filter)?;
+            let mut client = client.await?;
+            objects::service_ids(&mut client, &stack).await?;
+            filters.filters.labels.extend(objects::label(&stack));
+            service::ls(&mut client, &listing, filters).await
+        }
+    }
+}
+
+async fn ls(client: &mut Client, format: Format) -> Result<(), Error> {
+    let services = objects::services(client, "").await?;
+    let mut counts = BTreeMap::<&str, usize>::new();
+    for annotations in
+        services.iter().filter_map(|service| service.spec.as_ref()?.annotations.as_ref())
+    {
+        *counts
+            .entry(annotations.labels.get(NAMESPACE_LABEL).map_or("", String::as_str))
+            .or_default() += 1;
+    }
+    if format == Format::Json {
+        let stack = |(name, services)| json!({ "name": name, "services": services });
+        return json::print(&counts.into_iter().map(stack).collect::<Vec<_>>());
+    }
+    let mut table = Table::new(&["Name", "Services"]);
+    counts.into_iter().for_each(|(name, count)| table.row(&[name, &count.to_string()]));
+    text::print(&table.align(Layout::LIST))
+}

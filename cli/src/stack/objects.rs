@@ -1,0 +1,62 @@
+//! Finds the objects that have the label of a stack.
+
+use std::collections::BTreeMap;
+
+use compose::NAMESPACE_LABEL;
+use protocol::wire::{
+    Annotations, ListNetworksRequest, ListServicesRequest, Network, Service, list_networks_request,
+    list_services_request,
+};
+
+use crate::{
+    annotations, connect::Client, error::Error, object::service::name, text::human::one_line,
+};
+
+/// The filter for the objects of a stack. An empty name matches every stack.
+pub(super) fn label(stack: &str) -> BTreeMap<String, String> {
+    BTreeMap::from([(NAMESPACE_LABEL.to_owned(), stack.to_owned())])
+}
+
+pub(super) fn is_of_stack(annotations: Option<&Annotations>, stack: &str) -> bool {
+    annotations
+        .and_then(|annotations| annotations.labels.get(NAMESPACE_LABEL))
+        .is_some_and(|label| label == stack)
+}
+
+/// Returns the services of a stack, sorted by name.
+pub(super) async fn services(client: &mut Client, stack: &str) -> Result<Vec<Service>, Error> {
+    let filters =
+        Some(list_services_request::Filters { labels: label(stack), ..Default::default() });
+    let mut found =
+        client.control.list_services(ListServicesRequest { filters }).await?.into_inner().services;
+    found.sort_by(|one, other| name(one).cmp(name(other)));
+    Ok(found)
+}
+
+/// Returns the IDs of the services of a stack that must have any.
+pub(super) async fn service_ids(client: &mut Client, stack: &str) -> Result<Vec<String>, Error> {
+    let ids: Vec<_> =
+        services(client, stack).await?.into_iter().map(|service| service.id).collect();
+    if ids.is_empty() {
+        let stack = one_line(stack);
+        return Err(Error::Failed(format!(
+            "nothing found in stack {stack}: `swarmctl stack ls` lists stacks"
+        )));
+    }
+    Ok(ids)
+}
+
+/// Returns the networks that have all of these labels, by their names.
+pub(super) async fn networks(
+    client: &mut Client,
+    labels: BTreeMap<String, String>,
+) -> Result<BTreeMap<String, Network>, Error> {
+    let filters = Some(list_networks_request::Filters { labels, ..Default::default() });
+    let found =
+        client.control.list_networks(ListNetworksRequest { filters, appdata: None }).await?;
+    let named = |network: Network| {
+        let annotations = network.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
+        (annotations::name(annotations).to_owned(), network)
+    };
+    Ok(found.into_inner().networks.into_iter().map(named).collect())
+}

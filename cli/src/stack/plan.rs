@@ -1,0 +1,278 @@
+//! Compares a stack with the cluster, and checks everything that a deployment will write. Writes nothing.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem::discriminant,
+};
+
+use compose::{Declared, PayloadSet, Stack, StackService};
+use protocol::{
+    swarm::PlanRequest,
+    wire::{NetworkSpec, Secret, SecretSpec, Service, ServiceSpec},
+};
+use tonic::Code;
+
+use super::{
+    compare,
+    objects::{self, is_of_stack},
+    references::{self, PayloadVersion, StackReferences},
+};
+use crate::{
+    annotations,
+    connect::Client,
+    error::Error,
+    object::service::name,
+    payload::{PayloadKind, versions},
+    text,
+};
+
+/// The maximum length of the name of a secret or config.
+const PAYLOAD_NAME_BYTES_MAX: usize = 64;
+
+/// What a deployment writes, in this order.
+#[derive(Default)]
+pub(super) struct StackPlan {
+    pub(super) pruned: Vec<Service>,
+    pub(super) networks: Vec<Declared<NetworkSpec>>,
+    pub(super) payloads: Vec<(PayloadKind, PayloadWrite)>,
+    pub(super) services: Vec<PlannedService>,
+    pub(super) references: StackReferences,
+    /// Whether services keep the digests that Docker has looked up.
+    pub(super) keeps_digests: bool,
+}
+
+/// A write of a secret or config.
+pub(super) enum PayloadWrite {
+    /// Creates the first version of the object that the files call `name`, or another one.
+    Create { name: String, spec: Declared<SecretSpec> },
+    /// Changes the labels to those of this object.
+    Relabel(Secret),
+}
+
+/// A service of the files.
+pub(super) struct PlannedService {
+    pub(super) wanted: StackService,
+    pub(super) running: Option<Service>,
+    /// The spec to write, without the IDs of objects that do not exist yet. None if nothing changes.
+    pub(super) spec: Option<ServiceSpec>,
+}
+
+impl PlannedService {
+    pub(super) fn name(&self) -> &str {
+        annotations::name(self.wanted.spec.annotations.as_ref())
+    }
+}
+
+impl StackPlan {
+    pub(super) async fn new(
+        client: &mut Client,
+        stack: Stack,
+        prunes: bool,
+        keeps_digests: bool,
+    ) -> Result<Self, Error> {
+        let mut plan = Self { keeps_digests, ..Self::default() };
+        plan.add_networks(client, &stack).await?;
+        plan.add_payloads(client, PayloadKind::Secret, stack.secrets, &stack.name).await?;
+        plan.add_payloads(client, PayloadKind::Config, stack.configs, &stack.name).await?;
+        let running = objects::services(client, &stack.name).await?;
+        let mut running: BTreeMap<_, _> =
+            running.into_iter().map(|one| (name(&one).to_owned(), one)).collect();
+        for wanted in stack.services {
+            let running = running.remove(annotations::name(wanted.spec.annotations.as_ref()));
+            let spec = plan.spec(&wanted, running.as_ref());
+            plan.services.push(PlannedService { wanted, running, spec });
+        }
+        if prunes {
+            plan.pruned = running.into_values().collect();
+        } else if !running.is_empty() {
+            let names = running.into_keys().collect::<Vec<_>>().join(", ");
+            text::warn(&[format!(
+                "services that are not in the files stay without --prune: {names}"
+            )]);
+        }
+        let freed = plan.pruned.iter().flat_map(|service| {
+            let wanted =
+                service.spec.iter().flat_map(|spec| &spec.endpoint).flat_map(|one| &one.ports);
+            wanted.chain(service.endpoint.iter().flat_map(|allocated| &allocated.ports))
+        });
+        let freed = freed.map(|port| (port.published_port, port.protocol)).collect();
+        for service in &plan.services {
+            check(client, service, &freed).await?;
+        }
+        Ok(plan)
+    }
+
+    /// Returns the spec that a service gets with the objects that are known now; none if it has it.
+    pub(super) fn spec(
+        &self,
+        wanted: &StackService,
+        running: Option<&Service>,
+    ) -> Option<ServiceSpec> {
+        let spec = self.references.resolve(&wanted.spec);
+        match running.and_then(|service| service.spec.as_ref()) {
+            Some(running) => compare::updated(running, spec, self.keeps_digests),
+            None => Some(spec),
+        }
+    }
+
+    async fn add_networks(&mut self, client: &mut Client, stack: &Stack) -> Result<(), Error> {
+        let present = objects::networks(client, BTreeMap::new()).await?;
+        for Declared { place, value: name } in &stack.external_networks {
+            if !present.contains_key(name) {
+                let advice = format!("create it with `swarmctl network create --name {name}`");
+                return Err(place
+                    .says(format!("the external network does not exist: {advice}"))
+                    .into());
+            }
+        }
+        // Managers compare names without regard to case.
+        let folded: BTreeMap<_, _> =
+            present.iter().map(|(name, one)| (name.to_lowercase(), one)).collect();
+        for network in &stack.networks {
+            let name = annotations::name(network.value.annotations.as_ref());
+            let Some(spec) = folded.get(&name.to_lowercase()).and_then(|one| one.spec.as_ref())
+            else {
+                self.networks.push(network.clone());
+                continue;
+            };
+            if !present.contains_key(name) || !is_of_stack(spec.annotations.as_ref(), &stack.name) {
+                return Err(network.place.says(foreign("network", name)).into());
+            }
+            if !has_settings(spec, &network.value) {
+                let text = format!(
+                    "the network {name} exists with other settings and keeps them: rename it, or \
+                     remove the stack first"
+                );
+                text::warn(&[network.place.says(text).to_string()]);
+            }
+        }
+        self.references.networks =
+            present.into_iter().map(|(name, network)| (name, network.id)).collect();
+        Ok(())
+    }
+
+    async fn add_payloads(
+        &mut self,
+        client: &mut Client,
+        kind: PayloadKind,
+        set: PayloadSet,
+        stack: &str,
+    ) -> Result<(), Error> {
+        for Declared { place, value: name } in set.external {
+            let found = match client.newest_payload(kind, &name).await {
+                Err(Error::Usage(_)) => {
+                    let noun = kind.noun();
+                    let advice = format!("create it with `swarmctl {noun} create {name}`");
+                    return Err(place
+                        .says(format!("the external {noun} does not exist: {advice}"))
+                        .into());
+                }
+                found => found?,
+            };
+            self.references.add(kind, &name, version(&found));
+        }
+        for spec in set.own {
+            self.add_payload(client, kind, spec, stack).await?;
+        }
+        Ok(())
+    }
+
+    async fn add_payload(
+        &mut self,
+        client: &mut Client,
+        kind: PayloadKind,
+        mut spec: Declared<SecretSpec>,
+        stack: &str,
+    ) -> Result<(), Error> {
+        let mut wanted = spec.value.annotations.clone().unwrap_or_default();
+        let name = wanted.name.clone();
+        let found = client.payloads(kind, versions::filters(&name)).await?;
+        if let Some(newest) = versions::newest(&name, &found) {
+            let mut present = newest.spec.clone().unwrap_or_default();
+            let is_own = is_of_stack(present.annotations.as_ref(), stack);
+            if present.templating == spec.value.templating
+                && client.has_data(kind, newest, &spec.value).await?
+            {
+                self.references.add(kind, &name, version(newest));
+                let labels = &mut present.annotations.get_or_insert_default().labels;
+                wanted.labels.extend(
+                    labels
+                        .get_key_value(versions::SHARED_NAME)
+                        .map(|(key, name)| (key.clone(), name.clone())),
+                );
+                // Stacks can share an object through `name`. It stays with the first one.
+                if is_own && *labels != wanted.labels {
+                    *labels = wanted.labels;
+                    let relabelled = Secret { spec: Some(present), ..newest.clone() };
+                    self.payloads.push((kind, PayloadWrite::Relabel(relabelled)));
+                }
+                return Ok(());
+            }
+            if !is_own {
+                return Err(spec.place.says(foreign(kind.noun(), &name)).into());
+            }
+        }
+        versions::name_next(&mut wanted, &found);
+        if wanted.name.len() > PAYLOAD_NAME_BYTES_MAX {
+            let text =
+                format!("the name of its next version, {}, is too long: shorten it", wanted.name);
+            return Err(spec.place.says(text).into());
+        }
+        self.references.add(
+            kind,
+            &name,
+            PayloadVersion { id: String::new(), name: wanted.name.clone() },
+        );
+        spec.value.annotations = Some(wanted);
+        self.payloads.push((kind, PayloadWrite::Create { name, spec }));
+        Ok(())
+    }
+}
+
+fn version(object: &Secret) -> PayloadVersion {
+    PayloadVersion { id: object.id.clone(), name: versions::name(object).to_owned() }
+}
+
+fn foreign(noun: &str, name: &str) -> String {
+    format!(
+        "the {noun} {name} exists outside this stack: add `external: true` to use it, or rename it"
+    )
+}
+
+/// Whether a network has the settings of a file. Docker's engines add an empty `ipam`.
+fn has_settings(present: &NetworkSpec, wanted: &NetworkSpec) -> bool {
+    let plain = |spec: &NetworkSpec| {
+        let ipam = spec.ipam.clone().filter(|ipam| !ipam.configs.is_empty());
+        NetworkSpec { ipam, ..spec.clone() }
+    };
+    plain(present) == plain(wanted)
+}
+
+/// Has a manager check the spec of a service. `freed` are the ports of the services that are pruned.
+async fn check(
+    client: &mut Client,
+    service: &PlannedService,
+    freed: &BTreeSet<(u32, i32)>,
+) -> Result<(), Error> {
+    let (Some(mut spec), place) = (service.spec.clone(), &service.wanted.place) else {
+        return Ok(());
+    };
+    let running = service.running.clone().unwrap_or_default();
+    let mode = |spec: &ServiceSpec| spec.mode.as_ref().map(discriminant);
+    if running.spec.as_ref().is_some_and(|running| mode(running) != mode(&spec)) {
+        let advice = format!("run `swarmctl service rm {}` first", service.name());
+        return Err(place.says(format!("the mode of a service cannot change: {advice}")).into());
+    }
+    references::remove_unresolved(&mut spec);
+    let ports = &mut spec.endpoint.get_or_insert_default().ports;
+    ports.retain(|port| !freed.contains(&(port.published_port, port.protocol)));
+    let service_version = running.meta.and_then(|meta| meta.version);
+    let request = PlanRequest { spec: Some(spec), service_id: running.id, service_version };
+    let Err(status) = client.advisor.plan(request).await else { return Ok(()) };
+    // SwarmKit's managers cannot plan. A service that has just changed is read again for its update.
+    let is_unknown = status.code() == Code::Unimplemented;
+    match Error::from(status) {
+        error if is_unknown || error.is_conflict() => Ok(()),
+        error => Err(place.says(error).into()),
+    }
+}
