@@ -11,6 +11,7 @@ pub mod generic;
 pub mod id;
 pub mod image;
 pub mod objects;
+pub mod overlay;
 pub mod raftpb;
 pub mod rpc;
 pub mod swarm;

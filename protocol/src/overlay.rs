@@ -1,0 +1,137 @@
+//! What nodes and networks say about overlay networks in their labels and options.
+//!
+//! A node uses engine labels and not the plugin `overlay`, with which the leaders of Docker and of earlier
+//! releases would assign it tasks whose networks they cannot send.
+
+use std::{collections::BTreeMap, net::Ipv4Addr};
+
+use crate::wire::{self, port_config::Protocol};
+
+/// The engine label that is `ready`, or `unavailable: ` and the reason.
+const STATUS_LABEL: &str = "swarm.overlay";
+const ADDRESS_LABEL: &str = "swarm.overlay.addr";
+const MTU_LABEL: &str = "swarm.overlay.mtu";
+const READY: &str = "ready";
+const UNAVAILABLE: &str = "unavailable: ";
+
+/// The label of a network that gives it to `engines` or to `swarmd` nodes.
+pub const SIDE_LABEL: &str = "swarm.overlay.side";
+
+/// The driver option with the MTU of the links under a network.
+pub const MTU_OPTION: &str = "com.docker.network.driver.mtu";
+
+/// The bytes that the tunnel adds to a packet.
+pub const TUNNEL_BYTES: u32 = 50;
+
+/// The warning for the creation of a network that [`wire::NetworkSpec::is_encrypted`].
+pub const ENCRYPTION_WARNING: &str = "swarmd nodes cannot encrypt a network: its tasks run only on \
+    Docker engines that are nodes, and wait without one";
+
+/// How a `swarmd` node reaches the others.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DataPath {
+    /// The address of its tunnels. Nodes with the same one share a machine.
+    pub address: Ipv4Addr,
+    /// The MTU of the link with that address.
+    pub mtu: u32,
+    /// Why it cannot route containers.
+    pub obstacle: Option<String>,
+}
+
+impl DataPath {
+    /// Reads the labels of a node. Docker engines and earlier releases have none.
+    pub fn of(description: &wire::NodeDescription) -> Option<Self> {
+        let labels = &description.engine.as_ref()?.labels;
+        let status = labels.get(STATUS_LABEL)?;
+        let reason = status.strip_prefix(UNAVAILABLE).unwrap_or(status);
+        Some(Self {
+            address: labels.get(ADDRESS_LABEL)?.parse().ok()?,
+            mtu: labels.get(MTU_LABEL)?.parse().ok()?,
+            obstacle: (status != READY).then(|| reason.to_owned()),
+        })
+    }
+
+    /// Returns the engine labels.
+    pub fn labels(&self) -> BTreeMap<String, String> {
+        let unavailable = self.obstacle.as_ref().map(|reason| format!("{UNAVAILABLE}{reason}"));
+        BTreeMap::from([
+            (STATUS_LABEL.to_owned(), unavailable.unwrap_or_else(|| READY.to_owned())),
+            (ADDRESS_LABEL.to_owned(), self.address.to_string()),
+            (MTU_LABEL.to_owned(), self.mtu.to_string()),
+        ])
+    }
+}
+
+impl wire::NodeDescription {
+    /// Whether this is a `swarmd` node that can route containers.
+    pub fn can_route(&self) -> bool {
+        let status = self.engine.as_ref().and_then(|engine| engine.labels.get(STATUS_LABEL));
+        status.is_some_and(|status| status == READY)
+    }
+}
+
+impl wire::NetworkSpec {
+    /// Whether the network asks for encryption. Docker ignores the value of the option.
+    pub fn is_encrypted(&self) -> bool {
+        self.driver_config.as_ref().is_some_and(|driver| driver.options.contains_key("encrypted"))
+    }
+}
+
+impl wire::Network {
+    /// Whether the network spans nodes.
+    pub fn is_overlay(&self) -> bool {
+        let requested = self.spec.as_ref().and_then(|spec| spec.driver_config.as_ref());
+        let driver = self.driver_state.as_ref().or(requested);
+        driver.is_none_or(|driver| matches!(&*driver.name, "" | "overlay"))
+    }
+
+    /// Whether the network asks for encryption.
+    pub fn is_encrypted(&self) -> bool {
+        self.spec.as_ref().is_some_and(wire::NetworkSpec::is_encrypted)
+    }
+}
+
+impl Protocol {
+    /// The number of the protocol in IP headers.
+    pub fn ip_number(self) -> u32 {
+        match self {
+            Self::Tcp => 6,
+            Self::Udp => 17,
+            Self::Sctp => 132,
+        }
+    }
+}
+
+/// Returns an IPv4 address that may have a prefix length.
+pub fn ipv4(text: &str) -> Option<Ipv4Addr> {
+    text.split('/').next()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn described(labels: BTreeMap<String, String>) -> wire::NodeDescription {
+        let engine = Some(wire::EngineDescription { labels, ..Default::default() });
+        wire::NodeDescription { engine, ..Default::default() }
+    }
+
+    proptest! {
+        #[test]
+        fn data_path_survives_its_labels(address: u32, mtu: u32, obstacle: Option<String>) {
+            let path = DataPath { address: address.into(), mtu, obstacle };
+            let description = described(path.labels());
+            prop_assert_eq!(description.can_route(), path.obstacle.is_none());
+            prop_assert_eq!(DataPath::of(&description), Some(path));
+        }
+
+        #[test]
+        fn no_label_panics(text: String) {
+            let labels = [STATUS_LABEL, ADDRESS_LABEL, MTU_LABEL];
+            DataPath::of(&described(labels.map(|name| (name.to_owned(), text.clone())).into()));
+            ipv4(&text);
+        }
+    }
+}
