@@ -20,6 +20,7 @@ pub use self::logic::{
     decision::{SchedulingDecision, SchedulingOutcome, UnusedVolume},
     explain::{ClosestNode, Explanation, MissingRequirement, explain},
     filter::Filter,
+    side::Side,
     state::SchedulerState,
 };
 pub(crate) use self::logic::{

@@ -1,5 +1,6 @@
 //! Explains why tasks do not run, as data and as sentences. Reads a view and changes nothing.
 
+mod networks;
 mod nodes;
 mod restarts;
 mod update;
@@ -121,6 +122,8 @@ fn name(filter: Filter) -> &'static str {
         Filter::Resources => "resources",
         Filter::Runtime => "runtime",
         Filter::Plugin => "plugin",
+        Filter::Overlay => "overlay",
+        Filter::Encryption => "encryption",
         Filter::Constraints => "constraints",
         Filter::Platform => "platform",
         Filter::HostPort => "host port",
@@ -160,10 +163,7 @@ fn to_response(view: &View, node: &NodeId, lack: &MissingRequirement) -> swarm::
             format!("it has no {of} plugin {name}"),
             format!("install {name} there, or do without it"),
         ),
-        MissingRequirement::Ingress => (
-            "ports in ingress mode do not reach its containers".to_owned(),
-            "publish them with mode=host, or add a Docker engine as a node".to_owned(),
-        ),
+        MissingRequirement::Side(side) => networks::lack(view, node, side),
         MissingRequirement::Constraint { expression } => {
             (format!("the constraint {expression} does not hold"), constraint_remedy(expression))
         }

@@ -4,7 +4,10 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use prost::Message;
-use protocol::wire::{Driver, IpamConfig, NetworkSpec};
+use protocol::{
+    overlay::SIDE_LABEL,
+    wire::{Driver, IpamConfig, NetworkSpec},
+};
 
 use super::annotations::check_name;
 use crate::{control::Error, leadership::bootstrap::PREDEFINED_LABEL};
@@ -39,6 +42,12 @@ impl TryFrom<Option<NetworkSpec>> for ValidNetwork {
             return Err(Error::PermissionDenied(format!(
                 "label {PREDEFINED_LABEL} is for internally created predefined networks and cannot \
                  be applied by users"
+            )));
+        }
+        let side = annotations.labels.get(SIDE_LABEL);
+        if let Some(side) = side.filter(|side| !["engines", "swarmd"].contains(&side.as_str())) {
+            return Err(Error::invalid(format!(
+                "invalid value {side:?} of label {SIDE_LABEL}: use engines or swarmd"
             )));
         }
         check_driver(spec.driver_config.as_mut(), &DRIVERS)?;

@@ -8,6 +8,7 @@ use super::{
     failures::{Failures, NodeFailures},
     filter::{Filter, FilterCounts, first_failure, first_static_failure},
     node_set::{NodeIndex, NodeInfo, NodeSet},
+    side::Side,
     spread::{Draw, Path, Rank, Spread, TaskCounts, Value},
 };
 
@@ -22,8 +23,8 @@ pub(crate) struct Candidates {
     seen: u64,
     /// Whether the nodes are ranked for tasks that fill one node after the other.
     is_packed: bool,
-    /// Whether only container engines may run the tasks.
-    needs_engine: bool,
+    /// The nodes that may run the tasks.
+    side: Side,
 }
 
 /// The last evaluation of one index of the node set.
@@ -89,10 +90,10 @@ impl Candidates {
         places: &NodeSet,
         steps: &mut usize,
     ) -> bool {
-        let (is_packed, needs_engine) = (against.is_packed, places.needs_engine(against.kind));
-        let is_same = self.is_packed == is_packed && self.needs_engine == needs_engine;
+        let (is_packed, side) = (against.is_packed, places.side(against.kind));
+        let is_same = self.is_packed == is_packed && self.side == side;
         if !is_same || !places.remembers(self.seen) {
-            *self = Self { is_packed, needs_engine, ..Self::default() };
+            *self = Self { is_packed, side, ..Self::default() };
         }
         if self.entries.is_empty() {
             self.seen = places.change_count();
@@ -152,14 +153,14 @@ impl Candidates {
             FilterResult::Failed(filter) => self.failed.remove(*filter),
             FilterResult::Passed(rank) => self.spread.remove(&entry.path, rank),
         }
-        let (kind, place, needs_engine) = (against.kind, places.at(index), self.needs_engine);
+        let (kind, place, side) = (against.kind, places.at(index), &self.side);
         let generation = place.map_or(0, |place| place.generation);
         if entry.generation != generation {
             self.spread.count(&entry.path, entry.counted, TaskCounts::default());
             entry.counted = TaskCounts::default();
             entry.generation = generation;
             entry.static_failure =
-                place.and_then(|place| first_static_failure(kind, &place.node, needs_engine));
+                place.and_then(|place| first_static_failure(kind, &place.node, side));
             let labels = place.into_iter().flat_map(|place| {
                 let labels = kind.requirements.spread_over.iter();
                 labels.map(|label| Value::new(kind.draw, label.of(&place.node)))
@@ -199,7 +200,7 @@ impl Candidates {
     ) -> bool {
         let entry = self.entries.get(index).filter(|entry| entry.generation == place.generation);
         let Some(entry) = entry else {
-            let static_failure = first_static_failure(kind, &place.node, self.needs_engine);
+            let static_failure = first_static_failure(kind, &place.node, &self.side);
             return first_failure(kind, place, static_failure).is_none();
         };
         let failed = match &entry.result {

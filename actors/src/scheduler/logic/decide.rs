@@ -131,8 +131,7 @@ impl SchedulerState {
             }
             let (kind, weight) = (self.queue.kind(&task), weight(encoded_bytes(&task)));
             let place = self.nodes.at(index).expect("it has an id");
-            let needs_engine = self.nodes.needs_engine(&kind);
-            let static_failure = first_static_failure(&kind, &place.node, needs_engine);
+            let static_failure = first_static_failure(&kind, &place.node, &self.nodes.side(&kind));
             let reason = match first_failure(&kind, place, static_failure) {
                 Some(filter) => describe(&[(filter, 1)], &kind.requirements.image),
                 None => match self.volumes.choose(&kind.requirements.mounts, &place.node) {

@@ -14,7 +14,11 @@ use protocol::{
     },
 };
 
-use super::{filter::architecture, spread::Draw};
+use super::{
+    filter::architecture,
+    side::{ClassNetwork, class_networks, side_keys},
+    spread::Draw,
+};
 
 /// The maximum number of cached classes, one for each version of a service. A class that is no
 /// longer cached is created again.
@@ -76,8 +80,10 @@ pub(crate) struct EquivalenceClass {
     pub(crate) ports: Vec<HostPort>,
     /// The drivers of the networks. Networks without a driver are left out.
     pub(crate) network_drivers: Vec<String>,
-    /// Whether the task is a container with ports in ingress mode.
-    pub(crate) uses_ingress: bool,
+    /// The overlay networks of a container.
+    pub(crate) overlays: Vec<ClassNetwork>,
+    /// The IDs under which its tasks hold a side; those of `overlays` if it has any.
+    pub(crate) side_keys: Vec<String>,
     /// The part of the pseudo-random order of nodes that depends on the service.
     pub(crate) draw: Draw,
 }
@@ -191,7 +197,7 @@ pub(crate) fn uses_ingress(task: &Task) -> bool {
 }
 
 /// The network drivers that a node must have. That of the ingress network is not among them:
-/// `NodeSet::needs_engine` decides about it.
+/// the side of the task decides about it.
 fn network_drivers(task: &Task) -> impl Iterator<Item = &str> {
     let networks = task.networks.iter().filter_map(|attachment| attachment.network.as_ref());
     let networks = networks.filter(|network| !network.is_ingress());
@@ -209,7 +215,8 @@ impl EquivalenceClass {
             requirements: Arc::new(Requirements::of(&task.spec)),
             ports: host_ports(task),
             network_drivers: network_drivers(task).map(str::to_owned).collect(),
-            uses_ingress: uses_ingress(task),
+            overlays: class_networks(task),
+            side_keys: side_keys(task),
             draw: Draw::of(task.service_id.as_str()),
         }
     }
@@ -235,6 +242,7 @@ impl EquivalenceClasses {
         if let Some(known) = self.known.get(&key)
             && is_same(&known.spec, &task.spec)
             && known.has_endpoint_of(task)
+            && side_keys(task) == known.kind.side_keys
             && network_drivers(task).eq(known.kind.network_drivers.iter().map(String::as_str))
         {
             return known.kind.clone();

@@ -8,9 +8,10 @@ use super::{
     equivalence_class::EquivalenceClass,
     filter::{
         Filter, FilterCounts, describe, first_failure, first_static_failure, fits_platform,
-        is_engine, is_ready, missing_plugin, runs,
+        is_ready, missing_plugin, runs,
     },
     node_set::NodeInfo,
+    side::Side,
     state::build_node_set,
     volumes::Volumes,
 };
@@ -53,8 +54,8 @@ pub enum MissingRequirement {
     Runtime { image: String },
     /// A plugin.
     Plugin { of: String, name: String },
-    /// The ingress network, which only container engines have.
-    Ingress,
+    /// The side that has the overlay networks and the ports of the task.
+    Side(Side),
     /// A constraint.
     Constraint { expression: String },
     /// One of the requested platforms.
@@ -76,7 +77,8 @@ impl MissingRequirement {
                 Filter::Resources
             }
             Self::Runtime { .. } => Filter::Runtime,
-            Self::Plugin { .. } | Self::Ingress => Filter::Plugin,
+            Self::Plugin { .. } => Filter::Plugin,
+            Self::Side(side) => side.filter(),
             Self::Constraint { .. } => Filter::Constraints,
             Self::Platform { .. } => Filter::Platform,
             Self::HostPort { .. } => Filter::HostPort,
@@ -100,7 +102,7 @@ impl MissingRequirement {
             | Self::Ready { .. }
             | Self::Runtime { .. }
             | Self::Plugin { .. }
-            | Self::Ingress
+            | Self::Side(_)
             | Self::Constraint { .. }
             | Self::Platform { .. }
             | Self::HostPort { .. }
@@ -123,11 +125,11 @@ pub fn explain(view: &View, task: &Task) -> Explanation {
     let (kind, places, volumes) =
         (EquivalenceClass::of(task), build_node_set(view), Volumes::of(view));
     let (mut counts, mut suitable, mut nearest) = (FilterCounts::default(), 0, None);
-    let needs_engine = places.needs_engine(&kind);
+    let side = places.side(&kind);
     for place in places.all() {
-        let static_failure = first_static_failure(&kind, &place.node, needs_engine);
+        let static_failure = first_static_failure(&kind, &place.node, &side);
         let first = first_failure(&kind, place, static_failure);
-        let lacks = missing_requirements(&kind, place, needs_engine, &volumes);
+        let lacks = missing_requirements(&kind, place, &side, &volumes);
         match first.or_else(|| lacks.first().map(MissingRequirement::filter)) {
             Some(filter) => counts.add(filter),
             None => {
@@ -155,7 +157,7 @@ pub fn explain(view: &View, task: &Task) -> Explanation {
 fn missing_requirements(
     kind: &EquivalenceClass,
     place: &NodeInfo,
-    needs_engine: bool,
+    side: &Side,
     volumes: &Volumes,
 ) -> Vec<MissingRequirement> {
     let (asks, node) = (&kind.requirements, &place.node);
@@ -171,8 +173,8 @@ fn missing_requirements(
     if let Some((of, name)) = missing_plugin(kind, node) {
         lacks.push(MissingRequirement::Plugin { of: of.to_owned(), name: name.to_owned() });
     }
-    if needs_engine && !is_engine(node) {
-        lacks.push(MissingRequirement::Ingress);
+    if !side.admits(node) {
+        lacks.push(MissingRequirement::Side(side.clone()));
     }
     let unmet = asks.constraints.iter().filter(|constraint| !constraint.matches(node));
     lacks.extend(

@@ -10,6 +10,7 @@ use protocol::{
 use super::{
     equivalence_class::{EquivalenceClass, Platform},
     node_set::NodeInfo,
+    side::Side,
 };
 
 /// The type of plugins that name what a node of this project runs tasks with. Other nodes are
@@ -25,6 +26,9 @@ const VOLUME: &str = "Volume";
 const NETWORK: &str = "Network";
 const LOG: &str = "Log";
 
+/// The driver of networks that span nodes.
+const OVERLAY: &str = "overlay";
+
 /// The filters, in the order in which they are applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Filter {
@@ -34,8 +38,13 @@ pub enum Filter {
     Resources,
     /// The node can run the image.
     Runtime,
-    /// The node has the plugins for volumes, networks and logs, and the ingress network if needed.
+    /// The node has the plugins for volumes, networks and logs, and is an engine if only those may run
+    /// the task.
     Plugin,
+    /// The node can give the task its overlay networks.
+    Overlay,
+    /// The node can encrypt the networks that ask for it.
+    Encryption,
     /// The node satisfies all constraints.
     Constraints,
     /// The node has one of the requested platforms.
@@ -50,11 +59,13 @@ pub enum Filter {
 
 impl Filter {
     /// All filters, in order.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 11] = [
         Self::Ready,
         Self::Resources,
         Self::Runtime,
         Self::Plugin,
+        Self::Overlay,
+        Self::Encryption,
         Self::Constraints,
         Self::Platform,
         Self::HostPort,
@@ -69,6 +80,8 @@ impl Filter {
             Self::Resources => "insufficient resources",
             Self::Runtime => "no node can run image",
             Self::Plugin => "missing plugin",
+            Self::Overlay => "overlay network not available",
+            Self::Encryption => "encrypted networks not supported",
             Self::Constraints => "scheduling constraints not satisfied",
             Self::Platform => "unsupported platform",
             Self::HostPort => "host-mode port already in use",
@@ -78,20 +91,22 @@ impl Filter {
     }
 }
 
-/// The first filter that a node fails among those that do not depend on its tasks. `needs_engine`
-/// is the result of `NodeSet::needs_engine`.
+/// The first filter that a node fails among those that do not depend on its tasks. `side` is the
+/// result of `NodeSet::side`.
 pub(crate) fn first_static_failure(
     kind: &EquivalenceClass,
     node: &Node,
-    needs_engine: bool,
+    side: &Side,
 ) -> Option<Filter> {
     let asks = &kind.requirements;
     let failed = if !is_ready(node) {
         Filter::Ready
     } else if !runs(&asks.image, node) {
         Filter::Runtime
-    } else if missing_plugin(kind, node).is_some() || (needs_engine && !is_engine(node)) {
+    } else if missing_plugin(kind, node).is_some() {
         Filter::Plugin
+    } else if !side.admits(node) {
+        side.filter()
     } else if !asks.constraints.iter().all(|one| one.matches(node)) {
         Filter::Constraints
     } else if !fits_platform(&asks.platforms, node) {
@@ -100,6 +115,26 @@ pub(crate) fn first_static_failure(
         return None;
     };
     Some(failed)
+}
+
+/// Whether a node passes the filters that only read its description and its labels.
+pub(crate) fn fits_description(kind: &EquivalenceClass, node: &Node) -> bool {
+    let asks = &kind.requirements;
+    runs(&asks.image, node)
+        && missing_plugin(kind, node).is_none()
+        && asks.constraints.iter().all(|one| one.matches(node))
+        && fits_platform(&asks.platforms, node)
+}
+
+impl Side {
+    /// The filter that the nodes of other sides fail.
+    pub(crate) fn filter(&self) -> Filter {
+        match self {
+            Self::Engines(_) => Filter::Plugin,
+            Self::Encrypted(_) => Filter::Encryption,
+            Self::Any | Self::Swarmd(_) | Self::Split(..) => Filter::Overlay,
+        }
+    }
 }
 
 /// The first filter that a node fails, except the volumes filter. `static_failure` is the result of
@@ -162,7 +197,11 @@ pub(crate) fn missing_plugin<'k>(
     let plugins: &[_] = if is_host(&kind.requirements.image) { &[] } else { plugins };
     let lacks = |of: &str, name: &str| !plugins.iter().any(|plugin| is_plugin(plugin, of, name));
     let volumes = kind.requirements.volume_drivers.iter().map(|name| (VOLUME, name.as_str()));
-    let networks = kind.network_drivers.iter().map(|name| (NETWORK, name.as_str()));
+    // The side of a container decides whether a `swarmd` node can give it overlay networks.
+    let is_plugin_needed =
+        |name: &&String| *name != OVERLAY || kind.overlays.is_empty() || is_engine(node);
+    let networks = kind.network_drivers.iter().filter(is_plugin_needed);
+    let networks = networks.map(|name| (NETWORK, name.as_str()));
     // Older engines have log plugins but do not list them.
     let lists_logs = plugins.iter().any(|plugin| plugin.r#type == LOG);
     let log = kind.requirements.log_driver.as_deref();
@@ -238,6 +277,8 @@ fn describe_one(filter: Filter, count: usize, image: &str) -> String {
         Filter::MaxReplicas => phrase.to_owned(),
         Filter::Resources
         | Filter::Plugin
+        | Filter::Overlay
+        | Filter::Encryption
         | Filter::Constraints
         | Filter::Platform
         | Filter::HostPort

@@ -14,6 +14,7 @@ mod queue;
 mod reason;
 pub(super) mod rebalance;
 mod resources;
+pub(super) mod side;
 mod spread;
 pub(super) mod state;
 pub(super) mod strategy;

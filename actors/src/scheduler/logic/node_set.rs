@@ -17,6 +17,7 @@ use super::{
     equivalence_class::{EquivalenceClass, HostPort, host_ports, reserved},
     filter::is_engine,
     resources::UsedResources,
+    side::{Side, SideUsage, side_keys},
     spread::Draw,
 };
 
@@ -45,6 +46,8 @@ pub(crate) struct Load {
     /// The number of tasks that should run.
     pub(crate) active: u64,
     active_of: BTreeMap<ServiceId, u64>,
+    /// The number of tasks with each side key.
+    side_keys: BTreeMap<String, u32>,
 }
 
 /// What one task uses on its node.
@@ -54,6 +57,7 @@ pub(crate) struct TaskUsage<'t> {
     memory_bytes: i64,
     generic: &'t [GenericResource],
     ports: Cow<'t, [HostPort]>,
+    side_keys: Cow<'t, [String]>,
     is_active: bool,
 }
 
@@ -66,6 +70,7 @@ pub(crate) struct NodeSet {
     generations: u64,
     /// The number of nodes that are container engines themselves.
     engines: usize,
+    sides: SideUsage,
     /// The indexes that changed last. `forgotten` is the number of earlier changes.
     touches: VecDeque<NodeIndex>,
     forgotten: u64,
@@ -93,6 +98,7 @@ impl<'t> TaskUsage<'t> {
             memory_bytes: reserved.map_or(0, |reserved| reserved.memory_bytes),
             generic: &task.assigned_generic_resources,
             ports: Cow::Owned(host_ports(task)),
+            side_keys: Cow::Owned(side_keys(task)),
             is_active: is_active(task),
         }
     }
@@ -105,6 +111,7 @@ impl<'t> TaskUsage<'t> {
             memory_bytes: kind.requirements.memory_bytes,
             generic,
             ports: Cow::Borrowed(&kind.ports),
+            side_keys: Cow::Borrowed(&kind.side_keys),
             is_active: true,
         }
     }
@@ -174,14 +181,13 @@ impl NodeSet {
     }
 
     /// All nodes, ordered by ID.
-    pub(crate) fn all(&self) -> impl Iterator<Item = &NodeInfo> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = &NodeInfo> + Clone {
         self.by_id.values().filter_map(|index| self.at(*index))
     }
 
-    /// Whether only container engines may run the tasks of a class: ports in ingress mode reach no
-    /// other containers. A cluster without such nodes runs them anywhere.
-    pub(crate) fn needs_engine(&self, kind: &EquivalenceClass) -> bool {
-        kind.uses_ingress && self.engines > 0
+    /// The nodes that may run the tasks of a class.
+    pub(crate) fn side(&self, kind: &EquivalenceClass) -> Side {
+        self.sides.side(kind, self.engines > 0, self.all().map(|place| &*place.node))
     }
 
     /// Adds or replaces a node. Returns whether it is new; nothing counts on a new node yet.
@@ -192,6 +198,10 @@ impl NodeSet {
         if let Some(index) = self.index_of(&node.id) {
             let place = self.nodes[index].as_mut().expect("an indexed node exists");
             self.engines -= usize::from(is_engine(&place.node));
+            for key in place.load.side_keys.keys() {
+                self.sides.remove(&place.node, key);
+                self.sides.add(&node, key);
+            }
             (place.node, place.generation) = (node, generation);
             self.mark_changed(index);
             return false;
@@ -210,8 +220,11 @@ impl NodeSet {
     /// Removes a node and everything that counts on it.
     pub(crate) fn remove(&mut self, id: &NodeId) {
         if let Some(index) = self.by_id.remove(id) {
-            let removed = self.nodes[index].take();
-            self.engines -= usize::from(removed.is_some_and(|place| is_engine(&place.node)));
+            let place = self.nodes[index].take().expect("an indexed node exists");
+            self.engines -= usize::from(is_engine(&place.node));
+            for key in place.load.side_keys.keys() {
+                self.sides.remove(&place.node, key);
+            }
             self.unused.push(index);
             self.mark_changed(index);
         }
@@ -228,18 +241,36 @@ impl NodeSet {
     pub(crate) fn add_at(&mut self, index: NodeIndex, share: &TaskUsage<'_>) {
         if let Some(place) = self.nodes[index].as_mut() {
             place.load.add(share);
+            for key in &*share.side_keys {
+                let tasks = place.load.side_keys.entry(key.clone()).or_default();
+                *tasks += 1;
+                if *tasks == 1 {
+                    self.sides.add(&place.node, key);
+                }
+            }
             self.mark_changed(index);
         }
     }
 
-    /// Subtracts the usage of a task. Unknown nodes are ignored.
-    pub(crate) fn remove_share(&mut self, id: &NodeId, share: &TaskUsage<'_>) {
+    /// Subtracts the usage of a task. Unknown nodes are ignored. Returns whether a network can change
+    /// sides now.
+    pub(crate) fn remove_share(&mut self, id: &NodeId, share: &TaskUsage<'_>) -> bool {
+        let mut has_left_side = false;
         if let Some(index) = self.index_of(id)
             && let Some(place) = self.nodes[index].as_mut()
         {
             place.load.remove(share);
+            for key in &*share.side_keys {
+                let tasks = place.load.side_keys.get_mut(key).expect("the task was counted");
+                *tasks -= 1;
+                if *tasks == 0 {
+                    place.load.side_keys.remove(key);
+                    has_left_side |= self.sides.remove(&place.node, key);
+                }
+            }
             self.mark_changed(index);
         }
+        has_left_side && self.engines > 0
     }
 
     /// Records a change of a node, which is then ranked again.

@@ -150,7 +150,7 @@ impl SchedulerState {
         let (before, after) =
             (before.filter(|task| counts(task)), after.filter(|task| counts(task)));
         if let Some(before) = before {
-            self.nodes.remove_share(&before.node_id, &TaskUsage::of(before));
+            self.has_new_room |= self.nodes.remove_share(&before.node_id, &TaskUsage::of(before));
             if self.volumes.release(id, &before.volumes) {
                 self.released.extend(before.volumes.iter().map(|one| one.id.as_str().into()));
             }
@@ -221,7 +221,7 @@ impl SchedulerState {
         if !self.load.counts_in_flight() {
             return;
         }
-        self.nodes.remove_share(&assignment.node, &assignment.usage());
+        self.has_new_room |= self.nodes.remove_share(&assignment.node, &assignment.usage());
         self.has_new_room |= self.volumes.release(id, &assignment.volumes);
         self.freed.insert(assignment.node.clone());
     }
@@ -293,6 +293,7 @@ fn takes_the_same(before: &Task, after: &Task) -> bool {
                 && before.assigned_generic_resources == after.assigned_generic_resources
                 && before.volumes == after.volumes
                 && before.endpoint == after.endpoint
+                && before.networks == after.networks
                 && (Arc::ptr_eq(&before.spec, &after.spec) || before.spec == after.spec)))
 }
 

@@ -7,6 +7,7 @@ use super::{
     equivalence_class::EquivalenceClass,
     filter::{Filter, first_failure, first_static_failure, is_engine},
     node_set::{NodeSet, TaskUsage, counts},
+    side::{Side, can_route},
 };
 use crate::store::View;
 
@@ -20,9 +21,14 @@ impl Filter {
         for other in others.filter(|other| counts(other)) {
             nodes.add(&node.id, &TaskUsage::of(other));
         }
-        // The old task may be older than the first engine of the cluster.
-        let needs_engine = kind.uses_ingress && view.nodes().any(|other| is_engine(other));
-        let static_failure = first_static_failure(&kind, node, needs_engine);
+        // The old task may be older than the first engine of the cluster. If its node can route, it
+        // has kept its networks on that side.
+        let has_engines = !kind.side_keys.is_empty() && view.nodes().any(|other| is_engine(other));
+        let side = match has_engines && !can_route(node) {
+            true => Side::Engines(None),
+            false => nodes.side(&kind),
+        };
+        let static_failure = first_static_failure(&kind, node, &side);
         let passes = nodes.all().all(|place| first_failure(&kind, place, static_failure).is_none());
         // The volumes of the old task are free once it is gone. Who uses others is not looked up.
         let mut mounts = kind.requirements.mounts.iter();
