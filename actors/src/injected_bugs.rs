@@ -93,6 +93,8 @@ mod bugs {
         AttemptsUnlimited,
         /// Two tasks on one node can have the same host port.
         HostPortShared,
+        /// A task counts as drained before the machines have taken it out of their pools.
+        DrainNotAwaited,
     }
 
     thread_local! {

@@ -21,6 +21,7 @@ pub mod log;
 pub mod log_broker;
 pub mod managers;
 pub mod orchestrator;
+pub mod overlay;
 pub mod raft;
 mod reconciler;
 pub mod roles;

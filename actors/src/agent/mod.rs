@@ -11,6 +11,7 @@ mod exec;
 mod heartbeats;
 mod logic;
 mod logs;
+mod networks;
 pub mod port;
 mod reporter;
 mod routes;
@@ -26,6 +27,7 @@ mod tests;
 use std::{cell::OnceCell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, fut::wrap_future};
+use futures_util::future::join;
 use protocol::{
     id::TaskId,
     wire::{self, assignments_message::Type},
@@ -45,6 +47,7 @@ pub use abort_on_drop::AbortOnDrop;
 pub use backoff::session_delay_limit;
 use logic::{Command, DatabaseBatch, TaskTable};
 use logs::{TaskControllers, TaskLogPublisher};
+pub use networks::follow_networks;
 use port::{ConnectionBroker, Executor, Payloads, SessionUpdate, TaskDatabase};
 use reporter::{ReportStatuses, StatusReporter};
 use session::{ReopenSession, Session};
@@ -333,12 +336,13 @@ impl Agent {
         }
     }
 
-    /// Once all tasks of a removed node are gone, unpublishes its volumes and notifies the daemon.
+    /// Once all tasks of a removed node are gone, releases its volumes and networks and notifies the daemon.
     fn report_removal(&mut self, ctx: &mut Context<Self>) {
         let is_idle = self.saving.is_none() && self.cleanup.is_none() && self.task_table.is_empty();
         if self.is_removed && self.has_complete_set && is_idle {
             self.is_removed = false;
-            let released = volumes::unpublish_all(self.shared.ports.executor.storage());
+            let executor = &self.shared.ports.executor;
+            let released = join(volumes::unpublish_all(executor.storage()), executor.leave());
             ctx.spawn(wrap_future::<_, Self>(released).map(|_, agent, _| {
                 agent.shared.ports.managers.apply_update(SessionUpdate::Removed);
             }));

@@ -13,12 +13,15 @@ use std::{
 use bytes::Bytes;
 use futures_util::{
     future::{LocalBoxFuture, ready},
-    stream::{self, LocalBoxStream},
+    stream::{self, BoxStream, LocalBoxStream},
 };
 use prost_types::Timestamp;
 use protocol::{
     id::TaskId,
-    swarm::{ExecInput, ExecOffer, ExecOutput, ExecStart, RouteUpdate, TerminalSize},
+    swarm::{
+        ExecInput, ExecOffer, ExecOutput, ExecStart, NetworkReport, NetworkUpdate, RouteUpdate,
+        TerminalSize,
+    },
     wire::{
         self, LogStream, assignment::Item, assignment_change::AssignmentAction,
         assignments_message::Type,
@@ -28,7 +31,10 @@ use tokio::sync::{mpsc, watch};
 
 use crate::ingress::logic::table::RouteTable;
 
-pub use super::volumes::port::{NodeStorage, StorageError, StorageFuture};
+pub use super::{
+    networks::{NetworkChannels, WantedNetworks},
+    volumes::port::{NodeStorage, StorageError, StorageFuture},
+};
 
 /// The response of a manager to one request. Dropping it cancels the request.
 pub type ManagerFuture<T> = LocalBoxFuture<'static, Result<T, ManagerError>>;
@@ -147,6 +153,14 @@ pub trait Manager: Send + Sync + 'static {
         Box::pin(stream::empty())
     }
 
+    /// Sends the reports of this node, and streams its overlay networks in the same way.
+    fn listen_networks(
+        &self,
+        _: BoxStream<'static, NetworkReport>,
+    ) -> ManagerStream<NetworkUpdate> {
+        Box::pin(stream::empty())
+    }
+
     /// Streams the exec sessions that wait for this node. Only the stream of a manager without exec
     /// ends without an error.
     fn listen_execs(&self) -> ManagerStream<ExecOffer> {
@@ -168,6 +182,16 @@ pub trait Executor: 'static {
     /// Returns the table that gets the routes of published ports, if this node forwards them.
     fn routes(&self) -> Option<watch::Sender<RouteTable>> {
         None
+    }
+
+    /// Returns the channels for overlay networks, if this node carries them.
+    fn networks(&self) -> Option<NetworkChannels> {
+        None
+    }
+
+    /// Removes what a node that has left its cluster keeps on the machine, after all its tasks.
+    fn leave(&self) -> LocalBoxFuture<'static, ()> {
+        Box::pin(ready(()))
     }
 
     /// Returns the controller of one task. Fails if the task can never run on this machine.

@@ -1,5 +1,5 @@
 //! Access to the dispatcher of this process: its address while it runs, the valid sessions and the
-//! suspected partition. It also contains the handles on the brokers for logs, exec and routes.
+//! suspected partition. It also contains the handles on the brokers for logs, exec, routes and networks.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,7 +10,7 @@ use protocol::id::{NodeId, SessionId};
 use super::{CountSessions, Dispatcher, Error, now, session_table::SessionTable};
 use crate::{
     exec::ExecBrokerHandle, ingress::RouteBrokerHandle, log_broker::LogBrokerHandle,
-    raft::RaftGroup, supervision::Address,
+    overlay::NetworkBrokerHandle, raft::RaftGroup, supervision::Address,
 };
 
 /// Connects this process to its dispatcher, which runs only while this manager leads. Clones share one
@@ -24,6 +24,7 @@ pub struct DispatcherHandle {
     log_broker: LogBrokerHandle,
     exec_broker: ExecBrokerHandle,
     route_broker: RouteBrokerHandle,
+    network_broker: NetworkBrokerHandle,
 }
 
 /// A suspected partition: most nodes missed their heartbeats at once, and the leader does not replace
@@ -63,6 +64,11 @@ impl DispatcherHandle {
     /// Returns the handle on the route broker, which runs beside the dispatcher.
     pub fn route_broker(&self) -> &RouteBrokerHandle {
         &self.route_broker
+    }
+
+    /// Returns the handle on the network broker, which runs beside the dispatcher.
+    pub fn network_broker(&self) -> &NetworkBrokerHandle {
+        &self.network_broker
     }
 
     /// Makes a dispatcher available that has started.

@@ -3,11 +3,13 @@
 use std::{fmt::Display, net::Ipv4Addr, sync::Arc};
 
 use futures_util::{
-    FutureExt, StreamExt, TryFutureExt, TryStreamExt, future::LocalBoxFuture, stream,
+    FutureExt, StreamExt, TryFutureExt, TryStreamExt,
+    future::LocalBoxFuture,
+    stream::{self, BoxStream},
 };
 use protocol::{
     id::{NodeId, SessionId},
-    swarm::{ExecInput, ExecOffer, ExecOutput, RouteUpdate},
+    swarm::{ExecInput, ExecOffer, ExecOutput, NetworkReport, NetworkUpdate, RouteUpdate},
     wire,
 };
 use tokio::sync::mpsc;
@@ -123,6 +125,15 @@ impl Manager for LocalDispatcherConnection {
         opened.try_flatten_stream().map_err(broker_error).boxed_local()
     }
 
+    fn listen_networks(
+        &self,
+        reports: BoxStream<'static, NetworkReport>,
+    ) -> ManagerStream<NetworkUpdate> {
+        let (node, broker) = (self.node.clone(), self.handle.network_broker().clone());
+        let opened = async move { broker.listen(node, reports).await };
+        opened.try_flatten_stream().map_err(broker_error).boxed_local()
+    }
+
     fn listen_execs(&self) -> ManagerStream<ExecOffer> {
         let (node, broker) = (self.node.clone(), self.handle.exec_broker().clone());
         let opened = async move { broker.listen(node).await };
@@ -137,7 +148,7 @@ impl Manager for LocalDispatcherConnection {
     }
 }
 
-/// Converts an error of the broker for logs, exec or routes for the agent.
+/// Converts an error of the broker for logs, exec, routes or networks for the agent.
 fn broker_error(error: impl Display) -> ManagerError {
     ManagerError::Failed(error.to_string())
 }

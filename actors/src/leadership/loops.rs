@@ -17,6 +17,7 @@ use crate::{
         reaper::TaskReaper, rebalancer::Rebalancer, replicated::ReplicatedOrchestrator,
         restart::RestartSupervisor, updater::Updater,
     },
+    overlay::NetworkBroker,
     roles::{self, RoleManager},
     scheduler::Scheduler,
     store::Store,
@@ -93,6 +94,8 @@ pub struct LeaderLoops {
     pub exec_broker: Address<ExecBroker>,
     /// Tells agents which tasks serve the published ports.
     pub route_broker: Address<RouteBroker>,
+    /// Tells agents the overlay networks of their containers.
+    pub network_broker: Address<NetworkBroker>,
 }
 
 impl LeaderLoops {
@@ -109,6 +112,12 @@ impl LeaderLoops {
                 })
             }};
         }
+        macro_rules! store_child {
+            ($name:literal, $actor:ty) => {{
+                let store = store.clone();
+                tree.child_with_address($name, move |_, own| <$actor>::new(store.clone(), own))
+            }};
+        }
         let leader = node_id.clone();
         let allocator = child!("allocator", Allocator);
         let scheduler = child!("scheduler", Scheduler);
@@ -118,9 +127,7 @@ impl LeaderLoops {
         let updater = child!("updater", Updater);
         let restart = child!("restart", RestartSupervisor);
         let constraint_enforcer = child!("constraint-enforcer", ConstraintEnforcer);
-        let for_reaper = store.clone();
-        let reaper = tree
-            .child_with_address("reaper", move |_, own| TaskReaper::new(for_reaper.clone(), own));
+        let reaper = store_child!("reaper", TaskReaper);
         let rebalancer = child!("rebalancer", Rebalancer);
         let plugins = csi.clone();
         let volumes = child!("volumes", VolumeManager, plugins.clone());
@@ -134,11 +141,10 @@ impl LeaderLoops {
         let dispatcher = child!("dispatcher", Dispatcher, leader.clone(), for_dispatcher.clone());
         let log_broker = child!("log-broker", LogBroker);
         let exec_broker = child!("exec-broker", ExecBroker);
-        let for_routes = store.clone();
-        let route_broker = tree.child_with_address("route-broker", move |_, own| {
-            RouteBroker::new(for_routes.clone(), own)
-        });
+        let route_broker = store_child!("route-broker", RouteBroker);
+        let network_broker = store_child!("network-broker", NetworkBroker);
         // An agent that reaches the dispatcher also finds the brokers.
+        dispatcher_handle.network_broker().attach(network_broker.clone());
         dispatcher_handle.route_broker().attach(route_broker.clone());
         dispatcher_handle.exec_broker().attach(exec_broker.clone());
         dispatcher_handle.log_broker().attach(log_broker.clone());
@@ -164,6 +170,7 @@ impl LeaderLoops {
             log_broker,
             exec_broker,
             route_broker,
+            network_broker,
         }
     }
 
@@ -173,6 +180,7 @@ impl LeaderLoops {
         self.dispatcher_handle.log_broker().detach();
         self.dispatcher_handle.exec_broker().detach();
         self.dispatcher_handle.route_broker().detach();
+        self.dispatcher_handle.network_broker().detach();
         self.tree.stop().await;
     }
 }

@@ -294,6 +294,7 @@ impl ManagerRuntime {
             ),
             log_broker: service::LogBroker::new(handle.log_broker().clone(), end.clone()),
             ingress: service::IngressService::new(handle.route_broker().clone(), end.clone()),
+            networks: service::NetworkService::new(handle.network_broker().clone(), end.clone()),
             exec: service::ExecService::new(handle.exec_broker().clone(), end.clone()),
             dispatcher: service::Dispatcher::new(handle, node_id, self.directory.clone(), end),
             leadership,

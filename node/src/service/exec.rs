@@ -1,10 +1,8 @@
 //! `swarm.v1.Exec` and `ExecBroker`: exec sessions for clients, and for agents. Only the leader
 //! answers.
 
-use std::future::ready;
-
 use actors::exec::{Error, ExecBrokerHandle};
-use futures_util::{StreamExt, TryStreamExt, stream::BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
 use protocol::{
     error_code::ErrorCode,
     swarm::{
@@ -17,7 +15,7 @@ use super::{
     ShutdownSignal,
     access::calling_node,
     status::stopping,
-    streams::{ResponseStream, until_shutdown},
+    streams::{ResponseStream, messages, until_shutdown},
 };
 
 /// The largest encoded message in a session. A larger one ends the session.
@@ -62,11 +60,6 @@ pub(super) fn status(error: Error) -> Status {
         Error::AgentLost => Status::aborted(text),
         Error::Stopped => ErrorCode::NotLeader.add_to(Status::unavailable(text)),
     }
-}
-
-/// Returns the messages of a call until it ends or fails.
-fn messages<T: Send + 'static>(request: Request<Streaming<T>>) -> BoxStream<'static, T> {
-    request.into_inner().scan((), |(), message| ready(message.ok())).boxed()
 }
 
 #[tonic::async_trait]

@@ -18,6 +18,7 @@ mod listing;
 mod local_volumes;
 mod log_broker;
 mod membership;
+mod networks;
 mod partition;
 mod proxy;
 mod raft;
@@ -41,7 +42,8 @@ use protocol::{
         advisor_server::AdvisorServer, diagnostics_server::DiagnosticsServer,
         doubt_server::DoubtServer, exec_broker_server::ExecBrokerServer, exec_server::ExecServer,
         extensions_server::ExtensionsServer, ingress_server::IngressServer,
-        local_volumes_server::LocalVolumesServer, updates_server::UpdatesServer,
+        local_volumes_server::LocalVolumesServer, networks_server::NetworksServer,
+        updates_server::UpdatesServer,
     },
     wire::{
         ca_server::CaServer, control_server::ControlServer, dispatcher_server::DispatcherServer,
@@ -75,6 +77,7 @@ pub use self::{
     ingress::IngressService,
     log_broker::LogBroker,
     membership::Membership,
+    networks::NetworkService,
     proxy::Proxy,
     raft::Raft,
     raft_reader::RaftReader,
@@ -156,6 +159,8 @@ pub struct Services {
     pub exec: ExecService,
     /// Routes of published ports.
     pub ingress: IngressService,
+    /// Overlay networks of containers.
+    pub networks: NetworkService,
 }
 
 impl Services {
@@ -200,6 +205,7 @@ impl Services {
             .add_service(limited!(DiagnosticsServer::new(self.diagnostics.clone())))
             .add_service(limited!(DoubtServer::new(self.dispatcher.clone())))
             .add_service(limited!(IngressServer::new(self.ingress.clone())))
+            .add_service(limited!(NetworksServer::new(self.networks.clone())))
             .add_service(limited!(LogsServer::new(self.log_broker.clone())))
             .add_service(limited!(LogBrokerServer::new(self.log_broker.clone())))
             .add_service(

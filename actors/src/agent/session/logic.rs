@@ -52,6 +52,8 @@ pub(super) enum Command {
     FollowExecs,
     /// Receives the routes of published ports, until the session ends.
     FollowRoutes,
+    /// Receives the overlay networks, until the session ends.
+    FollowNetworks,
     /// Passes assignments to the agent, then continues to read.
     Apply(wire::AssignmentsMessage),
     /// Drops everything that belongs to the session.
@@ -176,6 +178,7 @@ impl SessionMachine {
             Command::FollowLogs,
             Command::FollowExecs,
             Command::FollowRoutes,
+            Command::FollowNetworks,
         ]
     }
 

@@ -29,6 +29,7 @@ use super::{
     exec::follow_execs,
     heartbeats::{RESPONSE_TIMEOUT, send_heartbeats},
     logs::follow_subscriptions,
+    networks::follow_networks,
     port::{Manager, ManagerError, ManagerStream, SessionUpdate},
     routes::follow_routes,
     volumes::VolumePublisher,
@@ -76,6 +77,8 @@ struct ActiveSession {
     executing: Option<AbortOnDrop>,
     /// Reads the routes of published ports.
     routing: Option<AbortOnDrop>,
+    /// Reads the overlay networks, and sends reports about them.
+    networking: Option<AbortOnDrop>,
     /// Publishes and unpublishes cluster volumes.
     publishing: Option<AbortOnDrop>,
 }
@@ -226,6 +229,7 @@ impl Session {
                 self.active().executing = Some(work);
             }
             Command::FollowRoutes => self.read_routes(ctx),
+            Command::FollowNetworks => self.read_networks(ctx),
             Command::Apply(message) => self.apply(message, ctx),
             Command::Close => self.close(ctx),
             Command::Release => {
@@ -307,6 +311,7 @@ impl Session {
                         subscribing: None,
                         executing: None,
                         routing: None,
+                        networking: None,
                         publishing: None,
                     });
                     session.receive(messages, ctx);
@@ -411,6 +416,14 @@ impl Session {
         let manager = self.active().manager.clone();
         let followed = follow_routes(move || manager.listen_routes(), table);
         self.active().routing = Some(AbortOnDrop::spawn(ctx, followed, |_: &mut Self, (), _| {}));
+    }
+
+    fn read_networks(&mut self, ctx: &mut Context<Self>) {
+        let Some(channels) = self.shared.ports.executor.networks() else { return };
+        let manager = self.active().manager.clone();
+        let followed = follow_networks(move |reports| manager.listen_networks(reports), channels);
+        let work = AbortOnDrop::spawn(ctx, followed, |_: &mut Self, (), _| {});
+        self.active().networking = Some(work);
     }
 
     fn read_assignments(&mut self, ctx: &mut Context<Self>) {

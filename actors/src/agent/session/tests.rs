@@ -55,6 +55,7 @@ fn session_is_described_opened_and_then_kept_valid() {
         Command::FollowLogs,
         Command::FollowExecs,
         Command::FollowRoutes,
+        Command::FollowNetworks,
     ];
     assert_eq!(sessions.step(received("s1")), all);
 }

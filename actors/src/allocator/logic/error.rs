@@ -15,8 +15,8 @@ pub(crate) enum AllocationError {
     Network(NetworkId),
     #[error("network {0} not allocated yet")]
     Unallocated(NetworkId),
-    #[error("could not find an available IP in network {0}")]
-    Address(NetworkId),
+    #[error("could not find an available IP in network {network}: {usage}")]
+    Address { network: NetworkId, usage: String },
     #[error("address {address} is not available in network {network}")]
     RequestedAddress { address: String, network: NetworkId },
     #[error("could not find an available subnet")]
@@ -75,7 +75,7 @@ impl AllocationError {
             Self::Network(network) | Self::Unallocated(network) => {
                 WakeCondition::Network(network.clone())
             }
-            Self::Address(network) => WakeCondition::Address(network.clone()),
+            Self::Address { network, .. } => WakeCondition::Address(network.clone()),
             Self::RequestedAddress { network, .. } => WakeCondition::OneAddress(network.clone()),
             Self::Port | Self::RequestedPort(_) => WakeCondition::Port,
             Self::Service(service) | Self::Pending(service) | Self::Failed { service, .. } => {

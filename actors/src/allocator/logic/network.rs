@@ -78,7 +78,23 @@ pub(crate) fn next_address(
         let found = draft.next_address(&network.id, &subnet.range)?;
         Some(format!("{}/{}", address(found), subnet.net.prefix_len()))
     });
-    found.ok_or_else(|| AllocationError::Address(network.id.clone()))
+    found.ok_or_else(|| full(network))
+}
+
+/// The error for a network without a free address.
+fn full(network: &Network) -> AllocationError {
+    let (mut names, mut count) = (Vec::new(), 0_u128);
+    for Subnet { net, range } in subnets(&network.body) {
+        names.push(net.to_string());
+        count = count.saturating_add(range.end().saturating_add(1).saturating_sub(*range.start()));
+    }
+    let usage = format!(
+        "{} is full, {count} of {count} addresses of {} are in use; remove tasks, or create a \
+         network with a larger subnet",
+        network.name(),
+        names.join(" and ")
+    );
+    AllocationError::Address { network: network.id.clone(), usage }
 }
 
 /// Whether a network has a free address.
@@ -183,8 +199,10 @@ fn complete(
         }
     }
     if config.gateway.is_empty() {
-        let gateway =
-            draft.next_address(id, &hosts).ok_or_else(|| AllocationError::Address(id.clone()))?;
+        let gateway = draft.next_address(id, &hosts).ok_or_else(|| AllocationError::Address {
+            network: id.clone(),
+            usage: format!("subnet {subnet} has no address for a gateway"),
+        })?;
         config.gateway = address(gateway).to_string();
     } else {
         let gateway: Option<IpAddr> = config.gateway.parse().ok();

@@ -1,5 +1,5 @@
 //! Allocation of nodes: a node gets an address in each overlay network that its tasks use. Docker
-//! engines also get one in the ingress network.
+//! engines also get one in the ingress network. Nodes that route containers themselves need none.
 
 use std::sync::Arc;
 
@@ -26,6 +26,9 @@ pub(crate) fn required_networks(
     used: Vec<NetworkId>,
     networks: Networks<'_>,
 ) -> Vec<NetworkId> {
+    if node.description.as_ref().is_some_and(|description| description.can_route()) {
+        return Vec::new();
+    }
     let ingress = networks.ingress().ok();
     let used = used.into_iter().filter(|id| Some(id) != ingress);
     let is_there =

@@ -10,12 +10,13 @@ use actors::{
 use futures_util::{
     FutureExt, StreamExt, TryStreamExt,
     future::{join, ready},
-    stream,
+    stream::{self, BoxStream},
 };
 use protocol::error_code::ErrorCode;
 use protocol::swarm::{
-    ExecInput, ExecOffer, ExecOutput, ListenExecsRequest, ListenRoutesRequest, RouteUpdate,
-    exec_broker_client::ExecBrokerClient, ingress_client::IngressClient,
+    ExecInput, ExecOffer, ExecOutput, ListenExecsRequest, ListenRoutesRequest, NetworkReport,
+    NetworkUpdate, RouteUpdate, exec_broker_client::ExecBrokerClient,
+    ingress_client::IngressClient, networks_client::NetworksClient,
 };
 use protocol::wire::{
     AssignmentsMessage, AssignmentsRequest, HeartbeatRequest, HeartbeatResponse,
@@ -49,6 +50,8 @@ pub(super) struct RemoteDispatcherConnection {
     execs: ExecBrokerClient<Channel>,
     /// Routes, on the same connection.
     routes: IngressClient<Channel>,
+    /// Overlay networks, on the same connection.
+    networks: NetworksClient<Channel>,
     /// Heartbeats and status reports, which are small.
     unary: DispatcherClient<Channel>,
     /// The certificates that this node has presented on the two connections.
@@ -85,6 +88,8 @@ impl RemoteDispatcherConnection {
             logs: LogBrokerClient::new(streams.clone()),
             execs: ExecBrokerClient::new(streams.clone()),
             routes: IngressClient::new(streams.clone())
+                .max_decoding_message_size(MESSAGE_BYTES_MAX),
+            networks: NetworksClient::new(streams.clone())
                 .max_decoding_message_size(MESSAGE_BYTES_MAX),
             streams: client(streams),
             unary: client(unary),
@@ -230,6 +235,14 @@ impl Manager for RemoteDispatcherConnection {
     fn listen_routes(&self) -> ManagerStream<RouteUpdate> {
         let mut client = self.routes.clone();
         optional_messages(async move { client.listen_routes(ListenRoutesRequest {}).await })
+    }
+
+    fn listen_networks(
+        &self,
+        reports: BoxStream<'static, NetworkReport>,
+    ) -> ManagerStream<NetworkUpdate> {
+        let mut client = self.networks.clone();
+        optional_messages(async move { client.listen_networks(reports).await })
     }
 
     fn listen_execs(&self) -> ManagerStream<ExecOffer> {

@@ -203,6 +203,7 @@ impl World {
                 end.clone(),
             ),
             log_broker: LogBroker::new(log_broker.clone(), end.clone()),
+            networks: super::NetworkService::new(Default::default(), end.clone()),
             ingress: super::IngressService::new(Default::default(), end.clone()),
             exec: super::ExecService::new(Default::default(), end.clone()),
             leadership: leadership.clone(),

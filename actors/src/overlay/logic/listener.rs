@@ -1,0 +1,80 @@
+//! Which networks one node has received, and what it has reported.
+
+use std::collections::BTreeSet;
+
+use protocol::{
+    id::NodeId,
+    swarm::{NetworkProblem, NetworkUpdate},
+};
+
+use super::cluster::{ClusterNetworks, OverlayChanges};
+
+/// How many problems of a node are kept.
+const PROBLEMS_MAX: usize = 1000;
+
+/// How much of a node's error is kept.
+const ERROR_CHARACTERS_MAX: usize = 300;
+
+/// The stream of one node.
+#[derive(Debug, Default)]
+pub(in crate::overlay) struct NetworkListener {
+    /// The address in the last update.
+    host: Option<u32>,
+    networks: BTreeSet<String>,
+    problems: Vec<NetworkProblem>,
+}
+
+impl NetworkListener {
+    /// Returns what the node has to know after a refresh. A node without a data path address gets nothing.
+    pub(in crate::overlay) fn next_update(
+        &mut self,
+        node: &NodeId,
+        cluster: &ClusterNetworks,
+        changes: &OverlayChanges,
+    ) -> Option<NetworkUpdate> {
+        let Some(host) = cluster.nodes.get(node).map(|node| node.host) else {
+            self.host = None;
+            return None;
+        };
+        let complete = self.host.replace(host) != Some(host);
+        let version = cluster.version;
+        let mut update = NetworkUpdate { version, complete, host, ..NetworkUpdate::default() };
+        let ids = match complete {
+            true => Vec::from_iter(cluster.networks.keys()),
+            false => Vec::from_iter(changes.keys()),
+        };
+        if complete {
+            self.networks.clear();
+        }
+        for id in ids {
+            match cluster.networks.get(id).filter(|network| network.is_on(host)) {
+                Some(network) => {
+                    let is_new = self.networks.insert(id.clone());
+                    let entries = if is_new { &network.overlay } else { &changes[id] };
+                    update.networks.insert(id.clone(), entries.clone());
+                }
+                None => update.removed_networks.extend(self.networks.take(id)),
+            }
+        }
+        let is_empty = update.networks.is_empty() && update.removed_networks.is_empty();
+        (complete || !is_empty).then_some(update)
+    }
+
+    pub(in crate::overlay) fn set_problems(&mut self, problems: &[NetworkProblem]) {
+        let shorten = |problem: &NetworkProblem| NetworkProblem {
+            network_id: shortened(&problem.network_id),
+            port: problem.port,
+            error: shortened(&problem.error),
+        };
+        self.problems = problems.iter().take(PROBLEMS_MAX).map(shorten).collect();
+    }
+
+    pub(in crate::overlay) fn problems(&self) -> &[NetworkProblem] {
+        &self.problems
+    }
+}
+
+/// Returns the beginning of a text that a node has sent.
+pub(super) fn shortened(text: &str) -> String {
+    text.chars().take(ERROR_CHARACTERS_MAX).collect()
+}

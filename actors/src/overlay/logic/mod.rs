@@ -1,0 +1,12 @@
+//! The decisions of the leader about overlay networks, and how nodes apply its updates.
+
+pub(super) mod check;
+pub(super) mod cluster;
+mod drains;
+mod entries;
+pub(super) mod error;
+pub(super) mod listener;
+pub mod update;
+pub(super) mod warnings;
+
+pub(crate) use warnings::obstacle;
