@@ -1,0 +1,276 @@
+//! Brings the whole machine to the networks that the leader wants.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::File,
+    io,
+    net::Ipv4Addr,
+    panic::resume_unwind,
+    path::{Path, PathBuf},
+    thread,
+};
+
+use protocol::swarm::{NetworkProblem, NetworkUpdate, OverlayPort};
+
+use crate::{
+    kernel::{
+        host, namespace,
+        router::{self, RouterRecord},
+    },
+    logic::{
+        host::HostPlan,
+        router::{PublishedPort, RouterPlan, peer_numbers},
+    },
+    machine::{Machine, MachineState},
+    resolver::control,
+};
+
+/// How many routers are programmed at the same time. Each mostly waits for the kernel.
+const THREADS_MAX: usize = 8;
+
+/// Why a port is not published.
+pub const PORT_TAKEN: &str = "another program holds it; stop that program, or publish another port";
+
+/// A node on its machine.
+#[derive(Clone, Debug)]
+pub(crate) struct MachineNode {
+    pub(crate) machine: Machine,
+    pub(crate) cluster_id: String,
+    pub(crate) node_id: String,
+    /// A file in the state directory. The node uses the machine while it exists.
+    pub(crate) marker: PathBuf,
+    pub(crate) publish_address: Option<Ipv4Addr>,
+    /// The program that becomes the resolver.
+    pub(crate) program: PathBuf,
+}
+
+/// How much of the kernel's state is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Depth {
+    /// The routers are as they were last programmed.
+    Change,
+    /// Everything is compared.
+    Repair,
+    /// A resolver of another program is replaced too.
+    Start,
+}
+
+/// What is in the kernel.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct AppliedNetworks {
+    pub(crate) networks: NetworkUpdate,
+    /// The routers that work, by the ID of their network.
+    pub(crate) routers: BTreeMap<String, RouterRecord>,
+    pub(crate) problems: Vec<NetworkProblem>,
+}
+
+type RouterPlans = BTreeMap<String, RouterPlan>;
+
+fn router_plans(state: &MachineState) -> RouterPlans {
+    let NetworkUpdate { host, networks, .. } = &state.networks;
+    let plan = |(id, network): (&String, _)| {
+        Some((id.clone(), RouterPlan::new(network, *host, &state.peer_numbers)?))
+    };
+    networks.iter().filter_map(plan).collect()
+}
+
+fn host_plan(state: &MachineState, routers: &RouterPlans) -> HostPlan {
+    let address = (state.publish_address != 0).then(|| state.publish_address.into());
+    let mut plan = HostPlan::new(routers.values(), address);
+    for port in state.taken_ports.iter().filter_map(PublishedPort::of) {
+        plan.ports.remove(&port);
+    }
+    plan
+}
+
+pub(crate) fn problem(network_id: &str, error: &impl ToString) -> NetworkProblem {
+    NetworkProblem { network_id: network_id.to_owned(), port: None, error: error.to_string() }
+}
+
+impl MachineNode {
+    /// Applies the networks that this node has received. Without any, or if another node of the machine has
+    /// newer ones, it keeps those of the machine.
+    pub(crate) fn apply(
+        &self,
+        wanted: Option<NetworkUpdate>,
+        depth: Depth,
+    ) -> io::Result<AppliedNetworks> {
+        let Self { machine, cluster_id, node_id, .. } = self;
+        let needs_routers = wanted.as_ref().is_some_and(|wanted| !wanted.networks.is_empty());
+        if !needs_routers && !machine.has_node(node_id) {
+            return Ok(AppliedNetworks {
+                networks: wanted.unwrap_or_default(),
+                ..Default::default()
+            });
+        }
+        let _lock = machine.lock()?;
+        let before = machine.load().unwrap_or_default();
+        if let Some(reason) = machine.foreign_use(&before, cluster_id) {
+            return Err(io::Error::other(reason));
+        }
+        let mut state = MachineState { cluster_id: cluster_id.clone(), ..before.clone() };
+        let is_of_other_node = before.node_id != *node_id && machine.has_node(&before.node_id);
+        match wanted {
+            Some(wanted) if is_of_other_node && wanted.host != before.networks.host => {
+                return Err(other_address(&before));
+            }
+            Some(wanted) if is_of_other_node && wanted.version <= before.networks.version => {}
+            Some(wanted) => {
+                (state.networks, state.node_id) = (wanted, node_id.clone());
+                state.publish_address = self.publish_address.map_or(0, u32::from);
+            }
+            // An earlier daemon was killed before it saved anything.
+            None if before.node_id.is_empty() => return Ok(AppliedNetworks::default()),
+            None => {}
+        }
+        if state.networks.networks.is_empty() {
+            self.remove_all()?;
+            return Ok(AppliedNetworks { networks: state.networks, ..Default::default() });
+        }
+        machine.add_node(node_id, &self.marker)?;
+        let mut problems = self.program(&before, &mut state, depth)?;
+        if state != before {
+            machine.save(&state)?;
+        }
+        problems.extend(self.serve_names(&state, depth));
+        Ok(AppliedNetworks { networks: state.networks, routers: state.routers, problems })
+    }
+
+    /// Programs the kernel, and records the result in `state`.
+    fn program(
+        &self,
+        before: &MachineState,
+        state: &mut MachineState,
+        depth: Depth,
+    ) -> io::Result<Vec<NetworkProblem>> {
+        let mut networks = state.networks.networks.iter();
+        let ingress = networks.find(|(_, it)| it.settings.as_ref().is_some_and(|it| it.ingress));
+        state.peer_numbers =
+            peer_numbers(&before.peer_numbers, ingress.map(|(_, network)| network));
+        let (old, new) = (router_plans(before), router_plans(state));
+        let is_repair = depth >= Depth::Repair;
+        let gone = old.iter().filter(|(id, _)| !new.contains_key(*id));
+        let mut gone = BTreeSet::from_iter(gone.map(|(_, plan)| plan.settings.vxlan_id));
+        if is_repair {
+            let is_wanted = |id: &u32| new.values().any(|plan| plan.settings.vxlan_id == *id);
+            gone.extend(self.machine.namespaces().into_iter().filter(|id| !is_wanted(id)));
+        }
+        gone.into_iter().try_for_each(|vxlan_id| self.remove_router(vxlan_id))?;
+
+        let known = |id: &String| old.get(id).zip(before.routers.get(id).copied());
+        let is_due =
+            |(id, plan): &(&String, _)| is_repair || known(id).is_none_or(|(it, _)| it != *plan);
+        let results = in_parallel(new.iter().filter(is_due).collect(), |(id, plan)| {
+            let namespace = self.provide_namespace(plan.settings.vxlan_id);
+            (*id, namespace.and_then(|it| router::apply(&it, known(id), plan, is_repair)))
+        });
+        let mut problems = Vec::new();
+        state.routers.retain(|id, _| new.contains_key(id));
+        for (id, result) in results {
+            state.routers.remove(id);
+            match result {
+                Ok(record) => drop(state.routers.insert(id.clone(), record)),
+                Err(error) => problems.push(problem(id, &error)),
+            }
+        }
+
+        let (published, address) = (host_plan(before, &old), self.publish_address);
+        state.taken_ports.clear();
+        let unpublished = &host_plan(state, &new).ports - &published.ports;
+        for port in unpublished.into_iter().filter(|port| host::is_taken(*port, address)) {
+            let port = OverlayPort {
+                protocol: port.protocol.into(),
+                published: port.number.into(),
+                target: 0,
+            };
+            state.taken_ports.push(port);
+            problems.push(NetworkProblem { port: Some(port), ..problem("", &PORT_TAKEN) });
+        }
+        let applied =
+            host::apply((&published, before.host_generation), &host_plan(state, &new), is_repair);
+        state.host_generation = applied.unwrap_or_else(|error| {
+            problems.extend(new.keys().map(|id| problem(id, &error)));
+            0
+        });
+        Ok(problems)
+    }
+
+    /// Makes sure that a resolver listens in every router.
+    fn serve_names(&self, state: &MachineState, depth: Depth) -> Vec<NetworkProblem> {
+        let status = control::provide(&self.machine, &self.program, depth == Depth::Start);
+        let problems = state.routers.keys().filter_map(|id| {
+            let settings = state.networks.networks.get(id)?.settings.as_ref()?;
+            match &status {
+                Ok(status) => Some(problem(id, status.errors.get(&settings.vxlan_id)?)),
+                Err(error) => (!settings.ingress).then(|| problem(id, error)),
+            }
+        });
+        problems.collect()
+    }
+
+    /// Opens the namespace of a router. If its path is gone, as it is for a daemon in a new mount namespace,
+    /// the resolver still has it.
+    pub(crate) fn open_namespace(&self, vxlan_id: u32) -> Option<File> {
+        namespace::open(&self.machine.namespace(vxlan_id)).or_else(|| {
+            let status = control::ask(&self.machine).ok()?;
+            namespace::open(Path::new(status.namespaces.get(&vxlan_id)?))
+        })
+    }
+
+    fn provide_namespace(&self, vxlan_id: u32) -> io::Result<File> {
+        let path = self.machine.namespace(vxlan_id);
+        if let Some(namespace) = namespace::open(&path) {
+            return Ok(namespace);
+        }
+        let namespace = self.open_namespace(vxlan_id).map_or_else(namespace::create, Ok)?;
+        namespace::keep(&namespace, &path).map(|()| namespace)
+    }
+
+    fn remove_router(&self, vxlan_id: u32) -> io::Result<()> {
+        let namespace = self.open_namespace(vxlan_id);
+        router::remove(namespace.as_ref(), &self.machine.namespace(vxlan_id), vxlan_id)
+    }
+
+    /// Takes this node off the machine. The last one removes everything.
+    pub(crate) fn leave(&self) -> io::Result<()> {
+        if !self.machine.has_node(&self.node_id) {
+            return Ok(());
+        }
+        let _lock = self.machine.lock()?;
+        self.machine.remove_node(&self.node_id)?;
+        if self.machine.any_node().is_some() { Ok(()) } else { self.remove_all() }
+    }
+
+    fn remove_all(&self) -> io::Result<()> {
+        let plans = router_plans(&self.machine.load().unwrap_or_default());
+        let mut ids = BTreeSet::from_iter(plans.values().map(|plan| plan.settings.vxlan_id));
+        ids.extend(self.machine.namespaces());
+        host::remove()?;
+        in_parallel(Vec::from_iter(ids), |id| self.remove_router(*id))
+            .into_iter()
+            .collect::<io::Result<()>>()?;
+        control::stop(&self.machine);
+        self.machine.remove()
+    }
+}
+
+/// The leader knows the nodes of one machine only by their common address.
+fn other_address(machine: &MachineState) -> io::Error {
+    io::Error::other(format!(
+        "node {} on this machine has another data path address: start both with --data-path-addr {}",
+        machine.node_id,
+        Ipv4Addr::from(machine.networks.host)
+    ))
+}
+
+fn in_parallel<T: Sync, R: Send>(items: Vec<T>, work: impl Fn(&T) -> R + Sync) -> Vec<R> {
+    let share = items.len().div_ceil(THREADS_MAX).max(1);
+    thread::scope(|scope| {
+        let start = |items: &'_ [T]| Vec::from_iter(items.iter().map(&work));
+        let threads =
+            Vec::from_iter(items.chunks(share).map(|items| scope.spawn(move || start(items))));
+        let results =
+            threads.into_iter().map(|it| it.join().unwrap_or_else(|panic| resume_unwind(panic)));
+        results.flatten().collect()
+    })
+}

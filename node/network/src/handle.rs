@@ -1,0 +1,283 @@
+//! What the executor of containers asks of the network of its node.
+
+use std::{collections::BTreeMap, fs, io, net::Ipv4Addr, sync::Arc, time::Duration};
+
+use actors::{
+    agent::port::{NetworkChannels, WantedNetworks},
+    supervision::{Address, Tree},
+};
+use protocol::{
+    overlay::DataPath,
+    swarm::{OverlayEndpoint, overlay_endpoint::State},
+};
+use tokio::{
+    sync::{Semaphore, watch},
+    time::{Instant, sleep, timeout},
+};
+
+use crate::{
+    apply::AppliedNetworks,
+    data_path,
+    kernel::{conntrack, container, namespace::within, router::link_name},
+    logic::container::ContainerSetup,
+    programmer::{Config, LeaveMachine, NetworkProgrammer, SharedNetwork, blocking},
+};
+
+/// How long a task waits for its routers before it reports why.
+const ROUTER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a task that stops waits for the leader, which gives the other machines two seconds.
+const DRAINED_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The longest wait for the connections of a task.
+const DRAIN_TIMEOUT_MAX: Duration = Duration::from_secs(30);
+
+/// How often a task that stops looks for its connections.
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long a node waits for another one that changes the networks of their engine, and how often it looks.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(10);
+
+/// The link of the host through which containers join a router.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RouterLink {
+    /// The name of the link.
+    pub name: String,
+    /// Differs from that of every earlier link with the name.
+    pub identity: String,
+    /// The MTU of the link.
+    pub mtu: u32,
+}
+
+/// Why a task has no routers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NotRouted {
+    /// This node or its leader has no overlay networks.
+    Unavailable(String),
+    /// They may be ready later.
+    Pending(String),
+}
+
+/// The executor's handle on the network of its node. Clones share it, and any thread may use it.
+#[derive(Clone)]
+pub struct NodeNetwork {
+    shared: Arc<SharedNetwork>,
+    programmer: Address<NetworkProgrammer>,
+    /// The last description.
+    data_path: watch::Sender<Option<DataPath>>,
+    /// One task at a time reads all connections of its routers.
+    polls: Arc<Semaphore>,
+}
+
+impl std::fmt::Debug for NodeNetwork {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("NodeNetwork").finish_non_exhaustive()
+    }
+}
+
+fn endpoints<'a>(
+    applied: &'a AppliedNetworks,
+    task_id: &'a str,
+) -> impl Iterator<Item = &'a OverlayEndpoint> {
+    applied.networks.networks.values().filter_map(move |network| network.endpoints.get(task_id))
+}
+
+impl NodeNetwork {
+    /// Starts the actor in `tree`. It changes nothing on the machine before the leader sends a network.
+    pub fn start(tree: &Tree, config: Config) -> Self {
+        let shared = Arc::new(SharedNetwork::new(config));
+        let for_actor = shared.clone();
+        let programmer = tree.child("network", move |_| NetworkProgrammer::new(for_actor.clone()));
+        let (data_path, polls) = (watch::Sender::default(), Arc::new(Semaphore::new(1)));
+        Self { shared, programmer, data_path, polls }
+    }
+
+    /// Returns the channels for the agent.
+    pub fn channels(&self) -> NetworkChannels {
+        NetworkChannels {
+            wanted: self.shared.wanted.clone(),
+            report: self.shared.report.subscribe(),
+        }
+    }
+
+    /// Describes how this node reaches others. `of_engine` is why its engine cannot use routers, if so.
+    pub async fn describe(&self, of_engine: Option<String>) -> DataPath {
+        let (shared, of_kernel) = (self.shared.clone(), self.shared.probe().await.err());
+        let ((mut address, mut mtu), of_machine) = blocking(move || {
+            let (machine, config) = (&shared.node.machine, &shared.config);
+            let foreign =
+                machine.load().and_then(|state| machine.foreign_use(&state, &config.cluster_id));
+            (data_path::select(&(config.address_sources)()), foreign)
+        })
+        .await;
+        let obstacle = of_kernel.map(|error| error.to_string()).or(of_machine).or(of_engine);
+        let last = self.data_path.borrow().clone();
+        // A machine whose link is down for a moment keeps its tunnels.
+        if let Some(last) = last.as_ref().filter(|_| address == Ipv4Addr::LOCALHOST) {
+            (address, mtu) = (last.address, last.mtu);
+        }
+        if let Some(error) =
+            obstacle.as_ref().filter(|_| last.is_none_or(|it| it.obstacle != obstacle))
+        {
+            tracing::info!(error, "overlay networks and ingress ports of containers unavailable");
+        }
+        let path = DataPath { address, mtu, obstacle };
+        self.data_path.send_replace(Some(path.clone()));
+        path
+    }
+
+    /// Waits a few seconds until the routers of a task know it. Returns their links by network.
+    pub async fn routers(
+        &self,
+        task_id: &str,
+        setup: &ContainerSetup,
+    ) -> Result<BTreeMap<String, RouterLink>, NotRouted> {
+        let (mut applied, mut result) =
+            (self.shared.applied.subscribe(), self.links(task_id, setup));
+        let waited = async {
+            while matches!(result, Err(NotRouted::Pending(_))) && applied.changed().await.is_ok() {
+                result = self.links(task_id, setup);
+            }
+        };
+        timeout(ROUTER_TIMEOUT, waited).await.ok();
+        result
+    }
+
+    fn links(
+        &self,
+        task_id: &str,
+        setup: &ContainerSetup,
+    ) -> Result<BTreeMap<String, RouterLink>, NotRouted> {
+        if let Some(reason) = self.data_path.borrow().as_ref().and_then(|it| it.obstacle.as_ref()) {
+            return Err(NotRouted::Unavailable(format!(
+                "this node cannot route containers: {reason}"
+            )));
+        }
+        if *self.shared.wanted.borrow() == WantedNetworks::Unsupported {
+            let reason =
+                "the leader has no overlay networks for swarmd nodes: upgrade the managers";
+            return Err(NotRouted::Unavailable(reason.to_owned()));
+        }
+        let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+        let applied = self.shared.applied.borrow();
+        let link = |id: &String| {
+            if let Some(problem) = applied.problems.iter().find(|problem| problem.network_id == *id)
+            {
+                return Err(format!("overlay network not ready: {}", problem.error));
+            }
+            let network =
+                applied.networks.networks.get(id).filter(|it| it.endpoints.contains_key(task_id));
+            let found = network.and_then(|it| it.settings.as_ref()).zip(applied.routers.get(id));
+            let (settings, router) =
+                found.ok_or("waiting for the leader to send the overlay networks")?;
+            let identity =
+                format!("{}/{}/{}", boot.trim(), self.shared.node.machine.number(), router.link);
+            Ok((
+                id.clone(),
+                RouterLink { name: link_name(settings.vxlan_id), identity, mtu: settings.mtu },
+            ))
+        };
+        let links = setup.addresses().map(|address| link(&address.network_id));
+        links.collect::<Result<_, String>>().map_err(NotRouted::Pending)
+    }
+
+    /// Adds the routes and rules of a container that has started. A repetition changes nothing.
+    pub async fn complete(&self, pid: i32, setup: ContainerSetup) -> io::Result<()> {
+        blocking(move || container::complete(pid, &setup)).await
+    }
+
+    /// Returns when a container that runs has lost an interface, because its router was deleted.
+    pub async fn disconnection(&self, pid: i32, setup: ContainerSetup) {
+        let (mut applied, mut checked) = (self.shared.applied.subscribe(), None);
+        loop {
+            let link = |it: &crate::TaskAddress| {
+                applied.borrow().routers.get(&it.network_id).map(|it| it.link)
+            };
+            let links = Vec::from_iter(setup.addresses().map(link));
+            if checked.replace(links.clone()) != Some(links) {
+                let setup = setup.clone();
+                if blocking(move || container::is_disconnected(pid, &setup)).await.unwrap_or(false)
+                {
+                    return;
+                }
+            }
+            applied.changed().await.expect("the handle has the sender");
+        }
+    }
+
+    /// Has the leader take a task out of its pools although the task should run, and waits for that.
+    pub async fn withdraw(&self, task_id: &str) {
+        self.shared.report.send_modify(|report| {
+            let applied = self.shared.applied.borrow();
+            report
+                .withdrawn_tasks
+                .retain(|id| id != task_id && endpoints(&applied, id).next().is_some());
+            report.withdrawn_tasks.push(task_id.to_owned());
+        });
+        self.drain(task_id, Duration::ZERO).await;
+    }
+
+    /// Waits until no machine gives a task new connections, and then for the end of its open ones, for
+    /// `limit` at most.
+    pub async fn drain(&self, task_id: &str, limit: Duration) {
+        let mut applied = self.shared.applied.subscribe();
+        let is_drained = |applied: &AppliedNetworks| {
+            endpoints(applied, task_id).all(|endpoint| endpoint.state() == State::Drained)
+        };
+        timeout(DRAINED_TIMEOUT, applied.wait_for(is_drained)).await.ok();
+        let mut connections = 0;
+        let ended = async {
+            loop {
+                let start = Instant::now();
+                connections = self.connections(task_id).await;
+                if connections == 0 {
+                    return;
+                }
+                sleep(DRAIN_POLL_INTERVAL.max(start.elapsed())).await;
+            }
+        };
+        if timeout(limit.min(DRAIN_TIMEOUT_MAX), ended).await.is_err() && connections > 0 {
+            tracing::info!(task_id, connections, "task stops with open connections");
+        }
+    }
+
+    /// Counts the open connections to a task. All of them pass the routers of its machine.
+    async fn connections(&self, task_id: &str) -> usize {
+        let addresses = Vec::from_iter(
+            self.shared.applied.borrow().networks.networks.values().filter_map(|it| {
+                Some((
+                    it.settings.as_ref()?.vxlan_id,
+                    Ipv4Addr::from(it.endpoints.get(task_id)?.address),
+                ))
+            }),
+        );
+        let (node, turn) = (self.shared.node.clone(), self.polls.clone().acquire_owned().await);
+        blocking(move || {
+            let _turn = turn;
+            let flows = addresses.into_iter().filter_map(|(vxlan_id, address)| {
+                let find = || conntrack::find(|flow| flow.is_open && flow.server == address);
+                within(&node.open_namespace(vxlan_id)?, find).ok()
+            });
+            flows.map(|flows| flows.len()).sum()
+        })
+        .await
+    }
+
+    /// Locks the networks of an engine against the other nodes of the machine, until the returned file is
+    /// closed. A machine without routers has no lock, and a node that never releases it is ignored.
+    pub async fn lock_engine(&self, is_exclusive: bool) -> Option<fs::File> {
+        let file = self.shared.node.machine.engine_lock()?;
+        let locked = async {
+            while (if is_exclusive { file.try_lock() } else { file.try_lock_shared() }).is_err() {
+                sleep(LOCK_RETRY_DELAY).await;
+            }
+        };
+        timeout(LOCK_TIMEOUT, locked).await.ok().map(|()| file)
+    }
+
+    /// Removes what this node has created on the machine, unless another node there uses it.
+    pub async fn leave(&self) {
+        self.programmer.send(LeaveMachine).await.ok();
+    }
+}

@@ -1,0 +1,97 @@
+//! Completes the network namespace of a container that has started.
+
+use std::{
+    fs::{self, File},
+    io,
+    os::unix::fs::MetadataExt,
+    path::Path,
+};
+
+use ipnet::Ipv4Net;
+use netlink_packet_route::{
+    IpProtocol,
+    RouteNetlinkMessage::{NewRoute, NewRule},
+    rule::{RuleAttribute, RulePortRange},
+};
+
+use super::{
+    Describe,
+    namespace::{self, within},
+    netlink::Netlink,
+    nft,
+    routes::{route, rule},
+    sysctl,
+};
+use crate::logic::{
+    container::{ContainerSetup, TaskAddress},
+    router::MAIN_TABLE,
+};
+
+/// The routing table that leads to the ingress router.
+const INGRESS_TABLE: u32 = 100;
+
+/// Opens the namespace of a process, unless that has ended, and a process of the host has its ID.
+fn open(pid: i32) -> Option<File> {
+    let namespace = namespace::open(Path::new(&format!("/proc/{pid}/ns/net")))?;
+    let is_own = namespace.metadata().ok()?.ino() == fs::metadata(namespace::OWN).ok()?.ino();
+    (!is_own).then_some(namespace)
+}
+
+fn has_addresses(netlink: &Netlink, setup: &ContainerSetup) -> io::Result<bool> {
+    let present = netlink.addresses()?;
+    Ok(setup.addresses().all(|task| present.iter().any(|(_, it)| it.addr() == task.address)))
+}
+
+/// Whether a container that runs lacks one of its interfaces.
+pub(crate) fn is_disconnected(pid: i32, setup: &ContainerSetup) -> io::Result<bool> {
+    let Some(namespace) = open(pid) else { return Ok(false) };
+    within(&namespace, || Ok(!has_addresses(&Netlink::route()?, setup)?))
+}
+
+/// Adds the routes and rules of a container. A repetition changes nothing, and so does a call for one that
+/// has ended.
+pub(crate) fn complete(pid: i32, setup: &ContainerSetup) -> io::Result<()> {
+    let Some(namespace) = open(pid) else { return Ok(()) };
+    within(&namespace, || {
+        let netlink = Netlink::route()?;
+        if !has_addresses(&netlink, setup)? {
+            return Ok(());
+        }
+        let mut requests = Vec::new();
+        for TaskAddress { gateway, gateways, .. } in &setup.overlays {
+            let others = gateways.iter().filter(|subnet| !subnet.contains(gateway));
+            requests.extend(others.map(|subnet| NewRoute(route(MAIN_TABLE, *subnet, *gateway))));
+        }
+        // Replies to clients of published ports leave through the ingress router. A UDP server selects its
+        // source address by the route, so it is known by its port.
+        if let Some(TaskAddress { address, gateway, .. }) = &setup.ingress {
+            let mut replies =
+                rule(100, INGRESS_TABLE, vec![RuleAttribute::Source((*address).into())]);
+            replies.header.src_len = 32;
+            let neighbours = rule(101, MAIN_TABLE, vec![RuleAttribute::SuppressPrefixLen(0)]);
+            requests.push(NewRoute(route(INGRESS_TABLE, Ipv4Net::default(), *gateway)));
+            requests.extend([NewRule(replies), NewRule(neighbours)]);
+            requests.extend(setup.udp_ports.iter().map(|port| {
+                let port =
+                    RuleAttribute::SourcePortRange(RulePortRange { start: *port, end: *port });
+                NewRule(rule(
+                    102,
+                    INGRESS_TABLE,
+                    vec![RuleAttribute::IpProtocol(IpProtocol::Udp), port],
+                ))
+            }));
+        }
+        for request in requests {
+            netlink.add(request).describe("cannot add a route to the container")?;
+        }
+        let Some(rules) = setup.rules() else { return Ok(()) };
+        // Only the link to the name server may carry packets from 127.0.0.1, but engines name it differently.
+        for link in nix::ifaddrs::getifaddrs()? {
+            let address = link.address.and_then(|it| Some(it.as_sockaddr_in()?.ip()));
+            if address == Some(setup.overlays[0].address) {
+                sysctl(&format!("ipv4/conf/{}/route_localnet", link.interface_name), "1")?;
+            }
+        }
+        nft::run(&rules)
+    })
+}

@@ -1,0 +1,204 @@
+//! Builds, changes and removes one router.
+
+use std::{fs::File, io, os::fd::AsRawFd, path::Path};
+
+use ipnet::Ipv4Net;
+use netlink_packet_route::link::{InfoData, InfoKind, InfoVxlan, LinkAttribute};
+use protocol::overlay::TUNNEL_BYTES;
+
+use super::{
+    conntrack, ignore_absent,
+    namespace::{self, within},
+    netlink::Netlink,
+    nft, sysctl,
+};
+use crate::logic::{
+    UDP,
+    router::{HOST_SIDE, ROUTER_SIDE, RouterPlan, RouterSettings, mac_address, tunnel_address},
+    rules::router_rules,
+};
+
+/// The links in a router: to its containers, to other machines, and from the ingress router to the host.
+const LAN: &str = "lan";
+const TUNNEL: &str = "vx";
+const TO_HOST: &str = "host";
+
+/// The link of the host to its ingress router.
+pub(super) const TO_INGRESS: &str = "swarm0";
+
+/// A new namespace inherits these from the machine, so each is set.
+const PARAMETERS: [(&str, &str); 8] = [
+    ("ipv4/ip_forward", "1"),
+    ("ipv4/conf/all/rp_filter", "0"),
+    ("ipv4/conf/default/rp_filter", "0"),
+    ("ipv4/conf/all/send_redirects", "0"),
+    ("ipv4/conf/default/send_redirects", "0"),
+    ("ipv4/conf/all/arp_ignore", "0"),
+    ("ipv4/conf/default/arp_ignore", "0"),
+    ("netfilter/nf_conntrack_tcp_be_liberal", "1"),
+];
+
+/// With these, the router answers for all addresses of its network, at once.
+const PROXY_PARAMETERS: [(&str, &str); 3] = [
+    ("ipv4/conf/lan/proxy_arp", "1"),
+    ("ipv4/conf/lan/proxy_arp_pvlan", "1"),
+    ("ipv4/neigh/lan/proxy_delay", "0"),
+];
+
+/// A router as it was last programmed.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct RouterRecord {
+    /// The index of the link through which containers join.
+    #[prost(uint32, tag = "1")]
+    pub(crate) link: u32,
+    /// The generation of its nftables.
+    #[prost(uint32, tag = "2")]
+    pub(crate) generation: u32,
+}
+
+/// The name of the host's link through which containers join a router.
+pub(crate) fn link_name(vxlan_id: u32) -> String {
+    format!("sw{vxlan_id}")
+}
+
+/// Gives the router in a namespace a plan. Only the difference to `before` is applied, unless `is_repair`
+/// asks for a comparison with the kernel.
+pub(crate) fn apply(
+    namespace: &File,
+    before: Option<(&RouterPlan, RouterRecord)>,
+    plan: &RouterPlan,
+    is_repair: bool,
+) -> io::Result<RouterRecord> {
+    let host = Netlink::route()?;
+    let trusted = before.filter(|(before, _)| !is_repair && before.settings == plan.settings);
+    let link = match trusted {
+        Some((_, record)) => record.link,
+        None => connect(&host, namespace, &plan.settings)?,
+    };
+    within(namespace, || {
+        let router = Netlink::route()?;
+        let (tunnel, lan) =
+            (router.existing_link(TUNNEL)?.index(), router.existing_link(LAN)?.index());
+        let present = match trusted {
+            Some((before, _)) => before.routing_entries(),
+            None => router.routing_entries(tunnel)?,
+        };
+        router.change_entries(tunnel, &present, &plan.routing_entries())?;
+        // An earlier container may have had the address.
+        let is_new =
+            |address: &&_| before.is_none_or(|(before, _)| !before.local.contains(address));
+        for address in plan.local.iter().filter(is_new) {
+            router.forget_neighbour(lan, *address)?;
+        }
+        let generation = nft::generation()?;
+        let intact = before.filter(|(_, record)| record.generation == generation);
+        let rules = router_rules(intact.map(|(before, _)| before), plan);
+        if !rules.is_empty() {
+            nft::run(&rules)?;
+        }
+        let departed = before.map(|(before, _)| plan.departed_since(before)).unwrap_or_default();
+        if !departed.is_empty() {
+            // A task that still answers gets to send the replies that its clients wait for.
+            conntrack::delete(|flow| {
+                match departed.get(&flow.server).filter(|_| flow.is_translated) {
+                    Some(true) => flow.protocol == UDP && flow.is_answered,
+                    Some(false) => flow.protocol == UDP || !flow.is_answered,
+                    None => false,
+                }
+            })?;
+        }
+        Ok(RouterRecord { link, generation: nft::generation()? })
+    })
+}
+
+/// Creates the links that a router lacks, and corrects the others. Returns the index of the one for
+/// containers. Their interfaces end with that link, so it is never replaced while it works.
+fn connect(host: &Netlink, namespace: &File, settings: &RouterSettings) -> io::Result<u32> {
+    let RouterSettings { vxlan_id, mtu, gateways, is_ingress, .. } = settings;
+    let router = within(namespace, || {
+        PARAMETERS.iter().try_for_each(|(name, value)| sysctl(name, value))?;
+        ignore_absent(sysctl("ipv6/conf/default/disable_ipv6", "1"))?;
+        Netlink::route()
+    })?;
+    let name = link_name(*vxlan_id);
+    provide_veth(host, &name, &router, LAN, namespace)?;
+    sysctl(&format!("ipv4/conf/{name}/arp_ignore"), "8")?;
+    ignore_absent(sysctl(&format!("ipv6/conf/{name}/disable_ipv6"), "1"))?;
+    let link = host.configure(&name, *mtu, &[])?;
+    router.configure(LAN, *mtu, gateways)?;
+    router.configure("lo", 65_536, &[Ipv4Net::new_assert([127, 0, 0, 1].into(), 8)])?;
+    provide_tunnel(host, &router, namespace, settings)?;
+    if *is_ingress {
+        provide_veth(host, TO_INGRESS, &router, TO_HOST, namespace)?;
+        ignore_absent(sysctl(&format!("ipv6/conf/{TO_INGRESS}/disable_ipv6"), "1"))?;
+        sysctl(&format!("ipv4/conf/{TO_INGRESS}/route_localnet"), "1")?;
+        host.configure(TO_INGRESS, mtu + TUNNEL_BYTES, &[Ipv4Net::new_assert(HOST_SIDE, 30)])?;
+        router.configure(TO_HOST, mtu + TUNNEL_BYTES, &[Ipv4Net::new_assert(ROUTER_SIDE, 30)])?;
+    } else {
+        within(namespace, || PROXY_PARAMETERS.iter().try_for_each(|(name, to)| sysctl(name, to)))?;
+    }
+    Ok(link)
+}
+
+fn provide_veth(
+    host: &Netlink,
+    name: &str,
+    router: &Netlink,
+    peer: &str,
+    namespace: &File,
+) -> io::Result<()> {
+    if let (Some(outer), Some(inner)) = (host.link(name)?, router.link(peer)?)
+        && inner.has(&LinkAttribute::Link(outer.index()))
+    {
+        return Ok(());
+    }
+    host.delete_link(name)?;
+    router.delete_link(peer)?;
+    host.create_veth(name, peer, namespace)
+}
+
+/// The device is created from the namespace of the host, where its UDP socket stays.
+fn provide_tunnel(
+    host: &Netlink,
+    router: &Netlink,
+    namespace: &File,
+    settings: &RouterSettings,
+) -> io::Result<()> {
+    let data = vec![
+        InfoVxlan::Id(settings.vxlan_id),
+        InfoVxlan::Local(settings.host),
+        InfoVxlan::Port(settings.port),
+        InfoVxlan::Learning(false),
+    ];
+    let mac = LinkAttribute::Address(mac_address(settings.host).to_vec());
+    if !router.link(TUNNEL)?.is_some_and(|link| link.is_vxlan(&data) && link.has(&mac)) {
+        router.delete_link(TUNNEL)?;
+        let attributes = vec![mac, LinkAttribute::NetNsFd(namespace.as_raw_fd())];
+        let created =
+            host.create_link(TUNNEL, InfoKind::Vxlan, Some(InfoData::Vxlan(data)), attributes);
+        created.map_err(|error| explain_tunnel(error, settings))?;
+    }
+    let address = Ipv4Net::new_assert(tunnel_address(settings.host), 4);
+    let configured = router.configure(TUNNEL, settings.mtu, &[address]);
+    configured.map(drop).map_err(|error| explain_tunnel(error, settings))
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "other errors need no explanation")]
+fn explain_tunnel(error: io::Error, settings: &RouterSettings) -> io::Error {
+    let taken = match error.kind() {
+        io::ErrorKind::AlreadyExists => format!("VXLAN ID {}", settings.vxlan_id),
+        io::ErrorKind::AddrInUse => format!("UDP port {}", settings.port),
+        _ => return error,
+    };
+    io::Error::other(format!("another program on this machine uses {taken}"))
+}
+
+/// Removes a router. Its links go first, because an open socket keeps a namespace and its VXLAN ID.
+pub(crate) fn remove(namespace: Option<&File>, path: &Path, vxlan_id: u32) -> io::Result<()> {
+    if let Some(namespace) = namespace {
+        let router = within(namespace, Netlink::route)?;
+        [TUNNEL, TO_HOST].into_iter().try_for_each(|name| router.delete_link(name))?;
+    }
+    Netlink::route()?.delete_link(&link_name(vxlan_id))?;
+    namespace::release(path)
+}

@@ -1,0 +1,23 @@
+//! The container network of a node (`docs/design/overlay.md`). Each overlay network has a router on the
+//! machine: a network namespace that containers join through `macvlan`. The kernel forwards their packets,
+//! and this crate only programs it.
+//!
+//! `logic` maps the networks that the leader sends to kernel objects and names, `kernel` creates the objects,
+//! and `apply` does both for the whole machine. The `resolver` is a process of its own.
+
+mod apply;
+mod data_path;
+mod handle;
+mod kernel;
+mod logic;
+mod machine;
+mod programmer;
+pub mod resolver;
+
+pub use self::{
+    apply::PORT_TAKEN,
+    data_path::AddressSources,
+    handle::{NodeNetwork, NotRouted, RouterLink},
+    logic::container::{ContainerSetup, TaskAddress, resolv_conf},
+    programmer::Config,
+};

@@ -1,0 +1,130 @@
+//! What a container needs beside its interfaces: a resolver, routes and rules.
+
+use std::{collections::BTreeSet, net::Ipv4Addr};
+
+use ipnet::Ipv4Net;
+use protocol::{
+    overlay::ipv4,
+    wire::{
+        self,
+        container_spec::DnsConfig,
+        port_config::{Protocol, PublishMode},
+    },
+};
+
+use super::rules::DELETE_TABLE;
+
+/// The place of a task in one overlay network.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TaskAddress {
+    /// The ID of the network.
+    pub network_id: String,
+    /// The address of the task.
+    pub address: Ipv4Addr,
+    /// The router in the subnet of that address.
+    pub gateway: Ipv4Addr,
+    /// The router in each subnet of the network.
+    pub gateways: Vec<Ipv4Net>,
+}
+
+impl TaskAddress {
+    /// Reads an attachment to an overlay network. Returns `None` if it has no IPv4 address.
+    pub fn of(attachment: &wire::NetworkAttachment) -> Option<Self> {
+        let network = attachment.network.as_ref()?;
+        let address = attachment.addresses.iter().find_map(|text| ipv4(text))?;
+        let gateways = Vec::from_iter(network.ipam.as_ref()?.configs.iter().filter_map(|config| {
+            let subnet: Ipv4Net = config.subnet.parse().ok()?;
+            Ipv4Net::new(ipv4(&config.gateway)?, subnet.prefix_len()).ok()
+        }));
+        let gateway = gateways.iter().find(|gateway| gateway.contains(&address))?.addr();
+        Some(Self { network_id: network.id.clone(), address, gateway, gateways })
+    }
+}
+
+/// The overlay networks of a container.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ContainerSetup {
+    /// All but the ingress network. The router of the first one is the name server.
+    pub overlays: Vec<TaskAddress>,
+    /// The ingress network, if the container joins it.
+    pub ingress: Option<TaskAddress>,
+    /// The targets of the UDP ports in ingress mode.
+    pub(crate) udp_ports: BTreeSet<u16>,
+}
+
+impl ContainerSetup {
+    /// Returns the overlay networks of a task in which it has an IPv4 address.
+    pub fn of(task: &wire::Task) -> Self {
+        let mut setup = Self::default();
+        for attachment in &task.networks {
+            let network = attachment.network.as_ref().filter(|network| network.is_overlay());
+            match network.map(wire::Network::is_ingress) {
+                Some(true) => setup.ingress = TaskAddress::of(attachment),
+                Some(false) => setup.overlays.extend(TaskAddress::of(attachment)),
+                None => {}
+            }
+        }
+        for port in task.endpoint.iter().flat_map(|endpoint| &endpoint.ports) {
+            if (port.protocol(), port.publish_mode()) == (Protocol::Udp, PublishMode::Ingress) {
+                setup.udp_ports.extend(u16::try_from(port.target_port));
+            }
+        }
+        setup
+    }
+
+    /// All networks, the ingress network last.
+    pub fn addresses(&self) -> impl Iterator<Item = &TaskAddress> {
+        self.overlays.iter().chain(&self.ingress)
+    }
+
+    /// Returns the rules that give programs which ask 127.0.0.11 the answers of our resolver.
+    pub(crate) fn rules(&self) -> Option<String> {
+        let TaskAddress { address, gateway, .. } = self.overlays.first()?;
+        Some(format!(
+            "{DELETE_TABLE}table ip swarm {{
+chain names {{
+  type nat hook output priority -110;
+  ip daddr 127.0.0.11 meta l4proto {{ tcp, udp }} th dport 53 dnat to {gateway}
+}}
+chain back {{
+  type nat hook postrouting priority 90;
+  ip saddr 127.0.0.0/8 ip daddr {gateway} snat to {address}
+}}
+}}
+"
+        ))
+    }
+}
+
+/// Returns the words after a keyword in all lines of a `resolv.conf`.
+pub(crate) fn settings<'t>(text: &'t str, keyword: &'t str) -> impl Iterator<Item = &'t str> {
+    let lines = text.lines().map(|line| line.split(['#', ';']).next().unwrap_or_default());
+    lines.flat_map(move |line| {
+        let mut words = line.split_whitespace();
+        (words.next() == Some(keyword)).then_some(words).into_iter().flatten()
+    })
+}
+
+/// Returns the `resolv.conf` of a container. It has the search domains and options of the spec, or else
+/// those in the file of the host.
+pub fn resolv_conf(name_server: Ipv4Addr, spec: &DnsConfig, host: &str) -> String {
+    let words = |of_spec: &[String], keywords: &[&str]| -> Vec<String> {
+        let of_host = keywords.iter().flat_map(|keyword| settings(host, keyword));
+        match of_spec.is_empty() {
+            true => of_host.map(str::to_owned).collect(),
+            false => {
+                of_spec.iter().flat_map(|it| it.split_whitespace()).map(str::to_owned).collect()
+            }
+        }
+    };
+    let (mut search, mut options) =
+        (words(&spec.search, &["search", "domain"]), words(&spec.options, &["options"]));
+    search.retain(|domain| domain != ".");
+    // Names of services come before those in the search domains.
+    if !options.iter().any(|option| option.starts_with("ndots:")) {
+        options.push("ndots:0".to_owned());
+    }
+    let search =
+        if search.is_empty() { String::new() } else { format!("search {}\n", search.join(" ")) };
+    format!("nameserver {name_server}\n{search}options {}\n", options.join(" "))
+}

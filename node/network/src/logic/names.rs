@@ -1,0 +1,159 @@
+//! The names in the networks of a machine, and the answer to a question of one of its tasks.
+
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr},
+};
+
+use ipnet::Ipv4Net;
+use protocol::swarm::{NetworkUpdate, Overlay, overlay_endpoint::State};
+
+use super::router::gateways;
+
+/// What a task asks for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Question<'q> {
+    /// The addresses of a name, in lower case and without the final dot.
+    Name(&'q str),
+    /// The name of an address.
+    Address(Ipv4Addr),
+}
+
+/// What a task gets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Answer {
+    Addresses(Vec<Ipv4Addr>),
+    Name(String),
+    NotFound,
+    /// The answer of these servers, or of those of the host if there are none.
+    Forward(Vec<IpAddr>),
+    /// The client is no task of this machine.
+    Refused,
+}
+
+/// The names of all networks of a machine.
+#[derive(Debug, Default)]
+pub(crate) struct Names {
+    /// The networks by their VXLAN ID.
+    networks: BTreeMap<u32, NetworkNames>,
+    /// The task with each address on this machine.
+    clients: BTreeMap<(u32, Ipv4Addr), String>,
+    tasks: BTreeMap<String, LocalTask>,
+}
+
+#[derive(Debug, Default)]
+struct LocalTask {
+    networks: Vec<u32>,
+    name_servers: Vec<IpAddr>,
+}
+
+#[derive(Debug, Default)]
+struct NetworkNames {
+    name: String,
+    is_internal: bool,
+    subnets: Vec<Ipv4Net>,
+    addresses: BTreeMap<String, Vec<Ipv4Addr>>,
+    names: BTreeMap<Ipv4Addr, String>,
+}
+
+impl NetworkNames {
+    fn new(network: &Overlay) -> Option<Self> {
+        let settings = network.settings.as_ref().filter(|settings| !settings.ingress)?;
+        let mut names = BTreeMap::new();
+        let (mut of_tasks, mut of_services) = (BTreeMap::new(), BTreeMap::new());
+        let mut serving = BTreeMap::<&str, Vec<Ipv4Addr>>::new();
+        let add = |table: &mut BTreeMap<_, Vec<_>>, name: &str, addresses: &[Ipv4Addr]| {
+            table.entry(name.to_ascii_lowercase()).or_default().extend(addresses);
+        };
+        for endpoint in network.endpoints.values() {
+            let address = Ipv4Addr::from(endpoint.address);
+            names.extend(endpoint.names.first().map(|name| (address, name.clone())));
+            endpoint.names.iter().for_each(|name| add(&mut of_tasks, name, &[address]));
+            if endpoint.state() == State::Serving {
+                serving.entry(&endpoint.service_id).or_default().push(address);
+            }
+        }
+        for (id, service) in &network.services {
+            let tasks = serving.remove(id.as_str()).unwrap_or_default();
+            let virtual_ip =
+                Vec::from_iter((service.virtual_ip != 0).then(|| service.virtual_ip.into()));
+            names.extend(virtual_ip.iter().copied().zip(service.names.first().cloned()));
+            for name in &service.names {
+                add(
+                    &mut of_services,
+                    name,
+                    if virtual_ip.is_empty() { &tasks } else { &virtual_ip },
+                );
+                add(&mut of_services, &format!("tasks.{name}"), &tasks);
+            }
+        }
+        // A service hides a container with the same host name, once it has an address.
+        for (name, addresses) in of_services {
+            let known: &mut Vec<_> = of_tasks.entry(name).or_default();
+            if !addresses.is_empty() {
+                *known = addresses;
+            }
+        }
+        Some(Self {
+            name: settings.name.to_ascii_lowercase(),
+            is_internal: settings.internal,
+            subnets: gateways(settings),
+            addresses: of_tasks,
+            names,
+        })
+    }
+
+    fn answer(&self, question: Question<'_>) -> Option<Answer> {
+        match question {
+            Question::Name(name) => {
+                let short = || name.strip_suffix(&self.name)?.strip_suffix('.');
+                let found = self.addresses.get(name).or_else(|| self.addresses.get(short()?))?;
+                let mut addresses = found.clone();
+                addresses.sort();
+                addresses.dedup();
+                Some(if found.is_empty() { Answer::NotFound } else { Answer::Addresses(addresses) })
+            }
+            Question::Address(address) => {
+                self.subnets.iter().find(|subnet| subnet.contains(&address))?;
+                let name = self.names.get(&address).map(|name| format!("{name}.{}", self.name));
+                Some(name.map_or(Answer::NotFound, Answer::Name))
+            }
+        }
+    }
+}
+
+impl Names {
+    pub(crate) fn new(state: &NetworkUpdate) -> Self {
+        let mut all = Self::default();
+        for network in state.networks.values() {
+            let (Some(names), Some(settings)) = (NetworkNames::new(network), &network.settings)
+            else {
+                continue;
+            };
+            all.networks.insert(settings.vxlan_id, names);
+            for (id, endpoint) in network.endpoints.iter().filter(|(_, it)| it.host == state.host) {
+                all.clients.insert((settings.vxlan_id, endpoint.address.into()), id.clone());
+                let task = all.tasks.entry(id.clone()).or_default();
+                task.networks.push(settings.vxlan_id);
+                task.name_servers =
+                    endpoint.name_servers.iter().flat_map(|it| it.parse()).collect();
+            }
+        }
+        all
+    }
+
+    /// Answers the client with an address in a network. Its other networks follow that one.
+    pub(crate) fn answer(&self, vxlan_id: u32, client: Ipv4Addr, question: Question<'_>) -> Answer {
+        let Some(task) = self.clients.get(&(vxlan_id, client)).map(|id| &self.tasks[id]) else {
+            return Answer::Refused;
+        };
+        let networks =
+            || [&vxlan_id].into_iter().chain(&task.networks).map(|id| &self.networks[id]);
+        let answers = networks().filter_map(|network| network.answer(question));
+        match answers.min_by_key(|answer| *answer == Answer::NotFound) {
+            Some(answer) => answer,
+            None if networks().all(|network| network.is_internal) => Answer::NotFound,
+            None => Answer::Forward(task.name_servers.clone()),
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! The links, routes and pools of one router.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+};
+
+use ipnet::Ipv4Net;
+use protocol::swarm::{Overlay, OverlayPort, OverlaySettings, overlay_endpoint::State};
+
+/// The ends of the link between the host and its ingress router.
+pub(crate) const HOST_SIDE: Ipv4Addr = Ipv4Addr::new(169, 254, 77, 1);
+pub(crate) const ROUTER_SIDE: Ipv4Addr = Ipv4Addr::new(169, 254, 77, 2);
+
+/// The routing table of the kernel that has the usual routes.
+pub(crate) const MAIN_TABLE: u32 = 254;
+
+/// The table for replies through a peer is this number plus that of the peer.
+const PEER_TABLES: u32 = 1000;
+
+/// The number of each machine that shares the ingress network, from 1. It marks the connections that arrive
+/// through that machine.
+pub(crate) type PeerNumbers = BTreeMap<u32, u32>;
+
+/// What the links of a router depend on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RouterSettings {
+    pub(crate) vxlan_id: u32,
+    pub(crate) port: u16,
+    pub(crate) mtu: u32,
+    /// The data path address of this machine.
+    pub(crate) host: Ipv4Addr,
+    /// The address of the router in each subnet.
+    pub(crate) gateways: Vec<Ipv4Net>,
+    pub(crate) is_ingress: bool,
+}
+
+/// An entry of the routing, neighbour or forwarding tables.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum RoutingEntry {
+    /// The machine to which frames for the MAC address of a peer are sent.
+    Forwarding(Ipv4Addr),
+    /// The MAC address for the tunnel address of a peer.
+    Neighbour(Ipv4Addr),
+    Route {
+        table: u32,
+        destination: Ipv4Net,
+        via: Ipv4Addr,
+    },
+    /// Packets with a mark use a table.
+    Rule {
+        mark: u32,
+        table: u32,
+    },
+}
+
+/// Where clients reach a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Frontend {
+    VirtualIp(Ipv4Addr),
+    Port(PublishedPort),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct PublishedPort {
+    pub(crate) protocol: u8,
+    pub(crate) number: u16,
+}
+
+impl PublishedPort {
+    pub(crate) fn of(port: &OverlayPort) -> Option<Self> {
+        let number = u16::try_from(port.published).ok().filter(|number| *number != 0)?;
+        Some(Self { protocol: port.protocol.try_into().ok()?, number })
+    }
+}
+
+/// A task that gets connections. Behind a virtual IP it has no port.
+pub(crate) type Backend = (Ipv4Addr, u16);
+
+/// Everything that a router contains.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RouterPlan {
+    pub(crate) settings: RouterSettings,
+    /// The other machines. Only the ingress network numbers them.
+    pub(crate) peers: BTreeMap<Ipv4Addr, u32>,
+    /// The tasks on this machine.
+    pub(crate) local: BTreeSet<Ipv4Addr>,
+    /// The other tasks, each with its machine.
+    pub(crate) remote: BTreeMap<Ipv4Addr, Ipv4Addr>,
+    /// The tasks that are about to stop, and still answer.
+    pub(crate) draining: BTreeSet<Ipv4Addr>,
+    pub(crate) pools: BTreeMap<Frontend, Vec<Backend>>,
+    /// The ports of local tasks that other machines may reach in the ingress network, with the protocol.
+    pub(crate) targets: BTreeSet<(Backend, u8)>,
+}
+
+/// The address of a machine on the tunnel. It lies in 240.0.0.0/4, which no client and no subnet uses.
+pub(crate) fn tunnel_address(host: Ipv4Addr) -> Ipv4Addr {
+    (host.to_bits() | 0xf000_0000).into()
+}
+
+/// The MAC address of a machine on the tunnel.
+pub(crate) fn mac_address(host: Ipv4Addr) -> [u8; 6] {
+    let [a, b, c, d] = host.octets();
+    [0x02, 0x53, a, b, c, d]
+}
+
+/// The address of the router in each subnet of a network.
+pub(crate) fn gateways(settings: &OverlaySettings) -> Vec<Ipv4Net> {
+    let subnets = settings.subnets.iter();
+    let gateways = subnets.map(|it| Ipv4Net::new(it.gateway.into(), it.prefix_length as u8));
+    gateways.flatten().collect()
+}
+
+/// Keeps the numbers of the machines that stay, and gives new ones the lowest free numbers.
+pub(crate) fn peer_numbers(before: &PeerNumbers, ingress: Option<&Overlay>) -> PeerNumbers {
+    let hosts = BTreeSet::from_iter(ingress.into_iter().flat_map(hosts));
+    let mut numbers = before.clone();
+    numbers.retain(|host, _| hosts.contains(host));
+    // Connections may still have the number of a machine that has just left.
+    let used = BTreeSet::from_iter(before.values());
+    let free = (1..).filter(|number| !used.contains(number));
+    numbers.extend(hosts.into_iter().filter(|host| !before.contains_key(host)).zip(free));
+    numbers
+}
+
+fn hosts(network: &Overlay) -> impl Iterator<Item = u32> {
+    let listed = network.settings.iter().flat_map(|settings| &settings.hosts).copied();
+    listed.chain(network.endpoints.values().map(|endpoint| endpoint.host))
+}
+
+impl RouterPlan {
+    /// Returns the router of a network on the machine with the address `host`.
+    pub(crate) fn new(network: &Overlay, host: u32, numbers: &PeerNumbers) -> Option<Self> {
+        let given = network.settings.as_ref()?;
+        let settings = RouterSettings {
+            vxlan_id: given.vxlan_id,
+            port: given.port.try_into().ok()?,
+            mtu: given.mtu,
+            host: host.into(),
+            gateways: gateways(given),
+            is_ingress: given.ingress,
+        };
+        let number = |peer| numbers.get(&peer).copied().filter(|_| given.ingress).unwrap_or(0);
+        let peers = hosts(network).filter(|peer| *peer != host);
+        let mut plan = Self {
+            settings,
+            peers: peers.map(|peer| (peer.into(), number(peer))).collect(),
+            local: BTreeSet::new(),
+            remote: BTreeMap::new(),
+            draining: BTreeSet::new(),
+            pools: BTreeMap::new(),
+            targets: BTreeSet::new(),
+        };
+        let virtual_ip = |service: &str| {
+            let address = network.services.get(service)?.virtual_ip;
+            (address != 0).then(|| Frontend::VirtualIp(address.into()))
+        };
+        plan.pools.extend(network.services.keys().filter_map(|id| Some((virtual_ip(id)?, vec![]))));
+        for endpoint in network.endpoints.values() {
+            let (address, is_local) = (Ipv4Addr::from(endpoint.address), endpoint.host == host);
+            if is_local {
+                plan.local.insert(address);
+            } else {
+                plan.remote.insert(address, endpoint.host.into());
+            }
+            if matches!(endpoint.state(), State::Draining | State::Drained) {
+                plan.draining.insert(address);
+            }
+            let ports = endpoint.ports.iter().filter_map(|port| {
+                Some((Frontend::Port(PublishedPort::of(port)?), port.target.try_into().ok()?))
+            });
+            for (frontend, target) in ports.chain(virtual_ip(&endpoint.service_id).zip(Some(0))) {
+                let pool = plan.pools.entry(frontend).or_default();
+                pool.extend((endpoint.state() == State::Serving).then_some((address, target)));
+                if let (Frontend::Port(port), true) = (frontend, is_local) {
+                    plan.targets.insert(((address, target), port.protocol));
+                }
+            }
+        }
+        Some(plan)
+    }
+
+    /// Returns the entries of the routing, neighbour and forwarding tables.
+    pub(crate) fn routing_entries(&self) -> BTreeSet<RoutingEntry> {
+        let default =
+            |table, via| RoutingEntry::Route { table, destination: Ipv4Net::default(), via };
+        let routes = self.remote.iter().map(|(address, peer)| RoutingEntry::Route {
+            table: MAIN_TABLE,
+            destination: (*address).into(),
+            via: tunnel_address(*peer),
+        });
+        let mut entries = BTreeSet::from_iter(routes);
+        for (peer, mark) in &self.peers {
+            entries.extend([RoutingEntry::Forwarding(*peer), RoutingEntry::Neighbour(*peer)]);
+            if *mark != 0 {
+                let table = PEER_TABLES + mark;
+                entries.insert(default(table, tunnel_address(*peer)));
+                entries.insert(RoutingEntry::Rule { mark: *mark, table });
+            }
+        }
+        if self.settings.is_ingress {
+            // Packets without a mark skip the rules of the peers.
+            entries.insert(RoutingEntry::Rule { mark: 0, table: MAIN_TABLE });
+            entries.insert(default(MAIN_TABLE, HOST_SIDE));
+        }
+        entries
+    }
+
+    /// Returns the tasks whose flows must find another task after the change from `before`, each with
+    /// whether it still answers.
+    pub(crate) fn departed_since(&self, before: &Self) -> BTreeMap<Ipv4Addr, bool> {
+        let serving = |plan: &Self| {
+            BTreeSet::from_iter(plan.pools.values().flatten().map(|(address, _)| *address))
+        };
+        let (served, serves) = (serving(before), serving(self));
+        let departed = served.difference(&serves).chain(before.draining.difference(&self.draining));
+        let departed = departed.filter(|address| !serves.contains(address));
+        departed.map(|address| (*address, self.draining.contains(address))).collect()
+    }
+}

@@ -1,0 +1,172 @@
+//! What the nodes of a machine share: a lock, the last applied state, and the list of the nodes. All of it
+//! is in `/run`, and ends with the kernel objects that it describes.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, DirBuilder, File, TryLockError},
+    io,
+    os::unix::fs::{DirBuilderExt, MetadataExt, symlink},
+    path::{Path, PathBuf},
+    thread::sleep,
+    time::Duration,
+};
+
+use prost::Message;
+use protocol::swarm::{NetworkUpdate, OverlayPort};
+
+use crate::kernel::{Describe, ignore_absent, namespace, router::RouterRecord};
+
+const FOLDERS: &str = "/run/swarmd-network";
+const NAMESPACES: &str = "/run/netns";
+const STATE: &str = "state";
+const NODES: &str = "nodes";
+
+/// How often and how long a node waits for another one that holds the lock.
+const LOCK_ATTEMPTS_MAX: u32 = 10_000;
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(2);
+
+/// What was last applied to the machine. The resolver reads it too, also one of another release.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct MachineState {
+    #[prost(string, tag = "1")]
+    pub(crate) cluster_id: String,
+    /// The node that has received `networks`.
+    #[prost(string, tag = "2")]
+    pub(crate) node_id: String,
+    #[prost(message, required, tag = "3")]
+    pub(crate) networks: NetworkUpdate,
+    #[prost(btree_map = "fixed32, uint32", tag = "4")]
+    pub(crate) peer_numbers: BTreeMap<u32, u32>,
+    /// The routers that are complete, by the ID of their network.
+    #[prost(btree_map = "string, message", tag = "5")]
+    pub(crate) routers: BTreeMap<String, RouterRecord>,
+    /// The ports that are not published because another program holds them.
+    #[prost(message, repeated, tag = "6")]
+    pub(crate) taken_ports: Vec<OverlayPort>,
+    /// The only address with published ports, or 0.
+    #[prost(fixed32, tag = "7")]
+    pub(crate) publish_address: u32,
+    /// The generation of the host's nftables when our table was complete, or 0.
+    #[prost(uint32, tag = "8")]
+    pub(crate) host_generation: u32,
+}
+
+/// The files of one machine. Each network namespace counts as a machine.
+#[derive(Clone, Debug)]
+pub(crate) struct Machine {
+    number: u64,
+}
+
+impl Machine {
+    /// Returns the machine of the calling thread. Without `/proc`, there is only one.
+    pub(crate) fn current() -> Self {
+        Self { number: fs::metadata(namespace::OWN).map_or(0, |namespace| namespace.ino()) }
+    }
+
+    pub(crate) fn number(&self) -> u64 {
+        self.number
+    }
+
+    pub(crate) fn folder(&self) -> PathBuf {
+        Path::new(FOLDERS).join(self.number.to_string())
+    }
+
+    pub(crate) fn state_file(&self) -> PathBuf {
+        self.folder().join(STATE)
+    }
+
+    /// The path of a router's namespace.
+    pub(crate) fn namespace(&self, vxlan_id: u32) -> PathBuf {
+        Path::new(NAMESPACES).join(format!("swarm-{}-{vxlan_id}", self.number))
+    }
+
+    /// The VXLAN IDs of all routers that have a path.
+    pub(crate) fn namespaces(&self) -> Vec<u32> {
+        let prefix = format!("swarm-{}-", self.number);
+        let entries = fs::read_dir(NAMESPACES).into_iter().flatten().flatten();
+        entries
+            .filter_map(|it| it.file_name().to_str()?.strip_prefix(&prefix)?.parse().ok())
+            .collect()
+    }
+
+    /// Excludes the other nodes of the machine until the returned file is closed.
+    pub(crate) fn lock(&self) -> io::Result<File> {
+        let folder = self.folder();
+        let what = format!("cannot lock {}", folder.display());
+        for _ in 0..LOCK_ATTEMPTS_MAX {
+            let created = DirBuilder::new().recursive(true).mode(0o700).create(folder.join(NODES));
+            // The holder of the lock may be removing the folder.
+            let file = match created.and_then(|()| File::open(&folder)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                file => file.describe(&what)?,
+            };
+            match file.try_lock() {
+                Ok(()) if file.metadata()?.nlink() > 0 && folder.join(NODES).exists() => {
+                    return Ok(file);
+                }
+                Ok(()) | Err(TryLockError::WouldBlock) => sleep(LOCK_RETRY_DELAY),
+                Err(TryLockError::Error(error)) => return Err(error).describe(what),
+            }
+        }
+        Err(io::Error::other(format!("{what}: another swarmd on this machine does not release it")))
+    }
+
+    /// Opens the file whose lock guards the networks of an engine that nodes share.
+    pub(crate) fn engine_lock(&self) -> Option<File> {
+        File::open(self.folder().join(NODES)).ok()
+    }
+
+    /// Reads the state. Without a valid one, everything is compared with the kernel.
+    pub(crate) fn load(&self) -> Option<MachineState> {
+        MachineState::decode(&*fs::read(self.state_file()).ok()?).ok()
+    }
+
+    /// Replaces the state atomically.
+    pub(crate) fn save(&self, state: &MachineState) -> io::Result<()> {
+        let (path, new) = (self.state_file(), self.folder().join("state.new"));
+        let saved = fs::write(&new, state.encode_to_vec()).and_then(|()| fs::rename(new, &path));
+        saved.describe(format_args!("cannot write {}", path.display()))
+    }
+
+    /// Lists a node for as long as a file in its state directory exists.
+    pub(crate) fn add_node(&self, node_id: &str, marker: &Path) -> io::Result<()> {
+        if self.has_node(node_id) {
+            return Ok(());
+        }
+        self.remove_node(node_id)?;
+        let link = self.folder().join(NODES).join(node_id);
+        let added = marker.parent().map_or(Ok(()), fs::create_dir_all);
+        let added = added.and_then(|()| fs::write(marker, "")).and_then(|()| symlink(marker, link));
+        added.describe(format_args!("cannot write {}", marker.display()))
+    }
+
+    pub(crate) fn remove_node(&self, node_id: &str) -> io::Result<()> {
+        ignore_absent(fs::remove_file(self.folder().join(NODES).join(node_id)))
+    }
+
+    pub(crate) fn has_node(&self, node_id: &str) -> bool {
+        !node_id.is_empty() && self.folder().join(NODES).join(node_id).exists()
+    }
+
+    /// Returns the state directory's file of any listed node.
+    pub(crate) fn any_node(&self) -> Option<PathBuf> {
+        let mut links = fs::read_dir(self.folder().join(NODES)).ok()?.flatten();
+        links.find_map(|link| link.path().canonicalize().ok())
+    }
+
+    /// Returns why a node of this cluster must leave the machine alone.
+    pub(crate) fn foreign_use(&self, state: &MachineState, cluster_id: &str) -> Option<String> {
+        let marker = self.any_node().filter(|_| !["", cluster_id].contains(&&*state.cluster_id))?;
+        Some(format!(
+            "a node of another cluster routes containers on this machine, see {}",
+            marker.parent().unwrap_or(&marker).display()
+        ))
+    }
+
+    /// Removes the folder, and the common one if no other machine uses it.
+    pub(crate) fn remove(&self) -> io::Result<()> {
+        ignore_absent(fs::remove_dir_all(self.folder()))?;
+        fs::remove_dir(FOLDERS).ok();
+        Ok(())
+    }
+}

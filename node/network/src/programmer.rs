@@ -1,0 +1,256 @@
+//! The actor that programs the kernel: after every update of the leader, and regularly to repair drift.
+
+use std::{
+    collections::BTreeMap, io, net::Ipv4Addr, panic::resume_unwind, path::PathBuf, sync::Arc,
+    time::Duration,
+};
+
+use actix::{Actor, Context, Handler, Message, ResponseFuture};
+use actors::{
+    agent::{AbortOnDrop, port::WantedNetworks},
+    supervised,
+};
+use protocol::swarm::{NetworkCheckResult, NetworkProblem, NetworkReport, OverlayPort};
+use tokio::{
+    sync::{Mutex, watch},
+    task::spawn_blocking,
+    time::{Instant, sleep},
+};
+
+use crate::{
+    apply::{AppliedNetworks, Depth, MachineNode, problem},
+    data_path::AddressSources,
+    kernel::{namespace::within, ping::failed_peers, probe::probe},
+    logic::TCP,
+    machine::Machine,
+};
+
+/// How often the rules of the host, the resolver and ports that other programs hold are looked at.
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often everything is compared with the kernel.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The most problems in one report.
+const PROBLEMS_MAX: usize = 1000;
+
+/// The settings of a node's network.
+pub struct Config {
+    /// The ID of the node's cluster.
+    pub cluster_id: String,
+    /// The ID of the node.
+    pub node_id: String,
+    /// A folder of the node's own in its state directory.
+    pub folder: PathBuf,
+    /// The program that calls [`crate::resolver::main`].
+    pub program: PathBuf,
+    /// The only address with published ports. A loopback address stands for all of them.
+    pub publish_address: Option<Ipv4Addr>,
+    /// Returns what the data path address depends on.
+    pub address_sources: Box<dyn Fn() -> AddressSources + Send + Sync>,
+    /// The published TCP ports of processes that the node cannot open, each with the reason.
+    pub closed_ports: watch::Receiver<BTreeMap<u16, String>>,
+}
+
+/// What the actor and the handle share. It survives restarts of the actor.
+pub(crate) struct SharedNetwork {
+    pub(crate) config: Config,
+    pub(crate) node: MachineNode,
+    pub(crate) wanted: watch::Sender<WantedNetworks>,
+    pub(crate) applied: watch::Sender<AppliedNetworks>,
+    pub(crate) report: watch::Sender<NetworkReport>,
+    /// Whether the kernel and `nft` have everything that routers need.
+    is_capable: Mutex<bool>,
+    /// Whether the node has left. Locked while the kernel is programmed.
+    has_left: Arc<Mutex<bool>>,
+}
+
+/// Runs work that blocks on a thread of the runtime.
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match spawn_blocking(work).await.map_err(|error| error.try_into_panic()) {
+        Ok(result) => result,
+        Err(Ok(panic)) => resume_unwind(panic),
+        // The runtime is shutting down.
+        Err(Err(_)) => std::future::pending().await,
+    }
+}
+
+impl SharedNetwork {
+    pub(crate) fn new(config: Config) -> Self {
+        let node = MachineNode {
+            machine: Machine::current(),
+            cluster_id: config.cluster_id.clone(),
+            node_id: config.node_id.clone(),
+            marker: config.folder.join(format!("node-{}", config.node_id)),
+            publish_address: config.publish_address,
+            program: config.program.clone(),
+        };
+        Self {
+            config,
+            node,
+            wanted: watch::Sender::default(),
+            applied: watch::Sender::default(),
+            report: watch::Sender::default(),
+            is_capable: Mutex::default(),
+            has_left: Arc::default(),
+        }
+    }
+
+    /// Fails if the machine lacks something that routers need. Only a success is remembered.
+    pub(crate) async fn probe(&self) -> io::Result<()> {
+        let mut is_capable = self.is_capable.lock().await;
+        if !*is_capable {
+            blocking(probe).await?;
+            *is_capable = true;
+        }
+        Ok(())
+    }
+
+    /// Applies the last networks of the leader, and publishes the result.
+    async fn apply(&self, depth: Depth) {
+        let wanted = match &*self.wanted.borrow() {
+            WantedNetworks::Known(networks) => Some(networks.clone()),
+            WantedNetworks::Unknown | WantedNetworks::Unsupported => None,
+        };
+        let ids = Vec::from_iter(wanted.iter().flat_map(|wanted| wanted.networks.keys().cloned()));
+        let (node, has_left) = (self.node.clone(), self.has_left.clone().lock_owned().await);
+        let result = blocking(move || match *has_left {
+            true => Ok(AppliedNetworks::default()),
+            false => node.apply(wanted, depth),
+        });
+        let applied = result.await.unwrap_or_else(|error| {
+            // An error that concerns no wanted network is only logged.
+            let ids = if ids.is_empty() { vec![String::new()] } else { ids };
+            let problems = ids.iter().map(|id| problem(id, &error)).collect();
+            AppliedNetworks { problems, ..self.applied.borrow().clone() }
+        });
+        self.publish(applied);
+    }
+
+    fn publish(&self, applied: AppliedNetworks) {
+        let known = self.applied.borrow().problems.clone();
+        for problem in applied.problems.iter().filter(|problem| !known.contains(problem)) {
+            let NetworkProblem { network_id, port, error } = problem;
+            match port.map(|port| port.published) {
+                Some(port) => tracing::warn!(port, error, "published port unavailable, retrying"),
+                None => tracing::warn!(network_id, error, "overlay network failed, retrying"),
+            }
+        }
+        let closed = self.config.closed_ports.borrow().clone();
+        let closed = closed.into_iter().map(|(port, error)| NetworkProblem {
+            port: Some(OverlayPort { protocol: TCP.into(), published: port.into(), target: 0 }),
+            ..problem("", &error)
+        });
+        let problems = applied.problems.iter().cloned().chain(closed).take(PROBLEMS_MAX).collect();
+        let is_complete = applied.routers.len() == applied.networks.networks.len();
+        self.report.send_if_modified(|report| {
+            let version = if is_complete { applied.networks.version } else { report.applied };
+            let new = NetworkReport { applied: version, problems, ..report.clone() };
+            std::mem::replace(report, new) != *report
+        });
+        self.applied.send_if_modified(|known| std::mem::replace(known, applied) != *known);
+    }
+}
+
+/// Keeps the kernel in line with the networks of the leader.
+pub(crate) struct NetworkProgrammer {
+    shared: Arc<SharedNetwork>,
+    next_repair: Option<Instant>,
+    /// Programs the kernel, then waits for the next reason to.
+    step: Option<AbortOnDrop>,
+    /// The number of the last check, and its work.
+    check: Option<(u64, AbortOnDrop)>,
+}
+
+supervised!(NetworkProgrammer, mailbox = 4);
+
+/// The node leaves its cluster. The reply says that its part of the machine is removed.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub(crate) struct LeaveMachine;
+
+impl Actor for NetworkProgrammer {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        self.step(ctx);
+    }
+}
+
+impl Handler<LeaveMachine> for NetworkProgrammer {
+    type Result = ResponseFuture<()>;
+
+    fn handle(&mut self, _: LeaveMachine, _: &mut Self::Context) -> Self::Result {
+        let (node, has_left) = (self.shared.node.clone(), self.shared.has_left.clone());
+        Box::pin(async move {
+            let mut has_left = has_left.lock().await;
+            *has_left = true;
+            if let Err(error) = blocking(move || node.leave()).await {
+                tracing::warn!(%error, "removal of overlay networks failed");
+            }
+        })
+    }
+}
+
+impl NetworkProgrammer {
+    pub(crate) fn new(shared: Arc<SharedNetwork>) -> Self {
+        Self { shared, next_repair: None, step: None, check: None }
+    }
+
+    fn step(&mut self, ctx: &mut Context<Self>) {
+        let now = Instant::now();
+        let depth = match self.next_repair {
+            None => Depth::Start,
+            Some(due) if due <= now => Depth::Repair,
+            Some(_) => Depth::Change,
+        };
+        if depth >= Depth::Repair {
+            self.next_repair = Some(now + REPAIR_INTERVAL);
+        }
+        let (shared, mut wanted) = (self.shared.clone(), self.shared.wanted.subscribe());
+        let mut closed_ports = shared.config.closed_ports.clone();
+        closed_ports.mark_unchanged();
+        let applied = async move { shared.apply(depth).await };
+        let changed = async move {
+            tokio::select! {
+                biased;
+                _ = wanted.changed() => {}
+                Ok(()) = closed_ports.changed() => {}
+                () = sleep(WATCH_INTERVAL) => {}
+            }
+        };
+        self.step = Some(AbortOnDrop::spawn(ctx, applied, |programmer: &mut Self, (), ctx| {
+            programmer.start_check(ctx);
+            let next = |programmer: &mut Self, (), ctx: &mut Context<Self>| programmer.step(ctx);
+            programmer.step = Some(AbortOnDrop::spawn(ctx, changed, next));
+        }));
+    }
+
+    /// Starts the check that the leader asks for, unless it has been started.
+    fn start_check(&mut self, ctx: &mut Context<Self>) {
+        let applied = self.shared.applied.borrow();
+        let mut networks = applied.networks.networks.iter();
+        let checked = networks
+            .find_map(|(id, it)| Some((id, it.settings.as_ref().filter(|it| it.check != 0)?)));
+        let last = self.check.as_ref().map(|(number, _)| *number);
+        let Some((id, settings)) = checked.filter(|(_, it)| Some(it.check) != last) else { return };
+        let failure = applied.problems.iter().find(|problem| problem.network_id == *id);
+        let failure = failure.map(|problem| io::Error::other(problem.error.clone()));
+        let peers = settings.hosts.iter().filter(|host| **host != applied.networks.host);
+        let peers = Vec::from_iter(peers.map(|host| Ipv4Addr::from(*host)));
+        let (node, check) = (self.shared.node.clone(), settings.check);
+        let (vxlan_id, mtu) = (settings.vxlan_id, settings.mtu);
+        let pinged = blocking(move || {
+            failure.map_or(Ok(()), Err)?;
+            let namespace = node.open_namespace(vxlan_id).ok_or(io::ErrorKind::NotFound)?;
+            within(&namespace, || failed_peers(&peers, mtu))
+        });
+        let work = AbortOnDrop::spawn(ctx, pinged, move |programmer: &mut Self, result, _| {
+            let error = result.as_ref().err().map(io::Error::to_string).unwrap_or_default();
+            let result =
+                NetworkCheckResult { check, failed_hosts: result.unwrap_or_default(), error };
+            programmer.shared.report.send_modify(|report| report.check = Some(result));
+        });
+        self.check = Some((check, work));
+    }
+}

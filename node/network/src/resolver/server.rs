@@ -1,0 +1,213 @@
+//! Serves the queries of tasks over UDP and TCP.
+
+use std::{
+    cell::{Ref, RefCell},
+    collections::BTreeMap,
+    fs::{self, File},
+    io,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    os::unix::fs::MetadataExt,
+    rc::Rc,
+    time::Duration,
+};
+
+use hickory_proto::op::ResponseCode;
+use ipnet::Ipv4Net;
+use protocol::swarm::OverlaySettings;
+use rand::rngs::OsRng;
+use socket2::{Domain, Socket, Type};
+use tokio::{
+    net::{TcpListener, TcpStream, UdpSocket},
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+use super::{
+    message::{ClientQuery, DATAGRAM_BYTES_MAX, Reaction},
+    upstream::{PORT, forward, read_frame, write_frame},
+};
+use crate::{kernel::namespace::within, logic::names::Names, machine::Machine};
+
+/// How many forwarded queries and TCP connections one task may have open, and all tasks together.
+const OPEN_PER_CLIENT_MAX: usize = 256;
+const OPEN_MAX: usize = 4096;
+
+/// How long a TCP connection may take for one query and its response.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The delay after a failed accept, which usually means that no descriptors are left.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// A task: the VXLAN ID of a network, and its address there.
+type Client = (u32, Ipv4Addr);
+
+/// What all listeners share.
+pub(super) struct NameServer {
+    machine: Machine,
+    loaded: RefCell<LoadedState>,
+    open: RefCell<BTreeMap<Client, usize>>,
+}
+
+#[derive(Default)]
+struct LoadedState {
+    /// The inode, the time and the size of the file.
+    version: Option<(u64, i64, i64, u64)>,
+    settings: Vec<OverlaySettings>,
+    names: Names,
+}
+
+/// Counts one forwarded query or connection until it is dropped.
+struct ClientPermit(Rc<NameServer>, Client);
+
+impl Drop for ClientPermit {
+    fn drop(&mut self) {
+        let mut open = self.0.open.borrow_mut();
+        *open.entry(self.1).or_insert(1) -= 1;
+        open.retain(|_, count| *count > 0);
+    }
+}
+
+fn client(vxlan_id: u32, address: SocketAddr) -> Client {
+    match address.ip() {
+        IpAddr::V4(address) => (vxlan_id, address),
+        IpAddr::V6(_) => (vxlan_id, Ipv4Addr::UNSPECIFIED),
+    }
+}
+
+impl NameServer {
+    pub(super) fn new(machine: Machine) -> Self {
+        Self { machine, loaded: RefCell::default(), open: RefCell::default() }
+    }
+
+    /// Returns the state of the machine. It is read again when the daemon has replaced its file.
+    fn state(&self) -> Ref<'_, LoadedState> {
+        let file = fs::metadata(self.machine.state_file()).ok();
+        let version = file.map(|it| (it.ino(), it.mtime(), it.mtime_nsec(), it.len()));
+        if version != self.loaded.borrow().version
+            && let Some(state) = self.machine.load()
+        {
+            let names = Names::new(&state.networks);
+            let settings = state.networks.networks.into_values().filter_map(|it| it.settings);
+            self.loaded.replace(LoadedState { version, settings: settings.collect(), names });
+        }
+        self.loaded.borrow()
+    }
+
+    /// The settings of all networks.
+    pub(super) fn settings(&self) -> Vec<OverlaySettings> {
+        self.state().settings.clone()
+    }
+
+    /// Whether a task waits for a response.
+    pub(super) fn is_busy(&self) -> bool {
+        !self.open.borrow().is_empty()
+    }
+
+    /// Listens on the addresses of a router until the result is dropped.
+    pub(super) fn listen(
+        self: &Rc<Self>,
+        namespace: &File,
+        vxlan_id: u32,
+        gateways: &[Ipv4Net],
+    ) -> io::Result<JoinSet<()>> {
+        let mut listeners = JoinSet::new();
+        for gateway in gateways {
+            let bind = |kind| {
+                let socket = Socket::new(Domain::IPV4, kind, None)?;
+                // The next resolver listens before this one ends.
+                socket.set_reuse_port(true)?;
+                socket.set_nonblocking(true)?;
+                socket.bind(&SocketAddr::from((gateway.addr(), PORT)).into()).map(|()| socket)
+            };
+            let (udp, tcp) = within(namespace, || Ok((bind(Type::DGRAM)?, bind(Type::STREAM)?)))?;
+            tcp.listen(128)?;
+            listeners
+                .spawn_local(self.clone().serve_udp(UdpSocket::from_std(udp.into())?, vxlan_id));
+            listeners
+                .spawn_local(self.clone().serve_tcp(TcpListener::from_std(tcp.into())?, vxlan_id));
+        }
+        Ok(listeners)
+    }
+
+    fn permit(self: &Rc<Self>, client: Client) -> Option<ClientPermit> {
+        let mut open = self.open.borrow_mut();
+        let (own, all) = (open.get(&client).copied().unwrap_or(0), open.values().sum::<usize>());
+        // The more is in use, the less one task may have, so that a few cannot take everything.
+        (own < OPEN_PER_CLIENT_MAX.min(OPEN_MAX.saturating_sub(all).div_ceil(4))).then(|| {
+            open.insert(client, own + 1);
+            ClientPermit(self.clone(), client)
+        })
+    }
+
+    fn react(&self, query: &ClientQuery, (vxlan_id, address): Client) -> Reaction {
+        query.react(|question| self.state().names.answer(vxlan_id, address, question), &mut OsRng)
+    }
+
+    async fn serve_udp(self: Rc<Self>, socket: UdpSocket, vxlan_id: u32) {
+        let (socket, mut forwarded) = (Rc::new(socket), JoinSet::new());
+        let mut buffer = vec![0; DATAGRAM_BYTES_MAX.into()];
+        loop {
+            let Ok((length, source)) = socket.recv_from(&mut buffer).await else { continue };
+            let Some(query) = ClientQuery::decode(&buffer[..length], false) else { continue };
+            let client = client(vxlan_id, source);
+            let response = match self.react(&query, client) {
+                Reaction::Respond(response) => response,
+                Reaction::Forward(servers) => match self.permit(client) {
+                    Some(permit) => {
+                        let (socket, bytes) = (socket.clone(), buffer[..length].to_vec());
+                        while forwarded.try_join_next().is_some() {}
+                        forwarded.spawn_local(async move {
+                            let response = forward(&bytes, servers, false).await;
+                            socket
+                                .send_to(&response.unwrap_or_else(|| failure(&query)), source)
+                                .await
+                                .ok();
+                            drop(permit);
+                        });
+                        continue;
+                    }
+                    None => failure(&query),
+                },
+            };
+            // A client repeats a query without a response.
+            socket.send_to(&response, source).await.ok();
+        }
+    }
+
+    async fn serve_tcp(self: Rc<Self>, listener: TcpListener, vxlan_id: u32) {
+        let mut connections = JoinSet::new();
+        loop {
+            let Ok((mut stream, source)) = listener.accept().await else {
+                sleep(ACCEPT_RETRY_DELAY).await;
+                continue;
+            };
+            let Some(permit) = self.permit(client(vxlan_id, source)) else { continue };
+            while connections.try_join_next().is_some() {}
+            connections.spawn_local(async move {
+                let ClientPermit(server, client) = &permit;
+                while let Ok(Some(())) =
+                    timeout(CONNECTION_TIMEOUT, server.exchange(&mut stream, *client)).await
+                {
+                }
+                drop(permit);
+            });
+        }
+    }
+
+    /// Answers one query of a connection.
+    async fn exchange(&self, stream: &mut TcpStream, client: Client) -> Option<()> {
+        let bytes = read_frame(stream).await.ok()?;
+        let query = ClientQuery::decode(&bytes, true)?;
+        let response = match self.react(&query, client) {
+            Reaction::Respond(response) => response,
+            Reaction::Forward(servers) => {
+                forward(&bytes, servers, true).await.unwrap_or_else(|| failure(&query))
+            }
+        };
+        write_frame(stream, &response).await.ok()
+    }
+}
+
+fn failure(query: &ClientQuery) -> Vec<u8> {
+    query.response(ResponseCode::ServFail, Vec::new())
+}
