@@ -1,7 +1,7 @@
 //! The flags of `swarmd` and their defaults: `docs/compatibility/swarmctl.md`.
 
 use std::{
-    net::{AddrParseError, IpAddr, SocketAddr},
+    net::{AddrParseError, IpAddr, Ipv4Addr, SocketAddr},
     ops::Range,
     path::PathBuf,
     str::FromStr,
@@ -55,13 +55,17 @@ pub struct Configuration {
     /// Listen address for Prometheus metrics; disabled if not set
     #[arg(long, value_parser = listened)]
     pub listen_metrics: Option<SocketAddr>,
-    /// IP address of the published ports of processes and of their relay
-    /// [default: that of --listen-remote-api]
+    /// IP address of published ports and of the relay
+    /// [default: that of --listen-remote-api for processes, all for containers]
     #[arg(long)]
     pub ingress_addr: Option<IpAddr>,
     /// Port at which other nodes reach the processes with published ports; a free one if it is taken
     #[arg(long, default_value_t = 7947)]
     pub ingress_relay_port: u16,
+    /// IPv4 address of this machine for the overlay networks of containers
+    /// [default: that of the remote API, or of the route to the managers]
+    #[arg(long)]
+    pub data_path_addr: Option<Ipv4Addr>,
     /// Join the cluster of the manager at this address
     #[arg(long)]
     pub join_addr: Option<String>,

@@ -52,6 +52,9 @@ fn main() -> ExitCode {
     if shim::requested() {
         shim::main();
     }
+    if network::resolver::requested() {
+        network::resolver::main();
+    }
     let outcome = match Arguments::try_parse() {
         Ok(arguments) => run(arguments),
         Err(help) if !help.use_stderr() => {
@@ -117,7 +120,7 @@ fn run(Arguments { configuration, command }: Arguments) -> Result<()> {
 fn begin_log(configuration: &Configuration) {
     // Libraries log every frame of every connection. Errors of a connection are logged where it is used.
     let of_libraries = configuration.log_level.min(LevelFilter::WARN);
-    let ours = ["actors", "node", "protocol", "swarmd"];
+    let ours = ["actors", "network", "node", "protocol", "swarmd"];
     let levels = Targets::new()
         .with_default(of_libraries)
         .with_targets(ours.map(|name| (name, configuration.log_level)));

@@ -20,6 +20,7 @@ pub(crate) const WORKER: &str = "worker";
 pub(crate) const TASKS: &str = "worker/processes";
 pub(crate) const CONTAINERS: &str = "worker/containers";
 /// The data of volumes is outside `WORKER`, which a removed node deletes.
+pub(crate) const NETWORK: &str = "worker/network";
 pub(crate) const LOCAL_VOLUMES: &str = "volumes";
 pub(crate) const CLUSTER_VOLUMES: &str = "csi";
 

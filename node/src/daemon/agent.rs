@@ -1,7 +1,11 @@
 //! The thread of the agent, which runs the tasks of this node, and of the certificate renewer.
-//! The proxy for published ports has its own, so that its traffic does not delay them.
+//! The proxy for published ports and the container network have another one, so that they delay no task.
 
-use std::{net::TcpListener, path::PathBuf, rc::Rc};
+use std::{
+    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener},
+    path::PathBuf,
+    rc::Rc,
+};
 
 use actors::{
     agent,
@@ -11,6 +15,7 @@ use actors::{
 };
 use anyhow::{Context, Result};
 use bytes::Bytes;
+use network::{AddressSources, NodeNetwork};
 use nix::{
     sys::statfs::{TMPFS_MAGIC, statfs},
     unistd::geteuid,
@@ -34,7 +39,7 @@ use crate::{
     identity::{NodeUpdated, RenewalPorts, Renewer, UpdateRoots},
     ingress::{self, Ingress},
     remote::{BrokerConfig, DedicatedThread, NodeUpdateHandler, WeightedBroker},
-    state_directory::{CLUSTER_VOLUMES, CONTAINERS, LOCAL_VOLUMES, TASKS, WORKER},
+    state_directory::{CLUSTER_VOLUMES, CONTAINERS, LOCAL_VOLUMES, NETWORK, TASKS, WORKER},
     task_database::SledDatabase,
     thread::ActorThread,
 };
@@ -51,7 +56,8 @@ pub(super) async fn start_agent(
     let (plugins, csi_folder) = (configuration.csi_plugin.clone(), volumes(CLUSTER_VOLUMES)?);
     let open_files = executor::raise_open_files().context("cannot raise the open file limit")?;
     let payload_folder = payload_folder(&node_id);
-    let (proxy_thread, ingress) = start_ingress(parts, open_files.hard).await?;
+    let (proxy_thread, (ingress, network)) =
+        start_ingress(parts, &node_id, open_files.hard).await?;
     let processes = executor::Config {
         payload_folder: payload_folder.with_added_extension("processes"),
         hostname: configuration.hostname.clone(),
@@ -101,7 +107,7 @@ pub(super) async fn start_agent(
         };
         let ports = agent::Ports {
             managers: Rc::new(WeightedBroker::new(config)),
-            executor: Rc::new(node_executor(kind, processes, containers, cluster)),
+            executor: Rc::new(node_executor(kind, processes, containers, cluster, network)),
             database: Rc::new(database),
             tls_info,
         };
@@ -112,8 +118,21 @@ pub(super) async fn start_agent(
     Ok((vec![proxy_thread, thread], renewer))
 }
 
-async fn start_ingress(parts: &NodeContext, open_files_max: u64) -> Result<(ActorThread, Ingress)> {
-    let NodeContext { given, configuration, .. } = parts;
+async fn start_ingress(
+    parts: &NodeContext,
+    node_id: &NodeId,
+    open_files_max: u64,
+) -> Result<(ActorThread, (Ingress, NodeNetwork))> {
+    let NodeContext { given, configuration, state, sources, .. } = parts;
+    let folder = state.folder(NETWORK)?.canonicalize().context("cannot open network directory")?;
+    let (cluster_id, node_id) = (sources.cluster_id.to_string(), node_id.to_string());
+    let publish_address = match configuration.ingress_addr.map(|ip| ip.to_canonical()) {
+        Some(IpAddr::V4(ip)) => Some(ip).filter(|ip| !ip.is_unspecified()),
+        // Containers have no ports on IPv6 addresses. That is no reason to open them on all others.
+        Some(IpAddr::V6(ip)) => Some(Ipv4Addr::LOCALHOST).filter(|_| !ip.is_unspecified()),
+        None => None,
+    };
+    let address_sources = Box::new(address_sources(parts));
     let ip = configuration.ingress_addr.unwrap_or(configuration.listen_remote_api.ip());
     let config =
         ingress::Config { ip, relay_port: configuration.ingress_relay_port, open_files_max };
@@ -121,16 +140,50 @@ async fn start_ingress(parts: &NodeContext, open_files_max: u64) -> Result<(Acto
     let started = ActorThread::start("ingress", async move || {
         let tree = Tree::root("ingress", tree::AGENT, census, lost);
         let ingress = Ingress::start(&tree, config);
-        (tree, ingress)
+        let (program, closed_ports) = ("/proc/self/exe".into(), ingress.closed_ports());
+        let config = network::Config {
+            cluster_id,
+            node_id,
+            folder,
+            program,
+            publish_address,
+            address_sources,
+            closed_ports,
+        };
+        let network = NodeNetwork::start(&tree, config);
+        (tree, (ingress, network))
     });
     started.await.context("cannot start ingress thread")
 }
 
-/// Checks that `--ingress-addr` is an address of this machine. Its ports are opened much later.
-pub(super) fn check_ingress_addr(configuration: &Configuration) -> Result<()> {
-    let Some(ip) = configuration.ingress_addr else { return Ok(()) };
-    let bound = TcpListener::bind((ip, 0)).map(drop);
-    bound.with_context(|| format!("--ingress-addr {ip} is not an address of this machine"))
+/// Returns the function that tells what the data path address depends on now.
+fn address_sources(parts: &NodeContext) -> impl Fn() -> AddressSources + use<> {
+    let (configuration, remotes) = (&parts.configuration, parts.remotes.clone());
+    let ip = |address: &String| address.parse::<SocketAddr>().ok().map(|address| address.ip());
+    let advertised = configuration.advertise_remote_api.as_ref().and_then(ip);
+    let own = Vec::from_iter(advertised.into_iter().chain([configuration.listen_remote_api.ip()]));
+    let fixed = configuration.data_path_addr;
+    move || {
+        let mut managers = Vec::from_iter(remotes.addresses().iter().filter_map(ip));
+        managers.sort();
+        AddressSources { fixed, own: own.clone(), managers }
+    }
+}
+
+/// Checks that the addresses for published ports and tunnels are those of this machine. They are used much
+/// later.
+pub(super) fn check_local_addresses(configuration: &Configuration) -> Result<()> {
+    let data_path = configuration.data_path_addr.map(IpAddr::from);
+    for (flag, ip) in
+        [("--ingress-addr", configuration.ingress_addr), ("--data-path-addr", data_path)]
+    {
+        let Some(ip) = ip else { continue };
+        let bound = TcpListener::bind((ip, 0));
+        bound.with_context(|| format!("{flag} {ip} is not an address of this machine"))?;
+    }
+    let is_specific = data_path.is_none_or(|ip| !ip.is_unspecified() && !ip.is_multicast());
+    anyhow::ensure!(is_specific, "--data-path-addr needs one address of this machine");
+    Ok(())
 }
 
 fn node_executor(
@@ -138,11 +191,14 @@ fn node_executor(
     processes: executor::Config,
     containers: docker::Config,
     cluster: ClusterVolumes,
+    network: NodeNetwork,
 ) -> NodeExecutor {
-    let (processes, containers) =
-        (ProcessExecutor::new(processes), DockerExecutor::new(containers));
+    let (processes, engine) = (ProcessExecutor::new(processes), containers.engine.clone());
+    let containers = DockerExecutor::with_network(containers, Some(network.clone()));
     let volumes = NodeVolumes::new(kind, cluster, &processes, &containers);
-    NodeExecutor::new(kind, processes, containers).with_volumes(volumes)
+    NodeExecutor::new(kind, processes, containers)
+        .with_volumes(volumes)
+        .with_network(network, engine)
 }
 
 /// Returns the folder for the secrets and configs of this node's containers, on a file system that

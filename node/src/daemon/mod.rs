@@ -40,7 +40,7 @@ use tokio::{
 
 pub use self::removal::Rejected;
 use self::{
-    agent::{check_ingress_addr, start_agent},
+    agent::{check_local_addresses, start_agent},
     issuer_selector::IssuerSelector,
     manager::{ManagerExit, ManagerRuntime},
     removal::ObservedIssuer,
@@ -117,7 +117,7 @@ impl Daemon {
     /// may have no leader yet.
     pub async fn start(configuration: &Configuration) -> Result<Self> {
         let pace = configuration.raft_timing()?;
-        check_ingress_addr(configuration)?;
+        check_local_addresses(configuration)?;
         let state = StateDirectory::open(&configuration.state_dir)?;
         ListenAddresses::clear(state.path())?;
         remove_old_raft_state(state.path())?;

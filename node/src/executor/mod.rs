@@ -13,17 +13,20 @@ mod volumes;
 use std::{collections::BTreeSet, rc::Rc};
 
 use actors::{
-    agent::port::{Controller, Executor, ExecutorError, NodeStorage, Payloads},
+    agent::port::{Controller, Executor, ExecutorError, NetworkChannels, NodeStorage, Payloads},
     ingress::logic::table::RouteTable,
 };
 use clap::ValueEnum;
 use futures_util::future::{LocalBoxFuture, join, join_all};
+use network::NodeNetwork;
 use protocol::{
     id::TaskId,
     image::is_host,
     wire::{self, task_spec::Runtime},
 };
 use tokio::sync::watch;
+
+use self::docker::{EngineAddress, SWARM_MODE, engine_obstacle};
 
 pub use cluster_volumes::ClusterVolumes;
 pub use process::{Config, ProcessExecutor, raise_open_files};
@@ -46,6 +49,8 @@ pub struct NodeExecutor {
     processes: Box<dyn Executor>,
     containers: Box<dyn Executor>,
     volumes: Option<Rc<NodeVolumes>>,
+    /// The container network, and the engine whose containers join it.
+    network: Option<(NodeNetwork, EngineAddress)>,
 }
 
 impl NodeExecutor {
@@ -56,12 +61,40 @@ impl NodeExecutor {
             processes: Box::new(processes),
             containers: Box::new(containers),
             volumes: None,
+            network: None,
         }
     }
 
     /// Adds the volumes of the node.
     pub fn with_volumes(self, volumes: NodeVolumes) -> Self {
         Self { volumes: Some(Rc::new(volumes)), ..self }
+    }
+
+    /// Adds the container network of the node. It forwards published ports even without an engine.
+    pub fn with_network(self, network: NodeNetwork, engine: EngineAddress) -> Self {
+        Self { network: Some((network, engine)), ..self }
+    }
+
+    /// Describes the machine with the labels of its data path.
+    fn describe_network(
+        &self,
+    ) -> LocalBoxFuture<'static, Result<wire::NodeDescription, ExecutorError>> {
+        let (kind, machine) = (self.kind, self.describe_machine());
+        let Some((network, address)) = self.network.clone() else { return machine };
+        Box::pin(async move {
+            let mut machine = machine.await?;
+            let labels = &mut machine.engine.get_or_insert_default().labels;
+            let obstacle = match labels.get(description::ENGINE) {
+                // Its own overlay networks have the same VXLAN IDs.
+                Some(status) if status == SWARM_MODE => {
+                    Some("its Docker engine is in swarm mode".to_owned())
+                }
+                _ if kind == ExecutorKind::Process => None,
+                _ => engine_obstacle(&address).await,
+            };
+            labels.extend(network.describe(obstacle).await.labels());
+            Ok(machine)
+        })
     }
 
     fn describe_machine(
@@ -78,7 +111,7 @@ impl NodeExecutor {
 
 impl Executor for NodeExecutor {
     fn describe(&self) -> LocalBoxFuture<'static, Result<wire::NodeDescription, ExecutorError>> {
-        let machine = self.describe_machine();
+        let machine = self.describe_network();
         let Some(volumes) = self.volumes.clone() else { return machine };
         Box::pin(async move {
             let (machine, csi_info) = join(machine, volumes.cluster.describe()).await;
@@ -92,6 +125,19 @@ impl Executor for NodeExecutor {
 
     fn routes(&self) -> Option<watch::Sender<RouteTable>> {
         self.processes.routes()
+    }
+
+    fn networks(&self) -> Option<NetworkChannels> {
+        self.network.as_ref().map(|(network, _)| network.channels())
+    }
+
+    fn leave(&self) -> LocalBoxFuture<'static, ()> {
+        let network = self.network.clone();
+        Box::pin(async move {
+            if let Some((network, _)) = network {
+                network.leave().await;
+            }
+        })
     }
 
     /// The selected executor refuses what it cannot run.

@@ -10,6 +10,7 @@ mod state;
 mod tests;
 
 use std::{
+    collections::BTreeMap,
     fmt, io,
     net::{Ipv4Addr, SocketAddr},
     ops::RangeInclusive,
@@ -75,6 +76,11 @@ impl Ingress {
     /// Returns the routes, which the agent writes.
     pub fn routes(&self) -> watch::Sender<RouteTable> {
         self.state.routes.clone()
+    }
+
+    /// Returns the published ports that cannot be opened, each with the reason.
+    pub fn closed_ports(&self) -> watch::Receiver<BTreeMap<u16, String>> {
+        self.state.closed_ports.subscribe()
     }
 
     /// Returns the address of the relay. The first call opens it: on the preferred port, or on any

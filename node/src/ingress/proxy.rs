@@ -1,17 +1,12 @@
 //! The actor that owns the listeners and the connections of published ports.
 
 use std::{
-    cell::RefCell,
-    collections::{BTreeMap, BTreeSet},
-    io,
-    net::SocketAddr,
-    rc::Rc,
-    sync::Arc,
-    time::Duration,
+    cell::RefCell, collections::BTreeMap, io, net::SocketAddr, rc::Rc, sync::Arc, time::Duration,
 };
 
 use actix::{Actor, Context, Handler, Message};
 use actors::{agent::AbortOnDrop, ingress::logic::listeners::wanted_ports, supervised};
+use network::PORT_TAKEN;
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -36,8 +31,6 @@ pub(super) struct IngressProxy {
     state: Arc<IngressState>,
     listeners: BTreeMap<u16, AbortOnDrop>,
     relay: Option<AbortOnDrop>,
-    /// The wanted ports that could not be opened. Each was logged once.
-    failed: BTreeSet<u16>,
     /// A connection continues when its listener is closed.
     connections: Rc<RefCell<JoinSet<()>>>,
     /// Waits for the next reason to compare the listeners with the state.
@@ -73,7 +66,6 @@ impl IngressProxy {
             state,
             listeners: BTreeMap::new(),
             relay: None,
-            failed: BTreeSet::new(),
             connections: Rc::default(),
             waiting: None,
         }
@@ -88,20 +80,29 @@ impl IngressProxy {
             wanted_ports(&routes, &local, &self.state.usage.borrow())
         };
         self.listeners.retain(|port, _| wanted.contains(port));
-        self.failed.retain(|port| wanted.contains(port));
+        let mut closed = BTreeMap::new();
         for port in wanted {
+            let was_closed = self.state.closed_ports.borrow().contains_key(&port);
             match self.listen(port, ctx) {
-                Ok(()) if self.failed.remove(&port) => {
-                    tracing::info!(port, "published port opened")
+                Ok(()) if was_closed => tracing::info!(port, "published port opened"),
+                Ok(()) => {}
+                Err(error) => {
+                    if !was_closed {
+                        tracing::warn!(port, %error, "published port unavailable, retrying");
+                    }
+                    let is_taken = error.kind() == io::ErrorKind::AddrInUse;
+                    closed.insert(
+                        port,
+                        if is_taken { PORT_TAKEN.to_owned() } else { error.to_string() },
+                    );
                 }
-                Err(error) if self.failed.insert(port) => {
-                    tracing::warn!(port, %error, "published port unavailable, retrying");
-                }
-                Ok(()) | Err(_) => {}
             }
         }
         // It fails only without a free descriptor.
-        let has_failed = self.start_relay(ctx).is_err() || !self.failed.is_empty();
+        let has_failed = self.start_relay(ctx).is_err() || !closed.is_empty();
+        self.state
+            .closed_ports
+            .send_if_modified(|known| std::mem::replace(known, closed) != *known);
         let changed = async move {
             tokio::select! {
                 biased;

@@ -53,6 +53,8 @@ pub(super) struct IngressState {
     pub(super) relay: OnceLock<net::TcpListener>,
     /// The relays that did not answer, each with the time until which it is avoided.
     pub(super) unreachable: watch::Sender<BTreeMap<SocketAddr, Instant>>,
+    /// The wanted ports that could not be opened, each with the reason.
+    pub(super) closed_ports: watch::Sender<BTreeMap<u16, String>>,
     /// The limit for each of listeners, clients and relayed connections.
     pub(super) sockets_max: usize,
     pub(super) client_permits: Arc<Semaphore>,
@@ -70,6 +72,7 @@ impl IngressState {
             usage: watch::Sender::default(),
             relay: OnceLock::new(),
             unreachable: watch::Sender::default(),
+            closed_ports: watch::Sender::default(),
             sockets_max: share,
             client_permits: Arc::new(Semaphore::new(share)),
             relay_permits: Arc::new(Semaphore::new(share)),

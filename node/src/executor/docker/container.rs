@@ -4,18 +4,21 @@
 use std::{
     cell::{Cell, RefCell},
     future::Future,
+    pin::pin,
     rc::Rc,
     time::Duration,
 };
 
 use actors::agent::port::{ExecStreams, ExecutorError, LogLine, LogOptions, Payloads};
 use bollard::{
-    Docker, errors::Error, models::NetworkConnectRequest,
+    Docker,
+    errors::Error,
+    models::{Mount, NetworkConnectRequest},
     query_parameters::CreateContainerOptionsBuilder,
 };
 use futures_util::{
     FutureExt,
-    future::{LocalBoxFuture, Shared},
+    future::{Either, LocalBoxFuture, Shared, select},
     stream::LocalBoxStream,
 };
 use protocol::{swarm::ExecStart, wire};
@@ -29,7 +32,8 @@ use super::{
     logs::read_logs,
     networks::NetworkGuard,
     observed_container::{ContainerPhase, ObservedContainer},
-    plan::{ContainerPlan, container_plan, payload_mounts},
+    overlay::{RESOLV_CONF, TaskOverlays, write_resolv_conf},
+    plan::{ContainerPlan, GATEWAY, container_plan, payload_mounts},
 };
 use crate::executor::payload_files::{self, FolderAccess, TaskPayloads};
 
@@ -53,11 +57,18 @@ pub(super) struct TaskContainer {
     /// whether it was sent. The engine then executes it nevertheless, so the next operation waits
     /// for its end.
     unfinished: RefCell<Option<(SharedRequest, Rc<Cell<bool>>)>>,
+    /// Whether a shutdown has waited for the connections.
+    is_drained: Cell<bool>,
 }
 
 impl TaskContainer {
     pub(super) fn new(node: Rc<NodeEngine>, task: wire::Task, payloads: Payloads) -> Self {
-        Self { node, task, payloads, observed: RefCell::default(), unfinished: RefCell::default() }
+        let (observed, unfinished, is_drained) = Default::default();
+        Self { node, task, payloads, observed, unfinished, is_drained }
+    }
+
+    fn overlays(&self) -> TaskOverlays<'_> {
+        TaskOverlays { network: self.node.network.as_ref(), task: &self.task }
     }
 
     /// Creates the container and what it needs.
@@ -66,7 +77,7 @@ impl TaskContainer {
         if self.look().await?.is_some() {
             return Err(ExecutorError::AlreadyPrepared);
         }
-        let plan = self.plan().await?;
+        let plan = self.plan(None).await?;
         let NodeEngine { config, engine, images, networks, records, .. } = &*self.node;
         images.ensure(&plan.image, &plan.registry_auth).await?;
         self.write_files(&plan).await?;
@@ -76,7 +87,13 @@ impl TaskContainer {
             engine.call(CHANGE_TIMEOUT, create).await?;
         }
         let networks = networks.ensure(engine, &config.node_id, &plan.networks).await?;
-        match self.create(&plan, networks).await {
+        let mut mounts = payload_mounts(&config.payload_folder.join(&self.task.id), &plan.payloads);
+        let own = plan.body.host_config.iter().flat_map(|host| host.mounts.iter().flatten());
+        let has_own = own.chain(&mounts).any(|mount| mount.target.as_deref() == Some(RESOLV_CONF));
+        if let Some((server, spec)) = plan.resolver.as_ref().filter(|_| !has_own) {
+            mounts.push(write_resolv_conf(records.path(&self.task.id), *server, spec)?);
+        }
+        match self.create(&plan, mounts, networks).await {
             Err(error) if error.is_conflict() => self.explain_conflict(&plan.name, &error).await,
             created => Ok(created?),
         }
@@ -87,17 +104,23 @@ impl TaskContainer {
         self.finish_request().await;
         let container = self.look().await?.ok_or_else(destroyed)?;
         if container.phase == ContainerPhase::Created {
-            let (plan, id) = (self.plan().await?, container.status.container_id);
+            let (plan, id) = (self.plan(Some(&container)).await?, container.status.container_id);
             // A reboot deletes the files.
             self.write_files(&plan).await?;
-            self.join_networks(&id, &plan).await?;
-            let start =
-                move |docker: Docker| async move { docker.start_container(&id, None).await };
+            let networks = self.join_networks(&id, &plan).await?;
+            let start = move |docker: Docker| async move {
+                let started = docker.start_container(&id, None).await;
+                drop(networks);
+                started
+            };
             if let Err(error) = self.request(start).await {
                 // The task's status contains the exit code.
                 self.look().await?;
                 return Err(start_error(error));
             }
+        }
+        if !self.task.networks.is_empty() {
+            self.overlays().complete(&self.look().await?.ok_or_else(destroyed)?).await?;
         }
         self.follow(true).await
     }
@@ -115,9 +138,21 @@ impl TaskContainer {
         }
     }
 
-    /// Stops the container. No failure is final, because the container would run on.
+    /// Stops the container after its connections have ended.
     pub(super) async fn shutdown(&self) -> Result<(), ExecutorError> {
         self.finish_request().await;
+        if !self.task.networks.is_empty()
+            && let Ok(Some(container)) = self.look().await
+            && !self.is_drained.get()
+        {
+            self.overlays().drain(&container).await;
+            self.is_drained.set(true);
+        }
+        self.stop().await
+    }
+
+    /// Stops the container. No failure is final, because the container would run on.
+    async fn stop(&self) -> Result<(), ExecutorError> {
         let stop = async || {
             let Some(container) = self.look().await? else { return Ok(()) };
             container.stop(&self.node.engine).await?;
@@ -151,7 +186,8 @@ impl TaskContainer {
         let files = payload_files::remove(&config.payload_folder, &self.task.id);
         if records.contains(&self.task.id) {
             let attached = self.task.networks.iter().filter_map(|one| one.network.as_ref());
-            let attached_ids: Vec<_> = attached.map(|network| network.id.as_str()).collect();
+            let attached_ids: Vec<_> =
+                attached.map(|network| network.id.as_str()).chain([GATEWAY]).collect();
             let remove = async || {
                 for id in containers_of_task(&self.node, &self.task.id).await? {
                     remove_container(engine, &id).await?;
@@ -189,9 +225,13 @@ impl TaskContainer {
 
     /// Returns how to create the container. Only creation and start need it, because an earlier
     /// daemon may have started a container that this one would refuse.
-    async fn plan(&self) -> Result<ContainerPlan, ExecutorError> {
-        let node = self.node.description().await?;
-        let plan = container_plan(&self.task, &node, self.node.engine.version().await?);
+    async fn plan(
+        &self,
+        created: Option<&ObservedContainer>,
+    ) -> Result<ContainerPlan, ExecutorError> {
+        let (node, routers) =
+            (self.node.description().await?, self.overlays().routers(created).await?);
+        let plan = container_plan(&self.task, &node, self.node.engine.version().await?, &routers);
         plan.map_err(|error| ExecutorError::Failed(error.to_string()))
     }
 
@@ -234,28 +274,49 @@ impl TaskContainer {
             match container.phase {
                 ContainerPhase::Running if until_running => return Ok(()),
                 ContainerPhase::Running | ContainerPhase::Starting => {}
-                ContainerPhase::Unhealthy(error) => {
-                    self.shutdown().await?;
-                    return Err(error);
+                ContainerPhase::Unhealthy(ref error) => {
+                    return self.fail(&container, error.clone()).await;
                 }
                 // Without a health check, it has been running.
                 ContainerPhase::Ended(_) if until_running && !container.has_health_check => {
                     return Ok(());
                 }
-                ContainerPhase::Ended(result) => return result,
+                ContainerPhase::Ended(ref result) => return result.clone(),
                 // An engine that crashes can forget that it has started a container.
                 ContainerPhase::Created | ContainerPhase::Removing => return Err(destroyed()),
             }
             let subscribe = || self.node.events.subscribe(&container.status.container_id);
-            timeout(LOOK_INTERVAL, events.get_or_insert_with(subscribe).changed()).await.ok();
+            let changed =
+                pin!(timeout(LOOK_INTERVAL, events.get_or_insert_with(subscribe).changed()));
+            let overlays = self.overlays();
+            if let Either::Right((error, _)) = select(changed, pin!(overlays.disconnection(&container))).await
+                // An engine also removes the interfaces of a container that has ended.
+                && self.look().await?.is_some_and(|now| now.status.pid != 0)
+            {
+                return self.fail(&container, error).await;
+            }
         }
+    }
+
+    /// Stops a container that runs and does not work, and returns the error.
+    async fn fail(
+        &self,
+        container: &ObservedContainer,
+        error: ExecutorError,
+    ) -> Result<(), ExecutorError> {
+        self.overlays().withdraw(container).await;
+        self.stop().await.and(Err(error))
     }
 
     /// Connects a container that has yet to start to the networks after its first one. It has not
     /// used any before, so they may have been removed or replaced. Repetitions change nothing.
-    async fn join_networks(&self, id: &str, plan: &ContainerPlan) -> Result<(), ExecutorError> {
+    async fn join_networks(
+        &self,
+        id: &str,
+        plan: &ContainerPlan,
+    ) -> Result<Option<NetworkGuard>, ExecutorError> {
         let NodeEngine { config, engine, networks, .. } = &*self.node;
-        let _guard = networks.ensure(engine, &config.node_id, &plan.networks).await?;
+        let guard = networks.ensure(engine, &config.node_id, &plan.networks).await?;
         for (network, endpoint) in &plan.further_endpoints {
             let endpoint_config = Some(endpoint.clone());
             let request = NetworkConnectRequest { container: id.to_owned(), endpoint_config };
@@ -263,16 +324,15 @@ impl TaskContainer {
                 |docker: Docker| async move { docker.connect_network(network, request).await };
             engine.call(CHANGE_TIMEOUT, connect).await?;
         }
-        Ok(())
+        Ok(guard)
     }
 
     async fn create(
         &self,
         plan: &ContainerPlan,
+        files: Vec<Mount>,
         networks: Option<NetworkGuard>,
     ) -> Result<(), EngineError> {
-        let folder = self.node.config.payload_folder.join(&self.task.id);
-        let files = payload_mounts(&folder, &plan.payloads);
         let mut body = Box::new(plan.body.clone());
         let mounts = &mut body.host_config.get_or_insert_default().mounts;
         mounts.get_or_insert_default().extend(files);

@@ -12,7 +12,8 @@ use crate::executor::description::ENGINE;
 const RUNTIME: &str = "docker";
 
 /// Why an engine in swarm mode is left alone: it would offer the same machine twice.
-const SWARM_MODE: &str = "in swarm mode: it is a node itself, and only --executor docker uses it";
+pub(in crate::executor) const SWARM_MODE: &str =
+    "in swarm mode: it is a node itself, and only --executor docker uses it";
 
 /// Returns the description of a node. The agent adds the certificates.
 pub(super) fn description(info: SystemInfo, plugins: Vec<Plugin>) -> wire::NodeDescription {

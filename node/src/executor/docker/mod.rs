@@ -12,6 +12,7 @@ mod logs;
 mod network_step;
 mod networks;
 mod observed_container;
+mod overlay;
 mod plan;
 mod records;
 #[cfg(test)]
@@ -37,6 +38,7 @@ use futures_util::{
     future::{LocalBoxFuture, Shared},
     stream::LocalBoxStream,
 };
+use network::NodeNetwork;
 use protocol::{id::TaskId, swarm::ExecStart, wire};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -49,7 +51,9 @@ use self::{
     records::ContainerRecords,
 };
 
+pub(super) use description::SWARM_MODE;
 pub use engine::{EngineAddress, InvalidEngineAddress};
+pub(super) use overlay::engine_obstacle;
 pub(super) use volumes::EngineVolumes;
 
 /// How long the engine may take to describe the machine. The agent waits for five seconds.
@@ -91,6 +95,7 @@ struct NodeEngine {
     events: Rc<ContainerEvents>,
     images: Images,
     networks: NodeNetworks,
+    network: Option<NodeNetwork>,
     records: ContainerRecords,
     /// The tasks that have a controller and are not being removed.
     tasks: RefCell<BTreeSet<String>>,
@@ -108,14 +113,20 @@ pub struct DockerExecutor {
 }
 
 impl DockerExecutor {
-    /// Creates an executor. This connects to nothing.
+    /// Creates an executor without overlay networks. This connects to nothing.
     pub fn new(config: Config) -> Self {
+        Self::with_network(config, None)
+    }
+
+    /// Creates an executor whose containers can join the routers of `network`.
+    pub fn with_network(config: Config, network: Option<NodeNetwork>) -> Self {
         let engine = Rc::new(Engine::new(config.engine.clone()));
         let node = NodeEngine {
             events: Rc::new(ContainerEvents::new(engine.clone(), config.node_id.clone())),
             images: Images::new(engine.clone()),
             engine,
-            networks: NodeNetworks::default(),
+            networks: NodeNetworks::new(network.clone()),
+            network,
             records: ContainerRecords(config.record_folder.clone()),
             config,
             tasks: RefCell::default(),

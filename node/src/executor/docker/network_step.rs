@@ -1,8 +1,9 @@
 //! Decides what the networks that an engine has mean for one that a container needs.
 
-use bollard::models::{ConfigReference, Network, NetworkCreateRequest};
+use bollard::models::{ConfigReference, Ipam, Network, NetworkCreateRequest};
+use ipnet::IpNet;
 
-use super::plan::{NETWORK_LABEL, NODE_LABEL, OWNER, OWNER_LABEL};
+use super::plan::{NETWORK_LABEL, NODE_LABEL, OWNER, OWNER_LABEL, ROUTER_LABEL};
 
 /// What has to happen before a container can join a network by its name.
 #[derive(Debug, PartialEq, Eq)]
@@ -31,6 +32,10 @@ pub(super) fn network_step(
         ids.sort();
         NetworkStep::RemoveOne(ids)
     };
+    let stale = Vec::from_iter(present.iter().filter(|network| is_stale_router(wanted, network)));
+    if !stale.is_empty() {
+        return remove_one(&stale);
+    }
     if others.iter().any(|network| !is_created_by(network, node_id)) {
         return NetworkStep::Refuse;
     }
@@ -45,6 +50,29 @@ pub(super) fn network_step(
         (_, 0) => remove_one(&same),
         // The cluster has removed a network and created another one with its name.
         (_, _) => remove_one(&others),
+    }
+}
+
+/// Whether a network led to a router that is gone, and has the name, the link or addresses of the wanted one.
+/// After a reboot, an engine lists such a network but cannot use it.
+fn is_stale_router(wanted: &NetworkCreateRequest, network: &Network) -> bool {
+    let Some(router) = label(network, ROUTER_LABEL) else { return false };
+    let subnets = |ipam: &Option<Ipam>| -> Vec<IpNet> {
+        let configs = ipam.iter().flat_map(|ipam| ipam.config.iter().flatten());
+        configs.filter_map(|config| config.subnet.as_ref()?.parse().ok()).collect()
+    };
+    let overlaps =
+        |one: &IpNet| subnets(&network.ipam).iter().any(|it| it.contains(one) || one.contains(it));
+    let parent = wanted.options.as_ref().and_then(|options| options.get("parent"));
+    let has_name = network.name.as_ref() == Some(&wanted.name);
+    match wanted.labels.as_ref().and_then(|labels| labels.get(ROUTER_LABEL)) {
+        Some(wanted_router) if wanted_router == router && is_same(wanted, network) => false,
+        Some(_) => {
+            has_name
+                || parent == network.options.as_ref().and_then(|options| options.get("parent"))
+                || subnets(&wanted.ipam).iter().any(overlaps)
+        }
+        None => has_name,
     }
 }
 

@@ -1,6 +1,6 @@
 //! Creates the networks of containers, and removes them when no container needs them.
 
-use std::sync::Arc;
+use std::{fs::File, sync::Arc};
 
 use actors::agent::port::ExecutorError;
 use bollard::{
@@ -8,6 +8,7 @@ use bollard::{
     models::{Network, NetworkCreateRequest},
     query_parameters::ListContainersOptions,
 };
+use network::NodeNetwork;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
 use super::{
@@ -20,18 +21,28 @@ use super::{
 /// How many steps may lead to one network before its task reports that it waits.
 const STEPS_MAX: usize = 5;
 
-/// Keeps the networks of a container until the container exists.
-pub(super) type NetworkGuard = OwnedRwLockReadGuard<()>;
+/// Keeps the networks of a container while the container is created or started.
+pub(super) type NetworkGuard = (OwnedRwLockReadGuard<()>, Option<File>);
 
 /// The networks of this node.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct NodeNetworks {
     /// Shared by containers while they are created, and held exclusively to create and remove
     /// networks. Engines before version 25 create a second network of the same name on request.
     lock: Arc<RwLock<()>>,
+    /// Has the same kind of lock for all nodes of the machine.
+    machine: Option<NodeNetwork>,
 }
 
 impl NodeNetworks {
+    pub(super) fn new(machine: Option<NodeNetwork>) -> Self {
+        Self { lock: Arc::default(), machine }
+    }
+
+    async fn lock_machine(&self, is_exclusive: bool) -> Option<File> {
+        self.machine.as_ref()?.lock_engine(is_exclusive).await
+    }
+
     /// Creates those networks that do not exist. Fails if a network of a user or of another cluster
     /// has the name of one.
     pub(super) async fn ensure(
@@ -43,17 +54,20 @@ impl NodeNetworks {
         if wanted.is_empty() {
             return Ok(None);
         }
-        let shared = self.lock.clone().read_owned().await;
+        let shared = (self.lock.clone().read_owned().await, self.lock_machine(false).await);
         let present = list(engine).await?;
         if wanted.iter().all(|one| network_step(one, &present, node_id) == NetworkStep::Join) {
             return Ok(Some(shared));
         }
         drop(shared);
         let exclusive = self.lock.clone().write_owned().await;
+        let machine = self.lock_machine(true).await;
         for network in wanted {
             provide(engine, node_id, network).await?;
         }
-        Ok(Some(exclusive.downgrade()))
+        // This replaces the exclusive lock.
+        let machine = machine.filter(|file| file.try_lock_shared().is_ok());
+        Ok(Some((exclusive.downgrade(), machine)))
     }
 
     /// Removes the networks of a node that no container uses, not even one that has yet to start.
@@ -68,7 +82,7 @@ impl NodeNetworks {
         if unused(engine, node_id, attached_ids).await?.is_empty() {
             return Ok(());
         }
-        let _exclusive = self.lock.write().await;
+        let _exclusive = (self.lock.write().await, self.lock_machine(true).await);
         for id in unused(engine, node_id, attached_ids).await? {
             // If the engine refuses, the next removal of a container tries again.
             remove(engine, &id).await?;

@@ -18,6 +18,7 @@ use protocol::wire::{
 
 use super::{
     engine::{Engine, EngineError},
+    plan::INGRESS_LABEL,
     read,
 };
 
@@ -44,6 +45,8 @@ const CHECK_OUTPUT_CHARACTERS_MAX: usize = 500;
 pub(super) struct ObservedContainer {
     pub(super) phase: ContainerPhase,
     pub(super) has_health_check: bool,
+    /// Whether it was created in the ingress network.
+    pub(super) has_ingress: bool,
     /// How long it may take to stop before the engine kills it.
     pub(super) grace_period: Duration,
     pub(super) status: wire::ContainerStatus,
@@ -109,7 +112,13 @@ impl ObservedContainer {
         let failures = failures.filter(|failures| *failures > 0).unwrap_or(CHECK_FAILURES_MAX);
         let grace_period = config.stop_timeout.map_or(GRACE_PERIOD_SECONDS, i64::unsigned_abs);
         let number = |number: Option<i64>| number.and_then(|number| i32::try_from(number).ok());
+        let ingress = config.labels.and_then(|mut labels| labels.remove(INGRESS_LABEL));
+        let mut ports = ports.and_then(|ports| port_status(&ports));
+        if let Some(address) = &ingress {
+            ports.get_or_insert_default().relay.clone_from(address);
+        }
         Self {
+            has_ingress: ingress.is_some(),
             phase: phase(&state, failures),
             has_health_check: state.health.is_some(),
             grace_period: Duration::from_secs(grace_period),
@@ -118,7 +127,7 @@ impl ObservedContainer {
                 pid: number(state.pid).unwrap_or_default(),
                 exit_code: number(state.exit_code).unwrap_or_default(),
             },
-            ports: ports.and_then(|ports| port_status(&ports)),
+            ports,
         }
     }
 }

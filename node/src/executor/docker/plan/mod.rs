@@ -4,6 +4,7 @@ mod api_version;
 mod health_check;
 mod mounts;
 mod networks;
+mod overlays;
 mod payloads;
 mod ports;
 mod resources;
@@ -12,7 +13,7 @@ mod security;
 mod tests;
 mod unsupported_container;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::Ipv4Addr};
 
 use bollard::{
     ClientVersion,
@@ -24,7 +25,11 @@ use bollard::{
 use protocol::{
     image::is_host,
     template::{Context, expand_container},
-    wire::{self, container_spec::Isolation, task_spec::Runtime},
+    wire::{
+        self,
+        container_spec::{DnsConfig, Isolation},
+        task_spec::Runtime,
+    },
 };
 
 use self::{
@@ -37,7 +42,12 @@ use self::{
     resources::resources,
     security::security_options,
 };
-pub(super) use self::{payloads::payload_mounts, unsupported_container::UnsupportedContainer};
+pub(super) use self::{
+    networks::{Routers, has_overlays, joins_host},
+    overlays::{GATEWAY, INGRESS_LABEL, ROUTER_LABEL},
+    payloads::payload_mounts,
+    unsupported_container::UnsupportedContainer,
+};
 use crate::executor::{
     payloads::PayloadFile,
     process::{GRACE_PERIOD_MS, generic_resources, milliseconds},
@@ -67,6 +77,8 @@ pub(super) struct ContainerPlan {
     /// The settings in the networks that the container joins before it starts, by their names.
     /// Engines before version 25 create a container in one network at most.
     pub(super) further_endpoints: BTreeMap<String, EndpointSettings>,
+    /// The name server and the settings for the container's `resolv.conf`, if it needs one of ours.
+    pub(super) resolver: Option<(Ipv4Addr, DnsConfig)>,
     /// The volumes with a driver configuration, which must exist before the container.
     pub(super) volumes: Vec<VolumeCreateRequest>,
     /// The secrets and configs that the container gets as files.
@@ -81,6 +93,7 @@ pub(super) fn container_plan(
     task: &wire::Task,
     node: &wire::NodeDescription,
     version: ClientVersion,
+    routers: &Routers,
 ) -> Result<ContainerPlan, UnsupportedContainer> {
     let spec = task.spec.as_ref().ok_or(UnsupportedContainer::Runtime)?;
     let Some(Runtime::Container(container)) = &spec.runtime else {
@@ -93,12 +106,12 @@ pub(super) fn container_plan(
     let container = expand_container(container, &context)?;
     let mounts = mounts(&container.mounts)?;
     check_mounts(&mounts, version)?;
-    let mut networks = container_networks(task)?;
+    let mut networks = container_networks(task, routers)?;
     let first = networks.mode.as_ref().and_then(|mode| networks.endpoints.remove_entry(mode));
     let grace_period = container.stop_grace_period.as_ref().map_or(GRACE_PERIOD_MS, milliseconds);
     // Rounded up, because the engine kills a container at once if it has 0 seconds.
     let grace_period_seconds = i32::try_from(grace_period.div_ceil(1_000)).unwrap_or(i32::MAX);
-    let body = ContainerCreateBody {
+    let mut body = ContainerCreateBody {
         // The engine uses it when the machine shuts down.
         stop_timeout: Some(grace_period_seconds.into()),
         host_config: Some(HostConfig {
@@ -112,6 +125,13 @@ pub(super) fn container_plan(
         }),
         ..container_config(task, &container, &context)
     };
+    if let (Some(server), Some(host)) = (networks.name_server, &mut body.host_config) {
+        // The resolver forwards to the servers of the spec.
+        host.dns = Some(vec![server.to_string()]);
+    }
+    let labels = body.labels.get_or_insert_default();
+    labels.remove(INGRESS_LABEL);
+    labels.extend(networks.ingress.map(|address| (INGRESS_LABEL.to_owned(), address.to_string())));
     let pull = container.pull_options.clone().unwrap_or_default();
     Ok(ContainerPlan {
         name: context.task_name,
@@ -120,6 +140,9 @@ pub(super) fn container_plan(
         body,
         networks: networks.created,
         further_endpoints: networks.endpoints,
+        resolver: networks
+            .name_server
+            .map(|server| (server, container.dns_config.clone().unwrap_or_default())),
         volumes: volumes(&container.mounts),
         payloads: payloads(&container)?,
         grace_period_seconds,

@@ -1,15 +1,25 @@
 //! Translates the network attachments of a task.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr},
+};
 
 use bollard::models::{
     ConfigReference, EndpointIpamConfig, EndpointSettings, Ipam, IpamConfig, NetworkCreateRequest,
 };
+use network::{RouterLink, TaskAddress};
 use protocol::wire::{self, network_spec::ConfigFrom};
 
 use super::{
-    NETWORK_LABEL, NODE_LABEL, OWNER, OWNER_LABEL, UnsupportedContainer, flag, list, map, text,
+    NETWORK_LABEL, NODE_LABEL, OWNER, OWNER_LABEL, UnsupportedContainer, flag, list, map,
+    overlays::{GATEWAY, gateway_request, router_request},
+    ports::port_bindings,
+    text,
 };
+
+/// The routers that a container joins, by the ID of their network.
+pub(in crate::executor::docker) type Routers = BTreeMap<String, RouterLink>;
 
 /// The networks of a container.
 #[derive(Default)]
@@ -20,26 +30,48 @@ pub(super) struct ContainerNetworks {
     pub(super) mode: Option<String>,
     /// The settings in each network, by its name.
     pub(super) endpoints: BTreeMap<String, EndpointSettings>,
+    /// The router of the first overlay network other than the ingress network.
+    pub(super) name_server: Option<Ipv4Addr>,
+    /// The address in the ingress network.
+    pub(super) ingress: Option<Ipv4Addr>,
 }
 
-/// Returns the networks of a task. The ingress network is left out: only ports in host mode reach a
-/// plain container.
+fn attached(task: &wire::Task) -> impl Iterator<Item = (&wire::NetworkAttachment, &wire::Network)> {
+    task.networks.iter().filter_map(|attachment| Some((attachment, attachment.network.as_ref()?)))
+}
+
+/// Whether a task has an overlay network other than the ingress network.
+pub(in crate::executor::docker) fn has_overlays(task: &wire::Task) -> bool {
+    attached(task).any(|(_, network)| network.is_overlay() && !network.is_ingress())
+}
+
+/// Whether a task uses the network of its host, and can therefore join no other.
+pub(in crate::executor::docker) fn joins_host(task: &wire::Task) -> bool {
+    attached(task)
+        .any(|(_, it)| it.driver_state.as_ref().is_some_and(|driver| driver.name == "host"))
+}
+
+/// Returns the networks of a task. Without a router for the ingress network, that one is left out.
 pub(super) fn container_networks(
     task: &wire::Task,
+    routers: &Routers,
 ) -> Result<ContainerNetworks, UnsupportedContainer> {
     let mut networks = ContainerNetworks::default();
-    for attachment in &task.networks {
-        let Some(network) = attachment.network.as_ref().filter(|network| !network.is_ingress())
-        else {
-            continue;
-        };
+    let (ingress, others): (Vec<_>, Vec<_>) = attached(task).partition(|(_, it)| it.is_ingress());
+    let ingress = ingress.into_iter().filter(|(_, network)| routers.contains_key(&network.id));
+    for (attachment, network) in others.iter().copied().chain(ingress) {
         let spec = network.spec.clone().unwrap_or_default();
         let name = spec.annotations.as_ref().map_or(&network.id, |annotations| &annotations.name);
+        if network.is_overlay() {
+            let joined = TaskAddress::of(attachment).zip(routers.get(&network.id));
+            let (address, link) =
+                joined.ok_or_else(|| UnsupportedContainer::Overlay(name.clone()))?;
+            networks.created.push(router_request(name, &address, link, &task.node_id));
+            networks.join_router(name, &address, network.is_ingress());
+            continue;
+        }
         let driver = network.driver_state.as_ref().or(spec.driver_config.as_ref());
         let driver = driver.map_or("", |driver| &driver.name);
-        if matches!(driver, "" | "overlay") {
-            return Err(UnsupportedContainer::Overlay(name.clone()));
-        }
         let mut endpoint = EndpointSettings {
             ipam_config: addresses(task, attachment, &network.id),
             driver_opts: map(attachment.driver_attachment_opts.clone()),
@@ -56,7 +88,39 @@ pub(super) fn container_networks(
         networks.mode.get_or_insert_with(|| name.clone());
         networks.endpoints.insert(name, endpoint);
     }
+    let others = Vec::from_iter(others.into_iter().map(|(_, network)| network));
+    if let Some(link) = routers.values().next().filter(|_| needs_gateway(task, &others)) {
+        networks.created.push(gateway_request(link, &task.node_id));
+        networks.endpoints.insert(GATEWAY.to_owned(), EndpointSettings::default());
+    }
     Ok(networks)
+}
+
+impl ContainerNetworks {
+    /// The engine gets no aliases: our resolver has the names.
+    fn join_router(&mut self, name: &str, address: &TaskAddress, is_ingress: bool) {
+        let ipv4_address = Some(address.address.to_string());
+        let ipam_config =
+            Some(EndpointIpamConfig { ipv4_address, ..EndpointIpamConfig::default() });
+        let endpoint = EndpointSettings { ipam_config, ..EndpointSettings::default() };
+        self.endpoints.insert(name.to_owned(), endpoint);
+        self.mode.get_or_insert_with(|| name.to_owned());
+        match is_ingress {
+            true => self.ingress = Some(address.address),
+            false => self.name_server = self.name_server.or(Some(address.gateway)),
+        }
+    }
+}
+
+/// Whether a container with routers and these other networks than ingress needs the gateway bridge: for a
+/// way out that no network of the node gives it, or for its ports in host mode.
+fn needs_gateway(task: &wire::Task, networks: &[&wire::Network]) -> bool {
+    let is_open =
+        |network: &&&wire::Network| network.spec.as_ref().is_none_or(|spec| !spec.internal);
+    let mut open = networks.iter().filter(is_open).peekable();
+    let needs_way_out =
+        networks.is_empty() || open.peek().is_some() || !port_bindings(task).is_empty();
+    needs_way_out && open.all(|network| network.is_overlay())
 }
 
 /// Returns the network that every engine has already and that stands for this one. An engine has

@@ -12,8 +12,8 @@ pub(in crate::executor::docker) enum UnsupportedContainer {
     #[error("image \"host\" needs a node that runs processes, and this one only runs containers")]
     Host,
     #[error(
-        "network {0} spans nodes, which a plain container cannot join: \
-         use Docker Engines as workers for this service (docs/docker.md)"
+        "the task has no IPv4 address in the overlay network {0}: create the network with an IPv4 \
+         subnet as its first one"
     )]
     Overlay(String),
     #[error("the scheduler has chosen no cluster volume for the mount at {0}")]

@@ -129,7 +129,9 @@ fn mount_is_refused_if_the_engine_would_ignore_an_option() {
     let refusal = |mount: &Mount, minor_version| {
         let task = task(wire::ContainerSpec { mounts: vec![mount.clone()], ..plain() });
         let version = ClientVersion { major_version: 1, minor_version };
-        container_plan(&task, &node(), version).err().map(|error| error.to_string())
+        container_plan(&task, &node(), version, &Routers::new())
+            .err()
+            .map(|error| error.to_string())
     };
     for (mount, first, needed) in [
         (bind(|bind| bind.createmountpoint = true), 42, "23 (API 1.42) for bind-create-src"),
@@ -211,7 +213,7 @@ fn credential_specs_are_refused() {
 
 #[test]
 fn settings_of_the_host() {
-    let resolver = wire::container_spec::DnsConfig {
+    let resolver = DnsConfig {
         nameservers: texts(&["10.0.0.1"]),
         search: texts(&["example.org"]),
         options: texts(&["ndots:1"]),

@@ -43,11 +43,11 @@ fn node() -> wire::NodeDescription {
 }
 
 fn plan(task: &wire::Task) -> ContainerPlan {
-    container_plan(task, &node(), *API_DEFAULT_VERSION).unwrap()
+    container_plan(task, &node(), *API_DEFAULT_VERSION, &Routers::new()).unwrap()
 }
 
 fn refusal(task: &wire::Task) -> String {
-    container_plan(task, &node(), *API_DEFAULT_VERSION).unwrap_err().to_string()
+    container_plan(task, &node(), *API_DEFAULT_VERSION, &Routers::new()).unwrap_err().to_string()
 }
 
 fn texts(words: &[&str]) -> Vec<String> {
@@ -174,7 +174,7 @@ proptest! {
             addresses: vec![address],
             ..Default::default()
         }];
-        match container_plan(&task, &node(), *API_DEFAULT_VERSION) {
+        match container_plan(&task, &node(), *API_DEFAULT_VERSION, &Routers::new()) {
             Ok(plan) => prop_assert!(serde_json::to_string(&plan.body).is_ok()),
             Err(refused) => prop_assert!(!refused.to_string().is_empty()),
         }
