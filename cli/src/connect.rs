@@ -15,7 +15,7 @@ use hyper_util::rt::TokioIo;
 use protocol::{
     swarm::{
         advisor_client::AdvisorClient, diagnostics_client::DiagnosticsClient,
-        doubt_client::DoubtClient, updates_client::UpdatesClient,
+        doubt_client::DoubtClient, networks_client::NetworksClient, updates_client::UpdatesClient,
     },
     wire::{
         SelectBy, Version, WatchMessage, WatchRequest, ca_client::CaClient,
@@ -73,6 +73,7 @@ pub(crate) struct Client {
     pub(crate) diagnostics: DiagnosticsClient<Channel>,
     pub(crate) doubt: DoubtClient<Channel>,
     pub(crate) logs: LogsClient<Channel>,
+    pub(crate) networks: NetworksClient<Channel>,
     pub(crate) updates: UpdatesClient<Channel>,
     watch: WatchClient<Channel>,
     pub(crate) channel: Channel,
@@ -106,6 +107,7 @@ impl Client {
             diagnostics: DiagnosticsClient::new(channel.clone()),
             doubt: DoubtClient::new(channel.clone()),
             logs: LogsClient::new(channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX),
+            networks: NetworksClient::new(channel.clone()),
             updates: UpdatesClient::new(channel.clone())
                 .max_decoding_message_size(ANSWER_BYTES_MAX),
             watch: WatchClient::new(channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX),

@@ -1,7 +1,11 @@
 //! Looks up objects by ID, name or filters, and the names to show for IDs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
+use protocol::swarm::ListNetworkWarningsRequest;
 use protocol::wire::{
     Cluster, GetClusterRequest, GetNetworkRequest, GetNodeRequest, GetServiceRequest,
     ListClustersRequest, ListNetworksRequest, ListNodesRequest, ListServiceStatusesRequest,
@@ -9,14 +13,18 @@ use protocol::wire::{
     list_networks_request, list_nodes_request, list_service_statuses_response::ServiceStatus,
     list_services_request, list_tasks_request,
 };
-
+use tokio::time::timeout;
 use tonic::{Code, Response, Status};
 
 use crate::{
     connect::Client,
     error::Error,
     object::{mode::is_global, node},
+    text::human,
 };
+
+/// How long a command waits for warnings, which it can do without.
+const WARNINGS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The maximum number of IDs in one request for nodes or services. It limits the size of the request
 /// and of the response.
@@ -119,6 +127,15 @@ impl Client {
         let request = ListServiceStatusesRequest { services: vec![id.to_owned()] };
         let answer = self.control.list_service_statuses(request).await?.into_inner();
         Ok(answer.statuses.into_iter().next().unwrap_or_default())
+    }
+
+    /// Returns where the networks and published ports of a service do not work. Managers of Docker and of
+    /// earlier releases know of nothing.
+    pub(crate) async fn network_warnings(&mut self, service_id: &str) -> Vec<String> {
+        let request = ListNetworkWarningsRequest { service_id: service_id.to_owned() };
+        let answer = timeout(WARNINGS_TIMEOUT, self.networks.list_network_warnings(request)).await;
+        let warnings = answer.into_iter().flatten().flat_map(|answer| answer.into_inner().warnings);
+        warnings.map(|warning| human::one_line(&warning).into_owned()).collect()
     }
 
     /// Returns the tasks that match all filters.

@@ -28,11 +28,17 @@ pub(crate) async fn explain_service(
     let service = client.service(name).await?;
     let request = ExplainRequest { service_id: service.id.clone(), task_id: String::new() };
     let answer = client.advisor.explain(request).await?.into_inner();
+    let warnings = client.network_warnings(&service.id).await;
     if format == Format::Json {
-        return json::print(&json::ours("ExplainResponse", &answer));
+        let mut answer = json::ours("ExplainResponse", &answer);
+        if !warnings.is_empty() {
+            answer["warnings"] = json!(warnings);
+        }
+        return json::print(&answer);
     }
     let status = client.service_status(&service.id).await?;
     let mut shown = page::service(&service, &status, &answer.update);
+    shown.extend(warnings.iter().map(|warning| format!("Warning: {warning}\n")));
     for task in pages(client, &answer.tasks).await {
         shown.push('\n');
         shown.push_str(&task);

@@ -22,7 +22,7 @@ pub(crate) struct CreateNetwork {
     /// Driver, by default overlay
     #[arg(long)]
     driver: Option<String>,
-    /// Driver options (key=value); only read beside --driver
+    /// Driver options (key=value)
     #[arg(long, allow_hyphen_values = true)]
     opts: Option<Vec<List>>,
     /// Driver that manages the addresses
@@ -61,13 +61,18 @@ impl CreateNetwork {
     pub(super) fn spec(self) -> Result<NetworkSpec, Error> {
         let name = self.name.ok_or_else(|| Error::usage("--name is required"))?;
         let labels = value::labels(&items(self.label))?;
-        let options = value::network_options(&items(self.opts))?;
+        // Docker's users write this option without a value.
+        let complete = |option: String| if option == "encrypted" { option + "=" } else { option };
+        let options = Vec::from_iter(items(self.opts).into_iter().map(complete));
+        let options = value::network_options(&options)?;
         let configs = configs(&items(self.subnet), items(self.gateway), items(self.ip_range))?;
         let driver = self.ipam_driver.map(|name| Driver { name, ..Driver::default() });
+        let name_of_driver =
+            self.driver.or_else(|| (!options.is_empty()).then(|| "overlay".to_owned()));
         let has_ipam = driver.is_some() || !configs.is_empty();
         Ok(NetworkSpec {
             annotations: Some(Annotations { name, labels, ..Annotations::default() }),
-            driver_config: self.driver.map(|name| Driver { name, options }),
+            driver_config: name_of_driver.map(|name| Driver { name, options }),
             internal: self.internal,
             ipam: has_ipam.then_some(IpamOptions { driver, configs }),
             attachable: self.attachable,

@@ -1,11 +1,14 @@
 //! `swarmctl network`.
 
+mod addresses;
+mod check;
 mod create;
 mod page;
 #[cfg(test)]
 mod tests;
 
 use clap::Subcommand;
+use protocol::overlay::ENCRYPTION_WARNING;
 use protocol::wire::{
     CreateNetworkRequest, ListNetworksRequest, RemoveNetworkRequest, list_networks_request::Filters,
 };
@@ -23,9 +26,17 @@ use crate::{
 /// The network commands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
+    /// Test an overlay network between every pair of nodes, with full-size packets
+    Check {
+        /// Network ID or name
+        network: String,
+        /// One of table, json
+        #[arg(long, value_enum, default_value = "table")]
+        format: Format,
+    },
     /// Create a network
     Create(CreateNetwork),
-    /// Inspect networks
+    /// Inspect networks, with their addresses and nodes
     Inspect {
         /// Network IDs or names
         #[arg(required = true)]
@@ -49,8 +60,13 @@ pub(crate) enum Command {
 pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(), Error> {
     let client = Client::open(connection);
     match command {
+        Command::Check { network, format } => {
+            check::run(&mut client.await?, &network, format).await
+        }
         Command::Create(flags) => {
-            let request = CreateNetworkRequest { spec: Some(flags.spec()?) };
+            let spec = flags.spec()?;
+            text::warn(&Vec::from_iter(spec.is_encrypted().then(|| ENCRYPTION_WARNING.to_owned())));
+            let request = CreateNetworkRequest { spec: Some(spec) };
             let answer = client.await?.control.create_network(request).await?.into_inner();
             text::print(&format!("{}\n", answer.network.unwrap_or_default().id))
         }
@@ -58,11 +74,12 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             let mut client = client.await?;
             show_each(&networks, format, async |name| {
                 let network = client.network(name).await?;
+                let addresses = addresses::request(&mut client, &network).await?;
                 match format {
-                    Format::Json => {
-                        json::print(&json!({ "network": json::of("Network", &network) }))
-                    }
-                    Format::Table => text::print(&page::page(&network)),
+                    Format::Json => json::print(
+                        &json!({ "network": json::of("Network", &network), "addresses": addresses }),
+                    ),
+                    Format::Table => text::print(&(page::page(&network) + &addresses::table(&addresses))),
                 }
             })
             .await

@@ -24,10 +24,11 @@ fn created(flags: &str) -> Result<NetworkSpec, String> {
 #[test]
 fn a_network_needs_a_name_alone() {
     assert_eq!(created("").unwrap_err(), "--name is required");
-    let spec = created("--name a --opts b=c").unwrap();
+    assert!(created("--name a --opts encrypted").unwrap().is_encrypted(), "no option is dropped");
+    let spec = created("--name a").unwrap();
     assert_eq!(spec.annotations.as_ref().unwrap().name, "a");
     let bare = NetworkSpec { annotations: spec.annotations.clone(), ..NetworkSpec::default() };
-    assert_eq!(spec, bare, "options belong to a driver");
+    assert_eq!(spec, bare);
 }
 
 #[test]

@@ -83,8 +83,8 @@ impl ApplyOptions {
         }
     }
 
-    /// Waits for the tasks of a service if requested. `written` is the spec version that was just
-    /// written, if any.
+    /// Waits for the tasks of a service if requested, and warns where its networks and ports do not work.
+    /// `written` is the spec version that was just written, if any.
     pub(super) async fn await_tasks(
         self,
         client: &mut Client,
@@ -92,9 +92,13 @@ impl ApplyOptions {
         name: &str,
         written: Option<Version>,
     ) -> Result<(), Error> {
-        let Some(limit) = self.wait_here() else { return Ok(()) };
-        let written = written.map(|version| version.index);
-        let wait = Wait { id, name, written, limit, is_quiet: self.quiet };
-        Box::pin(convergence::wait(client, wait)).await
+        let mut outcome = Ok(());
+        if let Some(limit) = self.wait_here() {
+            let written = written.map(|version| version.index);
+            let wait = Wait { id, name, written, limit, is_quiet: self.quiet };
+            outcome = Box::pin(convergence::wait(client, wait)).await;
+        }
+        text::warn(&client.network_warnings(id).await);
+        outcome
     }
 }

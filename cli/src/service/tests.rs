@@ -261,7 +261,7 @@ fn missing_credentials_cause_a_warning() {
 }
 
 #[test]
-fn container_ports_in_ingress_mode_cause_a_warning() {
+fn udp_ports_of_processes_in_ingress_mode_cause_a_warning() {
     let spec = create("--name a --image redis").unwrap();
     let warned = |flags: &str| {
         let (changes, mut after) = (changes(flags), spec.clone());
@@ -269,17 +269,14 @@ fn container_ports_in_ingress_mode_cause_a_warning() {
         warnings(&changes, &spec, &after)
     };
     assert_eq!(
-        warned("--publish 8080:80 --publish published=81,target=81,mode=host --publish 443"),
-        ["ports in ingress mode reach containers only on Docker engines that are nodes, use \
-          mode=host for swarmd nodes: 8080, 443"]
-    );
-    assert_eq!(
         warned("--publish 53:53/udp --image host"),
         [
             "ports in ingress mode reach plain processes only over TCP, use mode=host for UDP and SCTP"
         ]
     );
-    for flags in ["--publish 8080:80 --image host", "--ports http:80", "--env A=1"] {
+    for flags in
+        ["--publish 8080:80 --image host", "--publish 53:53/udp", "--ports http:80", "--env A=1"]
+    {
         assert_eq!(warned(flags), [""; 0], "{flags}");
     }
 }

@@ -51,12 +51,12 @@ pub(super) fn warnings(
             warnings.push(format!("no task will run, plain processes cannot have: {refused}"));
         }
         warnings.extend(unforwarded_ports(before, after));
-    } else if let Some(container) = container {
-        if changes.is_on("with-registry-auth") && container.pull_options.is_none() {
-            let image = &container.image;
-            warnings.push(format!("no credentials for {image}: `docker login` has stored none"));
-        }
-        warnings.extend(ingress_ports(before, after));
+    } else if let Some(container) = container
+        && changes.is_on("with-registry-auth")
+        && container.pull_options.is_none()
+    {
+        let image = &container.image;
+        warnings.push(format!("no credentials for {image}: `docker login` has stored none"));
     }
     let restart = |spec: &ServiceSpec| spec.task.as_ref().and_then(|task| task.restart);
     let changed = restart(after).filter(|policy| restart(before) != Some(*policy));
@@ -82,23 +82,6 @@ fn idle_delays(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
         }
     }
     warnings
-}
-
-/// Warns of container ports in ingress mode. Nothing says yet which nodes will run the containers.
-fn ingress_ports(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
-    let endpoint = after.endpoint.as_ref().filter(|_| before.endpoint != after.endpoint)?;
-    let ports = endpoint.ports.iter().filter(|port| port.publish_mode() == PublishMode::Ingress);
-    let ports = ports.map(|port| match port.published_port {
-        0 => port.target_port.to_string(),
-        published => published.to_string(),
-    });
-    let ports = ports.collect::<Vec<_>>().join(", ");
-    (!ports.is_empty()).then(|| {
-        format!(
-            "ports in ingress mode reach containers only on Docker engines that are nodes, use \
-             mode=host for swarmd nodes: {ports}"
-        )
-    })
 }
 
 /// Warns of the ports of processes in ingress mode that are not TCP ports.

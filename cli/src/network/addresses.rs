@@ -1,0 +1,102 @@
+//! The addresses that services and tasks have in a network.
+
+use std::net::IpAddr;
+
+use protocol::wire::{
+    ListServicesRequest, Network, Service, Task, TaskState, list_tasks_request::Filters,
+};
+use serde::Serialize;
+
+use crate::{
+    connect::Client,
+    error::Error,
+    object::{service, task},
+    resolve::NodeNames,
+    text::{
+        human,
+        table::{Layout, Table},
+    },
+};
+
+/// One address in use.
+#[derive(Debug, PartialEq, Serialize)]
+pub(super) struct UsedAddress {
+    address: IpAddr,
+    service: String,
+    /// The other fields are empty for a virtual IP.
+    task_id: String,
+    state: &'static str,
+    node_id: String,
+    node: String,
+}
+
+/// Asks for the addresses in a network, in their order.
+pub(super) async fn request(
+    client: &mut Client,
+    network: &Network,
+) -> Result<Vec<UsedAddress>, Error> {
+    if !network.is_overlay() {
+        return Ok(Vec::new());
+    }
+    let services = client.control.list_services(ListServicesRequest::default()).await?;
+    let mut services = services.into_inner().services;
+    services.retain(|service| is_attached(service, network));
+    // The tasks without a service are the attachments of plain containers.
+    let service_ids = services.iter().map(|service| service.id.clone()).chain([String::new()]);
+    let filters = Filters { service_ids: service_ids.collect(), ..Filters::default() };
+    let mut addresses = find(&network.id, &services, &client.tasks(filters).await?);
+    let mut nodes = NodeNames::default();
+    nodes.request(client, addresses.iter().map(|used| &*used.node_id)).await;
+    addresses.iter_mut().for_each(|used| used.node = nodes.name(&used.node_id).to_owned());
+    Ok(addresses)
+}
+
+fn is_attached(service: &Service, network: &Network) -> bool {
+    let mut virtual_ips = service.endpoint.iter().flat_map(|endpoint| &endpoint.virtual_ips);
+    let mut attached = service.spec.iter().flat_map(|spec| &spec.task).flat_map(|it| &it.networks);
+    virtual_ips.any(|address| address.network_id == network.id)
+        || attached.any(|attachment| attachment.target == network.id)
+}
+
+pub(super) fn find(network_id: &str, services: &[Service], tasks: &[Task]) -> Vec<UsedAddress> {
+    let used = |text: &str, service: &str, task: Option<&Task>| {
+        Some(UsedAddress {
+            address: text.split('/').next()?.parse().ok()?,
+            service: service.to_owned(),
+            task_id: task.map(|task| task.id.clone()).unwrap_or_default(),
+            state: task.map_or("", |task| task::state(task).as_str_name()),
+            node_id: task.map(|task| task.node_id.clone()).unwrap_or_default(),
+            node: String::new(),
+        })
+    };
+    let mut addresses = Vec::new();
+    for service in services {
+        let all = service.endpoint.iter().flat_map(|endpoint| &endpoint.virtual_ips);
+        let here = all.filter(|address| address.network_id == network_id);
+        addresses
+            .extend(here.filter_map(|address| used(&address.addr, service::name(service), None)));
+    }
+    for task in tasks.iter().filter(|task| task::state(task) <= TaskState::Running) {
+        let here = task
+            .networks
+            .iter()
+            .filter(|it| it.network.as_ref().is_some_and(|it| it.id == network_id));
+        let texts = here.flat_map(|attachment| &attachment.addresses);
+        addresses.extend(texts.filter_map(|text| used(text, task::service_name(task), Some(task))));
+    }
+    addresses.sort_by_key(|used| used.address);
+    addresses
+}
+
+/// The table below the page of a network.
+pub(super) fn table(addresses: &[UsedAddress]) -> String {
+    if addresses.is_empty() {
+        return String::new();
+    }
+    let mut table = Table::new(&["Address", "Service", "Task", "State", "Node"]);
+    for UsedAddress { address, service, task_id, state, node, .. } in addresses {
+        let task = if task_id.is_empty() { "(virtual IP)" } else { task_id };
+        table.row(&[&address.to_string(), service, task, state, &human::one_line(node)]);
+    }
+    format!("\n{}", table.align(Layout::LIST))
+}

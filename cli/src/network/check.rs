@@ -1,0 +1,40 @@
+//! `network check`: the leader has every machine send packets to every other one.
+
+use protocol::swarm::{CheckNetworkRequest, CheckNetworkResponse};
+
+use crate::{
+    connect::Client,
+    error::Error,
+    output::{Format, json},
+    text::{self, human},
+};
+
+/// Checks a network, and fails if a pair of machines does.
+pub(super) async fn run(client: &mut Client, name: &str, format: Format) -> Result<(), Error> {
+    let network_id = client.network(name).await?.id;
+    let response = client.networks.check_network(CheckNetworkRequest { network_id }).await?;
+    let response = response.into_inner();
+    match format {
+        Format::Json => json::print(&json::ours("CheckNetworkResponse", &response))?,
+        Format::Table => text::print(&page(&response))?,
+    }
+    match (response.machines, response.failures.is_empty()) {
+        (0, _) => Err(Error::Failed(format!("no node can carry network {name}"))),
+        (_, false) => Err(Error::Failed(format!("network {name} does not work between all nodes"))),
+        (_, true) => Ok(()),
+    }
+}
+
+fn page(response: &CheckNetworkResponse) -> String {
+    let CheckNetworkResponse { machines, mtu, failures, skipped } = response;
+    let line = |label: &str, text: &String| format!("{label}: {}\n", human::one_line(text));
+    let lines = skipped.iter().map(|text| line("Skipped", text));
+    let mut page = String::from_iter(lines.chain(failures.iter().map(|text| line("Failed", text))));
+    match machines {
+        _ if !failures.is_empty() => {}
+        0 => {}
+        1 => page.push_str("OK: the router works, and there is no other machine to reach\n"),
+        _ => page.push_str(&format!("OK: {machines} machines reach each other with {mtu} bytes\n")),
+    }
+    page
+}
