@@ -147,6 +147,10 @@ impl Handler<StoreEvent> for NetworkBroker {
     type Result = ();
 
     fn handle(&mut self, event: StoreEvent, ctx: &mut Self::Context) {
+        // The subscription of an earlier incarnation can outlive it. Its changes are not the whole state.
+        if self.view.is_none() {
+            return;
+        }
         match &event {
             StoreEvent::Committed { changes, view } => self.networks.observe(view, changes),
             StoreEvent::Resync { view } => self.networks.resync(view),
