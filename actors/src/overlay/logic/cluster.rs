@@ -176,11 +176,11 @@ impl ClusterNetworks {
             self.mark_tasks(view.tasks_on_node(&id).map(|task| &**task));
             self.outdated.settings = true;
         }
-        let OutdatedEntries { settings, services, mut tasks, .. } = mem::take(&mut self.outdated);
         let mut changes = OverlayChanges::new();
-        if settings {
+        if self.outdated.settings {
             self.refresh_settings(view, &mut changes);
         }
+        let OutdatedEntries { services, mut tasks, .. } = mem::take(&mut self.outdated);
         for id in services {
             self.refresh_service(view, id, &mut changes);
         }
@@ -203,7 +203,12 @@ impl ClusterNetworks {
             if settings.is_none() {
                 continue;
             }
-            let mut carried = before.remove(&id).unwrap_or_default();
+            let mut carried = before.remove(&id).unwrap_or_else(|| {
+                // A service can be written before its network is allocated.
+                let users = self.of_service.iter().filter(|(_, networks)| networks.contains(&id));
+                self.outdated.services.extend(users.map(|(service, _)| service.clone()));
+                CarriedNetwork::default()
+            });
             if carried.overlay.settings != settings {
                 carried.overlay.settings.clone_from(&settings);
                 changes.entry(id.clone()).or_default().settings = settings;
