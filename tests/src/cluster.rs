@@ -24,6 +24,7 @@ use crate::{
     machine::{Claims, MachineRole, SimulatedMachine, address, node_id},
     membership::MembershipRecord,
     network::Network,
+    routers::Routers,
     trace::Trace,
 };
 
@@ -52,6 +53,8 @@ pub struct Cluster {
     shown: Rc<RefCell<Option<Shown>>>,
     /// Whether a wall clock was ever set.
     has_set_clocks: Rc<Cell<bool>>,
+    /// The overlay networks on the nodes of the agents.
+    pub(crate) routers: Routers,
     /// The network between the machines.
     pub network: Network,
     /// All leaders so far, by raft ID and term.
@@ -84,6 +87,7 @@ impl Cluster {
             background: Rc::default(),
             shown: Rc::default(),
             has_set_clocks: Rc::default(),
+            routers: Routers::default(),
             network,
             claims,
             counts,

@@ -108,6 +108,20 @@ pub const EXPECTED: &[&str] = &[
     "check: views never go back",
 ];
 
+/// The events that must occur in a set of runs with overlay networks, and occur in no others.
+pub const EXPECTED_WITH_NETWORKS: &[&str] = &[
+    "fault: slow node",
+    "seen: another node of the machine was ahead",
+    "seen: drain gave up on a machine",
+    "seen: drain skipped a machine that is down",
+    "seen: networks interrupted",
+    "seen: task gave up on its drain",
+    "check: drained tasks get no connections",
+    "check: kernels have their networks",
+    "check: nodes receive their networks",
+    "check: withdrawn tasks get no connections",
+];
+
 /// Counters by name. Clones share them.
 #[derive(Clone, Default)]
 pub struct Counts(Rc<RefCell<BTreeMap<&'static str, u64>>>);
@@ -120,7 +134,10 @@ impl Counts {
 
     /// Adds to a counter.
     pub fn add(&self, what: &'static str, how_often: u64) {
-        debug_assert!(EXPECTED.contains(&what), "{what} is not expected");
+        debug_assert!(
+            EXPECTED.contains(&what) || EXPECTED_WITH_NETWORKS.contains(&what),
+            "{what} is not expected"
+        );
         *self.0.borrow_mut().entry(what).or_default() += how_often;
     }
 
@@ -154,14 +171,19 @@ impl Total {
 
     /// The expected events that never occurred.
     pub fn missing(&self) -> Vec<&'static str> {
+        self.missing_of(EXPECTED)
+    }
+
+    /// Those of these events that never occurred.
+    pub fn missing_of(&self, events: &[&'static str]) -> Vec<&'static str> {
         let fired = |what: &&'static str| self.0.get(what).is_some_and(|count| *count > 0);
-        EXPECTED.iter().copied().filter(|what| !fired(what)).collect()
+        events.iter().copied().filter(|what| !fired(what)).collect()
     }
 }
 
 impl fmt::Display for Total {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for what in EXPECTED {
+        for what in EXPECTED.iter().chain(EXPECTED_WITH_NETWORKS) {
             writeln!(formatter, "{:>12}  {what}", self.0.get(what).copied().unwrap_or_default())?;
         }
         Ok(())

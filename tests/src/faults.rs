@@ -101,6 +101,28 @@ pub const TARGETS_WITH_IDENTITIES: Targets = Targets {
     ],
 };
 
+/// What faults can affect in a cluster whose nodes carry overlay networks.
+pub const TARGETS_WITH_NETWORKS: Targets = Targets {
+    actors: &[
+        "core/store",
+        "leadership",
+        "leader/allocator",
+        "leader/dispatcher",
+        "leader/network-broker",
+        "leader/network-broker",
+    ],
+    kinds: &[
+        (FaultCategory::Crash, 10),
+        (FaultCategory::Partition, 15),
+        (FaultCategory::Weather, 10),
+        (FaultCategory::SlowDisk, 15),
+        (FaultCategory::Death, 25),
+        (FaultCategory::Exits, 20),
+        (FaultCategory::Silence, 5),
+    ],
+    ..TARGETS_WITH_LOOPS
+};
+
 /// Injects the faults of a plan until `end`.
 pub async fn inject(cluster: Cluster, oracle: Oracle, plan: Vec<Fault>, end: Instant) {
     let began = Instant::now();

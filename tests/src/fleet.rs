@@ -1,9 +1,12 @@
 //! Simplified agents that need few resources, so that thousands can run. Each calls the dispatcher of the
 //! leader as a real agent does, but its tasks are only states that advance by themselves.
 
+mod assigned;
+
 use std::{
     cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet},
+    future::pending,
     ops::Range,
     rc::Rc,
     time::Duration,
@@ -28,7 +31,8 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-use crate::{cluster::Cluster, ending::Ending, operator::resources};
+pub use self::assigned::Assigned;
+use crate::{cluster::Cluster, ending::Ending, operator::resources, routers};
 
 /// The number of simplified agents beside the real one, by default.
 pub const AGENTS: u64 = 5;
@@ -75,17 +79,6 @@ pub struct Agent {
     pub was_silent: Option<Instant>,
     /// The leader and the start of its session.
     pub session: Option<(Epoch, Instant)>,
-}
-
-/// One task of an agent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Assigned {
-    /// The desired state.
-    pub desired: TaskState,
-    /// The observed state.
-    pub state: TaskState,
-    /// How it ends if nothing stops it.
-    pub ending: Option<Ending>,
 }
 
 /// The node ID of an agent.
@@ -174,6 +167,7 @@ struct AgentRunner {
 
 /// An open session with a manager.
 struct Session {
+    epoch: Epoch,
     handle: DispatcherHandle,
     dispatcher: Address<Dispatcher>,
     id: SessionId,
@@ -193,7 +187,12 @@ impl AgentRunner {
                 continue;
             }
             if let Ok(session) = self.begin().await {
-                self.serve(session).await.ok();
+                let networks = self.follow_networks(&session);
+                tokio::select! {
+                    biased;
+                    _ = self.serve(session) => {}
+                    () = networks => {}
+                }
             }
             self.fleet.change(&self.id, |agent| agent.session = None);
         }
@@ -203,7 +202,7 @@ impl AgentRunner {
     async fn begin(&mut self) -> Result<Session, SessionEnded> {
         let (epoch, handle, dispatcher) = self.leader().ok_or(SessionEnded)?;
         let request =
-            wire::SessionRequest { description: Some(description(&self.id)), ..Default::default() };
+            wire::SessionRequest { description: Some(self.description()), ..Default::default() };
         let open = OpenSession { node: self.id.clone(), addr: None, request };
         let mut messages = answer(dispatcher.send(open)).await?;
         let first =
@@ -216,7 +215,7 @@ impl AgentRunner {
             agent.last_response = Some(now);
             agent.session = Some((epoch, now));
         });
-        Ok(Session { handle, dispatcher, id, messages, assignments })
+        Ok(Session { epoch, handle, dispatcher, id, messages, assignments })
     }
 
     /// The leader, with the handle and the address of its dispatcher.
@@ -225,6 +224,38 @@ impl AgentRunner {
         let handle = leader.dispatcher()?;
         let dispatcher = handle.dispatcher()?;
         Some(((leader.id, leader.leads()?), handle, dispatcher))
+    }
+
+    /// The description of the agent's node.
+    fn description(&self) -> wire::NodeDescription {
+        wire::NodeDescription {
+            hostname: self.id.to_string(),
+            resources: Some(resources(RESERVING_TASKS_MAX)),
+            engine: self.cluster.routers.engine(&self.id),
+            ..Default::default()
+        }
+    }
+
+    /// Follows the networks of a node that has a data path, except while it is cut off.
+    fn follow_networks(&self, session: &Session) -> impl Future<Output = ()> + use<> {
+        let (cluster, id) = (self.cluster.clone(), self.id.clone());
+        let (epoch, handle) = (session.epoch, session.handle.clone());
+        async move {
+            let until_silence = async |is_silent| {
+                while cluster.fleet().is_silent(&id) != is_silent {
+                    sleep(SILENT_FOR).await;
+                }
+            };
+            while cluster.routers.are_described() {
+                tokio::select! {
+                    biased;
+                    () = until_silence(true) => {}
+                    () = routers::follow(&cluster, &id, epoch, &handle) => return,
+                }
+                until_silence(false).await;
+            }
+            pending().await
+        }
     }
 
     async fn serve(&mut self, mut session: Session) -> Result<(), SessionEnded> {
@@ -303,7 +334,14 @@ impl AgentRunner {
         let (changed, goes_on) = self.fleet.change(&self.id, |agent| {
             let mut changed = Vec::new();
             for (id, task) in &mut agent.tasks {
-                if task.advance() {
+                let before = *task;
+                if !task.advance() {
+                    continue;
+                }
+                let ends = before.state == TaskState::RUNNING;
+                if ends && !routers::can_end(&self.cluster, &self.id, id, task.state) {
+                    *task = before;
+                } else {
                     changed.push((id.clone(), task.state));
                 }
             }
@@ -343,71 +381,17 @@ impl AgentRunner {
         if states.is_empty() {
             return Ok(());
         }
-        let status = |state: TaskState| TaskStatus { state: state.number(), ..Default::default() };
+        // A relay tells the leader that a container has joined the ingress network.
+        let relay = || wire::PortStatus { relay: self.id.to_string(), ..Default::default() };
+        let status = |state: TaskState| TaskStatus {
+            state: state.number(),
+            port_status: self.cluster.routers.can_route(&self.id).then(relay),
+            ..Default::default()
+        };
         let updates = states.into_iter().map(|(id, state)| (id, status(state))).collect();
         let (node, session_id) = (self.id.clone(), session.id.clone());
         let update = UpdateTaskStatus { node, session: session_id, updates };
         answer(session.dispatcher.send(update)).await
-    }
-}
-
-/// The description of a simplified agent's node.
-fn description(id: &NodeId) -> wire::NodeDescription {
-    wire::NodeDescription {
-        hostname: id.to_string(),
-        resources: Some(resources(RESERVING_TASKS_MAX)),
-        ..Default::default()
-    }
-}
-
-impl Assigned {
-    /// A task as a message describes it. `known` is what the agent knew before.
-    fn received(task: &wire::Task, known: Option<Self>, has_faults: bool) -> Self {
-        let received = TaskState::from(task.status.as_ref().map_or(0, |status| status.state));
-        let ending = || {
-            let is_job = task.job_iteration.is_some();
-            Ending::of(&task.id, is_job, task.spec.as_ref()?, has_faults)
-        };
-        Self {
-            desired: task.desired_state.into(),
-            state: known.map_or(received, |known| known.state.max(received)),
-            ending: known.map_or_else(ending, |known| known.ending),
-        }
-    }
-
-    /// The next state on the way to the desired one; `None` if the task has reached it or has ended.
-    fn next(&self) -> Option<TaskState> {
-        let next = if self.state > TaskState::RUNNING {
-            return None;
-        } else if self.desired > TaskState::COMPLETE {
-            TaskState::SHUTDOWN
-        } else {
-            self.desired.clamp(TaskState::ACCEPTED, TaskState::RUNNING)
-        };
-        (self.state < next).then_some(next)
-    }
-
-    /// Whether the state of the task will change although nothing else does.
-    fn has_next(&self) -> bool {
-        self.next().is_some() || self.state == TaskState::RUNNING && self.ending.is_some()
-    }
-
-    /// Advances the task by one step, and returns whether its state has changed.
-    fn advance(&mut self) -> bool {
-        if let Some(next) = self.next() {
-            self.state = next;
-            return true;
-        }
-        let Some(ending) = self.ending.as_mut().filter(|_| self.state == TaskState::RUNNING) else {
-            return false;
-        };
-        ending.steps = ending.steps.saturating_sub(1);
-        if ending.steps > 0 {
-            return false;
-        }
-        let is_success = ending.exit_code == 0;
-        self.state = if is_success { TaskState::COMPLETE } else { TaskState::FAILED };
-        true
     }
 }
 
@@ -427,56 +411,4 @@ async fn answer<T, E, C>(
 )]
 fn spawn(future: impl Future<Output = ()> + 'static) -> JoinHandle<()> {
     tokio::task::spawn_local(future)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn task_reaches_its_desired_state_and_ends_once() {
-        let becomes = |state, desired| Assigned { desired, state, ending: None }.next();
-        let (assigned, ready) = (TaskState::ASSIGNED, TaskState::READY);
-        let (running, shutdown) = (TaskState::RUNNING, TaskState::SHUTDOWN);
-        assert_eq!(becomes(assigned, running), Some(running));
-        assert_eq!(becomes(assigned, ready), Some(ready));
-        assert_eq!(becomes(ready, running), Some(running));
-        assert_eq!(becomes(ready, TaskState::COMPLETE), Some(running));
-        assert_eq!(becomes(ready, ready), None);
-        assert_eq!(becomes(running, running), None);
-        assert_eq!(becomes(running, shutdown), Some(shutdown));
-        assert_eq!(becomes(shutdown, running), None);
-    }
-
-    #[test]
-    fn task_of_a_job_completes_after_its_steps() {
-        let (desired, state) = (TaskState::COMPLETE, TaskState::READY);
-        let ending = Some(Ending { steps: 2, exit_code: 0, is_job: true });
-        let mut task = Assigned { desired, state, ending };
-        let states = [TaskState::RUNNING, TaskState::RUNNING, TaskState::COMPLETE];
-        for state in states {
-            assert!(task.has_next());
-            task.advance();
-            assert_eq!(task.state, state);
-        }
-        assert!(!task.has_next() && !task.advance());
-    }
-
-    #[test]
-    fn task_from_before_the_end_of_the_faults_does_not_fail_after_it() {
-        let becomes = |is_job| {
-            let (fleet, running) = (Fleet::default(), TaskState::RUNNING);
-            let ending = Some(Ending { steps: 2, exit_code: 1, is_job });
-            let task = Assigned { desired: running, state: running, ending };
-            let tasks = [(TaskId::from("a"), task)].into();
-            fleet.agents.borrow_mut().insert(agent_id(1), Agent { tasks, ..Agent::default() });
-            fleet.heal();
-            let mut task = fleet.agents()[&agent_id(1)].tasks[&TaskId::from("a")];
-            for _ in 0..3 {
-                task.advance();
-            }
-            task.state
-        };
-        assert_eq!([becomes(true), becomes(false)], [TaskState::COMPLETE, TaskState::RUNNING]);
-    }
 }

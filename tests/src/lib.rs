@@ -19,6 +19,7 @@ pub mod node;
 pub mod operator;
 pub mod oracle;
 pub mod replay;
+mod routers;
 pub mod run;
 pub mod services;
 pub mod shrink;

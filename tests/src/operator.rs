@@ -1,6 +1,7 @@
 //! An operator that creates, updates, scales, rolls back, rebalances and removes services and jobs,
 //! pauses their updates, and changes the nodes that run the tasks.
 
+mod containers;
 mod specs;
 
 use std::{ops::Range, sync::Arc, time::Duration};
@@ -111,7 +112,7 @@ impl ServiceOperator {
         let (name, shape) = self.services[position].clone();
         match drawn {
             0..=8 => {
-                let spec = specs::draw(&mut self.random, shape, &name, self.revision);
+                let spec = self.draw(shape, &name);
                 self.update(store, &name, "update", move |stored| *stored = spec).await;
             }
             9 => {
@@ -149,13 +150,22 @@ impl ServiceOperator {
         }
     }
 
+    fn draw(&mut self, shape: ServiceShape, name: &str) -> ServiceSpec {
+        let mut spec = specs::draw(&mut self.random, shape, name, self.revision);
+        if self.cluster.routers.are_described() {
+            containers::draw(&mut self.random, &mut spec);
+        }
+        spec
+    }
+
     async fn create(&mut self, store: &Store) {
         let shape = ServiceShape::ALL[self.created % ServiceShape::ALL.len()];
         self.created += 1;
         let name = format!("s{}", self.created);
-        let spec = specs::draw(&mut self.random, shape, &name, self.revision);
+        let spec = self.draw(shape, &name);
         let (id, now) = (name.as_str().into(), now(&self.cluster));
         let create = move |head: &mut Transaction| {
+            containers::create_networks(head, &spec)?;
             services::create(head, id, &ValidService::try_from(Some(spec))?, now)
         };
         self.oracle.sent(&name);
@@ -178,6 +188,7 @@ impl ServiceOperator {
             let stored = services::get(head, &id)?.clone();
             let mut spec = (*stored.spec).clone();
             change(&mut spec);
+            containers::create_networks(head, &spec)?;
             let valid = ValidService::try_from(Some(spec))?;
             services::update(head, &id, stored.meta.version, &valid, UpdateKind::Update, now)
         };

@@ -28,6 +28,7 @@ use crate::{
     membership,
     operator::{operate, resume_updates},
     oracle::{ClientResult, Oracle},
+    routers,
     trace::{Event, Filter, Trace},
     worker::Worker,
     workload,
@@ -77,13 +78,15 @@ pub enum ClusterSetup {
     /// The same with machines that have certificates. One to three of them found the cluster, others join by
     /// token, and the roles of the nodes determine the members.
     Swarm,
+    /// As `Loops`, with containers in overlay networks, which the nodes get from the leader.
+    Networks,
 }
 
 impl ClusterSetup {
     /// The number of founders.
     pub fn founders(self, seed: u64) -> u64 {
         match self {
-            Self::Members | Self::Loops => FOUNDERS,
+            Self::Members | Self::Loops | Self::Networks => FOUNDERS,
             Self::Swarm => 1 + seed % 3,
         }
     }
@@ -94,6 +97,7 @@ impl ClusterSetup {
             Self::Members => "",
             Self::Loops => " --loops",
             Self::Swarm => " --swarm",
+            Self::Networks => " --networks",
         }
     }
 
@@ -107,6 +111,7 @@ impl ClusterSetup {
             Self::Members => &faults::TARGETS,
             Self::Loops => &faults::TARGETS_WITH_LOOPS,
             Self::Swarm => &faults::TARGETS_WITH_IDENTITIES,
+            Self::Networks => &faults::TARGETS_WITH_NETWORKS,
         }
     }
 }
@@ -227,6 +232,11 @@ async fn inject_and_heal(cluster: &Cluster, plan: &RunPlan) {
     for member in cluster.machines() {
         member.borrow_mut().set_disk(faults::good_disk());
     }
+    if plan.family == ClusterSetup::Networks {
+        cluster.routers.describe(plan.seed);
+        let program = |number| spawn(routers::program(cluster.clone(), number, plan.seed));
+        cluster.add_background((1..=AGENTS).map(program));
+    }
     let worker = (plan.family != ClusterSetup::Members).then(|| Worker::start(cluster));
     let agents = if worker.is_some() { AGENTS } else { 0 };
     cluster.add_background(cluster.fleet().start(cluster, agents, plan.seed));
@@ -236,7 +246,7 @@ async fn inject_and_heal(cluster: &Cluster, plan: &RunPlan) {
     cluster.start_all().await;
     let end = Instant::now() + plan.time;
     let mut clients = match plan.family {
-        ClusterSetup::Loops | ClusterSetup::Swarm => {
+        ClusterSetup::Loops | ClusterSetup::Swarm | ClusterSetup::Networks => {
             vec![spawn(operate(cluster.clone(), oracle.clone(), plan.seed, end))]
         }
         ClusterSetup::Members => (1..=CLIENTS)

@@ -55,7 +55,8 @@ impl Worker {
     pub fn start(cluster: &Cluster) -> Self {
         let machine = SimulatedExecutor::slow(LATENCY);
         let resources = Some(resources(RESERVING_TASKS_MAX));
-        machine.describe_as(wire::NodeDescription { resources, ..Default::default() });
+        let engine = cluster.routers.engine(&WORKER.into());
+        machine.describe_as(wire::NodeDescription { resources, engine, ..Default::default() });
         cluster.add_background([spawn(end_tasks(cluster.clone(), machine.clone()))]);
         let registry = ActorRegistry::default();
         let tree = Tree::root(WORKER, BUDGET, registry.clone(), |lost| panic!("deaths: {lost}"));

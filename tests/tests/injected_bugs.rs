@@ -59,6 +59,9 @@ const FOUND_WITH_LOOPS_BY: &[(Bug, &[&str])] = &[
 const FOUND_IN_A_SWARM_BY: &[(Bug, &[&str])] =
     &[(Bug::RemovedStillServed, &["removed", "identities"]), (Bug::AnyTokenLetsIn, &["tokens"])];
 
+/// The same for the seeds with overlay networks.
+const FOUND_WITH_NETWORKS_BY: &[(Bug, &[&str])] = &[(Bug::DrainNotAwaited, &["drains"])];
+
 /// Runs the fixed seeds until one of these checkers fails. Returns the seed, the checker and its error text.
 fn hunt(bug: Bug, family: ClusterSetup, checkers: &[&str]) -> Option<(u64, String, String)> {
     inject(Some(bug));
@@ -78,6 +81,7 @@ fn every_injected_bug_is_found() {
         (ClusterSetup::Members, FOUND_BY),
         (ClusterSetup::Loops, FOUND_WITH_LOOPS_BY),
         (ClusterSetup::Swarm, FOUND_IN_A_SWARM_BY),
+        (ClusterSetup::Networks, FOUND_WITH_NETWORKS_BY),
     ];
     let hunts = families.into_iter().flat_map(|(family, bugs)| {
         bugs.iter().map(move |(bug, checkers)| (*bug, *checkers, family))

@@ -8,7 +8,7 @@ use std::{
 };
 
 use tests::{
-    counts::Total,
+    counts::{EXPECTED_WITH_NETWORKS, Total},
     run::{ClusterSetup, Report, RunPlan, run},
 };
 
@@ -17,6 +17,8 @@ const SEEDS: u64 = 200;
 const SEEDS_WITH_LOOPS: u64 = 40;
 /// The number of seeds whose machines have certificates, too.
 const SEEDS_OF_SWARMS: u64 = 40;
+/// The number of seeds with containers in overlay networks.
+const SEEDS_WITH_NETWORKS: u64 = 8;
 const VIRTUAL_TIME: Duration = Duration::from_secs(60);
 
 /// Recorded by `sim --record`; `just sim-check` compares the same file with a release build.
@@ -69,6 +71,17 @@ fn all_invariants_hold() {
         let report = reports.iter().find(|report| report.seed == seed).expect("one of the seeds");
         assert_eq!(format!("{:016x}", report.hash), trace, "seed {seed}; see docs/simulation.md");
     }
+}
+
+#[test]
+fn invariants_of_overlay_networks_hold() {
+    let mut total = Total::default();
+    for report in run_all(SEEDS_WITH_NETWORKS, |seed| hold(ClusterSetup::Networks, seed)) {
+        total.add(&report.counts);
+    }
+    println!("{total}");
+    let missing = total.missing_of(EXPECTED_WITH_NETWORKS);
+    assert_eq!(missing, Vec::<&str>::new(), "never fired, or never compared");
 }
 
 /// Found by this seed: a node was DOWN for less than two seconds while the cluster converged after all

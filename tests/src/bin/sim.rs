@@ -51,6 +51,9 @@ struct Options {
     /// The same with machines that have certificates, join by token and change their roles.
     #[arg(long, conflicts_with = "loops")]
     swarm: bool,
+    /// As `--loops`, with containers in overlay networks.
+    #[arg(long, conflicts_with_all = ["loops", "swarm"])]
+    networks: bool,
     /// Inject only these kinds of faults.
     #[arg(long, value_enum, value_delimiter = ',')]
     faults: Vec<FaultCategory>,
@@ -96,19 +99,19 @@ fn answer(options: &Options) -> Result<()> {
 
 impl Options {
     fn family(&self) -> ClusterSetup {
-        match (self.loops, self.swarm) {
-            (false, false) => ClusterSetup::Members,
-            (true, _) => ClusterSetup::Loops,
-            (false, true) => ClusterSetup::Swarm,
+        match (self.loops, self.swarm, self.networks) {
+            (true, ..) => ClusterSetup::Loops,
+            (_, true, _) => ClusterSetup::Swarm,
+            (.., true) => ClusterSetup::Networks,
+            (false, false, false) => ClusterSetup::Members,
         }
     }
 
     fn families(&self) -> Vec<ClusterSetup> {
-        match (self.hunt, self.loops, self.swarm) {
-            (Some(_), false, false) => {
-                vec![ClusterSetup::Members, ClusterSetup::Loops, ClusterSetup::Swarm]
-            }
-            _ => vec![self.family()],
+        use ClusterSetup::{Loops, Members, Networks, Swarm};
+        match (self.hunt, self.family()) {
+            (Some(_), Members) => vec![Members, Loops, Swarm, Networks],
+            (_, family) => vec![family],
         }
     }
 

@@ -60,6 +60,8 @@ fn lacking(view: &View, node: &Node, task: &Task) -> Option<&'static str> {
     let replicas = others.iter().filter(|other| other.service_id == task.service_id);
     if !is_healthy(node) {
         Some("readiness")
+    } else if !task.spec.networks.is_empty() && !can_route(node) {
+        Some("overlay networks")
     } else if let Some(resource) = lacking_resource(node, reserved(task), &taken) {
         Some(resource)
     } else if taken_ports.any(|port| own_ports.contains(&port)) {
@@ -71,6 +73,10 @@ fn lacking(view: &View, node: &Node, task: &Task) -> Option<&'static str> {
     } else {
         None
     }
+}
+
+fn can_route(node: &Node) -> bool {
+    node.description.as_ref().is_some_and(|description| description.can_route())
 }
 
 /// Whether a task counts on its node.

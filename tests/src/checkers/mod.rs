@@ -7,6 +7,7 @@ pub mod answers;
 pub mod assignments;
 pub mod attempts;
 pub mod availability;
+pub(crate) mod drains;
 pub mod failures;
 pub mod global_services;
 pub mod identities;
@@ -17,6 +18,7 @@ pub mod loops;
 pub mod members;
 pub mod messages;
 pub mod moves;
+mod networks;
 pub mod objects;
 pub mod panics;
 pub mod parallelism;
@@ -60,6 +62,8 @@ pub struct Checkers {
     replay: Replay,
     attempts: attempts::Attempts,
     failures: failures::Failures,
+    drains: drains::Drains,
+    networks: networks::Networks,
 }
 
 impl Checkers {
@@ -97,7 +101,12 @@ impl Checkers {
         self.agents.check(cluster);
         for transition in self.replay.advance(cluster) {
             self.agents.follow(&transition);
+            self.drains.follow(&transition);
             self.look_at_transaction(&transition, cluster);
+        }
+        if cluster.routers.are_described() {
+            self.drains.check(cluster);
+            self.networks.check(cluster);
         }
     }
 
@@ -132,5 +141,8 @@ impl Checkers {
         subscribers::finish(cluster).await;
         answers::finish(oracle, &cluster.counts).await;
         permits::finish(cluster).await;
+        if cluster.routers.are_described() {
+            networks::finish(cluster).await;
+        }
     }
 }
