@@ -80,12 +80,17 @@ impl<'r> Context<'r> {
         }
     }
 
-    /// Reads a file; none if it does not exist. `asker` is the place that names it.
-    pub(crate) fn bytes_if_present(
-        &mut self,
-        path: &Path,
-        asker: &Place,
-    ) -> Result<Option<Vec<u8>>> {
+    /// Reads a file that must exist. `asker` is the place that names it.
+    pub(crate) fn bytes(&mut self, path: &Path, asker: &Place) -> Result<Vec<u8>> {
+        self.read(path, asker, true)
+    }
+
+    /// Reads a text file. One that is missing and not required is empty.
+    pub(crate) fn text(&mut self, path: &Path, asker: &Place, is_required: bool) -> Result<String> {
+        decode(&self.read(path, asker, is_required)?, &self.place_of(path))
+    }
+
+    fn read(&mut self, path: &Path, asker: &Place, is_required: bool) -> Result<Vec<u8>> {
         self.reads += 1;
         if self.reads > READS_MAX {
             return Err(
@@ -95,7 +100,10 @@ impl<'r> Context<'r> {
         // Python's virtual environments are often folders called `.env`.
         let missing = [io::ErrorKind::NotFound, io::ErrorKind::IsADirectory];
         let bytes = match (self.reader)(path) {
-            Err(error) if missing.contains(&error.kind()) => return Ok(None),
+            Err(error) if !is_required && missing.contains(&error.kind()) => Vec::new(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Err(unreadable(path, asker, "no such file"));
+            }
             read => read.map_err(|error| unreadable(path, asker, error.kind()))?,
         };
         if bytes.len() > FILE_BYTES_MAX {
@@ -103,21 +111,7 @@ impl<'r> Context<'r> {
             return Err(unreadable(path, asker, why));
         }
         self.count(asker, 0, bytes.len())?;
-        Ok(Some(bytes))
-    }
-
-    /// Reads a file that must exist.
-    pub(crate) fn bytes(&mut self, path: &Path, asker: &Place) -> Result<Vec<u8>> {
-        self.bytes_if_present(path, asker)?.ok_or_else(|| unreadable(path, asker, "no such file"))
-    }
-
-    /// Reads a text file. One that is missing and not required is empty.
-    pub(crate) fn text(&mut self, path: &Path, asker: &Place, is_required: bool) -> Result<String> {
-        let bytes = match is_required {
-            true => self.bytes(path, asker)?,
-            false => self.bytes_if_present(path, asker)?.unwrap_or_default(),
-        };
-        decode(&bytes, &self.place_of(path))
+        Ok(bytes)
     }
 }
 

@@ -42,7 +42,7 @@ impl Place {
     }
 }
 
-/// An error or a warning. It is shown as one line without control characters.
+/// An error or a warning. It is shown as one line in which invisible characters are escaped.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Diagnostic {
     place: Place,
@@ -55,7 +55,7 @@ impl fmt::Display for Diagnostic {
         let position = if *line == 0 { String::new() } else { format!(":{line}:{column}") };
         let separator = if key.is_empty() { "" } else { ": " };
         let whole = format!("{file}{position}{separator}{key}: {}", self.text);
-        whole.chars().try_for_each(|one| match one.is_control() {
+        whole.chars().try_for_each(|one| match one.is_control() || one == '\u{a0}' {
             true => write!(output, "{}", one.escape_default()),
             false => output.write_char(one),
         })

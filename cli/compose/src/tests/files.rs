@@ -88,7 +88,8 @@ fn files_give_the_same_stack_however_they_are_saved() {
     let utf16 =
         |text: String, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
     let marked = |text: &str| format!("\u{feff}{}", text.replace('\n', "\r\n"));
-    let ways: [&dyn Fn(&str) -> Vec<u8>; 7] = [
+    type Save<'s> = &'s dyn Fn(&str) -> Vec<u8>;
+    let ways: [Save<'_>; 7] = [
         &|text| text.into(),
         &|text| marked(text).into(),
         &|text| text.replace('\n', "\r").into(),
@@ -114,4 +115,21 @@ fn files_give_the_same_stack_however_they_are_saved() {
             "a.yml:2:5: this is not text in UTF-8 or UTF-16: save the file as UTF-8"
         );
     }
+}
+
+#[test]
+fn later_lines_of_brackets_and_quotes_need_no_indentation() {
+    let untouched = "entrypoint:\n  - |\n    a: [\n    \"b\n\n  - it's\n    [plain\n  - c # d: [";
+    let words = ["a: [\n\"b\n", "it's [plain", "c"];
+    for (command, expected) in [
+        ("command: [\n  a,\n]", &["a"][..]),
+        ("'command': &c [ # ]\n\"]\\\"\", it's,\n^'a'']'\n^] # c", &["]\"", "it's", "a']"]),
+        ("command:\n- \"a\nb\"\n- 'c\n\n^d'", &["a b", "c\nd"]),
+    ] {
+        let container = service(&format!("{untouched}\n{command}\nuser: u")).container();
+        assert_eq!(container.args, expected, "{command}");
+        assert_eq!(container.command, words);
+        assert_eq!(container.user, "u");
+    }
+    assert_has(&service("command: [\n]\nuser: [\ntty: true").error(), "a.yml:7:5: invalid YAML");
 }

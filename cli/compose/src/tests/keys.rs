@@ -146,3 +146,23 @@ fn profiles_select_services() {
     folder.options.profiles = vec!["*".to_owned()];
     assert_eq!(folder.stack().services.len(), 2);
 }
+
+#[test]
+fn reference_names_every_key_of_a_service() {
+    let page = include_str!("../../../../docs/compose.md");
+    let sources = [
+        include_str!("../convert/container.rs"),
+        include_str!("../convert/deploy.rs"),
+        include_str!("../convert/mounts.rs"),
+        include_str!("../convert/networks.rs"),
+        include_str!("../convert/ports.rs"),
+        include_str!("../convert/resources.rs"),
+        include_str!("../convert/service.rs"),
+    ];
+    let taken = sources.iter().flat_map(|source| source.split(".take(\"").skip(1));
+    let taken = taken.filter_map(|rest| rest.split('"').next());
+    let texts = include_str!("../convert/ignored.rs").split('"').skip(1).step_by(2);
+    let keys: Vec<_> = taken.chain(texts.filter(|text| !text.contains(' '))).collect();
+    assert!(keys.len() > 80, "the search is wrong");
+    keys.iter().for_each(|key| assert_has(page, &format!("`{key}`")));
+}

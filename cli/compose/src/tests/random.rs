@@ -15,6 +15,7 @@ const KEYS: &[&str] = &[
     "environment: {A: 1.10, B: , C: '$$', D: \"a\\n\\e\", 'E F': yes}",
     "env_file: [f, {path: f, required: false}]",
     "labels: [a=1, b]",
+    "dns: [\n    'a\n    b', # c\n    ]",
     "ports: ['8000-8002:80-82/udp', 9, {target: 1, published: '2', mode: host}]",
     "volumes: ['./a:/a:ro,rshared', 'v:/v:nocopy', {type: tmpfs, target: /t, tmpfs: {mode: 0700}}]",
     "tmpfs: /run:size=1m",

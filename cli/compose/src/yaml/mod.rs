@@ -1,5 +1,6 @@
 //! Builds a tree from the events of the YAML parser, with aliases and `<<` resolved.
 
+mod continuation;
 mod print;
 
 use std::collections::BTreeMap;
@@ -18,8 +19,15 @@ const DEPTH_MAX: usize = 64;
 
 /// Parses the one document of a file.
 pub(crate) fn parse(text: &str, file: &Place, context: &mut Context<'_>) -> Result<Node> {
+    build(text, file, context).or_else(|error| match continuation::indent(text) {
+        Some(indented) => build(&indented, file, context),
+        None => Err(error),
+    })
+}
+
+fn build(text: &str, file: &Place, context: &mut Context<'_>) -> Result<Node> {
     let parser = Parser::new_from_str(text);
-    let mut builder = TreeBuilder { parser, file, context, anchors: BTreeMap::new() };
+    let mut builder = TreeBuilder { parser, text, file, context, anchors: BTreeMap::new() };
     let mut document = None;
     loop {
         let (event, place) = builder.next()?;
@@ -38,6 +46,7 @@ pub(crate) fn parse(text: &str, file: &Place, context: &mut Context<'_>) -> Resu
 
 struct TreeBuilder<'b, 'r> {
     parser: Parser<'b, StrInput<'b>>,
+    text: &'b str,
     file: &'b Place,
     context: &'b mut Context<'r>,
     anchors: BTreeMap<usize, (Node, Extent)>,
@@ -52,7 +61,19 @@ impl<'b> TreeBuilder<'b, '_> {
             }
             Some(Err(error)) => {
                 let place = self.file.at(error.marker().line(), error.marker().col() + 1);
-                Err(place.says(format!("invalid YAML: {}", error.info())))
+                // It looks like a space, and the parser notices it up to one line later.
+                let mut near =
+                    (1..).zip(self.text.lines()).skip(place.line.saturating_sub(2)).take(2);
+                let advice = near.find(|(_, line)| line.contains('\u{a0}')).map(
+                    |(number, _): (usize, _)| {
+                        format!("; replace the no-break space in line {number} with a space")
+                    },
+                );
+                Err(place.says(format!(
+                    "invalid YAML: {}{}",
+                    error.info(),
+                    advice.unwrap_or_default()
+                )))
             }
         }
     }
