@@ -2,9 +2,14 @@
 //! settings in several ways, and a manager replaces tasks for any difference.
 
 use compose::IMAGE_LABEL;
-use protocol::wire::{ContainerSpec, ServiceSpec, task_spec::Runtime};
+use protocol::wire::{ContainerSpec, NetworkSpec, ServiceSpec, task_spec::Runtime};
 
-use crate::{object::task::container, value::registry};
+use crate::{
+    explain::diff::{FieldDiff, diff},
+    object::task::container,
+    output::json,
+    value::registry,
+};
 
 pub(super) fn container_mut(spec: &mut ServiceSpec) -> Option<&mut ContainerSpec> {
     match spec.task.as_mut()?.runtime.as_mut()? {
@@ -61,6 +66,25 @@ fn inherit(running: &ServiceSpec, wanted: &mut ServiceSpec, keeps_digest: bool) 
     let placement = task.placement.as_mut().filter(|new| is_pinned && new.platforms.is_empty())?;
     placement.platforms.clone_from(&old_task.placement.as_ref()?.platforms);
     Some(())
+}
+
+/// Returns a setting in which a network differs from that in a file.
+pub(super) fn network_difference(present: &NetworkSpec, wanted: &NetworkSpec) -> Option<FieldDiff> {
+    let given = wanted.ipam.as_ref().map_or(&[][..], |ipam| &ipam.configs);
+    let [present, wanted] = [present, wanted].map(|spec| {
+        let mut spec = spec.clone();
+        let ipam = spec.ipam.get_or_insert_default();
+        ipam.driver = None;
+        for (config, given) in ipam.configs.iter_mut().zip(given) {
+            config.family = 0;
+            // SwarmKit writes the gateway that it has selected into the spec.
+            if given.gateway.is_empty() {
+                config.gateway.clear();
+            }
+        }
+        json::of("NetworkSpec", &spec)
+    });
+    diff(&present, &wanted).into_iter().next()
 }
 
 /// Unsets a message that has no content.

@@ -8,19 +8,20 @@ use protocol::wire::{
     CreateNetworkRequest, CreateServiceRequest, RemoveServiceRequest, Service,
     UpdateServiceRequest, container_spec::PullOptions,
 };
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{
     changes,
     compare::container_mut,
     files::ComposeFiles,
+    objects,
     plan::{PayloadWrite, PlannedService, StackPlan},
     references::PayloadVersion,
 };
 use crate::{
     annotations,
     connect::{Client, Connection},
-    convergence::{ServiceWaits, Stage},
+    convergence::{POLL_TIMEOUT, ServiceWaits, Stage},
     error::Error,
     object::{mode::is_job, service::name},
     output::Format,
@@ -80,9 +81,13 @@ pub(super) async fn deploy(flags: DeployStack, connection: &Connection) -> Resul
     }
     let pending = std::mem::take(&mut plan.services);
     let waits = ServiceWaits::new(manner.quiet);
-    let mut rollout = Rollout { client, plan, pending, waits, format: manner.format };
+    let mut rollout =
+        Rollout { client, plan, pending, deployed: Vec::new(), waits, format: manner.format };
     Box::pin(rollout.write_others()).await?;
-    Box::pin(rollout.write_services(limit, manner.wait_here().is_some())).await?;
+    let outcome = Box::pin(rollout.write_services(limit, manner.wait_here().is_some())).await;
+    // Warnings that come later than this are left to `service explain`.
+    let _ = timeout(POLL_TIMEOUT, rollout.warn_of_networks()).await;
+    outcome?;
     match manner.format {
         Format::Json => changes::print(&changes, Format::Json),
         Format::Table => Ok(()),
@@ -114,6 +119,8 @@ struct Rollout {
     plan: StackPlan,
     /// The services that are not written yet, each after those that it depends on.
     pending: Vec<PlannedService>,
+    /// The names and IDs of the others.
+    deployed: Vec<(String, String)>,
     waits: ServiceWaits,
     format: Format,
 }
@@ -175,11 +182,11 @@ impl Rollout {
         limit: Option<Duration>,
         converges: bool,
     ) -> Result<(), Error> {
-        let timeout = limit.unwrap_or(Duration::MAX);
+        let longest = limit.unwrap_or(Duration::MAX);
         let stopped = tokio::select! {
             biased;
             _ = tokio::signal::ctrl_c() => "stopped waiting".to_owned(),
-            () = sleep(timeout) => format!("timed out after {} s (--wait-timeout)", timeout.as_secs_f64()),
+            () = sleep(longest) => format!("timed out after {} s (--wait-timeout)", longest.as_secs_f64()),
             outcome = Box::pin(self.follow(limit.is_some(), converges)) => {
                 return outcome.map_err(|error| self.with_pending(&error.to_string()));
             }
@@ -187,6 +194,16 @@ impl Rollout {
         let status = self.waits.status().map(|status| format!("; last status of {status}"));
         let text = format!("{stopped}, written services continue in the background");
         Err(self.with_pending(&(text + &status.unwrap_or_default())))
+    }
+
+    /// Says where the networks and ports of the services do not work.
+    async fn warn_of_networks(&mut self) {
+        for (name, id) in &self.deployed {
+            let warnings = self.client.network_warnings(id).await;
+            text::warn(
+                &warnings.iter().map(|one| format!("service {name}: {one}")).collect::<Vec<_>>(),
+            );
+        }
     }
 
     /// Returns an error that also names the services that a failure has kept from being written.
@@ -199,7 +216,7 @@ impl Rollout {
             .collect();
         Error::Failed(match names.is_empty() {
             true => why.to_owned(),
-            false => format!("{why}; not deployed yet: {}", names.join(", ")),
+            false => format!("{why}; not deployed yet: {}", objects::listed(names)),
         })
     }
 
@@ -222,6 +239,7 @@ impl Rollout {
                     continue;
                 }
                 let service = self.write(index).await?;
+                self.deployed.push((name(&service).to_owned(), service.id.clone()));
                 let is_changed = self.pending.remove(index).spec.is_some();
                 // Tasks that ran before need not prove that they are stable.
                 let end =

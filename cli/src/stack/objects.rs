@@ -12,6 +12,17 @@ use crate::{
     annotations, connect::Client, error::Error, object::service::name, text::human::one_line,
 };
 
+/// The maximum number of names in a message.
+const LISTED_MAX: usize = 10;
+
+/// Returns names for a message: the first ones, and the number of the others.
+pub(super) fn listed(mut names: Vec<&str>) -> String {
+    match names.split_off(names.len().min(LISTED_MAX)).len() {
+        0 => names.join(", "),
+        others => format!("{} and {others} more", names.join(", ")),
+    }
+}
+
 /// The filter for the objects of a stack. An empty name matches every stack.
 pub(super) fn label(stack: &str) -> BTreeMap<String, String> {
     BTreeMap::from([(NAMESPACE_LABEL.to_owned(), stack.to_owned())])

@@ -85,7 +85,7 @@ impl StackPlan {
         if prunes {
             plan.pruned = running.into_values().collect();
         } else if !running.is_empty() {
-            let names = running.into_keys().collect::<Vec<_>>().join(", ");
+            let names = objects::listed(running.keys().map(String::as_str).collect());
             text::warn(&[format!(
                 "services that are not in the files stay without --prune: {names}"
             )]);
@@ -138,10 +138,10 @@ impl StackPlan {
             if !present.contains_key(name) || !is_of_stack(spec.annotations.as_ref(), &stack.name) {
                 return Err(network.place.says(foreign("network", name)).into());
             }
-            if !has_settings(spec, &network.value) {
+            if let Some(difference) = compare::network_difference(spec, &network.value) {
                 let text = format!(
-                    "the network {name} exists with other settings and keeps them: rename it, or \
-                     remove the stack first"
+                    "the network {name} exists with other settings and keeps them ({difference}): \
+                     rename it, or remove the stack first"
                 );
                 text::warn(&[network.place.says(text).to_string()]);
             }
@@ -237,15 +237,6 @@ fn foreign(noun: &str, name: &str) -> String {
     format!(
         "the {noun} {name} exists outside this stack: add `external: true` to use it, or rename it"
     )
-}
-
-/// Whether a network has the settings of a file. Docker's engines add an empty `ipam`.
-fn has_settings(present: &NetworkSpec, wanted: &NetworkSpec) -> bool {
-    let plain = |spec: &NetworkSpec| {
-        let ipam = spec.ipam.clone().filter(|ipam| !ipam.configs.is_empty());
-        NetworkSpec { ipam, ..spec.clone() }
-    };
-    plain(present) == plain(wanted)
 }
 
 /// Has a manager check the spec of a service. `freed` are the ports of the services that are pruned.

@@ -12,9 +12,9 @@ use serde_json::json;
 
 use super::{
     Invalid, List, add_security_option, arguments, attachment, bind, constraints, credential_spec,
-    duration, env_file, file_systems, generic_resources, host, labels, memory_bytes, mount,
-    nano_cpus, pairs, platform, port, preference, published, records, reference, registry,
-    swap_bytes, tmpfs, ulimit, words,
+    duration, file_systems, generic_resources, host, labels, memory_bytes, mount, nano_cpus, pairs,
+    platform, port, preference, published, records, reference, registry, swap_bytes, tmpfs, ulimit,
+    words,
 };
 
 /// Checks the error of each wrong value.
@@ -382,10 +382,10 @@ fn security_options_restrict_containers() {
 #[test]
 fn credentials_come_from_the_configuration_of_docker() {
     for image in ["nginx", "acme/app", "docker.io/acme/app", "index.docker.io/acme/app"] {
-        assert_eq!(registry::registry(image), Some("https://index.docker.io/v1/"), "{image}");
+        assert_eq!(registry(image), Some("https://index.docker.io/v1/"), "{image}");
     }
-    assert_eq!(registry::registry("example.com/team/web:1"), Some("example.com"));
-    assert_eq!(registry::registry(""), None, "an update checks its flags before it has the image");
+    assert_eq!(registry("example.com/team/web:1"), Some("example.com"));
+    assert_eq!(registry(""), None, "an update checks its flags before it has the image");
     // The login is `user:pass`.
     let config = json!({ "auths": { "a.example": { "auth": "dXNlcjpwYXNz" }, "b.example": {} } });
     let found = registry::credentials(&config, "a.example").unwrap();

@@ -3,9 +3,12 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use protocol::wire::{
-    Driver, IpamConfig, IpamOptions, NetworkAttachmentConfig, NetworkSpec,
-    ipam_config::AddressFamily,
+use protocol::{
+    overlay::ENCRYPTION_WARNING,
+    wire::{
+        Driver, IpamConfig, IpamOptions, NetworkAttachmentConfig, NetworkSpec,
+        ipam_config::AddressFamily,
+    },
 };
 
 use super::{
@@ -147,9 +150,7 @@ fn spec(
         }
     }
     if let Some(encrypted) = options.0.and_then(|options| options.get("encrypted")) {
-        let text = "swarmd nodes cannot encrypt networks: tasks on this one wait there, and never run \
-                    in plain text; remove the option, or use Docker engines as nodes";
-        scope.warn(encrypted, text);
+        scope.warn(encrypted, ENCRYPTION_WARNING);
     }
     if ipv4.read(Node::flag)? == Some(false) {
         scope.ignore(ipv4, "every network has IPv4 addresses");

@@ -30,6 +30,8 @@ fn invalid_values_are_refused_with_advice() {
     for (lines, expected) in [
         ("image: y", "a.yml:4:5: the key `image` is already in line 3"),
         ("user: [", "invalid YAML"),
+        ("user:\u{a0}x\ntty: true", "replace the no-break space in line 4"),
+        ("\u{a0}user: x", r"services.a.\u{a0}user: unknown key"),
         ("user: !secret x", "unknown tag !secret"),
         ("user: &a [*a]", "within its own anchor"),
         ("<<: 3", "`<<` needs a mapping"),
@@ -88,6 +90,10 @@ fn invalid_values_are_refused_with_advice() {
     ] {
         assert_has(&service(lines).error(), expected);
     }
+}
+
+#[test]
+fn files_without_valid_services_are_refused() {
     for (text, expected) in [
         ("", "a.yml: the file is empty"),
         ("[a]", "this is no compose file"),
@@ -138,7 +144,7 @@ fn ignored_key_gets_one_warning_that_says_what_happens() {
         ("^name: other", "the command line calls the stack demo"),
         ("^networks: {n: }", "no service joins it"),
         ("^networks: {default: {driver: bridge}}", "has no service names"),
-        ("^networks: {default: {driver_opts: {encrypted: ''}}}", "never run in plain text"),
+        ("^networks: {default: {driver_opts: {encrypted: ''}}}", "cannot encrypt a network"),
         ("^networks: {default: {external: true, internal: true}}", "used as it is"),
         ("^volumes: {v: }", "no service mounts it"),
         ("^secrets: {s: {external: true}}", "no service uses it"),

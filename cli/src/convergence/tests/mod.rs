@@ -206,3 +206,19 @@ fn bars_show_the_newest_task_of_each_slot() {
     let slot = |number, state| Slot { number, state, error: String::new() };
     assert_eq!(slots(&seen), [slot(1, Starting), slot(2, Running)]);
 }
+
+#[test]
+fn task_with_a_health_check_has_started_before_it_runs() {
+    let check = |has_check: bool, second: &str, state| {
+        let mut seen =
+            seen(vec![task("a", 1, Running, Running, ""), task(second, 2, Running, state, "")]);
+        let container =
+            ContainerSpec { healthcheck: has_check.then(Default::default), ..Default::default() };
+        let task = TaskSpec { runtime: Some(Runtime::Container(container)), ..TaskSpec::default() };
+        seen.service.spec = Some(ServiceSpec { task: Some(task), ..ServiceSpec::default() });
+        super::group::has_started(&seen)
+    };
+    assert!(check(true, "b", Starting) && check(false, "b", Running));
+    assert!(!check(false, "b", Starting) && !check(true, "b", Preparing));
+    assert!(!check(false, "old", Running), "it has an earlier spec");
+}
