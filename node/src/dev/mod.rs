@@ -5,6 +5,7 @@ mod containers;
 mod node;
 pub mod sample;
 mod services;
+mod stack;
 mod swarm;
 mod view;
 
@@ -34,7 +35,7 @@ const MANAGERS_MAX: i64 = 7;
 const WORKERS_MAX: i64 = 50;
 
 /// Options of `swarmd dev`.
-#[derive(Clone, Copy, Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct Options {
     /// How many managers there are, which run tasks, too
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..=MANAGERS_MAX))]
@@ -49,13 +50,17 @@ pub struct Options {
     /// suitable image
     #[arg(long, default_value_t = true, action = ArgAction::Set)]
     sample: bool,
+    /// Compose file to deploy as the stack `dev`, instead of the sample services; a later one overrides
+    /// an earlier one
+    #[arg(short, long, value_name = "FILE", conflicts_with_all = ["sample", "replicas"])]
+    compose_file: Vec<PathBuf>,
 }
 
 /// Runs a temporary cluster until `shutdown`. Nothing of it remains, unless `at_once` resolves
 /// before everything has been removed.
 pub async fn run(
     configuration: Configuration,
-    options: Options,
+    mut options: Options,
     shutdown: impl Future<Output = ()> + Send,
     at_once: impl Future<Output = ()> + Send,
 ) -> Result<()> {
@@ -67,6 +72,7 @@ pub async fn run(
         configuration.csi_plugin.is_empty(),
         "swarmd dev cannot use CSI plugins: remove --csi-plugin"
     );
+    options.sample &= options.compose_file.is_empty();
     let folder = tempfile::Builder::new()
         .prefix("swarmd-dev-")
         .tempdir()
@@ -74,7 +80,7 @@ pub async fn run(
     let result = tokio::select! {
         biased;
         () = at_once => Err(anyhow!("ended before everything was taken down, as asked")),
-        result = Box::pin(live(&configuration, options, folder.path(), shutdown)) => result,
+        result = Box::pin(live(&configuration, &options, folder.path(), shutdown)) => result,
     };
     let Err(error) = result else { return Ok(()) };
     if let Some(command) = containers::removal_command(folder.path()) {
@@ -103,7 +109,7 @@ fn has_entries(folder: &Path) -> bool {
 /// Runs the nodes and the sample services until `shutdown`, then stops the nodes.
 async fn live(
     configuration: &Configuration,
-    options: Options,
+    options: &Options,
     folder: &Path,
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<()> {
@@ -133,7 +139,7 @@ async fn live(
 /// Creates the sample services, shows the live view until `shutdown`, and removes all services.
 async fn try_out(
     swarm: &mut Swarm,
-    options: Options,
+    options: &Options,
     ports: Option<SamplePorts>,
     container: Option<ContainerSample>,
     shutdown: impl Future<Output = ()>,
@@ -149,18 +155,33 @@ async fn try_out(
         match Box::pin(view::follow(channel, base)).await {}
     };
     tokio::pin!(watched);
+    let socket = swarm.nodes()[0].socket().to_owned();
+    let mut deployed = Ok(());
     let running = async {
         // Completed even after a request to stop: a service that appears after the others have been
         // listed would not be removed.
         for spec in sample.into_iter().chain(container.map(|container| container.spec())) {
             Box::pin(services.create(spec)).await?;
         }
-        shutdown.await;
+        tokio::pin!(shutdown);
+        if !options.compose_file.is_empty() {
+            services.await_cluster().await?;
+            deployed = tokio::select! {
+                biased;
+                () = &mut shutdown => return Ok(()),
+                outcome = Box::pin(stack::deploy(&socket, &options.compose_file)) => outcome,
+            };
+        }
+        // After a failure, the services that were deployed are removed at once.
+        if deployed.is_ok() {
+            shutdown.await;
+        }
         Ok(())
     };
     shown(swarm, &mut watched, running).await?;
     swarm.complete()?;
-    shown(swarm, &mut watched, services.remove_all()).await
+    shown(swarm, &mut watched, services.remove_all()).await?;
+    deployed
 }
 
 /// Waits for `what` while the live view is shown.
@@ -177,11 +198,14 @@ async fn shown(
     }
 }
 
-fn welcome(nodes: &[DevNode], options: Options, container: Option<&ContainerSample>) -> String {
+fn welcome(nodes: &[DevNode], options: &Options, container: Option<&ContainerSample>) -> String {
     let name = sample::NAME;
     let mut what = String::new();
     if options.sample {
         write!(what, ", with a service `{name}` that answers over HTTP").ok();
+    }
+    if !options.compose_file.is_empty() {
+        write!(what, ", with the stack `{}`", stack::NAME).ok();
     }
     if let Some(container) = container {
         write!(what, ", and `{}` in a container", container.name).ok();
@@ -198,7 +222,7 @@ fn welcome(nodes: &[DevNode], options: Options, container: Option<&ContainerSamp
 }
 
 /// Commands that the user can try.
-fn tries(nodes: &[DevNode], options: Options, container: Option<&ContainerSample>) -> Vec<String> {
+fn tries(nodes: &[DevNode], options: &Options, container: Option<&ContainerSample>) -> Vec<String> {
     let name = sample::NAME;
     let first = nodes.first();
     let socket = first.map(|node| format!("export SWARM_SOCKET={}", node.socket().display()));
@@ -207,6 +231,10 @@ fn tries(nodes: &[DevNode], options: Options, container: Option<&ContainerSample
     if options.sample {
         tries.push(format!("swarmctl service inspect {name}"));
         tries.push(format!("swarmctl service update {name} --replicas 5"));
+    }
+    if !options.compose_file.is_empty() {
+        tries
+            .extend(["ps", "logs -f"].map(|verb| format!("swarmctl stack {verb} {}", stack::NAME)));
     }
     let scale = |sample: &ContainerSample| format!("swarmctl service scale {}=3", sample.name);
     tries.extend(container.map(scale));

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use protocol::wire::{
-    CreateServiceRequest, ListServicesRequest, ListTasksRequest, RemoveServiceRequest, Service,
-    ServiceSpec, control_client::ControlClient,
+    CreateServiceRequest, ListClustersRequest, ListServicesRequest, ListTasksRequest,
+    RemoveServiceRequest, Service, ServiceSpec, control_client::ControlClient,
 };
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Response, Status, transport::Channel};
@@ -37,6 +37,19 @@ impl SampleServices {
             }
             Err(status) => Err(anyhow!("the sample is refused: {}", status.message())),
         }
+    }
+
+    /// Waits until the cluster has a leader that has created the initial objects.
+    pub(super) async fn await_cluster(&mut self) -> Result<()> {
+        let listed = with_retries(async || {
+            let answer = self.control.list_clusters(ListClustersRequest::default()).await?;
+            let is_new = answer.get_ref().clusters.is_empty();
+            if is_new { Err(Status::unavailable("it has no leader")) } else { Ok(answer) }
+        });
+        listed
+            .await
+            .map(drop)
+            .map_err(|status| anyhow!("the swarm takes no writes: {}", status.message()))
     }
 
     /// Removes every service, and waits until their tasks are gone from this machine.

@@ -41,7 +41,7 @@ impl Swarm {
     /// Starts every node in a folder. Managers start one after the other, workers all at once.
     pub(super) async fn start(
         configuration: &Configuration,
-        options: Options,
+        options: &Options,
         folder: &Path,
     ) -> Result<Self> {
         let places = places(configuration, options, folder);
@@ -170,7 +170,7 @@ pub(crate) async fn connect(sockets: Vec<PathBuf>) -> Result<Channel> {
 
 /// Returns the names and paths of all nodes. A single node gets the configured hostname, or that of
 /// the machine.
-fn places(configuration: &Configuration, options: Options, folder: &Path) -> Vec<DevNodeConfig> {
+fn places(configuration: &Configuration, options: &Options, folder: &Path) -> Vec<DevNodeConfig> {
     let managers = (1..=options.managers).map(|number| format!("manager-{number}"));
     let workers = (1..=options.workers).map(|number| format!("worker-{number}"));
     let names: Vec<_> = managers.chain(workers).collect();
