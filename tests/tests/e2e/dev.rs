@@ -26,6 +26,7 @@ use tokio::runtime::Builder;
 use crate::{
     daemon::{NO_ENGINE, binary, connect, ends, error_line, eventually, processes, processes_with},
     docker_engine::{Engine, IMAGE},
+    stacks::example,
 };
 
 /// The timeout for a line of output, long enough for a slow, busy machine.
@@ -430,4 +431,27 @@ fn on_a_terminal_the_view_is_drawn_in_place() {
     kill(pid(&dev.child), Signal::SIGHUP).expect("it can be signalled");
     assert_eq!(ended(&mut dev.child).code(), Some(0));
     assert!(!dev.folder().exists(), "its folder is gone");
+}
+
+#[test]
+fn example_of_processes_runs_as_a_stack() {
+    let mut dev = Dev::start(&["-c", &example("processes.yml")]);
+    dev.line(|line| line == "service dev_greeter: 3/3 running");
+    eventually("the output of both services", || {
+        let logs = dev.try_swarmctl(&["stack", "logs", "dev"])?;
+        if logs.contains("setup is done") && logs.contains("Hello, world") {
+            Ok(())
+        } else {
+            Err(logs)
+        }
+    });
+    assert_eq!(dev.swarmctl(&["service", "ls", "-q"]).lines().count(), 2, "there is no sample");
+    dev.interrupt();
+    assert_eq!(dev.ended().0.code(), Some(0));
+    assert!(!dev.folder().exists(), "its folder is gone");
+
+    let mut dev = Dev::start(&["-c", "none.yml"]);
+    let (status, said) = dev.ended();
+    assert!(error_line(&said).contains("cannot deploy the stack: none.yml: cannot read"), "{said}");
+    assert!(status.code() == Some(1) && !dev.folder().exists());
 }

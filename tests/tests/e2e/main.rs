@@ -39,6 +39,7 @@ mod resources;
 mod revoked_connections;
 mod seed;
 mod snapshots;
+mod stacks;
 mod suspected_partition;
 mod swarm;
 mod tasks;
