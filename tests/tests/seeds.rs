@@ -9,6 +9,7 @@ use std::{
 
 use tests::{
     counts::{EXPECTED_WITH_NETWORKS, Total},
+    fault_plan::at,
     run::{ClusterSetup, Report, RunPlan, run},
 };
 
@@ -18,7 +19,9 @@ const SEEDS_WITH_LOOPS: u64 = 40;
 /// The number of seeds whose machines have certificates, too.
 const SEEDS_OF_SWARMS: u64 = 40;
 /// The number of seeds with containers in overlay networks.
-const SEEDS_WITH_NETWORKS: u64 = 8;
+const SEEDS_WITH_NETWORKS: u64 = 7;
+/// The number of further such seeds in which nodes are DOWN. Under other faults, few leaders lead that long.
+const SEEDS_WITH_LOST_ROUTERS: u64 = 2;
 const VIRTUAL_TIME: Duration = Duration::from_secs(60);
 
 /// Recorded by `sim --record`; `just sim-check` compares the same file with a release build.
@@ -75,8 +78,15 @@ fn all_invariants_hold() {
 
 #[test]
 fn invariants_of_overlay_networks_hold() {
+    let run = |seed| {
+        let mut plan = RunPlan::drawn(ClusterSetup::Networks, seed, VIRTUAL_TIME, &[]);
+        if seed > SEEDS_WITH_NETWORKS {
+            plan.faults = vec![at(30_000).lasting(30_000).silence([3, 4])];
+        }
+        plan.hold()
+    };
     let mut total = Total::default();
-    for report in run_all(SEEDS_WITH_NETWORKS, |seed| hold(ClusterSetup::Networks, seed)) {
+    for report in run_all(SEEDS_WITH_NETWORKS + SEEDS_WITH_LOST_ROUTERS, run) {
         total.add(&report.counts);
     }
     println!("{total}");
