@@ -241,6 +241,7 @@ fn only_methods_that_read_are_marked_as_read_only() {
     let others = [
         "Assignments",
         "Check",
+        "CheckNetwork",
         "History",
         "NodeCertificateStatus",
         "ResolveAddress",
@@ -251,6 +252,8 @@ fn only_methods_that_read_are_marked_as_read_only() {
     for rpc in RPCS {
         let method = rpc.path.rsplit('/').next().expect("a path names a method");
         let reads = verbs.iter().any(|verb| method.starts_with(verb)) || others.contains(&method);
+        // Its requests are reports.
+        let reads = reads && method != "ListenNetworks";
         assert_eq!(rpc.is_read_only, reads, "{}", rpc.path);
     }
 }

@@ -32,7 +32,7 @@ use crate::{
 };
 
 /// The number of actors that run while this manager leads.
-const LOOPS: usize = 17;
+const LOOPS: usize = 18;
 
 const SECOND: Duration = Duration::from_secs(1);
 const BUDGET: RestartBudget = RestartBudget { restarts: 5, window: Duration::from_secs(60) };

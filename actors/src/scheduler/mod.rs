@@ -20,7 +20,7 @@ pub use self::logic::{
     decision::{SchedulingDecision, SchedulingOutcome, UnusedVolume},
     explain::{ClosestNode, Explanation, MissingRequirement, explain},
     filter::Filter,
-    side::Side,
+    side::NetworkSide,
     state::SchedulerState,
 };
 pub(crate) use self::logic::{

@@ -12,6 +12,7 @@ mod preassigned;
 mod rebalance;
 mod released;
 mod rows;
+mod sides;
 mod spread;
 mod strategy;
 mod volumes;

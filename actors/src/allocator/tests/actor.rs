@@ -104,7 +104,8 @@ fn a_thousand_tasks_get_a_thousand_addresses_while_commits_are_slow() {
         assert_eq!((count(store, TaskState::PENDING), addresses(store).len()), (251, 502));
         let waiting =
             store.view().tasks().find(|task| task.status.state == TaskState::NEW).cloned();
-        let text = "could not find an available IP in network i";
+        let text = "could not find an available IP in network i: i is full, 254 of 254 addresses of \
+                    10.0.0.0/24 are in use; remove tasks, or create a network with a larger subnet";
         assert_eq!(&*waiting.expect("one of the others").status.err, text);
         // 100 tasks fail, and waiting tasks get their addresses.
         write(store, |head| {

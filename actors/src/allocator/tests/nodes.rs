@@ -169,3 +169,14 @@ fn an_ingress_network_created_later_gets_an_address_for_every_node() {
     rig.remove(ingress("z"));
     assert_eq!((rig.node_places("a").len(), rig.node_places("b").len()), (0, 0));
 }
+
+#[test]
+fn node_that_routes_containers_takes_no_address() {
+    let path = protocol::overlay::DataPath { address: 1.into(), mtu: 1500, obstacle: None };
+    let engine = Some(wire::EngineDescription { labels: path.labels(), ..Default::default() });
+    let description = Some(wire::NodeDescription { engine, ..Default::default() });
+    let node = Node::from(wire::Node { id: "n".to_owned(), description, ..Default::default() });
+    let mut rig = Rig::new([overlay("a").into(), node.into()]);
+    placed(&mut rig, "t", "n", &["a"]);
+    assert_eq!(rig.node_places("n"), [""; 0]);
+}

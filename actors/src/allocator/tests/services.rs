@@ -141,7 +141,11 @@ fn addresses_of_a_deleted_service_are_released() {
     let mut rig = Rig::new([configured("n", &[("10.9.0.0/30", "", "")]).into()]);
     rig.create([service("s", &[], &["n"]).into()]);
     rig.create([service("t", &[], &["n"]).into()]);
-    assert_eq!(&*rig.service("t").allocation_error, "could not find an available IP in network n");
+    assert!(
+        rig.service("t")
+            .allocation_error
+            .starts_with("could not find an available IP in network n")
+    );
     rig.remove(service("s", &[], &[]));
     assert_eq!(rig.virtual_addresses("t"), ["n 10.9.0.2/30"]);
 }

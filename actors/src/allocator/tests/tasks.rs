@@ -134,7 +134,8 @@ fn a_blocked_task_shows_its_error_once() {
     }
     let full = || configured("n", &[("10.9.0.0/30", "", "")]).into();
     check(
-        "could not find an available IP in network n",
+        "could not find an available IP in network n: n is full, 2 of 2 addresses of 10.9.0.0/30 are \
+         in use; remove tasks, or create a network with a larger subnet",
         vec![full(), attached("a", "", &["n"]).into(), attached("t", "", &["n"]).into()],
     );
     check(

@@ -32,6 +32,8 @@ pub(in crate::overlay) struct ClusterNetworks {
     pub(super) version: u64,
     pub(super) nodes: BTreeMap<NodeId, RoutingNode>,
     pub(super) networks: BTreeMap<String, CarriedNetwork>,
+    /// Those of `networks` that the store no longer has.
+    removed: Vec<String>,
     /// The networks in which each service and task has an entry.
     of_service: BTreeMap<ServiceId, Vec<String>>,
     of_task: BTreeMap<TaskId, Vec<String>>,
@@ -186,6 +188,8 @@ impl ClusterNetworks {
         }
         tasks.extend(self.drains.complete(now));
         tasks.retain(|id| self.refresh_task(view, id, &mut changes));
+        let is_unused = |id: &String| self.networks[id].overlay.endpoints.is_empty();
+        self.outdated.settings = self.removed.iter().any(is_unused);
         if !tasks.is_empty() {
             let hosts = self.hosts_of(&tasks);
             self.drains.begin(Vec::from_iter(tasks), hosts, self.version, now);
@@ -215,7 +219,19 @@ impl ClusterNetworks {
             }
             self.networks.insert(id, carried);
         }
-        changes.extend(before.into_keys().map(|id| (id, Overlay::default())));
+        // The tasks of a removed network keep it while they stop, unless another one needs its VXLAN ID.
+        let vxlan_id =
+            |network: &CarriedNetwork| network.overlay.settings.as_ref().map(|it| it.vxlan_id);
+        let used = BTreeSet::from_iter(self.networks.values().map(vxlan_id));
+        self.removed.clear();
+        for (id, network) in before {
+            if network.overlay.endpoints.is_empty() || used.contains(&vxlan_id(&network)) {
+                changes.insert(id, Overlay::default());
+            } else {
+                self.removed.push(id.clone());
+                self.networks.insert(id, network);
+            }
+        }
     }
 
     fn refresh_service(&mut self, view: &View, id: ServiceId, changes: &mut OverlayChanges) {

@@ -141,7 +141,7 @@ pub(super) fn endpoints(
 ) -> BTreeMap<String, OverlayEndpoint> {
     let Some(container) = container(&task.spec) else { return BTreeMap::new() };
     let is_running = task.status.state == TaskState::RUNNING;
-    let joins_ingress = if is_running { has_joined_ingress(task) } else { node.can_route };
+    let has_ports = if is_running { has_joined_ingress(task) } else { node.can_route };
     let endpoint = |attachment: &wire::NetworkAttachment| {
         let network = attachment.network.as_ref()?;
         let mut endpoint = OverlayEndpoint {
@@ -152,7 +152,9 @@ pub(super) fn endpoints(
             ..OverlayEndpoint::default()
         };
         if network.is_ingress() {
-            endpoint.ports = joins_ingress.then(|| ports(view, task))?;
+            // A leader of Docker drops the field that says so, and the router must outlast that.
+            let without_ports = || node.can_route.then(Vec::new);
+            endpoint.ports = has_ports.then(|| ports(view, task)).or_else(without_ports)?;
         } else {
             endpoint.names = names(view, task, container);
             let servers = container.dns_config.iter().flat_map(|config| &config.nameservers);

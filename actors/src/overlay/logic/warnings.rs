@@ -87,7 +87,9 @@ fn find_unreached_tasks<'v>(view: &'v View, service: &Service, findings: &mut Fi
         is_routed |= has_joined_ingress(task);
         let node = view.node(&task.node_id).filter(|node| !is_engine(node));
         if let Some(node) = node.filter(|_| !has_joined_ingress(task)) {
-            let reason = obstacle(node).unwrap_or_else(|| {
+            let of_host = is_on_host(task)
+                .then(|| "they use the network of the host, use mode=host".to_owned());
+            let reason = of_host.or_else(|| obstacle(node)).unwrap_or_else(|| {
                 format!(
                     "they started outside the ingress network; the next update that replaces them \
                      opens the ports, such as `swarmctl service update {} --force`",
@@ -103,6 +105,11 @@ fn find_unreached_tasks<'v>(view: &'v View, service: &Service, findings: &mut Fi
             add("ports in ingress mode do not answer", format!(": {reason}"), node);
         }
     }
+}
+
+fn is_on_host(task: &Task) -> bool {
+    let networks = task.networks.iter().filter_map(|attachment| attachment.network.as_ref());
+    networks.filter_map(|network| network.driver_state.as_ref()).any(|driver| driver.name == "host")
 }
 
 /// Finds the nodes that cannot route, if a task with an overlay network waits for a node.
@@ -148,7 +155,7 @@ fn subject(
         let protocols = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
         let protocol = protocols.into_iter().find(|known| known.ip_number() == protocol)?;
         let protocol = protocol.as_str_name().to_lowercase();
-        return Some(format!("port {published}/{protocol} is not open"));
+        return Some(format!("port {published}/{protocol} has a problem"));
     }
     let network = view.network(&problem.network_id.as_str().into()).filter(|_| is_container)?;
     let mut attachments = networks_of_service(&service.spec).iter();

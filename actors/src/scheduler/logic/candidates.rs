@@ -8,7 +8,7 @@ use super::{
     failures::{Failures, NodeFailures},
     filter::{Filter, FilterCounts, first_failure, first_static_failure},
     node_set::{NodeIndex, NodeInfo, NodeSet},
-    side::Side,
+    side::NetworkSide,
     spread::{Draw, Path, Rank, Spread, TaskCounts, Value},
 };
 
@@ -24,7 +24,7 @@ pub(crate) struct Candidates {
     /// Whether the nodes are ranked for tasks that fill one node after the other.
     is_packed: bool,
     /// The nodes that may run the tasks.
-    side: Side,
+    side: NetworkSide,
 }
 
 /// The last evaluation of one index of the node set.

@@ -11,7 +11,7 @@ use super::{
         is_ready, missing_plugin, runs,
     },
     node_set::NodeInfo,
-    side::Side,
+    side::NetworkSide,
     state::build_node_set,
     volumes::Volumes,
 };
@@ -55,7 +55,7 @@ pub enum MissingRequirement {
     /// A plugin.
     Plugin { of: String, name: String },
     /// The side that has the overlay networks and the ports of the task.
-    Side(Side),
+    Side(NetworkSide),
     /// A constraint.
     Constraint { expression: String },
     /// One of the requested platforms.
@@ -157,7 +157,7 @@ pub fn explain(view: &View, task: &Task) -> Explanation {
 fn missing_requirements(
     kind: &EquivalenceClass,
     place: &NodeInfo,
-    side: &Side,
+    side: &NetworkSide,
     volumes: &Volumes,
 ) -> Vec<MissingRequirement> {
     let (asks, node) = (&kind.requirements, &place.node);

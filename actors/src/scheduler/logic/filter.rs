@@ -10,7 +10,7 @@ use protocol::{
 use super::{
     equivalence_class::{EquivalenceClass, Platform},
     node_set::NodeInfo,
-    side::Side,
+    side::NetworkSide,
 };
 
 /// The type of plugins that name what a node of this project runs tasks with. Other nodes are
@@ -96,7 +96,7 @@ impl Filter {
 pub(crate) fn first_static_failure(
     kind: &EquivalenceClass,
     node: &Node,
-    side: &Side,
+    side: &NetworkSide,
 ) -> Option<Filter> {
     let asks = &kind.requirements;
     let failed = if !is_ready(node) {
@@ -126,7 +126,7 @@ pub(crate) fn fits_description(kind: &EquivalenceClass, node: &Node) -> bool {
         && fits_platform(&asks.platforms, node)
 }
 
-impl Side {
+impl NetworkSide {
     /// The filter that the nodes of other sides fail.
     pub(crate) fn filter(&self) -> Filter {
         match self {

@@ -17,7 +17,7 @@ use super::{
     equivalence_class::{EquivalenceClass, HostPort, host_ports, reserved},
     filter::is_engine,
     resources::UsedResources,
-    side::{Side, SideUsage, side_keys},
+    side::{NetworkSide, SideUsage, side_keys},
     spread::Draw,
 };
 
@@ -186,7 +186,7 @@ impl NodeSet {
     }
 
     /// The nodes that may run the tasks of a class.
-    pub(crate) fn side(&self, kind: &EquivalenceClass) -> Side {
+    pub(crate) fn side(&self, kind: &EquivalenceClass) -> NetworkSide {
         self.sides.side(kind, self.engines > 0, self.all().map(|place| &*place.node))
     }
 

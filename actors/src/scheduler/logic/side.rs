@@ -17,7 +17,7 @@ use super::{
 
 /// The nodes that may run the tasks of a class.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Side {
+pub enum NetworkSide {
     /// All of them.
     #[default]
     Any,
@@ -36,7 +36,7 @@ pub enum Side {
 pub(crate) struct ClassNetwork {
     name: String,
     /// The side that its spec demands.
-    demanded: Side,
+    demanded: NetworkSide,
 }
 
 /// The overlay networks of a container, without the ingress network.
@@ -61,10 +61,10 @@ pub(crate) fn class_networks(task: &Task) -> Vec<ClassNetwork> {
         let name = annotations.map_or(&network.id, |annotations| &annotations.name).clone();
         let label = annotations.and_then(|annotations| annotations.labels.get(SIDE_LABEL));
         let demanded = match label.map(String::as_str) {
-            _ if network.is_encrypted() => Side::Encrypted(name.clone()),
-            Some("engines") => Side::Engines(Some(name.clone())),
-            Some("swarmd") => Side::Swarmd(Some(name.clone())),
-            Some(_) | None => Side::Any,
+            _ if network.is_encrypted() => NetworkSide::Encrypted(name.clone()),
+            Some("engines") => NetworkSide::Engines(Some(name.clone())),
+            Some("swarmd") => NetworkSide::Swarmd(Some(name.clone())),
+            Some(_) | None => NetworkSide::Any,
         };
         ClassNetwork { name, demanded }
     };
@@ -118,21 +118,21 @@ impl SideUsage {
         kind: &EquivalenceClass,
         has_engines: bool,
         nodes: impl Iterator<Item = &'n Node> + Clone,
-    ) -> Side {
+    ) -> NetworkSide {
         if kind.side_keys.is_empty() {
-            return Side::Any;
+            return NetworkSide::Any;
         }
         let (mut engines, mut swarmd) = (None, None);
         for (position, key) in kind.side_keys.iter().enumerate() {
             let network = kind.overlays.get(position);
             let name = network.map(|network| network.name.clone());
-            match network.map_or(&Side::Any, |network| &network.demanded) {
-                Side::Encrypted(name) => return Side::Encrypted(name.clone()),
-                Side::Engines(_) => engines = Some(name),
-                Side::Swarmd(_) => swarmd = Some(name),
-                Side::Any if self.on_engines.contains_key(key) => engines = Some(name),
-                Side::Any if self.on_swarmd.contains_key(key) => swarmd = Some(name),
-                Side::Any | Side::Split(..) => {}
+            match network.map_or(&NetworkSide::Any, |network| &network.demanded) {
+                NetworkSide::Encrypted(name) => return NetworkSide::Encrypted(name.clone()),
+                NetworkSide::Engines(_) => engines = Some(name),
+                NetworkSide::Swarmd(_) => swarmd = Some(name),
+                NetworkSide::Any if self.on_engines.contains_key(key) => engines = Some(name),
+                NetworkSide::Any if self.on_swarmd.contains_key(key) => swarmd = Some(name),
+                NetworkSide::Any | NetworkSide::Split(..) => {}
             }
         }
         // A node that has yet to report to a new leader counts.
@@ -143,16 +143,16 @@ impl SideUsage {
         };
         match (engines, swarmd) {
             (Some(engines), Some(swarmd)) => {
-                Side::Split(engines.unwrap_or_default(), swarmd.unwrap_or_default())
+                NetworkSide::Split(engines.unwrap_or_default(), swarmd.unwrap_or_default())
             }
-            (Some(name), None) => Side::Engines(name),
+            (Some(name), None) => NetworkSide::Engines(name),
             // Ports in ingress mode alone keep no task from a node that cannot route.
-            (None, _) if !has_engines && kind.overlays.is_empty() => Side::Any,
-            (None, Some(name)) => Side::Swarmd(name),
-            (None, None) if !has_engines => Side::Swarmd(None),
-            (None, None) if nodes.clone().filter(fits).any(is_engine) => Side::Engines(None),
-            (None, None) if nodes.filter(fits).any(can_route) => Side::Swarmd(None),
-            (None, None) => Side::Engines(None),
+            (None, _) if !has_engines && kind.overlays.is_empty() => NetworkSide::Any,
+            (None, Some(name)) => NetworkSide::Swarmd(name),
+            (None, None) if !has_engines => NetworkSide::Swarmd(None),
+            (None, None) if nodes.clone().filter(fits).any(is_engine) => NetworkSide::Engines(None),
+            (None, None) if nodes.filter(fits).any(can_route) => NetworkSide::Swarmd(None),
+            (None, None) => NetworkSide::Engines(None),
         }
     }
 }
@@ -161,7 +161,7 @@ pub(crate) fn can_route(node: &Node) -> bool {
     node.description.as_ref().is_some_and(|description| description.can_route())
 }
 
-impl Side {
+impl NetworkSide {
     /// Whether a node is on this side.
     pub(crate) fn admits(&self, node: &Node) -> bool {
         match self {

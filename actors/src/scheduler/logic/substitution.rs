@@ -7,7 +7,7 @@ use super::{
     equivalence_class::EquivalenceClass,
     filter::{Filter, first_failure, first_static_failure, is_engine},
     node_set::{NodeSet, TaskUsage, counts},
-    side::{Side, can_route},
+    side::{NetworkSide, can_route},
 };
 use crate::store::View;
 
@@ -25,7 +25,7 @@ impl Filter {
         // has kept its networks on that side.
         let has_engines = !kind.side_keys.is_empty() && view.nodes().any(|other| is_engine(other));
         let side = match has_engines && !can_route(node) {
-            true => Side::Engines(None),
+            true => NetworkSide::Engines(None),
             false => nodes.side(&kind),
         };
         let static_failure = first_static_failure(&kind, node, &side);

@@ -244,7 +244,7 @@ fn containers_with_ports_in_ingress_mode_run_on_engines_if_the_cluster_has_any()
     Arc::make_mut(&mut away.spec).availability = Availability::Drain.into();
     let view = with([swarmd.clone().into(), away.into(), published("redis").into()]);
     let lacks = explain(&view, &published("redis")).closest.expect("a node").lacks;
-    assert_eq!(lacks, [MissingRequirement::Side(crate::scheduler::Side::Engines(None))]);
+    assert_eq!(lacks, [MissingRequirement::Side(crate::scheduler::NetworkSide::Engines(None))]);
     let mut board = board(view.clone());
     let texts = |board: &mut SchedulerState| decide_all(board).iter().map(text).collect::<Vec<_>>();
     let reason = "no suitable node (1 node not available for new tasks; missing plugin on 1 node)";

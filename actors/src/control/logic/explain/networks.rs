@@ -4,40 +4,40 @@ use protocol::{id::NodeId, overlay::SIDE_LABEL};
 
 use crate::{
     overlay::logic::obstacle,
-    scheduler::{Side, is_engine},
+    scheduler::{NetworkSide, is_engine},
     store::View,
 };
 
 /// Returns why a node is not on the side of a task, and the remedy.
-pub(super) fn lack(view: &View, node: &NodeId, side: &Side) -> (String, String) {
+pub(super) fn lack(view: &View, node: &NodeId, side: &NetworkSide) -> (String, String) {
     let change = "a network changes sides when it has no live task".to_owned();
     match (side, view.node(node)) {
-        (Side::Encrypted(name), _) => (
+        (NetworkSide::Encrypted(name), _) => (
             format!("network {name} is encrypted, which swarmd nodes do not support"),
             "add a Docker engine as a node, or use a network without the option encrypted over a \
              VPN"
             .to_owned(),
         ),
-        (Side::Split(engines, swarmd), _) => (
+        (NetworkSide::Split(engines, swarmd), _) => (
             format!("network {engines} belongs to Docker engines, and {swarmd} to swarmd nodes"),
             format!("create both with the same value of the label {SIDE_LABEL}"),
         ),
-        (Side::Engines(Some(name)), _) => {
+        (NetworkSide::Engines(Some(name)), _) => {
             (format!("network {name} belongs to the Docker engines that are nodes"), change)
         }
-        (Side::Engines(None), _) => (
+        (NetworkSide::Engines(None), _) => (
             "the Docker engines that are nodes get the networks and ports of the service"
                 .to_owned(),
             format!("give the service a network with the label {SIDE_LABEL}=swarmd"),
         ),
-        (Side::Swarmd(_) | Side::Any, Some(node)) if !is_engine(node) => (
+        (NetworkSide::Swarmd(_) | NetworkSide::Any, Some(node)) if !is_engine(node) => (
             format!("it cannot route containers: {}", obstacle(node).unwrap_or_default()),
             "correct that on the node".to_owned(),
         ),
-        (Side::Swarmd(Some(name)), _) => {
+        (NetworkSide::Swarmd(Some(name)), _) => {
             (format!("network {name} belongs to swarmd nodes"), change)
         }
-        (Side::Swarmd(None) | Side::Any, _) => (
+        (NetworkSide::Swarmd(None) | NetworkSide::Any, _) => (
             "swarmd nodes get the networks and ports of the service".to_owned(),
             format!("give the service a network with the label {SIDE_LABEL}=engines"),
         ),

@@ -77,6 +77,15 @@ const ROWS: &[Row<NetworkSpec>] = &[
          cannot be applied by users",
     ),
     row(
+        "unknown side",
+        "labels",
+        |spec| {
+            let labels = &mut spec.annotations.get_or_insert_default().labels;
+            labels.insert("swarm.overlay.side".to_owned(), "docker".to_owned());
+        },
+        "IA: invalid value \"docker\" of label swarm.overlay.side: use engines or swarmd",
+    ),
+    row(
         "no driver name",
         "driver",
         |spec| spec.driver_config = Some(driver("")),
