@@ -32,6 +32,36 @@ fn a_network_needs_a_name_alone() {
 }
 
 #[test]
+fn addresses_of_services_and_live_tasks_are_listed_in_order() {
+    use protocol::wire::{self, TaskState, endpoint::VirtualIp};
+    let virtual_ip =
+        |network: &str, addr: &str| VirtualIp { network_id: network.into(), addr: addr.into() };
+    let virtual_ips = vec![virtual_ip("n", "10.0.1.10/24"), virtual_ip("other", "10.0.2.2/24")];
+    let endpoint = Some(wire::Endpoint { virtual_ips, ..Default::default() });
+    let task = |id: &str, address: &str, state: TaskState| wire::Task {
+        id: id.into(),
+        status: Some(wire::TaskStatus { state: state.into(), ..Default::default() }),
+        networks: vec![wire::NetworkAttachment {
+            network: Some(Network { id: "n".into(), ..Default::default() }),
+            addresses: vec![address.into()],
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let tasks = [
+        task("live", "10.0.1.9/24", TaskState::Running),
+        task("ended", "10.0.1.8/24", TaskState::Failed),
+    ];
+    let found =
+        super::addresses::find("n", &[wire::Service { endpoint, ..Default::default() }], &tasks);
+    let table = super::addresses::table(&found);
+    let rows = Vec::from_iter(
+        table.lines().skip(3).map(|row| Vec::from_iter(row.split_whitespace()).join(" ")),
+    );
+    assert_eq!(rows, ["10.0.1.9 live RUNNING", "10.0.1.10 (virtual IP)"]);
+}
+
+#[test]
 fn gateways_and_ranges_belong_to_the_subnet_that_contains_them() {
     let spec = created(
         "--name a --subnet 10.1.0.0/24,fd00::/64 --subnet 10.2.0.0/24 --gateway 10.2.0.1,fd00::1 \

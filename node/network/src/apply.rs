@@ -10,11 +10,11 @@ use std::{
     thread,
 };
 
-use protocol::swarm::{NetworkProblem, NetworkUpdate, OverlayPort};
+use protocol::swarm::{NetworkProblem, NetworkUpdate};
 
 use crate::{
     kernel::{
-        host, namespace,
+        host, namespace, nft,
         router::{self, RouterRecord},
     },
     logic::{
@@ -22,14 +22,12 @@ use crate::{
         router::{PublishedPort, RouterPlan, peer_numbers},
     },
     machine::{Machine, MachineState},
+    ports,
     resolver::control,
 };
 
 /// How many routers are programmed at the same time. Each mostly waits for the kernel.
 const THREADS_MAX: usize = 8;
-
-/// Why a port is not published.
-pub const PORT_TAKEN: &str = "another program holds it; stop that program, or publish another port";
 
 /// A node on its machine.
 #[derive(Clone, Debug)]
@@ -46,7 +44,7 @@ pub(crate) struct MachineNode {
 
 /// How much of the kernel's state is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Depth {
+pub(crate) enum ApplyDepth {
     /// The routers are as they were last programmed.
     Change,
     /// Everything is compared.
@@ -62,6 +60,8 @@ pub(crate) struct AppliedNetworks {
     /// The routers that work, by the ID of their network.
     pub(crate) routers: BTreeMap<String, RouterRecord>,
     pub(crate) problems: Vec<NetworkProblem>,
+    /// The generation of the host's nftables when our table was complete.
+    pub(crate) host_generation: u32,
 }
 
 type RouterPlans = BTreeMap<String, RouterPlan>;
@@ -76,7 +76,7 @@ fn router_plans(state: &MachineState) -> RouterPlans {
 
 fn host_plan(state: &MachineState, routers: &RouterPlans) -> HostPlan {
     let address = (state.publish_address != 0).then(|| state.publish_address.into());
-    let mut plan = HostPlan::new(routers.values(), address);
+    let mut plan = HostPlan::new(state.guarded.iter().filter_map(|id| routers.get(id)), address);
     for port in state.taken_ports.iter().filter_map(PublishedPort::of) {
         plan.ports.remove(&port);
     }
@@ -93,7 +93,7 @@ impl MachineNode {
     pub(crate) fn apply(
         &self,
         wanted: Option<NetworkUpdate>,
-        depth: Depth,
+        depth: ApplyDepth,
     ) -> io::Result<AppliedNetworks> {
         let Self { machine, cluster_id, node_id, .. } = self;
         let needs_routers = wanted.as_ref().is_some_and(|wanted| !wanted.networks.is_empty());
@@ -111,7 +111,11 @@ impl MachineNode {
         let mut state = MachineState { cluster_id: cluster_id.clone(), ..before.clone() };
         let is_of_other_node = before.node_id != *node_id && machine.has_node(&before.node_id);
         match wanted {
-            Some(wanted) if is_of_other_node && wanted.host != before.networks.host => {
+            Some(wanted)
+                if is_of_other_node
+                    && wanted.host != before.networks.host
+                    && host::is_local(before.networks.host.into()) =>
+            {
                 return Err(other_address(&before));
             }
             Some(wanted) if is_of_other_node && wanted.version <= before.networks.version => {}
@@ -133,7 +137,14 @@ impl MachineNode {
             machine.save(&state)?;
         }
         problems.extend(self.serve_names(&state, depth));
-        Ok(AppliedNetworks { networks: state.networks, routers: state.routers, problems })
+        let MachineState { networks, routers, host_generation, .. } = state;
+        Ok(AppliedNetworks { networks, routers, problems, host_generation })
+    }
+
+    /// Whether the rules of the host have this generation, and the resolver listens in every router.
+    pub(crate) fn is_intact(&self, host_generation: u32) -> bool {
+        nft::generation().is_ok_and(|generation| generation == host_generation)
+            && control::ask(&self.machine).is_ok_and(|status| status.errors.is_empty())
     }
 
     /// Programs the kernel, and records the result in `state`.
@@ -141,14 +152,14 @@ impl MachineNode {
         &self,
         before: &MachineState,
         state: &mut MachineState,
-        depth: Depth,
+        depth: ApplyDepth,
     ) -> io::Result<Vec<NetworkProblem>> {
         let mut networks = state.networks.networks.iter();
         let ingress = networks.find(|(_, it)| it.settings.as_ref().is_some_and(|it| it.ingress));
         state.peer_numbers =
             peer_numbers(&before.peer_numbers, ingress.map(|(_, network)| network));
         let (old, new) = (router_plans(before), router_plans(state));
-        let is_repair = depth >= Depth::Repair;
+        let is_repair = depth >= ApplyDepth::Repair;
         let gone = old.iter().filter(|(id, _)| !new.contains_key(*id));
         let mut gone = BTreeSet::from_iter(gone.map(|(_, plan)| plan.settings.vxlan_id));
         if is_repair {
@@ -174,20 +185,15 @@ impl MachineNode {
             }
         }
 
-        let (published, address) = (host_plan(before, &old), self.publish_address);
+        // Until a router has had its tunnel, its VXLAN ID may be that of another program.
+        state.guarded.retain(|id| new.contains_key(id) && !state.routers.contains_key(id));
+        state.guarded.extend(state.routers.keys().cloned());
+        state.guarded.sort();
         state.taken_ports.clear();
-        let unpublished = &host_plan(state, &new).ports - &published.ports;
-        for port in unpublished.into_iter().filter(|port| host::is_taken(*port, address)) {
-            let port = OverlayPort {
-                protocol: port.protocol.into(),
-                published: port.number.into(),
-                target: 0,
-            };
-            state.taken_ports.push(port);
-            problems.push(NetworkProblem { port: Some(port), ..problem("", &PORT_TAKEN) });
-        }
-        let applied =
-            host::apply((&published, before.host_generation), &host_plan(state, &new), is_repair);
+        let (published, wanted) = (host_plan(before, &old), host_plan(state, &new));
+        problems.extend(ports::check(state, &wanted.ports, &published.ports, is_repair));
+        let plan = host_plan(state, &new);
+        let applied = host::apply(&published, before.host_generation, &plan, is_repair);
         state.host_generation = applied.unwrap_or_else(|error| {
             problems.extend(new.keys().map(|id| problem(id, &error)));
             0
@@ -196,8 +202,8 @@ impl MachineNode {
     }
 
     /// Makes sure that a resolver listens in every router.
-    fn serve_names(&self, state: &MachineState, depth: Depth) -> Vec<NetworkProblem> {
-        let status = control::provide(&self.machine, &self.program, depth == Depth::Start);
+    fn serve_names(&self, state: &MachineState, depth: ApplyDepth) -> Vec<NetworkProblem> {
+        let status = control::provide(&self.machine, &self.program, depth == ApplyDepth::Start);
         let problems = state.routers.keys().filter_map(|id| {
             let settings = state.networks.networks.get(id)?.settings.as_ref()?;
             match &status {

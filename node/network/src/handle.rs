@@ -53,10 +53,10 @@ pub struct RouterLink {
 /// Why a task has no routers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NotRouted {
-    /// This node or its leader has no overlay networks.
+    /// This node or its leader has no overlay networks, or one of them has an error.
     Unavailable(String),
-    /// They may be ready later.
-    Pending(String),
+    /// The leader has yet to send them.
+    Pending,
 }
 
 /// The executor's handle on the network of its node. Clones share it, and any thread may use it.
@@ -136,7 +136,7 @@ impl NodeNetwork {
         let (mut applied, mut result) =
             (self.shared.applied.subscribe(), self.links(task_id, setup));
         let waited = async {
-            while matches!(result, Err(NotRouted::Pending(_))) && applied.changed().await.is_ok() {
+            while result.is_err() && self.obstacle().is_none() && applied.changed().await.is_ok() {
                 result = self.links(task_id, setup);
             }
         };
@@ -144,33 +144,38 @@ impl NodeNetwork {
         result
     }
 
+    /// Why this node has no routers at all.
+    fn obstacle(&self) -> Option<String> {
+        if *self.shared.wanted.borrow() == WantedNetworks::Unsupported {
+            return Some(
+                "the leader has no overlay networks for swarmd nodes: upgrade the managers"
+                    .to_owned(),
+            );
+        }
+        let reason = self.data_path.borrow().as_ref()?.obstacle.clone()?;
+        Some(format!("this node cannot route containers: {reason}"))
+    }
+
     fn links(
         &self,
         task_id: &str,
         setup: &ContainerSetup,
     ) -> Result<BTreeMap<String, RouterLink>, NotRouted> {
-        if let Some(reason) = self.data_path.borrow().as_ref().and_then(|it| it.obstacle.as_ref()) {
-            return Err(NotRouted::Unavailable(format!(
-                "this node cannot route containers: {reason}"
-            )));
-        }
-        if *self.shared.wanted.borrow() == WantedNetworks::Unsupported {
-            let reason =
-                "the leader has no overlay networks for swarmd nodes: upgrade the managers";
-            return Err(NotRouted::Unavailable(reason.to_owned()));
-        }
+        self.obstacle().map_or(Ok(()), |reason| Err(NotRouted::Unavailable(reason)))?;
         let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
         let applied = self.shared.applied.borrow();
         let link = |id: &String| {
             if let Some(problem) = applied.problems.iter().find(|problem| problem.network_id == *id)
             {
-                return Err(format!("overlay network not ready: {}", problem.error));
+                return Err(NotRouted::Unavailable(format!(
+                    "overlay network not ready: {}",
+                    problem.error
+                )));
             }
             let network =
                 applied.networks.networks.get(id).filter(|it| it.endpoints.contains_key(task_id));
             let found = network.and_then(|it| it.settings.as_ref()).zip(applied.routers.get(id));
-            let (settings, router) =
-                found.ok_or("waiting for the leader to send the overlay networks")?;
+            let (settings, router) = found.ok_or(NotRouted::Pending)?;
             let identity =
                 format!("{}/{}/{}", boot.trim(), self.shared.node.machine.number(), router.link);
             Ok((
@@ -178,8 +183,7 @@ impl NodeNetwork {
                 RouterLink { name: link_name(settings.vxlan_id), identity, mtu: settings.mtu },
             ))
         };
-        let links = setup.addresses().map(|address| link(&address.network_id));
-        links.collect::<Result<_, String>>().map_err(NotRouted::Pending)
+        setup.addresses().map(|address| link(&address.network_id)).collect()
     }
 
     /// Adds the routes and rules of a container that has started. A repetition changes nothing.

@@ -11,13 +11,17 @@ mod handle;
 mod kernel;
 mod logic;
 mod machine;
+mod ports;
 mod programmer;
 pub mod resolver;
 
 pub use self::{
-    apply::PORT_TAKEN,
     data_path::AddressSources,
     handle::{NodeNetwork, NotRouted, RouterLink},
-    logic::container::{ContainerSetup, TaskAddress, resolv_conf},
+    logic::{
+        container::{ContainerSetup, TaskAddress, resolv_conf},
+        host::GATEWAY,
+    },
+    ports::PORT_TAKEN,
     programmer::Config,
 };

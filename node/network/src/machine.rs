@@ -49,6 +49,12 @@ pub(crate) struct MachineState {
     /// The generation of the host's nftables when our table was complete, or 0.
     #[prost(uint32, tag = "8")]
     pub(crate) host_generation: u32,
+    /// The networks whose routers have been complete. Only they have rules on the host.
+    #[prost(string, repeated, tag = "9")]
+    pub(crate) guarded: Vec<String>,
+    /// The published ports on which another program has begun to listen.
+    #[prost(message, repeated, tag = "10")]
+    pub(crate) shadowed_ports: Vec<OverlayPort>,
 }
 
 /// The files of one machine. Each network namespace counts as a machine.

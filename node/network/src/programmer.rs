@@ -1,7 +1,15 @@
 //! The actor that programs the kernel: after every update of the leader, and regularly to repair drift.
 
 use std::{
-    collections::BTreeMap, io, net::Ipv4Addr, panic::resume_unwind, path::PathBuf, sync::Arc,
+    collections::BTreeMap,
+    io,
+    net::Ipv4Addr,
+    panic::resume_unwind,
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -18,7 +26,7 @@ use tokio::{
 };
 
 use crate::{
-    apply::{AppliedNetworks, Depth, MachineNode, problem},
+    apply::{AppliedNetworks, ApplyDepth, MachineNode, problem},
     data_path::AddressSources,
     kernel::{namespace::within, ping::failed_peers, probe::probe},
     logic::TCP,
@@ -59,6 +67,8 @@ pub(crate) struct SharedNetwork {
     pub(crate) wanted: watch::Sender<WantedNetworks>,
     pub(crate) applied: watch::Sender<AppliedNetworks>,
     pub(crate) report: watch::Sender<NetworkReport>,
+    /// The version of `wanted` at the last attempt to apply it.
+    version: AtomicU64,
     /// Whether the kernel and `nft` have everything that routers need.
     is_capable: Mutex<bool>,
     /// Whether the node has left. Locked while the kernel is programmed.
@@ -91,6 +101,7 @@ impl SharedNetwork {
             wanted: watch::Sender::default(),
             applied: watch::Sender::default(),
             report: watch::Sender::default(),
+            version: AtomicU64::new(0),
             is_capable: Mutex::default(),
             has_left: Arc::default(),
         }
@@ -106,12 +117,35 @@ impl SharedNetwork {
         Ok(())
     }
 
+    /// Whether nothing is left to do. This costs the same with any number of services.
+    async fn is_settled(&self) -> bool {
+        let generation = {
+            let applied = self.applied.borrow();
+            let is_current = match &*self.wanted.borrow() {
+                WantedNetworks::Known(wanted) => {
+                    wanted.version == self.version.load(Ordering::Relaxed)
+                }
+                WantedNetworks::Unknown | WantedNetworks::Unsupported => true,
+            };
+            if !is_current || !applied.problems.is_empty() || applied.routers.is_empty() {
+                return is_current && applied.problems.is_empty();
+            }
+            applied.host_generation
+        };
+        let node = self.node.clone();
+        blocking(move || node.is_intact(generation)).await
+    }
+
     /// Applies the last networks of the leader, and publishes the result.
-    async fn apply(&self, depth: Depth) {
+    async fn apply(&self, depth: ApplyDepth) {
+        if depth == ApplyDepth::Change && self.is_settled().await {
+            return self.report_applied();
+        }
         let wanted = match &*self.wanted.borrow() {
             WantedNetworks::Known(networks) => Some(networks.clone()),
             WantedNetworks::Unknown | WantedNetworks::Unsupported => None,
         };
+        let version = wanted.as_ref().map_or(0, |wanted| wanted.version);
         let ids = Vec::from_iter(wanted.iter().flat_map(|wanted| wanted.networks.keys().cloned()));
         let (node, has_left) = (self.node.clone(), self.has_left.clone().lock_owned().await);
         let result = blocking(move || match *has_left {
@@ -124,6 +158,7 @@ impl SharedNetwork {
             let problems = ids.iter().map(|id| problem(id, &error)).collect();
             AppliedNetworks { problems, ..self.applied.borrow().clone() }
         });
+        self.version.store(version, Ordering::Relaxed);
         self.publish(applied);
     }
 
@@ -136,19 +171,30 @@ impl SharedNetwork {
                 None => tracing::warn!(network_id, error, "overlay network failed, retrying"),
             }
         }
+        self.applied.send_if_modified(|known| std::mem::replace(known, applied) != *known);
+        self.report_applied();
+    }
+
+    fn report_applied(&self) {
         let closed = self.config.closed_ports.borrow().clone();
         let closed = closed.into_iter().map(|(port, error)| NetworkProblem {
             port: Some(OverlayPort { protocol: TCP.into(), published: port.into(), target: 0 }),
             ..problem("", &error)
         });
-        let problems = applied.problems.iter().cloned().chain(closed).take(PROBLEMS_MAX).collect();
-        let is_complete = applied.routers.len() == applied.networks.networks.len();
+        let (problems, version) = {
+            let applied = self.applied.borrow();
+            let problems = applied.problems.iter().cloned().chain(closed).take(PROBLEMS_MAX);
+            let is_complete = applied.routers.len() == applied.networks.networks.len();
+            (problems.collect(), is_complete.then_some(applied.networks.version))
+        };
         self.report.send_if_modified(|report| {
-            let version = if is_complete { applied.networks.version } else { report.applied };
-            let new = NetworkReport { applied: version, problems, ..report.clone() };
+            let new = NetworkReport {
+                applied: version.unwrap_or(report.applied),
+                problems,
+                ..report.clone()
+            };
             std::mem::replace(report, new) != *report
         });
-        self.applied.send_if_modified(|known| std::mem::replace(known, applied) != *known);
     }
 }
 
@@ -200,11 +246,11 @@ impl NetworkProgrammer {
     fn step(&mut self, ctx: &mut Context<Self>) {
         let now = Instant::now();
         let depth = match self.next_repair {
-            None => Depth::Start,
-            Some(due) if due <= now => Depth::Repair,
-            Some(_) => Depth::Change,
+            None => ApplyDepth::Start,
+            Some(due) if due <= now => ApplyDepth::Repair,
+            Some(_) => ApplyDepth::Change,
         };
-        if depth >= Depth::Repair {
+        if depth >= ApplyDepth::Repair {
             self.next_repair = Some(now + REPAIR_INTERVAL);
         }
         let (shared, mut wanted) = (self.shared.clone(), self.shared.wanted.subscribe());

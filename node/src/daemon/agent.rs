@@ -159,15 +159,19 @@ async fn start_ingress(
 /// Returns the function that tells what the data path address depends on now.
 fn address_sources(parts: &NodeContext) -> impl Fn() -> AddressSources + use<> {
     let (configuration, remotes) = (&parts.configuration, parts.remotes.clone());
-    let ip = |address: &String| address.parse::<SocketAddr>().ok().map(|address| address.ip());
-    let advertised = configuration.advertise_remote_api.as_ref().and_then(ip);
+    let advertised = configuration.advertise_remote_api.as_deref().and_then(ip_of);
     let own = Vec::from_iter(advertised.into_iter().chain([configuration.listen_remote_api.ip()]));
     let fixed = configuration.data_path_addr;
     move || {
-        let mut managers = Vec::from_iter(remotes.addresses().iter().filter_map(ip));
+        let mut managers = Vec::from_iter(remotes.addresses().iter().filter_map(|it| ip_of(it)));
         managers.sort();
         AddressSources { fixed, own: own.clone(), managers }
     }
+}
+
+/// Returns the IP of an address with a port. Host names are not resolved.
+fn ip_of(address: &str) -> Option<IpAddr> {
+    address.parse::<SocketAddr>().ok().map(|address| address.ip())
 }
 
 /// Checks that the addresses for published ports and tunnels are those of this machine. They are used much
@@ -193,8 +197,9 @@ fn node_executor(
     cluster: ClusterVolumes,
     network: NodeNetwork,
 ) -> NodeExecutor {
-    let (processes, engine) = (ProcessExecutor::new(processes), containers.engine.clone());
+    let processes = ProcessExecutor::new(processes);
     let containers = DockerExecutor::with_network(containers, Some(network.clone()));
+    let engine = containers.obstacle();
     let volumes = NodeVolumes::new(kind, cluster, &processes, &containers);
     NodeExecutor::new(kind, processes, containers)
         .with_volumes(volumes)
@@ -250,6 +255,12 @@ impl NodeUpdateHandler for RenewerNotifier {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_ip_addresses_count_for_the_data_path() {
+        assert_eq!(ip_of("10.0.0.1:4242"), Some([10, 0, 0, 1].into()));
+        assert_eq!(["manager:4242", "10.0.0.1", ""].map(ip_of), [None; 3]);
+    }
 
     #[test]
     fn secrets_are_only_in_memory() {

@@ -26,7 +26,7 @@ use protocol::{
 };
 use tokio::sync::watch;
 
-use self::docker::{EngineAddress, SWARM_MODE, engine_obstacle};
+use self::docker::EngineObstacle;
 
 pub use cluster_volumes::ClusterVolumes;
 pub use process::{Config, ProcessExecutor, raise_open_files};
@@ -49,8 +49,8 @@ pub struct NodeExecutor {
     processes: Box<dyn Executor>,
     containers: Box<dyn Executor>,
     volumes: Option<Rc<NodeVolumes>>,
-    /// The container network, and the engine whose containers join it.
-    network: Option<(NodeNetwork, EngineAddress)>,
+    /// The container network, and what keeps the containers of the engine from it.
+    network: Option<(NodeNetwork, EngineObstacle)>,
 }
 
 impl NodeExecutor {
@@ -71,7 +71,7 @@ impl NodeExecutor {
     }
 
     /// Adds the container network of the node. It forwards published ports even without an engine.
-    pub fn with_network(self, network: NodeNetwork, engine: EngineAddress) -> Self {
+    pub fn with_network(self, network: NodeNetwork, engine: EngineObstacle) -> Self {
         Self { network: Some((network, engine)), ..self }
     }
 
@@ -80,17 +80,13 @@ impl NodeExecutor {
         &self,
     ) -> LocalBoxFuture<'static, Result<wire::NodeDescription, ExecutorError>> {
         let (kind, machine) = (self.kind, self.describe_machine());
-        let Some((network, address)) = self.network.clone() else { return machine };
+        let Some((network, obstacle)) = self.network.clone() else { return machine };
         Box::pin(async move {
             let mut machine = machine.await?;
             let labels = &mut machine.engine.get_or_insert_default().labels;
-            let obstacle = match labels.get(description::ENGINE) {
-                // Its own overlay networks have the same VXLAN IDs.
-                Some(status) if status == SWARM_MODE => {
-                    Some("its Docker engine is in swarm mode".to_owned())
-                }
-                _ if kind == ExecutorKind::Process => None,
-                _ => engine_obstacle(&address).await,
+            let obstacle = match kind {
+                ExecutorKind::Process => None,
+                ExecutorKind::Auto | ExecutorKind::Docker => obstacle.get().await,
             };
             labels.extend(network.describe(obstacle).await.labels());
             Ok(machine)

@@ -10,16 +10,16 @@ use std::{
 use ipnet::Ipv4Net;
 use netlink_packet_route::{
     IpProtocol,
-    RouteNetlinkMessage::{NewRoute, NewRule},
+    RouteNetlinkMessage::{DelRoute, NewRoute, NewRule},
     rule::{RuleAttribute, RulePortRange},
 };
 
 use super::{
-    Describe,
+    Describe, ignore_absent,
     namespace::{self, within},
-    netlink::Netlink,
+    netlink::{Netlink, PLAIN},
     nft,
-    routes::{route, rule},
+    routes::{link_route, route, rule},
     sysctl,
 };
 use crate::logic::{
@@ -57,23 +57,29 @@ pub(crate) fn complete(pid: i32, setup: &ContainerSetup) -> io::Result<()> {
         if !has_addresses(&netlink, setup)? {
             return Ok(());
         }
-        let mut requests = Vec::new();
+        let (mut requests, mut hidden) = (Vec::new(), None);
         for TaskAddress { gateway, gateways, .. } in &setup.overlays {
             let others = gateways.iter().filter(|subnet| !subnet.contains(gateway));
             requests.extend(others.map(|subnet| NewRoute(route(MAIN_TABLE, *subnet, *gateway))));
         }
         // Replies to clients of published ports leave through the ingress router. A UDP server selects its
         // source address by the route, so it is known by its port.
-        if let Some(TaskAddress { address, gateway, .. }) = &setup.ingress {
+        if let Some(TaskAddress { address, gateway, gateways, .. }) = &setup.ingress {
             let mut replies =
                 rule(100, INGRESS_TABLE, vec![RuleAttribute::Source((*address).into())]);
             replies.header.src_len = 32;
             let neighbours = rule(101, MAIN_TABLE, vec![RuleAttribute::SuppressPrefixLen(0)]);
+            // The subnet leaves the main table, where it would hide a network outside with its addresses.
+            let subnet =
+                gateways.iter().find(|subnet| subnet.addr() == *gateway).map(Ipv4Net::trunc);
+            let link = netlink.addresses()?.into_iter().find(|(_, it)| it.addr() == *address);
+            let Some((subnet, (link, _))) = subnet.zip(link) else { return Ok(()) };
+            requests.push(NewRoute(link_route(INGRESS_TABLE, subnet, link)));
             requests.push(NewRoute(route(INGRESS_TABLE, Ipv4Net::default(), *gateway)));
+            hidden = Some(DelRoute(link_route(MAIN_TABLE, subnet, link)));
             requests.extend([NewRule(replies), NewRule(neighbours)]);
-            requests.extend(setup.udp_ports.iter().map(|port| {
-                let port =
-                    RuleAttribute::SourcePortRange(RulePortRange { start: *port, end: *port });
+            requests.extend(setup.udp_ranges().into_iter().map(|(start, end)| {
+                let port = RuleAttribute::SourcePortRange(RulePortRange { start, end });
                 NewRule(rule(
                     102,
                     INGRESS_TABLE,
@@ -83,6 +89,10 @@ pub(crate) fn complete(pid: i32, setup: &ContainerSetup) -> io::Result<()> {
         }
         for request in requests {
             netlink.add(request).describe("cannot add a route to the container")?;
+        }
+        if let Some(request) = hidden {
+            ignore_absent(netlink.execute(request, PLAIN))
+                .describe("cannot delete a route of the container")?;
         }
         let Some(rules) = setup.rules() else { return Ok(()) };
         // Only the link to the name server may carry packets from 127.0.0.1, but engines name it differently.

@@ -1,6 +1,7 @@
 //! The rules and parameters of the host's own namespace.
 
 use std::{
+    collections::BTreeSet,
     fs, io,
     net::{Ipv4Addr, SocketAddr},
     process::{Command, Stdio},
@@ -8,7 +9,7 @@ use std::{
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::{conntrack, nft, router::TO_INGRESS, sysctl};
+use super::{conntrack, nft};
 use crate::logic::{UDP, host::HostPlan, router::PublishedPort, rules::DELETE_TABLE};
 
 /// The smallest limits of the neighbour table, which all namespaces share.
@@ -16,40 +17,49 @@ const NEIGHBOUR_LIMITS: [(&str, u32); 3] =
     [("gc_thresh1", 8192), ("gc_thresh2", 49_152), ("gc_thresh3", 65_536)];
 
 /// An accept in our table cannot overrule the policy DROP that engines give iptables' chain `FORWARD`.
-const FORWARD_RULES: [(&str, &str); 2] = [("-o", "DNAT"), ("-i", "ESTABLISHED,RELATED")];
+/// The engine has rules for its bridge too, but does not restore them after a flush.
+const FORWARD_RULES: [&str; 4] = [
+    "-o swarm0 -m conntrack --ctstate DNAT",
+    "-i swarm0 -m conntrack --ctstate ESTABLISHED,RELATED",
+    "-i swarm_gateway ! -o swarm_gateway",
+    "-o swarm_gateway -m conntrack --ctstate ESTABLISHED,RELATED",
+];
 
-/// Gives the host a plan. `before` is the last one, and the generation of nftables after it. Returns the new
-/// generation.
-pub(crate) fn apply(before: (&HostPlan, u32), plan: &HostPlan, is_repair: bool) -> io::Result<u32> {
-    let (before, generation) = before;
-    let is_intact = nft::generation()? == generation;
+/// Gives the host a plan. `before` is the last one, and `last_generation` that of nftables after it. Returns
+/// the generation that says that nothing else has changed since.
+pub(crate) fn apply(
+    before: &HostPlan,
+    last_generation: u32,
+    plan: &HostPlan,
+    is_repair: bool,
+) -> io::Result<u32> {
+    let mut generation = nft::generation()?;
+    let is_intact = generation == last_generation;
     if !is_intact || before != plan {
         nft::run(&plan.rules())?;
-    }
-    let has_ingress = !plan.ingress.is_empty();
-    if has_ingress && (is_repair || !is_intact) || has_ingress == before.ingress.is_empty() {
-        allow_forwarding(has_ingress)?;
+        generation = generation.wrapping_add(1);
     }
     if is_repair || !is_intact {
+        allow_forwarding(true)?;
         raise_neighbour_limits();
     }
     // A flow that began before would keep its old way for as long as its client sends.
     let changed = plan.ports.symmetric_difference(&before.ports);
     let ports = if is_intact {
-        Vec::from_iter(changed)
+        BTreeSet::from_iter(changed)
     } else {
-        Vec::from_iter(changed.chain(&plan.ports))
+        BTreeSet::from_iter(changed.chain(&plan.ports))
     };
     if ports.iter().any(|port| port.protocol == UDP) {
         conntrack::delete(|flow| {
             let port = PublishedPort { protocol: flow.protocol, number: flow.port };
             port.protocol == UDP
-                && ports.contains(&&port)
+                && ports.contains(&port)
                 && flow.is_translated != plan.ports.contains(&port)
                 && (flow.is_translated || is_local(flow.server))
         })?;
     }
-    nft::generation()
+    Ok(generation)
 }
 
 /// Removes all rules.
@@ -58,20 +68,22 @@ pub(crate) fn remove() -> io::Result<()> {
     allow_forwarding(false)
 }
 
-fn is_local(address: Ipv4Addr) -> bool {
+/// Whether the host forwards packets between its links.
+pub(crate) fn is_forwarding() -> bool {
+    fs::read("/proc/sys/net/ipv4/ip_forward").is_ok_and(|value| !value.starts_with(b"0"))
+}
+
+/// Whether the host has an address.
+pub(crate) fn is_local(address: Ipv4Addr) -> bool {
     std::net::UdpSocket::bind((address, 0)).is_ok()
 }
 
 /// Adds or deletes our rules in iptables. They are appended, so that `DOCKER-USER` comes first.
 fn allow_forwarding(is_allowed: bool) -> io::Result<()> {
-    if is_allowed {
-        sysctl("ipv4/ip_forward", "1")?;
-    }
-    for (direction, states) in FORWARD_RULES {
+    for rule in FORWARD_RULES {
         let run = |verb| {
             let mut command = Command::new("iptables");
-            command.args(["-w", "5", verb, "FORWARD", direction, TO_INGRESS]);
-            command.args(["-m", "conntrack", "--ctstate", states, "-j", "ACCEPT"]);
+            command.args(["-w", "5", verb, "FORWARD"]).args(rule.split(' ')).args(["-j", "ACCEPT"]);
             command.stdin(Stdio::null()).output()
         };
         let exists = match run("-C") {

@@ -24,7 +24,7 @@ const TUNNEL: &str = "vx";
 const TO_HOST: &str = "host";
 
 /// The link of the host to its ingress router.
-pub(super) const TO_INGRESS: &str = "swarm0";
+const TO_INGRESS: &str = "swarm0";
 
 /// A new namespace inherits these from the machine, so each is set.
 const PARAMETERS: [(&str, &str); 8] = [
@@ -90,11 +90,12 @@ pub(crate) fn apply(
         for address in plan.local.iter().filter(is_new) {
             router.forget_neighbour(lan, *address)?;
         }
-        let generation = nft::generation()?;
+        let mut generation = nft::generation()?;
         let intact = before.filter(|(_, record)| record.generation == generation);
         let rules = router_rules(intact.map(|(before, _)| before), plan);
         if !rules.is_empty() {
             nft::run(&rules)?;
+            generation = generation.wrapping_add(1);
         }
         let departed = before.map(|(before, _)| plan.departed_since(before)).unwrap_or_default();
         if !departed.is_empty() {
@@ -107,7 +108,7 @@ pub(crate) fn apply(
                 }
             })?;
         }
-        Ok(RouterRecord { link, generation: nft::generation()? })
+        Ok(RouterRecord { link, generation })
     })
 }
 

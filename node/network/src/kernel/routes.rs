@@ -12,7 +12,7 @@ use netlink_packet_route::{
     neighbour::{
         NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
     },
-    route::{RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteType},
+    route::{RouteAddress, RouteAttribute, RouteMessage, RouteScope, RouteType},
     rule::{RuleAction, RuleAttribute, RuleMessage},
 };
 
@@ -25,16 +25,24 @@ use crate::logic::router::{RoutingEntry, mac_address, tunnel_address};
 /// The priority of the kernel's rule for the main table. Ours come before it.
 const MAIN_PRIORITY: u32 = 32_766;
 
-pub(super) fn route(table: u32, destination: Ipv4Net, via: Ipv4Addr) -> RouteMessage {
+fn route_with(table: u32, destination: Ipv4Net, next_hop: RouteAttribute) -> RouteMessage {
     let mut message = RouteMessage::default();
     message.header.address_family = AddressFamily::Inet;
     message.header.destination_prefix_length = destination.prefix_len();
-    (message.header.protocol, message.header.kind) = (RouteProtocol::Static, RouteType::Unicast);
-    message.attributes = vec![
-        RouteAttribute::Table(table),
-        RouteAttribute::Destination(RouteAddress::Inet(destination.network())),
-        RouteAttribute::Gateway(RouteAddress::Inet(via)),
-    ];
+    message.header.kind = RouteType::Unicast;
+    let destination = RouteAttribute::Destination(RouteAddress::Inet(destination.network()));
+    message.attributes = vec![RouteAttribute::Table(table), destination, next_hop];
+    message
+}
+
+pub(super) fn route(table: u32, destination: Ipv4Net, via: Ipv4Addr) -> RouteMessage {
+    route_with(table, destination, RouteAttribute::Gateway(RouteAddress::Inet(via)))
+}
+
+/// A route to the neighbours on a link.
+pub(super) fn link_route(table: u32, destination: Ipv4Net, link: u32) -> RouteMessage {
+    let mut message = route_with(table, destination, RouteAttribute::Oif(link));
+    message.header.scope = RouteScope::Link;
     message
 }
 

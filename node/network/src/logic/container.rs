@@ -77,6 +77,13 @@ impl ContainerSetup {
         self.overlays.iter().chain(&self.ingress)
     }
 
+    /// Returns the UDP ports as ranges. Routing rules know neither port 0 nor port 65535.
+    pub(crate) fn udp_ranges(&self) -> Vec<(u16, u16)> {
+        let ports = Vec::from_iter(self.udp_ports.range(1..u16::MAX).copied());
+        let runs = ports.chunk_by(|port, next| port + 1 == *next);
+        runs.map(|run| (run[0], run[run.len() - 1])).collect()
+    }
+
     /// Returns the rules that give programs which ask 127.0.0.11 the answers of our resolver.
     pub(crate) fn rules(&self) -> Option<String> {
         let TaskAddress { address, gateway, .. } = self.overlays.first()?;

@@ -9,6 +9,10 @@ use super::{
     rules::DELETE_TABLE,
 };
 
+/// The bridge of the engine through which containers reach everything outside their overlay networks. The
+/// table repeats the engine's rules for it, which do not return after a flush.
+pub const GATEWAY: &str = "swarm_gateway";
+
 /// What the table of the host depends on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HostPlan {
@@ -16,7 +20,7 @@ pub(crate) struct HostPlan {
     vxlan_ids: BTreeSet<u32>,
     peers: BTreeSet<Ipv4Addr>,
     /// The subnets of the ingress network, if it has a router.
-    pub(crate) ingress: Vec<Ipv4Net>,
+    ingress: Vec<Ipv4Net>,
     pub(crate) ports: BTreeSet<PublishedPort>,
     /// The only address with published ports. A loopback address stands for all of them.
     address: Option<Ipv4Addr>,
@@ -46,6 +50,9 @@ impl HostPlan {
 
     /// Returns the commands that replace the table, in one transaction.
     pub(crate) fn rules(&self) -> String {
+        if self.vxlan_ids.is_empty() {
+            return DELETE_TABLE.to_owned();
+        }
         // The tunnels of other programs may use the same port.
         let tunnel =
             format!("udp dport {} @th,96,24 {{ {} }}", self.tunnel_port, list(&self.vxlan_ids));
@@ -58,6 +65,8 @@ chain tunnel_early {{ type filter hook prerouting priority -300; {tunnel} ip sad
 chain tunnel_out {{ type filter hook output priority -300; {tunnel} ip daddr @peers notrack; }}
 chain tunnel_in {{ type filter hook input priority 0; {tunnel} ip saddr != @peers counter drop; }}
 chain tunnel_pass {{ type filter hook forward priority 0; {tunnel} ip daddr @peers counter drop; }}
+chain gateway_pass {{ type filter hook forward priority 0; iifname {GATEWAY} oifname {GATEWAY} drop; }}
+chain gateway_out {{ type nat hook postrouting priority 101; iifname {GATEWAY} oifname != {GATEWAY} masquerade; }}
 {ingress}}}
 "
         )

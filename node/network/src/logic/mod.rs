@@ -8,7 +8,7 @@ pub(crate) mod names;
 pub(crate) mod router;
 pub(crate) mod rules;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 
 /// The IP protocol numbers of published ports.
 pub(crate) const TCP: u8 = 6;

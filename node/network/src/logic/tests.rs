@@ -1,1 +1,202 @@
-//! Tests.
+//! Tests of the mapping from networks to rules, routes and names.
+
+use std::net::Ipv4Addr;
+
+use proptest::prelude::*;
+use protocol::{
+    swarm::{
+        NetworkUpdate, Overlay, OverlayEndpoint, OverlayPort, OverlayService, OverlaySettings,
+        OverlaySubnet, overlay_endpoint::State,
+    },
+    wire::container_spec::DnsConfig,
+};
+
+use super::{
+    container::{ContainerSetup, resolv_conf},
+    host::HostPlan,
+    names::{Answer, Names, Question},
+    router::{MAIN_TABLE, PeerNumbers, RouterPlan, RoutingEntry, peer_numbers, tunnel_address},
+    rules::router_rules,
+};
+
+const HERE: u32 = 0xc000_0201;
+const THERE: u32 = 0xc000_0202;
+
+/// An address in the network with this number.
+fn ip(network: u8, last: u8) -> Ipv4Addr {
+    Ipv4Addr::new(10, 0, network, last)
+}
+
+/// A network with the service `web`, and tasks of it: the end of their address, their machine and their state.
+fn network(number: u8, tasks: &[(u8, u32, State)]) -> Overlay {
+    let ingress = number == 0;
+    let endpoint = |(last, host, state): &(u8, u32, State)| OverlayEndpoint {
+        service_id: "s".into(),
+        names: vec![format!("web.{last}"), "Web".into()],
+        host: *host,
+        address: ip(number, *last).into(),
+        state: (*state).into(),
+        ports: Vec::from_iter(ingress.then_some(OverlayPort {
+            protocol: 6,
+            published: 8080,
+            target: 80,
+        })),
+        name_servers: vec!["192.0.2.53".into(), "none".into()],
+    };
+    let settings = OverlaySettings {
+        name: format!("net{number}"),
+        subnets: vec![OverlaySubnet { gateway: ip(number, 1).into(), prefix_length: 24 }],
+        vxlan_id: number.into(),
+        port: 4789,
+        ingress,
+        ..OverlaySettings::default()
+    };
+    let service = OverlayService { names: vec!["web".into()], virtual_ip: ip(number, 2).into() };
+    Overlay {
+        settings: Some(settings),
+        services: (!ingress).then(|| ("s".into(), service)).into_iter().collect(),
+        endpoints: tasks.iter().map(|task| (format!("t{}", task.0), endpoint(task))).collect(),
+        ..Overlay::default()
+    }
+}
+
+fn plan(network: &Overlay) -> RouterPlan {
+    RouterPlan::new(network, HERE, &peer_numbers(&PeerNumbers::new(), Some(network))).unwrap()
+}
+
+#[test]
+fn remote_tasks_get_routes_and_only_serving_ones_are_in_the_pool() {
+    let plan = plan(&network(1, &[(3, HERE, State::Serving), (4, THERE, State::Routed)]));
+    let (destination, via) = (ip(1, 4).into(), tunnel_address(THERE.into()));
+    let entries = [
+        RoutingEntry::Forwarding(THERE.into()),
+        RoutingEntry::Neighbour(THERE.into()),
+        RoutingEntry::Route { table: MAIN_TABLE, destination, via },
+    ];
+    assert_eq!(plan.routing_entries(), entries.into());
+    assert!(router_rules(None, &plan).contains("backends { 10.0.1.2 . 0 : 10.0.1.3 }"));
+    assert_eq!(router_rules(Some(&plan), &plan), "");
+}
+
+#[test]
+fn change_of_one_endpoint_touches_only_its_pool() {
+    for others in [10, 1000] {
+        let [before, after] = [State::Serving, State::Draining].map(|state| {
+            let mut network = network(1, &[(3, HERE, State::Serving), (4, THERE, state)]);
+            for number in 1..=others {
+                let (id, virtual_ip) = (format!("other{number}"), number << 8);
+                let template = network.endpoints["t3"].clone();
+                let endpoint =
+                    OverlayEndpoint { service_id: id.clone(), address: virtual_ip + 1, ..template };
+                network.endpoints.insert(id.clone(), endpoint);
+                network.services.insert(id, OverlayService { names: vec![], virtual_ip });
+            }
+            plan(&network)
+        });
+        let expected = "flush chain ip swarm vip_10.0.1.2\n\
+                        add rule ip swarm vip_10.0.1.2 ct mark set numgen inc mod 1\n\
+                        delete element ip swarm backends { 10.0.1.2 . 1 }\n";
+        assert_eq!(router_rules(Some(&before), &after), expected);
+        assert_eq!(before.routing_entries(), after.routing_entries());
+    }
+}
+
+#[test]
+fn flows_leave_a_task_that_drains_and_again_when_it_is_gone() {
+    let with = |states: &[State]| {
+        plan(&network(1, &Vec::from_iter(states.iter().map(|it| (3, THERE, *it)))))
+    };
+    let (serving, draining) = (with(&[State::Serving]), with(&[State::Draining]));
+    assert_eq!(draining.departed_since(&serving), [(ip(1, 3), true)].into());
+    assert_eq!(with(&[State::Drained]).departed_since(&draining), [].into());
+    assert_eq!(with(&[]).departed_since(&draining), [(ip(1, 3), false)].into());
+    assert_eq!(with(&[State::Routed]).departed_since(&serving), [(ip(1, 3), false)].into());
+}
+
+#[test]
+fn peers_keep_their_numbers() {
+    let hosts = |hosts: &[u32]| {
+        network(0, &Vec::from_iter(hosts.iter().map(|it| (*it as u8, *it, State::Serving))))
+    };
+    let first = peer_numbers(&PeerNumbers::new(), Some(&hosts(&[7, 8])));
+    assert_eq!(peer_numbers(&first, Some(&hosts(&[6, 8]))), [(6, 3), (8, 2)].into());
+}
+
+#[test]
+fn host_publishes_ports_only_at_the_given_address_and_guards_only_our_tunnels() {
+    let router = plan(&network(0, &[(3, THERE, State::Routed)]));
+    let rules = |address: Option<[u8; 4]>| {
+        HostPlan::new([&router].into_iter(), address.map(Into::into)).rules()
+    };
+    assert!(
+        rules(None).contains("elements = { 6 . 8080 }"),
+        "a port without a serving task refuses"
+    );
+    assert!(rules(None).contains("udp dport 4789 @th,96,24 { 0 } ip saddr != @peers counter drop"));
+    assert!(rules(Some([192, 0, 2, 1])).contains("-101; ip daddr 192.0.2.1 meta l4proto"));
+    assert!(rules(Some([127, 0, 0, 2])).contains("-101; ip daddr 127.0.0.0/8 meta l4proto"));
+}
+
+#[test]
+fn task_gets_the_names_of_its_networks_only() {
+    let tasks = [(3, HERE, State::Serving), (4, THERE, State::Serving), (5, HERE, State::Routed)];
+    let (front, mut back) = (network(1, &tasks), network(2, &[tasks[0], (6, HERE, State::Routed)]));
+    back.settings.as_mut().unwrap().internal = true;
+    back.services.insert("s".into(), OverlayService { names: vec!["db".into()], virtual_ip: 0 });
+    let networks = [("front".into(), front), ("back".into(), back)].into();
+    let names = Names::new(&NetworkUpdate { host: HERE, networks, ..Default::default() });
+    let found = |addresses: &[Ipv4Addr]| Answer::Addresses(addresses.to_vec());
+    let forwarded = || Answer::Forward(vec![[192, 0, 2, 53].into()]);
+    for (network, client, question, expected) in [
+        (1, 3, Question::Name("web"), found(&[ip(1, 2)])),
+        (1, 3, Question::Name("tasks.web.net1"), found(&[ip(1, 3), ip(1, 4)])),
+        (1, 3, Question::Name("web.5"), found(&[ip(1, 5)])),
+        (1, 3, Question::Name("db"), found(&[ip(2, 3)])),
+        (1, 3, Question::Address(ip(2, 6)), Answer::Name("web.6.net2".into())),
+        (1, 3, Question::Address(ip(1, 2)), Answer::Name("web.net1".into())),
+        (1, 3, Question::Address(ip(1, 99)), Answer::NotFound),
+        (1, 5, Question::Name("db"), forwarded()),
+        (1, 5, Question::Address(ip(2, 6)), forwarded()),
+        (2, 6, Question::Name("example.org"), Answer::NotFound),
+        (1, 4, Question::Name("web"), Answer::Refused),
+    ] {
+        assert_eq!(
+            names.answer(network.into(), ip(network, client), question),
+            expected,
+            "{question:?}"
+        );
+    }
+}
+
+#[test]
+fn resolv_conf_has_the_settings_of_the_spec_or_of_the_host() {
+    let host = "nameserver 127.0.0.53\nsearch a.example . # b\noptions edns0\n";
+    let expected = "nameserver 10.0.1.1\nsearch a.example\noptions edns0 ndots:0\n";
+    assert_eq!(resolv_conf(ip(1, 1), &DnsConfig::default(), host), expected);
+    let spec = DnsConfig {
+        search: vec!["c".into()],
+        options: vec!["ndots:2".into()],
+        ..Default::default()
+    };
+    assert_eq!(
+        resolv_conf(ip(1, 1), &spec, host),
+        "nameserver 10.0.1.1\nsearch c\noptions ndots:2\n"
+    );
+}
+
+#[test]
+fn neighbouring_udp_ports_share_a_rule() {
+    let udp_ports = [0, 53, u16::MAX].into_iter().chain(10_000..=20_000).collect();
+    let setup = ContainerSetup { udp_ports, ..ContainerSetup::default() };
+    assert_eq!(setup.udp_ranges(), [(53, 53), (10_000, 20_000)]);
+}
+
+proptest! {
+    #[test]
+    fn no_text_adds_a_line_to_resolv_conf(word in "(?s).{0,20}", host in "(?s)(search |\n|.){0,20}") {
+        let spec = DnsConfig { search: vec![word.clone()], options: vec![word], ..Default::default() };
+        for spec in [spec, DnsConfig::default()] {
+            prop_assert!(resolv_conf(ip(1, 1), &spec, &host).lines().count() <= 3);
+        }
+    }
+}

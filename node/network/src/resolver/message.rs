@@ -106,3 +106,47 @@ impl ClientQuery {
         bytes
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use hickory_proto::op::Query;
+    use proptest::prelude::*;
+    use rand::{SeedableRng, rngs::StdRng};
+
+    use super::*;
+
+    fn query() -> Vec<u8> {
+        let mut query = Message::query();
+        query.add_query(Query::query(Name::from_ascii("Tasks.Web.").unwrap(), RecordType::A));
+        query.to_vec().unwrap()
+    }
+
+    fn respond(bytes: &[u8], is_tcp: bool, answer: Answer) -> Option<Message> {
+        let reaction =
+            ClientQuery::decode(bytes, is_tcp)?.react(|_| answer, &mut StdRng::seed_from_u64(1));
+        let Reaction::Respond(response) = reaction else { return None };
+        Some(Message::from_vec(&response).unwrap())
+    }
+
+    #[test]
+    fn long_answer_is_truncated_over_udp_and_complete_over_tcp() {
+        let addresses = || Answer::Addresses((1..=2000).map(Into::into).collect());
+        let short = respond(&query(), false, addresses()).unwrap();
+        assert!(short.metadata.truncation && short.answers.len() > 20, "{short}");
+        assert!(short.to_vec().unwrap().len() <= 512);
+        let long = respond(&query(), true, addresses()).unwrap();
+        assert_eq!(
+            (long.metadata.truncation, long.answers.len(), long.answers[0].ttl),
+            (false, 2000, 5)
+        );
+    }
+
+    proptest! {
+        #[test]
+        fn no_query_panics(changes: Vec<(prop::sample::Index, u8)>, more: Vec<u8>, name: String) {
+            let mut bytes = [query(), more].concat();
+            changes.iter().take(3).for_each(|(index, byte)| *index.get_mut(&mut bytes) = *byte);
+            respond(&bytes, false, Answer::Name(name));
+        }
+    }
+}

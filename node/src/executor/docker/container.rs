@@ -21,6 +21,7 @@ use futures_util::{
     future::{Either, LocalBoxFuture, Shared, select},
     stream::LocalBoxStream,
 };
+use network::GATEWAY;
 use protocol::{swarm::ExecStart, wire};
 use tokio::time::timeout;
 
@@ -33,7 +34,7 @@ use super::{
     networks::NetworkGuard,
     observed_container::{ContainerPhase, ObservedContainer},
     overlay::{RESOLV_CONF, TaskOverlays, write_resolv_conf},
-    plan::{ContainerPlan, GATEWAY, container_plan, payload_mounts},
+    plan::{ContainerPlan, Routers, container_plan, payload_mounts},
 };
 use crate::executor::payload_files::{self, FolderAccess, TaskPayloads};
 
@@ -77,7 +78,8 @@ impl TaskContainer {
         if self.look().await?.is_some() {
             return Err(ExecutorError::AlreadyPrepared);
         }
-        let plan = self.plan(None).await?;
+        let routers = self.overlays().routers(None).await?;
+        let mut plan = self.plan(&routers).await?;
         let NodeEngine { config, engine, images, networks, records, .. } = &*self.node;
         images.ensure(&plan.image, &plan.registry_auth).await?;
         self.write_files(&plan).await?;
@@ -86,7 +88,16 @@ impl TaskContainer {
             let create = |docker: Docker| async move { docker.create_volume(volume).await };
             engine.call(CHANGE_TIMEOUT, create).await?;
         }
-        let networks = networks.ensure(engine, &config.node_id, &plan.networks).await?;
+        let networks = match networks.ensure(engine, &config.node_id, &plan.networks).await {
+            // The engine may have another network with the name or the subnet of the ingress network.
+            Err(ExecutorError::Failed(error))
+                if !routers.is_empty() && self.overlays().gives_up_ingress(&error) =>
+            {
+                plan = self.plan(&Routers::new()).await?;
+                networks.ensure(engine, &config.node_id, &plan.networks).await?
+            }
+            ensured => ensured?,
+        };
         let mut mounts = payload_mounts(&config.payload_folder.join(&self.task.id), &plan.payloads);
         let own = plan.body.host_config.iter().flat_map(|host| host.mounts.iter().flatten());
         let has_own = own.chain(&mounts).any(|mount| mount.target.as_deref() == Some(RESOLV_CONF));
@@ -104,7 +115,8 @@ impl TaskContainer {
         self.finish_request().await;
         let container = self.look().await?.ok_or_else(destroyed)?;
         if container.phase == ContainerPhase::Created {
-            let (plan, id) = (self.plan(Some(&container)).await?, container.status.container_id);
+            let routers = self.overlays().routers(Some(&container)).await?;
+            let (plan, id) = (self.plan(&routers).await?, container.status.container_id);
             // A reboot deletes the files.
             self.write_files(&plan).await?;
             let networks = self.join_networks(&id, &plan).await?;
@@ -225,13 +237,9 @@ impl TaskContainer {
 
     /// Returns how to create the container. Only creation and start need it, because an earlier
     /// daemon may have started a container that this one would refuse.
-    async fn plan(
-        &self,
-        created: Option<&ObservedContainer>,
-    ) -> Result<ContainerPlan, ExecutorError> {
-        let (node, routers) =
-            (self.node.description().await?, self.overlays().routers(created).await?);
-        let plan = container_plan(&self.task, &node, self.node.engine.version().await?, &routers);
+    async fn plan(&self, routers: &Routers) -> Result<ContainerPlan, ExecutorError> {
+        let node = self.node.description().await?;
+        let plan = container_plan(&self.task, &node, self.node.engine.version().await?, routers);
         plan.map_err(|error| ExecutorError::Failed(error.to_string()))
     }
 

@@ -12,8 +12,7 @@ use crate::executor::description::ENGINE;
 const RUNTIME: &str = "docker";
 
 /// Why an engine in swarm mode is left alone: it would offer the same machine twice.
-pub(in crate::executor) const SWARM_MODE: &str =
-    "in swarm mode: it is a node itself, and only --executor docker uses it";
+const SWARM_MODE: &str = "in swarm mode: it is a node itself, and only --executor docker uses it";
 
 /// Returns the description of a node. The agent adds the certificates.
 pub(super) fn description(info: SystemInfo, plugins: Vec<Plugin>) -> wire::NodeDescription {
@@ -41,6 +40,11 @@ pub(super) fn description(info: SystemInfo, plugins: Vec<Plugin>) -> wire::NodeD
         }),
         ..wire::NodeDescription::default()
     }
+}
+
+/// Whether an answer of an engine says that it is in swarm mode. No other answer has the label.
+pub(super) fn is_node(description: &wire::NodeDescription) -> bool {
+    description.engine.as_ref().is_some_and(|engine| engine.labels.contains_key(ENGINE))
 }
 
 /// Returns the description of a node whose engine does not answer. It keeps the last labels of the

@@ -47,13 +47,11 @@ use self::{
     engine::{Engine, EngineError},
     events::ContainerEvents,
     images::Images,
-    networks::NodeNetworks,
+    networks::EngineNetworks,
     records::ContainerRecords,
 };
 
-pub(super) use description::SWARM_MODE;
 pub use engine::{EngineAddress, InvalidEngineAddress};
-pub(super) use overlay::engine_obstacle;
 pub(super) use volumes::EngineVolumes;
 
 /// How long the engine may take to describe the machine. The agent waits for five seconds.
@@ -94,7 +92,7 @@ struct NodeEngine {
     engine: Rc<Engine>,
     events: Rc<ContainerEvents>,
     images: Images,
-    networks: NodeNetworks,
+    networks: EngineNetworks,
     network: Option<NodeNetwork>,
     records: ContainerRecords,
     /// The tasks that have a controller and are not being removed.
@@ -125,7 +123,7 @@ impl DockerExecutor {
             events: Rc::new(ContainerEvents::new(engine.clone(), config.node_id.clone())),
             images: Images::new(engine.clone()),
             engine,
-            networks: NodeNetworks::new(network.clone()),
+            networks: EngineNetworks::new(network.clone()),
             network,
             records: ContainerRecords(config.record_folder.clone()),
             config,
@@ -135,6 +133,11 @@ impl DockerExecutor {
             was_reachable: Cell::default(),
         };
         Self { node: Rc::new(node) }
+    }
+
+    /// Returns what tells whether the engine can use the routers of this daemon.
+    pub fn obstacle(&self) -> EngineObstacle {
+        EngineObstacle(self.node.clone())
     }
 
     /// Returns the named volumes that tasks have created in the engine.
@@ -171,6 +174,23 @@ impl Executor for DockerExecutor {
     ) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let node = self.node.clone();
         Box::pin(async move { cleanup::remove_unknown(&node, &known).await })
+    }
+}
+
+/// Tells why the containers of an engine cannot join the routers of this daemon.
+#[derive(Clone)]
+pub struct EngineObstacle(Rc<NodeEngine>);
+
+impl EngineObstacle {
+    /// An engine that does not answer is as it was last.
+    pub(super) async fn get(&self) -> Option<String> {
+        let is_node =
+            self.0.described.borrow().as_ref().is_some_and(|(_, it)| description::is_node(it));
+        match is_node {
+            // Its own overlay networks have the same VXLAN IDs.
+            true => Some("its Docker engine is in swarm mode".to_owned()),
+            false => overlay::engine_obstacle(&self.0.config.engine).await,
+        }
     }
 }
 

@@ -142,6 +142,30 @@ mod tests {
     }
 
     #[test]
+    fn network_of_an_earlier_router_is_removed_if_it_is_in_the_way() {
+        let routed = |name: &str, id: &str, router: &str, parent: &str, subnet: &str| {
+            let mut network = created("a", "another node", id);
+            network["Name"] = json!(name);
+            network["Labels"][ROUTER_LABEL] = json!(router);
+            network["Options"] = json!({ "parent": parent });
+            network["IPAM"] = json!({ "Config": [{ "Subnet": subnet }] });
+            network
+        };
+        let (wanted, removed) =
+            (routed("near", "n1", "r1", "sw1", "10.0.1.0/24"), || RemoveOne(vec!["a".into()]));
+        for (case, present, expected) in [
+            ("the same", wanted.clone(), Join),
+            ("after a reboot", routed("near", "n1", "r0", "sw1", "10.0.1.0/24"), removed()),
+            ("its name", routed("near", "n0", "r0", "sw0", "10.0.0.0/24"), removed()),
+            ("its link", routed("far", "n0", "r0", "sw1", "10.0.0.0/24"), removed()),
+            ("its addresses", routed("far", "n0", "r0", "sw0", "10.0.0.0/16"), removed()),
+            ("nothing in common", routed("far", "n0", "r0", "sw0", "10.0.0.0/24"), Create),
+        ] {
+            assert_eq!(step(&wanted, json!([present])), expected, "{case}");
+        }
+    }
+
+    #[test]
     fn network_without_labels_is_known_by_its_driver_and_the_source_of_its_settings() {
         let copy = |driver: &str, source: &str| json!({ "Name": "near", "Driver": driver, "ConfigFrom": { "Network": source } });
         let wanted = copy("macvlan", "settings");

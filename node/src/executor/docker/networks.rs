@@ -26,7 +26,7 @@ pub(super) type NetworkGuard = (OwnedRwLockReadGuard<()>, Option<File>);
 
 /// The networks of this node.
 #[derive(Debug)]
-pub(super) struct NodeNetworks {
+pub(super) struct EngineNetworks {
     /// Shared by containers while they are created, and held exclusively to create and remove
     /// networks. Engines before version 25 create a second network of the same name on request.
     lock: Arc<RwLock<()>>,
@@ -34,7 +34,7 @@ pub(super) struct NodeNetworks {
     machine: Option<NodeNetwork>,
 }
 
-impl NodeNetworks {
+impl EngineNetworks {
     pub(super) fn new(machine: Option<NodeNetwork>) -> Self {
         Self { lock: Arc::default(), machine }
     }

@@ -66,16 +66,25 @@ impl TaskOverlays<'_> {
         match network.routers(&self.task.id, &setup).await {
             Ok(routers) => Ok(routers),
             Err(NotRouted::Unavailable(error))
-                if container.is_none() && !has_overlays(self.task) =>
+                if container.is_none() && self.gives_up_ingress(&error) =>
             {
-                let task_id = &self.task.id;
-                tracing::warn!(task_id, error, "ports in ingress mode do not reach the container");
                 Ok(Routers::new())
             }
-            Err(NotRouted::Unavailable(reason) | NotRouted::Pending(reason)) => {
-                Err(ExecutorError::Temporary(reason))
+            Err(NotRouted::Unavailable(reason)) => Err(ExecutorError::Temporary(reason)),
+            Err(NotRouted::Pending) => {
+                let text = "waiting for the leader to send the overlay networks";
+                Err(ExecutorError::Temporary(text.to_owned()))
             }
         }
+    }
+
+    /// Whether the container can run without routers after an error, which is then logged.
+    pub(super) fn gives_up_ingress(&self, error: &str) -> bool {
+        let (task_id, is_possible) = (&self.task.id, !has_overlays(self.task));
+        if is_possible {
+            tracing::warn!(task_id, error, "ports in ingress mode do not reach the container");
+        }
+        is_possible
     }
 
     /// Adds the routes and rules of a container that has started.
@@ -136,8 +145,8 @@ pub(super) fn write_resolv_conf(
     })
 }
 
-/// Returns why the containers of an engine cannot join the routers of this daemon.
-pub(in crate::executor) async fn engine_obstacle(address: &EngineAddress) -> Option<String> {
+/// Returns a reason if an engine does not share the network namespace of this daemon.
+pub(super) async fn engine_obstacle(address: &EngineAddress) -> Option<String> {
     let is_here = match address {
         EngineAddress::Unix(path) => {
             let pid = UnixStream::connect(path).await.ok()?.peer_cred().ok()?.pid()?;

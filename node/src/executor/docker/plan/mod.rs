@@ -44,7 +44,7 @@ use self::{
 };
 pub(super) use self::{
     networks::{Routers, has_overlays, joins_host},
-    overlays::{GATEWAY, INGRESS_LABEL, ROUTER_LABEL},
+    overlays::{INGRESS_LABEL, ROUTER_LABEL},
     payloads::payload_mounts,
     unsupported_container::UnsupportedContainer,
 };

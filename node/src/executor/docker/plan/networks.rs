@@ -8,12 +8,12 @@ use std::{
 use bollard::models::{
     ConfigReference, EndpointIpamConfig, EndpointSettings, Ipam, IpamConfig, NetworkCreateRequest,
 };
-use network::{RouterLink, TaskAddress};
+use network::{GATEWAY, RouterLink, TaskAddress};
 use protocol::wire::{self, network_spec::ConfigFrom};
 
 use super::{
     NETWORK_LABEL, NODE_LABEL, OWNER, OWNER_LABEL, UnsupportedContainer, flag, list, map,
-    overlays::{GATEWAY, gateway_request, router_request},
+    overlays::{gateway_request, router_request},
     ports::port_bindings,
     text,
 };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bollard::models::{Ipam, IpamConfig, NetworkCreateRequest};
-use network::{RouterLink, TaskAddress};
+use network::{GATEWAY, RouterLink, TaskAddress};
 use protocol::overlay::{MTU_OPTION, TUNNEL_BYTES};
 
 use super::{NETWORK_LABEL, NODE_LABEL, OWNER, OWNER_LABEL, map, text};
@@ -13,9 +13,6 @@ pub(in crate::executor::docker) const ROUTER_LABEL: &str = "swarm.network.router
 
 /// The label with the address of a container in the ingress network.
 pub(in crate::executor::docker) const INGRESS_LABEL: &str = "swarm.ingress.addr";
-
-/// The bridge through which containers reach everything outside their overlay networks. It is also its ID.
-pub(in crate::executor::docker) const GATEWAY: &str = "swarm_gateway";
 
 const ETHERNET_MTU: u32 = 1500;
 
@@ -55,7 +52,7 @@ pub(super) fn router_request(
     }
 }
 
-/// Containers on the bridge cannot reach each other.
+/// Containers on the bridge cannot reach each other. Its name is also its ID.
 pub(super) fn gateway_request(link: &RouterLink, node_id: &str) -> NetworkCreateRequest {
     let mtu = (link.mtu + TUNNEL_BYTES).min(ETHERNET_MTU).to_string();
     NetworkCreateRequest {
@@ -63,6 +60,7 @@ pub(super) fn gateway_request(link: &RouterLink, node_id: &str) -> NetworkCreate
         driver: text("bridge"),
         options: map(options([
             ("com.docker.network.bridge.enable_icc", "false"),
+            ("com.docker.network.bridge.name", GATEWAY),
             (MTU_OPTION, &mtu),
         ])),
         labels: map(labels(GATEWAY, node_id)),

@@ -3,6 +3,7 @@
 mod container;
 mod host;
 mod networks;
+mod overlays;
 
 use bollard::API_DEFAULT_VERSION;
 use proptest::prelude::*;

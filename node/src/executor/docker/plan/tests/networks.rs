@@ -142,7 +142,7 @@ fn service_is_found_by_its_name_and_has_the_addresses_of_its_spec() {
 }
 
 #[test]
-fn ingress_is_ignored_and_other_overlays_are_refused() {
+fn ingress_is_ignored_without_its_router_and_overlays_need_an_address() {
     let mut ingress = network("ingress", "overlay");
     ingress.spec.as_mut().unwrap().ingress = true;
     let task = attached(vec![ingress]);
@@ -150,9 +150,8 @@ fn ingress_is_ignored_and_other_overlays_are_refused() {
     check_task(&task, "/HostConfig/NetworkMode", Value::Null);
     for driver in ["overlay", ""] {
         let refused = refusal(&attached(vec![network("backend", driver)]));
-        let expected = "network backend spans nodes, which a plain container cannot join: \
-                        use Docker Engines as workers for this service (docs/docker.md)";
-        assert_eq!(refused, expected);
+        let expected = "the task has no IPv4 address in the overlay network backend";
+        assert!(refused.starts_with(expected), "{refused}");
     }
 }
 
