@@ -197,6 +197,12 @@ impl Daemon {
         self.child = Some(child);
     }
 
+    /// Takes over a process that was started with [`Self::command`], and waits until it answers.
+    pub(crate) fn adopt(&mut self, child: Child) {
+        self.child = Some(child);
+        self.await_answer();
+    }
+
     fn await_answer(&self) {
         eventually("a daemon that answers", || self.try_swarmctl("node ls"));
     }

@@ -37,6 +37,7 @@ mod released;
 mod renewal;
 mod resources;
 mod revoked_connections;
+mod routers;
 mod seed;
 mod snapshots;
 mod stacks;

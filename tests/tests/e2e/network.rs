@@ -3,7 +3,7 @@
 
 use std::{
     env, fs,
-    os::fd::AsFd,
+    os::{fd::AsFd, unix::fs::MetadataExt},
     path::{Path, PathBuf},
     process::{self, Command},
     sync::atomic::{AtomicUsize, Ordering},
@@ -69,6 +69,56 @@ impl Network {
         self.ip(None, &format!("link set port{machine} master {SWITCH}"));
     }
 
+    /// Runs a command on a machine, and returns its output.
+    #[track_caller]
+    pub(crate) fn run(&self, machine: usize, line: &str) -> String {
+        let mut command = Command::new("nsenter");
+        command
+            .arg(format!("--net={}", self.file(machine).display()))
+            .args(line.split_whitespace());
+        let output = command.output().expect("nsenter starts");
+        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    /// The number by which nodes know a machine.
+    pub(crate) fn number(&self, machine: usize) -> u64 {
+        fs::metadata(self.file(machine)).map_or(0, |namespace| namespace.ino())
+    }
+
+    /// The namespaces of the routers on a machine. The ingress router is the first.
+    pub(crate) fn routers(&self, machine: usize) -> Vec<String> {
+        let prefix = format!("swarm-{}-", self.number(machine));
+        let entries = fs::read_dir("/run/netns").into_iter().flatten().flatten();
+        let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+        let mut names = Vec::from_iter(names.filter(|name| name.starts_with(&prefix)));
+        names.sort();
+        names
+    }
+
+    /// The process IDs of the resolvers on a machine.
+    pub(crate) fn resolvers(&self, machine: usize) -> Vec<i32> {
+        let is_resolver = |folder: &PathBuf| {
+            fs::read(folder.join("comm")).is_ok_and(|name| name == b"swarm-resolver\n")
+                && fs::metadata(folder.join("ns/net"))
+                    .is_ok_and(|it| it.ino() == self.number(machine))
+        };
+        let folders =
+            fs::read_dir("/proc").expect("this is Linux").flatten().map(|entry| entry.path());
+        folders
+            .filter(is_resolver)
+            .filter_map(|folder| folder.file_name()?.to_str()?.parse().ok())
+            .collect()
+    }
+
+    /// Deletes what the nodes of a machine keep in `/run`. Their resolver then ends.
+    pub(crate) fn remove_routers(&self, machine: usize) {
+        fs::remove_dir_all(format!("/run/swarmd-network/{}", self.number(machine))).ok();
+        for router in self.routers(machine) {
+            Command::new("ip").args(["netns", "del", &router]).status().ok();
+        }
+    }
+
     /// The name of a machine's namespace, or for `None` that of the switch.
     fn name(&self, machine: Option<usize>) -> String {
         let prefix = &self.prefix;
@@ -102,6 +152,7 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
+        (0..self.machines).for_each(|machine| self.remove_routers(machine));
         for machine in (0..self.machines).map(Some).chain([None]) {
             let removed = Command::new("ip").args(["netns", "del", &self.name(machine)]).status();
             removed.ok();

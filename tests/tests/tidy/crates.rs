@@ -119,7 +119,7 @@ fn crates_depend_only_on_allowed_crates() {
         ("swarmd", &["actors", "network", "protocol"]),
         ("compose", &["protocol"]),
         ("swarmctl", &["compose", "protocol"]),
-        ("tests", &["actors", "protocol", "swarmd"]),
+        ("tests", &["actors", "network", "protocol", "swarmd"]),
     ]);
     let metadata = metadata();
     let mut complaints = Vec::new();
