@@ -1,7 +1,7 @@
 //! What all steps share: access to files, the limits on their content, and the warnings.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fmt::Display,
     fs::File,
     io::{self, Read},
@@ -47,11 +47,15 @@ pub(crate) struct Context<'r> {
     values: usize,
     bytes: usize,
     pub(crate) warnings: BTreeSet<Diagnostic>,
+    /// The data of secrets and configs, by the place of their key `environment`. It stays out of the
+    /// tree, which `stack config` prints.
+    pub(crate) payload_variables: BTreeMap<Place, String>,
 }
 
 impl<'r> Context<'r> {
     pub(crate) fn new(reader: FileReader<'r>, folder: PathBuf) -> Self {
-        Self { reader, folder, reads: 0, values: 0, bytes: 0, warnings: BTreeSet::new() }
+        let (warnings, payload_variables) = Default::default();
+        Self { reader, folder, reads: 0, values: 0, bytes: 0, warnings, payload_variables }
     }
 
     pub(crate) fn warn(&mut self, place: &Place, text: impl Display) {

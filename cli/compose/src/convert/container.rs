@@ -67,7 +67,7 @@ fn command(
     scope: &mut StackScope<'_, '_>,
 ) -> Result<(Vec<String>, Vec<String>)> {
     let words = |node: &Node| match node.as_text() {
-        Some(_) => node.parsed(notation::words),
+        Some(_) => node.parsed(notation::words_without_comments),
         None => node.unless_null().texts(),
     };
     let entrypoint = Field(keys.take("entrypoint").0.filter(|node| !node.is_null()));

@@ -12,12 +12,17 @@ mod resources;
 mod scope;
 mod service;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::wire::{NetworkSpec, SecretSpec, ServiceSpec};
 
 use self::scope::StackScope;
-pub use self::{order::Condition, scope::NAMESPACE_LABEL, service::IMAGE_LABEL};
+pub use self::{
+    networks::overlay_subnets,
+    order::Condition,
+    scope::{NAMESPACE_LABEL, PAYLOAD_NAME_BYTES_MAX},
+    service::IMAGE_LABEL,
+};
 use crate::{
     diagnostic::{Diagnostic, Place},
     load::Project,
@@ -36,6 +41,8 @@ pub struct Stack {
     pub configs: PayloadSet,
     /// Each service follows those that it depends on.
     pub services: Vec<StackService>,
+    /// The full names of the services that no active profile selects.
+    pub inactive_services: BTreeSet<String>,
     pub warnings: Vec<Diagnostic>,
     /// What a manager or a node would refuse. A stack with any must not be deployed.
     pub refusals: Vec<Diagnostic>,
@@ -67,8 +74,8 @@ pub struct StackService {
 
 /// Converts a project to the stack with a name.
 pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
-    let lookup = project.lookup();
-    let Project { root, mut context, .. } = project;
+    let Project { root, mut context, inactive } = project;
+    scope::check_stack_name(name, &root)?;
     let section = |key| Field(root.get(key));
     if let Some(own) = section("name").0
         && own.text()? != name
@@ -77,7 +84,7 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
     }
     let mut scope = StackScope::new(name, &root, context);
     let services = section("services").required(&root, "services")?;
-    let jobs = order::awaited_jobs(services)?;
+    let jobs = order::awaited_jobs(services.map()?.values().chain(inactive.values()));
     let mut converted = BTreeMap::new();
     for (key, node) in services.map()? {
         let spec = service::convert(key, node, jobs.contains(&**key), &mut scope)?;
@@ -86,8 +93,8 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
     ports::check_conflicts(services, &converted, &mut scope);
     let services = order::sorted(services, converted, &mut scope)?;
     let (networks, external_networks) = networks::definitions(&mut scope)?;
-    let secrets = payloads::definitions("secrets", &lookup, &mut scope)?;
-    let configs = payloads::definitions("configs", &lookup, &mut scope)?;
+    let secrets = payloads::definitions("secrets", &mut scope)?;
+    let configs = payloads::definitions("configs", &mut scope)?;
     mounts::check_definitions(&mut scope)?;
     Ok(Stack {
         name: name.to_owned(),
@@ -96,6 +103,7 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
         secrets,
         configs,
         services,
+        inactive_services: inactive.keys().map(|key| scope.scoped(key)).collect(),
         warnings: scope.context.warnings.into_iter().collect(),
         refusals: scope.refusals.into_iter().collect(),
     })

@@ -118,7 +118,33 @@ pub(super) fn definitions(scope: &mut StackScope<'_, '_>) -> Result<NetworkLists
             (true, false) => own.push(Declared { place, value: spec(definition, fields, scope)? }),
         }
     }
+    check_overlaps(&own, scope);
     Ok((own, external))
+}
+
+/// Refuses overlapping subnets of overlays. Managers accept them, but never allocate the second network.
+fn check_overlaps(networks: &[Declared<NetworkSpec>], scope: &mut StackScope<'_, '_>) {
+    let mut subnets = Vec::new();
+    for network in networks {
+        subnets.extend(overlay_subnets(&network.value).map(|subnet| (subnet, &network.place)));
+    }
+    // Two subnets overlap only if one contains the other, and then it also contains its successor.
+    subnets.sort_by_key(|(subnet, _)| (subnet.network(), subnet.prefix_len()));
+    for ((outer, other), (inner, place)) in subnets.iter().zip(subnets.iter().skip(1)) {
+        if outer.contains(inner) {
+            let text =
+                format!("the subnet {inner} overlaps with {outer} of {}: change one", other.key);
+            scope.refuse(place, text);
+        }
+    }
+}
+
+/// Returns the subnets that a spec asks managers for. A network that ends at its node has none.
+pub fn overlay_subnets(spec: &NetworkSpec) -> impl Iterator<Item = IpNet> {
+    let is_overlay =
+        spec.driver_config.as_ref().is_none_or(|one| one.name.eq_ignore_ascii_case("overlay"));
+    let configs = spec.ipam.iter().filter(move |_| is_overlay).flat_map(|ipam| &ipam.configs);
+    configs.filter_map(|config| config.subnet.parse().ok())
 }
 
 const KEYS: [&str; 10] = [

@@ -30,17 +30,13 @@ const CONDITIONS: [(&str, Condition); 3] = [
 /// The dependencies of each service, by keys.
 type DependencyGraph<'n> = BTreeMap<&'n str, BTreeMap<&'n str, (Condition, &'n Node)>>;
 
-/// Returns the keys of the services for whose completion another one waits.
-pub(super) fn awaited_jobs(services: &Node) -> Result<BTreeSet<&str>> {
-    let mut jobs = BTreeSet::new();
-    for service in services.map()?.values() {
-        for (key, node) in Field(service.get("depends_on")).entries()? {
-            if Field(node.get("condition")).choice(&CONDITIONS)? == Condition::Completed {
-                jobs.insert(&**key);
-            }
-        }
-    }
-    Ok(jobs)
+/// Returns the keys of the services for whose completion another one waits. Inactive services count,
+/// too, because the mode of a service cannot change with the profiles. `sorted` reports invalid values.
+pub(super) fn awaited_jobs<'n>(services: impl Iterator<Item = &'n Node>) -> BTreeSet<&'n str> {
+    let is_awaited =
+        |node: &Node| Field(node.get("condition")).choice(&CONDITIONS) == Ok(Condition::Completed);
+    let dependencies = services.filter_map(|one| one.get("depends_on")?.as_map()).flatten();
+    dependencies.filter(|(_, node)| is_awaited(node)).map(|(key, _)| &**key).collect()
 }
 
 fn dependencies<'n>(
@@ -59,6 +55,10 @@ fn dependencies<'n>(
                 scope.ignore(restart, "an update of a service does not restart others");
             }
             if all.contains_key(key) {
+                if !is_required {
+                    let instead = format!("the deployment waits for {key}, and fails with it");
+                    scope.ignore(required, &instead);
+                }
                 own.insert(key, (condition, node));
                 continue;
             }

@@ -15,9 +15,9 @@ use crate::{
     tree::{Field, Keys, Node},
 };
 
-/// Managers accept data that is smaller than this.
-const SECRET_BYTES: usize = 500 * 1024;
-const CONFIG_BYTES: usize = 1000 * 1024;
+/// The maximum sizes of data that managers accept.
+const SECRET_BYTES_MAX: usize = 500 * 1024 - 1;
+const CONFIG_BYTES_MAX: usize = 1000 * 1024 - 1;
 
 /// Adds the references to secrets and configs, sorted by name and without IDs.
 pub(super) fn add_references(
@@ -80,6 +80,11 @@ fn files(
             gid: text_or(gid, "0")?,
             mode: mode.read(Node::mode)?.unwrap_or(0o444),
         };
+        for (field, owner) in [(uid, &file.uid), (gid, &file.gid)] {
+            if let Some(node) = field.0.filter(|_| owner.parse::<u32>().is_err()) {
+                scope.refuse(&node.place, format!("must be a numeric ID, not \"{owner}\""));
+            }
+        }
         if !targets.insert(file.name.clone()) {
             scope.refuse(
                 &item.place,
@@ -94,7 +99,6 @@ fn files(
 /// Returns the secrets or the configs. Those that are not external are created even if they are unused.
 pub(super) fn definitions(
     section: &'static str,
-    lookup: &dyn Fn(&str) -> Option<String>,
     scope: &mut StackScope<'_, '_>,
 ) -> Result<PayloadSet> {
     let mut set = PayloadSet::default();
@@ -131,8 +135,8 @@ pub(super) fn definitions(
         let mut bytes = Vec::new();
         if driver.is_none() {
             scope.ignore(options, "there is no `driver`");
-            bytes = data(node, [file, variable, content], lookup, scope)?;
-            let bytes_max = if section == "secrets" { SECRET_BYTES } else { CONFIG_BYTES } - 1;
+            bytes = data(node, [file, variable, content], scope)?;
+            let bytes_max = if section == "secrets" { SECRET_BYTES_MAX } else { CONFIG_BYTES_MAX };
             if !(1..=bytes_max).contains(&bytes.len()) {
                 scope.refuse(
                     &place,
@@ -140,11 +144,10 @@ pub(super) fn definitions(
                 );
             }
         }
-        let templating = Some(templating.text()?).filter(|name| !name.is_empty());
         let value = SecretSpec {
             annotations: Some(scope.annotations(section, &place, definition.name, labels)?),
             data: bytes.into(),
-            templating: templating.map(|name| Driver { name, ..Driver::default() }),
+            templating: template_driver(templating, scope)?,
             driver,
         };
         set.own.push(Declared { place, value });
@@ -152,20 +155,23 @@ pub(super) fn definitions(
     Ok(set)
 }
 
-fn data(
-    object: &Node,
-    sources: [Field<'_>; 3],
-    lookup: &dyn Fn(&str) -> Option<String>,
-    scope: &mut StackScope<'_, '_>,
-) -> Result<Vec<u8>> {
+fn template_driver(field: Field<'_>, scope: &mut StackScope<'_, '_>) -> Result<Option<Driver>> {
+    let name = field.text()?;
+    let Some(node) = field.0.filter(|_| !name.is_empty()) else { return Ok(None) };
+    if name != "golang" {
+        scope.refuse(&node.place, format!("unknown template driver \"{name}\": use golang"));
+    }
+    Ok(Some(Driver { name, ..Driver::default() }))
+}
+
+fn data(object: &Node, sources: [Field<'_>; 3], scope: &mut StackScope<'_, '_>) -> Result<Vec<u8>> {
     match sources.map(|field| field.0) {
         [Some(file), None, None] => scope.context.bytes(Path::new(file.text()?), &file.place),
         [None, Some(variable), None] => {
             let name = variable.text()?;
             let unset = || variable.error(format!("the variable {name} is not set: set it"));
-            let value = lookup(name).ok_or_else(unset)?;
-            scope.context.count(&variable.place, 0, value.len())?;
-            Ok(value.into_bytes())
+            let value = scope.context.payload_variables.get(&variable.place).ok_or_else(unset)?;
+            Ok(value.as_bytes().to_vec())
         }
         [None, None, Some(content)] => Ok(content.text()?.as_bytes().to_vec()),
         _ => Err(object.error("needs exactly one of file, environment, content and external")),

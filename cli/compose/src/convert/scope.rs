@@ -16,8 +16,29 @@ use crate::{
 /// The label with the name of the stack that an object belongs to.
 pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
 
-/// The maximum length of the name of a service or network. That of a secret or config has one more.
+/// The maximum length of the name of a service or network.
 const NAME_BYTES_MAX: usize = 63;
+/// The maximum length of the name of a secret or config.
+pub const PAYLOAD_NAME_BYTES_MAX: usize = 64;
+/// The maximum length of the name of a stack. That of a service adds `_` and at least one letter.
+const STACK_NAME_BYTES_MAX: usize = NAME_BYTES_MAX - 2;
+
+/// Checks that a stack's name can begin the names of its objects. As a filter, an empty one would
+/// match every stack.
+pub(super) fn check_stack_name(name: &str, root: &Node) -> Result<()> {
+    let is_word = |one: char| one.is_ascii_alphanumeric();
+    let is_valid =
+        name.starts_with(is_word) && name.chars().all(|one| is_word(one) || "-_".contains(one));
+    if is_valid && name.len() <= STACK_NAME_BYTES_MAX {
+        return Ok(());
+    }
+    let own = root.get("name").filter(|own| own.as_text() == Some(name));
+    let place = own.map_or_else(|| Place::file(&root.place.file), |own| own.place.clone());
+    Err(place.says(format!(
+        "invalid stack name \"{name}\": use 1 to {STACK_NAME_BYTES_MAX} letters, digits, - and _, \
+         and begin with a letter or digit"
+    )))
+}
 
 /// The state of converting one stack.
 pub(super) struct StackScope<'s, 'r> {
@@ -83,7 +104,7 @@ impl<'s, 'r> StackScope<'s, 'r> {
         labels: Field<'_>,
     ) -> Result<Annotations> {
         let (separators, bytes_max) = match section {
-            "secrets" | "configs" => ("-_.", NAME_BYTES_MAX + 1),
+            "secrets" | "configs" => ("-_.", PAYLOAD_NAME_BYTES_MAX),
             _ => ("-_", NAME_BYTES_MAX),
         };
         let is_word = |one: char| one.is_ascii_alphanumeric();

@@ -96,6 +96,8 @@ fn tagged(image: &str) -> String {
     let hub = ["docker.io/", "index.docker.io/"].iter().find_map(|host| image.strip_prefix(host));
     let name = hub.unwrap_or(image);
     let name = name.strip_prefix("library/").filter(|rest| !rest.contains('/')).unwrap_or(name);
+    // The short name of the registry's image `host` would mean a process.
+    let name = if is_host(name) { image } else { name };
     let last = name.rsplit('/').next().unwrap_or(name);
     if last.contains([':', '@']) { name.to_owned() } else { format!("{name}:latest") }
 }

@@ -9,14 +9,24 @@ use crate::{
     diagnostic::{Place, Result},
 };
 
+/// Why a file is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Presence {
+    Required,
+    Optional,
+    /// The `.env` that no flag or key names. Docker does not read it, so it can be a shell script.
+    Implicit,
+}
+
 /// Reads a file. Its values can use `outer` and the variables of earlier lines.
 pub(super) fn read(
     path: &Path,
     asker: &Place,
-    is_required: bool,
+    presence: Presence,
     outer: &Variables,
     context: &mut Context<'_>,
 ) -> Result<BTreeMap<String, String>> {
+    let is_required = presence == Presence::Required;
     let (text, file) = (context.text(path, asker, is_required)?, context.place_of(path));
     let mut found = BTreeMap::<String, String>::new();
     let mut lines = (1..).zip(text.lines());
@@ -28,12 +38,18 @@ pub(super) fn read(
         let line = line.strip_prefix("export ").unwrap_or(line);
         let (name, value) = line.split_once(['=', ':']).map_or((line, None), |(a, b)| (a, Some(b)));
         let (name, mut place) = (name.trim(), file.at(number, 1));
-        if name.is_empty() || name.contains(char::is_whitespace) {
-            return Err(place.says("write NAME=value, or begin a comment with #"));
-        }
         context.count(&place, 2, 0)?;
+        if name.is_empty() || name.contains(char::is_whitespace) {
+            let advice = "write NAME=value, or begin a comment with #";
+            if presence != Presence::Implicit {
+                return Err(place.says(advice));
+            }
+            context.warn(&place, format!("ignored: the line sets no variable; {advice}"));
+            continue;
+        }
         place.key = name.chars().take(100).collect::<String>().into();
         let Some(value) = value else {
+            context.count(&place, 0, outer.get(name).map_or(0, str::len))?;
             found.extend(outer.get(name).map(|value| (name.to_owned(), value.to_owned())));
             continue;
         };

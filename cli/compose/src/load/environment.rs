@@ -2,7 +2,10 @@
 
 use std::path::Path;
 
-use super::{dotenv, variables::Variables};
+use super::{
+    dotenv::{self, Presence},
+    variables::Variables,
+};
 use crate::{
     context::{Context, absolute},
     diagnostic::Result,
@@ -53,7 +56,8 @@ pub(super) fn read_files(
         };
         let path = absolute(folder, path.text()?);
         if !is_literal {
-            let found = dotenv::read(&path, &item.place, is_required, variables, context)?;
+            let presence = if is_required { Presence::Required } else { Presence::Optional };
+            let found = dotenv::read(&path, &item.place, presence, variables, context)?;
             entries.extend(found.into_iter().map(|(name, value)| (name, item.with_text(value))));
             continue;
         }
@@ -62,7 +66,10 @@ pub(super) fn read_files(
         for (number, line) in (1..).zip(text.lines()) {
             let place = file.at(number, 1);
             let own = |name: &str| variables.get(name).map(str::to_owned);
-            let found = notation::variables(line, own).map_err(|error| place.says(error))?;
+            // The error of the parser quotes the line, which can have a password.
+            let found = notation::variables(line, own).map_err(|_| {
+                place.says("the name of the variable is empty or has a space: write NAME=value")
+            })?;
             let Some((name, value)) = found.first().and_then(|one| one.split_once('=')) else {
                 continue;
             };

@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{
-    dotenv,
+    dotenv::{self, Presence},
     long_form::LongForm,
     merge,
     variables::{Variables, interpolate_tree},
@@ -43,8 +43,9 @@ impl FileScope {
     ) -> Result<Self> {
         let default = [(folder.join(".env"), context.place_of(&folder.join(".env")))];
         let (is_required, position) = (!env_files.is_empty(), outer.files.len());
+        let presence = if is_required { Presence::Required } else { Presence::Implicit };
         for (path, asker) in if is_required { env_files } else { &default } {
-            let found = dotenv::read(path, asker, is_required, &outer, context)?;
+            let found = dotenv::read(path, asker, presence, &outer, context)?;
             outer.files.insert(position, Rc::new(found));
         }
         Ok(Self { folder, variables: outer, depth: 0 })

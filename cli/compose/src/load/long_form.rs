@@ -29,6 +29,7 @@ impl LongForm<'_, '_> {
                         ("services", _) => self.service_key(key, value)?,
                         (_, "labels") => self.pairs(value)?,
                         ("secrets" | "configs", "file") => self.path(value)?,
+                        ("secrets" | "configs", "environment") => self.payload_variable(value)?,
                         _ => {}
                     }
                 }
@@ -70,6 +71,19 @@ impl LongForm<'_, '_> {
             "security_opt" => expand_items(node, |item| Ok(vec![self.security_option(item)?]))?,
             _ => {}
         }
+        Ok(())
+    }
+
+    /// Looks up the variable with the data of a secret or config. An included file has its own variables.
+    fn payload_variable(&mut self, name: &Node) -> Result<()> {
+        let Some(value) = name.as_text().and_then(|name| self.variables.get(name)) else {
+            return Ok(());
+        };
+        self.context.count(&name.place, 0, value.len())?;
+        self.context
+            .payload_variables
+            .entry(name.place.clone())
+            .or_insert_with(|| value.to_owned());
         Ok(())
     }
 

@@ -18,7 +18,7 @@ use self::{files::FileScope, variables::Variables};
 use crate::{
     context::{Context, FileReader, absolute},
     diagnostic::{Diagnostic, Place, suggestion},
-    tree::{Field, Node},
+    tree::{Field, Mapping, Node},
     yaml,
 };
 
@@ -44,7 +44,8 @@ pub struct Options {
 pub struct Project<'r> {
     pub(crate) root: Node,
     pub(crate) context: Context<'r>,
-    variables: Variables,
+    /// The services that no active profile selects. They are not in `root`.
+    pub(crate) inactive: Mapping,
 }
 
 impl Project<'_> {
@@ -56,12 +57,6 @@ impl Project<'_> {
     /// Returns one compose file with the same meaning.
     pub fn to_yaml(&self) -> String {
         yaml::print(&self.root)
-    }
-
-    /// Returns a function that looks up variables.
-    pub(crate) fn lookup(&self) -> impl Fn(&str) -> Option<String> + use<> {
-        let variables = self.variables.clone();
-        move |name| variables.get(name).map(str::to_owned)
     }
 }
 
@@ -87,20 +82,25 @@ pub fn load<'r>(options: &Options, reader: FileReader<'r>) -> Result<Project<'r>
         [] => scope.variables.get("COMPOSE_PROFILES").unwrap_or_default().to_owned(),
         given => given.join(","),
     };
-    select_profiles(&mut root, &profiles, &mut context)?;
+    let inactive = select_profiles(&mut root, &profiles, &mut context)?;
+    remove_inactive_payloads(&mut root, &inactive);
     let services = root.get_mut("services").and_then(Node::as_map_mut).into_iter().flatten();
     services.map(|(_, service)| service).try_for_each(environment::inline_files)?;
-    Ok(Project { root, context, variables: scope.variables })
+    Ok(Project { root, context, inactive })
 }
 
-/// Removes the services that have profiles, of which none is among the comma-separated active ones.
+/// Removes and returns the services that have profiles, of which none is among the comma-separated
+/// active ones.
 fn select_profiles(
     root: &mut Node,
     active: &str,
     context: &mut Context<'_>,
-) -> Result<(), Diagnostic> {
+) -> Result<Mapping, Diagnostic> {
+    let mut inactive = Mapping::new();
     let file = Place::file(&root.place.file);
-    let Some(services) = root.get_mut("services").and_then(Node::as_map_mut) else { return Ok(()) };
+    let Some(services) = root.get_mut("services").and_then(Node::as_map_mut) else {
+        return Ok(inactive);
+    };
     let active: BTreeSet<_> =
         active.split(',').map(str::trim).filter(|one| !one.is_empty()).collect();
     let mut known = BTreeSet::from(["*".to_owned()]);
@@ -109,7 +109,8 @@ fn select_profiles(
         let is_active = |profile: &String| active.contains(&**profile) || active.contains("*");
         match profiles.first().filter(|_| !profiles.iter().any(is_active)) {
             Some(first) => {
-                context.warn(&service.place, format!("left out without --profile {first}"))
+                context.warn(&service.place, format!("left out without --profile {first}"));
+                inactive.insert(name, service);
             }
             None => drop(services.insert(name, service)),
         }
@@ -119,5 +120,26 @@ fn select_profiles(
         let advice = suggestion(unknown, known.iter().map(String::as_str), "it has no effect");
         context.warn(&file, format!("no service has the profile {unknown}: {advice}"));
     }
-    Ok(())
+    Ok(inactive)
+}
+
+/// Removes the secrets and configs that only inactive services use.
+fn remove_inactive_payloads(root: &mut Node, inactive: &Mapping) {
+    for section in ["secrets", "configs"] {
+        let active = root.get("services").and_then(Node::as_map);
+        let used = active.map(|active| payload_keys(active, section)).unwrap_or_default();
+        let Some(objects) = root.get_mut(section) else { continue };
+        for key in payload_keys(inactive, section).difference(&used) {
+            objects.remove(key);
+        }
+    }
+}
+
+/// Returns the keys of the secrets or the configs that services refer to.
+fn payload_keys(services: &Mapping, section: &str) -> BTreeSet<String> {
+    let listed = services.values().filter_map(|one| one.get(section)).flat_map(Node::one_or_more);
+    let accounts = services.values().filter_map(|one| one.get("credential_spec")?.get("config"));
+    let keys = listed.filter_map(|item| item.get("source"));
+    let keys = keys.chain(accounts.filter(|_| section == "configs"));
+    keys.filter_map(Node::as_text).map(str::to_owned).collect()
 }

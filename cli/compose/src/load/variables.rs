@@ -127,7 +127,10 @@ impl Interpolation<'_, '_> {
         let operation = rest.strip_prefix(':').unwrap_or(rest).split_at_checked(1);
         match (operation.filter(|_| !name.is_empty()), value) {
             (Some(("-" | "?", _)), Some(value)) => Ok(value),
-            (Some(("-", word)), None) | (Some(("+", word)), Some(_)) => {
+            (Some(("-", word)), None) => self.expand(word, depth + 1),
+            (Some(("+", word)), Some(unused)) => {
+                // The lookup has copied the value.
+                self.context.count(self.place, 0, unused.len())?;
                 self.expand(word, depth + 1)
             }
             (Some(("+", _)), None) => Ok(String::new()),

@@ -30,6 +30,16 @@ impl Invalid {
 
 /// Splits a command into words, with quotes and backslashes and without a shell.
 pub fn words(text: &str) -> Result<Vec<String>, Invalid> {
+    split_words(text, false)
+}
+
+/// Splits a command of a compose file. An unquoted `#` at the start of a word begins a comment, which
+/// ends with its line.
+pub(crate) fn words_without_comments(text: &str) -> Result<Vec<String>, Invalid> {
+    split_words(text, true)
+}
+
+fn split_words(text: &str, has_comments: bool) -> Result<Vec<String>, Invalid> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     let mut open = None;
@@ -43,6 +53,9 @@ pub fn words(text: &str) -> Result<Vec<String>, Invalid> {
                 word.get_or_insert_default();
             }
             (None | Some('"'), '\\') => word.get_or_insert_default().extend(letters.next()),
+            (None, '#') if has_comments && word.is_none() => {
+                letters.find(|letter| *letter == '\n');
+            }
             (None, _) if letter.is_whitespace() => words.extend(word.take()),
             _ => word.get_or_insert_default().push(letter),
         }

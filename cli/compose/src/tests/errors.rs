@@ -177,3 +177,51 @@ fn process_has_no_network_and_is_refused_what_only_containers_have() {
     assert_has(&process("volumes: ['/a:/a']").error(), "only named volumes");
     assert_has(&Folder::of("services: {a: {image: host}}").error(), "needs a `command`");
 }
+
+#[test]
+fn invalid_stack_name_is_refused() {
+    let options = crate::Options { files: vec!["a.yml".into()], ..Default::default() };
+    let read = |path: &std::path::Path| {
+        Ok(if path.ends_with(".env") { Vec::new() } else { b"name: $APP\nservices: {}".to_vec() })
+    };
+    let convert = |name: &str| crate::convert(crate::load(&options, &read).unwrap(), name);
+    assert_has(&convert("").unwrap_err().to_string(), "a.yml:1:1: name: invalid stack name");
+    for name in ["a b", "a.b", "_a", &"a".repeat(62)] {
+        assert_has(&convert(name).unwrap_err().to_string(), "a.yml: invalid stack name");
+    }
+    assert!(convert("My-app_1").is_ok() && convert(&"a".repeat(61)).is_ok());
+}
+
+#[test]
+fn payload_that_no_node_can_write_is_refused() {
+    let error = service("^configs: {c: {content: x, template_driver: jinja}}").error();
+    assert_has(&error, "configs.c.template_driver: unknown template driver");
+    for key in ["uid", "gid"] {
+        let lines =
+            format!("secrets: [{{source: s, {key}: www}}]\n^secrets: {{s: {{content: x}}}}");
+        assert_has(&service(&lines).error(), &format!("{key}: must be a numeric ID"));
+    }
+}
+
+#[test]
+fn overlapping_subnets_of_overlays_are_refused() {
+    let folder = |driver: &str, subnet: &str| {
+        service(&format!(
+            "networks: [m, n]\n^networks:\n^  m: {{ipam: {{config: [{{subnet: 10.9.1.0/24}}]}}}}\n\
+             ^  n: {{driver: {driver}, ipam: {{config: [{{subnet: {subnet}}}]}}}}"
+        ))
+    };
+    let error = folder("overlay", "10.9.0.0/16").error();
+    assert_has(
+        &error,
+        "networks.m: the subnet 10.9.1.0/24 overlaps with 10.9.0.0/16 of networks.n",
+    );
+    folder("overlay", "10.9.0.0/24").stack();
+    folder("bridge", "10.9.0.0/16").stack();
+}
+
+#[test]
+fn optional_dependency_that_exists_gets_a_warning() {
+    let warnings = service("depends_on: {b: {required: false}}\n^  b: {image: x}").warnings();
+    assert_has(&warnings.concat(), "depends_on.b.required: ignored: the deployment waits for b");
+}

@@ -166,3 +166,20 @@ fn reference_names_every_key_of_a_service() {
     assert!(keys.len() > 80, "the search is wrong");
     keys.iter().for_each(|key| assert_has(page, &format!("`{key}`")));
 }
+
+#[test]
+fn comments_in_a_command_are_skipped() {
+    let container =
+        service("entrypoint: 'e # f'\ncommand: |\n  a#b '#c' \\#d # it's\n  g").container();
+    assert_eq!(container.command, ["e"]);
+    assert_eq!(container.args, ["a#b", "#c", "#d", "g"]);
+    assert_eq!(crate::notation::words("a #b").unwrap(), ["a", "#b"], "flags have no comments");
+}
+
+#[test]
+fn image_host_of_a_registry_is_no_process() {
+    for image in ["docker.io/library/host", "library/host:latest"] {
+        let folder = service("").then("b.yml", format!("services: {{a: {{image: '{image}'}}}}"));
+        assert!(!protocol::image::is_host(&folder.container().image), "{image}");
+    }
+}

@@ -59,3 +59,9 @@ fn chain_of_five_thousand_services_is_sorted() {
     assert_eq!(super::name(&stack.services[1].spec), "demo_s5001");
     assert_eq!(stack.services.len(), 5002);
 }
+
+#[test]
+fn variables_that_are_only_tested_count_with_their_size() {
+    let folder = service(&format!("user: a{}", "${A:+}".repeat(100)));
+    assert_has(&folder.variable("A", &"a".repeat(1 << 20)).error(), TOO_MANY);
+}

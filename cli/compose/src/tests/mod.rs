@@ -4,6 +4,7 @@ mod errors;
 mod files;
 mod keys;
 mod limits;
+mod profiles;
 mod random;
 mod variables;
 

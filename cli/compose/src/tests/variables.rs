@@ -83,3 +83,28 @@ fn numbers_in_the_environment_are_printed_as_docker_does() {
     ];
     assert_eq!(service(&format!("environment: {written}")).container().env, expected);
 }
+
+#[test]
+fn error_in_an_env_file_has_no_value() {
+    let error = service("env_file: f").with("f", "DB_PASSWORD = hunter2").error();
+    assert!(error.starts_with("f:1:1: ") && !error.contains("hunter2"), "{error}");
+}
+
+#[test]
+fn line_without_a_variable_is_skipped_only_in_the_implicit_dot_env() {
+    let mut folder = service("user: $A").with(".env", "source ./other\nA=a");
+    assert_eq!(folder.container().user, "a");
+    assert_has(&folder.warnings()[0], ".env:1:1: ignored: the line sets no variable");
+    folder.options.env_files = vec![".env".into()];
+    assert_has(&folder.error(), ".env:1:1: write NAME=value");
+}
+
+#[test]
+fn secret_of_an_included_file_has_its_variables() {
+    let folder = service("^include: [sub/b.yml]")
+        .with("sub/b.yml", "secrets: {s: {environment: V}}")
+        .with("sub/.env", "V=hunter2");
+    let (stack, merged) = folder.load().unwrap();
+    assert_eq!(&stack.secrets.own[0].value.data[..], b"hunter2");
+    assert!(!merged.contains("hunter2"), "{merged}");
+}
