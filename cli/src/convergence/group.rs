@@ -1,11 +1,12 @@
 //! Waits for several services at once, with one progress bar for each.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io::{IsTerminal, Write},
+    time::Duration,
 };
 
-use protocol::wire::{Task, TaskState, service_spec::Mode};
+use protocol::wire::{Task, TaskState, restart_policy::RestartCondition, service_spec::Mode};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -19,8 +20,8 @@ use crate::{
     connect::Client,
     error::Error,
     object::{
-        mode::{is_job, mode},
-        task::{container, is_wanted, state},
+        mode::{is_global, is_job, mode},
+        task::{Instance, container, created, is_wanted, state},
     },
     text::human::one_line,
 };
@@ -38,7 +39,7 @@ pub(crate) enum Stage {
 }
 
 /// The wait for one of the services.
-struct ServiceWait {
+pub(super) struct ServiceWait {
     poller: ServicePoller,
     tracker: ProgressTracker,
     reached: Stage,
@@ -48,9 +49,57 @@ struct ServiceWait {
     /// The task that is furthest behind.
     slowest: Slot,
     status: String,
+    /// The IDs of the tasks that have matched the spec in any poll. Later polls omit those that have ended.
+    current: BTreeSet<String>,
 }
 
 impl ServiceWait {
+    pub(super) fn new(id: &str, version: Option<u64>, goal: Stage) -> Self {
+        Self {
+            poller: ServicePoller::without_watch(id),
+            tracker: ProgressTracker::since(version),
+            reached: Stage::Written,
+            goal,
+            count: String::new(),
+            slowest: no_slot(),
+            status: "no response from a manager yet".to_owned(),
+            current: BTreeSet::new(),
+        }
+    }
+
+    /// Evaluates a snapshot. A failure does not count once the service has reached its goal.
+    pub(super) fn update(&mut self, mut seen: ServiceSnapshot, now: Duration) -> Step {
+        self.current.extend(seen.up_to_date.iter().cloned());
+        let has_completed = is_one_shot(&seen) && self.count_completed_as_running(&mut seen);
+        let step = self.tracker.update(&seen, now);
+        self.record(&seen);
+        match step {
+            _ if has_completed => Step::Done,
+            Step::Failed(why) if self.reached >= self.goal => Step::Wait(why),
+            Step::Done | Step::Wait(_) | Step::Failed(_) => step,
+        }
+    }
+
+    /// Rewrites the current tasks that have exited with 0 as running ones, so that their end is no
+    /// failure. Returns whether every instance has such a task.
+    fn count_completed_as_running(&self, seen: &mut ServiceSnapshot) -> bool {
+        let (is_global, version) = (is_global(&seen.service), seen.service.spec_version);
+        let (mut instances, mut completed) = (BTreeSet::new(), 0);
+        seen.tasks.sort_by_key(created);
+        for task in seen.tasks.iter_mut().filter(|task| !evaluate::is_to_go(task)) {
+            let is_newest = instances.insert(Instance::of(task, is_global));
+            let is_current = self.current.contains(&task.id)
+                || version.is_some() && task.spec_version == version;
+            if is_newest && is_current && state(task) == TaskState::Complete {
+                task.desired_state = TaskState::Running.into();
+                task.status.get_or_insert_default().state = TaskState::Running.into();
+                seen.up_to_date.insert(task.id.clone());
+                completed += 1;
+            }
+        }
+        completed > 0 && completed == instances.len() && completed as u64 >= seen.desired
+    }
+
     fn record(&mut self, seen: &ServiceSnapshot) {
         let done = seen.tasks.iter().filter(|task| seen.is_done(task)).count() as u64;
         let all = match mode(&seen.service) {
@@ -77,6 +126,13 @@ fn no_slot() -> Slot {
     Slot { number: 0, state: TaskState::New, error: String::new() }
 }
 
+/// Whether a service is no job, and its tasks are not replaced after they exit with 0.
+fn is_one_shot(seen: &ServiceSnapshot) -> bool {
+    let restart = seen.service.spec.as_ref().and_then(|spec| spec.task.as_ref()?.restart);
+    !is_job(&seen.service)
+        && restart.is_some_and(|restart| restart.condition() != RestartCondition::Any)
+}
+
 /// Whether the tasks of the current spec have started. One with a health check is `STARTING` until it passes.
 pub(super) fn has_started(seen: &ServiceSnapshot) -> bool {
     let task = seen.service.spec.as_ref().and_then(|spec| spec.task.as_ref());
@@ -84,10 +140,15 @@ pub(super) fn has_started(seen: &ServiceSnapshot) -> bool {
         task.and_then(container).is_some_and(|container| container.healthcheck.is_some());
     let first = if has_check { TaskState::Starting } else { TaskState::Running };
     let is_started = |task: &&Task| {
-        let is_current = is_wanted(task) && seen.up_to_date.contains(&task.id);
-        seen.is_done(task) || is_current && (first..=TaskState::Running).contains(&state(task))
+        let is_current = seen.up_to_date.contains(&task.id)
+            || task.spec_version.is_some() && task.spec_version == seen.service.spec_version;
+        let is_up = is_wanted(task) && (first..=TaskState::Running).contains(&state(task));
+        let has_completed = state(task) == TaskState::Complete && !evaluate::is_to_go(task);
+        seen.is_done(task) || is_current && (is_up || has_completed)
     };
-    let started = seen.tasks.iter().filter(is_started).count() as u64;
+    let instance = |task| Instance::of(task, is_global(&seen.service));
+    let started: BTreeSet<_> = seen.tasks.iter().filter(is_started).map(instance).collect();
+    let started = started.len() as u64;
     started > 0 && (is_job(&seen.service) || started >= seen.desired)
 }
 
@@ -108,16 +169,7 @@ impl ServiceWaits {
 
     /// Follows a service until it has reached `goal` with the spec of a version.
     pub(crate) fn add(&mut self, name: &str, id: &str, version: Option<u64>, goal: Stage) {
-        let wait = ServiceWait {
-            poller: ServicePoller::without_watch(id),
-            tracker: ProgressTracker::since(version),
-            reached: Stage::Written,
-            goal,
-            count: String::new(),
-            slowest: no_slot(),
-            status: "no response from a manager yet".to_owned(),
-        };
-        self.waits.insert(name.to_owned(), wait);
+        self.waits.insert(name.to_owned(), ServiceWait::new(id, version, goal));
     }
 
     pub(crate) fn has_reached(&self, name: &str, stage: Stage) -> bool {
@@ -143,13 +195,10 @@ impl ServiceWaits {
             let polled = wait.poller.next(client).await;
             let polled = polled
                 .map_err(|error| Error::Failed(format!("no longer waiting for {name}: {error}")))?;
-            let step = match &polled {
-                Ok((seen, _)) => {
-                    let step = wait.tracker.update(seen, self.start.elapsed());
-                    wait.record(seen);
-                    step
-                }
-                Err(why) => wait.tracker.update_unreachable(why, self.start.elapsed()),
+            let is_unreachable = polled.is_err();
+            let step = match polled {
+                Ok((seen, _)) => wait.update(seen, self.start.elapsed()),
+                Err(why) => wait.tracker.update_unreachable(&why, self.start.elapsed()),
             };
             match step {
                 Step::Done => wait.reached = Stage::Converged,
@@ -161,7 +210,7 @@ impl ServiceWaits {
                 }
             }
             // The other services have the same manager.
-            if outcome.is_err() || polled.is_err() {
+            if outcome.is_err() || is_unreachable {
                 break;
             }
         }
