@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 use clap::{Args, ValueEnum, builder::NonEmptyStringValueParser};
 use compose::{Condition, Stack};
 use protocol::wire::{
-    CreateNetworkRequest, CreateServiceRequest, RemoveServiceRequest, Service,
-    UpdateServiceRequest, container_spec::PullOptions,
+    CreateNetworkRequest, CreateServiceRequest, RemoveServiceRequest, Service, ServiceSpec,
+    UpdateServiceRequest, container_spec::PullOptions, port_config::PublishMode,
 };
 use tokio::time::{sleep, timeout};
 
@@ -30,6 +30,9 @@ use crate::{
     service::ApplyOptions,
     text, value,
 };
+
+/// The maximum number of warnings about networks and ports after a deployment.
+const NETWORK_WARNINGS_MAX: usize = 20;
 
 /// `stack deploy`.
 #[derive(Args)]
@@ -82,7 +85,7 @@ pub(super) async fn deploy(flags: DeployStack, connection: &Connection) -> Resul
     let pending = std::mem::take(&mut plan.services);
     let waits = ServiceWaits::new(manner.quiet);
     let mut rollout =
-        Rollout { client, plan, pending, deployed: Vec::new(), waits, format: manner.format };
+        Rollout { client, plan, pending, networked: Vec::new(), waits, format: manner.format };
     Box::pin(rollout.write_others()).await?;
     let outcome = Box::pin(rollout.write_services(limit, manner.wait_here().is_some())).await;
     // Warnings that come later than this are left to `service explain`.
@@ -119,8 +122,8 @@ struct Rollout {
     plan: StackPlan,
     /// The services that are not written yet, each after those that it depends on.
     pending: Vec<PlannedService>,
-    /// The names and IDs of the others.
-    deployed: Vec<(String, String)>,
+    /// The names and IDs of the others, if they have networks or ingress ports.
+    networked: Vec<(String, String)>,
     waits: ServiceWaits,
     format: Format,
 }
@@ -198,11 +201,14 @@ impl Rollout {
 
     /// Says where the networks and ports of the services do not work.
     async fn warn_of_networks(&mut self) {
-        for (name, id) in &self.deployed {
+        let mut count = 0;
+        for (name, id) in &self.networked {
             let warnings = self.client.network_warnings(id).await;
-            text::warn(
-                &warnings.iter().map(|one| format!("service {name}: {one}")).collect::<Vec<_>>(),
-            );
+            text::warn(&warning_lines(name, &warnings, count));
+            count += warnings.len();
+            if count > NETWORK_WARNINGS_MAX {
+                break;
+            }
         }
     }
 
@@ -239,7 +245,9 @@ impl Rollout {
                     continue;
                 }
                 let service = self.write(index).await?;
-                self.deployed.push((name(&service).to_owned(), service.id.clone()));
+                if service.spec.as_ref().is_some_and(is_networked) {
+                    self.networked.push((name(&service).to_owned(), service.id.clone()));
+                }
                 let is_changed = self.pending.remove(index).spec.is_some();
                 // Tasks that ran before need not prove that they are stable.
                 let end =
@@ -297,6 +305,27 @@ impl Rollout {
         });
         Box::pin(written).await.map_err(|error| wanted.place.says(error).into())
     }
+}
+
+/// Whether a service has networks or ingress ports.
+pub(super) fn is_networked(spec: &ServiceSpec) -> bool {
+    let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    spec.task.as_ref().is_some_and(|task| !task.networks.is_empty())
+        || ports.any(|port| port.publish_mode() == PublishMode::Ingress)
+}
+
+/// Returns the lines for the network warnings of a service, after `shown` warnings of other services.
+pub(super) fn warning_lines(name: &str, warnings: &[String], shown: usize) -> Vec<String> {
+    let room = NETWORK_WARNINGS_MAX.saturating_sub(shown);
+    let mut lines: Vec<_> =
+        warnings.iter().take(room).map(|one| format!("service {name}: {one}")).collect();
+    if warnings.len() > room {
+        lines.push(
+            "more warnings are left out: `swarmctl service explain NAME` shows those of a service"
+                .to_owned(),
+        );
+    }
+    lines
 }
 
 fn stage(condition: Condition) -> Stage {

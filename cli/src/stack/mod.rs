@@ -115,7 +115,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
 }
 
 async fn ls(client: &mut Client, format: Format) -> Result<(), Error> {
-    let services = objects::services(client, "").await?;
+    let services = objects::services_of_all_stacks(client).await?;
     let mut counts = BTreeMap::<&str, usize>::new();
     for annotations in
         services.iter().filter_map(|service| service.spec.as_ref()?.annotations.as_ref())

@@ -23,7 +23,7 @@ pub(super) fn listed(mut names: Vec<&str>) -> String {
     }
 }
 
-/// The filter for the objects of a stack. An empty name matches every stack.
+/// The filter for the objects of a stack. For managers, an empty name matches every stack.
 pub(super) fn label(stack: &str) -> BTreeMap<String, String> {
     BTreeMap::from([(NAMESPACE_LABEL.to_owned(), stack.to_owned())])
 }
@@ -36,8 +36,23 @@ pub(super) fn is_of_stack(annotations: Option<&Annotations>, stack: &str) -> boo
 
 /// Returns the services of a stack, sorted by name.
 pub(super) async fn services(client: &mut Client, stack: &str) -> Result<Vec<Service>, Error> {
-    let filters =
-        Some(list_services_request::Filters { labels: label(stack), ..Default::default() });
+    let mut found = services_with_labels(client, label(stack)).await?;
+    found.retain(|one| {
+        is_of_stack(one.spec.as_ref().and_then(|spec| spec.annotations.as_ref()), stack)
+    });
+    Ok(found)
+}
+
+/// Returns the services that belong to any stack, sorted by name.
+pub(super) async fn services_of_all_stacks(client: &mut Client) -> Result<Vec<Service>, Error> {
+    services_with_labels(client, label("")).await
+}
+
+async fn services_with_labels(
+    client: &mut Client,
+    labels: BTreeMap<String, String>,
+) -> Result<Vec<Service>, Error> {
+    let filters = Some(list_services_request::Filters { labels, ..Default::default() });
     let mut found =
         client.control.list_services(ListServicesRequest { filters }).await?.into_inner().services;
     found.sort_by(|one, other| name(one).cmp(name(other)));

@@ -5,10 +5,11 @@ use std::{
     mem::discriminant,
 };
 
-use compose::{Declared, PayloadSet, Stack, StackService};
+use compose::{Declared, PAYLOAD_NAME_BYTES_MAX, PayloadSet, Stack, StackService};
+use ipnet::IpNet;
 use protocol::{
     swarm::PlanRequest,
-    wire::{NetworkSpec, Secret, SecretSpec, Service, ServiceSpec},
+    wire::{Network, NetworkSpec, Secret, SecretSpec, Service, ServiceSpec, list_secrets_request},
 };
 use tonic::Code;
 
@@ -25,9 +26,6 @@ use crate::{
     payload::{PayloadKind, versions},
     text,
 };
-
-/// The maximum length of the name of a secret or config.
-const PAYLOAD_NAME_BYTES_MAX: usize = 64;
 
 /// What a deployment writes, in this order.
 #[derive(Default)]
@@ -75,8 +73,7 @@ impl StackPlan {
         plan.add_payloads(client, PayloadKind::Secret, stack.secrets, &stack.name).await?;
         plan.add_payloads(client, PayloadKind::Config, stack.configs, &stack.name).await?;
         let running = objects::services(client, &stack.name).await?;
-        let mut running: BTreeMap<_, _> =
-            running.into_iter().map(|one| (name(&one).to_owned(), one)).collect();
+        let mut running = without_inactive(running, &stack.inactive_services);
         for wanted in stack.services {
             let running = running.remove(annotations::name(wanted.spec.annotations.as_ref()));
             let spec = plan.spec(&wanted, running.as_ref());
@@ -132,6 +129,7 @@ impl StackPlan {
             let name = annotations::name(network.value.annotations.as_ref());
             let Some(spec) = folded.get(&name.to_lowercase()).and_then(|one| one.spec.as_ref())
             else {
+                check_subnets(network, &present)?;
                 self.networks.push(network.clone());
                 continue;
             };
@@ -171,10 +169,21 @@ impl StackPlan {
             };
             self.references.add(kind, &name, version(&found));
         }
+        let first = self.payloads.len();
         for spec in set.own {
             self.add_payload(client, kind, spec, stack).await?;
         }
-        Ok(())
+        let created = self.payloads[first..].iter().filter_map(|(_, write)| match write {
+            PayloadWrite::Create { spec, .. } => Some(spec),
+            PayloadWrite::Relabel(_) => None,
+        });
+        let created: Vec<_> = created.collect();
+        if created.is_empty() {
+            return Ok(());
+        }
+        // No filter finds a name in another case.
+        let present = client.payloads(kind, list_secrets_request::Filters::default()).await?;
+        check_new_names(kind, &created, &present)
     }
 
     async fn add_payload(
@@ -187,6 +196,7 @@ impl StackPlan {
         let mut wanted = spec.value.annotations.clone().unwrap_or_default();
         let name = wanted.name.clone();
         let found = client.payloads(kind, versions::filters(&name)).await?;
+        check_not_a_version(kind, &spec, &found)?;
         if let Some(newest) = versions::newest(&name, &found) {
             let mut present = newest.spec.clone().unwrap_or_default();
             let is_own = is_of_stack(present.annotations.as_ref(), stack);
@@ -227,6 +237,71 @@ impl StackPlan {
         self.payloads.push((kind, PayloadWrite::Create { name, spec }));
         Ok(())
     }
+}
+
+/// Returns services by their names. Those of inactive profiles are neither updated nor pruned.
+pub(super) fn without_inactive(
+    running: Vec<Service>,
+    inactive: &BTreeSet<String>,
+) -> BTreeMap<String, Service> {
+    let active = running.into_iter().filter(|one| !inactive.contains(name(one)));
+    active.map(|one| (name(&one).to_owned(), one)).collect()
+}
+
+/// Checks that the subnets of a new network are free. Managers would accept it, but never allocate it.
+pub(super) fn check_subnets(
+    new: &Declared<NetworkSpec>,
+    present: &BTreeMap<String, Network>,
+) -> Result<(), Error> {
+    for subnet in compose::overlay_subnets(&new.value) {
+        for (name, network) in present {
+            let configs = network.ipam.iter().flat_map(|ipam| &ipam.configs);
+            let mut taken = configs.filter_map(|config| config.subnet.parse::<IpNet>().ok());
+            if let Some(taken) = taken.find(|one| one.contains(&subnet) || subnet.contains(one)) {
+                let text = format!(
+                    "the subnet {subnet} overlaps with {taken} of the network {name}: change it"
+                );
+                return Err(new.place.says(text).into());
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the files do not declare a later version of another object, such as `key.2`.
+pub(super) fn check_not_a_version(
+    kind: PayloadKind,
+    spec: &Declared<SecretSpec>,
+    present: &[Secret],
+) -> Result<(), Error> {
+    let (name, noun) = (annotations::name(spec.value.annotations.as_ref()), kind.noun());
+    let exists = present.iter().any(|one| versions::name(one) == name);
+    if exists && versions::newest(name, present).is_none() {
+        let text = format!(
+            "{name} is a version of another {noun}: add `external: true` to use it, or rename it"
+        );
+        return Err(spec.place.says(text).into());
+    }
+    Ok(())
+}
+
+/// Checks that the names of new secrets or configs are free. Managers compare them without regard to case.
+pub(super) fn check_new_names(
+    kind: PayloadKind,
+    created: &[&Declared<SecretSpec>],
+    present: &[Secret],
+) -> Result<(), Error> {
+    let mut taken: BTreeMap<_, _> =
+        present.iter().map(versions::name).map(|name| (name.to_lowercase(), name)).collect();
+    for spec in created {
+        let name = annotations::name(spec.value.annotations.as_ref());
+        if let Some(other) = taken.insert(name.to_lowercase(), name) {
+            let text =
+                format!("the name {name} is taken by the {} {other}: rename it", kind.noun());
+            return Err(spec.place.says(text).into());
+        }
+    }
+    Ok(())
 }
 
 fn version(object: &Secret) -> PayloadVersion {

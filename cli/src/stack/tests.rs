@@ -1,15 +1,20 @@
-//! Tests of the comparison with running services, and of references.
+//! Tests of the comparison with running services, of references, and of the checks of a plan.
 
-use compose::Options;
+use std::collections::{BTreeMap, BTreeSet};
+
+use compose::{Options, Stack};
 use protocol::wire::{
-    Platform, ServiceSpec, container_spec::PullOptions, privileges::credential_spec::Source,
+    IpamConfig, IpamOptions, Network, Platform, Secret, Service, ServiceSpec,
+    container_spec::PullOptions, privileges::credential_spec::Source,
 };
 
 use super::{
     compare::{container_mut, updated},
+    deploy::{is_networked, warning_lines},
+    plan,
     references::{PayloadVersion, StackReferences, remove_unresolved},
 };
-use crate::payload::PayloadKind;
+use crate::payload::{PayloadKind, versions};
 
 const KEYS: &str = "image: web, ports: ['80:80', '81:81'], healthcheck: {test: 'true'}, \
                     volumes: ['/b:/b', {type: bind, source: /a, target: /a, bind: {}, consistency: cached}], \
@@ -17,16 +22,17 @@ const KEYS: &str = "image: web, ports: ['80:80', '81:81'], healthcheck: {test: '
 
 /// The spec of a service with these keys.
 fn spec(keys: &str) -> ServiceSpec {
-    let text = format!("services: {{a: {{{keys}}}}}\nconfigs: {{c: {{content: x}}}}");
-    let read = |path: &std::path::Path| {
-        Ok(if path.ends_with(".env") { Vec::new() } else { text.clone().into() })
-    };
-    let options = Options { files: vec!["a.yml".into()], ..Options::default() };
-    compose::convert(compose::load(&options, &read).unwrap(), "demo")
-        .unwrap()
+    stack(&format!("services: {{a: {{{keys}}}}}\nconfigs: {{c: {{content: x}}}}"))
         .services
         .remove(0)
         .spec
+}
+
+fn stack(text: &str) -> Stack {
+    let read =
+        |path: &std::path::Path| Ok(if path.ends_with(".env") { Vec::new() } else { text.into() });
+    let options = Options { files: vec!["a.yml".into()], ..Options::default() };
+    compose::convert(compose::load(&options, &read).unwrap(), "demo").unwrap()
 }
 
 /// The spec that Docker's command line and engine write for `KEYS`.
@@ -115,4 +121,53 @@ fn references_get_the_ids_of_objects_that_exist() {
 #[test]
 fn message_names_ten_services() {
     assert_eq!(super::objects::listed(vec!["a"; 12]), "a, a, a, a, a, a, a, a, a, a and 2 more");
+}
+
+#[test]
+fn service_of_an_inactive_profile_is_not_pruned() {
+    let running = || vec![Service { spec: Some(spec("image: x")), ..Service::default() }];
+    let inactive = stack("services: {a: {image: x, profiles: [debug]}}").inactive_services;
+    assert!(plan::without_inactive(running(), &inactive).is_empty());
+    assert!(plan::without_inactive(running(), &BTreeSet::new()).contains_key("demo_a"));
+}
+
+#[test]
+fn subnet_of_an_existing_network_is_refused() {
+    let stack = stack(
+        "services: {a: {image: x}}\nnetworks: {default: {ipam: {config: [{subnet: 10.9.1.0/24}]}}}",
+    );
+    let check = |subnet: &str| {
+        let configs = vec![IpamConfig { subnet: subnet.to_owned(), ..IpamConfig::default() }];
+        let ipam = Some(IpamOptions { configs, driver: None });
+        let present = BTreeMap::from([("n".to_owned(), Network { ipam, ..Network::default() })]);
+        plan::check_subnets(&stack.networks[0], &present).is_ok()
+    };
+    assert!(!check("10.9.0.0/16") && !check("10.9.1.128/25") && check("10.9.2.0/24"));
+}
+
+#[test]
+fn secret_with_the_name_of_another_one_or_of_its_version_is_refused() {
+    let declared = |keys: &str| {
+        stack(&format!("services: {{}}\nsecrets: {{s: {{content: x, {keys}}}}}"))
+            .secrets
+            .own
+            .remove(0)
+    };
+    let present = |keys: &str| [Secret { spec: Some(declared(keys).value), ..Secret::default() }];
+    let (kind, new) = (PayloadKind::Secret, declared("name: k.2"));
+    assert!(plan::check_new_names(kind, &[&new], &present("name: K.2")).is_err());
+    assert!(plan::check_new_names(kind, &[&new], &present("name: k")).is_ok());
+    let version = present(&format!("name: k.2, labels: {{{}: k}}", versions::SHARED_NAME));
+    assert!(plan::check_not_a_version(kind, &new, &version).is_err());
+    assert!(plan::check_not_a_version(kind, &new, &present("name: k.2")).is_ok());
+}
+
+#[test]
+fn network_warnings_name_their_service_and_are_limited() {
+    assert!(is_networked(&spec("image: x")) && !is_networked(&spec("image: host")));
+    assert!(is_networked(&spec("image: host, ports: ['80:80']")));
+    let warnings = vec!["w".to_owned(); 2];
+    assert_eq!(warning_lines("a", &warnings, 18), ["service a: w"; 2]);
+    let lines = warning_lines("a", &warnings, 19);
+    assert!(lines.len() == 2 && lines[1].starts_with("more warnings"), "{lines:?}");
 }
