@@ -417,6 +417,13 @@ impl SimulatedMachine {
         live.map(|report| report.path).filter(|path| path.starts_with(&loops)).collect()
     }
 
+    /// Whether one of its actors has failed and waits for its restart.
+    pub(crate) fn is_backing_off(&self, actor: &str) -> bool {
+        let mut reports = self.alive.iter().flat_map(|alive| alive.registry.report());
+        let path = self.path(actor);
+        reports.any(|report| report.path == path && report.state == ActorState::BackingOff)
+    }
+
     /// The term in which it claims to be the leader.
     pub fn leads(&self) -> Option<u64> {
         self.alive.as_ref().and_then(|alive| *alive.leads.borrow())

@@ -52,6 +52,10 @@ impl Networks {
         if since.elapsed() < QUIET_FOR || self.compared == (index, connected.len()) {
             return;
         }
+        // The streams of a broker that has failed end only when it restarts.
+        if cluster.leading().is_some_and(|it| it.borrow().is_backing_off("leader/network-broker")) {
+            return;
+        }
         self.compared = (index, connected.len());
         for (id, router) in connected {
             let received = router.received().unwrap_or_default();
