@@ -59,7 +59,7 @@ impl<'r> Context<'r> {
     }
 
     pub(crate) fn warn(&mut self, place: &Place, text: impl Display) {
-        self.warnings.insert(place.says(text));
+        self.warnings.insert(place.diagnostic(text));
     }
 
     /// Counts values and bytes before they are created. Fails past the limits.
@@ -69,7 +69,7 @@ impl<'r> Context<'r> {
         if self.values <= VALUES_MAX && self.bytes <= TEXT_BYTES_MAX {
             return Ok(());
         }
-        Err(place.says(format!(
+        Err(place.diagnostic(format!(
             "the stack expands to more than {VALUES_MAX} values or {} MiB: use fewer aliases, \
              variables and port ranges, or split it",
             TEXT_BYTES_MAX >> 20
@@ -98,7 +98,7 @@ impl<'r> Context<'r> {
         self.reads += 1;
         if self.reads > READS_MAX {
             return Err(
-                asker.says(format!("the stack reads more than {READS_MAX} files: split it"))
+                asker.diagnostic(format!("the stack reads more than {READS_MAX} files: split it"))
             );
         }
         // Python's virtual environments are often folders called `.env`.
@@ -120,7 +120,7 @@ impl<'r> Context<'r> {
 }
 
 fn unreadable(path: &Path, asker: &Place, why: impl Display) -> Diagnostic {
-    asker.says(format!("cannot read {}: {why}", path.display()))
+    asker.diagnostic(format!("cannot read {}: {why}", path.display()))
 }
 
 /// Joins a path to a folder and resolves `.` and `..`, without looking at any file.

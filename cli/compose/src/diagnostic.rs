@@ -33,7 +33,7 @@ impl Place {
     }
 
     /// Returns an error or a warning about this place.
-    pub fn says(&self, text: impl fmt::Display) -> Diagnostic {
+    pub fn diagnostic(&self, text: impl fmt::Display) -> Diagnostic {
         let mut text = text.to_string();
         if let Some((end, _)) = text.char_indices().nth(TEXT_CHARS_MAX) {
             text.replace_range(end.., "...");

@@ -18,7 +18,7 @@ pub(crate) fn decode(bytes: &[u8], file: &Place) -> Result<String> {
     let before = &text[..end];
     let column = before.chars().rev().take_while(|one| *one != '\n').count() + 1;
     let place = file.at(before.matches('\n').count() + 1, column);
-    Err(place.says("this is not text in UTF-8 or UTF-16: save the file as UTF-8"))
+    Err(place.diagnostic("this is not text in UTF-8 or UTF-16: save the file as UTF-8"))
 }
 
 /// Returns the text up to the first invalid unit, and whether that is all.

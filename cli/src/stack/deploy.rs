@@ -86,7 +86,7 @@ pub(super) async fn deploy(flags: DeployStack, connection: &Connection) -> Resul
     let waits = ServiceWaits::new(manner.quiet);
     let mut rollout =
         Rollout { client, plan, pending, networked: Vec::new(), waits, format: manner.format };
-    Box::pin(rollout.write_others()).await?;
+    Box::pin(rollout.prune_and_write_resources()).await?;
     let outcome = Box::pin(rollout.write_services(limit, manner.wait_here().is_some())).await;
     // Warnings that come later than this are left to `service explain`.
     let _ = timeout(POLL_TIMEOUT, rollout.warn_of_networks()).await;
@@ -138,7 +138,7 @@ impl Rollout {
     }
 
     /// Prunes services, and writes the networks, secrets and configs.
-    async fn write_others(&mut self) -> Result<(), Error> {
+    async fn prune_and_write_resources(&mut self) -> Result<(), Error> {
         for service in std::mem::take(&mut self.plan.pruned) {
             self.report(&format!("Removing service {}", name(&service)))?;
             self.client
@@ -154,7 +154,7 @@ impl Rollout {
                 .control
                 .create_network(CreateNetworkRequest { spec: Some(network.value) });
             let created =
-                created.await.map_err(|status| network.place.says(Error::from(status)))?;
+                created.await.map_err(|status| network.place.diagnostic(Error::from(status)))?;
             self.plan
                 .references
                 .networks
@@ -166,7 +166,7 @@ impl Rollout {
                     let name = annotations::name(spec.value.annotations.as_ref()).to_owned();
                     self.report(&format!("Creating {} {name}", kind.noun()))?;
                     let created = self.client.create_payload(kind, spec.value).await;
-                    let id = created.map_err(|error| spec.place.says(error))?;
+                    let id = created.map_err(|error| spec.place.diagnostic(error))?;
                     self.plan.references.add(kind, &shared, PayloadVersion { id, name });
                 }
                 PayloadWrite::Relabel(object) => {
@@ -303,7 +303,7 @@ impl Rollout {
                 .service
                 .unwrap_or_default())
         });
-        Box::pin(written).await.map_err(|error| wanted.place.says(error).into())
+        Box::pin(written).await.map_err(|error| wanted.place.diagnostic(error).into())
     }
 }
 

@@ -51,19 +51,19 @@ impl ComposeFiles {
         let name = name.ok_or_else(|| {
             Error::usage("name the stack, as an argument or with `name:` in the file")
         })?;
-        checked(project, &name)
+        convert_and_warn(project, &name)
     }
 
     /// Prints the files as one.
     pub(super) fn print(self) -> Result<(), Error> {
         let project = self.load()?;
         let (merged, name) = (project.to_yaml(), project.name().unwrap_or("stack").to_owned());
-        checked(project, &name)?;
+        convert_and_warn(project, &name)?;
         text::print(&merged)
     }
 }
 
-fn checked(project: Project<'_>, name: &str) -> Result<Stack, Error> {
+fn convert_and_warn(project: Project<'_>, name: &str) -> Result<Stack, Error> {
     let stack = compose::convert(project, name)?;
     if let Some(refusal) = stack.refusals.first() {
         return Err(refusal.clone().into());

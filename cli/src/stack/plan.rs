@@ -118,7 +118,7 @@ impl StackPlan {
             if !present.contains_key(name) {
                 let advice = format!("create it with `swarmctl network create --name {name}`");
                 return Err(place
-                    .says(format!("the external network does not exist: {advice}"))
+                    .diagnostic(format!("the external network does not exist: {advice}"))
                     .into());
             }
         }
@@ -134,14 +134,17 @@ impl StackPlan {
                 continue;
             };
             if !present.contains_key(name) || !is_of_stack(spec.annotations.as_ref(), &stack.name) {
-                return Err(network.place.says(foreign("network", name)).into());
+                return Err(network
+                    .place
+                    .diagnostic(describe_name_conflict("network", name))
+                    .into());
             }
             if let Some(difference) = compare::network_difference(spec, &network.value) {
                 let text = format!(
                     "the network {name} exists with other settings and keeps them ({difference}): \
                      rename it, or remove the stack first"
                 );
-                text::warn(&[network.place.says(text).to_string()]);
+                text::warn(&[network.place.diagnostic(text).to_string()]);
             }
         }
         self.references.networks =
@@ -162,7 +165,7 @@ impl StackPlan {
                     let noun = kind.noun();
                     let advice = format!("create it with `swarmctl {noun} create {name}`");
                     return Err(place
-                        .says(format!("the external {noun} does not exist: {advice}"))
+                        .diagnostic(format!("the external {noun} does not exist: {advice}"))
                         .into());
                 }
                 found => found?,
@@ -219,14 +222,17 @@ impl StackPlan {
                 return Ok(());
             }
             if !is_own {
-                return Err(spec.place.says(foreign(kind.noun(), &name)).into());
+                return Err(spec
+                    .place
+                    .diagnostic(describe_name_conflict(kind.noun(), &name))
+                    .into());
             }
         }
         versions::name_next(&mut wanted, &found);
         if wanted.name.len() > PAYLOAD_NAME_BYTES_MAX {
             let text =
                 format!("the name of its next version, {}, is too long: shorten it", wanted.name);
-            return Err(spec.place.says(text).into());
+            return Err(spec.place.diagnostic(text).into());
         }
         self.references.add(
             kind,
@@ -261,7 +267,7 @@ pub(super) fn check_subnets(
                 let text = format!(
                     "the subnet {subnet} overlaps with {taken} of the network {name}: change it"
                 );
-                return Err(new.place.says(text).into());
+                return Err(new.place.diagnostic(text).into());
             }
         }
     }
@@ -280,7 +286,7 @@ pub(super) fn check_not_a_version(
         let text = format!(
             "{name} is a version of another {noun}: add `external: true` to use it, or rename it"
         );
-        return Err(spec.place.says(text).into());
+        return Err(spec.place.diagnostic(text).into());
     }
     Ok(())
 }
@@ -298,7 +304,7 @@ pub(super) fn check_new_names(
         if let Some(other) = taken.insert(name.to_lowercase(), name) {
             let text =
                 format!("the name {name} is taken by the {} {other}: rename it", kind.noun());
-            return Err(spec.place.says(text).into());
+            return Err(spec.place.diagnostic(text).into());
         }
     }
     Ok(())
@@ -308,7 +314,7 @@ fn version(object: &Secret) -> PayloadVersion {
     PayloadVersion { id: object.id.clone(), name: versions::name(object).to_owned() }
 }
 
-fn foreign(noun: &str, name: &str) -> String {
+fn describe_name_conflict(noun: &str, name: &str) -> String {
     format!(
         "the {noun} {name} exists outside this stack: add `external: true` to use it, or rename it"
     )
@@ -327,7 +333,9 @@ async fn check(
     let mode = |spec: &ServiceSpec| spec.mode.as_ref().map(discriminant);
     if running.spec.as_ref().is_some_and(|running| mode(running) != mode(&spec)) {
         let advice = format!("run `swarmctl service rm {}` first", service.name());
-        return Err(place.says(format!("the mode of a service cannot change: {advice}")).into());
+        return Err(place
+            .diagnostic(format!("the mode of a service cannot change: {advice}"))
+            .into());
     }
     references::remove_unresolved(&mut spec);
     let ports = &mut spec.endpoint.get_or_insert_default().ports;
@@ -339,6 +347,6 @@ async fn check(
     let is_unknown = status.code() == Code::Unimplemented;
     match Error::from(status) {
         error if is_unknown || error.is_conflict() => Ok(()),
-        error => Err(place.says(error).into()),
+        error => Err(place.diagnostic(error).into()),
     }
 }

@@ -34,7 +34,7 @@ pub(super) fn check_stack_name(name: &str, root: &Node) -> Result<()> {
     }
     let own = root.get("name").filter(|own| own.as_text() == Some(name));
     let place = own.map_or_else(|| Place::file(&root.place.file), |own| own.place.clone());
-    Err(place.says(format!(
+    Err(place.diagnostic(format!(
         "invalid stack name \"{name}\": use 1 to {STACK_NAME_BYTES_MAX} letters, digits, - and _, \
          and begin with a letter or digit"
     )))
@@ -81,7 +81,7 @@ impl<'s, 'r> StackScope<'s, 'r> {
 
     /// Notes a value that a manager or a node would refuse.
     pub(super) fn refuse(&mut self, place: &Place, text: impl Display) {
-        self.refusals.insert(place.says(text));
+        self.refusals.insert(place.diagnostic(text));
     }
 
     pub(super) fn scoped(&self, key: &str) -> String {

@@ -42,7 +42,7 @@ pub(super) fn read(
         if name.is_empty() || name.contains(char::is_whitespace) {
             let advice = "write NAME=value, or begin a comment with #";
             if presence != Presence::Implicit {
-                return Err(place.says(advice));
+                return Err(place.diagnostic(advice));
             }
             context.warn(&place, format!("ignored: the line sets no variable; {advice}"));
             continue;
@@ -88,7 +88,9 @@ fn quoted<'t>(
             if letter == quote {
                 return match rest.trim_start().chars().next() {
                     None | Some('#') => Ok(value),
-                    Some(_) => Err(place.says("text follows the closing quote: quote all of it")),
+                    Some(_) => {
+                        Err(place.diagnostic("text follows the closing quote: quote all of it"))
+                    }
                 };
             }
             let escaped = match (quote, letter, rest.chars().next()) {
@@ -111,5 +113,5 @@ fn quoted<'t>(
         }
         value.push('\n');
     }
-    Err(place.says(format!("the quote is never closed: add {quote}")))
+    Err(place.diagnostic(format!("the quote is never closed: add {quote}")))
 }

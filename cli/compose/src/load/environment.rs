@@ -68,7 +68,9 @@ pub(super) fn read_files(
             let own = |name: &str| variables.get(name).map(str::to_owned);
             // The error of the parser quotes the line, which can have a password.
             let found = notation::variables(line, own).map_err(|_| {
-                place.says("the name of the variable is empty or has a space: write NAME=value")
+                place.diagnostic(
+                    "the name of the variable is empty or has a space: write NAME=value",
+                )
             })?;
             let Some((name, value)) = found.first().and_then(|one| one.split_once('=')) else {
                 continue;

@@ -107,7 +107,7 @@ impl LongForm<'_, '_> {
             node.value = Value::Map(pairs);
         }
         for (_, value) in entries(node) {
-            let Some(printed) = value.printed() else { continue };
+            let Some(printed) = value.canonical_text() else { continue };
             let written = value.text()?;
             if printed != written {
                 let text =

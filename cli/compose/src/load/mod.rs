@@ -76,7 +76,7 @@ pub fn load<'r>(options: &Options, reader: FileReader<'r>) -> Result<Project<'r>
     let variables = Variables { caller: Rc::new(options.environment.clone()), files: Vec::new() };
     let scope = FileScope::new(folder, variables, &env_files, &mut context)?;
     let root = scope.read_all(&files, &mut context)?;
-    let mut root = root.ok_or_else(|| Place::file("--compose-file").says("name a file"))?;
+    let mut root = root.ok_or_else(|| Place::file("--compose-file").diagnostic("name a file"))?;
     merge::remove_reset(&mut root);
     let profiles = match &options.profiles[..] {
         [] => scope.variables.get("COMPOSE_PROFILES").unwrap_or_default().to_owned(),

@@ -88,14 +88,15 @@ impl Interpolation<'_, '_> {
         if depth > NESTING_MAX {
             return Err(self
                 .place
-                .says(format!("variables are nested more than {NESTING_MAX} deep")));
+                .diagnostic(format!("variables are nested more than {NESTING_MAX} deep")));
         }
         let mut expanded = String::new();
         while let Some((before, after)) = text.split_once('$') {
             let (value, rest) = match (after.strip_prefix('{'), split_name(after)) {
                 (Some(braced), _) => {
                     let end = closing_brace(braced).ok_or_else(|| {
-                        self.place.says("`${` is not closed: add `}`, or write `$$` for a dollar")
+                        self.place
+                            .diagnostic("`${` is not closed: add `}`, or write `$$` for a dollar")
                     })?;
                     (self.braced(&braced[..end], depth)?, &braced[end + 1..])
                 }
@@ -138,9 +139,9 @@ impl Interpolation<'_, '_> {
                 let why = self.expand(word, depth + 1)?;
                 let why =
                     if why.is_empty() { "set it in the environment or in .env" } else { &why };
-                Err(self.place.says(format!("the variable {name} needs a value: {why}")))
+                Err(self.place.diagnostic(format!("the variable {name} needs a value: {why}")))
             }
-            _ => Err(self.place.says(format!(
+            _ => Err(self.place.diagnostic(format!(
                 "invalid variable: use ${{NAME}} or ${{NAME:-default}}, or write `$$` for a dollar \
                  in ${{{inner}}}"
             ))),

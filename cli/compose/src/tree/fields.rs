@@ -58,7 +58,7 @@ impl<'n> Field<'n> {
     pub(crate) fn pairs(self) -> Result<BTreeMap<String, String>> {
         let pair = |(key, node): (&String, &Node)| {
             let text = Field(Some(node).filter(|node| !node.is_null())).text()?;
-            Ok((key.clone(), node.printed().unwrap_or(text)))
+            Ok((key.clone(), node.canonical_text().unwrap_or(text)))
         };
         self.entries()?.map(pair).collect()
     }

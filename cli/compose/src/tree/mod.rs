@@ -75,7 +75,7 @@ impl Node {
     }
 
     pub(crate) fn error(&self, text: impl Display) -> Diagnostic {
-        self.place.says(text)
+        self.place.diagnostic(text)
     }
 
     /// Returns the error for a value of another type than `wanted`.

@@ -28,12 +28,12 @@ impl Node {
     }
 
     /// Returns a number or a boolean of YAML as Docker prints it; none for other values.
-    pub(crate) fn printed(&self) -> Option<String> {
+    pub(crate) fn canonical_text(&self) -> Option<String> {
         let text = self.plain()?;
         if matches!(text, "true" | "True" | "TRUE" | "false" | "False" | "FALSE") {
             return Some(text.to_lowercase());
         }
-        integer(text).map(|number| number.to_string()).or_else(|| float(text).map(shortest))
+        integer(text).map(|number| number.to_string()).or_else(|| float(text).map(format_float))
     }
 
     pub(crate) fn flag(&self) -> Result<bool> {
@@ -100,7 +100,7 @@ fn float(text: &str) -> Option<f64> {
 }
 
 /// Prints a number with the fewest digits, and with an exponent below 0.0001 and from a million.
-fn shortest(number: f64) -> String {
+fn format_float(number: f64) -> String {
     if number == 0.0 || (1e-4..1e6).contains(&number.abs()) {
         return number.to_string();
     }

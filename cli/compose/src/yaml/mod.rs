@@ -32,14 +32,14 @@ fn build(text: &str, file: &Place, context: &mut Context<'_>) -> Result<Node> {
     loop {
         let (event, place) = builder.next()?;
         if event == Event::StreamEnd {
-            return document.ok_or_else(|| file.says("the file is empty: add `services`"));
+            return document.ok_or_else(|| file.diagnostic("the file is empty: add `services`"));
         }
         if matches!(event, Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd) {
             continue;
         }
         let node = builder.node(event, place.clone(), 0)?;
         if !node.is_null() && document.replace(node).is_some() {
-            return Err(place.says("a second document begins: move it to a file of its own"));
+            return Err(place.diagnostic("a second document begins: move it to a file of its own"));
         }
     }
 }
@@ -69,7 +69,7 @@ impl<'b> TreeBuilder<'b, '_> {
                         format!("; replace the no-break space in line {number} with a space")
                     },
                 );
-                Err(place.says(format!(
+                Err(place.diagnostic(format!(
                     "invalid YAML: {}{}",
                     error.info(),
                     advice.unwrap_or_default()
@@ -104,7 +104,7 @@ impl<'b> TreeBuilder<'b, '_> {
             | Event::DocumentStart(_)
             | Event::DocumentEnd
             | Event::SequenceEnd
-            | Event::MappingEnd => return Err(place.says("invalid YAML: a value is missing")),
+            | Event::MappingEnd => return Err(place.diagnostic("invalid YAML: a value is missing")),
         };
         let tag = tag.map_or(Ok(MergeTag::Merge), |tag| merge_tag(&tag, &place))?;
         let node =
@@ -119,7 +119,7 @@ impl<'b> TreeBuilder<'b, '_> {
 
     fn alias(&mut self, anchor: usize, place: Place, depth: usize) -> Result<Node> {
         let Some((node, extent)) = self.anchors.get(&anchor) else {
-            return Err(place.says("an alias cannot be used within its own anchor"));
+            return Err(place.diagnostic("an alias cannot be used within its own anchor"));
         };
         if depth + extent.depth > DEPTH_MAX {
             return Err(too_deep(&place));
@@ -150,7 +150,7 @@ impl<'b> TreeBuilder<'b, '_> {
                 matches!(&event, Event::Scalar(key, ScalarStyle::Plain, ..) if key == "<<");
             let key = self.node(event, place.clone(), depth + 1)?;
             let Some(key) = key.as_text() else {
-                return Err(place.says("a key must be a string: put the text in quotes"));
+                return Err(place.diagnostic("a key must be a string: put the text in quotes"));
             };
             let (event, value_place) = self.next()?;
             let value = Node { place, ..self.node(event, value_place, depth + 1)? };
@@ -174,7 +174,7 @@ impl<'b> TreeBuilder<'b, '_> {
 }
 
 fn too_deep(place: &Place) -> Diagnostic {
-    place.says(format!("values are nested more than {DEPTH_MAX} deep"))
+    place.diagnostic(format!("values are nested more than {DEPTH_MAX} deep"))
 }
 
 fn merge_tag(tag: &Tag, place: &Place) -> Result<MergeTag> {
@@ -184,7 +184,7 @@ fn merge_tag(tag: &Tag, place: &Place) -> Result<MergeTag> {
         }
         (false, "reset") => Ok(MergeTag::Reset),
         (false, "override") => Ok(MergeTag::Override),
-        (_, other) => Err(place.says(format!(
+        (_, other) => Err(place.diagnostic(format!(
             "unknown tag !{other}: use !reset or !override, or put the value in quotes"
         ))),
     }

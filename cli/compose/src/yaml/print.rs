@@ -36,7 +36,7 @@ fn write_node(text: &mut String, node: &Node, indent: usize, is_line_start: bool
 
 fn leaf(node: &Node) -> String {
     match &node.value {
-        Value::Scalar { text, .. } if node.printed().is_some() => text.clone(),
+        Value::Scalar { text, .. } if node.canonical_text().is_some() => text.clone(),
         Value::Scalar { text, .. } => string(&text.replace('$', "$$")),
         Value::List(_) => "[]".to_owned(),
         Value::Map(_) => "{}".to_owned(),
