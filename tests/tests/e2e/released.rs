@@ -7,6 +7,9 @@ use crate::daemon::{Daemon, Place};
 /// A manager that was demoted and promoted again. Its log holds a snapshot and entries after it, the
 /// member with the lower ID was removed, and its certificate is valid until 2036.
 const VERSION_1: &str = "state-version-1.tar.gz";
+/// The second manager of a cluster whose first was removed. It has a network, a published port, a secret,
+/// a config, a volume and a resource, and its certificate is valid until 2036.
+const DA33446: &str = "state-da33446.tar.gz";
 
 /// A daemon that is not started yet, with the state directory in this archive.
 fn unpacked(archive: &str) -> Daemon {
@@ -47,4 +50,28 @@ fn state_directory_of_version_1_opens_with_all_data() {
     daemon.launch();
     assert!(daemon.swarmctl("service ls").contains("new"));
     daemon.await_replicas("web", "1/1");
+}
+
+#[test]
+fn state_directory_of_da33446_opens_with_all_data() {
+    let mut daemon = unpacked(DA33446);
+    daemon.launch();
+    for (command, texts) in [
+        ("node ls -q", &["nzc7e4g776bkoqjt5mjvaqevz"][..]),
+        ("network inspect back", &["10.9.0.0/24", "vxlanid_list = 4097"]),
+        ("service inspect idle", &["18099", "cbm4mkyz5d2zd5zzonfv6te3a", "password@u05shbhx"]),
+        ("service history web", &[r#"[] -> ["N=2"]"#]),
+        ("secret ls", &["password"]),
+        ("config inspect settings", &["color=blue"]),
+        ("volume inspect data", &["disks"]),
+        ("resource inspect first", &["notes", "2 bytes"]),
+    ] {
+        let shown = daemon.swarmctl(command);
+        assert!(texts.iter().all(|text| shown.contains(text)), "{command}:\n{shown}");
+    }
+    daemon.await_replicas("web", "1/1");
+    daemon.swarmctl("service update web --replicas 2");
+    daemon.kill();
+    daemon.launch();
+    daemon.await_replicas("web", "2/2");
 }
