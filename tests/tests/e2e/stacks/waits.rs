@@ -72,10 +72,10 @@ pub(super) fn check_closed_port(project: &Project<'_>) {
     let port = holder.local_addr().expect("its address").port();
     let keys = "image: host, command: sleep 100806, environment: [SWARM_PORT_80=]";
     project.write("a.yml", &format!("services: {{a: {{{keys}, ports: ['{port}:80']}}}}"));
-    let warning = format!("Warning: service p_a: port {port}/tcp is not open");
+    let warning = format!("Warning: service p_a: port {port}/tcp has a problem on node");
     eventually("a warning", || {
         let (_, said) = project.run_with("stack deploy -c a.yml p", 0);
-        if said.contains(&warning) { Ok(()) } else { Err(said) }
+        if said.contains(&warning) && said.contains("not open") { Ok(()) } else { Err(said) }
     });
     project.run("stack rm p");
 }
