@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 use crate::{common::binary, machines::Network};
 
-/// A web server.
+/// A web server, which ignores SIGTERM.
 pub(crate) const IMAGE: &str = "swarm-bench:1";
 
 const HOSTS: usize = 5;
@@ -59,13 +59,7 @@ impl Hosts {
                 "dockerd --data-root {own}/data --exec-root {own}/exec --pidfile {own}.pid --host unix://{own}.sock"
             ));
             let mut import = hosts.docker_command(host);
-            import.args([
-                "import",
-                "-c",
-                r#"CMD ["busybox","httpd","-f"]"#,
-                "-c",
-                "STOPSIGNAL KILL",
-            ]);
+            import.args(["import", "-c", r#"CMD ["busybox","httpd","-f"]"#]);
             import.args([&format!("{path}/image.tar"), IMAGE]);
             retry(|| output(&mut import, ""));
         }

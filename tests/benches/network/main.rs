@@ -46,14 +46,15 @@ fn compare_traffic(hosts: &Hosts) {
     hosts.docker(3, "network create --driver overlay theirs");
     for (name, ours, theirs) in [("client", "h1", "manager"), ("server", "h2", "worker")] {
         hosts.swarmctl(&format!(
-            "service create --name {name} --network ours --constraint node.hostname=={ours} --image {IMAGE}"
+            "service create --name {name} --network ours --constraint node.hostname=={ours} \
+             --stop-signal KILL --image {IMAGE}"
         ));
         // Virtual IPs of Docker need IPVS.
         hosts.docker(
             3,
             &format!(
                 "service create --detach --no-resolve-image --name {name} --network theirs \
-             --endpoint-mode dnsrr --constraint node.role=={theirs} {IMAGE}"
+             --endpoint-mode dnsrr --constraint node.role=={theirs} --stop-signal KILL {IMAGE}"
             ),
         );
     }
@@ -92,7 +93,7 @@ fn measure_propagation(hosts: &Hosts) {
         let (since, host) = (now(), round % 3);
         hosts.swarmctl(&format!(
             "service create --name {name} --network ours --publish {port}:80 --health-cmd exit \
-             --health-interval 2s --constraint node.hostname==h{host} --image {IMAGE}"
+             --health-interval 2s --constraint node.hostname==h{host} --stop-signal KILL --image {IMAGE}"
         ));
         let answered = within(&hosts.network.file(3), || {
             let mut closed = Vec::from_iter((0..3).map(|host| format!("{}:{port}", hosts.network.host(host))));
