@@ -102,6 +102,12 @@ impl Protocol {
     }
 }
 
+/// Whether other machines can lead a tunnel to an address. Their next hop is made from its last 28 bits, and
+/// kernels refuse the broadcast address as one.
+pub fn is_data_path_address(address: Ipv4Addr) -> bool {
+    !address.is_unspecified() && !address.is_multicast() && address.to_bits().trailing_ones() < 28
+}
+
 /// Returns an IPv4 address that may have a prefix length.
 pub fn ipv4(text: &str) -> Option<Ipv4Addr> {
     text.split('/').next()?.parse().ok()

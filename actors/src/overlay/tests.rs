@@ -360,3 +360,18 @@ fn network_with_invalid_parts_keeps_the_others() {
     let found = Vec::from_iter(settings.map(|settings| (settings.mtu, settings.subnets.len())));
     assert_eq!(found, [(1350, 1), (576, 1), (1450, 1)]);
 }
+
+#[test]
+fn node_with_an_address_that_kernels_refuse_is_no_peer() {
+    for address in ["255.255.255.255", "15.255.255.255", "0.0.0.0", "224.0.0.1"] {
+        let mut odd = wire::Node::from(&node("odd", 9, 600, None));
+        let engine = odd.description.as_mut().unwrap().engine.as_mut().unwrap();
+        engine.labels.insert("swarm.overlay.addr".into(), address.into());
+        let tasks = [task("t", "a", &["ingress"]), task("u", "odd", &["ingress"])];
+        let rig = Rig::new(tasks.map(Object::from).into_iter().chain([Node::from(odd).into()]));
+        let ingress = &rig.state("b").networks["ingress"];
+        let settings = ingress.settings.as_ref().unwrap();
+        assert_eq!((settings.hosts.len(), settings.mtu), (2, 1450), "{address}");
+        assert_eq!(Vec::from_iter(ingress.endpoints.keys()), ["t"], "{address}");
+    }
+}

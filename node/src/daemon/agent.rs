@@ -185,7 +185,8 @@ pub(super) fn check_local_addresses(configuration: &Configuration) -> Result<()>
         let bound = TcpListener::bind((ip, 0));
         bound.with_context(|| format!("{flag} {ip} is not an address of this machine"))?;
     }
-    let is_specific = data_path.is_none_or(|ip| !ip.is_unspecified() && !ip.is_multicast());
+    let is_specific =
+        configuration.data_path_addr.is_none_or(protocol::overlay::is_data_path_address);
     anyhow::ensure!(is_specific, "--data-path-addr needs one address of this machine");
     Ok(())
 }
@@ -255,6 +256,24 @@ impl NodeUpdateHandler for RenewerNotifier {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn data_path_address_is_one_address_of_this_machine() {
+        #[derive(clap::Parser)]
+        struct Flags {
+            #[command(flatten)]
+            configuration: Configuration,
+        }
+        let check = |address| {
+            let flags: Flags = clap::Parser::parse_from(["swarmd", "--data-path-addr", address]);
+            check_local_addresses(&flags.configuration).map_err(|error| error.to_string())
+        };
+        assert_eq!(check("127.0.0.1"), Ok(()));
+        for address in ["0.0.0.0", "224.0.0.1", "255.255.255.255"] {
+            let error = check(address).unwrap_err();
+            assert_eq!(error, "--data-path-addr needs one address of this machine");
+        }
+    }
 
     #[test]
     fn only_ip_addresses_count_for_the_data_path() {

@@ -6,7 +6,7 @@ use ipnet::Ipv4Net;
 use protocol::{
     image::is_host,
     objects::{Network, Node, Service, Task, TaskState},
-    overlay::{DataPath, MTU_OPTION, TUNNEL_BYTES, ipv4},
+    overlay::{DataPath, MTU_OPTION, TUNNEL_BYTES, ipv4, is_data_path_address},
     swarm::{
         OverlayEndpoint, OverlayPort, OverlayService, OverlaySettings, OverlaySubnet,
         overlay_endpoint::State,
@@ -45,7 +45,9 @@ impl RoutingNode {
     pub(super) fn of(node: &Node) -> Option<Self> {
         let DataPath { address, mtu, obstacle } = DataPath::of(node.description.as_ref()?)?;
         let is_down = node.status.state() == node_status::State::Down;
-        Some(Self { host: address.into(), mtu, can_route: obstacle.is_none(), is_down })
+        let node = Self { host: address.into(), mtu, can_route: obstacle.is_none(), is_down };
+        // One route that cannot be added fails a router, on every machine.
+        is_data_path_address(address).then_some(node)
     }
 }
 
