@@ -48,7 +48,7 @@ pub(crate) struct DeployStack {
     /// Send the credentials of `docker login` to the nodes that pull the images
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     with_registry_auth: Option<bool>,
-    /// No registry is asked for digests; always drops those that Docker has pinned
+    /// With `always`, drop the image digests that Docker has pinned. No value asks a registry for new ones
     #[arg(long, value_enum, default_value = "never")]
     resolve_image: ImageResolution,
     #[command(flatten)]
@@ -64,6 +64,11 @@ enum ImageResolution {
 
 pub(super) async fn deploy(flags: DeployStack, connection: &Connection) -> Result<(), Error> {
     let (mut stack, manner) = (flags.files.stack(flags.stack)?, flags.manner);
+    if flags.resolve_image != ImageResolution::Never {
+        let text = "--resolve-image asks no registry, so a new image under the same tag updates nothing: \
+                    name another tag, or run `swarmctl service update NAME --force`";
+        text::warn(&[text.to_owned()]);
+    }
     if flags.with_registry_auth == Some(true) {
         add_credentials(&mut stack)?;
     }
