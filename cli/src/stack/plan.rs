@@ -147,6 +147,9 @@ impl StackPlan {
                 text::warn(&[network.place.diagnostic(text).to_string()]);
             }
         }
+        // A network that names no subnet could otherwise get the one that a later network names.
+        self.networks
+            .sort_by_key(|network| compose::overlay_subnets(&network.value).next().is_none());
         self.references.networks =
             present.into_iter().map(|(name, network)| (name, network.id)).collect();
         Ok(())

@@ -126,6 +126,15 @@ pub(super) fn check_networks_and_credentials(project: &Project<'_>) {
             &format!("services: {{{service}: {{{keys}}}}}\n{networks}\n{others}"),
         );
     };
+    // A network that names no subnet could otherwise get the one that a later network names.
+    let networks = "networks: {a: , z: {ipam: {config: [{subnet: 10.0.2.0/24}]}}}";
+    project
+        .write("net.yml", &format!("services: {{a: {{image: x, networks: [a, z]}}}}\n{networks}"));
+    let (planned, said) =
+        project.run_with("stack deploy -c net.yml --dry-run --resolve-image always net", 0);
+    assert_has(&planned, "create network net_z\ncreate network net_a\n");
+    assert_has(&said, "--resolve-image asks no registry");
+
     file("a", "");
     for _ in 0..3 {
         assert_has(&project.run("stack deploy -c net.yml net"), "Creating network net_own\n");
