@@ -115,6 +115,10 @@ fn check_names_the_port_and_the_mtu(hosts: &Hosts) {
         "{page}"
     );
     assert!(small.contains("h1 (10.77.0.2) and h2") && small.contains("the MTU 1450"), "{page}");
+    eventually("the end of the check's router", || match network.routers(1) {
+        routers if routers.len() == 3 => Ok(()),
+        routers => Err(format!("{routers:?}")),
+    });
     manager.swarmctl("network rm empty");
 }
 
