@@ -82,7 +82,7 @@ fn files_belong_to_their_folder_or_stand_alone() {
 #[test]
 fn modules_of_a_crate_do_not_import_each_other() {
     let (sources, mut complaints) = (sources(), Vec::new());
-    for name in ["protocol", "actors", "node", "cli", "cli/compose"] {
+    for name in ["protocol", "actors", "node", "node/network", "cli", "cli/compose"] {
         let of_crate = sources.iter().filter(|source| crate_of(&source.path) == Some(name));
         let files = of_crate.filter_map(|source| {
             let (module, root) = module_of(source.path.split_once("/src/")?.1);

@@ -141,11 +141,9 @@ fn addresses_of_a_deleted_service_are_released() {
     let mut rig = Rig::new([configured("n", &[("10.9.0.0/30", "", "")]).into()]);
     rig.create([service("s", &[], &["n"]).into()]);
     rig.create([service("t", &[], &["n"]).into()]);
-    assert!(
-        rig.service("t")
-            .allocation_error
-            .starts_with("could not find an available IP in network n")
-    );
+    let full = "could not find an available IP in network n: n is full, 2 of 2 addresses of 10.9.0.0/30 \
+                are in use; remove tasks, or create a network with a larger subnet";
+    assert_eq!(&*rig.service("t").allocation_error, full);
     rig.remove(service("s", &[], &[]));
     assert_eq!(rig.virtual_addresses("t"), ["n 10.9.0.2/30"]);
 }

@@ -100,7 +100,7 @@ fn await_clean(network: &Network, host: usize, engine: &Engine) {
     eventually("a machine without leftovers", || {
         let lists = ["ip link", "nft list ruleset", "iptables -S"];
         let lists = lists.map(|line| network.run(host, line)).concat();
-        let traces = [": sw4", "swarm0", "ip swarm"];
+        let traces = [": sw4", "swarm0", "swarm_gateway", "ip swarm"];
         let networks = engine.docker("network ls --format {{.Name}}");
         let is_clean = !traces.iter().any(|trace| lists.contains(trace))
             && networks.lines().count() == 3

@@ -150,8 +150,9 @@ fn ingress_is_ignored_without_its_router_and_overlays_need_an_address() {
     check_task(&task, "/HostConfig/NetworkMode", Value::Null);
     for driver in ["overlay", ""] {
         let refused = refusal(&attached(vec![network("backend", driver)]));
-        let expected = "the task has no IPv4 address in the overlay network backend";
-        assert!(refused.starts_with(expected), "{refused}");
+        let expected = "the task has no IPv4 address in the overlay network backend: create the \
+                        network with an IPv4 subnet as its first one";
+        assert_eq!(refused, expected);
     }
 }
 
