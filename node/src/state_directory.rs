@@ -19,8 +19,8 @@ pub(crate) const RAFT_GONE: &str = "raft.gone";
 pub(crate) const WORKER: &str = "worker";
 pub(crate) const TASKS: &str = "worker/processes";
 pub(crate) const CONTAINERS: &str = "worker/containers";
-/// The data of volumes is outside `WORKER`, which a removed node deletes.
 pub(crate) const NETWORK: &str = "worker/network";
+/// The data of volumes is outside `WORKER`, which a removed node deletes.
 pub(crate) const LOCAL_VOLUMES: &str = "volumes";
 pub(crate) const CLUSTER_VOLUMES: &str = "csi";
 

@@ -1,7 +1,7 @@
 //! The nftables table of a router, as input for `nft`: complete, or as the change from another plan.
 //!
-//! Each pool has a chain that counts through its tasks. All pools share one map of tasks, so that a change
-//! takes the same time with any number of them.
+//! Each pool has a chain that counts through its tasks. All pools share one map of tasks, so that the
+//! transaction for a change has the same size with any number of them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
