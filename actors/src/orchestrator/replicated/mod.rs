@@ -24,10 +24,13 @@ use crate::{
 };
 
 pub use self::logic::REPLICAS_MAX;
-use self::logic::plan::{Plan, ReplicatedKey, is_covered};
 pub(crate) use self::logic::{
     SlotChange as Planned,
     plan::{PlannedChange, apply, plan},
+};
+use self::logic::{
+    events::UnsettledServices,
+    plan::{Plan, ReplicatedKey, is_covered},
 };
 
 /// The orchestrator of replicated services. It runs only on the leader.
@@ -39,6 +42,7 @@ pub struct ReplicatedOrchestrator {
     queue: WorkQueue<ReplicatedKey>,
     /// The incomplete plans of services that need more than one transaction or pass.
     plans: BTreeMap<ServiceId, Plan>,
+    unsettled: UnsettledServices,
     /// The position of the first change in the last transaction.
     turn: u64,
 }
@@ -59,6 +63,7 @@ impl ReplicatedOrchestrator {
             changes: own.recipient(),
             queue: WorkQueue::default(),
             plans: BTreeMap::new(),
+            unsettled: UnsettledServices::default(),
             turn: 0,
         }
     }
@@ -83,7 +88,7 @@ impl Handler<StoreEvent> for ReplicatedOrchestrator {
         match &change {
             StoreEvent::Committed { view, changes } if !injected_bug!(SlotsOfCommitted) => {
                 self.queue.enqueue(
-                    logic::affected_services(view, changes).into_iter().map(ReplicatedKey::Service),
+                    self.unsettled.follow(view, changes).into_iter().map(ReplicatedKey::Service),
                 );
             }
             StoreEvent::Committed { .. } | StoreEvent::Resync { .. } => self.queue.enqueue_all(),
@@ -110,7 +115,9 @@ impl Reconciler for ReplicatedOrchestrator {
         count: usize,
         _: &mut Context<Self>,
     ) -> KeyPage<ReplicatedKey> {
-        service_keys(view, after, count, |id| [ReplicatedKey::Service(id.clone())])
+        let KeyPage { keys, last } = service_keys(view, after, count, |id| [id.clone()]);
+        keys.iter().for_each(|id| self.unsettled.insert(view, id));
+        KeyPage { keys: keys.into_iter().map(ReplicatedKey::Service).collect(), last }
     }
 
     /// Always true: services are planned as changes, and each change is checked on the speculative state.
@@ -154,6 +161,7 @@ impl Reconciler for ReplicatedOrchestrator {
         };
         let keys = plan.next(self.turn, reads_left).into_iter().map(ReplicatedKey::Step).collect();
         if plan.is_over() {
+            plan.settled_at().into_iter().for_each(|index| self.unsettled.settle(&id, index));
             return ReconcilePlan { keys, remaining: None };
         }
         self.plans.insert(id.clone(), plan);

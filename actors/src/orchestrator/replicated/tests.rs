@@ -14,7 +14,7 @@ use rand::{SeedableRng, rngs::StdRng};
 
 use super::{
     super::testing::{at, change, commit, observe, runnable, served, service, spec, view},
-    logic::{SlotChange as Step, affected_services, service_scan::ServiceScan},
+    logic::{SlotChange as Step, service_scan::ServiceScan},
     *,
 };
 use crate::store::CHANGES_PER_TRANSACTION;
@@ -200,7 +200,9 @@ fn only_changes_that_may_affect_slots_are_examined() {
         let mut transaction = Transaction::begin(&before);
         write(&mut transaction);
         let sealed = transaction.seal(before.index() + 1, at(9));
-        affected_services(&sealed.view, &sealed.changes).contains(&"s".into())
+        let mut unsettled = UnsettledServices::default();
+        unsettled.insert(&before, &"s".into());
+        unsettled.follow(&sealed.view, &sealed.changes).contains(&"s".into())
     };
     let observed = |state| concerns(&|head| change(head, "t1", |task| observe(task, "n1", state)));
     assert!(!observed("running"));
@@ -337,7 +339,8 @@ fn a_task_that_its_node_makes_up_to_date_affects_its_service() {
     let mut head = Transaction::begin(&view);
     change(&mut head, "t2", |task| observe(task, "n2", "assigned"));
     let assigned = head.seal(view.index() + 1, at(9));
-    assert!(affected_services(&assigned.view, &assigned.changes).contains(&"s".into()));
+    let scanned = UnsettledServices::default().follow(&assigned.view, &assigned.changes);
+    assert!(scanned.contains(&"s".into()));
     assert_eq!(describe(&reconcile(&assigned.view, &"s".into())), "shutdown 1 t2");
 }
 

@@ -1,20 +1,18 @@
 //! Which slots of a replicated service are in use, and which changes they need.
 
+pub(super) mod events;
 pub(super) mod plan;
 pub(super) mod service_scan;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use protocol::{
     id::{ServiceId, TaskId},
     objects::{Service, Task, TaskState},
 };
 
-use super::super::task::{is_leaving, is_node_invalid, is_other_node, is_wanted};
-use crate::{
-    spec::is_dirty,
-    store::{Changes, ObjectChange, View},
-};
+use super::super::task::{is_leaving, is_node_invalid, is_wanted};
+use crate::{spec::is_dirty, store::View};
 
 /// The maximum number of replicas of a service. The control API refuses more. If a store that other
 /// software has written requests more, the service gets this many.
@@ -29,30 +27,6 @@ pub(crate) enum SlotChange {
     Shutdown { slot: u64, task: TaskId },
     /// Creates a task in a free slot.
     Create(u64),
-}
-
-/// The services that a change may affect.
-pub(super) fn affected_services(view: &View, changes: &Changes) -> BTreeSet<ServiceId> {
-    let services = changes.services.keys().cloned();
-    let tasks = changes.tasks.values().filter(|task| affects_slots(view, task));
-    let tasks = tasks.filter_map(ObjectChange::latest);
-    let nodes = changes.nodes.iter().filter(|(_, node)| is_other_node(node));
-    let on_nodes = nodes.flat_map(|(id, _)| view.tasks_on_node(id));
-    let of_tasks = tasks.chain(on_nodes).map(|task| task.service_id.clone());
-    services.chain(of_tasks).collect()
-}
-
-/// Whether a change of a task may affect its slot. Most status reports do not.
-fn affects_slots(view: &View, ObjectChange { before, after, .. }: &ObjectChange<Task>) -> bool {
-    let (Some(before), Some(after)) = (before, after) else { return true };
-    // A task of an earlier spec can become up to date by getting a node or its image.
-    let is_outdated = |task: &Task| {
-        let service = view.service(&task.service_id);
-        service.is_some_and(|service| is_dirty(task, service, view.node(&task.node_id)))
-    };
-    before.desired_state != after.desired_state
-        || (before.status.state <= TaskState::RUNNING && after.status.state > TaskState::RUNNING)
-        || (is_outdated(before) && !is_outdated(after))
 }
 
 pub(super) fn removed(task: &Arc<Task>) -> Option<SlotChange> {

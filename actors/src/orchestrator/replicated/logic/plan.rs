@@ -68,6 +68,8 @@ pub(crate) struct Plan {
     survey: ServiceScan,
     turn: u64,
     weight: usize,
+    /// The index of the scanned view, as long as the scan has found nothing to change.
+    settled_at: Option<u64>,
 }
 
 impl Plan {
@@ -76,7 +78,7 @@ impl Plan {
         let spec = view.service(id).map_or(0, |service| service.spec.encoded_len());
         let task = view.tasks_of_service(id).next().map_or(0, |task| task.spec.encoded_len());
         let survey = ServiceScan::new(view.clone(), id.clone());
-        Self { survey, turn: 0, weight: weight(spec.max(task)) }
+        Self { survey, turn: 0, weight: weight(spec.max(task)), settled_at: Some(view.index()) }
     }
 
     /// Whether the service has the same version in another view.
@@ -89,12 +91,18 @@ impl Plan {
         self.survey.is_finished()
     }
 
+    /// The index of the scanned view, if the plan has no changes so far.
+    pub(crate) fn settled_at(&self) -> Option<u64> {
+        self.settled_at
+    }
+
     /// Plans the next changes, at the position `turn` or later.
     pub(crate) fn next(&mut self, turn: u64, reads_left: &mut usize) -> Vec<PlannedChange> {
         self.turn = self.turn.max(turn);
         let (service, version) = (self.survey.service().clone(), self.survey.version());
         let changes =
             self.survey.advance(reads_left, (CHANGES_PER_TRANSACTION / self.weight).max(1));
+        self.settled_at = self.settled_at.filter(|_| changes.is_empty());
         let steps = changes.into_iter().map(|change| {
             let turn = self.turn;
             self.turn += self.weight as u64;
