@@ -214,9 +214,8 @@ fn desired(seen: &ServiceSnapshot, instances: &Instances<'_>, ends: &TaskExits) 
 fn is_past(seen: &ServiceSnapshot, tasks: &[&Task], ends: &TaskExits) -> bool {
     let is_over = !tasks.iter().any(|task| is_wanted(task) || seen.is_done(task));
     let newest = tasks.first().filter(|_| is_over);
-    newest.is_some_and(|task| {
-        ends.ended_before_wait(task) && ends.is_current(task) && !is_to_go(task)
-    })
+    newest
+        .is_some_and(|task| ends.is_ignored(seen, task) && ends.is_current(task) && !is_to_go(task))
 }
 
 /// Whether the newest task of an instance has ended during the wait, and another one should follow.
@@ -226,7 +225,7 @@ fn has_ended(seen: &ServiceSnapshot, instance: &Instance, task: &Task, ends: &Ta
         // If the manager has stopped the task, the node may not run it any more.
         Instance::Node(_) => seen.has_failed(task),
     };
-    has_ended && !is_to_go(task) && ends.is_current(task) && !ends.ended_before_wait(task)
+    has_ended && !is_to_go(task) && ends.is_current(task) && !ends.is_ignored(seen, task)
 }
 
 /// Returns an error if too many tasks of an instance have ended.

@@ -7,7 +7,7 @@ use super::{
     task_exits::TaskExits,
     update,
 };
-use crate::object::mode::is_global;
+use crate::object::mode::{is_global, is_job};
 
 /// How long all tasks must run to count as stable. SwarmKit monitors the new tasks of an update for the same
 /// time by default.
@@ -114,7 +114,11 @@ impl ProgressTracker {
         }
         // A global service that was just created has no tasks yet.
         let needs_no_tasks = count == 0 && !is_global(&seen.service);
-        if needs_no_tasks || now.saturating_sub(since) >= STABLE_PERIOD {
+        let is_stable = now.saturating_sub(since) >= STABLE_PERIOD;
+        if is_stable && !needs_no_tasks && is_job(&seen.service) {
+            return Step::Failed("the job has not completed on any node".to_owned());
+        }
+        if needs_no_tasks || is_stable {
             return Step::Done;
         }
         Step::Wait(match count {

@@ -10,7 +10,7 @@ use super::{
     update::is_rollback,
 };
 use crate::object::{
-    mode::is_global,
+    mode::{is_global, is_job},
     task::{Instance, is_wanted, state},
 };
 
@@ -58,9 +58,10 @@ impl TaskExits {
         self.instances.get(instance)
     }
 
-    /// Whether a task ended before the wait. Such a task does not affect the result.
-    pub(super) fn ended_before_wait(&self, task: &Task) -> bool {
-        self.tasks.get(&task.id).is_some_and(|known| known.is_past)
+    /// Whether the end of a task does not affect the result: it was before the wait, and the task is
+    /// no part of a job, which needs all its completions.
+    pub(super) fn is_ignored(&self, seen: &ServiceSnapshot, task: &Task) -> bool {
+        !is_job(&seen.service) && self.tasks.get(&task.id).is_some_and(|known| known.is_past)
     }
 
     /// Whether a task matches the current spec, or did when it ended.

@@ -83,6 +83,27 @@ fn job_is_complete_after_all_completions() {
 }
 
 #[test]
+fn job_that_failed_before_the_wait_has_not_completed() {
+    let result = |seen: ServiceSnapshot| {
+        let mut tracker = ProgressTracker::default();
+        let mut steps = (0..60).map(|now| tracker.update(&seen, Duration::from_secs(now)));
+        steps.find(|step| !matches!(step, Step::Wait(_)))
+    };
+    let fails = |why: &str| Some(Step::Failed(why.to_owned()));
+    let (done, failed) =
+        (task("a", 0, Complete, Complete, ""), task("b", 1, Shutdown, Failed, "1"));
+    let why = "task b in slot 1 has ended (FAILED: 1) and does not come back";
+    assert_eq!(result(job(1, vec![failed.clone()])), fails(why));
+    assert_eq!(result(job(2, vec![done.clone(), failed])), fails(why));
+    assert_eq!(result(job(1, vec![done])), Some(Step::Done));
+    let global = |tasks| of_mode(Mode::GlobalJob(GlobalJob {}), tasks);
+    let tasks = vec![on_node("n1", "a", Complete, Complete), on_node("n2", "b", Shutdown, Failed)];
+    let why = "task b on node n2 has ended (FAILED) and does not come back";
+    assert_eq!(result(global(tasks)), fails(why));
+    assert_eq!(result(global(Vec::new())), fails("the job has not completed on any node"));
+}
+
+#[test]
 fn pending_task_of_a_job_is_a_blocker_only_if_no_other_runs() {
     let pending = || task("b", 1, Complete, Pending, "no room");
     let running = task("a", 0, Complete, Running, "");
