@@ -74,7 +74,9 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 fn configure() -> tonic_prost_build::Builder {
-    tonic_prost_build::configure().build_transport(false).btree_map(".").bytes(".")
+    let builder = tonic_prost_build::configure().build_transport(false).btree_map(".").bytes(".");
+    // Few services have it, and it would make every one larger by a spec.
+    builder.boxed(".docker.swarmkit.v1.Service.stable")
 }
 
 /// Generates one row for every method with its access rules.

@@ -79,6 +79,10 @@ mod bugs {
         EarlierDelayForgotten,
         /// An update with START_FIRST stops the old task when it creates the new one.
         OldTaskStopsFirst,
+        /// An update stops a container before its replacement has its image.
+        StopsWithoutImage,
+        /// An automatic rollback restores the previous spec, also if its update has not completed.
+        RollbackToPrevious,
         /// A task with START_FIRST on a drained node stops when its successor is created.
         MovedTaskStopsFirst,
         /// An update continues whatever its new tasks do.

@@ -22,6 +22,7 @@ pub mod log_broker;
 pub mod managers;
 pub mod orchestrator;
 pub mod overlay;
+mod pull;
 pub mod raft;
 mod reconciler;
 pub mod roles;

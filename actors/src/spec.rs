@@ -35,6 +35,13 @@ pub(crate) fn spec_bytes(spec: &ServiceSpec) -> usize {
     spec.encoded_len() + endpoint + log_driver.map_or(0, Message::encoded_len)
 }
 
+/// The space for further specs in a transaction that writes a service with its current and its
+/// previous spec. Large ones leave none.
+pub(crate) fn free_bytes(service: &Service) -> usize {
+    let previous = service.previous_spec.as_ref().map_or(0, |spec| spec_bytes(spec));
+    (2 * SPEC_BYTES_MAX).saturating_sub(spec_bytes(&service.spec) + previous)
+}
+
 /// Whether a task is outdated and must be replaced. The rules are in
 /// `docs/compatibility/orchestration.md`, section Updates.
 pub(crate) fn is_dirty(task: &Task, service: &Service, node: Option<&Arc<Node>>) -> bool {
@@ -103,10 +110,8 @@ pub(crate) fn history_up_to(
     });
     let is_current = |earlier: &EarlierSpec| Some(earlier.version) == new.spec_version;
     let earlier = old.history.iter().filter(|one| one.version != version && !is_current(one));
-    // The new and the previous spec are in the same transaction. Large ones leave no space for
-    // more.
-    let previous = new.previous_spec.as_ref().map_or(0, |spec| spec_bytes(spec));
-    let free = (2 * SPEC_BYTES_MAX).saturating_sub(spec_bytes(&new.spec) + previous);
+    let stable = new.stable.as_ref().and_then(|stable| stable.spec.as_ref());
+    let free = free_bytes(new).saturating_sub(stable.map_or(0, Message::encoded_len));
     let mut free = free.min(HISTORY_BYTES_MAX);
     let fits = |one: &EarlierSpec| {
         let left = free.checked_sub(one.spec.encoded_len() + ENTRY_BYTES_MAX);

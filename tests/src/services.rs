@@ -7,6 +7,7 @@ use actors::store::View;
 use protocol::{
     constraint::Constraint,
     id::{NodeId, ServiceId},
+    image::is_host,
     objects::{Node, Service, Task, TaskState, unix_nanos},
     wire::{
         TaskSpec, UpdateConfig,
@@ -14,6 +15,7 @@ use protocol::{
         node_status::State,
         restart_policy::RestartCondition,
         service_spec::Mode,
+        task_spec::Runtime,
         update_config::{FailureAction, UpdateOrder},
         update_status::UpdateState,
     },
@@ -55,10 +57,11 @@ impl UpdateSettings {
         let spec = &service.spec;
         let config = if is_rollback(service) { spec.rollback } else { spec.update };
         let config = config.unwrap_or(UpdateConfig { parallelism: 1, ..UpdateConfig::default() });
+        let delay = nanoseconds(config.delay.as_ref()).unwrap_or_default();
         Self {
             parallelism: if config.parallelism == 0 { u64::MAX } else { config.parallelism },
-            delay: nanoseconds(config.delay.as_ref()).unwrap_or_default(),
-            monitor: nanoseconds(config.monitor.as_ref()).unwrap_or(MONITOR_DEFAULT),
+            delay,
+            monitor: nanoseconds(config.monitor.as_ref()).unwrap_or(MONITOR_DEFAULT).max(delay),
             order: config.order(),
             failure_action: config.failure_action(),
             max_failure_ratio: config.max_failure_ratio,
@@ -102,6 +105,17 @@ pub fn is_wanted(task: &Task) -> bool {
 /// Whether a task should run or complete now.
 pub fn is_started(task: &Task) -> bool {
     (TaskState::RUNNING..=TaskState::COMPLETE).contains(&task.desired_state)
+}
+
+/// Whether a task may only pull its image, because the one that it replaces still runs.
+pub fn only_pulls(task: &Task) -> bool {
+    task.desired_state == TaskState::PREPARING
+}
+
+/// Whether the tasks of a service have an image.
+pub fn has_containers(service: &Service) -> bool {
+    let runtime = service.task_spec().and_then(|spec| spec.runtime.as_ref());
+    matches!(runtime, Some(Runtime::Container(container)) if !is_host(&container.image))
 }
 
 /// Whether a task belongs to the current iteration of its job, or to no job.

@@ -294,6 +294,11 @@ pub trait Controller: 'static {
     /// Applies a changed task, which contains neither status nor `meta`. Called between operations.
     fn update(&self, task: &wire::Task) -> LocalBoxFuture<'static, Result<(), ExecutorError>>;
 
+    /// Gets the image of the task, if it has one, while the task that it replaces still runs.
+    fn pull(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        Box::pin(ready(Ok(())))
+    }
+
     /// Prepares everything that the task needs before it starts.
     fn prepare(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>>;
 

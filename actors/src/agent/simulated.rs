@@ -279,6 +279,10 @@ impl Controller for SimulatedController {
         self.operate("update", |_, _| Ok(()))
     }
 
+    fn pull(&self) -> OperationFuture {
+        self.operate("pull", |_, _| Ok(()))
+    }
+
     fn prepare(&self) -> OperationFuture {
         self.operate("prepare", |state, task| {
             if state.process(task).prepared {

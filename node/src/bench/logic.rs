@@ -137,8 +137,9 @@ impl SimulatedTask {
         if self.desired >= TaskState::Shutdown {
             return TaskState::Shutdown;
         }
+        // The state READY also tells an update that the image is pulled.
         if self.desired <= TaskState::Ready {
-            return self.desired;
+            return TaskState::Ready;
         }
         if self.state < TaskState::Running && now < *self.due.get_or_insert(now + delay) {
             return TaskState::Preparing;

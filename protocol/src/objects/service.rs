@@ -36,6 +36,9 @@ pub struct Service {
     pub update_iteration: u32,
     /// The specs that the service had before, newest first. Responses leave them out.
     pub history: List<EarlierSpec>,
+    /// The spec that an automatic rollback restores; `None` before the first update. Responses leave
+    /// it out.
+    pub stable: Option<Arc<swarm::StableSpec>>,
 }
 
 /// A spec that a service had before.
@@ -78,6 +81,7 @@ impl From<wire::Service> for Service {
             allocation_error: service.allocation_error.into(),
             update_iteration: service.update_iteration,
             history: history.into_iter().map(EarlierSpec::from).collect(),
+            stable: service.stable.map(Arc::from),
         }
     }
 }
@@ -100,6 +104,7 @@ impl From<&Service> for wire::Service {
             allocation_error: service.allocation_error.to_string(),
             update_iteration: service.update_iteration,
             history: (!specs.is_empty()).then_some(swarm::SpecHistory { specs }),
+            stable: service.stable.as_deref().cloned().map(Box::new),
         }
     }
 }

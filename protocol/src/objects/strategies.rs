@@ -234,11 +234,13 @@ pub(super) fn service() -> impl Strategy<Value = wire::Service> {
     let job = (option::of(version()), option::of(timestamp())).prop_map(
         |(job_iteration, last_execution)| wire::JobStatus { job_iteration, last_execution },
     );
+    let stable = (option::of(service_spec()), any::<u64>())
+        .prop_map(|(spec, version)| Box::new(swarm::StableSpec { spec, version }));
     (
         (id(), option::of(meta()), option::of(service_spec()), option::of(endpoint())),
         (option::of(update), option::of(service_spec()), any::<bool>(), text()),
         (option::of(version()), option::of(version()), option::of(job)),
-        (any::<u32>(), option::of(history())),
+        (any::<u32>(), option::of(history()), option::of(stable)),
     )
         .prop_map(|(what, how, more, own)| wire::Service {
             id: what.0,
@@ -254,6 +256,7 @@ pub(super) fn service() -> impl Strategy<Value = wire::Service> {
             job_status: more.2,
             update_iteration: own.0,
             history: own.1,
+            stable: own.2,
         })
 }
 

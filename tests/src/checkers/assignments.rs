@@ -11,7 +11,9 @@ use protocol::{
 use crate::{
     counts::Counts,
     replay::Transition,
-    services::{has_just_changed, is_healthy, is_wanted, satisfies},
+    services::{
+        has_just_changed, instance, is_healthy, is_started, is_wanted, only_pulls, satisfies,
+    },
 };
 
 /// The resources that tasks can reserve. The last one is the only generic one in the simulation.
@@ -51,7 +53,11 @@ pub fn has_place(view: &View, task: &Task) -> bool {
 
 /// What a node lacks to run a task beside its other tasks, apart from labels.
 fn lacking(view: &View, node: &Node, task: &Task) -> Option<&'static str> {
-    let others = view.tasks_on_node(&node.id);
+    // A task that only pulls may have the room of the one that it replaces.
+    let is_replaced = |other: &Task| {
+        only_pulls(task) && is_started(other) && instance(view, other) == instance(view, task)
+    };
+    let others = view.tasks_on_node(&node.id).filter(|other| !is_replaced(other));
     let others: Vec<_> = others.filter(|other| other.id != task.id && uses_node(other)).collect();
     let taken: Vec<_> = others.iter().map(|other| reserved(other)).collect();
     let own_ports: Vec<_> = host_ports(task).collect();

@@ -1,16 +1,18 @@
 //! An update does not stop a running task on a healthy node without another one: with START_FIRST
-//! one that runs, with STOP_FIRST one that will. How many wait for their new task at once is up to
-//! `parallelism`.
+//! one that runs, with STOP_FIRST one that will, and whose image is on its node. How many wait for
+//! their new task at once is up to `parallelism`.
 
 use protocol::{
-    objects::{Service, TaskState},
+    objects::{Service, Task, TaskState},
     wire::update_config::UpdateOrder,
 };
 
 use crate::{
     counts::Counts,
     replay::Transition,
-    services::{UpdateSettings, is_job, is_outdated, is_wanted, may_run, others},
+    services::{
+        UpdateSettings, has_containers, is_job, is_outdated, is_wanted, may_run, only_pulls, others,
+    },
 };
 
 /// The part of an update status that reports old tasks which stop first although the order is
@@ -40,6 +42,10 @@ pub fn check(Transition { before, after, changes }: &Transition, counts: &Counts
         let is_running = beside.iter().any(|other| other.status.state == TaskState::RUNNING);
         let lacks_room = lacks_room(service);
         let is_replaced = match UpdateSettings::of(service).order {
+            _ if has_containers(service) && !is_running => {
+                counts.count("check: updates wait for images");
+                beside.iter().any(|other| before.task(&other.id).is_some_and(|it| has_pulled(it)))
+            }
             UpdateOrder::StartFirst => is_running || lacks_room && !beside.is_empty(),
             UpdateOrder::StopFirst => !beside.is_empty(),
         };
@@ -49,6 +55,11 @@ pub fn check(Transition { before, after, changes }: &Transition, counts: &Counts
             counts.count("seen: no room beside an old task");
         }
     }
+}
+
+fn has_pulled(task: &Task) -> bool {
+    let status = &task.status;
+    only_pulls(task) && (status.state == TaskState::READY || *status.message == *"image pulled")
 }
 
 /// Whether old tasks of a service stop first because no node has room for the new ones.

@@ -28,6 +28,7 @@ pub mod reads;
 pub mod removed;
 pub mod replicas;
 pub mod restarts;
+pub mod rollbacks;
 pub mod slots;
 pub mod states;
 pub mod subscribers;
@@ -62,6 +63,7 @@ pub struct Checkers {
     replay: Replay,
     attempts: attempts::Attempts,
     failures: failures::Failures,
+    rollbacks: rollbacks::Rollbacks,
     drains: drains::Drains,
     networks: networks::Networks,
 }
@@ -126,6 +128,7 @@ impl Checkers {
         moves::check(transition, cluster.has_one_time(), counts);
         parallelism::check(transition, cluster.has_one_time(), counts);
         self.failures.check(transition, counts);
+        self.rollbacks.check(transition, counts);
     }
 
     /// Checks the invariants that hold once the cluster has converged.

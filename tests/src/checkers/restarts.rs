@@ -9,7 +9,7 @@ use protocol::{
 use crate::{
     counts::Counts,
     replay::Transition,
-    services::{is_started, others},
+    services::{is_started, only_pulls, others},
 };
 
 /// Checks the tasks that a transaction has started.
@@ -27,6 +27,11 @@ pub fn check(Transition { before, after, changes }: &Transition, counts: &Counts
         let stopping = others(store, task).into_iter().find(|other| is_stopping(store, other));
         if let Some(stopping) = stopping {
             panic!("restarts: {id} starts while {} still stops", stopping.id);
+        }
+        let has_pulled = change.before.as_ref().is_some_and(|task| only_pulls(task));
+        let kept = others(after, task).into_iter().find(|other| has_pulled && is_started(other));
+        if let Some(kept) = kept {
+            panic!("restarts: {id} starts although {} should still run", kept.id);
         }
         if has_waited {
             counts.count("check: replacements wait");

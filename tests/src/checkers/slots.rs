@@ -1,5 +1,6 @@
 //! A slot or a node has one task of a service that runs or will run, whatever is still in flight
-//! when a control loop decides. Only an update or a move with START_FIRST creates a second one.
+//! when a control loop decides. A second one only pulls its image, or is created by an update or a
+//! move with START_FIRST.
 
 use protocol::{
     objects::{Service, Task},
@@ -9,7 +10,7 @@ use protocol::{
 use crate::{
     counts::Counts,
     replay::Transition,
-    services::{MOVED, UpdateSettings, is_current, is_wanted, others},
+    services::{MOVED, UpdateSettings, is_current, is_wanted, only_pulls, others},
 };
 
 /// Checks the tasks that a transaction has created.
@@ -24,7 +25,7 @@ pub fn check(Transition { after, changes, .. }: &Transition, counts: &Counts) {
         beside.retain(|other| is_wanted(other) && is_current(service, other));
         let ids: Vec<_> = beside.iter().map(|other| &other.id).collect();
         assert!(
-            ids.len() <= usize::from(starts_first(service, task)),
+            ids.len() <= usize::from(starts_first(service, task) || only_pulls(task)),
             "slots: {} is created beside {ids:?} in slot {} of {}, at index {}",
             task.id,
             task.slot,

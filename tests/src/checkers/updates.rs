@@ -1,4 +1,4 @@
-//! A rollback restores the old spec, and an update is only completed when all tasks are up to date.
+//! A manual rollback restores the previous spec, and an update is only completed when all tasks are up to date.
 //! Once the cluster has converged, no update is in progress.
 
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub fn check(Transition { after, changes, .. }: &Transition, counts: &Counts) {
             continue;
         }
         match state {
-            UpdateState::RollbackStarted if !is_rollback(old) => {
+            UpdateState::RollbackStarted if !is_rollback(old) && new.previous_spec.is_some() => {
                 let is_restored = old.previous_spec.as_ref() == Some(&new.spec);
                 assert!(is_restored, "updates: the rollback of {id} does not restore the old spec");
                 counts.count("check: rollbacks restore the old spec");
@@ -114,6 +114,7 @@ mod tests {
         let updated = Service { previous_spec, ..service(MODE, 2) };
         let store = view([in_state(UpdateState::Updating, updated)]);
         let restored = in_state(UpdateState::RollbackStarted, service(MODE, revision));
+        let restored = Service { previous_spec: Some(service(MODE, 2).spec), ..restored };
         check(&write(&store, [restored]), &Counts::default());
     }
 

@@ -36,6 +36,10 @@ impl Assigned {
             return None;
         } else if self.desired > TaskState::COMPLETE {
             TaskState::SHUTDOWN
+        } else if self.desired == TaskState::PREPARING {
+            // Half of the tasks that would fail have no image. The others are prepared, as by an engine.
+            let lacks_image = self.ending.is_some_and(|ending| ending.steps % 2 == 0);
+            if lacks_image { TaskState::REJECTED } else { TaskState::READY }
         } else {
             self.desired.clamp(TaskState::ACCEPTED, TaskState::RUNNING)
         };

@@ -124,6 +124,11 @@ pub(super) fn draw(
     spec.mode = Some(shape.mode(random));
     let task = spec.task.get_or_insert_default();
     task.placement = Some(shape.placement(random));
+    // Updates of containers wait for their images.
+    if let Some(Runtime::Container(container)) = task.runtime.as_mut().filter(|_| revision % 4 < 2)
+    {
+        "web".clone_into(&mut container.image);
+    }
     if random.gen_bool(0.3) {
         let window = random.gen_bool(0.5).then(|| seconds(20));
         let restart = task.restart.get_or_insert_default();

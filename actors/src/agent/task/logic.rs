@@ -8,7 +8,9 @@ use protocol::wire;
 
 use crate::agent::{Assignment, port::ExecutorError};
 
-use operations::{Operation, RetryDecision, RuntimeStatus, apply_result, has_ended, operation};
+use operations::{
+    Operation, RetryDecision, RuntimeStatus, apply_result, has_ended, next_operation,
+};
 
 /// An event of a task.
 #[derive(Debug)]
@@ -183,6 +185,7 @@ impl TaskLifecycle {
             }
             (
                 Operation::Advance(_)
+                | Operation::Pull
                 | Operation::Prepare
                 | Operation::Start
                 | Operation::Wait
@@ -234,7 +237,7 @@ impl TaskLifecycle {
             ControllerState::Resolved if !wanted => Some(Operation::Remove),
             ControllerState::Resolved if self.needs_cleanup => Some(Operation::End),
             ControllerState::Resolved if self.stale => Some(Operation::Update),
-            ControllerState::Resolved => operation(status.state(), task.desired_state()),
+            ControllerState::Resolved => next_operation(status, task.desired_state()),
         }
     }
 }

@@ -202,6 +202,7 @@ impl TaskRunner {
         match operation {
             Operation::Resolve | Operation::Advance(_) => Box::pin(async { Ok(()) }),
             Operation::Update => controller.update(task),
+            Operation::Pull => controller.pull(),
             Operation::Prepare => self.volumes.when_published(task, move || controller.prepare()),
             Operation::Start => self.volumes.when_published(task, move || controller.start()),
             Operation::Wait => controller.wait(),

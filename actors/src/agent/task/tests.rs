@@ -15,7 +15,9 @@ use protocol::wire::{
 
 use super::logic::{
     Command, TaskEvent, TaskLifecycle,
-    operations::{Operation, RetryDecision, RuntimeStatus, apply_result, operation},
+    operations::{
+        Operation, RetryDecision, RuntimeStatus, apply_result, next_operation, operation,
+    },
 };
 use crate::agent::{Assignment, port::ExecutorError};
 
@@ -123,6 +125,16 @@ fn success_leads_to_the_next_state_and_clears_the_error() {
     ok(Operation::Start, Starting, Running, "started");
     ok(Operation::Wait, Running, Complete, "finished");
     ok(Operation::Shutdown, Running, Shutdown, "shutdown");
+}
+
+#[test]
+fn task_that_should_be_preparing_only_pulls_once() {
+    let mut found = status(Preparing, "preparing", "");
+    assert_eq!(next_operation(&found, Preparing), Some(Operation::Pull));
+    apply_result(&mut found, Operation::Pull, Ok(()), RuntimeStatus::default(), LATER);
+    assert_eq!((found.state(), &*found.message), (Preparing, "image pulled"));
+    assert_eq!(next_operation(&found, Preparing), None);
+    assert_eq!(next_operation(&found, Ready), Some(Operation::Prepare));
 }
 
 #[test]

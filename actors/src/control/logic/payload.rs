@@ -1,8 +1,6 @@
 //! What secrets and configs have in common: only their labels can be changed, and services keep
 //! those that they use from being removed.
 
-use std::iter::once;
-
 use protocol::{
     objects::Service,
     wire::{
@@ -13,7 +11,7 @@ use protocol::{
 use subtle::ConstantTimeEq;
 
 use super::service::container;
-use crate::{control::Error, store::View};
+use crate::{control::Error, orchestrator::updater::rollback_target, store::View};
 
 /// Replaces the labels. `data` is stored and `new_data` is in the request, which may leave it out.
 pub(super) fn update_labels(
@@ -37,7 +35,10 @@ pub(super) fn check_unused(
     name: &str,
     uses: impl Fn(&ContainerSpec) -> bool,
 ) -> Result<(), Error> {
-    let users = view.services().filter(|user| specs(user).filter_map(container).any(&uses));
+    let is_user = |spec: &ServiceSpec| container(spec).is_some_and(&uses);
+    let users = view.services();
+    let users = users
+        .filter(|user| is_user(&user.spec) || fallback(user).is_some_and(|spec| is_user(&spec)));
     let users: Vec<_> = users.map(|user| user.name()).collect();
     let services = match users.len() {
         0 => return Ok(()),
@@ -48,14 +49,12 @@ pub(super) fn check_unused(
     Err(Error::invalid(format!("{kind} '{name}' is in use by the following {services}: {users}")))
 }
 
-/// The specs from which tasks of a service can be created: the current one, and during an update
-/// the one to which a failure returns.
-fn specs(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
+/// The spec to which a failure of the update in progress returns.
+fn fallback(service: &Service) -> Option<ServiceSpec> {
     let state = service.update_status.as_ref().map(|status| status.state());
     let action = service.spec.update.map(|update| update.failure_action());
     // A paused update can be resumed.
     let is_updating = matches!(state, Some(UpdateState::Updating | UpdateState::Paused));
     let returns = is_updating && action == Some(FailureAction::Rollback);
-    let previous = service.previous_spec.as_deref().filter(|_| returns);
-    once(&*service.spec).chain(previous)
+    returns.then(|| rollback_target(service))?.map(|(_, spec)| spec)
 }

@@ -18,7 +18,7 @@ use crate::{
     control::{Error, validate::ValidService},
     orchestrator::{
         task::{is_job, job_iteration},
-        updater::next_iteration,
+        updater::{continues_update, next_iteration, stable_after},
     },
     spec::history_up_to,
     store::{Transaction, View},
@@ -32,9 +32,10 @@ pub fn get<'a>(view: &'a View, id: &str) -> Result<&'a Arc<Service>, Error> {
     view.service(&ServiceId::from(id)).ok_or_else(|| Error::not_found("service", id))
 }
 
-/// The service as responses show it: without its history, which would make every list long.
+/// The service as responses show it: without its history and its stable spec, which would make every
+/// list long.
 pub fn to_response(service: &Service) -> wire::Service {
-    wire::Service::from(&Service { history: List::default(), ..service.clone() })
+    wire::Service::from(&Service { history: List::default(), stable: None, ..service.clone() })
 }
 
 /// Creates a service under a new id.
@@ -69,6 +70,7 @@ pub fn create(
         allocation_error: "".into(),
         update_iteration: 0,
         history: List::default(),
+        stable: None,
     };
     if is_job(&service) {
         service.job_status = Some(JobStatus { job_iteration: None, last_execution: Some(now) });
@@ -110,14 +112,17 @@ pub fn update(
     }
     let mut service = Service::clone(&stored);
     service.meta.version = version;
-    service.update_iteration = next_iteration(&service);
+    let continues = direction == UpdateKind::Update && continues_update(&stored, new);
+    if !continues {
+        service.update_iteration = next_iteration(&service);
+    }
     match direction {
         UpdateKind::Update => {
             service.previous_spec = Some(service.spec);
             service.previous_spec_version = service.spec_version;
             service.spec = new.clone();
             service.spec_version = Some(version);
-            service.update_status = None;
+            service.update_status = service.update_status.filter(|_| continues);
         }
         UpdateKind::Rollback => {
             roll_back(&mut service, now)?;
@@ -125,6 +130,7 @@ pub fn update(
             check_references(transaction, &service.spec)?;
         }
     }
+    service.stable = stable_after(transaction, &stored, &service);
     let specs_max = updates::specs_max(transaction);
     service.history = history_up_to(specs_max, &stored, &service, now);
     if is_job(&service) {

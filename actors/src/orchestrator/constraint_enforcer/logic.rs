@@ -16,6 +16,7 @@ use protocol::{
 
 use super::super::task::{EVICTED, is_other_node, is_wanted};
 use crate::{
+    pull::only_pulls,
     reconciler::TransactionCapacity,
     spec::satisfies_constraints,
     store::{Changes, Error, ObjectChange, Transaction, View},
@@ -74,7 +75,8 @@ fn has_other_placement(change: &ObjectChange<Service>) -> bool {
     change.may_have_changed(|service| service.task_spec().map(|spec| &spec.placement))
 }
 
-/// The tasks on a node that it can no longer run. Each task needs what the tasks before it leave.
+/// The tasks on a node that it can no longer run. Each task needs what the tasks before it leave,
+/// except one that only pulls its image: it may have the room of the task that it replaces.
 pub(super) fn misplaced<'v>(head: &'v View, id: &NodeId) -> MisplacedTasks<'v> {
     let mut misplaced = MisplacedTasks::default();
     let node = head.node(id).filter(|node| node.spec.availability() == Availability::Active);
@@ -89,7 +91,7 @@ pub(super) fn misplaced<'v>(head: &'v View, id: &NodeId) -> MisplacedTasks<'v> {
     for task in head.tasks_on_node(id).filter(|task| has_node(task) && is_wanted(task)) {
         if !is_allowed(head, task, node) {
             misplaced.disallowed.push(task);
-        } else if !reserve(&mut free, task) {
+        } else if !only_pulls(task) && !reserve(&mut free, task) {
             misplaced.crowded_out.push(task);
         }
     }

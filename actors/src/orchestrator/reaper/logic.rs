@@ -85,7 +85,7 @@ fn affects_history(view: &View, ObjectChange { before, after, .. }: &ObjectChang
 
 /// Whether the restart supervisor has yet to start a task.
 fn is_waiting(task: &Task) -> bool {
-    task.desired_state == TaskState::READY
+    task.desired_state <= TaskState::READY
 }
 
 /// Whether a task has ended or will never get a node.

@@ -24,6 +24,7 @@ use super::super::{
     time,
 };
 use crate::{
+    pull::predecessor,
     reconciler::TransactionCapacity,
     store::{Changes, Error, ObjectChange, Transaction, View},
 };
@@ -154,7 +155,7 @@ fn is_update(before: &Task, task: &Task) -> bool {
     has_other_spec || before.job_iteration != task.job_iteration
 }
 
-/// When to examine a delayed task again, as time since this leader first saw it; `None` if it can start now.
+/// When to examine a delayed task again, as time since this leader first saw it; `None` if its wait is over.
 /// `delay` is the rest of its restart delay at that moment, and `waited` the time since.
 pub(super) fn starts_after(
     head: &View,
@@ -164,6 +165,11 @@ pub(super) fn starts_after(
 ) -> Option<Duration> {
     if waited < delay {
         return Some(delay);
+    }
+    if predecessor(head, task).is_some() {
+        let is_alive =
+            task.status.state <= TaskState::RUNNING && !is_node_invalid(head, &task.node_id);
+        return is_alive.then_some(UNTIL_STOPPED);
     }
     let stopped = others(head, task).filter_map(|other| {
         if is_stopping(head, other) {
@@ -257,8 +263,9 @@ pub(super) fn apply(
     Ok(true)
 }
 
-/// Starts a task whose delay has also elapsed in the speculative state. Returns false if the transaction
-/// has no capacity for it.
+/// Starts a task whose delay has also elapsed in the speculative state. One that has failed to pull its image
+/// stops instead, and the updater decides on another attempt. Returns false if the transaction has no
+/// capacity for it.
 pub(super) fn start(
     head: &mut Transaction,
     id: &TaskId,
@@ -269,7 +276,10 @@ pub(super) fn start(
     let task = head.task(id).filter(|task| is_delayed(head, task));
     let Some(started) = task
         .filter(|task| starts_after(head, task, delay, waited).is_none())
-        .and_then(|task| with_desired_state(task, started_state(head.service(&task.service_id)?)))
+        .and_then(|task| match predecessor(head, task) {
+            Some(_) => with_desired_state(task, TaskState::SHUTDOWN),
+            None => with_desired_state(task, started_state(head.service(&task.service_id)?)),
+        })
     else {
         return Ok(true);
     };

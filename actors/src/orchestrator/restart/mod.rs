@@ -23,6 +23,7 @@ use self::logic::RestartDecision;
 use super::time;
 use crate::{
     environment::Environment,
+    pull::predecessor,
     reconciler::{
         KeyPage, ReconcileFn, Reconciler, TransactionCapacity, WorkQueue, process_queue,
         schedule_resync, task_keys,
@@ -57,6 +58,8 @@ struct DelayedStart {
     /// The rest of the restart delay when the task was first seen.
     delay: Duration,
     seen: Instant,
+    /// Whether it only pulls its image, beside a task that keeps running.
+    has_predecessor: bool,
 }
 
 impl DelayedStart {
@@ -114,12 +117,18 @@ impl RestartSupervisor {
             self.delayed.remove(id);
             return;
         };
-        let delayed = *self.delayed.entry(id.clone()).or_insert_with(|| {
+        let has_predecessor = predecessor(view, task).is_some();
+        let delayed = self.delayed.entry(id.clone()).or_insert_with(|| {
             let now = self.environment.clock.now();
             let waited = time::elapsed(&task.meta.created_at.unwrap_or(now), &now);
             let delay = logic::delay(view, task).saturating_sub(waited);
-            DelayedStart { delay, seen: Instant::now() }
+            DelayedStart { delay, seen: Instant::now(), has_predecessor }
         });
+        if delayed.has_predecessor && !has_predecessor {
+            // The delay only kept failed pulls apart, and the wait for the previous task begins now.
+            *delayed =
+                DelayedStart { delay: Duration::ZERO, seen: Instant::now(), has_predecessor };
+        }
         if let Some(after) = logic::starts_after(view, task, delayed.delay, delayed.waited()) {
             let at = delayed.seen.checked_add(after);
             // A wait that exceeds the range of the clock, such as `UNTIL_STOPPED`, needs no timer.

@@ -35,6 +35,7 @@ pub(crate) use self::logic::{
     moves::is_moving,
     outdated, outdated_state,
     policy::{UpdatePolicy, is_in_progress, next_iteration},
+    stable::{continues_update, rollback_target, stable_after},
 };
 use super::instance::Instance;
 use crate::{

@@ -66,11 +66,11 @@ impl<'a> EvaluationContext<'a> {
     }
 
     fn rank(&self, place: &NodeInfo, index: NodeIndex) -> Rank {
-        let (node, active) = (&place.node.id, place.load.active);
+        let (node, tasks) = (&place.node.id, place.staying(&self.kind.service));
         // The lowest rank is the best. A packed task goes to the node with the most tasks.
         let (of_service, active) = match self.is_packed {
-            true => (0, u64::MAX - active),
-            false => (place.load.active_of(&self.kind.service), active),
+            true => (0, u64::MAX - tasks.all),
+            false => (tasks.of_service, tasks.all),
         };
         Rank {
             failures: self.failures.map_or(0, |failures| failures.recent_count(node, self.now)),
@@ -172,8 +172,7 @@ impl Candidates {
             return;
         };
         if !entry.path.is_empty() && entry.static_failure.is_none() {
-            let of_service = place.load.active_of(&kind.service);
-            let tasks = TaskCounts { of_service, all: place.load.active };
+            let tasks = place.staying(&kind.service);
             self.spread.count(&entry.path, entry.counted, tasks);
             entry.counted = tasks;
         }

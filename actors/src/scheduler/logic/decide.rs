@@ -10,6 +10,7 @@ use protocol::{
 };
 
 use crate::{
+    pull::predecessor,
     reconciler::{encoded_bytes, weight},
     spec::is_dirty,
 };
@@ -18,8 +19,8 @@ use super::{
     candidates::EvaluationContext,
     decision::{SchedulingDecision, SchedulingOutcome, UnusedVolume},
     equivalence_class::EquivalenceClass,
-    filter::{describe, first_failure, first_static_failure},
-    node_set::{NodeIndex, TaskUsage},
+    filter::{Filter, describe, first_failure, first_static_failure},
+    node_set::{NodeIndex, TaskUsage, counts},
     queue::{ClassQueue, WaitingTask},
     reason::Reason,
     state::{InFlightAssignment, SchedulerState},
@@ -118,41 +119,61 @@ impl SchedulerState {
         unused.filter(|unused| !unused.nodes.is_empty()).collect()
     }
 
-    /// Decides whether preassigned tasks can run on their node.
+    /// Decides whether preassigned tasks and substitutes can run on their node. A task that only
+    /// pulls may have the room of its predecessor there, because it starts after that has stopped.
     fn check_preassigned(
         &mut self,
         index: NodeIndex,
         tasks: Vec<Arc<Task>>,
         slice: &mut PassBudget,
     ) {
+        let node = self.nodes.at(index).expect("it has an id").node.clone();
         for task in tasks {
             if self.in_flight.contains_key(&task.id) {
                 continue;
             }
-            let (kind, weight) = (self.queue.kind(&task), weight(encoded_bytes(&task)));
-            let place = self.nodes.at(index).expect("it has an id");
-            let static_failure = first_static_failure(&kind, &place.node, &self.nodes.side(&kind));
-            let reason = match first_failure(&kind, place, static_failure) {
-                Some(filter) => describe(&[(filter, 1)], &kind.requirements.image),
-                None => match self.volumes.choose(&kind.requirements.mounts, &place.node) {
-                    Ok(volumes) => {
-                        self.queue.remove(&task);
-                        let (id, waiting) = (task.id.clone(), WaitingTask::of(&task));
-                        let decision = self.assign(&kind, index, id, waiting, volumes.into());
-                        slice.push(decision, weight);
-                        continue;
-                    }
-                    Err(source) => {
-                        format!("cannot find volume to satisfy mount with source {source}")
-                    }
-                },
-            };
-            if let Some(reason) = self.queue.tell_preassigned(&task, &reason) {
-                slice.push(
-                    SchedulingDecision { task, outcome: SchedulingOutcome::Pending { reason } },
-                    weight,
-                );
+            let kind = self.queue.kind(&task);
+            let static_failure = first_static_failure(&kind, &node, &self.nodes.side(&kind));
+            let old = predecessor(&self.view, &task);
+            let old = old.filter(|old| old.node_id == node.id && counts(old)).cloned();
+            if let Some(old) = &old {
+                self.nodes.remove_share(&node.id, &TaskUsage::of(old));
+                self.volumes.release(&old.id, &old.volumes);
             }
+            self.confirm(index, task, &kind, static_failure, slice);
+            if let Some(old) = &old {
+                self.nodes.add(&node.id, &TaskUsage::of(old));
+                self.volumes.reserve_for(old);
+            }
+        }
+    }
+
+    /// Assigns a task to one node, or gives a preassigned one the reason why it cannot run there.
+    fn confirm(
+        &mut self,
+        index: NodeIndex,
+        task: Arc<Task>,
+        kind: &Arc<EquivalenceClass>,
+        static_failure: Option<Filter>,
+        slice: &mut PassBudget,
+    ) {
+        let weight = weight(encoded_bytes(&task));
+        let place = self.nodes.at(index).expect("it has an id");
+        let reason = match first_failure(kind, place, static_failure) {
+            Some(filter) => describe(&[(filter, 1)], &kind.requirements.image),
+            None => match self.volumes.choose(&kind.requirements.mounts, &place.node) {
+                Ok(volumes) => {
+                    self.queue.remove(&task);
+                    let (id, waiting) = (task.id.clone(), WaitingTask::of(&task));
+                    return slice
+                        .push(self.assign(kind, index, id, waiting, volumes.into()), weight);
+                }
+                Err(source) => format!("cannot find volume to satisfy mount with source {source}"),
+            },
+        };
+        if let Some(reason) = self.queue.tell_preassigned(&task, &reason) {
+            let outcome = SchedulingOutcome::Pending { reason };
+            slice.push(SchedulingDecision { task, outcome }, weight);
         }
     }
 
@@ -191,6 +212,7 @@ impl SchedulerState {
                 return self.explain_pending(kind, line, slice);
             };
             let (id, waiting) = line.pop().expect("the line is not empty");
+            self.queue.remove_substitute(&id);
             slice.push(self.assign(kind, index, id, waiting, volumes), line.weight);
             let against = EvaluationContext::new(kind, &self.failures, is_packed, slice.now);
             line.candidates.evaluate_placed(&against, &self.nodes, index);

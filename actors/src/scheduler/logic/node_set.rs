@@ -18,7 +18,7 @@ use super::{
     filter::is_engine,
     resources::UsedResources,
     side::{NetworkSide, SideUsage, side_keys},
-    spread::Draw,
+    spread::{Draw, TaskCounts},
 };
 
 /// The number of changes that are kept in addition to two for each node.
@@ -35,6 +35,8 @@ pub(crate) struct NodeInfo {
     /// A number that no other node, and no other version of this node, has had in this set.
     pub(crate) generation: u64,
     pub(crate) load: Load,
+    /// The active tasks whose replacements pull their images, in total and by service.
+    outgoing: (u64, BTreeMap<ServiceId, u64>),
     touched_at: u64,
 }
 
@@ -121,6 +123,16 @@ impl NodeInfo {
     /// The resources that the node describes.
     pub(crate) fn offered(&self) -> Option<&wire::Resources> {
         self.node.description.as_ref()?.resources.as_ref()
+    }
+
+    /// The active tasks by which nodes are ranked: those that no update is about to stop.
+    pub(crate) fn staying(&self, service: &ServiceId) -> TaskCounts {
+        let (all, by_service) = &self.outgoing;
+        let of_service = by_service.get(service).copied().unwrap_or_default();
+        TaskCounts {
+            of_service: self.load.active_of(service).saturating_sub(of_service),
+            all: self.load.active.saturating_sub(*all),
+        }
     }
 }
 
@@ -212,7 +224,9 @@ impl NodeSet {
         });
         self.by_id.insert(node.id.clone(), index);
         let (draw, load) = (Draw::of(node.id.as_str()), Load::default());
-        self.nodes[index] = Some(NodeInfo { node, draw, generation, load, touched_at: 0 });
+        let outgoing = Default::default();
+        self.nodes[index] =
+            Some(NodeInfo { node, draw, generation, load, outgoing, touched_at: 0 });
         self.mark_changed(index);
         true
     }
@@ -271,6 +285,20 @@ impl NodeSet {
             self.mark_changed(index);
         }
         has_left_side && self.engines > 0
+    }
+
+    /// Counts one more or one less task of a service as about to stop. Unknown nodes are ignored.
+    pub(crate) fn count_outgoing(&mut self, id: &NodeId, service: &ServiceId, change: i64) {
+        let Some(index) = self.index_of(id) else { return };
+        let Some(NodeInfo { outgoing: (all, by_service), .. }) = &mut self.nodes[index] else {
+            return;
+        };
+        *all = all.saturating_add_signed(change);
+        match by_service.remove(service).unwrap_or_default().saturating_add_signed(change) {
+            0 => {}
+            count => drop(by_service.insert(service.clone(), count)),
+        }
+        self.mark_changed(index);
     }
 
     /// Records a change of a node, which is then ranked again.

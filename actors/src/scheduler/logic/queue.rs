@@ -81,8 +81,11 @@ pub(crate) struct SchedulingQueue {
     /// The number of evaluated nodes in all queues.
     known: usize,
     due: BTreeSet<Turn>,
-    /// The preassigned tasks, by node.
+    /// The preassigned tasks and the substitutes, by node.
     preassigned: BTreeMap<NodeId, BTreeMap<TaskId, Preassigned>>,
+    /// The tasks that wait in the queue of their class, and also for the room of the task that they
+    /// replace. Contains the node of that task.
+    substitutes: BTreeMap<TaskId, NodeId>,
     /// The nodes whose preassigned tasks have to be evaluated, each with the last evaluated task.
     due_nodes: BTreeMap<NodeId, Option<TaskId>>,
 }
@@ -187,15 +190,41 @@ impl SchedulingQueue {
             line.insert(task);
             line.set_due(&kind, &mut self.due);
         } else if needs_confirmation(task) {
-            let of_node = self.preassigned.entry(task.node_id.clone()).or_default();
-            of_node.insert(task.id.clone(), Preassigned { task: task.clone(), explained: None });
-            self.due_nodes.insert(task.node_id.clone(), None);
+            self.insert_on(&task.node_id, task);
+        }
+    }
+
+    /// Lets a task in the queue of its class also wait for the room of its predecessor.
+    pub(crate) fn insert_substitute(&mut self, task: &Arc<Task>, node: &NodeId) {
+        self.substitutes.insert(task.id.clone(), node.clone());
+        self.insert_on(node, task);
+    }
+
+    /// Ends that wait, if the task has one.
+    pub(crate) fn remove_substitute(&mut self, id: &TaskId) {
+        if let Some(node) = self.substitutes.remove(id) {
+            self.remove_on(&node, id);
+        }
+    }
+
+    fn insert_on(&mut self, node: &NodeId, task: &Arc<Task>) {
+        let of_node = self.preassigned.entry(node.clone()).or_default();
+        of_node.insert(task.id.clone(), Preassigned { task: task.clone(), explained: None });
+        self.due_nodes.insert(node.clone(), None);
+    }
+
+    fn remove_on(&mut self, node: &NodeId, id: &TaskId) {
+        let Some(of_node) = self.preassigned.get_mut(node) else { return };
+        of_node.remove(id);
+        if of_node.is_empty() {
+            self.preassigned.remove(node);
         }
     }
 
     /// Removes a task.
     pub(crate) fn remove(&mut self, task: &Task) {
         if is_pending(task) {
+            self.remove_substitute(&task.id);
             let kind = self.classes.of(task);
             if let Some(line) = self.queues.get_mut(&kind) {
                 line.remove(&task.id);
@@ -203,13 +232,8 @@ impl SchedulingQueue {
                     line.set_due(&kind, &mut self.due);
                 }
             }
-        } else if needs_confirmation(task)
-            && let Some(of_node) = self.preassigned.get_mut(&task.node_id)
-        {
-            of_node.remove(&task.id);
-            if of_node.is_empty() {
-                self.preassigned.remove(&task.node_id);
-            }
+        } else if needs_confirmation(task) {
+            self.remove_on(&task.node_id, &task.id);
         }
     }
 

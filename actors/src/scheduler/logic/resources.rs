@@ -19,8 +19,8 @@ pub(crate) struct UsedResources {
     nano_cpus: i64,
     memory_bytes: i64,
     counted: BTreeMap<String, i64>,
-    /// The number of tasks that hold a resource, by kind and name. It exceeds 1 only if the node's
-    /// description was wrong for some time.
+    /// The number of tasks that hold a resource, by kind and name. It exceeds 1 while a
+    /// replacement waits for the resource of its predecessor, or if the node's description was wrong.
     named: BTreeMap<(String, String), u32>,
 }
 

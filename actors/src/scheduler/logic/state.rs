@@ -8,7 +8,7 @@ use std::{
 };
 
 use protocol::{
-    id::{NodeId, TaskId, VolumeId},
+    id::{NodeId, ServiceId, TaskId, VolumeId},
     objects::{List, Service, Task, TaskState},
     wire::{GenericResource, VolumeAttachment},
 };
@@ -19,10 +19,13 @@ use super::{
     failures::Failures,
     load::LoadProgress,
     node_set::{Load, NodeSet, TaskUsage, counts, is_active},
-    queue::SchedulingQueue,
+    queue::{SchedulingQueue, is_pending},
     volumes::Volumes,
 };
-use crate::store::{Changes, ObjectChange, View};
+use crate::{
+    pull::predecessor,
+    store::{Changes, ObjectChange, View},
+};
 
 /// The state on which decisions are based. It is updated with each change and equals the result of
 /// a complete scan of the store and the in-flight assignments (SCHED-5).
@@ -36,6 +39,8 @@ pub struct SchedulerState {
     pub(super) in_flight: BTreeMap<TaskId, InFlightAssignment>,
     /// Tasks that never had a node and are no longer needed.
     pub(super) unwanted: BTreeMap<TaskId, Arc<Task>>,
+    /// The node and the service of the predecessor of each task that only pulls its image.
+    pub(super) outgoing: BTreeMap<TaskId, (NodeId, ServiceId)>,
     /// Volumes that may be published on nodes where no task uses them.
     pub(super) released: BTreeSet<VolumeId>,
     /// Whether a node, a volume or the spec of a service has changed, or a volume was released. All
@@ -126,6 +131,7 @@ impl SchedulerState {
         if let (Some(before), Some(after)) = (before, after) {
             self.failures.record(before, after, now);
         }
+        self.follow_predecessor(view, id, after.filter(|_| is_here));
         if let Some(assignment) = self.in_flight.remove(id) {
             if is_here && after.is_some_and(|task| assignment.is_kept(task)) {
                 return;
@@ -168,6 +174,22 @@ impl SchedulerState {
         }
     }
 
+    /// Ranks the node of a task's predecessor as if that had stopped, while the task only pulls.
+    pub(super) fn follow_predecessor(
+        &mut self,
+        view: &View,
+        id: &TaskId,
+        task: Option<&Arc<Task>>,
+    ) {
+        if let Some((node, service)) = self.outgoing.remove(id) {
+            self.nodes.count_outgoing(&node, &service, -1);
+        }
+        if let Some(old) = task.and_then(|task| predecessor(view, task)) {
+            self.nodes.count_outgoing(&old.node_id, &old.service_id, 1);
+            self.outgoing.insert(id.clone(), (old.node_id.clone(), old.service_id.clone()));
+        }
+    }
+
     /// Counts the tasks and in-flight assignments of a new node.
     fn add_node_tasks(&mut self, view: &View, id: &NodeId) {
         let here = view.tasks_on_node(id).filter(|task| self.load.has_task(&task.id));
@@ -189,8 +211,15 @@ impl SchedulerState {
     ) {
         if is_unwanted(view, task) {
             unwanted.insert(task.id.clone(), task.clone());
-        } else {
-            queue.insert(task);
+            return;
+        }
+        queue.insert(task);
+        // The error says that no node has room beside the running tasks.
+        if let Some(old) = predecessor(view, task)
+            && is_pending(task)
+            && !task.status.err.is_empty()
+        {
+            queue.insert_substitute(task, &old.node_id);
         }
     }
 

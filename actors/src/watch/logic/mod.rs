@@ -145,7 +145,9 @@ fn object(target: Target) -> wire::Object {
         Target::Resource(resource) => Object::Resource(resource),
         Target::Secret(secret) => Object::Secret(secret::to_response(&secret.into())),
         // The history is only for the store: it would repeat up to ten specs in every message.
-        Target::Service(service) => Object::Service(wire::Service { history: None, ..service }),
+        Target::Service(service) => {
+            Object::Service(wire::Service { history: None, stable: None, ..service })
+        }
         Target::Task(task) => Object::Task(task),
         Target::Volume(volume) => Object::Volume(volume),
     };

@@ -30,6 +30,7 @@ use super::{
     cleanup::{containers_of_task, remove_container},
     engine::EngineError,
     exec::run_command,
+    images::is_present,
     logs::read_logs,
     networks::NetworkGuard,
     observed_container::{ContainerPhase, ObservedContainer},
@@ -60,16 +61,26 @@ pub(super) struct TaskContainer {
     unfinished: RefCell<Option<(SharedRequest, Rc<Cell<bool>>)>>,
     /// Whether a shutdown has waited for the connections.
     is_drained: Cell<bool>,
+    /// Whether `pull` has succeeded.
+    is_pulled: Cell<bool>,
 }
 
 impl TaskContainer {
     pub(super) fn new(node: Rc<NodeEngine>, task: wire::Task, payloads: Payloads) -> Self {
-        let (observed, unfinished, is_drained) = Default::default();
-        Self { node, task, payloads, observed, unfinished, is_drained }
+        let (observed, unfinished, is_drained, is_pulled) = Default::default();
+        Self { node, task, payloads, observed, unfinished, is_drained, is_pulled }
     }
 
     fn overlays(&self) -> TaskOverlays<'_> {
         TaskOverlays { network: self.node.network.as_ref(), task: &self.task }
+    }
+
+    /// Gets the image. A spec that this node cannot run fails here already.
+    pub(super) async fn pull(&self) -> Result<(), ExecutorError> {
+        let plan = self.plan(&self.overlays().routers(None).await?).await?;
+        self.node.images.ensure(&plan.image, &plan.registry_auth).await?;
+        self.is_pulled.set(true);
+        Ok(())
     }
 
     /// Creates the container and what it needs.
@@ -81,7 +92,10 @@ impl TaskContainer {
         let routers = self.overlays().routers(None).await?;
         let mut plan = self.plan(&routers).await?;
         let NodeEngine { config, engine, images, networks, records, .. } = &*self.node;
-        images.ensure(&plan.image, &plan.registry_auth).await?;
+        // The previous task has stopped, so nothing waits for the registry again.
+        if !(self.is_pulled.get() && is_present(engine, &plan.image).await?) {
+            images.ensure(&plan.image, &plan.registry_auth).await?;
+        }
         self.write_files(&plan).await?;
         records.insert(&self.task.id)?;
         for volume in plan.volumes.clone() {

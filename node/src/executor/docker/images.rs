@@ -262,7 +262,7 @@ fn with_tag(image: &str) -> String {
     if name.contains([':', '@']) { image.to_owned() } else { format!("{image}:latest") }
 }
 
-async fn is_present(engine: &Engine, image: &str) -> Result<bool, EngineError> {
+pub(super) async fn is_present(engine: &Engine, image: &str) -> Result<bool, EngineError> {
     let inspect = |docker: Docker| async move { docker.inspect_image(image).await };
     match read(engine, inspect).await {
         Ok(_) => Ok(true),

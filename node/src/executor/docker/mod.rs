@@ -203,6 +203,11 @@ impl Controller for DockerController {
         Box::pin(async { Ok(()) })
     }
 
+    fn pull(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let container = self.0.clone();
+        Box::pin(async move { container.pull().await })
+    }
+
     fn prepare(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let container = self.0.clone();
         Box::pin(async move { container.delete_files_on_failure(container.prepare().await) })

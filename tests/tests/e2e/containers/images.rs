@@ -7,11 +7,12 @@ use serde_json::json;
 use super::{
     await_containers, await_end, await_statuses, clear, create,
     registry::{LOGIN, Registry},
-    start,
+    start, summary,
 };
 use crate::{
-    daemon::{Daemon, swarmctl},
+    daemon::{Daemon, eventually, swarmctl},
     docker_engine::{Engine, IMAGE},
+    fleet,
 };
 
 /// `me:wrong` in base64.
@@ -72,5 +73,14 @@ fn images_are_pulled_once_and_with_credentials() {
     let unknown = format!("{}/nothing:1", registry.address);
     create("never", &unknown);
     await_end(&manager, "never", "REJECTED", &format!("manifest for {unknown} not found"));
+
+    let running = await_containers(&manager, &engine, "web", 3);
+    manager.swarmctl(&format!("service update web --image {unknown}"));
+    eventually("web: three rejected replacements", || {
+        let tasks = fleet::tasks(&manager, "web")?;
+        let rejected = tasks.iter().filter(|task| task["status"]["state"] == "REJECTED");
+        if rejected.count() == 3 { Ok(()) } else { Err(summary(&tasks)) }
+    });
+    assert_eq!(await_containers(&manager, &engine, "web", 3), running, "none has stopped");
     clear(&manager, &engine);
 }

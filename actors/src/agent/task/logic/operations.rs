@@ -4,7 +4,7 @@
 use prost_types::Timestamp;
 use protocol::wire::{self, TaskState};
 
-use crate::agent::port::ExecutorError;
+use crate::{agent::port::ExecutorError, pull::PULLED};
 
 /// The operations of a controller, and the steps that need no controller.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -15,6 +15,8 @@ pub(crate) enum Operation {
     Update,
     /// Only sets the state: ACCEPTED, PREPARING or STARTING.
     Advance(TaskState),
+    /// Gets the image of a task that may do nothing else yet.
+    Pull,
     /// Prepares the task.
     Prepare,
     /// Starts the task.
@@ -63,6 +65,16 @@ pub(crate) fn operation(observed: TaskState, desired: TaskState) -> Option<Opera
     }
 }
 
+/// The same for a status. A task whose desired state is PREPARING only pulls its image, once.
+pub(crate) fn next_operation(status: &wire::TaskStatus, desired: TaskState) -> Option<Operation> {
+    match operation(status.state(), desired) {
+        Some(Operation::Prepare) if desired == TaskState::Preparing => {
+            (status.message != PULLED).then_some(Operation::Pull)
+        }
+        operation => operation,
+    }
+}
+
 /// What the controller reports beside the result, read when the operation has ended.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct RuntimeStatus {
@@ -98,7 +110,8 @@ pub(crate) fn apply_result(
         Ok(()) | Err(ExecutorError::AlreadyPrepared | ExecutorError::AlreadyStarted) => {
             if let Some(state) = next_state(operation, before.state()) {
                 status.set_state(state);
-                status.message = message(state).to_owned();
+                let text = if operation == Operation::Pull { PULLED } else { message(state) };
+                text.clone_into(&mut status.message);
                 status.err.clear();
             }
             RetryDecision::Proceed
@@ -138,6 +151,7 @@ fn next_state(operation: Operation, before: TaskState) -> Option<TaskState> {
     match operation {
         Operation::Resolve => (before < TaskState::Accepted).then_some(TaskState::Accepted),
         Operation::Advance(state) => Some(state),
+        Operation::Pull => Some(TaskState::Preparing),
         Operation::Prepare => Some(TaskState::Ready),
         Operation::Start => Some(TaskState::Running),
         Operation::Wait => Some(TaskState::Complete),

@@ -16,6 +16,7 @@ use crate::{
         instance::{Instance, tasks_beside},
         task::{creation_order, is_current, is_stopping, is_wanted},
     },
+    pull::{has_image, predecessor},
     store::View,
 };
 
@@ -42,6 +43,10 @@ pub(super) fn given_up<'v>(view: &'v View, service: &Service) -> Vec<&'v Arc<Tas
 pub(super) fn awaited(view: &View, task: &Task) -> Option<String> {
     if task.desired_state >= TaskState::RUNNING || !task.status.err.is_empty() {
         return None;
+    }
+    if let Some(old) = predecessor(view, task).filter(|_| task.status.state > TaskState::PENDING) {
+        let until = if has_image(task) { "the update goes on" } else { "the image is pulled" };
+        return Some(format!("{}; task {} runs until {until}", task.status.message, old.id));
     }
     let stopping = tasks_beside(view, task).into_iter().find(|other| is_stopping(view, other))?;
     let node = view.node(&stopping.node_id)?;

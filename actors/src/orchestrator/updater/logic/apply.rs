@@ -14,19 +14,21 @@ use rand::RngCore;
 use super::{
     UpdatePhase, classify,
     drains::apply_drain,
-    is_of_update, is_outdated,
+    is_of_update, is_outdated, is_running,
     moves::apply_moves,
     policy::{
         UpdateBasis, UpdatePolicy, has_updates, is_in_progress, is_paused, is_rollback,
         next_iteration, update_state,
     },
     service_update::{PlannedStep, UpdateStep},
+    stable::{current_as_stable, rollback_target},
 };
 use crate::{
     orchestrator::{
         instance::{Instance, updatable},
         task::{TaskTemplate, creation_order, is_wanted, with_desired_state},
     },
+    pull::{PULLING, needs_image, only_pulls},
     reconciler::TransactionCapacity,
     spec::history,
     store::{Error, Transaction, View},
@@ -38,10 +40,17 @@ const TEMPLATES_MAX: usize = 10;
 /// The changes of one instance.
 struct InstanceReplacement<'i> {
     instance: &'i Instance,
-    /// The tasks that stop, with their new desired state.
-    stopped: Vec<Arc<Task>>,
-    /// Whether a new task is created.
-    is_replaced: bool,
+    /// The tasks that stop or go on, with their new desired state.
+    changed: Vec<Arc<Task>>,
+    /// The task that is created.
+    new: Option<NewTask>,
+}
+
+/// A task that an update creates.
+struct NewTask {
+    desired_state: TaskState,
+    /// The new task without a node whose place it takes. The instance is then in transition already.
+    instead_of: Option<Arc<Task>>,
 }
 
 /// Writes a step if the service is still the one that it was planned for. Returns false if the
@@ -105,8 +114,9 @@ fn replace(
     let changes = changes.filter_map(|instance| change(head, service, &policy, instance));
     let changes: Vec<_> = changes
         .filter(|change| {
-            created += usize::from(change.is_replaced);
-            !change.is_replaced || created <= *created_max
+            let begins = change.new.as_ref().is_some_and(|new| new.instead_of.is_none());
+            created += usize::from(begins);
+            !begins || created <= *created_max
         })
         .collect();
     if changes.is_empty() {
@@ -120,16 +130,16 @@ fn replace(
     let Some(service) = head.service(&service.id).cloned() else { return Ok(true) };
     let template = TaskTemplate::new(head, &service, newest(head, &service));
     for change in changes {
-        let new = change.is_replaced.then(|| {
-            let id = TaskId::random(random);
-            let task = template.task(id, change.instance, TaskState::READY, now);
+        let new = change.new.map(|NewTask { desired_state, instead_of }| {
+            let task = template.task(TaskId::random(random), change.instance, desired_state, now);
             // The restart policy limits the attempts beside the old task.
             let mut attempts = change.instance.tasks(head, &service.id).into_iter();
             let is_restart = attempts.any(|task| is_of_update(&service, task));
             let first_attempt = task.first_attempt && !is_restart;
+            let first_attempt = instead_of.map_or(first_attempt, |other| other.first_attempt);
             Arc::new(Task { update_iteration: service.update_iteration, first_attempt, ..task })
         });
-        if !write_tasks(head, change.stopped, new, room)? {
+        if !write_tasks(head, change.changed, new, room)? {
             break;
         }
     }
@@ -143,14 +153,14 @@ fn replace(
 /// Writes the changes of one instance. Returns false if the transaction has no capacity for them.
 pub(super) fn write_tasks(
     head: &mut Transaction,
-    stopped: Vec<Arc<Task>>,
+    changed: Vec<Arc<Task>>,
     new: Option<Arc<Task>>,
     room: &mut TransactionCapacity,
 ) -> Result<bool, Error> {
-    if !room.reserve(stopped.iter().chain(&new).map(AsRef::as_ref)) {
+    if !room.reserve(changed.iter().chain(&new).map(AsRef::as_ref)) {
         return Ok(false);
     }
-    stopped.into_iter().try_for_each(|task| head.update(task))?;
+    changed.into_iter().try_for_each(|task| head.update(task))?;
     new.into_iter().try_for_each(|task| head.create(task))?;
     Ok(true)
 }
@@ -163,22 +173,40 @@ fn change<'i>(
     instance: &'i Instance,
 ) -> Option<InstanceReplacement<'i>> {
     let tasks = instance.tasks(head, &service.id);
-    let is_replaced = match classify(head, service, policy, instance, &tasks)?.phase {
-        UpdatePhase::Outdated(_) if !is_paused(service) => true,
-        UpdatePhase::Overlapping { .. } => false,
+    let phase = classify(head, service, policy, instance, &tasks)?.phase;
+    let (mut old, new): (Vec<_>, Vec<_>) =
+        updatable(&tasks).into_iter().partition(|task| is_outdated(head, service, task));
+    old.sort_by_key(|task| (!is_running(task), creation_order(task)));
+    let runs = old.first().is_some_and(|task| is_wanted(task) && is_running(task));
+    let pulls_first = runs && needs_image(service) && !injected_bug!(StopsWithoutImage);
+    let raised = |tasks: &[&Arc<Task>], to| -> Vec<_> {
+        tasks.iter().filter_map(|task| with_desired_state(task, to)).collect()
+    };
+    let (changed, new) = match phase {
+        UpdatePhase::Outdated(_) if !is_paused(service) => {
+            let starts_first = policy.order == UpdateOrder::StartFirst;
+            // One old task stays until the new one runs or has its image, if possible one that runs.
+            let kept = (starts_first || pulls_first) && !injected_bug!(OldTaskStopsFirst);
+            let desired_state =
+                if pulls_first && !starts_first { PULLING } else { TaskState::READY };
+            let stopped = raised(&old[usize::from(kept)..], TaskState::SHUTDOWN);
+            (stopped, Some(NewTask { desired_state, instead_of: None }))
+        }
+        // The new task would start as soon as it had room, so one that only pulls takes its place.
+        UpdatePhase::Overlapping { lacks_room: true } if pulls_first => {
+            let instead_of = new.first().map(|task| Arc::clone(task));
+            let pulling = NewTask { desired_state: PULLING, instead_of };
+            (raised(&new, TaskState::REMOVE), Some(pulling))
+        }
+        UpdatePhase::Overlapping { .. } => {
+            let pulling: Vec<_> = new.into_iter().filter(|task| only_pulls(task)).collect();
+            ([raised(&old, TaskState::SHUTDOWN), raised(&pulling, TaskState::READY)].concat(), None)
+        }
         UpdatePhase::Outdated(_) | UpdatePhase::Starting { .. } | UpdatePhase::Replaced => {
             return None;
         }
     };
-    let old = updatable(&tasks).into_iter().filter(|task| is_outdated(head, service, task));
-    let mut old: Vec<_> = old.collect();
-    old.sort_by_key(|task| (task.status.state != TaskState::RUNNING, creation_order(task)));
-    // With START_FIRST, one old task stays until the new one runs, if possible one that runs.
-    let kept = usize::from(is_replaced && policy.order == UpdateOrder::StartFirst);
-    let kept = if injected_bug!(OldTaskStopsFirst) { 0 } else { kept };
-    let stopped = old.into_iter().skip(kept);
-    let stopped = stopped.filter_map(|task| with_desired_state(task, TaskState::SHUTDOWN));
-    Some(InstanceReplacement { instance, stopped: stopped.collect(), is_replaced })
+    Some(InstanceReplacement { instance, changed, new })
 }
 
 /// The task with which new ones share their spec, if possible one that the update has already
@@ -235,21 +263,22 @@ fn completed(service: &Service, now: Timestamp) -> Service {
     if let Some(status) = &mut service.update_status {
         status.completed_at = Some(now);
     }
-    service
+    Service { stable: Some(current_as_stable(&service)), ..service }
 }
 
-/// The service with its previous spec.
+/// The service with its stable spec.
 fn rolled_back(service: &Service, message: &str, now: Timestamp) -> Service {
-    let Some(spec) = service.previous_spec.clone() else { return paused(service, message) };
-    let spec = if injected_bug!(RollbackKeepsSpec) { service.spec.clone() } else { spec };
+    let Some((version, spec)) = rollback_target(service) else { return paused(service, message) };
+    let spec = if injected_bug!(RollbackKeepsSpec) { service.spec.clone() } else { spec.into() };
     let restored = Service {
         spec,
-        spec_version: service.previous_spec_version,
+        spec_version: Some(version),
         previous_spec: None,
         previous_spec_version: None,
         update_iteration: next_iteration(service),
         ..with_status(service, UpdateState::RollbackStarted, message)
     };
+    let restored = Service { stable: Some(current_as_stable(&restored)), ..restored };
     Service { history: history(service, &restored, now), ..restored }
 }
 

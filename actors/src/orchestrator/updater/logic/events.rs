@@ -20,6 +20,7 @@ use crate::{
         instance::Instance,
         task::{is_down, is_other_node, is_wanted},
     },
+    pull::has_image,
     reconciler::{KeyPage, service_keys, task_keys},
     store::{Changes, ObjectChange, View},
 };
@@ -47,7 +48,7 @@ fn affects_update(ObjectChange { before, after, .. }: &ObjectChange<Task>) -> bo
     let relevant = |task: &Task| {
         let status = &task.status;
         let state = status.state.cmp(&TaskState::RUNNING);
-        (task.desired_state, state, status.err.is_empty(), task.must_move)
+        (task.desired_state, state, status.err.is_empty(), task.must_move, has_image(task))
     };
     relevant(before) != relevant(after)
 }

@@ -8,6 +8,7 @@ pub(super) mod moves;
 pub(super) mod policy;
 pub(super) mod progress;
 pub(super) mod service_update;
+pub(super) mod stable;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -19,14 +20,22 @@ use protocol::{
 
 use self::{
     moves::MOVED,
-    policy::{UpdatePolicy, has_updates},
+    policy::{UpdatePolicy, has_updates, is_paused},
 };
 use super::super::{
     instance::{Instance, updatable},
     restart_policy::{should_restart, stop_grace_period},
-    task::{EVICTED, accepts_global_tasks, creation_order, is_stopping, is_wanted, last_updated},
+    task::{
+        EVICTED, accepts_global_tasks, creation_order, is_node_invalid, is_stopping, is_wanted,
+        last_updated,
+    },
 };
-use crate::{scheduler::Filter, spec::is_dirty, store::View};
+use crate::{
+    pull::{has_image, needs_image, only_pulls},
+    scheduler::Filter,
+    spec::is_dirty,
+    store::View,
+};
 
 /// The state of one instance in an update.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,7 +101,7 @@ pub(crate) fn classify(
     } else if new.is_empty() {
         outdated_phase(view, service, policy, instance, tasks)?
     } else {
-        overlapping_phase(view, policy, &old, &new)
+        overlapping_phase(view, service, policy, &old, &new)
     };
     let attempts = || tasks.iter().filter(move |task| is_of_update(service, task));
     let failed = attempts().filter(|task| has_failed(task, policy.monitor));
@@ -177,6 +186,7 @@ fn outdated_phase(
 /// An instance with outdated and new tasks.
 fn overlapping_phase(
     view: &View,
+    service: &Service,
     policy: &UpdatePolicy,
     old: &[&Arc<Task>],
     new: &[&Arc<Task>],
@@ -185,7 +195,14 @@ fn overlapping_phase(
     let unplaced = new.iter().find(|task| is_unplaced(task));
     let fits_instead =
         |task: &Task| old.iter().any(|old| Filter::all_pass_without(view, task, old));
-    let phase = if runs || policy.order == UpdateOrder::StopFirst {
+    let awaits_image = !runs && needs_image(service) && old.iter().any(|task| is_running(task));
+    let pulling = new.iter().find(|task| awaits_image && only_pulls(task));
+    let phase = if let Some(task) = pulling {
+        match has_image(task) && !is_node_invalid(view, &task.node_id) && !is_paused(service) {
+            true => UpdatePhase::Overlapping { lacks_room: false },
+            false => UpdatePhase::Starting { lacks_room: unplaced.is_some() },
+        }
+    } else if runs || (policy.order == UpdateOrder::StopFirst && !awaits_image) {
         UpdatePhase::Overlapping { lacks_room: false }
     } else if unplaced.is_some_and(|task| fits_instead(task)) {
         UpdatePhase::Overlapping { lacks_room: true }
@@ -239,13 +256,12 @@ fn is_unplaced(task: &Task) -> bool {
     task.status.state == TaskState::PENDING && !task.status.err.is_empty()
 }
 
-/// Whether the current update of the service has created a task. The spec version is compared, too,
-/// because a manager of an earlier release drops the iteration of the service, which then begins
-/// again.
+/// Whether the current update of the service has created a task. The spec is compared, too, because a
+/// manager of an earlier release drops the iteration of the service, which then begins again.
 fn is_of_update(service: &Service, task: &Task) -> bool {
     task.update_iteration != 0
         && task.update_iteration == service.update_iteration
-        && task.spec_version == service.spec_version
+        && (task.spec_version == service.spec_version || service.task_spec() == Some(&task.spec))
 }
 
 /// Whether a task has ended although nothing has stopped it. It has not if its node was lost or no

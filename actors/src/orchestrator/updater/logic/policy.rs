@@ -24,7 +24,8 @@ pub(crate) struct UpdatePolicy {
     /// How long an instance counts as in transition after its new task runs. Zero if all are
     /// replaced at once.
     pub(crate) delay: Duration,
-    /// How long after its start the end of a new task is a failure.
+    /// How long after its start the end of a new task is a failure: the monitor period, or the
+    /// configured delay if that is longer. The update watches its last task for as long.
     pub(crate) monitor: Duration,
     pub(crate) order: UpdateOrder,
     pub(crate) failure_action: FailureAction,
@@ -48,14 +49,14 @@ impl UpdatePolicy {
 
     fn with(config: Option<UpdateConfig>) -> Self {
         let config = config.unwrap_or(UpdateConfig { parallelism: 1, ..UpdateConfig::default() });
+        let delay = time::duration(config.delay.as_ref()).unwrap_or_default();
         Self {
             parallelism: match config.parallelism {
                 0 => usize::MAX,
                 parallelism => usize::try_from(parallelism).unwrap_or(usize::MAX),
             },
-            delay: time::duration(config.delay.as_ref().filter(|_| config.parallelism > 0))
-                .unwrap_or_default(),
-            monitor: time::duration(config.monitor.as_ref()).unwrap_or(MONITOR_DEFAULT),
+            delay: if config.parallelism > 0 { delay } else { Duration::ZERO },
+            monitor: time::duration(config.monitor.as_ref()).unwrap_or(MONITOR_DEFAULT).max(delay),
             order: config.order(),
             failure_action: config.failure_action(),
             max_failure_ratio: config.max_failure_ratio,

@@ -15,6 +15,7 @@ use super::{
     nanoseconds,
     policy::{UpdateBasis, UpdatePolicy, is_in_progress, is_paused, is_rollback},
     progress::{ClockReading, Progress},
+    stable::rollback_target,
 };
 use crate::{
     orchestrator::{instance::Instance, task::is_global},
@@ -275,7 +276,7 @@ impl ServiceUpdate {
         if !is_in_progress {
             return UpdateDecision::Idle;
         }
-        let watched = nanoseconds(policy.monitor.max(policy.delay));
+        let watched = nanoseconds(policy.monitor);
         match self.progress.last_moved().map(|moved| moved.saturating_add(watched)) {
             Some(completes_at) if completes_at > now => UpdateDecision::Wait(Some(completes_at)),
             Some(_) | None => write(UpdateStep::Complete),
@@ -325,7 +326,7 @@ fn failure_step(service: &Service, policy: &UpdatePolicy, cause: &str) -> Update
     let rolls_back = policy.failure_action == FailureAction::Rollback;
     if rolls_back && is_rollback(service) {
         UpdateStep::Pause(format!("rollback paused due to {cause}"))
-    } else if rolls_back && service.previous_spec.is_some() {
+    } else if rolls_back && rollback_target(service).is_some() {
         UpdateStep::RollBack(format!("update rolled back due to {cause}"))
     } else {
         UpdateStep::Pause(format!("update paused due to {cause}"))

@@ -121,16 +121,19 @@ fn all_slots_run_after_a_rollback_although_failed_tasks_are_not_restarted() {
 }
 
 #[test]
-fn a_task_that_ends_after_the_monitor_period_is_no_failure() {
+fn failures_count_for_the_monitor_period_or_the_longer_delay() {
     let failed = "Paused: update paused due to failure or early termination of task 1";
     let rows = [
-        (4, TaskState::FAILED, failed),
-        (4, TaskState::COMPLETE, failed),
-        (6, TaskState::FAILED, "Updating: update in progress"),
+        (1, 3, 4, TaskState::FAILED, failed),
+        (1, 3, 4, TaskState::COMPLETE, failed),
+        (1, 3, 7, TaskState::FAILED, "Updating: update in progress"),
+        (1, 10, 7, TaskState::FAILED, failed),
+        (0, 10, 7, TaskState::FAILED, failed),
+        (1, 10, 12, TaskState::FAILED, "Updating: update in progress"),
     ];
-    for (after, end, expected) in rows {
+    for (parallelism, delay, after, end, expected) in rows {
         run(async |tree| {
-            let config = UpdateConfig { delay: Some(seconds(30)), ..one_by_one() };
+            let config = UpdateConfig { parallelism, delay: Some(seconds(delay)), ..one_by_one() };
             let cluster = Cluster::start(tree, &updated(config, &restarted()), FIVE).await;
             cluster.lead(tree, cluster.environment.clone());
             cluster.act(after, RUNS).await;

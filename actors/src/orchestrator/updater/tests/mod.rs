@@ -6,8 +6,10 @@ mod drains;
 mod failures;
 mod instances;
 mod moves;
+mod pulls;
 mod settings;
 mod size;
+mod stable;
 mod steps;
 
 use std::{

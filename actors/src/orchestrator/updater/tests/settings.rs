@@ -52,8 +52,7 @@ fn an_update_completes_when_the_last_task_has_run_for_the_monitor_period_and_the
         (4, None, None, 5),
         (4, Some(seconds(9)), None, 9),
         (4, None, Some(seconds(8)), 8),
-        // Nothing waits for the delay if all tasks are replaced at once.
-        (0, None, Some(seconds(8)), 5),
+        (0, None, Some(seconds(8)), 8),
     ] {
         run(async |tree| {
             let config = UpdateConfig { parallelism, monitor, delay, ..UpdateConfig::default() };

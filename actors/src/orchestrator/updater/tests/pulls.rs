@@ -1,0 +1,192 @@
+//! Updates of containers: an old task stops only when the image is on the node of its replacement.
+
+use std::{sync::Arc, time::Duration};
+
+use protocol::{
+    objects::{Service, Task, TaskState},
+    wire::{
+        ContainerSpec, Placement, ResourceRequirements, Resources, TaskSpec, UpdateConfig,
+        node_status::State,
+        task_spec::Runtime,
+        update_config::{FailureAction, UpdateOrder},
+    },
+};
+use tokio::time::sleep;
+
+use super::{Cluster, RUNS_IF_PLACED, act, one_by_one, report, restarted, running, updated};
+use crate::{
+    control::logic::updates::{pause, resume},
+    orchestrator::{
+        task::is_wanted,
+        testing::{GLOBAL, change_node, offer, run},
+    },
+    pull::{PULLED, only_pulls},
+    supervision::Tree,
+};
+
+const FOUR: &str = "1!:running@n1 2!:running@n1 3!:running@n2 4!:running@n2";
+const COMPLETED: &str = "Completed: update completed";
+
+/// How pulls end.
+#[derive(Clone, Copy)]
+enum Registry {
+    Silent,
+    Refuses,
+    Delivers,
+}
+
+fn container() -> TaskSpec {
+    let container = ContainerSpec { image: "web".to_owned(), ..Default::default() };
+    TaskSpec { runtime: Some(Runtime::Container(container)), ..restarted() }
+}
+
+fn cpus(nano_cpus: i64) -> Resources {
+    Resources { nano_cpus, ..Default::default() }
+}
+
+/// Two tasks fill a node.
+fn reserving() -> TaskSpec {
+    let resources = ResourceRequirements { reservations: Some(cpus(1)), ..Default::default() };
+    TaskSpec { resources: Some(resources), ..container() }
+}
+
+async fn start(tree: &Tree, service: &Service, tasks: &str) -> Cluster {
+    let cluster = Cluster::start(tree, service, tasks).await;
+    let offers = ["n1", "n2"].into_iter();
+    let offers = |head: &mut _| offers.for_each(|id| change_node(head, id, |n| offer(n, cpus(2))));
+    cluster.write(offers).await;
+    cluster.schedule(tree);
+    cluster.lead(tree, cluster.environment.clone());
+    cluster
+}
+
+impl Cluster {
+    /// Lets the nodes pull and act. Returns the lowest and the highest number of running tasks.
+    async fn pull(&self, seconds: u64, registry: Registry) -> (usize, usize) {
+        let mut counts = (usize::MAX, 0);
+        for _ in 0..seconds * 10 {
+            let now = self.environment.clock.now();
+            self.write(move |head| {
+                act(head, now, RUNS_IF_PLACED);
+                let pulling = head.tasks().filter(|task| only_pulls(task));
+                let pulling = pulling.filter(|task| task.status.state == TaskState::ASSIGNED);
+                for mut task in pulling.map(|task| Task::clone(task)).collect::<Vec<_>>() {
+                    match registry {
+                        Registry::Silent => {}
+                        Registry::Refuses => report(head, &task, now, TaskState::REJECTED),
+                        Registry::Delivers => {
+                            task.status.message = PULLED.into();
+                            report(head, &task, now, TaskState::PREPARING);
+                        }
+                    }
+                }
+            })
+            .await;
+            let running = running(&self.store.view());
+            counts = (counts.0.min(running), counts.1.max(running));
+            sleep(Duration::from_millis(100)).await;
+        }
+        counts
+    }
+
+    /// The nodes of the new tasks that should run.
+    fn new_nodes(&self) -> String {
+        let view = self.store.view();
+        let new = view.tasks().filter(|task| is_wanted(task) && task.spec.force_update == 0);
+        let mut nodes: Vec<_> = new.map(|task| task.node_id.as_str()).collect();
+        nodes.sort_unstable();
+        nodes.join(" ")
+    }
+}
+
+fn all_at_once(action: FailureAction) -> UpdateConfig {
+    UpdateConfig { failure_action: action.into(), ..UpdateConfig::default() }
+}
+
+#[test]
+fn image_that_cannot_be_pulled_stops_no_task() {
+    for (action, status, tasks_max) in [
+        // Further attempts are the restart delay apart.
+        (FailureAction::Continue, "Updating", 4 + 4 * 6),
+        (FailureAction::Pause, "Paused", 12),
+        (FailureAction::Rollback, "RollbackCompleted", 12),
+    ] {
+        run(async |tree| {
+            let cluster = start(tree, &updated(all_at_once(action), &container()), FOUR).await;
+            assert_eq!(cluster.pull(20, Registry::Refuses).await, (4, 4), "{action:?}");
+            assert!(cluster.status().starts_with(status), "{}", cluster.status());
+            let view = cluster.store.view();
+            let old = view.tasks().filter(|task| task.update_iteration == 0 && is_wanted(task));
+            assert_eq!(old.count(), 4);
+            assert!((8..=tasks_max).contains(&view.tasks().count()), "{}", view.tasks().count());
+        });
+    }
+}
+
+#[test]
+fn replacements_are_placed_as_if_the_old_tasks_had_stopped() {
+    let placement = Some(Placement { max_replicas: 2, ..Default::default() });
+    let start_first = UpdateConfig { order: UpdateOrder::StartFirst.into(), ..one_by_one() };
+    let uneven = "1!:running@n1 2!:running@n1 3!:running@n1 4!:running@n1";
+    for (name, config, spec, tasks) in [
+        ("room everywhere", one_by_one(), container(), FOUR),
+        ("an empty node", one_by_one(), container(), uneven),
+        ("an empty node, all at once", UpdateConfig::default(), container(), uneven),
+        ("full nodes", one_by_one(), reserving(), FOUR),
+        ("full nodes, all at once", UpdateConfig::default(), reserving(), FOUR),
+        ("full nodes, new tasks first", start_first, reserving(), FOUR),
+        ("replicas per node", one_by_one(), TaskSpec { placement, ..container() }, FOUR),
+    ] {
+        run(async |tree| {
+            let cluster = start(tree, &updated(config, &spec), tasks).await;
+            assert_eq!(cluster.pull(10, Registry::Silent).await, (4, 4), "{name}");
+            assert!(cluster.new_nodes().contains('n'), "{name}: a replacement has a node");
+            let (_, most) = cluster.pull(50, Registry::Delivers).await;
+            assert_eq!((most, &*cluster.status()), (4, COMPLETED), "{name}");
+            assert_eq!(cluster.new_nodes(), "n1 n1 n2 n2", "{name}");
+        });
+    }
+}
+
+#[test]
+fn global_task_pulls_in_the_room_of_its_predecessor() {
+    run(async |tree| {
+        let mut spec = reserving();
+        spec.resources.as_mut().unwrap().reservations = Some(cpus(2));
+        let mut service = updated(UpdateConfig::default(), &spec);
+        Arc::make_mut(&mut service.spec).mode = Some(GLOBAL);
+        let cluster = start(tree, &service, "0!:running@n1 0!:running@n2").await;
+        assert_eq!(cluster.pull(5, Registry::Silent).await, (2, 2));
+        cluster.pull(10, Registry::Delivers).await;
+        assert_eq!((&*cluster.new_nodes(), &*cluster.status()), ("n1 n2", COMPLETED));
+    });
+}
+
+#[test]
+fn replacement_that_loses_its_node_is_tried_elsewhere() {
+    run(async |tree| {
+        let two = "1!:running@n1 2!:running@n1";
+        let cluster = start(tree, &updated(one_by_one(), &container()), two).await;
+        cluster.pull(1, Registry::Silent).await;
+        assert_eq!(cluster.new_nodes(), "n2");
+        cluster.write(|head| change_node(head, "n2", |n| n.status.set_state(State::Down))).await;
+        assert_eq!(cluster.pull(1, Registry::Silent).await, (2, 2));
+        // The restart delay of the second attempt has not passed, and does not keep it from starting.
+        cluster.pull(2, Registry::Delivers).await;
+        assert_eq!((&*cluster.new_nodes(), running(&cluster.store.view())), ("n1 n1", 2));
+    });
+}
+
+#[test]
+fn paused_update_stops_no_task_for_a_pulled_image() {
+    run(async |tree| {
+        let cluster = start(tree, &updated(UpdateConfig::default(), &container()), FOUR).await;
+        cluster.pull(1, Registry::Silent).await;
+        let now = cluster.environment.clock.now();
+        cluster.write(move |head| pause(head, "s", now).unwrap()).await;
+        assert_eq!(cluster.pull(5, Registry::Delivers).await, (4, 4));
+        cluster.write(move |head| resume(head, "s", now).unwrap()).await;
+        cluster.pull(10, Registry::Delivers).await;
+        assert_eq!(cluster.status(), COMPLETED);
+    });
+}

@@ -1,0 +1,112 @@
+//! An automatic rollback restores the last spec whose update has completed, else the first one, and
+//! keeps the number of replicas.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use actors::store::View;
+use protocol::{
+    id::ServiceId,
+    objects::Service,
+    wire::{ServiceSpec, update_status::UpdateState},
+};
+
+use crate::{
+    counts::Counts,
+    replay::Transition,
+    services::{is_outdated, is_wanted, update_state},
+};
+
+/// The specs that a rollback of each service may restore. There are several after changes of which
+/// this checker cannot tell whether they have replaced a task.
+#[derive(Default)]
+pub struct Rollbacks {
+    stable: BTreeMap<ServiceId, Vec<Arc<ServiceSpec>>>,
+}
+
+impl Rollbacks {
+    /// Follows the services that a transaction has changed, and checks those that it has rolled back.
+    pub fn check(&mut self, Transition { before, changes, .. }: &Transition, counts: &Counts) {
+        for (id, change) in &changes.services {
+            let Some(new) = &change.after else { continue };
+            let Some(old) = &change.before else {
+                self.stable.insert(id.clone(), vec![new.spec.clone()]);
+                continue;
+            };
+            let stable = self.stable.entry(id.clone()).or_insert_with(|| vec![old.spec.clone()]);
+            let is_over = [UpdateState::Completed, UpdateState::RollbackCompleted];
+            if old.previous_spec.is_some() && new.previous_spec.is_none() {
+                let scaled =
+                    |spec: &ServiceSpec| ServiceSpec { mode: old.spec.mode, ..spec.clone() };
+                let is_stable = stable.iter().any(|spec| scaled(spec) == *new.spec);
+                assert!(is_stable, "rollbacks: {id} does not return to its stable spec");
+                counts.count("check: rollbacks restore the stable spec");
+                *stable = vec![new.spec.clone()];
+            } else if is_over.contains(&update_state(new)) {
+                *stable = vec![new.spec.clone()];
+            } else if old.spec != new.spec {
+                let is_same = |spec: &Arc<ServiceSpec>| has_same_tasks(spec, &new.spec);
+                if stable.iter().all(is_same) {
+                    *stable = vec![new.spec.clone()];
+                } else if stable.iter().any(is_same)
+                    || (stable.contains(&old.spec) && !replaces_tasks(before, new))
+                {
+                    stable.push(new.spec.clone());
+                }
+            }
+        }
+    }
+}
+
+fn has_same_tasks(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    one.task == other.task && one.endpoint == other.endpoint
+}
+
+fn replaces_tasks(view: &View, service: &Service) -> bool {
+    view.tasks_of_service(&service.id).any(|task| is_wanted(task) && is_outdated(service, task))
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::{
+        objects::{Object, TaskState},
+        wire::{ReplicatedService, service_spec::Mode},
+    };
+
+    use super::*;
+    use crate::replay::testing::{of_revision, service, task, view, write};
+
+    fn version(revision: u64, replicas: u64) -> Service {
+        service(Mode::Replicated(ReplicatedService { replicas }), revision)
+    }
+
+    /// Updates revision 1 to revision 2, scales that to four replicas, and rolls back.
+    fn roll_back_to(revision: u64, replicas: u64) {
+        let running = of_revision(1, task("a", 1, TaskState::RUNNING, TaskState::RUNNING));
+        let mut store = view([Object::from(version(1, 3)), running.into()]);
+        let updated = Service { previous_spec: Some(version(1, 3).spec), ..version(2, 3) };
+        let scaled = Service { previous_spec: Some(version(2, 3).spec), ..version(2, 4) };
+        let mut rollbacks = Rollbacks::default();
+        for service in [updated, scaled, version(revision, replicas)] {
+            let transition = write(&store, [service]);
+            rollbacks.check(&transition, &Counts::default());
+            store = transition.after;
+        }
+    }
+
+    #[test]
+    fn rollback_keeps_the_scale() {
+        roll_back_to(1, 4);
+    }
+
+    #[test]
+    #[should_panic(expected = "rollbacks: s does not return to its stable spec")]
+    fn rollback_to_the_failing_spec_is_found() {
+        roll_back_to(2, 4);
+    }
+
+    #[test]
+    #[should_panic(expected = "rollbacks: s does not return to its stable spec")]
+    fn rollback_that_undoes_the_scaling_is_found() {
+        roll_back_to(1, 3);
+    }
+}
