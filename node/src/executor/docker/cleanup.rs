@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use actors::agent::port::ExecutorError;
-use bollard::{Docker, query_parameters::ListContainersOptions};
+use bollard::query_parameters::ListContainersOptions;
 use futures_util::future::join_all;
 use protocol::id::TaskId;
 
 use super::{
     NodeEngine,
+    answers::{self, text},
     engine::{Engine, EngineError},
     observed_container::ObservedContainer,
     plan::{NODE_LABEL, OWNER, OWNER_LABEL, TASK_LABEL},
@@ -84,13 +85,11 @@ async fn containers(
         filters: Some([("label".to_owned(), labels)].into()),
         ..ListContainersOptions::default()
     };
-    let list = |docker: Docker| async move { docker.list_containers(Some(options)).await };
     let mut found = Vec::new();
-    for container in read(engine, list).await? {
-        let labels = container.labels.unwrap_or_default();
-        let task = labels.get(TASK_LABEL).map_or("", String::as_str);
-        if is_wanted(task) && !is_inherited(engine, container.image_id, task).await? {
-            found.extend(container.id);
+    for container in read(engine, |docker| answers::list_containers(docker, options)).await? {
+        let task = text(&container["Labels"][TASK_LABEL]);
+        if is_wanted(task) && !is_inherited(engine, container["ImageID"].as_str(), task).await? {
+            found.extend(container["Id"].as_str().map(str::to_owned));
         }
     }
     Ok(found)
@@ -100,16 +99,13 @@ async fn containers(
 /// of a container to an image, and what a user starts from that is not ours.
 async fn is_inherited(
     engine: &Engine,
-    image: Option<String>,
+    image: Option<&str>,
     task: &str,
 ) -> Result<bool, EngineError> {
     let Some(image) = image else { return Ok(false) };
-    let inspect = |docker: Docker| async move { docker.inspect_image(&image).await };
-    match read(engine, inspect).await {
-        Ok(image) => {
-            let labels = image.config.and_then(|config| config.labels).unwrap_or_default();
-            Ok(labels.get(TASK_LABEL).is_some_and(|label| label == task))
-        }
+    let target = format!("/images/{image}/json");
+    match read(engine, |docker| answers::get(docker, &target)).await {
+        Ok(image) => Ok(image["Config"]["Labels"][TASK_LABEL] == task),
         Err(error) if error.is_not_found() => Ok(false),
         Err(error) => Err(error),
     }

@@ -2,10 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use bollard::models::{LocalNodeState, Plugin, SystemInfo};
 use protocol::wire;
+use serde_json::Value;
 
-use super::engine::EngineError;
+use super::{
+    answers::{text, texts},
+    engine::EngineError,
+};
 use crate::executor::description::ENGINE;
 
 /// The plugin of nodes that run containers for this daemon.
@@ -15,28 +18,27 @@ const RUNTIME: &str = "docker";
 const SWARM_MODE: &str = "in swarm mode: it is a node itself, and only --executor docker uses it";
 
 /// Returns the description of a node. The agent adds the certificates.
-pub(super) fn description(info: SystemInfo, plugins: Vec<Plugin>) -> wire::NodeDescription {
-    let plugins = described_plugins(&info, plugins);
-    let state = info.swarm.and_then(|swarm| swarm.local_node_state);
-    let status = (state == Some(LocalNodeState::ACTIVE)).then_some((ENGINE, SWARM_MODE));
+pub(super) fn description(info: &Value, plugins: &[Value]) -> wire::NodeDescription {
+    let status = (info["Swarm"]["LocalNodeState"] == "active").then_some((ENGINE, SWARM_MODE));
+    let number = |name: &str| info[name].as_i64().unwrap_or_default();
     // The last one of several labels with the same name counts.
-    let labels = info.labels.iter().flatten().filter_map(|label| label.split_once('='));
+    let labels = texts(&info["Labels"]).filter_map(|label| label.split_once('='));
     let labels = labels.chain(status).map(|(name, value)| (name.to_owned(), value.to_owned()));
     wire::NodeDescription {
-        hostname: info.name.unwrap_or_default(),
+        hostname: text(&info["Name"]).to_owned(),
         platform: Some(wire::Platform {
-            architecture: info.architecture.unwrap_or_default(),
-            os: info.os_type.unwrap_or_default(),
+            architecture: text(&info["Architecture"]).to_owned(),
+            os: text(&info["OSType"]).to_owned(),
         }),
         resources: Some(wire::Resources {
-            nano_cpus: info.ncpu.unwrap_or_default().saturating_mul(1_000_000_000),
-            memory_bytes: info.mem_total.unwrap_or_default(),
+            nano_cpus: number("NCPU").saturating_mul(1_000_000_000),
+            memory_bytes: number("MemTotal"),
             generic: Vec::new(),
         }),
         engine: Some(wire::EngineDescription {
-            engine_version: info.server_version.unwrap_or_default(),
+            engine_version: text(&info["ServerVersion"]).to_owned(),
             labels: labels.collect(),
-            plugins,
+            plugins: described_plugins(info, plugins),
         }),
         ..wire::NodeDescription::default()
     }
@@ -60,26 +62,25 @@ pub(super) fn unreachable(
 }
 
 /// Returns the built-in plugins and the enabled ones of those that are installed, each once.
-fn described_plugins(info: &SystemInfo, installed: Vec<Plugin>) -> Vec<wire::PluginDescription> {
+fn described_plugins(info: &Value, installed: &[Value]) -> Vec<wire::PluginDescription> {
     let mut found = BTreeSet::new();
     let mut insert = |r#type: &str, name: &str| {
         found.insert((r#type.to_owned(), name.to_owned()));
     };
     insert("Runtime", RUNTIME);
-    let built_in = info.plugins.clone().unwrap_or_default();
-    built_in.volume.iter().flatten().for_each(|name| insert("Volume", name));
-    built_in.network.iter().flatten().for_each(|name| insert("Network", name));
-    built_in.authorization.iter().flatten().for_each(|name| insert("Authorization", name));
-    built_in.log.iter().flatten().for_each(|name| insert("Log", name));
-    for plugin in installed.into_iter().filter(|plugin| plugin.enabled) {
+    for kind in ["Volume", "Network", "Authorization", "Log"] {
+        texts(&info["Plugins"][kind]).for_each(|name| insert(kind, name));
+    }
+    for plugin in installed.iter().filter(|plugin| plugin["Enabled"] == true) {
+        let Some(name) = plugin["Name"].as_str() else { continue };
         // For example `docker.volumedriver/1.0`.
-        let interfaces = plugin.config.interface.types.iter();
+        let interfaces = texts(&plugin["Config"]["Interface"]["Types"]);
         for interface in interfaces.filter_map(|interface| interface.strip_prefix("docker.")) {
             match interface.split('/').next().unwrap_or_default() {
-                "volumedriver" => insert("Volume", &plugin.name),
-                "networkdriver" => insert("Network", &plugin.name),
-                "logdriver" => insert("Log", &plugin.name),
-                other => insert(other, &plugin.name),
+                "volumedriver" => insert("Volume", name),
+                "networkdriver" => insert("Network", name),
+                "logdriver" => insert("Log", name),
+                other => insert(other, name),
             }
         }
     }
@@ -88,7 +89,6 @@ fn described_plugins(info: &SystemInfo, installed: Vec<Plugin>) -> Vec<wire::Plu
 
 #[cfg(test)]
 mod tests {
-    use bollard::models::{PluginConfig, PluginConfigInterface};
     use serde_json::json;
 
     use super::*;
@@ -110,7 +110,7 @@ mod tests {
                 "Log": ["json-file"],
             },
         });
-        let found = description(serde_json::from_value(info).unwrap(), Vec::new());
+        let found = description(&info, &[]);
         assert_eq!(found.hostname, "host-1");
         let platform = found.platform.unwrap();
         assert_eq!((&*platform.os, &*platform.architecture), ("linux", "x86_64"));
@@ -134,7 +134,7 @@ mod tests {
     fn engine_in_swarm_mode_says_so() {
         for (state, expected) in [("active", Some(SWARM_MODE)), ("inactive", None)] {
             let info = json!({ "Swarm": { "LocalNodeState": state } });
-            let found = description(serde_json::from_value(info).unwrap(), Vec::new());
+            let found = description(&info, &[]);
             let labels = found.engine.unwrap().labels;
             assert_eq!(labels.get(ENGINE).map(String::as_str), expected, "{state}");
         }
@@ -142,25 +142,14 @@ mod tests {
 
     #[test]
     fn installed_plugins_count_while_they_are_enabled() {
-        let plugin = |name: &str, enabled: bool, types: &[&str]| Plugin {
-            name: name.to_owned(),
-            enabled,
-            config: PluginConfig {
-                interface: PluginConfigInterface {
-                    types: types.iter().map(|text| (*text).to_owned()).collect(),
-                    ..PluginConfigInterface::default()
-                },
-                ..PluginConfig::default()
-            },
-            ..Plugin::default()
-        };
-        let installed = vec![
+        let plugin = |name: &str, enabled: bool, types: &[&str]| json!({ "Name": name, "Enabled": enabled, "Config": { "Interface": { "Types": types } } });
+        let installed = [
             plugin("nfs", true, &["docker.volumedriver/1.0", "other.thing/1.0"]),
             plugin("weave", true, &["docker.networkdriver/1.0", "docker.ipamdriver/1.0"]),
             plugin("loki", true, &["docker.logdriver/1.0"]),
             plugin("off", false, &["docker.volumedriver/1.0"]),
         ];
-        let found = described_plugins(&SystemInfo::default(), installed);
+        let found = described_plugins(&Value::Null, &installed);
         let found = found.iter().map(|plugin| (&*plugin.r#type, &*plugin.name));
         let expected = [
             ("Log", "loki"),

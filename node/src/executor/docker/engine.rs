@@ -11,9 +11,11 @@ use std::{
 
 use actors::agent::port::ExecutorError;
 use bollard::{API_DEFAULT_VERSION, BollardRequest, ClientVersion, Docker, errors::Error};
-use http::{HeaderValue, Uri, uri::PathAndQuery};
+use http::{Uri, uri::PathAndQuery};
 use protocol::address::Address;
 use tokio::{sync::Semaphore, time::timeout};
+
+use super::answers;
 
 /// How many calls can begin at the same time.
 const BEGINNING_CALLS_MAX: usize = 50;
@@ -26,9 +28,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// bollard's own limit in seconds. `Engine::call` has a limit for each call.
 const NO_TIMEOUT: u64 = u64::MAX;
-
-/// The header with the credentials for a registry.
-const REGISTRY_AUTH: &str = "x-registry-auth";
 
 /// The address of a Docker engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -193,14 +192,16 @@ impl Engine {
         }
         let failed = |error: Error| self.unreachable(root_cause(&error));
         // An engine refuses versions that it does not speak, so this call names none.
-        let asked = async { self.connect(String::new())?.version().await };
+        let asked = async {
+            answers::get_unversioned(self.connect(*API_DEFAULT_VERSION)?, "/version").await
+        };
         let answer = timeout(CONNECT_TIMEOUT, asked).await;
         let answer = answer.map_err(|_| self.late(CONNECT_TIMEOUT))?.map_err(failed)?;
-        let highest = answer.api_version.as_deref().and_then(api_version);
+        let highest = answer["ApiVersion"].as_str().and_then(api_version);
         let highest = highest.ok_or_else(|| self.unreachable("no API version in its answer"))?;
         let ours = *API_DEFAULT_VERSION;
         let version = if highest < ours { highest } else { ours };
-        let docker = self.connect(format!("/v{version}")).map_err(failed)?;
+        let docker = self.connect(version).map_err(failed)?;
         *self.client.borrow_mut() = Some(docker.clone());
         self.version.set(version);
         Ok(docker)
@@ -211,30 +212,25 @@ impl Engine {
         self.client().await.map(|_| self.version.get())
     }
 
-    /// Creates a client whose paths begin with `prefix`. Only checks that a socket exists.
-    fn connect(&self, prefix: String) -> Result<Docker, Error> {
+    /// Creates a client whose calls name this version. Only checks that a socket exists.
+    fn connect(&self, version: ClientVersion) -> Result<Docker, Error> {
         let docker = match &self.address {
             EngineAddress::Unix(path) => {
-                Docker::connect_with_unix(&path.to_string_lossy(), NO_TIMEOUT, API_DEFAULT_VERSION)
+                Docker::connect_with_unix(&path.to_string_lossy(), NO_TIMEOUT, &version)
             }
-            EngineAddress::Tcp(address) => {
-                Docker::connect_with_http(address, NO_TIMEOUT, API_DEFAULT_VERSION)
-            }
+            EngineAddress::Tcp(address) => Docker::connect_with_http(address, NO_TIMEOUT, &version),
         };
+        let prefix = format!("/v{version}");
         Ok(docker?.with_request_modifier(move |request| corrected(request, &prefix)))
     }
 
     fn explain(&self, error: Error) -> EngineError {
         if let Error::DockerResponseServerError { status_code: status, message } = error {
             // "client version 1.41 is too old": another engine has taken the place of the last one.
-            if message.starts_with("client version ") {
+            if status == 400 && message.to_lowercase().starts_with("client version ") {
                 return self.unreachable(message);
             }
             return EngineError::Refused { status, message };
-        }
-        // The last part of a stream, whose status was sent before.
-        if let Error::DockerStreamError { error: message } = error {
-            return EngineError::Refused { status: 500, message };
         }
         self.unreachable(root_cause(&error))
     }
@@ -248,22 +244,15 @@ impl Engine {
     }
 }
 
-/// Completes a request of bollard 0.21, which forgets the API version in the path and encodes
-/// credentials in the standard alphabet of base64. Engines expect the alphabet for URLs.
+/// Completes a request of bollard 0.21, which forgets the API version in the path.
 fn corrected(mut request: BollardRequest, prefix: &str) -> BollardRequest {
     let path = request.uri().path_and_query().map_or("/", PathAndQuery::as_str);
     // Other releases do not forget it.
-    let path = path.strip_prefix(&*format!("/v{API_DEFAULT_VERSION}")).unwrap_or(path);
+    let path = path.strip_prefix(prefix).unwrap_or(path);
     let mut parts = request.uri().clone().into_parts();
     parts.path_and_query = format!("{prefix}{path}").parse().ok();
     if let Ok(uri) = Uri::from_parts(parts) {
         *request.uri_mut() = uri;
-    }
-    if let Some(auth) = request.headers_mut().get_mut(REGISTRY_AUTH) {
-        let text = auth.to_str().unwrap_or_default().replace('+', "-").replace('/', "_");
-        if let Ok(value) = HeaderValue::from_str(&text) {
-            *auth = value;
-        }
     }
     request
 }

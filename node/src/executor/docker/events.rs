@@ -10,8 +10,10 @@ use std::{
 };
 
 use actors::supervision::ExponentialBackoff;
-use bollard::{Docker, errors::Error, models::EventMessage, query_parameters::EventsOptions};
+use bollard::{Docker, errors::Error};
 use futures_util::TryStreamExt;
+use http::Method;
+use serde_json::{Value, json};
 use tokio::{
     sync::watch,
     task::JoinSet,
@@ -19,12 +21,25 @@ use tokio::{
 };
 
 use super::{
+    answers,
     engine::{Engine, EngineError},
-    plan::NODE_LABEL,
 };
 
 /// The events after which a container has another state. Health checks alone cause many others.
-const ACTIONS: [&str; 6] = ["destroy", "die", "health_status", "oom", "start", "stop"];
+const ACTIONS: [&str; 12] = [
+    "connect",
+    "destroy",
+    "die",
+    "disconnect",
+    "health_status",
+    "oom",
+    "pause",
+    "rename",
+    "start",
+    "stop",
+    "unpause",
+    "update",
+];
 
 /// How long the engine may take to answer a ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,11 +47,10 @@ const PING_TIMEOUT: Duration = Duration::from_secs(10);
 const RECONNECT_BACKOFF: ExponentialBackoff =
     ExponentialBackoff { first: Duration::from_secs(1), max: Duration::from_secs(10) };
 
-/// The events of this node's containers.
+/// The events of the engine's containers.
 #[derive(Debug)]
 pub(super) struct ContainerEvents {
     engine: Rc<Engine>,
-    node_id: String,
     /// The subscribed containers, by ID. A change without a value is enough, because subscribers
     /// look at the container themselves.
     subscribed: RefCell<BTreeMap<String, watch::Sender<()>>>,
@@ -55,10 +69,9 @@ pub(super) struct EventSubscription {
 
 impl ContainerEvents {
     /// Begins to read with the first subscription.
-    pub(super) fn new(engine: Rc<Engine>, node_id: String) -> Self {
+    pub(super) fn new(engine: Rc<Engine>) -> Self {
         Self {
             engine,
-            node_id,
             subscribed: RefCell::default(),
             is_open: Cell::default(),
             reader: RefCell::default(),
@@ -89,9 +102,7 @@ impl ContainerEvents {
                 let begun = Instant::now();
                 // What happens before the stream begins is in its first events.
                 self.is_open.set(true);
-                for sender in self.subscribed.borrow().values() {
-                    sender.send_replace(());
-                }
+                self.wake_all();
                 let end = self.forward().await;
                 self.is_open.set(false);
                 tracing::warn!(reason = %end, "Docker event stream interrupted, reconnecting");
@@ -106,19 +117,12 @@ impl ContainerEvents {
 
     /// Wakes subscribers until the stream ends, and returns why it did.
     async fn forward(&self) -> EngineError {
-        let filters = [
-            ("type".to_owned(), vec!["container".to_owned()]),
-            ("label".to_owned(), vec![format!("{NODE_LABEL}={}", self.node_id)]),
-            ("event".to_owned(), ACTIONS.map(str::to_owned).to_vec()),
-        ];
-        let options = EventsOptions {
-            // The engine also sends the latest events that it remembers.
-            since: Some("0".to_owned()),
-            filters: Some(filters.into()),
-            ..EventsOptions::default()
-        };
+        // A filter for the label of this node would drop the events of networks, which have none.
+        let filters = json!({ "type": ["container", "network"], "event": ACTIONS }).to_string();
         let stream = self.engine.call_at_once(Duration::MAX, |docker| async move {
-            let events = docker.events(Some(options));
+            // With `since`, the engine also sends the latest events that it remembers.
+            let query = serde_urlencoded::to_string([("since", "0"), ("filters", &*filters)])?;
+            let events = answers::lines(docker, Method::GET, &format!("/events?{query}"), None);
             let forwarded = events.try_for_each(|event| {
                 self.wake(&event);
                 ready(Ok(()))
@@ -129,10 +133,25 @@ impl ContainerEvents {
         stream.await.expect_err("the end of the stream is an error")
     }
 
-    fn wake(&self, event: &EventMessage) {
-        let container = event.actor.as_ref().and_then(|actor| actor.id.as_ref());
-        let subscribed = self.subscribed.borrow();
-        if let Some(sender) = container.and_then(|id| subscribed.get(id)) {
+    fn wake(&self, event: &Value) {
+        let container = match event["Type"] == "network" {
+            true => &event["Actor"]["Attributes"]["container"],
+            false => &event["Actor"]["ID"],
+        };
+        match container.as_str() {
+            Some(id) => {
+                if let Some(sender) = self.subscribed.borrow().get(id) {
+                    sender.send_replace(());
+                }
+            }
+            None if event["Type"] == "network" => {}
+            // An event that cannot be read may be about any container.
+            None => self.wake_all(),
+        }
+    }
+
+    fn wake_all(&self) {
+        for sender in self.subscribed.borrow().values() {
             sender.send_replace(());
         }
     }
@@ -164,7 +183,6 @@ impl Drop for EventSubscription {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
     use tokio::time::timeout;
 
     use super::*;
@@ -175,13 +193,13 @@ mod tests {
         timeout(Duration::from_secs(60), subscription.changed()).await.is_ok()
     }
 
-    /// Adds containers of this node and returns their events.
+    /// Adds containers and returns their events.
     fn events(fake: &FakeEngine, containers: &[&str]) -> Rc<ContainerEvents> {
         for container in containers {
-            fake.add_container(container, json!({ "Labels": { NODE_LABEL: "n" } }));
+            fake.add_container(container, json!({}));
         }
         let engine = Rc::new(Engine::new(fake.address()));
-        Rc::new(ContainerEvents::new(engine, "n".to_owned()))
+        Rc::new(ContainerEvents::new(engine))
     }
 
     fn streams(fake: &FakeEngine) -> usize {
@@ -209,14 +227,17 @@ mod tests {
     }
 
     #[test]
-    fn containers_of_other_nodes_are_not_followed() {
+    fn events_that_cannot_be_read_do_not_end_the_stream() {
         run(async |fake: FakeEngine| {
-            let events = events(&fake, &[]);
-            fake.add_container("a", json!({ "Labels": { NODE_LABEL: "m" } }));
-            let mut a = events.subscribe("id-of-a");
-            assert!(is_woken(&mut a).await);
-            fake.emit("a", "die");
-            assert!(!is_woken(&mut a).await);
+            let events = events(&fake, &["a", "b"]);
+            let (mut a, mut b) = (events.subscribe("id-of-a"), events.subscribe("id-of-b"));
+            assert!(is_woken(&mut a).await && is_woken(&mut b).await, "the stream is open");
+            let actor = json!({ "ID": "id-of-a", "Attributes": { "name": null } });
+            fake.send_event(&json!({ "Type": "new", "scope": 7, "Actor": actor }));
+            assert!(is_woken(&mut a).await && !is_woken(&mut b).await);
+            fake.send_event(&json!("nonsense"));
+            assert!(is_woken(&mut a).await && is_woken(&mut b).await);
+            assert_eq!(streams(&fake), 1);
         });
     }
 

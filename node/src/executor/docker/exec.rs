@@ -27,7 +27,7 @@ use tokio::{
 };
 
 use super::{
-    CALL_TIMEOUT, NodeEngine,
+    CALL_TIMEOUT, NodeEngine, answers,
     cleanup::containers_of_task,
     engine::{Engine, EngineAddress, EngineError},
     read,
@@ -159,8 +159,15 @@ async fn await_state(
     id: &str,
     is_reached: impl Fn(&ExecInspectResponse) -> bool,
 ) -> Result<ExecInspectResponse, EngineError> {
+    let target = format!("/exec/{id}/json");
     loop {
-        let state = read(engine, |docker| async move { docker.inspect_exec(id).await }).await?;
+        let answer = read(engine, |docker| answers::get(docker, &target)).await?;
+        let state = ExecInspectResponse {
+            running: answer["Running"].as_bool(),
+            pid: answer["Pid"].as_i64(),
+            exit_code: answer["ExitCode"].as_i64(),
+            ..ExecInspectResponse::default()
+        };
         if is_reached(&state) {
             return Ok(state);
         }
@@ -228,6 +235,7 @@ fn is_end_of_output(error: &Error, address: &EngineAddress) -> bool {
 }
 
 fn says_not_found(output: &[u8]) -> bool {
+    let output = output.to_ascii_lowercase();
     let mut texts = NOT_FOUND_TEXTS.into_iter().map(str::as_bytes);
     texts.any(|text| output.windows(text.len()).any(|part| part == text))
 }

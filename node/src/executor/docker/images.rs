@@ -9,8 +9,10 @@ use std::{
 };
 
 use actors::{agent::port::ExecutorError, supervision::ExponentialBackoff};
-use bollard::{Docker, models::CreateImageInfo, query_parameters::CreateImageOptionsBuilder};
+use bollard::{Docker, errors::Error, query_parameters::CreateImageOptionsBuilder};
 use futures_util::TryStreamExt;
+use http::Method;
+use serde_json::Value;
 use tokio::{
     sync::watch,
     task::JoinSet,
@@ -18,8 +20,10 @@ use tokio::{
 };
 
 use super::{
+    answers,
     credentials::find_credentials,
     engine::{Engine, EngineError},
+    pull_error::pull_error,
     read,
 };
 
@@ -38,20 +42,6 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long a pull continues after the last task has asked for it. Tasks ask after every report.
 const UNWANTED_DELAY: Duration = Duration::from_secs(30);
-
-/// Parts of answers that no retry changes: the image does not exist, or access to it is denied.
-const FINAL_REASONS: [&str; 10] = [
-    ": denied",
-    ": not found",
-    "access denied",
-    "access to the resource is denied",
-    "manifest unknown",
-    "name unknown",
-    "no basic auth credentials",
-    "no matching manifest",
-    "repository does not exist",
-    "unauthorized",
-];
 
 /// The images of the engine.
 #[derive(Debug)]
@@ -193,14 +183,13 @@ impl Pull {
 }
 
 impl PullProgress {
-    fn record(&mut self, message: CreateImageInfo) {
+    fn record(&mut self, message: &Value) {
         // The same layer is later extracted, which has a progress of its own.
-        if message.status.as_deref() != Some("Downloading") {
-            return;
-        }
-        if let (Some(layer), Some(detail)) = (message.id, message.progress_detail) {
-            let bytes = (detail.current.unwrap_or_default(), detail.total.unwrap_or_default());
-            self.0.insert(layer, bytes);
+        if message["status"] == "Downloading"
+            && let Some(layer) = message["id"].as_str()
+        {
+            let bytes = |name: &str| message["progressDetail"][name].as_i64().unwrap_or_default();
+            self.0.insert(layer.to_owned(), (bytes("current"), bytes("total")));
         }
     }
 
@@ -234,16 +223,18 @@ async fn pull(
     }
     let options = CreateImageOptionsBuilder::new().from_image(&with_tag(image)).build();
     let pulled = engine.call(PULL_TIMEOUT, |docker| async move {
-        let messages = docker.create_image(Some(options), None, credentials.unwrap_or_default());
+        let target = format!("/images/create?{}", serde_urlencoded::to_string(options)?);
+        let credentials = credentials.unwrap_or_default();
+        let messages = answers::lines(docker, Method::POST, &target, credentials.as_ref());
         let recorded = messages.try_for_each(|message| {
             state.send_if_modified(|state| {
                 if let PullState::Running(progress) = state {
-                    progress.record(message);
+                    progress.record(&message);
                 }
                 // Tasks wait only for the end.
                 false
             });
-            ready(Ok(()))
+            ready(failure(&message).map_or(Ok(()), Err))
         });
         recorded.await
     });
@@ -253,7 +244,18 @@ async fn pull(
         tracing::warn!(image, %error, "image pull failed, using the present image");
         return Ok(());
     }
-    Err(pull_error(&error, has_credentials))
+    Err(pull_error(image, &error, has_credentials))
+}
+
+/// Returns the error in a message of a pull, which the engine has begun to answer with success.
+fn failure(message: &Value) -> Option<Error> {
+    let detail = &message["errorDetail"];
+    let text = detail["message"].as_str().or(message["error"].as_str());
+    let status = detail["code"].as_u64().and_then(|code| u16::try_from(code).ok());
+    Some(Error::DockerResponseServerError {
+        status_code: status.filter(|status| *status >= 400).unwrap_or(500),
+        message: text.filter(|text| !text.is_empty())?.to_owned(),
+    })
 }
 
 /// Without a tag, the engine would pull all tags.
@@ -263,33 +265,18 @@ fn with_tag(image: &str) -> String {
 }
 
 pub(super) async fn is_present(engine: &Engine, image: &str) -> Result<bool, EngineError> {
-    let inspect = |docker: Docker| async move { docker.inspect_image(image).await };
-    match read(engine, inspect).await {
+    let target = format!("/images/{image}/json");
+    match read(engine, |docker: Docker| answers::get(docker, &target)).await {
         Ok(_) => Ok(true),
         Err(error) if error.is_not_found() => Ok(false),
         Err(error) => Err(error),
     }
 }
 
-/// Decides whether another pull may succeed, for example with the credentials that this one lacked.
-/// The engine reports most errors of registries with the status 500.
-fn pull_error(error: &EngineError, has_credentials: bool) -> ExecutorError {
-    let is_final = match error {
-        EngineError::Refused { status, message } if has_credentials => {
-            matches!(status, 400 | 404) || FINAL_REASONS.iter().any(|part| message.contains(part))
-        }
-        EngineError::Refused { .. } | EngineError::Unreachable { .. } => false,
-    };
-    if is_final {
-        ExecutorError::Failed(error.to_string())
-    } else {
-        ExecutorError::Temporary(error.to_string())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use base64::{Engine as _, engine::general_purpose::URL_SAFE};
+    use serde_json::json;
 
     use super::*;
     use crate::executor::docker::tests::fake_engine::{FakeEngine, run};
@@ -341,6 +328,7 @@ mod tests {
         run(async |fake: FakeEngine| {
             for (status, reason, is_final) in [
                 (404, "manifest for redis:x not found", true),
+                (403, "error from registry: go away", true),
                 (500, "unauthorized: authentication required", true),
                 (500, "Head \"http://registry/v2/\": no basic auth credentials", true),
                 (500, "write /var/lib/docker/tmp/x: no space left on device", false),
@@ -356,11 +344,23 @@ mod tests {
     }
 
     #[test]
-    fn denial_without_the_stored_credentials_is_not_final() {
-        let message = "pull access denied for private".to_owned();
-        let denied = EngineError::Refused { status: 404, message };
-        assert!(matches!(pull_error(&denied, true), ExecutorError::Failed(_)));
-        assert!(matches!(pull_error(&denied, false), ExecutorError::Temporary(_)));
+    fn error_in_the_stream_of_a_pull_counts_like_an_answer() {
+        run(async |fake: FakeEngine| {
+            let denied = "unexpected status from GET request: 401 Unauthorized";
+            for (message, is_final) in [
+                (json!({ "errorDetail": { "message": denied } }), true),
+                (json!({ "error": denied }), true),
+                (json!({ "errorDetail": { "code": 403, "message": "go away" } }), true),
+                (json!({ "errorDetail": { "code": "?", "message": "unexpected EOF" } }), false),
+            ] {
+                fake.end_next_pull_with(message.clone());
+                let error = images(&fake).ensure("redis:x", "").await.unwrap_err();
+                assert!(error.to_string().starts_with("Error response from daemon: "), "{error}");
+                assert_eq!(matches!(error, ExecutorError::Failed(_)), is_final, "{message}");
+            }
+            fake.end_next_pull_with(json!({ "status": 7, "progressDetail": "done" }));
+            assert_eq!(images(&fake).ensure("redis:x", "").await, Ok(()));
+        });
     }
 
     #[test]
@@ -414,7 +414,7 @@ mod tests {
             let auth = URL_SAFE.encode(r#"{"username":"me","password":"~~~???>>>"}"#);
             assert_eq!(images(&fake).ensure("ghcr.io/a/b:1", &auth).await, Ok(()));
             let sent = URL_SAFE.decode(fake.registry_auth()).expect("the alphabet for URLs");
-            let sent: serde_json::Value = serde_json::from_slice(&sent).unwrap();
+            let sent: Value = serde_json::from_slice(&sent).unwrap();
             assert_eq!(sent["password"], "~~~???>>>");
         });
     }

@@ -1,5 +1,6 @@
 //! Runs tasks as containers of a Docker engine on this machine (`docs/design/docker-executor.md`).
 
+mod answers;
 mod cleanup;
 mod container;
 mod credentials;
@@ -14,6 +15,7 @@ mod networks;
 mod observed_container;
 mod overlay;
 mod plan;
+mod pull_error;
 mod records;
 #[cfg(test)]
 mod tests;
@@ -120,7 +122,7 @@ impl DockerExecutor {
     pub fn with_network(config: Config, network: Option<NodeNetwork>) -> Self {
         let engine = Rc::new(Engine::new(config.engine.clone()));
         let node = NodeEngine {
-            events: Rc::new(ContainerEvents::new(engine.clone(), config.node_id.clone())),
+            events: Rc::new(ContainerEvents::new(engine.clone())),
             images: Images::new(engine.clone()),
             engine,
             networks: EngineNetworks::new(network.clone()),
@@ -276,16 +278,13 @@ fn unread(engine: &Engine, error: EngineError) -> EngineError {
 
 /// Asks the engine for a description of the machine, however busy it is with containers.
 async fn ask_description(engine: Rc<Engine>) -> Result<wire::NodeDescription, EngineError> {
-    let ask = |docker: Docker| async move { docker.info().await };
+    let ask = |docker: Docker| answers::get(docker, "/info");
     let info = engine.call_at_once(CALL_TIMEOUT, ask).await;
     let info = info.map_err(|error| unread(&engine, error))?;
-    let ask = |docker: Docker| async move { docker.list_plugins(None).await };
-    let plugins = match engine.call_at_once(CALL_TIMEOUT, ask).await {
-        // Not every engine has plugins.
-        Err(EngineError::Refused { .. }) => Vec::new(),
-        plugins => plugins?,
-    };
-    Ok(description::description(info, plugins))
+    let ask = |docker: Docker| answers::list(docker, "/plugins");
+    // Not every engine has plugins, and containers run without them.
+    let plugins = engine.call_at_once(CALL_TIMEOUT, ask).await.unwrap_or_default();
+    Ok(description::description(&info, &plugins))
 }
 
 impl NodeEngine {

@@ -5,14 +5,16 @@ use std::{fs::File, sync::Arc};
 use actors::agent::port::ExecutorError;
 use bollard::{
     Docker,
-    models::{Network, NetworkCreateRequest},
+    models::{ConfigReference, Ipam, IpamConfig, Network, NetworkCreateRequest},
     query_parameters::ListContainersOptions,
 };
 use network::NodeNetwork;
+use serde_json::Value;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
 use super::{
     CALL_TIMEOUT,
+    answers::{self, accepted, items, pairs},
     engine::{Engine, EngineError},
     network_step::{NetworkStep, id_in_cluster, is_created_by, network_step},
     read,
@@ -103,8 +105,9 @@ async fn provide(
             NetworkStep::Join => return Ok(()),
             NetworkStep::Create => {
                 refusal.map_or(Ok(()), Err)?;
-                let create =
-                    |docker: Docker| async move { docker.create_network(wanted.clone()).await };
+                let create = |docker: Docker| async move {
+                    accepted(docker.create_network(wanted.clone()).await)
+                };
                 // Another daemon on this machine may have been faster.
                 refusal = engine.call(CALL_TIMEOUT, create).await.err();
             }
@@ -168,8 +171,7 @@ async fn unused(
             filters: Some(filters.into()),
             ..ListContainersOptions::default()
         };
-        let list = |docker: Docker| async move { docker.list_containers(Some(options)).await };
-        if read(engine, list).await?.is_empty() {
+        if read(engine, |docker| answers::list_containers(docker, options)).await?.is_empty() {
             unused.extend(network.id);
         }
     }
@@ -177,5 +179,23 @@ async fn unused(
 }
 
 async fn list(engine: &Engine) -> Result<Vec<Network>, EngineError> {
-    read(engine, |docker: Docker| async move { docker.list_networks(None).await }).await
+    let listed = read(engine, |docker| answers::list(docker, "/networks")).await?;
+    Ok(listed.iter().map(network).collect())
+}
+
+/// Returns what decisions need to know of a listed network.
+fn network(listed: &Value) -> Network {
+    let text = |value: &Value| value.as_str().map(str::to_owned);
+    let subnets = items(&listed["IPAM"]["Config"])
+        .map(|config| IpamConfig { subnet: text(&config["Subnet"]), ..IpamConfig::default() });
+    Network {
+        id: text(&listed["Id"]),
+        name: text(&listed["Name"]),
+        driver: text(&listed["Driver"]),
+        labels: Some(pairs(&listed["Labels"])),
+        options: Some(pairs(&listed["Options"])),
+        ipam: Some(Ipam { config: Some(subnets.collect()), ..Ipam::default() }),
+        config_from: Some(ConfigReference { network: text(&listed["ConfigFrom"]["Network"]) }),
+        ..Network::default()
+    }
 }

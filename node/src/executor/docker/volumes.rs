@@ -6,13 +6,13 @@ use std::{collections::BTreeMap, rc::Rc};
 use actors::agent::port::StorageError;
 use bollard::{
     Docker,
-    models::ContainerSummaryStateEnum,
-    query_parameters::{ListContainersOptions, ListVolumesOptions, RemoveVolumeOptions},
+    query_parameters::{ListContainersOptions, RemoveVolumeOptions},
 };
 use protocol::swarm::LocalVolume;
 
 use super::{
     CALL_TIMEOUT, NodeEngine,
+    answers::{self, items, pairs, text},
     engine::EngineError,
     plan::{NODE_LABEL, OWNER, OWNER_LABEL, TASK_LABEL},
     read,
@@ -32,19 +32,18 @@ impl EngineVolumes {
         if !self.node.has_socket() || self.is_left_alone().await.map_err(|error| failed(&error))? {
             return Ok(Vec::new());
         }
-        let list =
-            |docker: Docker| async move { docker.list_volumes(None::<ListVolumesOptions>).await };
-        let found = read(&self.node.engine, list).await.map_err(|error| failed(&error))?;
-        let volumes = found.volumes.into_iter().flatten().filter_map(|mut volume| {
-            volume.labels.remove(OWNER_LABEL).filter(|owner| owner == OWNER)?;
-            let local = LocalVolume {
-                name: volume.name.clone(),
-                driver: volume.driver,
-                path: volume.mountpoint,
-                labels: volume.labels.into_iter().collect(),
+        let found = read(&self.node.engine, |docker| answers::get(docker, "/volumes")).await;
+        let found = found.map_err(|error| failed(&error))?;
+        let volumes = items(&found["Volumes"]).filter_map(|volume| {
+            let mut local = LocalVolume {
+                name: volume["Name"].as_str()?.to_owned(),
+                driver: text(&volume["Driver"]).to_owned(),
+                path: text(&volume["Mountpoint"]).to_owned(),
+                labels: pairs(&volume["Labels"]),
                 ..LocalVolume::default()
             };
-            Some((volume.name, local))
+            local.labels.remove(OWNER_LABEL).filter(|owner| owner == OWNER)?;
+            Some((local.name.clone(), local))
         });
         let mut volumes = volumes.collect();
         self.add_users(&mut volumes).await.map_err(|error| failed(&error))?;
@@ -66,17 +65,17 @@ impl EngineVolumes {
         volumes: &mut BTreeMap<String, LocalVolume>,
     ) -> Result<(), EngineError> {
         let options = ListContainersOptions { all: true, ..ListContainersOptions::default() };
-        let list = |docker: Docker| async move { docker.list_containers(Some(options)).await };
+        let list = |docker| answers::list_containers(docker, options);
         for container in read(&self.node.engine, list).await? {
-            let labels = container.labels.unwrap_or_default();
-            let is_task = labels.get(NODE_LABEL) == Some(&self.node.config.node_id)
-                && container.state != Some(ContainerSummaryStateEnum::EXITED);
-            let task = labels.get(TASK_LABEL).filter(|_| is_task);
-            let name = container.names.into_iter().flatten().next().unwrap_or_default();
-            for mounted in container.mounts.into_iter().flatten().filter_map(|mount| mount.name) {
-                let Some(volume) = volumes.get_mut(&mounted) else { continue };
+            let labels = &container["Labels"];
+            let is_task =
+                labels[NODE_LABEL] == self.node.config.node_id && container["State"] != "exited";
+            let task = labels[TASK_LABEL].as_str().filter(|_| is_task);
+            let name = text(&container["Names"][0]);
+            for mount in items(&container["Mounts"]) {
+                let Some(volume) = volumes.get_mut(text(&mount["Name"])) else { continue };
                 match task {
-                    Some(task) => volume.task_ids.push(task.clone()),
+                    Some(task) => volume.task_ids.push(task.to_owned()),
                     None => volume.containers.push(name.trim_start_matches('/').to_owned()),
                 }
             }

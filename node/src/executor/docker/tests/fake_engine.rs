@@ -151,6 +151,36 @@ impl FakeEngine {
         self.state.borrow_mut().emit(container, action);
     }
 
+    /// Changes a part of what an inspection shows, and sends an event.
+    pub(crate) fn change(&self, container: &str, action: &str, path: &[&str], value: Value) {
+        let mut state = self.state.borrow_mut();
+        let inspection = state.containers.get_mut(container).expect("the container exists");
+        *path.iter().fold(inspection, |part, name| &mut part[*name]) = value;
+        state.emit(container, action);
+    }
+
+    /// Starts a container like `docker start`.
+    pub(crate) fn start_container(&self, container: &str) {
+        self.state.borrow_mut().start(container);
+    }
+
+    /// Sends a line to all clients that follow the events.
+    pub(crate) fn send_event(&self, event: &Value) {
+        for (_, follower) in &self.state.borrow().followers {
+            follower.send(event.clone()).ok();
+        }
+    }
+
+    /// Replaces the answer to a call such as `GET /info`.
+    pub(crate) fn set_answer(&self, call: &str, answer: Value) {
+        self.state.borrow_mut().answers.insert(call.to_owned(), answer);
+    }
+
+    /// Sets the last message of the next pull, which then gets no image.
+    pub(crate) fn end_next_pull_with(&self, message: Value) {
+        self.state.borrow_mut().pull_end = Some(message);
+    }
+
     /// Refuses the next call that contains `part` (see `calls`).
     pub(crate) fn fail_next(&self, part: &str, status: u16, message: &str) {
         let failure = (part.to_owned(), status, message.to_owned());
@@ -256,6 +286,9 @@ fn pull(state: &Rc<RefCell<State>>, image: &str) -> LocalBoxStream<'static, Valu
     let last = async move {
         let time = state.borrow().pull_time;
         sleep(time).await;
+        if let Some(message) = state.borrow_mut().pull_end.take() {
+            return message;
+        }
         state.borrow_mut().images.insert(image, Value::Null);
         json!({ "status": "Download complete", "id": "layer" })
     };

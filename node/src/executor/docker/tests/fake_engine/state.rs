@@ -17,6 +17,9 @@ pub(super) struct State {
     /// The labels of each image.
     pub(super) images: BTreeMap<String, Value>,
     pub(super) pull_time: Duration,
+    pub(super) pull_end: Option<Value>,
+    /// Answers that replace the usual ones, by call.
+    pub(super) answers: BTreeMap<String, Value>,
     /// What an inspection shows, by name.
     pub(super) containers: BTreeMap<String, Value>,
     /// The logs of containers, by name, as the engine sends them.
@@ -57,6 +60,9 @@ impl State {
     }
 
     pub(super) fn answer_call(&mut self, call: &str, query: &Query, body: &Value) -> Answer {
+        if let Some(answer) = self.answers.get(call) {
+            return (200, answer.clone());
+        }
         let parts: Vec<_> = call.split([' ', '/']).filter(|part| !part.is_empty()).collect();
         let name = body["Name"].as_str().unwrap_or_default();
         match parts[..] {
@@ -71,6 +77,13 @@ impl State {
             ["GET", "images", ref image @ .., "json"] => self.inspect_image(&image.join("/")),
             ["POST", "containers", "create"] => self.create_container(&query["name"], body),
             ["GET", "containers", "json"] => (200, self.list_containers(&filters(query))),
+            ["POST", "containers", id, "update"] => {
+                let name = self.name(id).expect("the container exists");
+                let container = self.containers.get_mut(&name).expect("it has this name");
+                container["HostConfig"]["RestartPolicy"] = body["RestartPolicy"].clone();
+                self.emit(&name, "update");
+                (200, json!({}))
+            }
             [method, "containers", container, ref action @ ..] => {
                 self.change_container(container, method, action)
             }
@@ -204,7 +217,7 @@ impl State {
         (204, Value::Null)
     }
 
-    fn start(&mut self, name: &str) {
+    pub(super) fn start(&mut self, name: &str) {
         self.set_state(name, json!({ "Status": "running", "Running": true, "Pid": 4242 }));
         if self.containers[name]["Config"]["Healthcheck"]["Test"].is_array() {
             self.set_state(name, json!({ "Health": { "Status": "starting" } }));
@@ -213,7 +226,8 @@ impl State {
     }
 
     pub(super) fn exit(&mut self, name: &str, code: i64) {
-        let state = json!({ "Status": "exited", "Running": false, "Pid": 0, "ExitCode": code });
+        let state = json!({ "Status": "exited", "Running": false, "Pid": 0, "ExitCode": code,
+                            "FinishedAt": "2026-01-02T03:04:05Z" });
         self.set_state(name, state);
         self.emit(name, "die");
     }
@@ -228,8 +242,13 @@ impl State {
         let container = &self.containers[name];
         let mut attributes = container["Config"]["Labels"].as_object().cloned().unwrap_or_default();
         attributes.insert("name".to_owned(), name.into());
-        let actor = json!({ "ID": container["Id"], "Attributes": attributes });
-        let event = json!({ "Type": "container", "Action": action, "Actor": actor });
+        let (kind, actor) = match action.ends_with("connect") {
+            true => {
+                ("network", json!({ "ID": "n", "Attributes": { "container": container["Id"] } }))
+            }
+            false => ("container", json!({ "ID": container["Id"], "Attributes": attributes })),
+        };
+        let event = json!({ "Type": kind, "Action": action, "Actor": actor });
         for (filters, follower) in &self.followers {
             if is_followed(filters, &event) {
                 follower.send(event.clone()).ok();
@@ -252,6 +271,7 @@ pub(super) fn filters(query: &Query) -> Value {
 pub(super) fn is_followed(filters: &Value, event: &Value) -> bool {
     let action = event["Action"].as_str().expect("a text");
     has_labels(filters, &event["Actor"]["Attributes"])
+        && texts(filters, "type").any(|kind| event["Type"] == kind)
         && texts(filters, "event").any(|begin| action.starts_with(begin))
 }
 
