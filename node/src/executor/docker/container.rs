@@ -3,7 +3,6 @@
 
 use std::{
     cell::{Cell, RefCell},
-    future::Future,
     pin::pin,
     rc::Rc,
     time::Duration,
@@ -11,14 +10,10 @@ use std::{
 
 use actors::agent::port::{ExecStreams, ExecutorError, LogLine, LogOptions, Payloads};
 use bollard::{
-    Docker,
-    errors::Error,
-    models::{Mount, NetworkConnectRequest},
-    query_parameters::CreateContainerOptionsBuilder,
+    Docker, models::NetworkConnectRequest, query_parameters::CreateContainerOptionsBuilder,
 };
 use futures_util::{
-    FutureExt,
-    future::{Either, LocalBoxFuture, Shared, select},
+    future::{Either, select},
     stream::LocalBoxStream,
 };
 use network::GATEWAY;
@@ -27,26 +22,24 @@ use tokio::time::timeout;
 
 use super::{
     NodeEngine,
+    answers::accepted,
     cleanup::{containers_of_task, remove_container},
     engine::EngineError,
     exec::run_command,
     images::is_present,
     logs::read_logs,
+    manual_changes::PAUSED,
     networks::NetworkGuard,
     observed_container::{ContainerPhase, ObservedContainer},
     overlay::{RESOLV_CONF, TaskOverlays, write_resolv_conf},
     plan::{ContainerPlan, Routers, container_plan, payload_mounts},
+    stop_guard::StopGuard,
+    unfinished_request::{CHANGE_TIMEOUT, UnfinishedRequest},
 };
 use crate::executor::payload_files::{self, FolderAccess, TaskPayloads};
 
-/// How long the engine may take to create or start a container, or to create a volume.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
-
 /// How often to look at a container without an event, so that a lost one is not missed for ever.
 const LOOK_INTERVAL: Duration = Duration::from_secs(300);
-
-/// A request whose result several operations can wait for.
-type SharedRequest = Shared<LocalBoxFuture<'static, Result<(), EngineError>>>;
 
 /// The container of one task.
 pub(super) struct TaskContainer {
@@ -55,20 +48,21 @@ pub(super) struct TaskContainer {
     payloads: Payloads,
     /// The container at the last look.
     observed: RefCell<Option<ObservedContainer>>,
-    /// The last request to create or start the container, if its operation was cancelled, and
-    /// whether it was sent. The engine then executes it nevertheless, so the next operation waits
-    /// for its end.
-    unfinished: RefCell<Option<(SharedRequest, Rc<Cell<bool>>)>>,
+    unfinished: UnfinishedRequest,
     /// Whether a shutdown has waited for the connections.
     is_drained: Cell<bool>,
     /// Whether `pull` has succeeded.
     is_pulled: Cell<bool>,
+    /// The manual changes that the task's status shows. Unknown if an earlier daemon has started it.
+    shown: RefCell<Option<String>>,
+    /// Keeps the container stopped before the start of the task and after its end.
+    guard: RefCell<Option<StopGuard>>,
 }
 
 impl TaskContainer {
     pub(super) fn new(node: Rc<NodeEngine>, task: wire::Task, payloads: Payloads) -> Self {
-        let (observed, unfinished, is_drained, is_pulled) = Default::default();
-        Self { node, task, payloads, observed, unfinished, is_drained, is_pulled }
+        let (observed, unfinished, is_drained, is_pulled, shown, guard) = Default::default();
+        Self { node, task, payloads, observed, unfinished, is_drained, is_pulled, shown, guard }
     }
 
     fn overlays(&self) -> TaskOverlays<'_> {
@@ -85,7 +79,7 @@ impl TaskContainer {
 
     /// Creates the container and what it needs.
     pub(super) async fn prepare(&self) -> Result<(), ExecutorError> {
-        self.finish_request().await;
+        self.unfinished.finish().await;
         if self.look().await?.is_some() {
             return Err(ExecutorError::AlreadyPrepared);
         }
@@ -99,7 +93,8 @@ impl TaskContainer {
         self.write_files(&plan).await?;
         records.insert(&self.task.id)?;
         for volume in plan.volumes.clone() {
-            let create = |docker: Docker| async move { docker.create_volume(volume).await };
+            let create =
+                |docker: Docker| async move { accepted(docker.create_volume(volume).await) };
             engine.call(CHANGE_TIMEOUT, create).await?;
         }
         let networks = match networks.ensure(engine, &config.node_id, &plan.networks).await {
@@ -118,7 +113,8 @@ impl TaskContainer {
         if let Some((server, spec)) = plan.resolver.as_ref().filter(|_| !has_own) {
             mounts.push(write_resolv_conf(records.path(&self.task.id), *server, spec)?);
         }
-        match self.create(&plan, mounts, networks).await {
+        plan.body.host_config.get_or_insert_default().mounts.get_or_insert_default().extend(mounts);
+        match self.create(&plan, networks).await {
             Err(error) if error.is_conflict() => self.explain_conflict(&plan.name, &error).await,
             created => Ok(created?),
         }
@@ -126,7 +122,9 @@ impl TaskContainer {
 
     /// Starts the container, and waits until it is healthy if it has a health check.
     pub(super) async fn start(&self) -> Result<(), ExecutorError> {
-        self.finish_request().await;
+        self.guard.take();
+        self.shown.replace(Some(String::new()));
+        self.unfinished.finish().await;
         let container = self.look().await?.ok_or_else(destroyed)?;
         if container.phase == ContainerPhase::Created {
             let routers = self.overlays().routers(Some(&container)).await?;
@@ -139,7 +137,7 @@ impl TaskContainer {
                 drop(networks);
                 started
             };
-            if let Err(error) = self.request(start).await {
+            if let Err(error) = self.unfinished.send(&self.node.engine, start).await {
                 // The task's status contains the exit code.
                 self.look().await?;
                 return Err(start_error(error));
@@ -151,13 +149,19 @@ impl TaskContainer {
         self.follow(true).await
     }
 
-    /// Waits for the end of the container. While the engine is unreachable, the container may run.
+    /// Waits for the end of the container, or for a manual change that the task's status must show.
+    /// While the engine is unreachable, the container may run.
     pub(super) async fn wait(&self) -> Result<(), ExecutorError> {
         loop {
             match self.follow(false).await {
                 Err(ExecutorError::Temporary(_)) => self.node.await_engine().await,
+                // The status shows a temporary error until the next report of progress.
+                Err(progress @ ExecutorError::InProgress(_)) => {
+                    let changes = self.shown.borrow().clone().filter(|text| !text.is_empty());
+                    return Err(changes.map_or(progress, ExecutorError::Temporary));
+                }
                 result => {
-                    self.delete_files();
+                    self.end();
                     return result;
                 }
             }
@@ -166,7 +170,7 @@ impl TaskContainer {
 
     /// Stops the container after its connections have ended.
     pub(super) async fn shutdown(&self) -> Result<(), ExecutorError> {
-        self.finish_request().await;
+        self.unfinished.finish().await;
         if !self.task.networks.is_empty()
             && let Ok(Some(container)) = self.look().await
             && !self.is_drained.get()
@@ -187,24 +191,36 @@ impl TaskContainer {
         };
         let stopped = self.node.persist(stop).await;
         stopped.map_err(|error| ExecutorError::Temporary(error.to_string()))?;
-        self.delete_files();
+        self.end();
         Ok(())
     }
 
-    /// Deletes the secrets and configs if the result of a step ends the task.
-    pub(super) fn delete_files_on_failure(
+    /// Keeps a new container stopped until its task starts, which may be long after this result.
+    pub(super) fn after_preparation(
+        &self,
+        result: Result<(), ExecutorError>,
+    ) -> Result<(), ExecutorError> {
+        if result.is_ok() {
+            self.guard.replace(Some(StopGuard::of_task(self.node.clone(), self.task.id.clone())));
+        }
+        self.end_on_failure(result)
+    }
+
+    /// Calls `end` if the result of a step ends the task.
+    pub(super) fn end_on_failure(
         &self,
         result: Result<(), ExecutorError>,
     ) -> Result<(), ExecutorError> {
         if matches!(result, Err(ExecutorError::Failed(_) | ExecutorError::Exit { .. })) {
-            self.delete_files();
+            self.end();
         }
         result
     }
 
     /// Removes the container and what only it has used. Named volumes stay.
     pub(super) async fn remove(&self) -> Result<(), ExecutorError> {
-        self.finish_request().await;
+        self.guard.take();
+        self.unfinished.finish().await;
         let NodeEngine { engine, networks, config, records, tasks, .. } = &*self.node;
         // If the removal fails, the agent has the rest removed as that of an unknown task.
         tasks.borrow_mut().remove(&self.task.id);
@@ -264,9 +280,12 @@ impl TaskContainer {
         payloads.write(folder, FolderAccess::Daemon, &plan.payloads)
     }
 
-    /// Deletes the secrets and configs of a task that has ended. `remove` repeats it.
-    fn delete_files(&self) {
+    /// Keeps the container of a task that has ended stopped, and deletes its secrets and configs.
+    /// `remove` repeats the deletion.
+    fn end(&self) {
         let task_id = &self.task.id;
+        let id = self.container_status().map(|status| status.container_id);
+        self.guard.replace(id.map(|id| StopGuard::new(self.node.clone(), task_id.clone(), id)));
         if let Err(error) = payload_files::remove(&self.node.config.payload_folder, task_id) {
             tracing::warn!(task_id, %error, "deletion of secrets and configs failed");
         }
@@ -294,8 +313,12 @@ impl TaskContainer {
         loop {
             let container = self.look().await?.ok_or_else(destroyed)?;
             match container.phase {
-                ContainerPhase::Running if until_running => return Ok(()),
-                ContainerPhase::Running | ContainerPhase::Starting => {}
+                ContainerPhase::Running | ContainerPhase::Starting => {
+                    Box::pin(self.check_manual_changes(&container, until_running)).await?;
+                    if until_running && container.phase == ContainerPhase::Running {
+                        return Ok(());
+                    }
+                }
                 ContainerPhase::Unhealthy(ref error) => {
                     return self.fail(&container, error.clone()).await;
                 }
@@ -317,6 +340,30 @@ impl TaskContainer {
             {
                 return self.fail(&container, error).await;
             }
+        }
+    }
+
+    /// Corrects what an operator has changed in a running container, or fails it. Returns `InProgress`
+    /// if the task's status shows other changes than the container has.
+    async fn check_manual_changes(
+        &self,
+        container: &ObservedContainer,
+        is_starting: bool,
+    ) -> Result<(), ExecutorError> {
+        let (settings, has_ingress) = (&container.settings, container.has_ingress);
+        if let Some(error) = settings.disconnection(&self.task, has_ingress) {
+            return self.fail(container, error).await;
+        }
+        container.remove_restart_policy(&self.node.engine).await;
+        if is_starting {
+            let paused = ExecutorError::Temporary(PAUSED.to_owned());
+            return if settings.is_paused { Err(paused) } else { Ok(()) };
+        }
+        let node = self.node.description().await.unwrap_or_default();
+        let changes = settings.describe(&self.task, &node, has_ingress);
+        match self.shown.replace(Some(changes.clone())) {
+            Some(shown) if shown == changes => Ok(()),
+            Some(_) | None => Err(ExecutorError::InProgress("started".to_owned())),
         }
     }
 
@@ -352,19 +399,16 @@ impl TaskContainer {
     async fn create(
         &self,
         plan: &ContainerPlan,
-        files: Vec<Mount>,
         networks: Option<NetworkGuard>,
     ) -> Result<(), EngineError> {
-        let mut body = Box::new(plan.body.clone());
-        let mounts = &mut body.host_config.get_or_insert_default().mounts;
-        mounts.get_or_insert_default().extend(files);
+        let body = Box::new(plan.body.clone());
         let options = CreateContainerOptionsBuilder::new().name(&plan.name).build();
         let create = move |docker: Docker| async move {
             let created = docker.create_container(Some(options), *body).await;
             drop(networks);
-            created.map(drop)
+            accepted(created)
         };
-        self.request(create).await
+        self.unfinished.send(&self.node.engine, create).await
     }
 
     /// Decides what it means that a container has the name already.
@@ -381,41 +425,6 @@ impl TaskContainer {
             Some(_) => Err(ExecutorError::Failed(conflict.to_string())),
             // The engine is still creating it for an earlier daemon, or deleting it.
             None => Err(ExecutorError::Temporary(conflict.to_string())),
-        }
-    }
-
-    /// Sends a request that the engine executes even if the operation is cancelled.
-    async fn request<F>(
-        &self,
-        request: impl FnOnce(Docker) -> F + 'static,
-    ) -> Result<(), EngineError>
-    where
-        F: Future<Output = Result<(), Error>> + 'static,
-    {
-        let (engine, is_sent) = (self.node.engine.clone(), Rc::new(Cell::new(false)));
-        let sent = is_sent.clone();
-        let answer = async move {
-            let send = |docker| {
-                sent.set(true);
-                request(docker)
-            };
-            engine.call(CHANGE_TIMEOUT, send).await
-        };
-        let answer = answer.boxed_local().shared();
-        *self.unfinished.borrow_mut() = Some((answer.clone(), is_sent));
-        let answer = answer.await;
-        self.unfinished.take();
-        answer
-    }
-
-    async fn finish_request(&self) {
-        let unfinished = self.unfinished.borrow().clone();
-        if let Some((answer, is_sent)) = unfinished {
-            // The next look shows the result. A request that still waits for its turn is dropped.
-            if is_sent.get() {
-                answer.await.ok();
-            }
-            self.unfinished.take();
         }
     }
 }

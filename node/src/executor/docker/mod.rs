@@ -10,6 +10,7 @@ mod events;
 mod exec;
 mod images;
 mod logs;
+mod manual_changes;
 mod network_step;
 mod networks;
 mod observed_container;
@@ -17,8 +18,10 @@ mod overlay;
 mod plan;
 mod pull_error;
 mod records;
+mod stop_guard;
 #[cfg(test)]
 mod tests;
+mod unfinished_request;
 mod volumes;
 
 use std::{
@@ -212,12 +215,12 @@ impl Controller for DockerController {
 
     fn prepare(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let container = self.0.clone();
-        Box::pin(async move { container.delete_files_on_failure(container.prepare().await) })
+        Box::pin(async move { container.after_preparation(container.prepare().await) })
     }
 
     fn start(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let container = self.0.clone();
-        Box::pin(async move { container.delete_files_on_failure(container.start().await) })
+        Box::pin(async move { container.end_on_failure(container.start().await) })
     }
 
     fn wait(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {

@@ -5,19 +5,20 @@ use std::{collections::BTreeSet, time::Duration};
 use actors::agent::port::ExecutorError;
 use bollard::{
     Docker,
-    models::{
-        ContainerInspectResponse, ContainerState, ContainerStateStatusEnum as Status,
-        HealthStatusEnum, PortMap,
-    },
-    query_parameters::RemoveContainerOptionsBuilder,
+    models::{ContainerUpdateBody, RestartPolicy, RestartPolicyNameEnum},
+    query_parameters::{RemoveContainerOptionsBuilder, StopContainerOptionsBuilder},
 };
 use protocol::wire::{
     self,
     port_config::{Protocol, PublishMode},
 };
+use serde_json::Value;
 
 use super::{
+    CALL_TIMEOUT,
+    answers::{self, items, text},
     engine::{Engine, EngineError},
+    manual_changes::ChangeableSettings,
     plan::INGRESS_LABEL,
     read,
 };
@@ -51,6 +52,7 @@ pub(super) struct ObservedContainer {
     pub(super) grace_period: Duration,
     pub(super) status: wire::ContainerStatus,
     pub(super) ports: Option<wire::PortStatus>,
+    pub(super) settings: ChangeableSettings,
 }
 
 /// What a container does.
@@ -61,7 +63,7 @@ pub(super) enum ContainerPhase {
     /// It runs, and its first health check has not succeeded yet.
     Starting,
     Running,
-    /// It runs, but its health checks fail. Contains the error.
+    /// It runs, but its health checks fail or it was restarted. Contains the error.
     Unhealthy(ExecutorError),
     /// It has ended, with this result.
     Ended(Result<(), ExecutorError>),
@@ -72,26 +74,62 @@ pub(super) enum ContainerPhase {
 impl ObservedContainer {
     /// Looks at a container by its ID. Returns `None` if it does not exist.
     pub(super) async fn look(engine: &Engine, id: &str) -> Result<Option<Self>, EngineError> {
-        let inspect = |docker: Docker| async move { docker.inspect_container(id, None).await };
-        match read(engine, inspect).await {
-            Ok(container) => Ok(Some(Self::new(container))),
+        let target = format!("/containers/{id}/json");
+        match read(engine, |docker| answers::get(docker, &target)).await {
+            Ok(container) => Ok(Some(Self::new(&container))),
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error),
         }
     }
 
+    /// Whether it has processes.
+    pub(super) fn is_running(&self) -> bool {
+        match self.phase {
+            ContainerPhase::Created | ContainerPhase::Ended(_) | ContainerPhase::Removing => false,
+            ContainerPhase::Starting | ContainerPhase::Running | ContainerPhase::Unhealthy(_) => {
+                true
+            }
+        }
+    }
+
     /// Stops the container if it runs. The engine kills it at the end of its grace period.
     pub(super) async fn stop(&self, engine: &Engine) -> Result<(), EngineError> {
-        match self.phase {
-            ContainerPhase::Created | ContainerPhase::Ended(_) | ContainerPhase::Removing => {
-                return Ok(());
-            }
-            ContainerPhase::Starting | ContainerPhase::Running | ContainerPhase::Unhealthy(_) => {}
+        if !self.is_running() {
+            return Ok(());
         }
         let id = &self.status.container_id;
         let limit = self.grace_period.saturating_add(KILL_TIMEOUT);
         let stop = |docker: Docker| async move { docker.stop_container(id, None).await };
         ignore_missing(engine.call_beginning(STOP_BEGINNING, limit, stop).await)
+    }
+
+    /// Stops the container without a grace period.
+    pub(super) async fn kill(&self, engine: &Engine) -> Result<(), EngineError> {
+        let id = &self.status.container_id;
+        let options = Some(StopContainerOptionsBuilder::new().t(0).build());
+        let stop = |docker: Docker| async move { docker.stop_container(id, options).await };
+        ignore_missing(engine.call_beginning(STOP_BEGINNING, KILL_TIMEOUT, stop).await)
+    }
+
+    /// Removes a restart policy that `docker update` has set: only the cluster restarts tasks. A
+    /// failure is only logged, because a container that restarts is stopped anyway.
+    pub(super) async fn remove_restart_policy(&self, engine: &Engine) {
+        if !self.settings.has_restart_policy {
+            return;
+        }
+        let id = &self.status.container_id;
+        let policy =
+            RestartPolicy { name: Some(RestartPolicyNameEnum::NO), ..RestartPolicy::default() };
+        let body =
+            ContainerUpdateBody { restart_policy: Some(policy), ..ContainerUpdateBody::default() };
+        let update =
+            |docker: Docker| Box::pin(async move { docker.update_container(id, body).await });
+        match engine.call(CALL_TIMEOUT, update).await {
+            Ok(()) => tracing::warn!(container = id, "restart policy of a container removed"),
+            Err(error) => {
+                tracing::warn!(container = id, %error, "removal of a restart policy failed")
+            }
+        }
     }
 
     /// Stops the container, and removes it with its anonymous volumes.
@@ -104,30 +142,31 @@ impl ObservedContainer {
         ignore_missing(engine.call(REMOVE_TIMEOUT, remove).await)
     }
 
-    fn new(container: ContainerInspectResponse) -> Self {
-        let state = container.state.unwrap_or_default();
-        let ports = container.network_settings.and_then(|settings| settings.ports);
-        let config = container.config.unwrap_or_default();
-        let failures = config.healthcheck.and_then(|check| check.retries);
+    fn new(container: &Value) -> Self {
+        let (state, config) = (&container["State"], &container["Config"]);
+        let failures = config["Healthcheck"]["Retries"].as_i64();
         let failures = failures.filter(|failures| *failures > 0).unwrap_or(CHECK_FAILURES_MAX);
-        let grace_period = config.stop_timeout.map_or(GRACE_PERIOD_SECONDS, i64::unsigned_abs);
-        let number = |number: Option<i64>| number.and_then(|number| i32::try_from(number).ok());
-        let ingress = config.labels.and_then(|mut labels| labels.remove(INGRESS_LABEL));
-        let mut ports = ports.and_then(|ports| port_status(&ports));
+        let grace_period = config["StopTimeout"].as_i64();
+        let grace_period = grace_period.map_or(GRACE_PERIOD_SECONDS, i64::unsigned_abs);
+        let number =
+            |name: &str| state[name].as_i64().and_then(|number| i32::try_from(number).ok());
+        let ingress = config["Labels"][INGRESS_LABEL].as_str().map(str::to_owned);
+        let mut ports = port_status(&container["NetworkSettings"]["Ports"]);
         if let Some(address) = &ingress {
             ports.get_or_insert_default().relay.clone_from(address);
         }
         Self {
             has_ingress: ingress.is_some(),
-            phase: phase(&state, failures),
-            has_health_check: state.health.is_some(),
+            phase: phase(state, failures),
+            has_health_check: state["Health"].is_object(),
             grace_period: Duration::from_secs(grace_period),
             status: wire::ContainerStatus {
-                container_id: container.id.unwrap_or_default(),
-                pid: number(state.pid).unwrap_or_default(),
-                exit_code: number(state.exit_code).unwrap_or_default(),
+                container_id: text(&container["Id"]).to_owned(),
+                pid: number("Pid").unwrap_or_default(),
+                exit_code: number("ExitCode").unwrap_or_default(),
             },
             ports,
+            settings: ChangeableSettings::new(container),
         }
     }
 }
@@ -140,40 +179,43 @@ fn ignore_missing(result: Result<(), EngineError>) -> Result<(), EngineError> {
 }
 
 /// Returns the phase of a container that is unhealthy after this number of failed checks.
-fn phase(state: &ContainerState, failures: i64) -> ContainerPhase {
+fn phase(state: &Value, failures: i64) -> ContainerPhase {
     let unhealthy = unhealthy(state, failures);
-    match state.status {
-        Some(Status::CREATED) => ContainerPhase::Created,
+    match text(&state["Status"]) {
+        "created" => ContainerPhase::Created,
         // It has been stopped for that, perhaps by an earlier daemon.
-        Some(Status::EXITED | Status::DEAD) => {
+        "exited" | "dead" | "stopped" => {
             ContainerPhase::Ended(unhealthy.map_or_else(|| exit(state), Err))
         }
-        Some(Status::REMOVING) => ContainerPhase::Removing,
-        Some(Status::RUNNING) => match unhealthy {
-            Some(error) => ContainerPhase::Unhealthy(error),
-            None => health(state),
-        },
-        Some(Status::EMPTY | Status::PAUSED | Status::RESTARTING | Status::STOPPING) | None => {
-            ContainerPhase::Running
-        }
+        "removing" => ContainerPhase::Removing,
+        _ if has_ended_before(state) => ContainerPhase::Unhealthy(ExecutorError::Failed(
+            "the container was restarted outside of swarmd".to_owned(),
+        )),
+        "running" => unhealthy.map_or_else(|| health(state), ContainerPhase::Unhealthy),
+        _ => ContainerPhase::Running,
     }
 }
 
-fn exit(state: &ContainerState) -> Result<(), ExecutorError> {
-    match state.exit_code.unwrap_or_default() {
+/// The engine keeps the time of the last end when it starts a container again. Until the first one,
+/// that is in the year 1.
+fn has_ended_before(state: &Value) -> bool {
+    text(&state["FinishedAt"]).starts_with('2')
+}
+
+fn exit(state: &Value) -> Result<(), ExecutorError> {
+    match state["ExitCode"].as_i64().unwrap_or_default() {
         0 => Ok(()),
         code => Err(ExecutorError::Exit {
             code: i32::try_from(code).unwrap_or(i32::MAX),
-            reason: state.error.clone().filter(|error| !error.is_empty()),
+            reason: state["Error"].as_str().filter(|error| !error.is_empty()).map(str::to_owned),
         }),
     }
 }
 
 /// Returns the error of a container whose health checks fail. The failures count, because engines
 /// also call a container unhealthy after a pause and after its end.
-fn unhealthy(state: &ContainerState, failures: i64) -> Option<ExecutorError> {
-    let streak = state.health.as_ref().and_then(|health| health.failing_streak);
-    if streak.unwrap_or_default() < failures {
+fn unhealthy(state: &Value, failures: i64) -> Option<ExecutorError> {
+    if state["Health"]["FailingStreak"].as_i64().unwrap_or_default() < failures {
         return None;
     }
     let check = last_check(state);
@@ -181,34 +223,33 @@ fn unhealthy(state: &ContainerState, failures: i64) -> Option<ExecutorError> {
 }
 
 /// Returns the phase of a container that runs and whose checks have not failed too often.
-fn health(state: &ContainerState) -> ContainerPhase {
-    match state.health.as_ref().and_then(|health| health.status) {
-        Some(HealthStatusEnum::STARTING | HealthStatusEnum::UNHEALTHY) => ContainerPhase::Starting,
-        Some(HealthStatusEnum::EMPTY | HealthStatusEnum::NONE | HealthStatusEnum::HEALTHY)
-        | None => ContainerPhase::Running,
+fn health(state: &Value) -> ContainerPhase {
+    match text(&state["Health"]["Status"]) {
+        "starting" | "unhealthy" => ContainerPhase::Starting,
+        _ => ContainerPhase::Running,
     }
 }
 
 /// Returns the end of what the last health check has written, after a colon.
-fn last_check(state: &ContainerState) -> String {
-    let log = state.health.as_ref().and_then(|health| health.log.as_ref());
-    let output = log.and_then(|log| log.last()?.output.as_deref()).unwrap_or_default().trim();
+fn last_check(state: &Value) -> String {
+    let last = items(&state["Health"]["Log"]).last();
+    let output = last.map_or("", |check| text(&check["Output"])).trim();
     let begin = output.char_indices().rev().take(CHECK_OUTPUT_CHARACTERS_MAX).last();
     begin.map(|(begin, _)| format!(": {}", &output[begin..])).unwrap_or_default()
 }
 
 /// Returns the ports of the node that lead to the container. The engine lists them in any order,
 /// once for IPv4 and once for IPv6.
-fn port_status(ports: &PortMap) -> Option<wire::PortStatus> {
-    let published = ports.iter().flat_map(|(port, bindings)| {
+fn port_status(ports: &Value) -> Option<wire::PortStatus> {
+    let published = ports.as_object()?.iter().flat_map(|(port, bindings)| {
         let (target, protocol) = port.split_once('/').unwrap_or((port, "tcp"));
         let protocol = match protocol {
             "udp" => Protocol::Udp,
             "sctp" => Protocol::Sctp,
             _ => Protocol::Tcp,
         };
-        bindings.iter().flatten().filter_map(move |binding| {
-            let published: u32 = binding.host_port.as_ref()?.parse().ok()?;
+        items(bindings).filter_map(move |binding| {
+            let published: u32 = binding["HostPort"].as_str()?.parse().ok()?;
             Some((target.parse::<u32>().ok()?, i32::from(protocol), published))
         })
     });
@@ -225,7 +266,7 @@ fn port_status(ports: &PortMap) -> Option<wire::PortStatus> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
 
@@ -236,7 +277,7 @@ mod tests {
             "Config": { "StopTimeout": 30, "Healthcheck": { "Retries": 2 } },
             "NetworkSettings": { "Ports": ports },
         });
-        ObservedContainer::new(serde_json::from_value(container).unwrap())
+        ObservedContainer::new(&container)
     }
 
     #[test]
@@ -280,6 +321,14 @@ mod tests {
             (
                 json!({ "Status": "exited", "Health": { "FailingStreak": 2, "Log": log } }),
                 ContainerPhase::Ended(Err(unhealthy)),
+            ),
+            (
+                json!({ "Status": "running", "FinishedAt": "0001-01-01T00:00:00Z" }),
+                ContainerPhase::Running,
+            ),
+            (
+                json!({ "Status": "restarting", "FinishedAt": "2026-01-02T03:04:05Z" }),
+                ContainerPhase::Unhealthy(failed("the container was restarted outside of swarmd")),
             ),
             (json!({ "Status": "removing" }), ContainerPhase::Removing),
         ] {

@@ -39,13 +39,13 @@ use self::{
     networks::container_networks,
     payloads::payloads,
     ports::port_bindings,
-    resources::resources,
     security::security_options,
 };
 pub(super) use self::{
-    networks::{Routers, has_overlays, joins_host},
+    networks::{Routers, has_overlays, joins_host, network_names},
     overlays::{INGRESS_LABEL, ROUTER_LABEL},
     payloads::payload_mounts,
+    resources::resources,
     unsupported_container::UnsupportedContainer,
 };
 use crate::executor::{
@@ -57,6 +57,8 @@ use crate::executor::{
 pub(super) const NODE_LABEL: &str = "com.docker.swarm.node.id";
 /// The label with the ID of the task of a container.
 pub(super) const TASK_LABEL: &str = "com.docker.swarm.task.id";
+/// The label with the name with which a container was created.
+pub(super) const NAME_LABEL: &str = "com.docker.swarm.task.name";
 /// The label with the ID that a network has in its cluster.
 pub(super) const NETWORK_LABEL: &str = "swarm.network.id";
 /// The label that tells the containers and networks of this executor from those of the engine's own
@@ -189,7 +191,7 @@ fn labels(
         (NODE_LABEL, &*task.node_id),
         (TASK_LABEL, &*task.id),
         ("com.docker.swarm.task", ""),
-        ("com.docker.swarm.task.name", &*context.task_name),
+        (NAME_LABEL, &*context.task_name),
         ("com.docker.swarm.service.id", &*task.service_id),
         ("com.docker.swarm.service.name", &*context.service_name),
     ];

@@ -1,7 +1,7 @@
 //! Translates the network attachments of a task.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr},
 };
 
@@ -51,6 +51,28 @@ pub(in crate::executor::docker) fn joins_host(task: &wire::Task) -> bool {
         .any(|(_, it)| it.driver_state.as_ref().is_some_and(|driver| driver.name == "host"))
 }
 
+/// Returns the names of the engine's networks in which the container of a task is.
+pub(in crate::executor::docker) fn network_names(
+    task: &wire::Task,
+    has_ingress: bool,
+) -> BTreeSet<String> {
+    let joined = attached(task).filter(|(_, network)| has_ingress || !network.is_ingress());
+    let mut names: BTreeSet<_> = joined.map(|(_, network)| name(network).clone()).collect();
+    let others = attached(task).map(|(_, network)| network).filter(|it| !it.is_ingress());
+    if (has_ingress || has_overlays(task)) && needs_gateway(task, &Vec::from_iter(others)) {
+        names.insert(GATEWAY.to_owned());
+    }
+    if names.is_empty() {
+        names.insert("bridge".to_owned());
+    }
+    names
+}
+
+fn name(network: &wire::Network) -> &String {
+    let annotations = network.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
+    annotations.map_or(&network.id, |annotations| &annotations.name)
+}
+
 /// Returns the networks of a task. Without a router for the ingress network, that one is left out.
 pub(super) fn container_networks(
     task: &wire::Task,
@@ -61,7 +83,7 @@ pub(super) fn container_networks(
     let ingress = ingress.into_iter().filter(|(_, network)| routers.contains_key(&network.id));
     for (attachment, network) in others.iter().copied().chain(ingress) {
         let spec = network.spec.clone().unwrap_or_default();
-        let name = spec.annotations.as_ref().map_or(&network.id, |annotations| &annotations.name);
+        let name = name(network);
         if network.is_overlay() {
             let joined = TaskAddress::of(attachment).zip(routers.get(&network.id));
             let (address, link) =

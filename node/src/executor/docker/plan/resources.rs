@@ -11,7 +11,7 @@ const NANO_CPUS_MIN: i64 = 10_000_000;
 
 /// Returns the settings of the container's control group, its ulimits and its OOM score. Limits
 /// that engines would refuse become the nearest ones that they accept.
-pub(super) fn resources(
+pub(in crate::executor::docker) fn resources(
     task: &wire::Task,
     container: &wire::ContainerSpec,
     node: &wire::NodeDescription,

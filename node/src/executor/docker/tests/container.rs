@@ -11,7 +11,7 @@ fn failed(text: &str) -> Result<(), ExecutorError> {
 }
 
 /// Prepares and starts the container of a task.
-async fn started(node: &DockerNode, task: &wire::Task) -> Rc<dyn Controller> {
+pub(super) async fn started(node: &DockerNode, task: &wire::Task) -> Rc<dyn Controller> {
     let controller = node.controller(task);
     assert_eq!(controller.prepare().await, Ok(()));
     assert_eq!(controller.start().await, Ok(()));
@@ -206,7 +206,7 @@ fn task_that_no_container_can_run_is_refused_and_removed() {
 }
 
 /// A task with networks of the driver `bridge`.
-fn connected_task(id: &str, networks: &[&str]) -> wire::Task {
+pub(super) fn connected_task(id: &str, networks: &[&str]) -> wire::Task {
     let attachment = |name: &&str| {
         let annotations = wire::Annotations { name: (*name).to_owned(), ..Default::default() };
         let driver = wire::Driver { name: "bridge".to_owned(), ..Default::default() };

@@ -1,10 +1,12 @@
 //! Tests of the Docker executor with a fake engine.
 
+mod answers;
 mod cleanup;
 mod container;
 pub(super) mod fake_engine;
 mod interruptions;
 mod logs;
+mod manual_changes;
 mod payloads;
 mod volumes;
 
