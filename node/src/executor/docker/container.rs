@@ -24,6 +24,8 @@ use super::{
     NodeEngine,
     answers::accepted,
     cleanup::{containers_of_task, remove_container},
+    confinement::Confinement,
+    devices::pass_block_volumes,
     engine::EngineError,
     exec::run_command,
     images::is_present,
@@ -53,6 +55,8 @@ pub(super) struct TaskContainer {
     is_drained: Cell<bool>,
     /// Whether `pull` has succeeded.
     is_pulled: Cell<bool>,
+    /// How the engine confines the container, once a step has asked.
+    confinement: RefCell<Option<Confinement>>,
     /// The manual changes that the task's status shows. Unknown if an earlier daemon has started it.
     shown: RefCell<Option<String>>,
     /// Keeps the container stopped before the start of the task and after its end.
@@ -61,8 +65,20 @@ pub(super) struct TaskContainer {
 
 impl TaskContainer {
     pub(super) fn new(node: Rc<NodeEngine>, task: wire::Task, payloads: Payloads) -> Self {
-        let (observed, unfinished, is_drained, is_pulled, shown, guard) = Default::default();
-        Self { node, task, payloads, observed, unfinished, is_drained, is_pulled, shown, guard }
+        let (observed, unfinished, is_drained, is_pulled, confinement, shown, guard) =
+            Default::default();
+        Self {
+            node,
+            task,
+            payloads,
+            observed,
+            unfinished,
+            is_drained,
+            is_pulled,
+            confinement,
+            shown,
+            guard,
+        }
     }
 
     fn overlays(&self) -> TaskOverlays<'_> {
@@ -113,7 +129,9 @@ impl TaskContainer {
         if let Some((server, spec)) = plan.resolver.as_ref().filter(|_| !has_own) {
             mounts.push(write_resolv_conf(records.path(&self.task.id), *server, spec)?);
         }
-        plan.body.host_config.get_or_insert_default().mounts.get_or_insert_default().extend(mounts);
+        if !mounts.is_empty() {
+            self.confinement().await?.mount_files(&mut plan.body, mounts)?;
+        }
         match self.create(&plan, networks).await {
             Err(error) if error.is_conflict() => self.explain_conflict(&plan.name, &error).await,
             created => Ok(created?),
@@ -270,14 +288,31 @@ impl TaskContainer {
     async fn plan(&self, routers: &Routers) -> Result<ContainerPlan, ExecutorError> {
         let node = self.node.description().await?;
         let plan = container_plan(&self.task, &node, self.node.engine.version().await?, routers);
-        plan.map_err(|error| ExecutorError::Failed(error.to_string()))
+        let mut plan = plan.map_err(|error| ExecutorError::Failed(error.to_string()))?;
+        pass_block_volumes(&self.task, &mut plan.body, self.confinement()).await?;
+        Ok(plan)
+    }
+
+    /// Asks the engine once per task, because a restart of the engine can change the answer.
+    async fn confinement(&self) -> Result<Confinement, EngineError> {
+        let known = self.confinement.borrow().clone();
+        let confinement = match known {
+            Some(confinement) => confinement,
+            None => Box::pin(Confinement::ask(&self.node.engine)).await?,
+        };
+        self.confinement.replace(Some(confinement.clone()));
+        Ok(confinement)
     }
 
     async fn write_files(&self, plan: &ContainerPlan) -> Result<(), ExecutorError> {
+        if plan.payloads.is_empty() {
+            return Ok(());
+        }
+        let files = self.confinement().await?.with_host_owners(&plan.payloads)?;
         let node = &self.node.description().await?;
         let payloads = TaskPayloads { task: &self.task, node, payloads: &self.payloads };
         let folder = &self.node.config.payload_folder;
-        payloads.write(folder, FolderAccess::Daemon, &plan.payloads)
+        payloads.write(folder, FolderAccess::Daemon, &files)
     }
 
     /// Keeps the container of a task that has ended stopped, and deletes its secrets and configs.

@@ -2,9 +2,11 @@
 
 mod answers;
 mod cleanup;
+mod confinement;
 mod container;
 mod credentials;
 mod description;
+mod devices;
 mod engine;
 mod events;
 mod exec;

@@ -7,6 +7,7 @@ use std::{
 
 use nix::unistd::{geteuid, getgid, getuid};
 use protocol::wire::{assignment::Item, config_reference, secret_reference};
+use serde_json::json;
 
 use super::*;
 
@@ -87,6 +88,20 @@ fn container_gets_its_secrets_and_configs_as_files() {
         assert_eq!((found.mode() & 0o777, (found.uid(), found.gid())), (0o400, owner));
         assert_eq!(controller.remove().await, Ok(()));
         assert!(!secret.1.exists() && !config.1.exists());
+    });
+}
+
+#[test]
+fn engine_with_selinux_labels_the_files() {
+    run_node(async |node: DockerNode| {
+        node.fake.set_answer("GET /info", json!({ "SecurityOptions": ["name=selinux"] }));
+        assign(&node.payloads, "", None);
+        assert_eq!(node.controller(&task_with_payloads()).prepare().await, Ok(()));
+        let folder = node.config.payload_folder.join("t").display().to_string();
+        let binds = ["0:/run/secrets/password", "1:/etc/site.conf"];
+        let host = &node.fake.containers()[NAME]["HostConfig"];
+        assert_eq!(host["Binds"], json!(binds.map(|bind| format!("{folder}/{bind}:ro,Z"))));
+        assert!(host["Mounts"].is_null(), "{host}");
     });
 }
 
