@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
+use clap::{ArgMatches, CommandFactory, Parser, Subcommand, ValueEnum};
 
 use crate::{
     cluster, connect::Connection, error::Error, events, extension, network, node, payload,
-    resource, service, stack, task, volume,
+    resource, service, stack, task, value::List, volume,
 };
 
 const NAME: &str = "swarmctl";
@@ -84,6 +84,21 @@ pub(crate) enum Shell {
     Zsh,
 }
 
+/// Returns a warning for each value on the command line that is split at an ambiguous comma.
+pub(crate) fn split_warnings(matches: &ArgMatches) -> Vec<String> {
+    if let Some((_, inner)) = matches.subcommand() {
+        return split_warnings(inner);
+    }
+    let mut warnings = Vec::new();
+    for id in matches.ids() {
+        // The values of other flags have other types.
+        let Ok(Some(lists)) = matches.try_get_many::<List>(id.as_str()) else { continue };
+        let flag = id.as_str().replace('_', "-");
+        warnings.extend(lists.filter_map(|list| list.split_warning(&flag)));
+    }
+    warnings
+}
+
 /// Returns the completion script for a shell.
 pub(crate) fn completion(shell: Shell) -> String {
     let shell = match shell {
@@ -101,4 +116,58 @@ pub(crate) fn man(directory: &Path) -> Result<(), Error> {
     clap_mangen::generate_to(Arguments::command(), directory).map_err(|error| {
         Error::Failed(format!("writing manual pages to {}: {error}", directory.display()))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn warned(command: &str, value: &str) -> Vec<String> {
+        let words = [NAME].into_iter().chain(command.split(' ')).chain([value]);
+        split_warnings(&Arguments::command().try_get_matches_from(words).unwrap())
+    }
+
+    #[test]
+    fn split_value_causes_a_warning_with_the_form_that_keeps_it_whole() {
+        assert_eq!(
+            warned("service create -e", "BASE=dc=a,dc=b"),
+            [
+                r#"--env is split at commas into ["BASE=dc=a", "dc=b"]: for one value write --env '"BASE=dc=a,dc=b"', for several repeat the flag"#
+            ]
+        );
+        let warning = warned("service create --env", "A=it's,\"B=2\"").concat();
+        assert!(warning.contains(r#" --env '"A=it'\''s,""B=2"""', "#), "{warning}");
+        for (command, value) in [
+            ("service update a --env-add", "a=b,c=d"),
+            ("service update a --container-label-add", "a=b,c=d"),
+            ("service create --label", "a=b,c=d"),
+            ("service create --sysctl", "a=b,c=d"),
+            ("service create --log-opt", "labels=a,b"),
+            ("service create --args", "--hosts=a,b"),
+            ("service create --command", "sh,-c,echo a,b"),
+            ("cluster update a --log-opt", "labels=a,b"),
+            ("node update a --label-add", "a=b,c=d"),
+            ("network create --opts", "a=b,c=d"),
+            ("secret create a --label", "a=b,c=d"),
+            ("volume create a --opt", "o=addr=a,vers=4"),
+        ] {
+            let form = format!("{} '\"{value}\"'", command.rsplit(' ').next().unwrap());
+            assert!(warned(command, value).concat().contains(&form), "{command}");
+            assert_eq!(warned(command, &format!("\"{value}\"")), [""; 0], "{command}");
+        }
+    }
+
+    #[test]
+    fn comma_that_cannot_belong_to_a_value_causes_no_warning() {
+        for (command, value) in [
+            ("service create --env", "OPTS=-Xms1g,-Xmx2g"),
+            ("service create --command", "sh,-c,echo a"),
+            ("service create --args", "--port=80,--verbose"),
+            ("service create --dns", "10.0.0.1,10.0.0.2"),
+            ("service create --mount", "source=a,target=/a"),
+            ("service update a --env-rm", "A,B"),
+        ] {
+            assert_eq!(warned(command, value), [""; 0], "{command}");
+        }
+    }
 }

@@ -48,7 +48,10 @@ const FAILED: u8 = 255;
 fn main() -> ExitCode {
     let mut command = Arguments::command();
     let parsed = command.try_get_matches_from_mut(std::env::args_os());
-    let arguments = parsed.and_then(|matches| Arguments::from_arg_matches(&matches));
+    let arguments = parsed.and_then(|matches| {
+        text::warn(&arguments::split_warnings(&matches));
+        Arguments::from_arg_matches(&matches)
+    });
     let outcome = match arguments {
         Ok(arguments) => run(arguments),
         Err(error) => usage_error::print_usage_error(&error, &mut command),

@@ -37,7 +37,7 @@ pub(crate) struct UpdateCluster {
     #[arg(long, allow_hyphen_values = true)]
     log_driver: Option<String>,
     /// Log driver options (key=value); only read beside --log-driver
-    #[arg(long, allow_hyphen_values = true)]
+    #[arg(long, allow_hyphen_values = true, value_parser = value::driver_options)]
     log_opt: Option<Vec<List>>,
     /// How many running tasks may move to emptier nodes in a minute; 0 is none
     #[arg(long)]

@@ -23,7 +23,7 @@ pub(crate) struct CreateNetwork {
     #[arg(long)]
     driver: Option<String>,
     /// Driver options (key=value)
-    #[arg(long, allow_hyphen_values = true)]
+    #[arg(long, allow_hyphen_values = true, value_parser = value::driver_options)]
     opts: Option<Vec<List>>,
     /// Driver that manages the addresses
     #[arg(long)]

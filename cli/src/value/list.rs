@@ -6,12 +6,38 @@ use super::Invalid;
 
 /// The items of one occurrence of a flag.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct List(Vec<String>);
+pub(crate) struct List {
+    items: Vec<String>,
+    /// The text as it was typed, if it was split at a comma that may belong to a value.
+    ambiguous: Option<String>,
+}
 
 impl List {
+    fn of(items: Vec<String>) -> Self {
+        Self { items, ambiguous: None }
+    }
+
+    /// Marks the list as ambiguous if `continues` says that an item may be the rest of the one before
+    /// it. A text that begins with a quote is meant as a record.
+    fn marked(mut self, text: &str, continues: fn(&str, &str) -> bool) -> Self {
+        let is_ambiguous = self.items.windows(2).any(|pair| continues(&pair[0], &pair[1]));
+        self.ambiguous = (is_ambiguous && !text.starts_with('"')).then(|| text.to_owned());
+        self
+    }
+
+    /// Returns the warning for a value of `flag` that was split, with the form that keeps it whole.
+    pub(crate) fn split_warning(&self, flag: &str) -> Option<String> {
+        let whole = self.ambiguous.as_ref()?.replace('"', "\"\"").replace('\'', r"'\''");
+        Some(format!(
+            "--{flag} is split at commas into {:?}: for one value write --{flag} '\"{whole}\"', for \
+             several repeat the flag",
+            self.items
+        ))
+    }
+
     /// Joins all occurrences of a flag; `None` if it was not given.
     pub(crate) fn join(lists: Option<&[Self]>) -> Option<Vec<String>> {
-        lists.map(|lists| lists.iter().flat_map(|list| list.0.clone()).collect())
+        lists.map(|lists| lists.iter().flat_map(|list| list.items.clone()).collect())
     }
 }
 
@@ -24,7 +50,7 @@ impl FromStr for List {
         let mut items = Vec::new();
         let mut rest = text;
         if text.is_empty() {
-            return Ok(Self(items));
+            return Ok(Self::of(items));
         }
         loop {
             let (item, after) = match rest.strip_prefix('"') {
@@ -34,7 +60,7 @@ impl FromStr for List {
             items.push(item);
             match after {
                 Some(after) => rest = after,
-                None => return Ok(Self(items)),
+                None => return Ok(Self::of(items)),
             }
         }
     }
@@ -43,24 +69,37 @@ impl FromStr for List {
 /// Parses the arguments of a command. An empty text is one empty argument.
 pub(crate) fn arguments(text: &str) -> Result<List, Invalid> {
     if text.is_empty() {
-        return Ok(List(vec![String::new()]));
+        return Ok(List::of(vec![String::new()]));
     }
-    text.parse()
+    command(text)
+}
+
+/// Parses a command. Commas separate its words, so they are ambiguous only inside a text with spaces
+/// (`echo a,b`) and in the value of an option (`--hosts=a,b`).
+pub(crate) fn command(text: &str) -> Result<List, Invalid> {
+    Ok(text.parse::<List>()?.marked(text, |word, next| {
+        word.contains(' ') || next.starts_with(' ') || word.contains('=') && !next.starts_with('-')
+    }))
+}
+
+/// Parses the options of a driver, `KEY[=VALUE]`, which every comma separates.
+pub(crate) fn driver_options(text: &str) -> Result<List, Invalid> {
+    Ok(text.parse::<List>()?.marked(text, |item, _| item.contains('=')))
 }
 
 /// Splits a command into words as a shell does: quotes and backslashes protect spaces.
 pub(crate) fn words(text: &str) -> Result<List, Invalid> {
-    compose::notation::words(text).map(List)
+    compose::notation::words(text).map(List::of)
 }
 
 /// Parses plain values, which commas separate, or one record of `key=value` fields.
 pub(crate) fn records(text: &str) -> Result<List, Invalid> {
-    if text.contains('=') { Ok(List(vec![text.to_owned()])) } else { text.parse() }
+    if text.contains('=') { Ok(List::of(vec![text.to_owned()])) } else { text.parse() }
 }
 
 /// Parses the fields of a record. Those in `switches` can have no value, which means `true`.
 pub(super) fn fields(text: &str, switches: &[&str]) -> Result<Vec<(String, String)>, Invalid> {
-    let List(fields) = text.parse()?;
+    let fields = text.parse::<List>()?.items;
     let pair = |field: &String| match field.split_once('=') {
         Some((key, value)) => Ok((key.to_owned(), value.to_owned())),
         None if switches.contains(&field.as_str()) => Ok((field.clone(), "true".to_owned())),
@@ -74,8 +113,14 @@ pub(super) fn fields(text: &str, switches: &[&str]) -> Result<Vec<(String, Strin
 pub(crate) fn pairs(text: &str) -> Result<List, Invalid> {
     let first = text.split(',').next().unwrap_or_default();
     // Without a value, every comma is a separator.
-    let List(items) = if first.contains('=') { separated(text, is_pair) } else { text.parse() }?;
-    Ok(List(items.iter().map(|item| item.trim_start().to_owned()).collect()))
+    let list = if first.contains('=') { separated(text, is_pair) } else { text.parse() }?;
+    let list = List::of(list.items.iter().map(|item| item.trim_start().to_owned()).collect());
+    Ok(list.marked(text, |item, _| item.contains('=')))
+}
+
+/// Parses security options. The categories of an SELinux level also have commas: `label=level:s0:c1,c2`.
+pub(crate) fn security_options(text: &str) -> Result<List, Invalid> {
+    separated(text, |part| part.contains(['=', ':']) || part == "no-new-privileges")
 }
 
 /// Parses tmpfs mounts, whose options are also separated by commas.
@@ -88,10 +133,10 @@ pub(crate) fn file_systems(text: &str) -> Result<List, Invalid> {
 fn separated(text: &str, is_item: fn(&str) -> bool) -> Result<List, Invalid> {
     let read = text.parse::<List>();
     let is_record = match &read {
-        Ok(List(items)) => items.iter().all(|item| is_item(item)),
+        Ok(list) => list.items.iter().all(|item| is_item(item)),
         Err(_) => text.contains(',') && text.split(',').all(is_item),
     };
-    if is_record || text.starts_with('"') { read } else { Ok(List(vec![text.to_owned()])) }
+    if is_record || text.starts_with('"') { read } else { Ok(List::of(vec![text.to_owned()])) }
 }
 
 /// Whether a text is a key with a value. A key begins with a letter, a digit or `_`, so that options of a

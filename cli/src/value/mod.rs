@@ -23,8 +23,8 @@ pub(crate) use constraint::{constraints, platform, preference};
 pub(crate) use duration::{duration, span};
 pub(crate) use env_file::env_files;
 pub(crate) use list::{
-    List, arguments, file_systems, labels, network_options, node_labels, options, pairs, records,
-    sysctls, words,
+    List, arguments, command, driver_options, file_systems, labels, network_options, node_labels,
+    options, pairs, records, security_options, sysctls, words,
 };
 pub(crate) use mount::{bind, mount, npipe, volume};
 pub(crate) use network::{address, attachment, host};

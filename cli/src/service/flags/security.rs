@@ -56,7 +56,7 @@ pub(super) const FLAGS: &[Flag] = &[
     Flag::new(
         "security-opt",
         "Other restrictions (no-new-privileges, apparmor=unconfined, seccomp=FILE, label=type:X)",
-        Setter::Items(str::parse::<List>, |spec, options| {
+        Setter::Items(value::security_options, |spec, options| {
             change_part(&mut container(spec)?.privileges, |privileges| {
                 let credential_spec = privileges.credential_spec.take();
                 *privileges = Privileges { credential_spec, ..Privileges::default() };

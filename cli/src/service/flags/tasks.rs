@@ -37,7 +37,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "Accepted for Docker's scripts: the name of the image is never resolved",
         Setter::Switch(|_, _| Ok(())),
     ),
-    Flag::new("command", "Command to run", Setter::Items(str::parse::<List>, set_command)),
+    Flag::new("command", "Command to run", Setter::Items(value::command, set_command)),
     Flag::new(
         "entrypoint",
         "Command to run, with spaces between its words as in a shell",
@@ -142,7 +142,7 @@ pub(super) const FLAGS: &[Flag] = &[
     Flag::new(
         "log-opt",
         "Log driver options (key=value); only read beside --log-driver",
-        Setter::Items(str::parse::<List>, |spec, options| {
+        Setter::Items(value::driver_options, |spec, options| {
             task(spec).log_driver.get_or_insert_default().options = value::options(options);
             Ok(())
         }),

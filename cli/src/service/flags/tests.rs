@@ -138,6 +138,11 @@ const FIELDS: &[(&str, &str, &str)] = &[
     ("--security-opt label=role:a", "task/container/privileges/selinux_context/role", r#""a""#),
     ("--security-opt label=type:a", "task/container/privileges/selinux_context/type", r#""a""#),
     ("--security-opt label=level:a", "task/container/privileges/selinux_context/level", r#""a""#),
+    (
+        "--security-opt label=level:s0:c1,c2",
+        "task/container/privileges/selinux_context/level",
+        r#""s0:c1,c2""#,
+    ),
     ("--credential-spec file://a", "task/container/privileges/credential_spec/file", r#""a""#),
     (
         "--credential-spec registry://a",
