@@ -42,14 +42,14 @@ impl LabelEdits {
     /// Checks the flags, and returns a function that applies them and says whether a label has changed.
     pub(crate) fn checked(
         &self,
-    ) -> Result<impl Fn(&mut BTreeMap<String, String>) -> bool + use<>, Error> {
+    ) -> Result<impl Fn(&mut BTreeMap<String, String>) -> Result<bool, Error> + use<>, Error> {
         let added = value::labels(&List::join(self.label_add.as_deref()).unwrap_or_default())?;
         let removed = List::join(self.label_rm.as_deref()).unwrap_or_default();
         Ok(move |labels: &mut BTreeMap<String, String>| {
             let before = labels.clone();
-            labels.retain(|key, _| !removed.contains(key));
+            value::remove_labels(labels, &removed)?;
             labels.extend(added.clone());
-            *labels != before
+            Ok(*labels != before)
         })
     }
 }

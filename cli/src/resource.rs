@@ -164,7 +164,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
                 let stored = find(&mut client, &name).await?;
                 let mut annotations = stored.annotations.unwrap_or_default();
                 let payload = replace(stored.payload.clone());
-                if !edit(&mut annotations.labels) && payload == stored.payload {
+                if !edit(&mut annotations.labels)? && payload == stored.payload {
                     return Err(Error::usage("no changes detected"));
                 }
                 let request = UpdateResourceRequest {

@@ -86,10 +86,10 @@ impl NodeUpdate {
         })
     }
 
-    fn apply(&self, spec: &mut NodeSpec) {
+    fn apply(&self, spec: &mut NodeSpec) -> Result<(), Error> {
         let before = spec.annotations.clone().unwrap_or_default().labels;
         let mut labels = self.labels.clone().unwrap_or_else(|| before.clone());
-        labels.retain(|key, _| !self.removed.contains(key));
+        value::remove_labels(&mut labels, &self.removed)?;
         labels.extend(self.added.clone());
         if labels != before {
             spec.annotations.get_or_insert_default().labels = labels;
@@ -100,6 +100,7 @@ impl NodeUpdate {
         if let Some(role) = self.role {
             spec.set_desired_role(role);
         }
+        Ok(())
     }
 }
 
@@ -114,6 +115,16 @@ fn set_availability(spec: &mut NodeSpec, availability: Availability) {
 }
 
 impl Change {
+    /// Returns the warning about the labels of a spec that `--label` drops.
+    pub(super) fn dropped_warning(&self, before: &NodeSpec) -> Option<String> {
+        let Self::Update(NodeUpdate { labels: Some(labels), added, .. }) = self else {
+            return None;
+        };
+        let before = before.annotations.clone().unwrap_or_default().labels.into_keys();
+        let after = labels.keys().chain(added.keys()).cloned();
+        value::dropped_warning("label", Some("label-add"), before, after)
+    }
+
     /// Changes a spec. A change without effect is an error, which names the node as the user did.
     pub(super) fn apply(&self, name: &str, spec: &mut NodeSpec) -> Result<(), Error> {
         let before = spec.clone();
@@ -140,7 +151,7 @@ impl Change {
                 format!("Node {name} is already a worker")
             }
             Self::Update(update) => {
-                update.apply(spec);
+                update.apply(spec)?;
                 format!("No change for node {name}")
             }
         };

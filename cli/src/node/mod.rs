@@ -175,6 +175,7 @@ async fn ps(client: &mut Client, names: &[String], options: &PsOptions) -> Resul
 async fn update(client: &mut Client, name: &str, change: &Change) -> Result<(), Error> {
     let node = client.node(name).await?;
     let mut spec = node.spec.unwrap_or_default();
+    let warning = change.dropped_warning(&spec);
     change.apply(name, &mut spec)?;
     let request = UpdateNodeRequest {
         node_id: node.id,
@@ -182,6 +183,7 @@ async fn update(client: &mut Client, name: &str, change: &Change) -> Result<(), 
         spec: Some(spec),
     };
     client.control.update_node(request).await?;
+    text::warn(warning.as_slice());
     Ok(())
 }
 

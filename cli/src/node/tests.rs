@@ -67,6 +67,11 @@ fn labels_replace_all_others() {
     let text = |pairs: &[(&str, &str)]| format!("{pairs:?}");
     assert_eq!(format!("{labels:?}"), text(&[("a", "b"), ("c", "d"), ("e", "")]));
     assert_eq!(again, "No change for node n1");
+    assert_eq!(
+        update("--label a=1").unwrap().dropped_warning(&spec).unwrap(),
+        "--label replaces the whole list and drops c, e: use --label-add to keep the other items"
+    );
+    assert_eq!(update("--label-add x=y").unwrap().dropped_warning(&spec), None);
     let (spec, _) = changed(&update("--label x=y").unwrap(), spec);
     assert_eq!(spec.annotations.unwrap().labels.len(), 1);
     assert_eq!(update("--label x").unwrap_err(), "malformed label for node x");
@@ -81,7 +86,7 @@ fn update_has_the_flags_of_docker() {
     assert_eq!((labels.len(), &*labels["b"], &*labels["c"]), (2, "3", "4"));
     let expected = (Availability::Drain, NodeRole::Manager);
     assert_eq!((spec.availability(), spec.desired_role()), expected);
-    assert_eq!(again, "No change for node n1");
+    assert_eq!(again, "--label-rm a matches nothing: the list has b, c");
     let refused = update("--role boss").unwrap_err();
     assert!(refused.contains("must be one of manager, worker"), "{refused}");
     let refused = update("--availability x").unwrap_err();

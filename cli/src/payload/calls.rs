@@ -152,18 +152,14 @@ impl Client {
         Ok(())
     }
 
-    /// Adds the names of all versions to the names of secrets or configs.
+    /// Returns the names of all versions that share a name.
     pub(crate) async fn version_names(
         &mut self,
         kind: PayloadKind,
-        names: &[String],
+        name: &str,
     ) -> Result<Vec<String>, Error> {
-        let mut all = names.to_vec();
-        for name in names {
-            let found = self.payloads(kind, versions::filters(name)).await?;
-            let same = found.iter().filter(|one| versions::shared_name(one) == name);
-            all.extend(same.map(|one| versions::name(one).to_owned()));
-        }
-        Ok(all)
+        let found = self.payloads(kind, versions::filters(name)).await?;
+        let same = found.iter().filter(|one| versions::shared_name(one) == name);
+        Ok(same.map(|one| versions::name(one).to_owned()).collect())
     }
 }

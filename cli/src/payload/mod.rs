@@ -186,13 +186,13 @@ async fn update(
     client: &mut Client,
     kind: PayloadKind,
     name: &str,
-    edit: impl Fn(&mut BTreeMap<String, String>) -> bool,
+    edit: impl Fn(&mut BTreeMap<String, String>) -> Result<bool, Error>,
 ) -> Result<(), Error> {
     let written = async || {
         let mut object = client.payload(kind, name).await?;
         if !edit(
             &mut object.spec.get_or_insert_default().annotations.get_or_insert_default().labels,
-        ) {
+        )? {
             return Err(Error::usage("no changes detected"));
         }
         let id = object.id.clone();

@@ -205,15 +205,16 @@ async fn write(
     let service = client.service(name).await?;
     let before = service.spec.clone().unwrap_or_default();
     let mut spec = before.clone();
+    let mut warnings = Vec::new();
     if let SpecChange::Flags(_, references) = change {
-        references.apply(client, &mut spec).await?;
+        warnings.extend(references.apply(client, &mut spec).await?);
     }
     let spec = change.apply(&service, spec)?;
     let is_same = spec == before;
     if is_same && matches!(change, SpecChange::Flags(..)) && !manner.only_waits() {
         return Err(Error::usage("no changes detected"));
     }
-    let warnings = change.warnings(&service, &spec);
+    warnings.extend(change.warnings(&service, &spec));
     let service_version = service.meta.and_then(|meta| meta.version);
     if manner.dry_run {
         let settings = change.settings(&service, &spec);

@@ -36,7 +36,8 @@ pub(super) fn warnings(
     before: &ServiceSpec,
     after: &ServiceSpec,
 ) -> Vec<String> {
-    let mut warnings = idle_delays(before, after);
+    let mut warnings = changes.dropped_warnings(before, after);
+    warnings.extend(idle_delays(before, after));
     let task = after.task.clone().unwrap_or_default();
     let container = task::container(&task);
     if let Some(container) = container.filter(|container| is_host(&container.image)) {

@@ -108,6 +108,12 @@ pub(super) fn fields(text: &str, switches: &[&str]) -> Result<Vec<(String, Strin
     fields.iter().map(pair).collect()
 }
 
+/// Whether a record has a field.
+pub(crate) fn has_field(text: &str, key: &str) -> bool {
+    let is_field = |item: &String| item.split_once('=').is_some_and(|(found, _)| found == key);
+    text.parse::<List>().is_ok_and(|list| list.items.iter().any(is_field))
+}
+
 /// Parses variables or labels of the form `KEY=VALUE`. A comma separates them only if every part is such a
 /// pair: `OPTS=-Xms1g,-Xmx2g` is one.
 pub(crate) fn pairs(text: &str) -> Result<List, Invalid> {

@@ -10,6 +10,7 @@ mod network;
 mod port;
 mod reference;
 mod registry;
+mod removal;
 mod resource;
 mod security;
 
@@ -23,14 +24,15 @@ pub(crate) use constraint::{constraints, platform, preference};
 pub(crate) use duration::{duration, span};
 pub(crate) use env_file::env_files;
 pub(crate) use list::{
-    List, arguments, command, driver_options, file_systems, labels, network_options, node_labels,
-    options, pairs, records, security_options, sysctls, words,
+    List, arguments, command, driver_options, file_systems, has_field, labels, network_options,
+    node_labels, options, pairs, records, security_options, sysctls, words,
 };
 pub(crate) use mount::{bind, mount, npipe, volume};
 pub(crate) use network::{address, attachment, host};
 pub(crate) use port::{port, published};
 pub(crate) use reference::{Authority, Reference, reference};
 pub(crate) use registry::{registry, registry_auth};
+pub(crate) use removal::{dropped_warning, remove, remove_labels};
 pub(crate) use resource::{generic_resources, ulimit};
 pub(crate) use security::{add_security_option, credential_spec};
 

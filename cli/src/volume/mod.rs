@@ -245,8 +245,7 @@ async fn update(
     let volume = find(client, &flags.volume, "a local volume cannot be updated").await?;
     let mut spec = volume.spec.unwrap_or_default();
     let labels = &mut spec.annotations.get_or_insert_default().labels;
-    let removed = items(flags.label_rm.as_deref());
-    labels.retain(|key, _| !removed.contains(key));
+    value::remove_labels(labels, &items(flags.label_rm.as_deref()))?;
     labels.extend(added.clone());
     if let Some(availability) = flags.availability {
         spec.set_availability(availability.into());

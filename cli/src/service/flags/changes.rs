@@ -1,7 +1,7 @@
 //! All flags that change a spec, and their values on one command line.
 
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use protocol::wire::ServiceSpec;
+use protocol::wire::{ServiceSpec, service_spec::Mode};
 
 use super::{
     flag::{Flag, contains},
@@ -116,8 +116,27 @@ impl ServiceChanges {
         self.rollback
     }
 
+    /// Returns a warning for each flag that has replaced a list and dropped items of it.
+    pub(crate) fn dropped_warnings(
+        &self,
+        before: &ServiceSpec,
+        after: &ServiceSpec,
+    ) -> Vec<String> {
+        let given = flags().filter(|flag| self.has(flag.name));
+        given.filter_map(|flag| flag.dropped_warning(before, after)).collect()
+    }
+
+    /// Checks the values of the flags for a service in a mode, before its spec is known.
+    pub(super) fn check(&self, mode: Mode) -> Result<(), Error> {
+        self.change(&mut ServiceSpec { mode: Some(mode), ..ServiceSpec::default() }, false)
+    }
+
     /// Applies the flags to a spec.
     pub(crate) fn apply(&self, spec: &mut ServiceSpec) -> Result<(), Error> {
+        self.change(spec, true)
+    }
+
+    fn change(&self, spec: &mut ServiceSpec, is_stored: bool) -> Result<(), Error> {
         container(spec)?;
         // Without a restart policy, tasks would never be restarted.
         restart_policy(spec);
@@ -126,7 +145,7 @@ impl ServiceChanges {
         }
         rollout::remove_implicit(&self.given, spec);
         flags().try_for_each(|flag| flag.clear(&self.given, spec))?;
-        flags().try_for_each(|flag| flag.apply(&self.given, spec))?;
+        flags().try_for_each(|flag| flag.apply(&self.given, spec, is_stored))?;
         if self.no_args {
             container(spec)?.args.clear();
         }

@@ -4,7 +4,7 @@ use clap::{Arg, ArgAction, ArgMatches, builder::ValueParser, value_parser};
 use prost_types::Duration;
 use protocol::wire::ServiceSpec;
 
-use super::edit::Edit;
+use super::edit::{Edit, ListKeys};
 use crate::{
     error::Error,
     value::{self, Invalid, List},
@@ -16,6 +16,9 @@ const ADD: &str = "-add";
 
 /// Parses one occurrence of a flag into its items.
 type ItemParser = fn(&str) -> Result<List, Invalid>;
+
+/// Returns the keys of the items of a list in a spec.
+type KeyReader = fn(&ServiceSpec) -> Vec<String>;
 
 /// What a flag accepts, and what its value changes in a spec.
 pub(super) enum Setter {
@@ -34,7 +37,7 @@ pub(super) enum Setter {
     /// Several items, which are set or added together.
     Items(ItemParser, fn(&mut ServiceSpec, &[String]) -> Result<(), Error>),
     /// The items of a list. An update can also add and remove some.
-    List(ItemParser, fn(&mut ServiceSpec, &Edit) -> Result<(), Error>),
+    List(ItemParser, fn(&mut ServiceSpec, &Edit) -> ListKeys),
 }
 
 /// A flag.
@@ -48,11 +51,22 @@ pub(super) struct Flag {
     beside: Option<&'static str>,
     /// The flags that cannot be given together with this one.
     against: &'static [&'static str],
+    /// The list that a flag other than a `Setter::List` replaces, and the flag that adds to it.
+    replaces: Option<(KeyReader, Option<&'static str>)>,
 }
 
 impl Flag {
     pub(super) const fn new(name: &'static str, help: &'static str, setter: Setter) -> Self {
-        Self { name, help, setter, letter: None, aliases: &[], beside: None, against: &[] }
+        Self {
+            name,
+            help,
+            setter,
+            letter: None,
+            aliases: &[],
+            beside: None,
+            against: &[],
+            replaces: None,
+        }
     }
 
     pub(super) const fn letter(mut self, letter: char) -> Self {
@@ -72,6 +86,11 @@ impl Flag {
 
     pub(super) const fn against(mut self, flags: &'static [&'static str]) -> Self {
         self.against = flags;
+        self
+    }
+
+    pub(super) const fn replaces(mut self, keys: KeyReader, adder: Option<&'static str>) -> Self {
+        self.replaces = Some((keys, adder));
         self
     }
 
@@ -123,13 +142,35 @@ impl Flag {
         if let Setter::List(_, edit) = self.setter
             && contains(given, self.name)
         {
-            return edit(spec, &Edit::Clear);
+            edit(spec, &Edit::Clear)?;
         }
         Ok(())
     }
 
-    /// Applies the flag to a spec, if it was given.
-    pub(super) fn apply(&self, given: &ArgMatches, spec: &mut ServiceSpec) -> Result<(), Error> {
+    /// Returns the warning about the items that are lost if this flag has replaced their list.
+    pub(super) fn dropped_warning(
+        &self,
+        before: &ServiceSpec,
+        after: &ServiceSpec,
+    ) -> Option<String> {
+        if let Setter::List(_, edit) = self.setter {
+            let keys =
+                |spec: &ServiceSpec| edit(&mut spec.clone(), &Edit::Keep).unwrap_or_default();
+            let adder = format!("{}{ADD}", self.name);
+            return value::dropped_warning(self.name, Some(&adder), keys(before), keys(after));
+        }
+        let (keys, adder) = self.replaces?;
+        value::dropped_warning(self.name, adder, keys(before), keys(after))
+    }
+
+    /// Applies the flag to a spec, if it was given. Only a spec that `is_stored` has the items that
+    /// the flag removes.
+    pub(super) fn apply(
+        &self,
+        given: &ArgMatches,
+        spec: &mut ServiceSpec,
+        is_stored: bool,
+    ) -> Result<(), Error> {
         if self.beside.is_some_and(|flag| !contains(given, flag)) {
             return Ok(());
         }
@@ -160,9 +201,13 @@ impl Flag {
             }
             Setter::List(_, edit) => {
                 for end in ["", REMOVE, ADD] {
-                    let items = items(given, &format!("{}{end}", self.name));
-                    let step = if end == REMOVE { Edit::Remove } else { Edit::Add };
-                    items.map_or(Ok(()), |items| edit(spec, &step(items)))?;
+                    let flag = format!("{}{end}", self.name);
+                    let Some(texts) = items(given, &flag) else { continue };
+                    if end != REMOVE {
+                        edit(spec, &Edit::Add(texts))?;
+                    } else if is_stored {
+                        edit(spec, &Edit::Remove { flag, texts })?;
+                    }
                 }
             }
         }

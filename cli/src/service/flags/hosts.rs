@@ -40,14 +40,20 @@ pub(super) const FLAGS: &[Flag] = &[
         "host",
         "Names of addresses (name:address)",
         Setter::List(str::parse::<List>, |spec, edit| {
-            edit.apply(&mut container(spec)?.hosts, each(value::host), String::clone)
+            // As in Docker, a name alone removes all of its addresses.
+            let is_named = |text: &str, line: &String| line.split_whitespace().skip(1).eq([text]);
+            let key = |line: &String| match line.split_once(' ') {
+                Some((address, names)) => format!("{names}:{address}"),
+                None => line.clone(),
+            };
+            edit.apply_matching(&mut container(spec)?.hosts, each(value::host), key, is_named)
         }),
     ),
 ];
 
-fn resolver(
+fn resolver<T>(
     spec: &mut ServiceSpec,
-    change: impl FnOnce(&mut DnsConfig) -> Result<(), Error>,
-) -> Result<(), Error> {
+    change: impl FnOnce(&mut DnsConfig) -> Result<T, Error>,
+) -> Result<T, Error> {
     change_part(&mut container(spec)?.dns_config, change)
 }

@@ -8,6 +8,8 @@ mod edit;
 mod flag;
 mod health;
 mod hosts;
+#[cfg(test)]
+mod list_tests;
 mod mounts;
 mod name;
 mod parts;
@@ -157,12 +159,12 @@ impl UpdateService {
             return Err(Error::usage("other flags may not be combined with --rollback"));
         }
         // The mode of the service is not known yet. One of these accepts all flags that any accepts.
-        let check =
-            |mode| changes.apply(&mut ServiceSpec { mode: Some(mode), ..ServiceSpec::default() });
-        check(service_spec::Mode::Replicated(ReplicatedService::default())).or_else(|error| {
-            let job = service_spec::Mode::ReplicatedJob(ReplicatedJob::default());
-            check(job).map_err(|_| error)
-        })?;
+        changes.check(service_spec::Mode::Replicated(ReplicatedService::default())).or_else(
+            |error| {
+                let job = service_spec::Mode::ReplicatedJob(ReplicatedJob::default());
+                changes.check(job).map_err(|_| error)
+            },
+        )?;
         Ok((self.service, changes, references))
     }
 }

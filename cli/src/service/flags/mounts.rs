@@ -3,7 +3,7 @@
 use protocol::wire::{Mount, ServiceSpec};
 
 use super::{
-    edit::{Edit, each},
+    edit::{Edit, ListKeys, each},
     flag::{Flag, Setter},
     parts::container,
 };
@@ -45,13 +45,23 @@ fn add(
     texts: &[String],
     read: fn(&str) -> Result<Mount, Invalid>,
 ) -> Result<(), Error> {
-    change(spec, &Edit::Add(texts.to_vec()), read)
+    change(spec, &Edit::Add(texts.to_vec()), read).map(drop)
 }
 
 fn change(
     spec: &mut ServiceSpec,
     edit: &Edit,
     read: fn(&str) -> Result<Mount, Invalid>,
-) -> Result<(), Error> {
-    edit.apply(&mut container(spec)?.mounts, each(read), |mount| mount.target.clone())
+) -> ListKeys {
+    let key = |mount: &Mount| mount.target.clone();
+    edit.apply_matching(&mut container(spec)?.mounts, each(read), key, is_named)
+}
+
+/// Whether a mount has the target of a record, and its source and type if the record has them.
+fn is_named(text: &str, mount: &Mount) -> bool {
+    value::mount(text).is_ok_and(|named| {
+        named.target == mount.target
+            && (named.source.is_empty() || named.source == mount.source)
+            && (!value::has_field(text, "type") || named.r#type == mount.r#type)
+    })
 }

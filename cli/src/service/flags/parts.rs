@@ -20,14 +20,14 @@ pub(super) fn container(spec: &mut ServiceSpec) -> Result<&mut ContainerSpec, Er
 
 /// Changes an optional part. A missing part that stays empty stays missing, because an empty one
 /// would count as a change and replace the tasks.
-pub(super) fn change_part<M: Default + PartialEq>(
+pub(super) fn change_part<M: Default + PartialEq, T>(
     part: &mut Option<M>,
-    change: impl FnOnce(&mut M) -> Result<(), Error>,
-) -> Result<(), Error> {
+    change: impl FnOnce(&mut M) -> Result<T, Error>,
+) -> Result<T, Error> {
     let was_missing = part.is_none();
-    change(part.get_or_insert_default())?;
+    let outcome = change(part.get_or_insert_default())?;
     if was_missing && part.as_ref() == Some(&M::default()) {
         *part = None;
     }
-    Ok(())
+    Ok(outcome)
 }

@@ -2,11 +2,13 @@
 
 use protocol::{
     swarm::PlacementStrategy,
-    wire::{Placement, ServiceSpec},
+    wire::{
+        Placement, PlacementPreference, Platform, ServiceSpec, placement_preference::Preference,
+    },
 };
 
 use super::{
-    edit::{content, each},
+    edit::each,
     flag::{Flag, Setter},
     parts::{change_part, task},
 };
@@ -20,9 +22,10 @@ pub(super) const FLAGS: &[Flag] = &[
         "constraint",
         "Placement constraints (node.labels.key==value)",
         Setter::List(str::parse::<List>, |spec, edit| {
-            let key = |constraint: &String| constraint.replace(' ', "");
+            let key = |constraint: &String| constraint_key(constraint);
+            let is_named = |text: &str, item: &String| constraint_key(text) == key(item);
             placement(spec, |placement| {
-                edit.apply(&mut placement.constraints, value::constraints, key)
+                edit.apply_matching(&mut placement.constraints, value::constraints, key, is_named)
             })
         }),
     ),
@@ -31,7 +34,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "Spread tasks evenly, level by level (spread=node.labels.rack)",
         Setter::List(str::parse::<List>, |spec, edit| {
             placement(spec, |placement| {
-                edit.apply(&mut placement.preferences, each(value::preference), content)
+                edit.apply(&mut placement.preferences, each(value::preference), preference_key)
             })
         }),
     ),
@@ -40,7 +43,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "Platforms that the image supports (linux/amd64)",
         Setter::List(str::parse::<List>, |spec, edit| {
             placement(spec, |placement| {
-                edit.apply(&mut placement.platforms, each(value::platform), content)
+                edit.apply(&mut placement.platforms, each(value::platform), platform_key)
             })
         }),
     ),
@@ -58,6 +61,24 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
 ];
 
+/// A constraint without the spaces around its key and its value.
+fn constraint_key(text: &str) -> String {
+    let trimmed = ["==", "!="].into_iter().find_map(|operator| {
+        let (key, value) = text.split_once(operator)?;
+        Some(format!("{}{operator}{}", key.trim(), value.trim()))
+    });
+    trimmed.unwrap_or_else(|| text.to_owned())
+}
+
+fn preference_key(preference: &PlacementPreference) -> String {
+    let key = |Preference::Spread(over): &Preference| format!("spread={}", over.spread_descriptor);
+    preference.preference.as_ref().map(key).unwrap_or_default()
+}
+
+fn platform_key(Platform { os, architecture }: &Platform) -> String {
+    if architecture.is_empty() { os.clone() } else { format!("{os}/{architecture}") }
+}
+
 /// Parses a strategy of a service or a cluster.
 pub(crate) fn strategy(text: &str) -> Result<PlacementStrategy, Invalid> {
     match text {
@@ -68,9 +89,9 @@ pub(crate) fn strategy(text: &str) -> Result<PlacementStrategy, Invalid> {
     }
 }
 
-fn placement(
+fn placement<T>(
     spec: &mut ServiceSpec,
-    change: impl FnOnce(&mut Placement) -> Result<(), Error>,
-) -> Result<(), Error> {
+    change: impl FnOnce(&mut Placement) -> Result<T, Error>,
+) -> Result<T, Error> {
     change_part(&mut task(spec).placement, change)
 }

@@ -1,5 +1,7 @@
 //! The flags that refer to other objects by name, which a manager must resolve.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use protocol::wire::{
     ConfigReference, NetworkAttachmentConfig, RuntimeTarget, SecretReference, ServiceSpec,
@@ -123,20 +125,13 @@ impl References {
     }
 
     /// Resolves the references and writes them into a spec. Removals come first, so that one command
-    /// can replace a reference. Removing an unknown secret or config is no error.
+    /// can replace a reference. Returns the warning about networks that are dropped.
     pub(crate) async fn apply(
         &self,
         client: &mut Client,
         spec: &mut ServiceSpec,
-    ) -> Result<(), Error> {
-        if let Some(networks) = &self.networks {
-            task(spec).networks = resolved(client, networks).await?;
-        }
-        let removed = resolved(client, &self.networks_removed).await?;
-        let added = resolved(client, &self.networks_added).await?;
-        let networks = &mut task(spec).networks;
-        networks.retain(|network| !removed.iter().any(|one| one.target == network.target));
-        add(networks, added, |network| network.target.clone());
+    ) -> Result<Option<String>, Error> {
+        let warning = self.apply_networks(client, &mut task(spec).networks).await?;
         let container = container(spec)?;
         self.apply_secrets(client, &mut container.secrets).await?;
         self.apply_configs(client, &mut container.configs).await?;
@@ -145,7 +140,35 @@ impl References {
             let config = config(client, name, target).await?;
             set_credentials(container, Source::Config(config.config_id.clone()), Some(config));
         }
-        Ok(())
+        Ok(warning)
+    }
+
+    async fn apply_networks(
+        &self,
+        client: &mut Client,
+        networks: &mut Vec<NetworkAttachmentConfig>,
+    ) -> Result<Option<String>, Error> {
+        let mut names = BTreeMap::new();
+        if self.networks.is_some() || !self.networks_removed.is_empty() {
+            for NetworkAttachmentConfig { target, .. } in &*networks {
+                let spec = client.network(target).await?.spec.unwrap_or_default();
+                names.insert(target.clone(), spec.annotations.unwrap_or_default().name);
+            }
+        }
+        let name =
+            |one: &NetworkAttachmentConfig| names.get(&one.target).unwrap_or(&one.target).clone();
+        let before: Vec<_> = networks.iter().map(name).collect();
+        if let Some(replacement) = &self.networks {
+            *networks = resolved(client, replacement).await?;
+        }
+        let removed: Vec<_> = self.networks_removed.iter().map(|one| one.target.clone()).collect();
+        value::remove("network-rm", networks, &removed, name, |text, one| {
+            one.target == text || name(one).eq_ignore_ascii_case(text)
+        })?;
+        add(networks, resolved(client, &self.networks_added).await?, |one| one.target.clone());
+        let after = networks.iter().map(name);
+        let warning = value::dropped_warning("network", Some("network-add"), before, after);
+        Ok(warning.filter(|_| self.networks.is_some()))
     }
 
     async fn apply_secrets(
@@ -153,8 +176,8 @@ impl References {
         client: &mut Client,
         secrets: &mut Vec<SecretReference>,
     ) -> Result<(), Error> {
-        let removed = client.version_names(PayloadKind::Secret, &self.secrets_removed).await?;
-        secrets.retain(|one| !removed.contains(&one.secret_name));
+        let name = |one: &SecretReference| one.secret_name.clone();
+        remove_payloads(client, PayloadKind::Secret, secrets, &self.secrets_removed, name).await?;
         if self.refresh_secrets {
             for one in &mut *secrets {
                 let SecretReference { secret_id, secret_name, .. } = one;
@@ -177,8 +200,8 @@ impl References {
         client: &mut Client,
         configs: &mut Vec<ConfigReference>,
     ) -> Result<(), Error> {
-        let removed = client.version_names(PayloadKind::Config, &self.configs_removed).await?;
-        configs.retain(|one| !removed.contains(&one.config_name));
+        let name = |one: &ConfigReference| one.config_name.clone();
+        remove_payloads(client, PayloadKind::Config, configs, &self.configs_removed, name).await?;
         if self.refresh_configs {
             // The account of Windows containers names its config a second time, so that one stays.
             let is_file = |one: &&mut ConfigReference| {
@@ -195,6 +218,22 @@ impl References {
         }
         Ok(())
     }
+}
+
+/// Removes the references to all versions of the secrets or configs with some names.
+async fn remove_payloads<T>(
+    client: &mut Client,
+    kind: PayloadKind,
+    references: &mut Vec<T>,
+    names: &[String],
+    name_of: impl Fn(&T) -> String,
+) -> Result<(), Error> {
+    let mut versions = BTreeMap::new();
+    for name in names {
+        versions.insert(name.as_str(), client.version_names(kind, name).await?);
+    }
+    let is_version = |name: &str, one: &T| versions[name].contains(&name_of(one));
+    Ok(value::remove(&format!("{}-rm", kind.noun()), references, names, &name_of, is_version)?)
 }
 
 /// Returns a reference to the newest version of a config.

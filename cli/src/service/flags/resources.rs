@@ -97,10 +97,10 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
 ];
 
-fn resources(
+fn resources<T>(
     spec: &mut ServiceSpec,
-    change: impl FnOnce(&mut ResourceRequirements) -> Result<(), Error>,
-) -> Result<(), Error> {
+    change: impl FnOnce(&mut ResourceRequirements) -> Result<T, Error>,
+) -> Result<T, Error> {
     change_part(&mut task(spec).resources, change)
 }
 
@@ -111,10 +111,10 @@ fn limits(
     resources(spec, |resources| change_part(&mut resources.limits, change))
 }
 
-fn reservations(
+fn reservations<T>(
     spec: &mut ServiceSpec,
-    change: impl FnOnce(&mut Resources) -> Result<(), Error>,
-) -> Result<(), Error> {
+    change: impl FnOnce(&mut Resources) -> Result<T, Error>,
+) -> Result<T, Error> {
     resources(spec, |resources| change_part(&mut resources.reservations, change))
 }
 

@@ -1,7 +1,7 @@
 //! The flags for what tasks may do.
 
 use protocol::wire::{
-    ConfigReference, ContainerSpec, Privileges,
+    ConfigReference, ContainerSpec, Privileges, ServiceSpec,
     config_reference::Target,
     container_spec::Isolation,
     privileges::{CredentialSpec, credential_spec::Source},
@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     error::Error,
+    object::task,
     value::{self, List},
 };
 
@@ -66,7 +67,8 @@ pub(super) const FLAGS: &[Flag] = &[
                 Ok(())
             })
         }),
-    ),
+    )
+    .replaces(option_keys, None),
     Flag::new(
         "credential-spec",
         "Account of Windows containers (file://NAME, registry://NAME, config://NAME)",
@@ -115,11 +117,31 @@ pub(super) fn set_credentials(
     container.privileges.get_or_insert_default().credential_spec = credential_spec;
 }
 
+/// The security options that a spec has.
+fn option_keys(spec: &ServiceSpec) -> Vec<String> {
+    let container = spec.task.as_ref().and_then(task::container);
+    let privileges = container.and_then(|one| one.privileges.clone()).unwrap_or_default();
+    let label = privileges.selinux_context.unwrap_or_default();
+    let options = [
+        ("no-new-privileges", privileges.no_new_privileges),
+        ("apparmor", privileges.apparmor.is_some()),
+        ("seccomp", privileges.seccomp.is_some()),
+        ("label=disable", label.disable),
+        ("label=user", !label.user.is_empty()),
+        ("label=role", !label.role.is_empty()),
+        ("label=type", !label.r#type.is_empty()),
+        ("label=level", !label.level.is_empty()),
+    ];
+    options.into_iter().filter(|(_, is_set)| *is_set).map(|(key, _)| key.to_owned()).collect()
+}
+
 /// Moves names to another list: an added capability is no longer dropped, and the other way round.
 fn move_all(names: &[String], from: &mut Vec<String>, to: &mut Vec<String>) {
-    from.retain(|name| !names.contains(name));
+    // Engines ignore the case and the prefix.
+    let key = |name: &str| name.to_uppercase().trim_start_matches("CAP_").to_owned();
     for name in names {
-        if !to.contains(name) {
+        from.retain(|other| key(other) != key(name));
+        if !to.iter().any(|other| key(other) == key(name)) {
             to.push(name.clone());
         }
     }

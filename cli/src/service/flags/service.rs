@@ -2,11 +2,11 @@
 
 use protocol::wire::{
     Annotations, PortConfig, ReplicatedJob, ServiceSpec, endpoint_spec::ResolutionMode,
-    service_spec::Mode,
+    port_config::PublishMode, service_spec::Mode,
 };
 
 use super::{
-    edit::{Edit, content, each},
+    edit::each,
     flag::{Flag, Setter},
     parts::{change_part, task},
 };
@@ -65,13 +65,14 @@ pub(super) const FLAGS: &[Flag] = &[
                 Ok(())
             })
         }),
-    ),
+    )
+    .replaces(port_keys, Some("publish-add")),
     Flag::new(
         "publish",
         "Ports as in Docker ([published:]target[/protocol], or published=80,target=80,mode=host)",
         Setter::List(value::records, |spec, edit| {
             change_part(&mut spec.endpoint, |endpoint| {
-                edit.apply(&mut endpoint.ports, read_ports, port_key(edit))
+                edit.apply_matching(&mut endpoint.ports, read_ports, port_key, is_port_named)
             })
         }),
     )
@@ -126,10 +127,30 @@ fn read_ports(texts: &[String]) -> Result<Vec<PortConfig>, Invalid> {
     Ok(each(value::published)(texts)?.concat())
 }
 
-/// A target can have several published ports. A removal names the target alone.
-fn port_key(edit: &Edit) -> fn(&PortConfig) -> String {
-    match edit {
-        Edit::Remove(_) => |port| format!("{}/{}", port.target_port, port.protocol),
-        Edit::Clear | Edit::Add(_) => content,
+/// A port as `--publish` takes it.
+fn port_key(port: &PortConfig) -> String {
+    let PortConfig { name, published_port, target_port, .. } = port;
+    let protocol = port.protocol().as_str_name().to_lowercase();
+    if name.is_empty() && port.publish_mode() == PublishMode::Ingress {
+        return format!("{published_port}:{target_port}/{protocol}");
     }
+    let name = if name.is_empty() { String::new() } else { format!("name={name},") };
+    let mode = port.publish_mode().as_str_name().to_lowercase();
+    format!("{name}published={published_port},target={target_port},protocol={protocol},mode={mode}")
+}
+
+fn port_keys(spec: &ServiceSpec) -> Vec<String> {
+    spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports).map(port_key).collect()
+}
+
+/// Whether a port has the target and the protocol of a text, and all other parts that the text has.
+fn is_port_named(text: &str, port: &PortConfig) -> bool {
+    let has_published = text.contains(':') || value::has_field(text, "published");
+    let has_mode = value::has_field(text, "mode");
+    value::published(text).unwrap_or_default().iter().any(|named| {
+        (named.target_port, named.protocol) == (port.target_port, port.protocol)
+            && (!has_published || named.published_port == port.published_port)
+            && (!has_mode || named.publish_mode == port.publish_mode)
+            && (named.name.is_empty() || named.name == port.name)
+    })
 }

@@ -3,7 +3,7 @@
 use protocol::wire::{Driver, ServiceSpec, container_spec::PullOptions};
 
 use super::{
-    edit::Edit,
+    edit::{Edit, ListKeys},
     flag::{Flag, Setter},
     parts::{container, task},
 };
@@ -56,7 +56,7 @@ pub(super) const FLAGS: &[Flag] = &[
         "Files with environment variables to add, one per line",
         Setter::Items(str::parse::<List>, |spec, paths| {
             let edit = Edit::Add(value::env_files(paths)?);
-            change_environment(spec, &edit)
+            change_environment(spec, &edit).map(drop)
         }),
     ),
     Flag::new(
@@ -155,7 +155,7 @@ fn set_command(spec: &mut ServiceSpec, words: &[String]) -> Result<(), Error> {
     Ok(())
 }
 
-fn change_environment(spec: &mut ServiceSpec, edit: &Edit) -> Result<(), Error> {
+fn change_environment(spec: &mut ServiceSpec, edit: &Edit) -> ListKeys {
     let name = |variable: &String| variable.split('=').next().unwrap_or_default().to_owned();
     edit.apply(&mut container(spec)?.env, |texts| Ok(texts.to_vec()), name)
 }

@@ -354,9 +354,8 @@ fn an_update_adds_and_removes_items() {
 #[test]
 fn a_change_without_effect_leaves_the_spec_as_it_is() {
     let before = created("--env A=1,B=2").unwrap();
-    let flags = "--env-add A=1 --env-rm C --dns-rm 10.0.0.1 --constraint-rm node.id==a \
-                 --publish-rm 80 --generic-resource-rm gpu --memory-limit 0 --security-opt= \
-                 --log-opt a=b --no-resolve-image";
+    let flags = "--env-add A=1 --dns= --constraint= --publish= --generic-resource= \
+                 --memory-limit 0 --security-opt= --log-opt= --no-resolve-image";
     assert_eq!(updated(&before, flags), before);
 }
 
