@@ -1,5 +1,7 @@
 //! The flags of `cluster update`, and what they change in a spec.
 
+use std::collections::BTreeMap;
+
 use clap::{Args, value_parser};
 use prost_types::Duration;
 use protocol::{
@@ -36,7 +38,7 @@ pub(crate) struct UpdateCluster {
     /// Log driver of tasks that name none
     #[arg(long, allow_hyphen_values = true)]
     log_driver: Option<String>,
-    /// Log driver options (key=value); only read beside --log-driver
+    /// Options of that log driver (key=value)
     #[arg(long, allow_hyphen_values = true, value_parser = value::driver_options)]
     log_opt: Option<Vec<List>>,
     /// How many running tasks may move to emptier nodes in a minute; 0 is none
@@ -72,7 +74,8 @@ pub(crate) struct ClusterChanges {
     exec: Option<bool>,
     external: Option<Vec<ExternalCa>>,
     heartbeat_period: Option<Duration>,
-    log_driver: Option<Driver>,
+    log_driver: Option<String>,
+    log_options: Option<BTreeMap<String, String>>,
     rebalance_per_minute: Option<u32>,
     service_history: Option<u32>,
     strategy: Option<PlacementStrategy>,
@@ -95,8 +98,6 @@ impl UpdateCluster {
             manager_join_token: is("manager"),
             manager_unlock_key: self.rotate_unlock_key,
         };
-        let options = List::join(self.log_opt.as_deref()).unwrap_or_default();
-        let options = value::options(&options);
         let external = self.external_ca.map(|all| all.into_iter().map(|one| one.0).collect());
         let changes = ClusterChanges {
             rotation,
@@ -105,7 +106,8 @@ impl UpdateCluster {
             exec: self.exec,
             external,
             heartbeat_period: self.heartbeatperiod,
-            log_driver: self.log_driver.map(|name| Driver { name, options }),
+            log_driver: self.log_driver,
+            log_options: List::join(self.log_opt.as_deref()).map(|items| value::options(&items)),
             rebalance_per_minute: self.rebalance_per_minute,
             service_history: self.service_history,
             strategy: self.strategy,
@@ -137,6 +139,25 @@ impl ClusterChanges {
         })
     }
 
+    /// Returns a warning for each list of a spec from which the changes drop items.
+    pub(super) fn dropped_warnings(&self, before: &ClusterSpec) -> Vec<String> {
+        let mut after = before.clone();
+        self.apply(&mut after);
+        let options = |spec: &ClusterSpec| {
+            let driver = spec.task_defaults.clone().and_then(|defaults| defaults.log_driver);
+            driver.unwrap_or_default().options.into_keys()
+        };
+        let urls = |spec: &ClusterSpec| {
+            spec.ca_config.clone().unwrap_or_default().external_cas.into_iter().map(|one| one.url)
+        };
+        let flag = if self.log_options.is_some() { "log-opt" } else { "log-driver" };
+        let warnings = [
+            value::dropped_warning(flag, None, options(before), options(&after)),
+            value::dropped_warning("external-ca", None, urls(before), urls(&after)),
+        ];
+        warnings.into_iter().flatten().collect()
+    }
+
     /// Applies the changes to a spec. Settings without a flag keep their value.
     pub(super) fn apply(&self, spec: &mut ClusterSpec) {
         if let Some(limit) = self.task_history {
@@ -160,8 +181,13 @@ impl ClusterChanges {
         if let Some(period) = self.heartbeat_period {
             spec.dispatcher.get_or_insert_default().heartbeat_period = Some(period);
         }
-        if let Some(driver) = &self.log_driver {
-            spec.task_defaults.get_or_insert_default().log_driver = Some(driver.clone());
+        if let Some(name) = self.log_driver.clone() {
+            let driver = Driver { name, ..Driver::default() };
+            spec.task_defaults.get_or_insert_default().log_driver = Some(driver);
+        }
+        if let Some(options) = &self.log_options {
+            let defaults = spec.task_defaults.get_or_insert_default();
+            defaults.log_driver.get_or_insert_default().options.clone_from(options);
         }
         spec.exec = self.exec.or(spec.exec);
         if let Some(lock) = self.autolock {

@@ -92,6 +92,7 @@ async fn update(client: &mut Client, name: &str, changes: &ClusterChanges) -> Re
     let written = async || {
         let cluster = client.cluster(name).await?;
         let spec = cluster.spec.unwrap_or_default();
+        let warnings = changes.dropped_warnings(&spec);
         let cluster_version = cluster.meta.and_then(|meta| meta.version);
         if let Some(request) = changes.request(&cluster.id, cluster_version, spec) {
             let wanted = request.spec.as_ref().and_then(|spec| spec.exec);
@@ -101,6 +102,7 @@ async fn update(client: &mut Client, name: &str, changes: &ClusterChanges) -> Re
                 return Err(Error::Failed(EXEC_NOT_STORED.to_owned()));
             }
         }
+        text::warn(&warnings);
         Ok(cluster.id)
     };
     let id = retry_on_conflict(written).await?;

@@ -57,6 +57,18 @@ fn each_flag_changes_its_setting_and_no_other() {
 }
 
 #[test]
+fn log_options_apply_to_the_present_driver_and_dropped_ones_are_named() {
+    let before = updated(&ClusterSpec::default(), "--log-driver local --log-opt a=1");
+    let expected = updated(&ClusterSpec::default(), "--log-driver local --log-opt b=2");
+    assert_eq!(updated(&before, "--log-opt b=2"), expected);
+    assert_eq!(
+        typed("--log-opt b=2").unwrap().dropped_warnings(&before),
+        ["--log-opt replaces the whole list and drops a: repeat the items that should stay"]
+    );
+    assert_eq!(typed("--log-opt a=2").unwrap().dropped_warnings(&before), [""; 0]);
+}
+
+#[test]
 fn rotation_flags_select_tokens_and_keys() {
     let rotation = |flags| typed(flags).unwrap().rotation;
     let none = KeyRotation::default();

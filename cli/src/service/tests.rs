@@ -251,6 +251,20 @@ fn flags_without_effect_and_endless_restarts_cause_warnings() {
 }
 
 #[test]
+fn variable_without_a_value_gets_that_of_the_environment_or_causes_a_warning() {
+    let before = created("-e PATH").unwrap();
+    assert_eq!(container(&before).env, [format!("PATH={}", std::env::var("PATH").unwrap())]);
+    let warned = |flags| warnings(&changes(flags), &before, &updated(&before, flags));
+    assert_eq!(
+        warned("--env-add SWARM_NEVER_SET"),
+        [
+            "the tasks do not get SWARM_NEVER_SET, which swarmctl's environment lacks: use NAME=VALUE"
+        ]
+    );
+    assert_eq!(warned("--command a --entrypoint b"), ["no effect beside --entrypoint: --command"]);
+}
+
+#[test]
 fn missing_credentials_cause_a_warning() {
     let spec = create("--name a --image a/b").unwrap();
     let warned = |flags: &str| warnings(&changes(flags), &spec, &spec);

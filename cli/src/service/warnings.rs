@@ -23,12 +23,16 @@ const FOR_CONTAINERS: &[&str] = &[
     "container-label-add",
     "init",
     "log-driver",
+    "log-opt",
     "memory-swap",
     "memory-swappiness",
     "oom-score-adj",
     "open-stdin",
     "with-registry-auth",
 ];
+
+/// Flags that set the same field. The second one takes precedence.
+const OVERRIDDEN: &[(&str, &str)] = &[("command", "entrypoint"), ("replicas", "total-completions")];
 
 /// Returns the warnings for a change of a spec.
 pub(super) fn warnings(
@@ -38,6 +42,12 @@ pub(super) fn warnings(
 ) -> Vec<String> {
     let mut warnings = changes.dropped_warnings(before, after);
     warnings.extend(idle_delays(before, after));
+    warnings.extend(unset_variables(before, after));
+    for (flag, other) in OVERRIDDEN {
+        if changes.has(flag) && changes.has(other) {
+            warnings.push(format!("no effect beside --{other}: --{flag}"));
+        }
+    }
     let task = after.task.clone().unwrap_or_default();
     let container = task::container(&task);
     if let Some(container) = container.filter(|container| is_host(&container.image)) {
@@ -63,6 +73,21 @@ pub(super) fn warnings(
     let changed = restart(after).filter(|policy| restart(before) != Some(*policy));
     warnings.extend(changed.as_ref().and_then(endless_restarts));
     warnings
+}
+
+/// Warns of new variables that have no value, because the environment of this process has none.
+fn unset_variables(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
+    let unset = |spec: &ServiceSpec| -> Vec<String> {
+        let container = spec.task.as_ref().and_then(task::container);
+        let variables = container.iter().flat_map(|container| &container.env);
+        variables.filter(|variable| !variable.contains('=')).cloned().collect()
+    };
+    let (before, mut names) = (unset(before), unset(after));
+    names.retain(|name| !before.contains(name));
+    (!names.is_empty()).then(|| {
+        let names = names.join(", ");
+        format!("the tasks do not get {names}, which swarmctl's environment lacks: use NAME=VALUE")
+    })
 }
 
 /// Warns of a delay between replacements if all tasks are replaced at once.

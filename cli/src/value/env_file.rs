@@ -1,10 +1,20 @@
-//! Files with environment variables.
+//! Environment variables, and files with them.
 
 use std::fs;
 
 use compose::notation::variables;
 
 use super::Invalid;
+
+/// Parses a variable. As in Docker, a name alone gets the value that it has in this process, and stays
+/// without one if it is not set.
+pub(crate) fn variable(text: &str) -> Result<String, Invalid> {
+    if text.is_empty() || text.starts_with('=') {
+        return Err(Invalid::new("an environment variable has no name: use NAME=VALUE"));
+    }
+    let own = (!text.contains('=')).then(|| std::env::var(text).ok()).flatten();
+    Ok(own.map_or_else(|| text.to_owned(), |value| format!("{text}={value}")))
+}
 
 /// Returns the variables of several files.
 pub(crate) fn env_files(paths: &[String]) -> Result<Vec<String>, Invalid> {

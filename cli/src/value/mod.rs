@@ -22,7 +22,7 @@ pub(crate) use compose::notation::{
 };
 pub(crate) use constraint::{constraints, platform, preference};
 pub(crate) use duration::{duration, span};
-pub(crate) use env_file::env_files;
+pub(crate) use env_file::{env_files, variable};
 pub(crate) use list::{
     List, arguments, command, driver_options, file_systems, has_field, labels, network_options,
     node_labels, options, pairs, records, security_options, sysctls, words,

@@ -122,7 +122,9 @@ impl ServiceChanges {
         before: &ServiceSpec,
         after: &ServiceSpec,
     ) -> Vec<String> {
-        let given = flags().filter(|flag| self.has(flag.name));
+        // Both flags replace the options of the log driver.
+        let is_covered = |flag: &Flag| flag.name == "log-driver" && self.has("log-opt");
+        let given = flags().filter(|flag| self.has(flag.name) && !is_covered(flag));
         given.filter_map(|flag| flag.dropped_warning(before, after)).collect()
     }
 

@@ -47,8 +47,6 @@ pub(super) struct Flag {
     setter: Setter,
     letter: Option<char>,
     aliases: &'static [&'static str],
-    /// The flag without which this one has no effect.
-    beside: Option<&'static str>,
     /// The flags that cannot be given together with this one.
     against: &'static [&'static str],
     /// The list that a flag other than a `Setter::List` replaces, and the flag that adds to it.
@@ -57,16 +55,7 @@ pub(super) struct Flag {
 
 impl Flag {
     pub(super) const fn new(name: &'static str, help: &'static str, setter: Setter) -> Self {
-        Self {
-            name,
-            help,
-            setter,
-            letter: None,
-            aliases: &[],
-            beside: None,
-            against: &[],
-            replaces: None,
-        }
+        Self { name, help, setter, letter: None, aliases: &[], against: &[], replaces: None }
     }
 
     pub(super) const fn letter(mut self, letter: char) -> Self {
@@ -76,11 +65,6 @@ impl Flag {
 
     pub(super) const fn aliases(mut self, aliases: &'static [&'static str]) -> Self {
         self.aliases = aliases;
-        self
-    }
-
-    pub(super) const fn beside(mut self, flag: &'static str) -> Self {
-        self.beside = Some(flag);
         self
     }
 
@@ -171,9 +155,6 @@ impl Flag {
         spec: &mut ServiceSpec,
         is_stored: bool,
     ) -> Result<(), Error> {
-        if self.beside.is_some_and(|flag| !contains(given, flag)) {
-            return Ok(());
-        }
         let text = || given.get_one::<String>(self.name);
         match self.setter {
             Setter::Field(field) => {

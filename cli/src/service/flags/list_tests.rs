@@ -101,6 +101,8 @@ fn replacing_flag_names_the_dropped_items_and_the_flag_that_adds() {
     }
     for (before, flags, expected) in [
         ("--publish 81:80", "--ports a:82", "drops 81:80/tcp: use --publish-add"),
+        ("--log-opt a=1", "--log-opt b=1", "--log-opt replaces the whole list and drops a: repeat"),
+        ("--log-opt a=1", "--log-driver local", "drops a: repeat"),
         ("--security-opt no-new-privileges", "--security-opt label=disable", "drops no-new-priv"),
     ] {
         let warning = dropped(&created(before).unwrap(), flags).concat();

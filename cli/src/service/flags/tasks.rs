@@ -3,9 +3,9 @@
 use protocol::wire::{Driver, ServiceSpec, container_spec::PullOptions};
 
 use super::{
-    edit::{Edit, ListKeys},
+    edit::{Edit, ListKeys, each},
     flag::{Flag, Setter},
-    parts::{container, task},
+    parts::{change_part, container, task},
 };
 use crate::{
     error::Error,
@@ -138,17 +138,25 @@ pub(super) const FLAGS: &[Flag] = &[
             task(spec).log_driver = Some(Driver { name: name.to_owned(), ..Driver::default() });
             Ok(())
         }),
-    ),
+    )
+    .replaces(log_option_keys, None),
     Flag::new(
         "log-opt",
-        "Log driver options (key=value); only read beside --log-driver",
+        "Options of the log driver (key=value)",
         Setter::Items(value::driver_options, |spec, options| {
-            task(spec).log_driver.get_or_insert_default().options = value::options(options);
-            Ok(())
+            change_part(&mut task(spec).log_driver, |driver| {
+                driver.options = value::options(options);
+                Ok(())
+            })
         }),
     )
-    .beside("log-driver"),
+    .replaces(log_option_keys, None),
 ];
+
+fn log_option_keys(spec: &ServiceSpec) -> Vec<String> {
+    let driver = spec.task.as_ref().and_then(|task| task.log_driver.as_ref());
+    driver.iter().flat_map(|driver| driver.options.keys().cloned()).collect()
+}
 
 fn set_command(spec: &mut ServiceSpec, words: &[String]) -> Result<(), Error> {
     container(spec)?.command = words.to_vec();
@@ -157,5 +165,5 @@ fn set_command(spec: &mut ServiceSpec, words: &[String]) -> Result<(), Error> {
 
 fn change_environment(spec: &mut ServiceSpec, edit: &Edit) -> ListKeys {
     let name = |variable: &String| variable.split('=').next().unwrap_or_default().to_owned();
-    edit.apply(&mut container(spec)?.env, |texts| Ok(texts.to_vec()), name)
+    edit.apply(&mut container(spec)?.env, each(value::variable), name)
 }
