@@ -1,6 +1,8 @@
 //! Data from a file or from standard input.
 
 use std::{
+    cell::RefCell,
+    collections::BTreeMap,
     fs::File,
     io::{self, Read},
     path::Path,
@@ -8,13 +10,41 @@ use std::{
 
 use crate::error::{self, Error};
 
-/// How much is read at most.
+/// How much of the data of a secret, config or resource is read at most.
 pub(crate) const READ_BYTES_MAX: u64 = 1_024_000;
 
-/// Reads the beginning of a file, or of standard input.
+/// The maximum size of a file with settings, such as variables or a seccomp profile.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// Reads a whole file. A larger one than the maximum is an error, also if it never ends.
+pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+    let mut data = Vec::new();
+    File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut data)?;
+    if data.len() as u64 > FILE_BYTES_MAX {
+        return Err(io::Error::other(format!("it is larger than {} MiB", FILE_BYTES_MAX >> 20)));
+    }
+    Ok(data)
+}
+
+/// The files that flags name. An update applies its flags several times, and a pipe can be read only once.
+#[derive(Default)]
+pub(crate) struct FileCache(RefCell<BTreeMap<String, Vec<u8>>>);
+
+impl FileCache {
+    /// Returns the content that a file had at the first call.
+    pub(crate) fn read(&self, path: &str) -> io::Result<Vec<u8>> {
+        let mut files = self.0.borrow_mut();
+        if !files.contains_key(path) {
+            files.insert(path.to_owned(), read_file(Path::new(path))?);
+        }
+        Ok(files[path].clone())
+    }
+}
+
+/// Reads the beginning of a file, or of standard input if there is no file or it is `-`.
 pub(crate) fn read(file: Option<&Path>) -> Result<Vec<u8>, Error> {
     let mut data = Vec::new();
-    let (outcome, source) = match file {
+    let (outcome, source) = match file.filter(|file| *file != Path::new("-")) {
         Some(path) => {
             let file = File::open(path);
             let outcome = file.and_then(|file| file.take(READ_BYTES_MAX).read_to_end(&mut data));

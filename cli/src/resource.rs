@@ -102,7 +102,7 @@ impl PayloadSource {
 }
 
 fn read_whole(file: &Path) -> Result<Vec<u8>, Error> {
-    let data = input::read(Some(file).filter(|file| *file != Path::new("-")))?;
+    let data = input::read(Some(file))?;
     if data.len() as u64 >= READ_BYTES_MAX {
         return Err(Error::usage(format!("a payload must be less than {READ_BYTES_MAX} bytes")));
     }

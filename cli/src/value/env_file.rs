@@ -1,10 +1,9 @@
 //! Environment variables, and files with them.
 
-use std::fs;
-
 use compose::notation::variables;
 
 use super::Invalid;
+use crate::input::FileCache;
 
 /// Parses a variable. As in Docker, a name alone gets the value that it has in this process, and stays
 /// without one if it is not set.
@@ -17,11 +16,12 @@ pub(crate) fn variable(text: &str) -> Result<String, Invalid> {
 }
 
 /// Returns the variables of several files.
-pub(crate) fn env_files(paths: &[String]) -> Result<Vec<String>, Invalid> {
+pub(crate) fn env_files(paths: &[String], files: &FileCache) -> Result<Vec<String>, Invalid> {
     let mut all = Vec::new();
     for path in paths {
         let wrong = |why: &dyn std::fmt::Display| Invalid::new(format!("env file {path}: {why}"));
-        let text = fs::read_to_string(path).map_err(|error| wrong(&error))?;
+        let data = files.read(path).map_err(|error| wrong(&error))?;
+        let text = String::from_utf8(data).map_err(|_| wrong(&"it is not valid UTF-8"))?;
         let own = |name: &str| std::env::var(name).ok();
         all.extend(variables(&text, own).map_err(|error| wrong(&error))?);
     }

@@ -126,7 +126,10 @@ pub(crate) fn pairs(text: &str) -> Result<List, Invalid> {
 
 /// Parses security options. The categories of an SELinux level also have commas: `label=level:s0:c1,c2`.
 pub(crate) fn security_options(text: &str) -> Result<List, Invalid> {
-    separated(text, |part| part.contains(['=', ':']) || part == "no-new-privileges")
+    let is_category =
+        |part: &str| part.strip_prefix('c').is_some_and(|rest| rest.starts_with(char::is_numeric));
+    let is_level = text.starts_with("label=level:") && text.split(',').skip(1).all(is_category);
+    if is_level { Ok(List::of(vec![text.to_owned()])) } else { text.parse() }
 }
 
 /// Parses tmpfs mounts, whose options are also separated by commas.

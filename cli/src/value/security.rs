@@ -1,11 +1,10 @@
 //! The privileges of containers.
 
-use std::fs;
-
 use compose::notation;
 use protocol::wire::{Privileges, privileges::credential_spec::Source};
 
 use super::Invalid;
+use crate::input::FileCache;
 
 /// Parses where the account of a Windows container is described.
 pub(crate) fn credential_spec(text: &str) -> Result<Source, Invalid> {
@@ -20,6 +19,10 @@ pub(crate) fn credential_spec(text: &str) -> Result<Source, Invalid> {
 }
 
 /// Adds an option that restricts a container, or lifts a restriction.
-pub(crate) fn add_security_option(privileges: &mut Privileges, text: &str) -> Result<(), Invalid> {
-    notation::add_security_option(privileges, text, |path| fs::read(path))
+pub(crate) fn add_security_option(
+    privileges: &mut Privileges,
+    text: &str,
+    files: &FileCache,
+) -> Result<(), Invalid> {
+    notation::add_security_option(privileges, text, |path| files.read(path))
 }

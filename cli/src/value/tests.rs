@@ -366,7 +366,7 @@ fn env_files_have_one_variable_per_line() {
 fn security_options_restrict_containers() {
     let read = |text: &str| {
         let mut privileges = Privileges::default();
-        add_security_option(&mut privileges, text).map(|()| privileges)
+        add_security_option(&mut privileges, text, &Default::default()).map(|()| privileges)
     };
     assert!(read("no-new-privileges").unwrap().no_new_privileges);
     assert!(read("label=disable").unwrap().selinux_context.unwrap().disable);

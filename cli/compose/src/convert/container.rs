@@ -165,8 +165,9 @@ fn health_check(check: &Node, scope: &mut StackScope<'_, '_>) -> Result<HealthCo
 fn privileges(options: Field<'_>, scope: &mut StackScope<'_, '_>) -> Result<Privileges> {
     let mut privileges = Privileges::default();
     for option in options.list()? {
-        let mut unreadable = None;
+        let (mut unreadable, mut has_profile) = (None, false);
         let read = |path: &str| {
+            has_profile = true;
             scope.context.bytes(Path::new(path), &option.place).map_err(|error| {
                 unreadable = Some(error);
                 io::Error::from(io::ErrorKind::Other)
@@ -174,7 +175,10 @@ fn privileges(options: Field<'_>, scope: &mut StackScope<'_, '_>) -> Result<Priv
         };
         let added = notation::add_security_option(&mut privileges, option.text()?, read);
         unreadable.map_or(Ok(()), Err)?;
-        if added.is_err() {
+        if let Err(invalid) = added {
+            if has_profile {
+                return Err(option.error(invalid));
+            }
             scope.ignore(Field(Some(option)), "the container keeps the default of its engine");
         }
     }

@@ -33,8 +33,9 @@ pub fn add_security_option(
             privileges.seccomp = seccomp(SeccompMode::Unconfined, Vec::new());
         }
         ("seccomp", path) => {
-            let profile = read(path)
-                .map_err(|error| Invalid::new(format!("seccomp profile {path}: {error}")))?;
+            let profile = read(path).map_err(|error| error.to_string()).and_then(checked_profile);
+            let profile =
+                profile.map_err(|why| Invalid::new(format!("seccomp profile {path}: {why}")))?;
             privileges.seccomp = seccomp(SeccompMode::Custom, profile);
         }
         ("label", label) => {
@@ -44,6 +45,17 @@ pub fn add_security_option(
         _ => return Err(invalid()),
     }
     Ok(())
+}
+
+/// Refuses a seccomp profile with which no engine would start a container.
+fn checked_profile(profile: Vec<u8>) -> Result<Vec<u8>, String> {
+    let why = match serde_json::from_slice::<serde_json::Value>(&profile) {
+        Ok(json) if json.is_object() => return Ok(profile),
+        Ok(_) => "it is not a JSON object".to_owned(),
+        Err(_) if profile.trim_ascii().is_empty() => "it is empty".to_owned(),
+        Err(error) => format!("it is not JSON ({error})"),
+    };
+    Err(format!("{why}: name a profile in Docker's format, or use seccomp=unconfined"))
 }
 
 fn set_label(context: &mut SeLinuxContext, label: &str) -> Option<()> {

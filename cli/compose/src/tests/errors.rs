@@ -93,6 +93,16 @@ fn invalid_values_are_refused_with_advice() {
 }
 
 #[test]
+fn seccomp_profile_that_is_no_json_object_is_refused() {
+    for (profile, why) in
+        [("\n", "is empty"), ("a: b", "is not JSON"), ("[]", "is not a JSON object")]
+    {
+        let error = service("security_opt: ['seccomp=p.json']").with("p.json", profile).error();
+        assert_has(&error, &format!("security_opt[0]: seccomp profile /app/p.json: it {why}"));
+    }
+}
+
+#[test]
 fn files_without_valid_services_are_refused() {
     for (text, expected) in [
         ("", "a.yml: the file is empty"),

@@ -65,3 +65,8 @@ fn variables_that_are_only_tested_count_with_their_size() {
     let folder = service(&format!("user: a{}", "${A:+}".repeat(100)));
     assert_has(&folder.variable("A", &"a".repeat(1 << 20)).error(), TOO_MANY);
 }
+
+#[test]
+fn endless_file_is_read_up_to_the_limit() {
+    assert_eq!(crate::read_file("/dev/zero".as_ref()).unwrap().len(), FILE_BYTES_MAX + 1);
+}

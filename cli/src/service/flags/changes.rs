@@ -11,7 +11,7 @@ use super::{
     restart::{self, restart_policy},
     rollout, security, service, tasks,
 };
-use crate::error::Error;
+use crate::{error::Error, input::FileCache};
 
 /// The flags by their heading in the help. They are applied in this order.
 const GROUPS: &[(&str, &[Flag])] = &[
@@ -36,6 +36,7 @@ pub(super) fn flags() -> impl Iterator<Item = &'static Flag> {
 /// The changes of a spec that the command line asks for.
 pub(crate) struct ServiceChanges {
     given: ArgMatches,
+    files: FileCache,
     pub(super) force_update: bool,
     pub(super) no_args: bool,
     pub(super) rollback: bool,
@@ -55,8 +56,8 @@ impl Args for ServiceChanges {
 
 impl FromArgMatches for ServiceChanges {
     fn from_arg_matches(given: &ArgMatches) -> Result<Self, clap::Error> {
-        let given = given.clone();
-        Ok(Self { given, force_update: false, no_args: false, rollback: false })
+        let (given, files) = (given.clone(), FileCache::default());
+        Ok(Self { given, files, force_update: false, no_args: false, rollback: false })
     }
 
     fn update_from_arg_matches(&mut self, given: &ArgMatches) -> Result<(), clap::Error> {
@@ -147,7 +148,7 @@ impl ServiceChanges {
         }
         rollout::remove_implicit(&self.given, spec);
         flags().try_for_each(|flag| flag.clear(&self.given, spec))?;
-        flags().try_for_each(|flag| flag.apply(&self.given, spec, is_stored))?;
+        flags().try_for_each(|flag| flag.apply(&self.given, spec, &self.files, is_stored))?;
         if self.no_args {
             container(spec)?.args.clear();
         }

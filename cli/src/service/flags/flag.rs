@@ -7,6 +7,7 @@ use protocol::wire::ServiceSpec;
 use super::edit::{Edit, ListKeys};
 use crate::{
     error::Error,
+    input::FileCache,
     value::{self, Invalid, List},
 };
 
@@ -36,6 +37,8 @@ pub(super) enum Setter {
     Switch(fn(&mut ServiceSpec, bool) -> Result<(), Error>),
     /// Several items, which are set or added together.
     Items(ItemParser, fn(&mut ServiceSpec, &[String]) -> Result<(), Error>),
+    /// The same for items that name files.
+    Files(ItemParser, fn(&mut ServiceSpec, &[String], &FileCache) -> Result<(), Error>),
     /// The items of a list. An update can also add and remove some.
     List(ItemParser, fn(&mut ServiceSpec, &Edit) -> ListKeys),
 }
@@ -96,7 +99,9 @@ impl Flag {
                 .num_args(0..=1)
                 .require_equals(true)
                 .default_missing_value("true"),
-            Setter::Items(parser, _) | Setter::List(parser, _) => with_items(arg, parser),
+            Setter::Items(parser, _) | Setter::Files(parser, _) | Setter::List(parser, _) => {
+                with_items(arg, parser)
+            }
         }
     }
 
@@ -153,6 +158,7 @@ impl Flag {
         &self,
         given: &ArgMatches,
         spec: &mut ServiceSpec,
+        files: &FileCache,
         is_stored: bool,
     ) -> Result<(), Error> {
         let text = || given.get_one::<String>(self.name);
@@ -179,6 +185,9 @@ impl Flag {
             }
             Setter::Items(_, set) => {
                 items(given, self.name).map_or(Ok(()), |items| set(spec, &items))?;
+            }
+            Setter::Files(_, set) => {
+                items(given, self.name).map_or(Ok(()), |items| set(spec, &items, files))?;
             }
             Setter::List(_, edit) => {
                 for end in ["", REMOVE, ADD] {

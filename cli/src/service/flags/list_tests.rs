@@ -1,5 +1,7 @@
 //! Tests of the flags that remove items of a list or replace it.
 
+use std::{io::Write, os::fd::AsRawFd};
+
 use protocol::wire::ServiceSpec;
 
 use super::changes::flags;
@@ -108,4 +110,13 @@ fn replacing_flag_names_the_dropped_items_and_the_flag_that_adds() {
         let warning = dropped(&created(before).unwrap(), flags).concat();
         assert!(warning.contains(expected), "{flags}: {warning}");
     }
+}
+
+#[test]
+fn update_reads_a_pipe_once_and_keeps_its_variables() {
+    let (reader, mut writer) = std::io::pipe().unwrap();
+    writer.write_all(b"A=1\n").unwrap();
+    drop(writer);
+    let flags = format!("--env-file /proc/self/fd/{}", reader.as_raw_fd());
+    assert_eq!(updated(&created("").unwrap(), &flags), created("--env A=1").unwrap());
 }

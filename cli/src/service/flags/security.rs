@@ -57,12 +57,12 @@ pub(super) const FLAGS: &[Flag] = &[
     Flag::new(
         "security-opt",
         "Other restrictions (no-new-privileges, apparmor=unconfined, seccomp=FILE, label=type:X)",
-        Setter::Items(value::security_options, |spec, options| {
+        Setter::Files(value::security_options, |spec, options, files| {
             change_part(&mut container(spec)?.privileges, |privileges| {
                 let credential_spec = privileges.credential_spec.take();
                 *privileges = Privileges { credential_spec, ..Privileges::default() };
                 for option in options {
-                    value::add_security_option(privileges, option)?;
+                    value::add_security_option(privileges, option, files)?;
                 }
                 Ok(())
             })

@@ -54,8 +54,8 @@ pub(super) const FLAGS: &[Flag] = &[
     Flag::new(
         "env-file",
         "Files with environment variables to add, one per line",
-        Setter::Items(str::parse::<List>, |spec, paths| {
-            let edit = Edit::Add(value::env_files(paths)?);
+        Setter::Files(str::parse::<List>, |spec, paths, files| {
+            let edit = Edit::Add(value::env_files(paths, files)?);
             change_environment(spec, &edit).map(drop)
         }),
     ),

@@ -267,6 +267,13 @@ const MISTAKES: &[(&str, &str)] = &[
         "invalid credential spec x: use file://NAME, registry://NAME or config://NAME",
     ),
     ("--network alias=a", "no name of a network in alias=a"),
+    ("--env-file /dev/zero", "env file /dev/zero: it is larger than 4 MiB"),
+    ("--security-opt seccomp=/dev/zero", "seccomp profile /dev/zero: it is larger than 4 MiB"),
+    (
+        "--security-opt seccomp=/dev/null",
+        "seccomp profile /dev/null: it is empty: name a profile in Docker's format, or use \
+         seccomp=unconfined",
+    ),
     ("--config :x", "invalid config name provided"),
     ("--env-file /nonexistent", "env file /nonexistent: No such file or directory (os error 2)"),
 ];
