@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::{ArgMatches, CommandFactory, Parser, Subcommand, ValueEnum};
+use clap::{Arg, ArgAction, ArgMatches, CommandFactory, Parser, Subcommand, ValueEnum};
 
 use crate::{
     cluster, connect::Connection, error::Error, events, extension, network, node, payload,
@@ -27,7 +27,7 @@ pub(crate) struct Arguments {
 #[allow(clippy::large_enum_variant, reason = "one value, read once from the command line")]
 pub(crate) enum Command {
     /// Cluster management
-    #[command(subcommand, arg_required_else_help = true)]
+    #[command(subcommand, arg_required_else_help = true, visible_alias = "swarm")]
     Cluster(cluster::Command),
     /// Generate a shell completion script
     Completion {
@@ -84,6 +84,24 @@ pub(crate) enum Shell {
     Zsh,
 }
 
+/// Describes the whole command line, with the names and flags that Docker's commands have in all groups.
+pub(crate) fn command() -> clap::Command {
+    let version = Arg::new("version").short('v').long("version").short_alias('V');
+    let pretty = Arg::new("pretty").long("pretty").action(ArgAction::SetTrue);
+    let pretty = pretty.help("Print a page for people, which is the default");
+    let with_docker_forms = |verb: clap::Command| match verb.get_name() {
+        "ls" => verb.visible_alias("list"),
+        "remove" => verb.visible_alias("delete"),
+        "inspect" => verb.arg(pretty.clone()),
+        _ => verb,
+    };
+    Arguments::command()
+        .version(env!("CARGO_PKG_VERSION"))
+        .disable_version_flag(true)
+        .arg(version.action(ArgAction::Version).help("Print the version"))
+        .mut_subcommands(|group| group.mut_subcommands(with_docker_forms))
+}
+
 /// Returns a warning for each value on the command line that is split at an ambiguous comma.
 pub(crate) fn split_warnings(matches: &ArgMatches) -> Vec<String> {
     if let Some((_, inner)) = matches.subcommand() {
@@ -107,13 +125,13 @@ pub(crate) fn completion(shell: Shell) -> String {
         Shell::Zsh => clap_complete::Shell::Zsh,
     };
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Arguments::command(), NAME, &mut script);
+    clap_complete::generate(shell, &mut command(), NAME, &mut script);
     String::from_utf8_lossy(&script).into_owned()
 }
 
 /// Writes a manual page for each command.
 pub(crate) fn man(directory: &Path) -> Result<(), Error> {
-    clap_mangen::generate_to(Arguments::command(), directory).map_err(|error| {
+    clap_mangen::generate_to(command(), directory).map_err(|error| {
         Error::Failed(format!("writing manual pages to {}: {error}", directory.display()))
     })
 }
@@ -122,9 +140,30 @@ pub(crate) fn man(directory: &Path) -> Result<(), Error> {
 mod tests {
     use super::*;
 
-    fn warned(command: &str, value: &str) -> Vec<String> {
-        let words = [NAME].into_iter().chain(command.split(' ')).chain([value]);
-        split_warnings(&Arguments::command().try_get_matches_from(words).unwrap())
+    #[test]
+    fn command_lines_of_docker_are_accepted() {
+        command().debug_assert();
+        for line in [
+            "node list",
+            "node promote a b",
+            "node inspect --pretty self",
+            "service delete a",
+            "stack list",
+            "swarm join-token -q --rotate worker",
+            "config create a -",
+            "secret create a file",
+            "network create -d overlay -o a=b name",
+        ] {
+            let matches = command().try_get_matches_from([NAME].into_iter().chain(line.split(' ')));
+            assert!(matches.is_ok(), "{line}");
+        }
+        let version = command().try_get_matches_from([NAME, "--version"]).unwrap_err();
+        assert_eq!(version.to_string(), concat!("swarmctl ", env!("CARGO_PKG_VERSION"), "\n"));
+    }
+
+    fn warned(line: &str, value: &str) -> Vec<String> {
+        let words = [NAME].into_iter().chain(line.split(' ')).chain([value]);
+        split_warnings(&command().try_get_matches_from(words).unwrap())
     }
 
     #[test]

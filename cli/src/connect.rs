@@ -183,12 +183,16 @@ async fn channel(stream: TlsStream<UnixStream>) -> Result<Channel, tonic::transp
     Endpoint::from_static("http://swarm-manager").connect_with_connector(connector).await
 }
 
+/// The error for a socket that accepts no connection, with the remedy.
 fn unreachable(path: &Path, error: &io::Error) -> Error {
+    let remedy = match error.kind() == io::ErrorKind::PermissionDenied {
+        true => "run swarmctl as the user of swarmd, for example with sudo",
+        false => {
+            "start swarmd as a manager on this machine, or name its socket with --socket or SWARM_SOCKET"
+        }
+    };
     let (path, reason) = (path.display(), error::reason(error));
-    Error::Connection(format!(
-        "connection error: desc = \"transport: Error while dialing: dial unix {path}: connect: \
-         {reason}\""
-    ))
+    Error::Connection(format!("cannot connect to swarmd at {path}: {reason}; {remedy}"))
 }
 
 fn silent(path: &Path) -> Error {
@@ -245,6 +249,15 @@ impl ServerCertVerifier for Unverified {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn denied_socket_gets_its_own_remedy() {
+        assert_eq!(
+            unreachable(Path::new("/s"), &io::ErrorKind::PermissionDenied.into()).to_string(),
+            "cannot connect to swarmd at /s: permission denied; run swarmctl as the user of swarmd, \
+             for example with sudo"
+        );
+    }
 
     #[test]
     fn last_common_name_of_a_certificate_is_the_node() {

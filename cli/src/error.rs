@@ -84,11 +84,11 @@ impl Error {
         }
     }
 
-    /// Writes the error to standard error; `help` returns the help command to refer to.
-    pub(crate) fn print(&self, help: impl FnOnce() -> String) {
+    /// Writes the error to standard error; `advice` returns what follows an error of the command line.
+    pub(crate) fn print(&self, advice: impl FnOnce() -> String) {
         eprintln!("Error: {self}");
         if let Self::Usage(_) = self {
-            eprintln!("See '{}'.", help());
+            eprintln!("{}", advice());
         }
     }
 }

@@ -36,7 +36,7 @@ mod volume;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory, FromArgMatches};
+use clap::FromArgMatches;
 
 use crate::{
     arguments::{Arguments, Command},
@@ -46,20 +46,20 @@ use crate::{
 const FAILED: u8 = 255;
 
 fn main() -> ExitCode {
-    let mut command = Arguments::command();
+    let mut command = arguments::command();
     let parsed = command.try_get_matches_from_mut(std::env::args_os());
     let arguments = parsed.and_then(|matches| {
         text::warn(&arguments::split_warnings(&matches));
         Arguments::from_arg_matches(&matches)
     });
-    let outcome = match arguments {
-        Ok(arguments) => run(arguments),
-        Err(error) => usage_error::print_usage_error(&error, &mut command),
+    let (outcome, parser_error) = match arguments {
+        Ok(arguments) => (run(arguments), None),
+        Err(error) => (usage_error::print_usage_error(&error, &mut command), Some(error)),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            error.print(|| usage_error::help(&mut command));
+            error.print(|| usage_error::advice(parser_error.as_ref(), &mut command));
             ExitCode::from(FAILED)
         }
     }

@@ -3,6 +3,7 @@
 pub(crate) mod container_page;
 mod exec;
 mod listing;
+mod name;
 pub(crate) mod ps;
 
 use std::fmt::Write;
@@ -51,7 +52,7 @@ pub(crate) enum Command {
     Exec(exec::ExecArguments),
     /// Explain why a task is not running
     Explain {
-        /// Task ID
+        /// Task ID or name (web.1)
         task: String,
         /// One of table, json
         #[arg(long, value_enum, default_value = "table")]
@@ -59,7 +60,7 @@ pub(crate) enum Command {
     },
     /// Inspect tasks
     Inspect {
-        /// Task IDs
+        /// Task IDs or names (web.1)
         #[arg(required = true)]
         tasks: Vec<String>,
         #[command(flatten)]
@@ -67,7 +68,7 @@ pub(crate) enum Command {
     },
     /// Show the logs of tasks
     Logs {
-        /// Task IDs
+        /// Task IDs or names (web.1)
         #[arg(required = true)]
         tasks: Vec<String>,
         #[command(flatten)]
@@ -76,7 +77,7 @@ pub(crate) enum Command {
     /// Remove tasks
     #[command(visible_alias = "rm")]
     Remove {
-        /// Task IDs
+        /// Task IDs or names (web.1)
         #[arg(required = true)]
         tasks: Vec<String>,
     },
@@ -103,19 +104,27 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             };
             text::print(&page)?;
         }
-        Command::Exec(arguments) => Box::pin(exec::run(client.channel, &arguments)).await?,
+        Command::Exec(mut arguments) => {
+            arguments.task = name::resolve(&mut client, &arguments.task).await?;
+            Box::pin(exec::run(client.channel, &arguments)).await?;
+        }
         Command::Explain { task, format } => {
+            let task = name::resolve(&mut client, &task).await?;
             explain::explain_task(&mut client, &task, format).await?;
         }
         Command::Inspect { tasks, output } => {
             show_each(&tasks, output.format, async |id| inspect(&mut client, id, &output).await)
                 .await?;
         }
-        Command::Logs { tasks, flags } => {
+        Command::Logs { mut tasks, flags } => {
+            for task in &mut tasks {
+                *task = name::resolve(&mut client, task).await?;
+            }
             Box::pin(logs::of_tasks(&mut client, tasks, &flags)).await?;
         }
         Command::Remove { tasks } => {
-            for_each(tasks, async |task_id| {
+            for_each(tasks, async |task: String| {
+                let task_id = name::resolve(&mut client, &task).await?;
                 let removed = format!("{task_id}\n");
                 client.control.remove_task(RemoveTaskRequest { task_id }).await?;
                 text::print(&removed)
@@ -192,7 +201,8 @@ pub(crate) async fn print_below(
 }
 
 async fn inspect(client: &mut Client, id: &str, output: &Output) -> Result<(), Error> {
-    let answer = client.control.get_task(GetTaskRequest { task_id: id.to_owned() }).await?;
+    let task_id = name::resolve(client, id).await?;
+    let answer = client.control.get_task(GetTaskRequest { task_id }).await?;
     let Some(task) = answer.into_inner().task else {
         return Err(Error::usage(format!("task {id} not found")));
     };

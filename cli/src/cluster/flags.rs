@@ -24,7 +24,8 @@ pub(crate) struct UpdateCluster {
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     autolock: Option<bool>,
     /// How long certificates of nodes are valid
-    #[arg(long, allow_hyphen_values = true, value_parser = value::duration)]
+    #[arg(long, visible_alias = "cert-expiry")]
+    #[arg(allow_hyphen_values = true, value_parser = value::duration)]
     certexpiry: Option<Duration>,
     /// Allow `task exec` (the default); --exec=false also ends the open sessions
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -33,7 +34,8 @@ pub(crate) struct UpdateCluster {
     #[arg(long, allow_hyphen_values = true)]
     external_ca: Option<Vec<Authority>>,
     /// How often nodes are to report
-    #[arg(long, allow_hyphen_values = true, value_parser = value::duration)]
+    #[arg(long, visible_alias = "dispatcher-heartbeat")]
+    #[arg(allow_hyphen_values = true, value_parser = value::duration)]
     heartbeatperiod: Option<Duration>,
     /// Log driver of tasks that name none
     #[arg(long, allow_hyphen_values = true)]
@@ -61,7 +63,7 @@ pub(crate) struct UpdateCluster {
     #[arg(long, value_parser = strategy)]
     strategy: Option<PlacementStrategy>,
     /// Task history limit per slot
-    #[arg(long, allow_hyphen_values = true)]
+    #[arg(long, visible_alias = "task-history-limit", allow_hyphen_values = true)]
     taskhistory: Option<i64>,
 }
 

@@ -1,6 +1,7 @@
 //! `swarmctl cluster`.
 
 mod flags;
+mod join_token;
 mod page;
 #[cfg(test)]
 mod tests;
@@ -35,6 +36,8 @@ pub(crate) enum Command {
         #[arg(long, value_enum, default_value = "table")]
         format: Format,
     },
+    /// Print the command with which a worker or a manager joins
+    JoinToken(join_token::JoinTokenArguments),
     /// List clusters
     Ls(Listing),
     /// Show the key that unlocks managers after a start
@@ -76,6 +79,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
                 Format::Table => text::print(&page::page(&cluster, partition)),
             }
         }
+        Command::JoinToken(arguments) => join_token::print(&mut client.await?, arguments).await,
         // A manager serves one cluster, so the argument is ignored.
         Command::UnlockKey { .. } => text::print(&unlock_key(&mut client.await?).await?),
         Command::Update(flags) => {

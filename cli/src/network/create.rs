@@ -17,12 +17,18 @@ use crate::{
 #[derive(Args)]
 pub(crate) struct CreateNetwork {
     /// Network name
-    #[arg(long, allow_hyphen_values = true)]
+    #[arg(value_name = "NAME")]
+    network: Option<String>,
+    /// Network name, instead of the argument
+    #[arg(long, allow_hyphen_values = true, conflicts_with = "network")]
     name: Option<String>,
     /// Driver, by default overlay
-    #[arg(long)]
+    #[arg(short, long)]
     driver: Option<String>,
-    /// Driver options (key=value)
+    /// One option of the driver (key or key=value); can be repeated
+    #[arg(short, long, allow_hyphen_values = true)]
+    opt: Vec<String>,
+    /// Options of the driver, separated by commas (key=value)
     #[arg(long, allow_hyphen_values = true, value_parser = value::driver_options)]
     opts: Option<Vec<List>>,
     /// Driver that manages the addresses
@@ -59,12 +65,13 @@ fn items(flag: Option<Vec<List>>) -> Vec<String> {
 impl CreateNetwork {
     /// Returns the spec of the new network.
     pub(super) fn spec(self) -> Result<NetworkSpec, Error> {
-        let name = self.name.ok_or_else(|| Error::usage("--name is required"))?;
+        let name = self.name.or(self.network).ok_or_else(|| Error::usage("--name is required"))?;
         let labels = value::labels(&items(self.label))?;
         // Docker's users write this option without a value.
         let complete = |option: String| if option == "encrypted" { option + "=" } else { option };
         let options = Vec::from_iter(items(self.opts).into_iter().map(complete));
-        let options = value::network_options(&options)?;
+        let mut options = value::network_options(&options)?;
+        options.extend(value::options(&self.opt));
         let configs = configs(&items(self.subnet), items(self.gateway), items(self.ip_range))?;
         let driver = self.ipam_driver.map(|name| Driver { name, ..Driver::default() });
         let name_of_driver =

@@ -32,6 +32,12 @@ fn a_network_needs_a_name_alone() {
 }
 
 #[test]
+fn name_can_follow_the_flags_and_opt_is_never_split() {
+    let released = created("--name a --driver overlay --opts \"b=1,c=2\",encrypted");
+    assert_eq!(created("-d overlay -o b=1,c=2 --opt encrypted a").unwrap(), released.unwrap());
+}
+
+#[test]
 fn addresses_of_services_and_live_tasks_are_listed_in_order() {
     use protocol::wire::{self, TaskState, endpoint::VirtualIp};
     let virtual_ip =

@@ -39,10 +39,11 @@ pub(crate) enum Command {
         /// Node ID or name
         node: String,
     },
-    /// Demote a manager to worker
+    /// Demote managers to workers
     Demote {
-        /// Node ID or name
-        node: String,
+        /// Node IDs or names
+        #[arg(required = true)]
+        nodes: Vec<String>,
     },
     /// Stop all tasks on a node and schedule no new ones
     Drain {
@@ -79,10 +80,11 @@ pub(crate) enum Command {
         #[command(flatten)]
         options: PsOptions,
     },
-    /// Promote a worker to manager
+    /// Promote workers to managers
     Promote {
-        /// Node ID or name
-        node: String,
+        /// Node IDs or names
+        #[arg(required = true)]
+        nodes: Vec<String>,
     },
     /// Remove nodes
     #[command(visible_alias = "rm")]
@@ -106,15 +108,15 @@ pub(crate) enum Command {
 /// Runs a command. Invalid flags are rejected before the client connects.
 pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(), Error> {
     let client = Client::open(connection);
-    let (node, change) = match command {
-        Command::Activate { node } => (node, Change::Activate),
-        Command::Demote { node } => (node, Change::Demote),
+    let (nodes, change) = match command {
+        Command::Activate { node } => (vec![node], Change::Activate),
+        Command::Demote { nodes } => (nodes, Change::Demote),
         Command::Drain { node, options } => {
             return Box::pin(drain::run(&mut client.await?, &node, options)).await;
         }
-        Command::Pause { node } => (node, Change::Pause),
-        Command::Promote { node } => (node, Change::Promote),
-        Command::Update { node, flags } => (node, Change::Update(NodeUpdate::of(flags)?)),
+        Command::Pause { node } => (vec![node], Change::Pause),
+        Command::Promote { nodes } => (nodes, Change::Promote),
+        Command::Update { node, flags } => (vec![node], Change::Update(NodeUpdate::of(flags)?)),
         Command::Inspect { nodes, all, actors, output } => {
             let mut client = client.await?;
             let Some(last) = nodes.last() else {
@@ -143,7 +145,10 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         }
     };
     let mut client = client.await?;
-    retry_on_conflict(async || update(&mut client, &node, &change).await).await
+    for_each(&nodes, async |node| {
+        retry_on_conflict(async || update(&mut client, node, &change).await).await
+    })
+    .await
 }
 
 async fn ls(

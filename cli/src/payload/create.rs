@@ -18,8 +18,11 @@ use crate::{
 pub(crate) struct CreatePayload {
     /// Name, up to 64 characters
     name: String,
-    /// File with the data, instead of standard input
-    #[arg(short, long)]
+    /// File with the data, or - for standard input [default: -]
+    #[arg(value_name = "FILE")]
+    path: Option<PathBuf>,
+    /// File with the data, instead of the argument
+    #[arg(short, long, conflicts_with = "path")]
     file: Option<PathBuf>,
     #[command(flatten)]
     labels: NewLabels,
@@ -40,7 +43,7 @@ pub(super) async fn create(
     connection: &Connection,
 ) -> Result<(), Error> {
     let mut annotations = flags.labels.named(flags.name)?;
-    let data = match (&flags.file, &driver) {
+    let data = match (flags.file.or(flags.path), &driver) {
         (None, Some(_)) => Vec::new(),
         // Managers accept less than is read, so they refuse an input that was cut.
         (file, _) => input::read(file.as_deref())?,

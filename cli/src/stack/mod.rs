@@ -49,7 +49,6 @@ pub(crate) enum Command {
         flags: LogFlags,
     },
     /// List stacks
-    #[command(visible_alias = "list")]
     Ls {
         /// One of table, json
         #[arg(long, value_enum, default_value = "table")]

@@ -11,6 +11,7 @@ type Row = (&'static str, &'static str);
 const FLAGS: &[Row] = &[
     ("bogus", "unknown command \"bogus\" for \"swarmctl\""),
     ("serv", "unknown command \"serv\" for \"swarmctl\""),
+    ("node drian node-1", "unknown command \"drian\" for \"swarmctl node\""),
     ("service ls --x", "unknown flag: --x"),
     ("service ls -z", "unknown shorthand flag: 'z' in -z"),
     ("service create --name", "flag needs an argument: --name"),
@@ -158,6 +159,9 @@ const UPDATES: &[Row] = &[
     ("--name -x", "name must be valid as a DNS name component"),
     ("--network missing", "network missing not found"),
     ("--add-secret missing", "secret not found: missing"),
+    ("--force --secret-rm a", "--secret-rm a matches nothing: the list has no items"),
+    ("--force --config-rm a", "--config-rm a matches nothing: the list has no items"),
+    ("--force --network-rm a", "--network-rm a matches nothing: the list has no items"),
     ("--add-secret :x", "invalid secret name provided"),
     ("--add-config a:", "invalid presentation name provided"),
     ("--replicas 0", "no changes detected"),
@@ -184,6 +188,8 @@ const OBJECTS: &[Row] = &[
     ("task explain missing", "task missing not found"),
     ("task logs missing", "task missing not found"),
     ("task remove missing", "task missing not found"),
+    ("task inspect web.1", "task web.1 not found"),
+    ("task logs missing.1", "task missing.1 not found: service missing not found"),
     ("node inspect missing", "node missing not found"),
     ("node drain missing", "node missing not found"),
     ("node remove missing", "node missing not found"),
@@ -315,12 +321,13 @@ fn unusable_socket_paths_are_connection_errors() {
     let file = folder.with_extension("file");
     std::fs::write(&file, "no socket").unwrap();
     let long = format!("/tmp/{}", "x".repeat(200));
-    let dialing = "connection error: desc = \"transport: Error while dialing: dial unix ...";
+    let dialing = "cannot connect to swarmd at /...";
     for path in ["/nonexistent/sock", &folder.to_string_lossy(), &file.to_string_lossy(), &long] {
         check(path, &daemon.run_words(&["-s", path, "node", "ls"]), dialing);
     }
-    let expected = "connection error: desc = \"transport: Error while dialing: dial unix \
-                    /nonexistent/sock: connect: no such file or directory\"";
+    let expected = "cannot connect to swarmd at /nonexistent/sock: no such file or directory; start \
+                    swarmd as a manager on this machine, or name its socket with --socket or \
+                    SWARM_SOCKET";
     check("", &daemon.run_words(&["-s", "/nonexistent/sock", "node", "ls"]), expected);
 }
 
@@ -337,7 +344,7 @@ fn arguments_with_invalid_utf8_are_rejected() {
 #[test]
 fn command_without_a_subcommand_prints_its_help() {
     let daemon = Daemon::idle();
-    for line in ["", "service", "-n service", "service bogus", "--help", "node --help"] {
+    for line in ["", "service", "-n service", "--help", "node --help"] {
         let output = daemon.run_words(&line.split_whitespace().collect::<Vec<_>>());
         let said = String::from_utf8_lossy(&output.stdout);
         assert_eq!(output.status.code(), Some(0), "swarmctl {line}");

@@ -43,8 +43,8 @@ pub(crate) struct ExecArguments {
     /// Give the command a terminal
     #[arg(short, long)]
     tty: bool,
-    /// Task ID
-    task: String,
+    /// Task ID or name (web.1)
+    pub(super) task: String,
     /// The command and its arguments, after --
     #[arg(trailing_var_arg = true)]
     command: Vec<String>,

@@ -1,9 +1,14 @@
 //! Errors of command lines that cannot be parsed.
 
+mod suggestions;
+#[cfg(test)]
+mod tests;
+
 use std::num::{IntErrorKind, ParseIntError};
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
+use self::suggestions::suggestions;
 use crate::{error::Error, text};
 
 /// The messages for a missing argument: the top-level command, its subcommands, and the text.
@@ -16,35 +21,41 @@ const MISSING: &[(&str, &[&str], &str)] = &[
     ("service", &["scale"], "missing services (SERVICE=REPLICAS)"),
     ("task", &["exec", "explain", "inspect", "logs", "remove"], "task ID missing"),
     ("cluster", &["inspect", "unlock-key", "update"], "cluster name missing"),
+    ("cluster", &["join-token"], "role missing: use worker or manager"),
     ("network", &["inspect", "remove"], "network ID missing"),
 ];
 
-/// Handles a command line that cannot be parsed. Help is no error, and a group of commands without a
-/// subcommand or with an unknown one prints its help. Everything else is an error of one line.
+/// Handles a command line that cannot be parsed. Help and the version are no errors, and a group of
+/// commands without a subcommand prints its help. Everything else is an error of one line.
 pub(crate) fn print_usage_error(
     error: &clap::Error,
     command: &mut clap::Command,
 ) -> Result<(), Error> {
     let typed = typed(command, &words());
-    let is_verb_wrong = error.kind() == ErrorKind::InvalidSubcommand && !typed.path.is_empty();
-    if is_verb_wrong || error.kind() == ErrorKind::MissingSubcommand {
+    if error.kind() == ErrorKind::MissingSubcommand {
         return text::print(&typed.command.render_long_help().to_string());
     }
-    let help = [ErrorKind::DisplayHelp, ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand];
-    if help.contains(&error.kind()) {
+    let shown = [
+        ErrorKind::DisplayHelp,
+        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand,
+        ErrorKind::DisplayVersion,
+    ];
+    if shown.contains(&error.kind()) {
         return text::print(&error.render().to_string());
     }
     Err(Error::usage(describe(error, &typed)))
 }
 
-/// Returns the help command for the command line.
-pub(crate) fn help(command: &mut clap::Command) -> String {
-    help_of(&typed(command, &words()))
+/// Returns the lines that follow the error of the command line: what the user may have meant, and the
+/// help command. `error` is that of the parser, if it has failed.
+pub(crate) fn advice(error: Option<&clap::Error>, command: &mut clap::Command) -> String {
+    advice_for(error, &typed(command, &words()))
 }
 
-fn help_of(typed: &ParsedCommand<'_>) -> String {
-    let path: String = typed.path.iter().map(|name| format!(" {name}")).collect();
-    format!("swarmctl{path} --help")
+fn advice_for(error: Option<&clap::Error>, typed: &ParsedCommand<'_>) -> String {
+    let help = format!("See '{} --help'.", typed.name());
+    let lines: String = suggestions(error, typed).iter().map(|one| format!("\t{one}\n")).collect();
+    if lines.is_empty() { help } else { format!("\nDid you mean this?\n{lines}\n{help}") }
 }
 
 /// The arguments that are valid UTF-8. Others cannot be the name of a command.
@@ -57,33 +68,49 @@ struct ParsedCommand<'c> {
     command: &'c mut clap::Command,
     /// The names of the commands that lead to it, without the name of the program.
     path: Vec<String>,
+    /// All arguments.
+    words: Vec<String>,
+}
+
+impl ParsedCommand<'_> {
+    /// The command as it is typed: `swarmctl node ls`.
+    fn name(&self) -> String {
+        self.path.iter().fold("swarmctl".to_owned(), |name, part| format!("{name} {part}"))
+    }
 }
 
 fn typed<'c>(root: &'c mut clap::Command, words: &[String]) -> ParsedCommand<'c> {
     root.build();
     let (mut command, mut path) = (root, Vec::new());
-    let mut words = words.iter();
-    while let Some(word) = words.next() {
-        if ["-s", "--socket"].contains(&word.as_str()) {
+    let mut rest = words.iter().filter(|word| *word != "help");
+    while let Some(word) = rest.next() {
+        if ["-s", "-ns", "--socket"].contains(&word.as_str()) {
             // The value of the flag can be equal to the name of a command.
-            words.next();
+            rest.next();
         } else if command.find_subcommand(word).is_some() {
             command = command.find_subcommand_mut(word).expect("it was just found");
             path.push(command.get_name().to_owned());
+        } else if !word.starts_with('-') {
+            break;
         }
     }
-    ParsedCommand { command, path }
+    ParsedCommand { command, path, words: words.to_vec() }
 }
 
-fn describe(error: &clap::Error, typed: &ParsedCommand<'_>) -> String {
-    let context = |kind| match error.get(kind) {
+/// A part of an error of the parser as text.
+fn context(error: &clap::Error, kind: ContextKind) -> String {
+    match error.get(kind) {
         Some(ContextValue::String(text)) => text.clone(),
         Some(ContextValue::Strings(texts)) => texts.join(", "),
         _ => String::new(),
-    };
+    }
+}
+
+fn describe(error: &clap::Error, typed: &ParsedCommand<'_>) -> String {
+    let context = |kind| context(error, kind);
     let argument = context(ContextKind::InvalidArg);
     let value = context(ContextKind::InvalidValue);
-    let flag = argument.split([' ', '=', '[']).next().unwrap_or_default();
+    let flag = argument_name(&argument);
     let name = typed.command.get_name();
     #[expect(clippy::wildcard_enum_match_arm, reason = "all other kinds are errors of a value")]
     match error.kind() {
@@ -97,18 +124,21 @@ fn describe(error: &clap::Error, typed: &ParsedCommand<'_>) -> String {
         ErrorKind::UnknownArgument if typed.command.get_positionals().next().is_none() => {
             format!("{name} command takes no arguments")
         }
+        ErrorKind::UnknownArgument if typed.command.get_positionals().nth(1).is_some() => {
+            format!("{name} command takes at most 2 arguments")
+        }
         ErrorKind::UnknownArgument => format!("{name} command takes exactly 1 argument"),
         ErrorKind::MissingRequiredArgument => missing(&typed.path),
         ErrorKind::ArgumentConflict => {
             let other = context(ContextKind::PriorArg);
-            let other = other.split([' ', '=', '[']).next().unwrap_or_default();
+            let other = argument_name(&other);
             format!("{flag} cannot be used with {other}")
         }
         ErrorKind::InvalidUtf8 => "an argument is not valid UTF-8".to_owned(),
-        ErrorKind::InvalidSubcommand => unknown_command(
-            &context(ContextKind::InvalidSubcommand),
-            &context(ContextKind::SuggestedSubcommand),
-        ),
+        ErrorKind::InvalidSubcommand => {
+            let word = context(ContextKind::InvalidSubcommand);
+            format!("unknown command \"{word}\" for \"{}\"", typed.name())
+        }
         _ if value.is_empty() => format!("flag needs an argument: {flag}"),
         _ => {
             let reason = std::error::Error::source(error).map(|reason| value_error(&value, reason));
@@ -120,6 +150,11 @@ fn describe(error: &clap::Error, typed: &ParsedCommand<'_>) -> String {
             }
         }
     }
+}
+
+/// The name in the usage of an argument: `--file` for `--file <FILE>`, `FILE` for `[FILE]`.
+fn argument_name(usage: &str) -> &str {
+    usage.trim_start_matches('[').split([' ', '=', '[', ']']).next().unwrap_or_default()
 }
 
 /// Returns why a value is invalid.
@@ -153,94 +188,4 @@ fn missing(path: &[String]) -> String {
         || format!("{verb} command takes exactly 1 argument"),
         |entry| entry.2.to_owned(),
     )
-}
-
-/// The error for an unknown command, with similar names.
-fn unknown_command(word: &str, suggested: &str) -> String {
-    let text = format!("unknown command \"{word}\" for \"swarmctl\"");
-    if suggested.is_empty() {
-        return text;
-    }
-    let suggested: String = suggested.split(", ").map(|one| format!("\t{one}\n")).collect();
-    format!("{text}\n\nDid you mean this?\n{suggested}")
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::CommandFactory;
-
-    use super::*;
-    use crate::arguments::Arguments;
-
-    /// Checks the error for a command line that cannot be parsed.
-    #[track_caller]
-    fn check(line: &str, expected: &str) {
-        let words: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
-        let mut command = Arguments::command();
-        let all = std::iter::once("swarmctl".to_owned()).chain(words.clone());
-        let error = command.try_get_matches_from_mut(all).expect_err("it cannot be read");
-        assert_eq!(describe(&error, &typed(&mut command, &words)), expected, "{line}");
-    }
-
-    #[test]
-    fn each_mistake_has_its_message() {
-        check("service ls --x", "unknown flag: --x");
-        check("service ls -z", "unknown shorthand flag: 'z' in -z");
-        check("service create --name", "flag needs an argument: --name");
-        check("service ls more", "ls command takes no arguments");
-        check("version more", "version command takes no arguments");
-        check("service inspect", "service ID missing");
-        check("svc rm", "service ID missing");
-        check("task inspect", "task ID missing");
-        check("node inspect", "node ID missing");
-        check("node drain", "missing node ID");
-        check("cluster update", "cluster name missing");
-        check("network rm", "network ID missing");
-        check("config inspect", "inspect command takes a single config ID or name");
-        check(
-            "secret create",
-            "create command takes a unique secret name as an argument, and accepts secret data via \
-             stdin or via a file",
-        );
-        check("node drain a b", "drain command takes exactly 1 argument");
-        check(
-            "service update a --replicas x",
-            "invalid argument \"x\" for \"--replicas\" flag: it is not a whole number",
-        );
-        check(
-            "service update a --replicas=-1",
-            "invalid argument \"-1\" for \"--replicas\" flag: the number must not be negative",
-        );
-        check("completion tcsh", "invalid argument \"tcsh\": must be one of bash, fish, zsh");
-        check(
-            "service create --mode job",
-            "invalid argument \"job\" for \"--mode\" flag: must be one of replicated, global, \
-             replicated-job, global-job",
-        );
-        check(
-            "serv",
-            "unknown command \"serv\" for \"swarmctl\"\n\n\
-             Did you mean this?\n\tsecret\n\tservice\n",
-        );
-    }
-
-    #[test]
-    fn socket_can_have_the_name_of_a_command() {
-        let words = ["-s", "node", "service", "ls"].map(str::to_owned);
-        let mut command = Arguments::command();
-        let typed = typed(&mut command, &words);
-        assert_eq!(typed.path, ["service", "ls"]);
-        assert_eq!(help_of(&typed), "swarmctl service ls --help");
-    }
-
-    #[test]
-    fn last_of_repeated_flags_wins_and_lists_append() {
-        let line = "swarmctl service ls -q -q";
-        assert!(Arguments::command().try_get_matches_from(line.split(' ')).is_ok());
-        let line = "swarmctl service update a --replicas 2 --replicas 3 --env A=1 --env B=2";
-        let matches = Arguments::command().try_get_matches_from(line.split(' ')).unwrap();
-        let update = matches.subcommand().unwrap().1.subcommand().unwrap().1;
-        assert_eq!(update.get_one::<u64>("replicas"), Some(&3));
-        assert_eq!(update.get_many::<crate::value::List>("env").unwrap().count(), 2);
-    }
 }
