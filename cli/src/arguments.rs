@@ -11,7 +11,7 @@ use crate::{
 
 const NAME: &str = "swarmctl";
 
-/// Drives a swarm through the control socket of one of its managers.
+/// Manage a cluster through the control socket of one of its managers.
 #[derive(Parser)]
 // The last occurrence of a repeated flag wins.
 #[command(name = NAME, arg_required_else_help = true, args_override_self = true)]
@@ -26,21 +26,21 @@ pub(crate) struct Arguments {
 #[derive(Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "one value, read once from the command line")]
 pub(crate) enum Command {
-    /// Cluster management
+    /// Manage the cluster and its join tokens
     #[command(subcommand, arg_required_else_help = true, visible_alias = "swarm")]
     Cluster(cluster::Command),
     /// Generate a shell completion script
     Completion {
-        /// One of bash, fish, zsh
+        /// Shell that runs the script
         #[arg(value_enum)]
         shell: Shell,
     },
-    /// Config management
+    /// Manage configs
     #[command(subcommand, arg_required_else_help = true)]
     Config(payload::ConfigCommand),
-    /// Show what has happened to services, tasks and nodes
+    /// Show the events of services, tasks and nodes
     Events(events::Command),
-    /// Extension management: the kinds of resources
+    /// Manage extensions, which register kinds of resources
     #[command(subcommand, arg_required_else_help = true)]
     Extension(extension::Command),
     /// Write the manual pages into a directory
@@ -48,30 +48,30 @@ pub(crate) enum Command {
         /// Existing directory to write to
         directory: PathBuf,
     },
-    /// Network management
+    /// Manage networks
     #[command(subcommand, arg_required_else_help = true)]
     Network(network::Command),
-    /// Node management
+    /// Manage nodes
     #[command(subcommand, arg_required_else_help = true)]
     Node(node::Command),
-    /// Resource management: objects that programs keep in the cluster
+    /// Manage resources, which programs store in the cluster
     #[command(subcommand, arg_required_else_help = true)]
     Resource(resource::Command),
-    /// Secret management
+    /// Manage secrets
     #[command(subcommand, arg_required_else_help = true)]
     Secret(payload::SecretCommand),
-    /// Service management
+    /// Manage services
     #[command(subcommand, arg_required_else_help = true, visible_alias = "svc")]
     Service(service::Command),
-    /// Stack management: applications from compose files
+    /// Manage stacks, which compose files describe
     #[command(subcommand, arg_required_else_help = true)]
     Stack(stack::Command),
-    /// Task management
+    /// Manage tasks
     #[command(subcommand, arg_required_else_help = true)]
     Task(task::Command),
-    /// Print version number of swarm
+    /// Print the version
     Version,
-    /// Volume management
+    /// Manage volumes
     #[command(subcommand, arg_required_else_help = true)]
     Volume(volume::Command),
 }

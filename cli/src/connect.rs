@@ -56,11 +56,11 @@ const COMMON_NAME: [u8; 5] = [0x06, 0x03, 0x55, 0x04, 0x03];
 /// The global flags.
 #[derive(Args, Clone)]
 pub(crate) struct Connection {
-    /// Socket to connect to the manager; SWARM_SOCKET if that is set, else /var/run/swarmd.sock
+    /// Control socket of a manager [default: $SWARM_SOCKET, else /var/run/swarmd.sock]
     // The client reads SWARM_SOCKET itself: clap would reject an empty variable as an invalid argument.
     #[arg(short, long, global = true)]
     pub(crate) socket: Option<PathBuf>,
-    /// Do not try to map IDs to names when displaying them
+    /// Show IDs instead of names
     #[arg(short, long, global = true)]
     pub(crate) no_resolve: bool,
 }

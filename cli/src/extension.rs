@@ -30,7 +30,7 @@ pub(crate) enum Command {
     Create {
         /// Name of the kind
         name: String,
-        /// What resources of this kind are for
+        /// Description of the kind
         #[arg(long, default_value = "", hide_default_value = true)]
         description: String,
         #[command(flatten)]
@@ -41,16 +41,16 @@ pub(crate) enum Command {
         /// IDs or names
         #[arg(required = true)]
         names: Vec<String>,
-        /// One of table, json
+        /// Output format
         #[arg(long, value_enum, default_value = "table")]
         format: Format,
     },
     /// List extensions
     Ls {
-        /// Only display IDs
+        /// Print only IDs
         #[arg(short, long)]
         quiet: bool,
-        /// One of table, json
+        /// Output format
         #[arg(long, value_enum, default_value = "table")]
         format: Format,
     },

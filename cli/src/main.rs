@@ -4,6 +4,7 @@
 //! error. Every error ends with exit code 255; `task exec` otherwise ends with that of its command.
 
 #![allow(clippy::print_stderr, reason = "errors are written to standard error")]
+#![allow(rustdoc::broken_intra_doc_links, reason = "help texts have defaults in brackets")]
 
 mod annotations;
 mod arguments;

@@ -48,7 +48,7 @@ pub(crate) enum Command {
         /// IDs or names
         #[arg(required = true)]
         names: Vec<String>,
-        /// One of table, json
+        /// Output format
         #[arg(long, value_enum, default_value = "table")]
         format: Format,
         /// Print only the payload, unchanged
@@ -81,7 +81,7 @@ pub(crate) struct PayloadSource {
     /// File with the payload; - for standard input
     #[arg(short, long)]
     file: Option<PathBuf>,
-    /// Tells programs how to decode the payload
+    /// Type URL that identifies the encoding of the payload
     #[arg(long)]
     type_url: Option<String>,
 }

@@ -42,7 +42,7 @@ const ERROR_CHARS_MAX: usize = 120;
 pub(crate) enum Command {
     /// List tasks
     Ls {
-        /// Display all tasks, also those that should not run any more
+        /// Show all tasks, including stopped ones
         #[arg(short, long)]
         all: bool,
         #[command(flatten)]
@@ -54,7 +54,7 @@ pub(crate) enum Command {
     Explain {
         /// Task ID or name (web.1)
         task: String,
-        /// One of table, json
+        /// Output format
         #[arg(long, value_enum, default_value = "table")]
         format: Format,
     },

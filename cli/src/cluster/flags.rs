@@ -23,30 +23,30 @@ pub(crate) struct UpdateCluster {
     /// Require an unlock key when a manager starts
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     autolock: Option<bool>,
-    /// How long certificates of nodes are valid
+    /// Validity period of node certificates
     #[arg(long, visible_alias = "cert-expiry")]
     #[arg(allow_hyphen_values = true, value_parser = value::duration)]
     certexpiry: Option<Duration>,
-    /// Allow `task exec` (the default); --exec=false also ends the open sessions
+    /// Allow `task exec`; --exec=false also ends open sessions [default: true]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     exec: Option<bool>,
-    /// Certificate authorities outside the cluster (protocol=cfssl,url=...)
+    /// External certificate authorities (protocol=cfssl,url=...)
     #[arg(long, allow_hyphen_values = true)]
     external_ca: Option<Vec<Authority>>,
-    /// How often nodes are to report
+    /// Interval between the heartbeats of a node
     #[arg(long, visible_alias = "dispatcher-heartbeat")]
     #[arg(allow_hyphen_values = true, value_parser = value::duration)]
     heartbeatperiod: Option<Duration>,
-    /// Log driver of tasks that name none
+    /// Default log driver of tasks
     #[arg(long, allow_hyphen_values = true)]
     log_driver: Option<String>,
-    /// Options of that log driver (key=value)
+    /// Options of the default log driver (key=value)
     #[arg(long, allow_hyphen_values = true, value_parser = value::driver_options)]
     log_opt: Option<Vec<List>>,
-    /// How many running tasks may move to emptier nodes in a minute; 0 is none
+    /// Maximum number of tasks moved to emptier nodes per minute, 0 to disable
     #[arg(long)]
     rebalance_per_minute: Option<u32>,
-    /// End a suspected partition: treat the nodes that do not respond as down and replace their tasks
+    /// End a suspected partition: mark unresponsive nodes as down and replace their tasks
     #[arg(long)]
     replace_silent: bool,
     /// Rotate the worker or manager join token
@@ -55,11 +55,10 @@ pub(crate) struct UpdateCluster {
     /// Rotate the unlock key
     #[arg(long)]
     rotate_unlock_key: bool,
-    /// How many earlier versions of a service are kept, from its next update on (0 to 100, default 10)
+    /// Number of earlier specs kept per service, 0 to 100 [default: 10]
     #[arg(long, value_parser = value_parser!(u32).range(0..=100))]
     service_history: Option<u32>,
-    /// Which of the suitable nodes comes first, unless a service says otherwise: spread (fewest tasks)
-    /// or binpack (most tasks)
+    /// Default placement strategy: spread (fewest tasks) or binpack (most tasks)
     #[arg(long, value_parser = strategy)]
     strategy: Option<PlacementStrategy>,
     /// Task history limit per slot

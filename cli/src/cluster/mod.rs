@@ -32,7 +32,7 @@ pub(crate) enum Command {
     Inspect {
         /// Cluster ID or name
         cluster: String,
-        /// One of table, json
+        /// Output format
         #[arg(long, value_enum, default_value = "table")]
         format: Format,
     },
@@ -40,7 +40,7 @@ pub(crate) enum Command {
     JoinToken(join_token::JoinTokenArguments),
     /// List clusters
     Ls(Listing),
-    /// Show the key that unlocks managers after a start
+    /// Print the unlock key of the managers
     UnlockKey {
         /// Cluster ID or name
         cluster: String,

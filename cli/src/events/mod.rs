@@ -31,10 +31,10 @@ use crate::{
 /// `swarmctl events`.
 #[derive(Args)]
 pub(crate) struct Command {
-    /// Wait for further changes
+    /// Keep printing new events
     #[arg(long)]
     follow: bool,
-    /// Show the changes after this: a time (2026-11-23T01:35:14Z), an age (10m), or a version
+    /// Show events since a time (2026-11-23T01:35:14Z), an age (10m) or a version
     #[arg(long, value_parser = since)]
     since: Option<Since>,
     #[command(flatten)]

@@ -29,19 +29,19 @@ pub(crate) struct LogFlags {
     /// Do not show task IDs, even with --no-trunc
     #[arg(long)]
     no_task_ids: bool,
-    /// Show the ID of each task behind its name
+    /// Show the ID of each task after its name
     #[arg(long)]
     no_trunc: bool,
-    /// Show only what the tasks have written, without their names
+    /// Print log lines without task names
     #[arg(long)]
     raw: bool,
-    /// Show what was written since a time (2026-11-23T01:35:14Z), or an age (10m)
+    /// Show lines since a time (2026-11-23T01:35:14Z) or an age (10m)
     #[arg(long, value_parser = since)]
     since: Option<Timestamp>,
     /// Number of lines to show from the end of the log of each task
     #[arg(long, default_value = "all", value_parser = tail)]
     tail: i64,
-    /// Show when each line was written
+    /// Show the timestamp of each line
     #[arg(short, long)]
     timestamps: bool,
 }

@@ -22,7 +22,7 @@ pub(crate) struct CreateNetwork {
     /// Network name, instead of the argument
     #[arg(long, allow_hyphen_values = true, conflicts_with = "network")]
     name: Option<String>,
-    /// Driver, by default overlay
+    /// Network driver [default: overlay]
     #[arg(short, long)]
     driver: Option<String>,
     /// One option of the driver (key or key=value); can be repeated
@@ -31,28 +31,28 @@ pub(crate) struct CreateNetwork {
     /// Options of the driver, separated by commas (key=value)
     #[arg(long, allow_hyphen_values = true, value_parser = value::driver_options)]
     opts: Option<Vec<List>>,
-    /// Driver that manages the addresses
+    /// IP address management driver
     #[arg(long)]
     ipam_driver: Option<String>,
-    /// Subnets (10.9.0.0/24); by default the cluster selects one
+    /// Subnets (10.9.0.0/24) [default: a free subnet]
     #[arg(long)]
     subnet: Option<Vec<List>>,
     /// Gateways, one for each subnet
     #[arg(long)]
     gateway: Option<Vec<List>>,
-    /// Parts of the subnets from which tasks get their addresses, one for each (10.9.0.128/25)
+    /// Address ranges for tasks, one for each subnet (10.9.0.128/25)
     #[arg(long)]
     ip_range: Option<Vec<List>>,
     /// Network labels (key=value)
     #[arg(long, allow_hyphen_values = true, value_parser = value::pairs)]
     label: Option<Vec<List>>,
-    /// Let containers join that no service has started
+    /// Allow standalone containers to attach
     #[arg(long)]
     attachable: bool,
-    /// Give containers no access to other networks
+    /// Block access to external networks
     #[arg(long)]
     internal: bool,
-    /// Use the network for published ports; a cluster has one
+    /// Create the ingress network, which carries published ports
     #[arg(long)]
     ingress: bool,
 }

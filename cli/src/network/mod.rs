@@ -30,7 +30,7 @@ pub(crate) enum Command {
     Check {
         /// Network ID or name
         network: String,
-        /// One of table, json
+        /// Output format
         #[arg(long, value_enum, default_value = "table")]
         format: Format,
     },
@@ -41,7 +41,7 @@ pub(crate) enum Command {
         /// Network IDs or names
         #[arg(required = true)]
         networks: Vec<String>,
-        /// One of table, json
+        /// Output format
         #[arg(long, value_enum, default_value = "table")]
         format: Format,
     },

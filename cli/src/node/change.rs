@@ -32,7 +32,7 @@ pub(super) enum Change {
 /// The flags of `node update`.
 #[derive(Args)]
 pub(crate) struct UpdateNode {
-    /// Replace the node labels (key=value)
+    /// Replace all node labels (key=value); --label-add keeps the others
     #[arg(long, allow_hyphen_values = true, value_parser = value::pairs)]
     label: Option<Vec<List>>,
     /// Add node labels, or change their values (key=value)
@@ -41,10 +41,10 @@ pub(crate) struct UpdateNode {
     /// Remove node labels (key)
     #[arg(long, allow_hyphen_values = true)]
     label_rm: Option<Vec<List>>,
-    /// One of active, pause, drain
+    /// Availability of the node (active, pause or drain)
     #[arg(long, value_parser = availability)]
     availability: Option<Availability>,
-    /// One of manager, worker
+    /// Role of the node (manager or worker)
     #[arg(long, value_parser = role)]
     role: Option<NodeRole>,
 }

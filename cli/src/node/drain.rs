@@ -54,19 +54,19 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The flags of `node drain`.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(crate) struct DrainOptions {
-    /// Stop the tasks that are left after this time, whatever the update settings of their services are
+    /// Stop the remaining tasks after this time, regardless of their update settings
     #[arg(long, allow_hyphen_values = true, value_parser = deadline)]
     deadline: Option<Duration>,
-    /// Show what would happen to each task of the node, and change nothing
+    /// Show the planned action for each task without draining the node
     #[arg(long)]
     dry_run: bool,
-    /// How the dry run is shown: table or json
+    /// Output format of a dry run
     #[arg(long, value_enum, default_value = "table")]
     format: Format,
     /// Wait until no task runs on the node
     #[arg(long)]
     wait: bool,
-    /// Maximum time to wait, 0 for no limit (default 10m after the deadline). Implies --wait
+    /// Maximum time to wait, 0 for no limit; implies --wait [default: 10m after the deadline]
     #[arg(long, allow_hyphen_values = true, value_parser = span)]
     wait_timeout: Option<Duration>,
 }

@@ -60,7 +60,7 @@ pub(crate) enum Command {
         /// Show all tasks, including stopped ones
         #[arg(short, long)]
         all: bool,
-        /// Show the supervised actors of the daemon behind the socket
+        /// Show the supervised actors of the connected daemon
         #[arg(long)]
         actors: bool,
         #[command(flatten)]
@@ -75,7 +75,7 @@ pub(crate) enum Command {
     },
     /// List the tasks of nodes
     Ps {
-        /// Node IDs or names; without any, the node behind the socket
+        /// Node IDs or names [default: self]
         nodes: Vec<String>,
         #[command(flatten)]
         options: PsOptions,
@@ -92,7 +92,7 @@ pub(crate) enum Command {
         /// Node IDs or names
         #[arg(required = true)]
         nodes: Vec<String>,
-        /// Remove them even if they are not down
+        /// Remove nodes that are not down
         #[arg(short, long)]
         force: bool,
     },

@@ -15,17 +15,17 @@ pub(crate) use self::filter::{
 /// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// For people.
+    /// Tables and pages
     #[default]
     Table,
-    /// For programs: the messages of the protocol.
+    /// The messages of the protocol
     Json,
 }
 
 /// The flags of a list.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Listing {
-    /// Only display IDs
+    /// Print only IDs
     #[arg(short, long)]
     pub(crate) quiet: bool,
     #[command(flatten)]
@@ -35,10 +35,10 @@ pub(crate) struct Listing {
 /// The flags of lists and pages.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Output {
-    /// One of table, json
+    /// Output format
     #[arg(long, value_enum, default_value = "table")]
     pub(crate) format: Format,
-    /// Show only what fits (key=value); below a page, of its tasks
+    /// Filter the list, or the tasks of a page, by key=value (for example name=web)
     #[arg(short, long, allow_hyphen_values = true)]
     pub(crate) filter: Vec<Filter>,
 }

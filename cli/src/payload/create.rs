@@ -30,7 +30,7 @@ pub(crate) struct CreatePayload {
     /// updated with --refresh-secrets or --refresh-configs
     #[arg(long)]
     replace: bool,
-    /// Expand templates in the data for each task: golang
+    /// Template language in which the data is expanded for each task (golang)
     #[arg(long)]
     template_driver: Option<String>,
 }

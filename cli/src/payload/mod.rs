@@ -32,7 +32,7 @@ pub(crate) enum SecretCommand {
     Create {
         #[command(flatten)]
         flags: CreatePayload,
-        /// Plugin that has the data; then standard input is not read
+        /// Secret plugin that provides the data instead of standard input
         #[arg(short, long)]
         driver: Option<String>,
     },
@@ -52,18 +52,18 @@ pub(crate) enum ConfigCommand {
 /// The commands that secrets and configs have in common.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Show names, labels and times, and the data of configs
+    /// Show the name, labels and creation time, and the data of a config
     Inspect {
         /// IDs or names
         #[arg(required = true)]
         names: Vec<String>,
-        /// One of table, json
+        /// Output format
         #[arg(long, value_enum, default_value = "table")]
         format: Format,
     },
-    /// List IDs and names, the newest first
+    /// List IDs and names, newest first
     Ls(Listing),
-    /// Remove what no service uses
+    /// Remove secrets or configs that no service uses
     #[command(visible_alias = "rm")]
     Remove {
         /// IDs or names

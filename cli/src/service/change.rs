@@ -20,11 +20,10 @@ pub(crate) struct ApplyOptions {
     /// Show the planned changes and placements without applying them
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// How the outcome is shown: table or json
+    /// Output format
     #[arg(long, value_enum, default_value = "table")]
     pub(crate) format: Format,
-    /// Wait until all tasks run and stay up, or until it is clear that they will not; where both
-    /// outputs are a terminal that is so unless it is false
+    /// Wait until the service is running or has failed [default: true on a terminal]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     wait: Option<bool>,
     /// Return at once, like --wait=false
@@ -33,8 +32,7 @@ pub(crate) struct ApplyOptions {
     /// Show no progress while waiting
     #[arg(short, long)]
     pub(crate) quiet: bool,
-    /// Maximum time to wait, 0 for no limit (default 10m). Waits where there is no
-    /// terminal, too
+    /// Maximum time to wait, 0 for no limit; implies --wait [default: 10m]
     #[arg(long, allow_hyphen_values = true, value_parser = value::span)]
     wait_timeout: Option<Duration>,
 }

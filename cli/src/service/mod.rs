@@ -53,19 +53,19 @@ use crate::{
 pub(crate) enum Command {
     /// Create a service
     Create(CreateService),
-    /// Say why tasks of a service do not run, and what would change that
+    /// Explain why the tasks of a service are not running
     Explain {
         /// Service ID or name
         service: String,
-        /// One of table, json
+        /// Output format
         #[arg(long, value_enum, default_value = "table")]
         format: Format,
     },
-    /// List the earlier specs of a service, and what the next one changed
+    /// List the earlier specs of a service and their changes
     History {
         /// Service ID or name
         service: String,
-        /// One of table, json
+        /// Output format
         #[arg(long, value_enum, default_value = "table")]
         format: Format,
     },
@@ -104,27 +104,27 @@ pub(crate) enum Command {
         #[command(flatten)]
         options: PsOptions,
     },
-    /// Move running tasks to nodes with fewer of them, for example to new nodes
+    /// Move running tasks to nodes with fewer tasks, such as new nodes
     Rebalance {
         /// Service ID or name
         service: String,
         /// Show the moves without starting them
         #[arg(long)]
         dry_run: bool,
-        /// One of table, json
+        /// Output format
         #[arg(long, value_enum, default_value = "table")]
         format: Format,
     },
-    /// Continue the paused update of a service
+    /// Resume the paused update of a service
     ResumeUpdate {
         /// Service ID or name
         service: String,
     },
-    /// Return a service to an earlier spec
+    /// Roll a service back to an earlier spec
     Rollback {
         /// Service ID or name
         service: String,
-        /// Version to return to, as `service history` lists it; by default the previous one
+        /// Version from `service history` [default: the previous version]
         #[arg(long)]
         to: Option<u64>,
         #[command(flatten)]
@@ -132,7 +132,7 @@ pub(crate) enum Command {
     },
     /// Change the number of replicas of services
     Scale {
-        /// Services with their new numbers (SERVICE=REPLICAS)
+        /// Services and their replica counts (SERVICE=REPLICAS)
         #[arg(required = true)]
         services: Vec<ServiceScale>,
         #[command(flatten)]

@@ -37,12 +37,12 @@ const NETWORK_WARNINGS_MAX: usize = 20;
 /// `stack deploy`.
 #[derive(Args)]
 pub(crate) struct DeployStack {
-    /// Stack name; by default the `name` in the files
+    /// Stack name [default: `name` in the compose files]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     stack: Option<String>,
     #[command(flatten)]
     files: ComposeFiles,
-    /// Remove the services of the stack that the files do not have
+    /// Remove services that are no longer in the compose files
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     prune: Option<bool>,
     /// Send the credentials of `docker login` to the nodes that pull the images

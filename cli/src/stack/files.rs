@@ -19,7 +19,7 @@ pub(crate) struct ComposeFiles {
     /// File with variables to interpolate, instead of .env beside the first compose file
     #[arg(long, value_name = "FILE")]
     env_file: Vec<PathBuf>,
-    /// Include the services of a profile; by default those in COMPOSE_PROFILES
+    /// Include the services of a profile [default: $COMPOSE_PROFILES]
     #[arg(long)]
     profile: Vec<String>,
 }

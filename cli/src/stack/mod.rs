@@ -50,7 +50,7 @@ pub(crate) enum Command {
     },
     /// List stacks
     Ls {
-        /// One of table, json
+        /// Output format
         #[arg(long, value_enum, default_value = "table")]
         format: Format,
     },

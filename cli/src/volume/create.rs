@@ -27,16 +27,16 @@ pub(crate) struct CreateVolume {
     /// Volume labels (key=value)
     #[arg(long, allow_hyphen_values = true, value_parser = value::pairs)]
     label: Option<Vec<List>>,
-    /// Group; a mount with the source group:NAME gets any of its volumes
+    /// Volume group; a mount with the source group:NAME uses any volume of the group
     #[arg(long, default_value = "", hide_default_value = true)]
     group: String,
-    /// On how many nodes at once
+    /// Number of nodes that can use the volume at once
     #[arg(long, value_enum, default_value = "single")]
     scope: ScopeFlag,
-    /// By how many tasks at once
+    /// How tasks share the volume
     #[arg(long, value_enum, default_value = "none")]
     sharing: SharingFlag,
-    /// A file system or a raw device
+    /// Access type: a file system or a block device
     #[arg(long = "type", value_name = "TYPE", value_enum, default_value = "mount")]
     kind: TypeFlag,
     /// Type of the file system
@@ -45,22 +45,22 @@ pub(crate) struct CreateVolume {
     /// Mount options of the file system
     #[arg(long)]
     mount_flag: Option<Vec<List>>,
-    /// Smallest capacity (10g)
+    /// Minimum capacity (10g)
     #[arg(long, value_parser = value::capacity_bytes)]
     required_bytes: Option<i64>,
-    /// Largest capacity
+    /// Maximum capacity
     #[arg(long, value_parser = value::capacity_bytes)]
     limit_bytes: Option<i64>,
     /// Secrets for the plugin (key=secret)
     #[arg(long)]
     secret: Option<Vec<List>>,
-    /// A topology from which the volume must be accessible (region=a,zone=b)
+    /// Topology from which the volume must be accessible (region=a,zone=b)
     #[arg(long)]
     topology_required: Vec<List>,
-    /// A topology from which the volume should be accessible
+    /// Topology from which the volume should be accessible
     #[arg(long)]
     topology_preferred: Vec<List>,
-    /// Whether tasks may use the volume
+    /// Availability of the volume for tasks
     #[arg(long, value_enum, default_value = "active")]
     availability: AvailabilityFlag,
 }

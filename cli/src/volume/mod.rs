@@ -37,13 +37,13 @@ pub(crate) enum Command {
     Create(Box<CreateVolume>),
     /// Inspect volumes
     Inspect {
-        /// Volume IDs or names; without such a cluster volume, the local volumes with the name
+        /// IDs or names of cluster volumes, or names of local volumes
         #[arg(required = true)]
         volumes: Vec<String>,
         /// Inspect local volumes of this node
         #[arg(long)]
         node: Option<String>,
-        /// One of table, json
+        /// Output format
         #[arg(long, value_enum, default_value = "table")]
         format: Format,
     },
@@ -51,7 +51,7 @@ pub(crate) enum Command {
     Ls {
         #[command(flatten)]
         listing: Listing,
-        /// List only the local volumes of this node; --quiet then displays their names
+        /// List only the local volumes of this node; --quiet prints their names
         #[arg(long)]
         node: Option<String>,
     },
@@ -71,10 +71,10 @@ pub(crate) struct RemoveVolumes {
     /// Remove local volumes of this node instead of cluster volumes
     #[arg(long)]
     node: Option<String>,
-    /// Whose local volume, if both executors have one with the name
+    /// Executor that owns the local volume, if the name is ambiguous
     #[arg(long, requires = "node", value_parser = ["process", "docker"])]
     executor: Option<String>,
-    /// Forget a cluster volume even if it is in use; its plugin keeps the data
+    /// Remove a cluster volume even if it is in use; its plugin keeps the data
     #[arg(short, long, conflicts_with = "node")]
     force: bool,
 }
@@ -84,7 +84,7 @@ pub(crate) struct RemoveVolumes {
 pub(crate) struct UpdateVolume {
     /// Volume ID or name
     volume: String,
-    /// pause keeps new tasks from the volume, drain also stops those that have it
+    /// Availability: pause blocks new tasks, drain also stops the tasks that use the volume
     #[arg(long, value_enum)]
     availability: Option<AvailabilityFlag>,
     /// Add or update labels (key=value)

@@ -117,7 +117,7 @@ impl Flag {
                 .help(format!("{help} --{}", self.name));
             with_items(arg, parser)
         };
-        vec![edit(ADD, "Add to"), edit(REMOVE, "Remove from")]
+        vec![edit(ADD, "Add or update items of"), edit(REMOVE, "Remove items of")]
     }
 
     /// Whether the flag, or one that changes a part of its list, was given.

@@ -11,7 +11,7 @@ use crate::error::Error;
 pub(super) const FLAGS: &[Flag] = &[
     Flag::new(
         "health-cmd",
-        "Command that checks a task; an empty one leaves it to the image",
+        "Health check command; empty for that of the image",
         Setter::Text(|spec, command| {
             let test = ["CMD-SHELL", command].map(str::to_owned);
             health(spec)?.test = if command.is_empty() { Vec::new() } else { test.into() };
@@ -20,17 +20,17 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "health-interval",
-        "Time between two checks",
+        "Interval between health checks",
         Setter::Time(|spec| Ok(&mut health(spec)?.interval)),
     ),
     Flag::new(
         "health-timeout",
-        "How long a check may take",
+        "Timeout of one health check",
         Setter::Time(|spec| Ok(&mut health(spec)?.timeout)),
     ),
     Flag::new(
         "health-retries",
-        "Failures in a row that make a task unhealthy",
+        "Number of consecutive failures after which a task is unhealthy",
         Setter::Number(|spec, number| {
             health(spec)?.retries = i32::try_from(number).unwrap_or(i32::MAX);
             Ok(())
@@ -38,17 +38,17 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "health-start-period",
-        "Time after the start in which failures do not count",
+        "Time after the start during which failures are ignored",
         Setter::Time(|spec| Ok(&mut health(spec)?.start_period)),
     ),
     Flag::new(
         "health-start-interval",
-        "Time between two checks during the start period",
+        "Interval between health checks during the start period",
         Setter::Time(|spec| Ok(&mut health(spec)?.start_interval)),
     ),
     Flag::new(
         "no-healthcheck",
-        "Do not check tasks, even if the image says how",
+        "Disable health checks, including that of the image",
         Setter::Switch(|spec, is_on| {
             if is_on {
                 let test = vec!["NONE".to_owned()];

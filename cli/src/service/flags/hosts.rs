@@ -15,7 +15,7 @@ use crate::{
 pub(super) const FLAGS: &[Flag] = &[
     Flag::new(
         "dns",
-        "Addresses of name servers",
+        "Addresses of DNS servers",
         Setter::List(str::parse::<List>, |spec, edit| {
             resolver(spec, |resolver| {
                 edit.apply(&mut resolver.nameservers, each(value::address), String::clone)
@@ -24,21 +24,21 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "dns-search",
-        "Domains in which names are searched",
+        "DNS search domains",
         Setter::List(str::parse::<List>, |spec, edit| {
             resolver(spec, |resolver| edit.apply_to_texts(&mut resolver.search))
         }),
     ),
     Flag::new(
         "dns-option",
-        "Options of the resolver",
+        "DNS resolver options",
         Setter::List(str::parse::<List>, |spec, edit| {
             resolver(spec, |resolver| edit.apply_to_texts(&mut resolver.options))
         }),
     ),
     Flag::new(
         "host",
-        "Names of addresses (name:address)",
+        "Entries of /etc/hosts (name:address)",
         Setter::List(str::parse::<List>, |spec, edit| {
             // As in Docker, a name alone removes all of its addresses.
             let is_named = |text: &str, line: &String| line.split_whitespace().skip(1).eq([text]);

@@ -50,7 +50,7 @@ enum Mode {
 /// `service create`.
 #[derive(Args)]
 pub(crate) struct CreateService {
-    /// One of replicated, global, replicated-job, global-job
+    /// Service mode
     #[arg(long, value_enum, default_value = "replicated")]
     mode: Mode,
     #[command(flatten)]
@@ -59,7 +59,7 @@ pub(crate) struct CreateService {
     references: NewReferences,
     #[command(flatten)]
     pub(super) manner: ApplyOptions,
-    /// Image and arguments of its command, as in Docker; instead of --image and --args
+    /// Image, followed by the arguments of its command; replaces --image and --args
     #[arg(trailing_var_arg = true, value_name = "IMAGE")]
     words: Vec<String>,
 }
@@ -126,13 +126,16 @@ fn complete_job(job: &mut ReplicatedJob, has_total: bool) {
 
 /// `service update`.
 #[derive(Args)]
+#[command(
+    after_help = "A flag for a list, such as --env, replaces the whole list. Its -add and -rm flags change single items."
+)]
 pub(crate) struct UpdateService {
     /// Service ID or name
     service: String,
-    /// Replace the tasks even if nothing in them changes
+    /// Replace the tasks even if their spec is unchanged
     #[arg(long)]
     force: bool,
-    /// Return to the previous spec of the service
+    /// Roll back to the previous spec
     #[arg(long)]
     rollback: bool,
     #[command(flatten)]

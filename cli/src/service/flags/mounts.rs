@@ -15,12 +15,12 @@ use crate::{
 pub(super) const FLAGS: &[Flag] = &[
     Flag::new(
         "bind",
-        "Directories of the node (source:target)",
+        "Bind mounts (source:target)",
         Setter::Items(str::parse::<List>, |spec, texts| add(spec, texts, value::bind)),
     ),
     Flag::new(
         "volume",
-        "Volumes without a name (/target)",
+        "Anonymous volumes (/target)",
         Setter::Items(str::parse::<List>, |spec, texts| add(spec, texts, value::volume)),
     ),
     Flag::new(
@@ -30,12 +30,12 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "tmpfs",
-        "File systems in memory (/target[:size=64m,mode=700,ro,noexec])",
+        "Tmpfs mounts (/target[:size=64m,mode=700,ro,noexec])",
         Setter::Items(value::file_systems, |spec, texts| add(spec, texts, value::tmpfs)),
     ),
     Flag::new(
         "mount",
-        "Mounts as in Docker (type=volume,source=data,target=/data)",
+        "Mounts (type=volume,source=data,target=/data)",
         Setter::List(value::records, |spec, edit| change(spec, edit, value::mount)),
     ),
 ];

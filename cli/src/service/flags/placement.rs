@@ -31,7 +31,7 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "placement-pref",
-        "Spread tasks evenly, level by level (spread=node.labels.rack)",
+        "Placement preferences, in order of precedence (spread=node.labels.rack)",
         Setter::List(str::parse::<List>, |spec, edit| {
             placement(spec, |placement| {
                 edit.apply(&mut placement.preferences, each(value::preference), preference_key)
@@ -49,8 +49,7 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "strategy",
-        "Which of the suitable nodes comes first: spread (fewest tasks), binpack (most tasks) or \
-         default (as the cluster says)",
+        "Placement strategy: spread (fewest tasks), binpack (most tasks) or default (of the cluster)",
         Setter::Text(|spec, text| {
             let strategy = strategy(text)?;
             placement(spec, |placement| {

@@ -30,7 +30,7 @@ pub(super) struct NewReferences {
     /// Secrets that tasks get as files (name or name:file, or source=key,target=key.pem,mode=0400)
     #[arg(long, allow_hyphen_values = true, value_parser = value::records)]
     secret: Option<Vec<List>>,
-    /// Configs that tasks get as files, in the same form
+    /// Configs that tasks get as files (same syntax as --secret)
     #[arg(long, allow_hyphen_values = true, value_parser = value::records)]
     config: Option<Vec<List>>,
 }
@@ -54,7 +54,7 @@ pub(super) struct ChangedReferences {
     /// Remove secrets
     #[arg(long, visible_alias = "secret-rm", allow_hyphen_values = true)]
     rm_secret: Option<Vec<List>>,
-    /// Add configs, in the same form as secrets
+    /// Add configs (same syntax as --secret-add)
     #[arg(long, visible_alias = "config-add")]
     #[arg(allow_hyphen_values = true, value_parser = value::records)]
     add_config: Option<Vec<List>>,

@@ -23,7 +23,7 @@ pub(super) const FLAGS: &[Flag] = &[
     .aliases(&["limit-memory"]),
     Flag::new(
         "memory-reservation",
-        "Memory that is reserved",
+        "Memory reservation (64m, 1g)",
         Setter::Text(|spec, text| reservations(spec, |reserved| set_memory(reserved, text))),
     )
     .aliases(&["reserve-memory"]),
@@ -35,13 +35,13 @@ pub(super) const FLAGS: &[Flag] = &[
     .aliases(&["limit-cpu"]),
     Flag::new(
         "cpu-reservation",
-        "CPUs that are reserved",
+        "CPU reservation (0.5, 1/2)",
         Setter::Text(|spec, text| reservations(spec, |reserved| set_cpus(reserved, text))),
     )
     .aliases(&["reserve-cpu"]),
     Flag::new(
         "generic-resources",
-        "Other resources that are reserved (kind=count,...)",
+        "Generic resource reservations (kind=count)",
         Setter::List(str::parse::<List>, |spec, edit| {
             reservations(spec, |reserved| edit.apply(&mut reserved.generic, read_generic, kind))
         }),
@@ -49,7 +49,7 @@ pub(super) const FLAGS: &[Flag] = &[
     .aliases(&["generic-resource"]),
     Flag::new(
         "memory-swap",
-        "Swap space (1g); -1 is no limit",
+        "Swap limit (1g), -1 for no limit",
         Setter::Text(|spec, text| {
             let bytes = value::swap_bytes(text)?;
             resources(spec, |resources| {
@@ -60,7 +60,7 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "memory-swappiness",
-        "How readily memory is swapped (0 to 100); -1 leaves it to the node",
+        "Swappiness (0 to 100), -1 for the default of the node",
         Setter::Signed(|spec, number| {
             if !(-1..=100).contains(&number) {
                 return Err(Error::usage("--memory-swappiness must be from -1 to 100"));
@@ -73,7 +73,7 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "limit-pids",
-        "Most processes of a task; 0 is no limit",
+        "Maximum number of processes per task, 0 for no limit",
         Setter::Number(|spec, number| {
             container(spec)?.pids_limit = i64::try_from(number).unwrap_or(i64::MAX);
             Ok(())
@@ -81,7 +81,7 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "ulimit",
-        "Limits of the processes (name=soft or name=soft:hard)",
+        "Ulimits (name=soft or name=soft:hard)",
         Setter::List(str::parse::<List>, |spec, edit| {
             let limits = &mut container(spec)?.ulimits;
             edit.apply(limits, each(value::ulimit), |limit| limit.name.clone())

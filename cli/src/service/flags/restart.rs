@@ -11,7 +11,7 @@ use crate::error::Error;
 pub(super) const FLAGS: &[Flag] = &[
     Flag::new(
         "restart-condition",
-        "When tasks are restarted: none, failure (or on-failure) or any",
+        "Restart condition: none, failure (or on-failure) or any",
         Setter::Text(|spec, text| {
             let condition = match text {
                 "none" => RestartCondition::None,
@@ -30,7 +30,7 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "restart-max-attempts",
-        "Most restarts before giving up; 0 is no limit",
+        "Maximum number of restarts, 0 for no limit",
         Setter::Number(|spec, number| {
             restart_policy(spec).max_attempts = number;
             Ok(())
@@ -38,7 +38,7 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "restart-window",
-        "Window in which restarts count",
+        "Time window in which restarts count towards the maximum",
         Setter::Time(|spec| Ok(&mut restart_policy(spec).window)),
     ),
 ];

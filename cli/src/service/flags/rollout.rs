@@ -20,7 +20,7 @@ macro_rules! rollout_flags {
         pub(super) const $name: &[Flag] = &[
             Flag::new(
                 concat!($prefix, "-parallelism"),
-                "Tasks replaced at once; 0 is all",
+                "Number of tasks replaced at once, 0 for all",
                 Setter::Number(|spec, number| {
                     $config(spec)?.parallelism = number;
                     Ok(())
@@ -33,12 +33,12 @@ macro_rules! rollout_flags {
             ),
             Flag::new(
                 concat!($prefix, "-monitor"),
-                "How long a new task is watched for failure",
+                "Time for which each new task is monitored for failure",
                 Setter::Time(|spec| Ok(&mut $config(spec)?.monitor)),
             ),
             Flag::new(
                 concat!($prefix, "-max-failure-ratio"),
-                "Share of failures that is tolerated (0 to 1)",
+                "Tolerated ratio of failed tasks (0 to 1)",
                 Setter::Text(|spec, text| {
                     $config(spec)?.max_failure_ratio = failure_ratio($prefix, text)?;
                     Ok(())
@@ -46,7 +46,7 @@ macro_rules! rollout_flags {
             ),
             Flag::new(
                 concat!($prefix, "-on-failure"),
-                concat!("What too many failures do: ", $actions),
+                concat!("Action after too many failures: ", $actions),
                 Setter::Text(|spec, text| {
                     $config(spec)?.failure_action = failure_action($prefix, text)?.into();
                     Ok(())
@@ -55,7 +55,7 @@ macro_rules! rollout_flags {
             .aliases(&[concat!($prefix, "-failure-action")]),
             Flag::new(
                 concat!($prefix, "-order"),
-                "Order: stop-first or start-first",
+                "Order of each replacement: stop-first or start-first",
                 Setter::Text(|spec, text| {
                     $config(spec)?.order = update_order($prefix, text)?.into();
                     Ok(())
@@ -63,7 +63,7 @@ macro_rules! rollout_flags {
             ),
             Flag::new(
                 concat!($prefix, "-progress-deadline"),
-                "How long nothing may move before it counts as failed",
+                "Maximum time without progress before it fails",
                 Setter::Time(|spec| Ok(&mut $config(spec)?.progress_deadline)),
             )
             .aliases($short),

@@ -21,7 +21,7 @@ use crate::{
 pub(super) const FLAGS: &[Flag] = &[
     Flag::new(
         "add-capability",
-        "Capabilities that tasks get",
+        "Linux capabilities to add",
         Setter::Items(str::parse::<List>, |spec, names| {
             let container = container(spec)?;
             move_all(names, &mut container.capability_drop, &mut container.capability_add);
@@ -31,7 +31,7 @@ pub(super) const FLAGS: &[Flag] = &[
     .aliases(&["cap-add"]),
     Flag::new(
         "rm-capability",
-        "Capabilities that tasks lose",
+        "Linux capabilities to drop",
         Setter::Items(str::parse::<List>, |spec, names| {
             let container = container(spec)?;
             move_all(names, &mut container.capability_add, &mut container.capability_drop);
@@ -48,7 +48,7 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "read-only",
-        "Let the tasks only read their file system",
+        "Mount the root file system read-only",
         Setter::Switch(|spec, is_on| {
             container(spec)?.read_only = is_on;
             Ok(())
@@ -56,7 +56,7 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "security-opt",
-        "Other restrictions (no-new-privileges, apparmor=unconfined, seccomp=FILE, label=type:X)",
+        "Security options (no-new-privileges, apparmor=unconfined, seccomp=FILE, label=type:X)",
         Setter::Files(value::security_options, |spec, options, files| {
             change_part(&mut container(spec)?.privileges, |privileges| {
                 let credential_spec = privileges.credential_spec.take();
@@ -71,7 +71,7 @@ pub(super) const FLAGS: &[Flag] = &[
     .replaces(option_keys, None),
     Flag::new(
         "credential-spec",
-        "Account of Windows containers (file://NAME, registry://NAME, config://NAME)",
+        "Credential spec of Windows containers (file://NAME, registry://NAME, config://NAME)",
         Setter::Text(|spec, text| {
             match value::credential_spec(text)? {
                 // `References` sets it, because a manager must resolve the name.
@@ -85,7 +85,7 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "isolation",
-        "How Windows containers are kept apart: default, process or hyperv",
+        "Isolation of Windows containers: default, process or hyperv",
         Setter::Text(|spec, text| {
             let isolation = match text {
                 "default" => Isolation::Default,

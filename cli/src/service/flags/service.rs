@@ -25,10 +25,14 @@ pub(super) const FLAGS: &[Flag] = &[
         }),
     )
     .letter('l'),
-    Flag::new("replicas", "Number of tasks; completions of a job", Setter::Number(set_replicas)),
+    Flag::new(
+        "replicas",
+        "Number of tasks, or of completions of a job",
+        Setter::Number(set_replicas),
+    ),
     Flag::new(
         "replicas-max-per-node",
-        "Most tasks on one node",
+        "Maximum number of tasks per node",
         Setter::Number(|spec, number| {
             if !matches!(spec.mode, Some(Mode::Replicated(_) | Mode::ReplicatedJob(_))) {
                 return Err(only_in("--replicas-max-per-node", "replicated"));
@@ -41,7 +45,7 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "total-completions",
-        "How many tasks of a job must complete",
+        "Number of tasks of a job that must complete",
         Setter::Number(|spec, number| {
             job(spec, "--total-completions")?.total_completions = number;
             Ok(())
@@ -49,7 +53,7 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "max-concurrent",
-        "Most tasks of a job that run at once; 0 is all",
+        "Maximum number of concurrent tasks of a job, 0 for no limit",
         Setter::Number(|spec, number| {
             job(spec, "--max-concurrent")?.max_concurrent = number;
             Ok(())
@@ -57,7 +61,7 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "ports",
-        "Ports (name:target[/protocol][:published[/protocol]])",
+        "Ports published on the node of each task (name:target[/protocol][:published[/protocol]])",
         Setter::Items(str::parse::<List>, |spec, texts| {
             let ports = each(value::port)(texts)?;
             change_part(&mut spec.endpoint, |endpoint| {
@@ -69,7 +73,7 @@ pub(super) const FLAGS: &[Flag] = &[
     .replaces(port_keys, Some("publish-add")),
     Flag::new(
         "publish",
-        "Ports as in Docker ([published:]target[/protocol], or published=80,target=80,mode=host)",
+        "Published ports ([published:]target[/protocol], or published=80,target=80,mode=host)",
         Setter::List(value::records, |spec, edit| {
             change_part(&mut spec.endpoint, |endpoint| {
                 edit.apply_matching(&mut endpoint.ports, read_ports, port_key, is_port_named)
@@ -79,7 +83,7 @@ pub(super) const FLAGS: &[Flag] = &[
     .letter('p'),
     Flag::new(
         "endpoint-mode",
-        "What the name of the service resolves to: vip or dnsrr",
+        "Service discovery mode: vip (virtual IP) or dnsrr (addresses of the tasks)",
         Setter::Text(|spec, text| {
             let mode = match text {
                 "vip" => ResolutionMode::Vip,

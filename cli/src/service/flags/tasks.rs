@@ -20,7 +20,7 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "with-registry-auth",
-        "Give the nodes the credentials for the image that `docker login` has stored",
+        "Send the credentials of `docker login` to the nodes that pull the image",
         Setter::Switch(|spec, is_on| {
             let container = container(spec)?;
             if is_on {
@@ -34,10 +34,10 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "no-resolve-image",
-        "Accepted for Docker's scripts: the name of the image is never resolved",
+        "No effect: swarmctl never resolves an image to a digest",
         Setter::Switch(|_, _| Ok(())),
     ),
-    Flag::new("command", "Command to run", Setter::Items(value::command, set_command)),
+    Flag::new("command", "Command to run, with commas between its words (sh,-c)", Setter::Items(value::command, set_command)),
     Flag::new(
         "entrypoint",
         "Command to run, with spaces between its words as in a shell",
@@ -45,7 +45,7 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "args",
-        "Arguments of the command",
+        "Arguments of the command, separated by commas",
         Setter::Items(value::arguments, |spec, words| {
             container(spec)?.args = words.to_vec();
             Ok(())
@@ -61,13 +61,13 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "env",
-        "Environment (KEY=VALUE); a comma separates variables where each part is KEY=VALUE",
+        "Environment variables (NAME=VALUE, or NAME to copy yours); A=1,B=2 sets two, '\"A=1,B=2\"' sets one",
         Setter::List(value::pairs, change_environment),
     )
     .letter('e'),
     Flag::new(
         "hostname",
-        "Hostname of the tasks; plain processes have it as the variable HOSTNAME alone",
+        "Hostname of the tasks; plain processes get only the variable HOSTNAME",
         Setter::Field(|spec| Ok(&mut container(spec)?.hostname)),
     ),
     Flag::new(
@@ -84,7 +84,7 @@ pub(super) const FLAGS: &[Flag] = &[
     .letter('u'),
     Flag::new(
         "group",
-        "Other groups of the tasks",
+        "Supplementary groups of the tasks",
         Setter::List(str::parse::<List>, |spec, edit| {
             edit.apply_to_texts(&mut container(spec)?.groups)
         }),
@@ -98,7 +98,7 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "tty",
-        "Give the tasks a terminal",
+        "Allocate a terminal for each task",
         Setter::Switch(|spec, is_on| {
             container(spec)?.tty = is_on;
             Ok(())
@@ -115,7 +115,7 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "init",
-        "Run an init inside the tasks",
+        "Run an init process in each container",
         Setter::Switch(|spec, is_on| {
             container(spec)?.init = Some(is_on);
             Ok(())
@@ -128,7 +128,7 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
     Flag::new(
         "stop-grace-period",
-        "How long a task may take to stop before it is killed",
+        "Time to wait for a task to stop before it is killed",
         Setter::Time(|spec| Ok(&mut container(spec)?.stop_grace_period)),
     ),
     Flag::new(
