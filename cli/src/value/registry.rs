@@ -1,6 +1,6 @@
 //! The credentials for a registry, as `docker login` has stored them.
 
-use std::{env, fs, io, path::PathBuf};
+use std::{env, io, path::PathBuf};
 
 use base64::{
     Engine,
@@ -26,7 +26,7 @@ pub(crate) fn registry_auth(image: &str) -> Result<String, Invalid> {
         return Ok(String::new());
     };
     let wrong = |why: String| Invalid::new(format!("{}: {why}", path.display()));
-    let text = match fs::read(&path) {
+    let text = match crate::input::read_file(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(String::new()),
         text => text.map_err(|error| wrong(error.to_string()))?,
     };
