@@ -1,237 +1,247 @@
 //! Evaluates a parsed template.
 
-use std::borrow::Cow;
+use std::{collections::BTreeMap, mem, ops::Range};
 
 use super::{
-    Context, EXPANDED_BYTES_MAX, PayloadValues,
+    PayloadValues,
+    budget::{Budget, Output},
     error::{Error, Reason},
-    lexer::Function,
-    parser::{Command, Operand, OperandKind, Pipeline, TemplateNode},
-    payload,
-    value::{Record, Value},
+    function::{Body, Call, Dialect, Function},
+    printf,
+    syntax::{Arm, Command, Operand, OperandKind, Pipeline, Template, TemplateNode, Variable},
+    value::Value,
 };
 
-/// Returns the expansion of a template's nodes.
+/// The maximum depth of blocks and calls of templates together. Each level uses stack space.
+const CALL_DEPTH_MAX: usize = 100;
+
+/// Returns the expansion of a template, with `root` as the value of `.`.
 pub(super) fn evaluate(
-    nodes: &[TemplateNode<'_>],
-    text: &str,
-    context: &Context,
+    template: &Template<'_>,
+    root: &Value,
     payloads: &PayloadValues,
+    budget: &mut Budget,
 ) -> Result<String, Error> {
-    let mut out = String::new();
-    Evaluation { text, context, payloads }.write(nodes, &mut out)?;
-    Ok(out)
+    let (out, variables) = (budget.output(), [(Variable::ROOT, root.clone())].into());
+    let mut evaluation = Evaluation { template, payloads, budget, out, variables, depth: 0 };
+    evaluation.block(&template.nodes, root)?;
+    Ok(evaluation.out.into_text())
 }
 
 struct Evaluation<'a> {
-    text: &'a str,
-    context: &'a Context,
+    template: &'a Template<'a>,
     payloads: &'a PayloadValues,
+    budget: &'a mut Budget,
+    out: Output,
+    variables: BTreeMap<Variable, Value>,
+    depth: usize,
 }
 
-impl<'a> Evaluation<'a> {
-    fn write(&self, nodes: &'a [TemplateNode<'a>], out: &mut String) -> Result<(), Error> {
+/// How a block ended.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Flow {
+    Completed,
+    Break,
+    Continue,
+}
+
+impl Evaluation<'_> {
+    fn error(&self, at: usize, reason: Reason) -> Error {
+        Error::parsing(self.template.text, at, reason)
+    }
+
+    fn error_in(&self, at: usize, span: &Range<usize>, reason: Reason) -> Error {
+        let text = self.template.text;
+        Error::executing(text, at, text.get(span.clone()).unwrap_or_default(), reason)
+    }
+
+    fn step(&mut self, at: usize, bytes: usize) -> Result<(), Error> {
+        self.budget.spend(1, bytes).map_err(|reason| self.error(at, reason))
+    }
+
+    fn block(&mut self, nodes: &[TemplateNode<'_>], dot: &Value) -> Result<Flow, Error> {
+        self.depth += 1;
+        let mut flow = Flow::Completed;
         for node in nodes {
-            match node {
-                TemplateNode::Text(text) => out.push_str(text),
-                TemplateNode::Action(pipeline) => {
-                    self.pipeline(pipeline)?.show(out);
-                    if out.len() > EXPANDED_BYTES_MAX {
-                        let at = pipeline.commands.first().map_or(0, |command| command.start);
-                        return Err(Error::parsing(self.text, at, Reason::TooLong));
-                    }
-                }
-                TemplateNode::Branch { condition, then, otherwise } => {
-                    let nodes = if self.pipeline(condition)?.is_true() { then } else { otherwise };
-                    self.write(nodes, out)?;
-                }
+            flow = self.node(node, dot)?;
+            if flow != Flow::Completed {
+                break;
             }
         }
+        self.depth -= 1;
+        Ok(flow)
+    }
+
+    fn node(&mut self, node: &TemplateNode<'_>, dot: &Value) -> Result<Flow, Error> {
+        match node {
+            TemplateNode::Text { text, at } => {
+                self.step(*at, text.len())?;
+                self.out.push(text).map_err(|reason| self.error(*at, reason))?;
+            }
+            TemplateNode::Action(pipeline) => self.action(pipeline, dot)?,
+            TemplateNode::Branch { arms, otherwise } => return self.branch(arms, otherwise, dot),
+            TemplateNode::Range { over, body, otherwise } => {
+                if self.range(over, body, dot)? {
+                    return self.block(otherwise, dot);
+                }
+            }
+            TemplateNode::Break => return Ok(Flow::Break),
+            TemplateNode::Continue => return Ok(Flow::Continue),
+            TemplateNode::Call { name, argument, at } => {
+                let argument = argument.as_ref().map(|argument| self.pipeline(argument, dot));
+                self.named_template(name, &argument.unwrap_or(Ok(Value::Nil))?, *at)?;
+            }
+        }
+        Ok(Flow::Completed)
+    }
+
+    fn action(&mut self, pipeline: &Pipeline<'_>, dot: &Value) -> Result<(), Error> {
+        let value = self.pipeline(pipeline, dot)?;
+        if !pipeline.variables.is_empty() {
+            return Ok(());
+        }
+        let (at, before) = (pipeline.span.start, self.out.bytes());
+        value.check_present().map_err(|reason| self.error_in(at, &pipeline.span, reason))?;
+        printf::show(&value, &mut self.out).map_err(|reason| self.error(at, reason))?;
+        self.budget.spend(value.steps(), 0).map_err(|reason| self.error(at, reason))?;
+        self.step(at, self.out.bytes() - before)
+    }
+
+    fn branch(
+        &mut self,
+        arms: &[Arm<'_>],
+        otherwise: &[TemplateNode<'_>],
+        dot: &Value,
+    ) -> Result<Flow, Error> {
+        for arm in arms {
+            let value = self.pipeline(&arm.condition, dot)?;
+            if value.is_true() {
+                return self.block(&arm.body, if arm.sets_dot { &value } else { dot });
+            }
+        }
+        self.block(otherwise, dot)
+    }
+
+    /// Runs a loop. Returns whether it had no elements.
+    fn range(
+        &mut self,
+        over: &Pipeline<'_>,
+        body: &[TemplateNode<'_>],
+        dot: &Value,
+    ) -> Result<bool, Error> {
+        let (value, at) = (self.pipeline(over, dot)?, over.span.start);
+        let elements = value.elements().map_err(|reason| self.error_in(at, &over.span, reason))?;
+        let mut is_empty = true;
+        for (key, element) in elements {
+            is_empty = false;
+            self.step(at, 0)?;
+            let assigned = over.variables.iter().rev().copied().zip([element.clone(), key]);
+            self.variables.extend(assigned);
+            if self.block(body, &element)? == Flow::Break {
+                break;
+            }
+        }
+        Ok(is_empty)
+    }
+
+    fn named_template(&mut self, name: &str, dot: &Value, at: usize) -> Result<(), Error> {
+        self.step(at, name.len())?;
+        if self.depth >= CALL_DEPTH_MAX {
+            return Err(self.error(at, Reason::TooDeep));
+        }
+        let Some(body) = self.template.definitions.get(name) else {
+            return Err(self.error(at, Reason::UnknownTemplate(name.to_owned())));
+        };
+        let outer = mem::replace(&mut self.variables, [(Variable::ROOT, dot.clone())].into());
+        self.block(body, dot)?;
+        self.variables = outer;
         Ok(())
     }
 
-    fn pipeline(&self, pipeline: &'a Pipeline<'a>) -> Result<Value<'a>, Error> {
+    fn pipeline(&mut self, pipeline: &Pipeline<'_>, dot: &Value) -> Result<Value, Error> {
         let mut passed = None;
         for command in &pipeline.commands {
-            passed = Some(self.command(command, passed)?);
+            passed = Some(self.command(command, passed, dot)?);
         }
-        Ok(passed.unwrap_or(Value::Nil))
+        let value = passed.unwrap_or(Value::Nil);
+        self.variables.extend(pipeline.variables.iter().map(|variable| (*variable, value.clone())));
+        Ok(value)
     }
 
     fn command(
-        &self,
-        command: &'a Command<'a>,
-        passed: Option<Value<'a>>,
-    ) -> Result<Value<'a>, Error> {
-        let failed = |reason| {
-            let shown = self.text.get(command.start..command.end).unwrap_or_default();
-            Error::executing(self.text, command.start, shown, reason)
-        };
-        let first = &command.first;
-        match first.kind {
-            OperandKind::Function(function) if first.fields.is_empty() => {
-                let mut values = Vec::new();
-                for argument in &command.arguments {
-                    values.push(self.operand(argument)?);
-                }
-                values.extend(passed);
-                call(function, values, self.payloads).map_err(failed)
-            }
-            OperandKind::Root
-            | OperandKind::Text(_)
-            | OperandKind::Number(_)
-            | OperandKind::Truth(_)
-            | OperandKind::Nil
-            | OperandKind::Function(_)
-            | OperandKind::Pipeline(_) => {
-                if passed.is_some() || !command.arguments.is_empty() {
-                    let shown = self.text.get(first.start..first.end).unwrap_or_default();
-                    return Err(failed(Reason::NoFunction(shown.to_owned())));
-                }
-                if matches!(first.kind, OperandKind::Nil) {
-                    return Err(failed(Reason::Nil));
-                }
-                self.operand(first)
-            }
+        &mut self,
+        command: &Command<'_>,
+        passed: Option<Value>,
+        dot: &Value,
+    ) -> Result<Value, Error> {
+        let Command { first, arguments, span } = command;
+        if let OperandKind::Function(function) = first.kind
+            && first.fields.is_empty()
+        {
+            return self.call(function, arguments, passed, span, dot);
         }
+        if passed.is_some() || !arguments.is_empty() {
+            let shown = self.template.text.get(first.span.clone()).unwrap_or_default();
+            return Err(self.error_in(span.start, span, Reason::NoFunction(shown.to_owned())));
+        }
+        if matches!(first.kind, OperandKind::Literal(Value::Nil)) {
+            return Err(self.error_in(span.start, span, Reason::Nil));
+        }
+        self.operand(first, dot)
     }
 
-    fn operand(&self, operand: &'a Operand<'a>) -> Result<Value<'a>, Error> {
-        let failed = |reason| {
-            let shown = self.text.get(operand.start..operand.end).unwrap_or_default();
-            Error::executing(self.text, operand.at, shown, reason)
-        };
-        let mut value = match &operand.kind {
-            OperandKind::Root => Value::Record(Record::Root(self.context)),
-            OperandKind::Text(text) => Value::Text(Cow::Borrowed(text)),
-            OperandKind::Number(number) => Value::Number(*number),
-            OperandKind::Truth(truth) => Value::Truth(*truth),
-            OperandKind::Nil => Value::Nil,
-            OperandKind::Function(function) => {
-                call(*function, Vec::new(), self.payloads).map_err(failed)?
+    fn call(
+        &mut self,
+        function: &Function,
+        arguments: &[Operand<'_>],
+        passed: Option<Value>,
+        span: &Range<usize>,
+        dot: &Value,
+    ) -> Result<Value, Error> {
+        let is_literal = |argument: &Operand<'_>| matches!(argument.kind, OperandKind::Literal(_));
+        let is_computed = passed.is_some() || !arguments.iter().all(is_literal);
+        let mut values = Vec::new();
+        for argument in arguments {
+            let value = self.operand(argument, dot)?;
+            if matches!(function.body, Body::FirstThatIs(truth) if truth == value.is_true()) {
+                return Ok(value);
             }
-            OperandKind::Pipeline(pipeline) => self.pipeline(pipeline)?,
+            values.push(value);
+        }
+        values.extend(passed);
+        self.apply(function, &values)
+            .map_err(|reason| self.error_in(span.start, span, reason).computed(is_computed))
+    }
+
+    fn apply(&mut self, function: &Function, arguments: &[Value]) -> Result<Value, Reason> {
+        for argument in arguments {
+            self.budget.spend(0, argument.bytes())?;
+        }
+        let call =
+            Call { name: function.name, arguments, payloads: self.payloads, budget: self.budget };
+        let result = function.apply(call)?;
+        self.budget.spend(1, result.bytes())?;
+        Ok(result)
+    }
+
+    fn operand(&mut self, operand: &Operand<'_>, dot: &Value) -> Result<Value, Error> {
+        let Operand { kind, fields, at, span } = operand;
+        self.step(*at, 0)?;
+        let mut value = match kind {
+            OperandKind::Dot => dot.clone(),
+            // `and` and `or` can skip a declaration.
+            OperandKind::Variable(name) => self.variables.get(name).cloned().unwrap_or(Value::Nil),
+            OperandKind::Literal(value) => value.clone(),
+            OperandKind::Function(function) => self.call(function, &[], None, span, dot)?,
+            OperandKind::Pipeline(pipeline) => self.pipeline(pipeline, dot)?,
         };
-        for field in &operand.fields {
-            value = value.field(field).map_err(failed)?;
+        for field in fields {
+            self.step(*at, field.len())?;
+            value = value.field(field).map_err(|reason| self.error_in(*at, span, reason))?;
+            if self.template.dialect != Dialect::Command {
+                value.check_present().map_err(|reason| self.error_in(*at, span, reason))?;
+            }
         }
         Ok(value)
     }
-}
-
-fn call<'a>(
-    function: Function,
-    values: Vec<Value<'a>>,
-    payloads: &'a PayloadValues,
-) -> Result<Value<'a>, Reason> {
-    let got = values.len();
-    let name = function.name();
-    let count = |want| Reason::ArgumentCount { function: name, want, got };
-    match function {
-        Function::And | Function::Or => {
-            let decided = |value: &Value<'_>| value.is_true() == (function == Function::Or);
-            let at = values.iter().position(decided).or(got.checked_sub(1));
-            at.and_then(|at| values.into_iter().nth(at)).ok_or_else(|| count("at least 1"))
-        }
-        Function::Not => match &values[..] {
-            [value] => Ok(Value::Truth(!value.is_true())),
-            _ => Err(count("1")),
-        },
-        Function::Eq => match &values[..] {
-            [first, others @ ..] if !others.is_empty() => {
-                let mut equal = false;
-                for other in others {
-                    equal |= equals(first, other).ok_or(Reason::Incomparable(name))?;
-                }
-                Ok(Value::Truth(equal))
-            }
-            _ => Err(count("at least 2")),
-        },
-        Function::Ne => match &values[..] {
-            [left, right] => equals(left, right)
-                .map(|equal| Value::Truth(!equal))
-                .ok_or(Reason::Incomparable(name)),
-            _ => Err(count("2")),
-        },
-        Function::Len => match &values[..] {
-            [Value::Text(text)] => Ok(length(text.len())),
-            [Value::Map(map)] => Ok(length(map.len())),
-            [other] => Err(Reason::ArgumentKind { expected: "string", got: other.kind() }),
-            _ => Err(count("1")),
-        },
-        Function::Index => index(values, count),
-        Function::Join => join(&values, count),
-        Function::Secret => payload::file(name, &payloads.secrets, only_text(&values, count)?),
-        Function::Config => payload::file(name, &payloads.configs, only_text(&values, count)?),
-        Function::Env => {
-            let variable = payloads.environment.get(only_text(&values, count)?);
-            Ok(Value::Text(Cow::Borrowed(variable.map_or("", String::as_str))))
-        }
-    }
-}
-
-fn only_text<'a>(
-    values: &'a [Value<'_>],
-    count: impl Fn(&'static str) -> Reason,
-) -> Result<&'a str, Reason> {
-    match values {
-        [Value::Text(text)] => Ok(text),
-        [other] => Err(Reason::ArgumentKind { expected: "string", got: other.kind() }),
-        _ => Err(count("1")),
-    }
-}
-
-fn length(length: usize) -> Value<'static> {
-    Value::Number(i64::try_from(length).unwrap_or(i64::MAX))
-}
-
-fn equals(left: &Value<'_>, right: &Value<'_>) -> Option<bool> {
-    match (left, right) {
-        (Value::Text(left), Value::Text(right)) => Some(left == right),
-        (Value::Number(left), Value::Number(right)) => Some(left == right),
-        (Value::Truth(left), Value::Truth(right)) => Some(left == right),
-        (Value::Text(_) | Value::Number(_) | Value::Truth(_), _)
-        | (Value::Map(_) | Value::Record(_) | Value::Nil, _) => None,
-    }
-}
-
-/// Returns the entry of a map. A missing entry is empty, unlike a missing field.
-fn index<'a>(
-    values: Vec<Value<'a>>,
-    count: impl Fn(&'static str) -> Reason,
-) -> Result<Value<'a>, Reason> {
-    match <[Value<'a>; 2]>::try_from(values) {
-        Ok([Value::Map(map), Value::Text(key)]) => {
-            Ok(Value::Text(Cow::Borrowed(map.get(key.as_ref()).map_or("", String::as_str))))
-        }
-        Ok([Value::Map(_), key]) => {
-            Err(Reason::ArgumentKind { expected: "string", got: key.kind() })
-        }
-        Ok([other, _]) => {
-            Err(Reason::ArgumentKind { expected: "map[string]string", got: other.kind() })
-        }
-        Err(_) => Err(count("2")),
-    }
-}
-
-fn join<'a>(
-    values: &[Value<'a>],
-    count: impl Fn(&'static str) -> Reason,
-) -> Result<Value<'a>, Reason> {
-    let mut texts = Vec::new();
-    for value in values {
-        match value {
-            Value::Text(text) => texts.push(text.as_ref()),
-            Value::Number(_) | Value::Truth(_) | Value::Map(_) | Value::Record(_) | Value::Nil => {
-                return Err(Reason::ArgumentKind { expected: "string", got: value.kind() });
-            }
-        }
-    }
-    let [separator, parts @ ..] = &texts[..] else { return Err(count("at least 1")) };
-    let gaps = separator.len().saturating_mul(parts.len());
-    let length = parts.iter().fold(gaps, |sum, part| sum.saturating_add(part.len()));
-    if length > EXPANDED_BYTES_MAX {
-        return Err(Reason::TooLong);
-    }
-    Ok(Value::Text(Cow::Owned(parts.join(separator))))
 }

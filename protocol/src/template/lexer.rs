@@ -1,6 +1,10 @@
 //! Splits a template into text and the tokens of its actions.
 
-use super::error::{Error, Reason};
+use super::{
+    error::{Error, Reason},
+    literal,
+    value::Value,
+};
 
 /// Delimiters of an action.
 pub(super) const BEGIN: &str = "{{";
@@ -10,9 +14,9 @@ const COMMENT_BEGIN: &str = "/*";
 const COMMENT_END: &str = "*/";
 
 /// The kind of a token in an action.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) enum TokenKind<'a> {
-    /// `.`, the whole context.
+    /// `.`, the current value.
     Dot,
     /// `.NAME`, without the dot.
     Field(&'a str),
@@ -20,9 +24,13 @@ pub(super) enum TokenKind<'a> {
     Variable(&'a str),
     /// A name: a function, a keyword or a constant.
     Name(&'a str),
-    /// The value of a string literal, without quotes and with escapes resolved.
-    Text(String),
-    Number(i64),
+    /// A string, a character or a number.
+    Literal(Value),
+    /// `:=`.
+    Declare,
+    /// `=`.
+    Assign,
+    Comma,
     Pipe,
     Open,
     Close,
@@ -31,84 +39,21 @@ pub(super) enum TokenKind<'a> {
 }
 
 /// A part of a template: text or an action.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) enum Segment<'a> {
-    Text(&'a str),
+    /// Text and its position.
+    Text(&'a str, usize),
     Action(Vec<Token<'a>>),
 }
 
 /// A token and its position.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Token<'a> {
     pub(super) word: TokenKind<'a>,
     pub(super) start: usize,
     pub(super) end: usize,
     /// Whether no space separates it from the token before it.
     pub(super) joined: bool,
-}
-
-/// Functions that a template may call.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Function {
-    /// The first empty argument, or else the last one.
-    And,
-    /// The first argument that is not empty, or else the last one.
-    Or,
-    /// Whether its argument is empty.
-    Not,
-    /// Whether the first argument equals any of the others.
-    Eq,
-    /// Whether two arguments differ.
-    Ne,
-    /// The entry of a map; empty if it is missing.
-    Index,
-    /// The length of a text or a map.
-    Len,
-    /// All arguments but the first, joined with the first as separator.
-    Join,
-    /// The content of another secret of the task, by the name of its file.
-    Secret,
-    /// The content of a config of the task, by the name of its file.
-    Config,
-    /// An environment variable of the spec; empty if it is missing.
-    Env,
-}
-
-impl Function {
-    pub(super) const ALL: [Self; 11] = [
-        Self::And,
-        Self::Or,
-        Self::Not,
-        Self::Eq,
-        Self::Ne,
-        Self::Index,
-        Self::Len,
-        Self::Join,
-        Self::Secret,
-        Self::Config,
-        Self::Env,
-    ];
-
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::And => "and",
-            Self::Or => "or",
-            Self::Not => "not",
-            Self::Eq => "eq",
-            Self::Ne => "ne",
-            Self::Index => "index",
-            Self::Len => "len",
-            Self::Join => "join",
-            Self::Secret => "secret",
-            Self::Config => "config",
-            Self::Env => "env",
-        }
-    }
-
-    /// Whether only templates of secrets and configs may call it.
-    pub(super) fn needs_payloads(self) -> bool {
-        matches!(self, Self::Secret | Self::Config | Self::Env)
-    }
 }
 
 /// Returns the segments of a template, with text trimmed next to braces with a dash.
@@ -128,7 +73,7 @@ pub(super) fn segments(text: &str) -> Result<Vec<Segment<'_>>, Error> {
             plain = plain.trim_end_matches(is_space);
         }
         if !plain.is_empty() {
-            pieces.push(Segment::Text(plain));
+            pieces.push(Segment::Text(plain, begin));
         }
         if lexer.skip_comment()? {
             trim = lexer.end(begin)?;
@@ -143,7 +88,7 @@ pub(super) fn segments(text: &str) -> Result<Vec<Segment<'_>>, Error> {
         plain = plain.trim_start_matches(is_space);
     }
     if !plain.is_empty() {
-        pieces.push(Segment::Text(plain));
+        pieces.push(Segment::Text(plain, lexer.at));
     }
     Ok(pieces)
 }
@@ -237,6 +182,15 @@ impl<'a> Lexer<'a> {
             '|' => Ok(TokenKind::Pipe),
             '(' => Ok(TokenKind::Open),
             ')' => Ok(TokenKind::Close),
+            ',' => Ok(TokenKind::Comma),
+            '=' => Ok(TokenKind::Assign),
+            ':' if self.rest().starts_with('=') => {
+                self.at += 1;
+                Ok(TokenKind::Declare)
+            }
+            '.' if self.rest().starts_with(|next: char| next.is_ascii_digit()) => {
+                self.number(start)
+            }
             '.' => match self.name() {
                 "" => Ok(TokenKind::Dot),
                 name => Ok(TokenKind::Field(name)),
@@ -245,22 +199,15 @@ impl<'a> Lexer<'a> {
                 self.name();
                 Ok(TokenKind::Variable(&self.text[start..self.at]))
             }
-            '"' => self.quoted(start),
+            '"' | '\'' => self.quoted(start, first),
             '`' => match self.rest().split_once('`') {
                 Some((text, left)) => {
                     self.at = self.text.len() - left.len();
-                    Ok(TokenKind::Text(text.to_owned()))
+                    Ok(TokenKind::Literal(text.replace('\r', "").as_str().into()))
                 }
                 None => self.fail(start, Reason::UnclosedText),
             },
-            '0'..='9' | '+' | '-' => {
-                self.name();
-                let digits = &self.text[start..self.at];
-                match digits.parse() {
-                    Ok(number) => Ok(TokenKind::Number(number)),
-                    Err(_) => self.fail(start, Reason::Number(digits.to_owned())),
-                }
-            }
+            '0'..='9' | '+' | '-' => self.number(start),
             letter if is_name(letter) => {
                 self.name();
                 Ok(TokenKind::Name(&self.text[start..self.at]))
@@ -276,30 +223,28 @@ impl<'a> Lexer<'a> {
         name
     }
 
-    fn quoted(&mut self, start: usize) -> Result<TokenKind<'a>, Error> {
-        let mut written = String::new();
-        let mut characters = self.rest().char_indices();
-        while let Some((offset, character)) = characters.next() {
-            match character {
-                '"' => {
-                    self.at += offset + 1;
-                    return Ok(TokenKind::Text(written));
-                }
-                '\n' => break,
-                '\\' => match characters.next().map(|(_, escaped)| escaped) {
-                    Some('n') => written.push('\n'),
-                    Some('t') => written.push('\t'),
-                    Some('r') => written.push('\r'),
-                    Some(escaped @ ('"' | '\\' | '\'')) => written.push(escaped),
-                    Some(other) => {
-                        return self.fail(start, Reason::Unexpected(format!("\\{other}")));
-                    }
-                    None => break,
-                },
-                other => written.push(other),
-            }
+    fn number(&mut self, start: usize) -> Result<TokenKind<'a>, Error> {
+        self.name();
+        if self.rest().starts_with('.') {
+            self.at += 1;
+            self.name();
         }
-        self.fail(start, Reason::UnclosedText)
+        if self.text[..self.at].ends_with(['e', 'E']) && self.rest().starts_with(['+', '-']) {
+            self.at += 1;
+            self.name();
+        }
+        let digits = &self.text[start..self.at];
+        match literal::number(digits) {
+            Some(number) => Ok(TokenKind::Literal(number)),
+            None => self.fail(start, Reason::Number(digits.to_owned())),
+        }
+    }
+
+    fn quoted(&mut self, start: usize, quote: char) -> Result<TokenKind<'a>, Error> {
+        let (value, rest) =
+            literal::quoted(self.rest(), quote).or_else(|reason| self.fail(start, reason))?;
+        self.at = self.text.len() - rest.len();
+        Ok(TokenKind::Literal(value))
     }
 }
 

@@ -1,25 +1,40 @@
 //! Templates in container specs, secrets and configs: text with placeholders in double braces
 //! (`docs/compatibility/executor.md`).
 //!
-//! The language is a small part of Go's templates: fields, indices, string literals, pipelines,
-//! `if`, and the functions of `lexer::Function`. It has no loops, no definitions and no variables
-//! but `$`, so every expansion terminates.
+//! The language is that of Go's `text/template`. Existing crates for it cannot limit the work of a
+//! template. Here all templates of a task draw on one budget of steps and bytes.
 
+mod budget;
+mod command_functions;
+mod directive;
 mod error;
+mod escape;
 mod evaluate;
+mod expression;
+mod format;
+mod function;
 mod lexer;
+mod literal;
 mod parser;
 mod payload;
+mod printf;
 mod spec;
+mod syntax;
 #[cfg(test)]
 mod tests;
 mod value;
 
 use std::collections::BTreeMap;
 
+use budget::Budget;
 pub use error::Error;
-pub use payload::{PayloadValues, expand_payload};
-pub use spec::{InvalidSpec, expand_container};
+pub use format::Format;
+use function::Dialect;
+pub use payload::{
+    InvalidPayload, PAYLOAD_BYTES_MAX, PayloadValues, check_payload, expand_payload,
+};
+pub use spec::{InvalidSpec, expand_container, expand_hostname};
+use value::Value;
 
 use crate::wire;
 
@@ -80,13 +95,35 @@ impl Context {
     }
 }
 
+/// Expands the templates of one task, which share their limits.
+pub struct Expansion {
+    root: Value,
+    budget: Budget,
+    /// The size of the secrets and configs that were returned so far.
+    payload_bytes: usize,
+}
+
+impl Expansion {
+    /// Begins with a full budget.
+    pub fn new(context: &Context) -> Self {
+        Self { root: context.into(), budget: Budget::TASK, payload_bytes: 0 }
+    }
+
+    /// `payloads` is given for the content of a secret or config.
+    fn text(&mut self, text: &str, payloads: Option<&PayloadValues>) -> Result<String, Error> {
+        if !is_template(text) {
+            return Ok(text.to_owned());
+        }
+        let dialect = if payloads.is_some() { Dialect::Payload } else { Dialect::Spec };
+        let template = parser::parse(text, dialect, &mut self.budget)?;
+        let none = PayloadValues::default();
+        evaluate::evaluate(&template, &self.root, payloads.unwrap_or(&none), &mut self.budget)
+    }
+}
+
 /// Returns a text with its placeholders replaced.
 pub fn expand(text: &str, context: &Context) -> Result<String, Error> {
-    if !is_template(text) {
-        return Ok(text.to_owned());
-    }
-    let nodes = parser::parse(text, false)?;
-    evaluate::evaluate(&nodes, text, context, &PayloadValues::default())
+    Expansion::new(context).text(text, None)
 }
 
 /// Whether the text contains placeholders.

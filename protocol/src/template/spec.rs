@@ -2,7 +2,12 @@
 
 use std::borrow::Cow;
 
-use super::{Context, EXPANDED_BYTES_MAX, Error, error::Reason, expand, is_template};
+use super::{
+    Context, EXPANDED_BYTES_MAX, Error, Expansion,
+    budget::Budget,
+    error::{Reason, TEXT_CHARACTERS_MAX, clip},
+    is_template,
+};
 use crate::wire::{ContainerSpec, Mount};
 
 /// A text of a container spec that cannot be expanded.
@@ -42,39 +47,57 @@ pub fn expand_container<'a>(
     if !texts(container).any(is_template) {
         return Ok(Cow::Borrowed(container));
     }
-    let mut expanded = container.clone();
-    let mut expansion = Expansion { context, left: EXPANDED_BYTES_MAX };
-    let mut expand = |text: &str| expansion.expand(text);
-    for entry in &mut expanded.env {
-        // Only values are templates: not the names of variables, nor entries without a value.
-        if let Some((name, value)) = entry.split_once('=') {
-            let value = expand(value).map_err(|error| InvalidSpec::Env(entry.clone(), error))?;
-            *entry = format!("{name}={value}");
+    Expansion::new(context).container(container)
+}
+
+/// Returns the host name of a spec with its placeholders replaced, as [`expand_container`] does.
+pub fn expand_hostname(hostname: &str, context: &Context) -> Result<String, Error> {
+    Expansion { budget: Budget::HOSTNAME, ..Expansion::new(context) }.text(hostname, None)
+}
+
+impl Expansion {
+    /// Does what [`expand_container`] does, within the budget of this task.
+    pub fn container<'a>(
+        &mut self,
+        container: &'a ContainerSpec,
+    ) -> Result<Cow<'a, ContainerSpec>, InvalidSpec> {
+        if !texts(container).any(is_template) {
+            return Ok(Cow::Borrowed(container));
         }
+        let mut expanded = container.clone();
+        let mut left = EXPANDED_BYTES_MAX;
+        let mut expand = |text: &str| self.field(text, &mut left);
+        for entry in &mut expanded.env {
+            // Only values are templates: not the names of variables, nor entries without a value.
+            if let Some((name, value)) = entry.split_once('=') {
+                let value = expand(value).map_err(|error| InvalidSpec::Env(shown(entry), error))?;
+                *entry = format!("{name}={value}");
+            }
+        }
+        for mount in &mut expanded.mounts {
+            expand_mount(mount, &mut expand)?;
+        }
+        let mut alone =
+            Self { root: self.root.clone(), budget: Budget::HOSTNAME, payload_bytes: 0 };
+        alone.text(&container.hostname, None).map_err(InvalidSpec::Hostname)?;
+        expanded.hostname =
+            self.field(&container.hostname, &mut left).map_err(InvalidSpec::Hostname)?;
+        Ok(Cow::Owned(expanded))
     }
-    for mount in &mut expanded.mounts {
-        expand_mount(mount, &mut expand)?;
-    }
-    expanded.hostname = expand(&container.hostname).map_err(InvalidSpec::Hostname)?;
-    Ok(Cow::Owned(expanded))
-}
 
-/// State that the expansions of one spec share.
-struct Expansion<'a> {
-    context: &'a Context,
-    /// How many bytes further expansions may return.
-    left: usize,
-}
-
-impl Expansion<'_> {
-    fn expand(&mut self, text: &str) -> Result<String, Error> {
-        let expanded = expand(text, self.context)?;
+    /// `left` is how many bytes the templates of the spec may still return.
+    fn field(&mut self, text: &str, left: &mut usize) -> Result<String, Error> {
+        let expanded = self.text(text, None)?;
         if is_template(text) {
-            let left = self.left.checked_sub(expanded.len());
-            self.left = left.ok_or_else(|| Error::parsing(text, 0, Reason::TooLong))?;
+            let too_long = || Error::parsing(text, 0, Reason::TooLong(EXPANDED_BYTES_MAX));
+            *left = left.checked_sub(expanded.len()).ok_or_else(too_long)?;
         }
         Ok(expanded)
     }
+}
+
+fn shown(text: &str) -> String {
+    clip(text, TEXT_CHARACTERS_MAX)
 }
 
 fn expand_mount(
@@ -82,18 +105,18 @@ fn expand_mount(
     mut expand: impl FnMut(&str) -> Result<String, Error>,
 ) -> Result<(), InvalidSpec> {
     mount.source = expand(&mount.source)
-        .map_err(|error| InvalidSpec::MountSource(mount.source.clone(), error))?;
+        .map_err(|error| InvalidSpec::MountSource(shown(&mount.source), error))?;
     mount.target = expand(&mount.target)
-        .map_err(|error| InvalidSpec::MountTarget(mount.target.clone(), error))?;
+        .map_err(|error| InvalidSpec::MountTarget(shown(&mount.target), error))?;
     let Some(volume) = &mut mount.volume_options else { return Ok(()) };
     for (key, value) in &mut volume.labels {
         *value = expand(value)
-            .map_err(|error| InvalidSpec::VolumeLabel(key.clone(), value.clone(), error))?;
+            .map_err(|error| InvalidSpec::VolumeLabel(shown(key), shown(value), error))?;
     }
     let options = volume.driver_config.as_mut().map(|driver| &mut driver.options);
     for (key, value) in options.into_iter().flatten() {
         *value = expand(value)
-            .map_err(|error| InvalidSpec::DriverOption(key.clone(), value.clone(), error))?;
+            .map_err(|error| InvalidSpec::DriverOption(shown(key), shown(value), error))?;
     }
     Ok(())
 }

@@ -1,5 +1,8 @@
 //! Tests of the template language.
 
+mod format;
+mod limits;
+
 use bytes::Bytes;
 use proptest::prelude::*;
 
@@ -68,6 +71,17 @@ fn functions_and_pipelines() {
     check("{{(.Service).Name}} {{(index .Service.Labels `key`)}}", "web value");
 }
 
+/// Each line has a template and what `text/template` of Go 1.26 returns for it, or null for an error.
+#[test]
+fn results_are_those_of_go() {
+    let differences = include_str!("go.jsonl").lines().filter_map(|line| {
+        let (text, expected): (String, Option<String>) = serde_json::from_str(line).unwrap();
+        let found = expand(&text, &context());
+        (found.as_ref().ok() != expected.as_ref()).then(|| format!("{line}: {found:?}\n"))
+    });
+    assert_eq!(differences.collect::<String>(), "");
+}
+
 #[test]
 fn payloads_insert_secrets_configs_and_variables() {
     let values = PayloadValues {
@@ -130,10 +144,8 @@ fn texts_that_are_no_templates() {
     refuse("{{if 1}}{{else}}{{else}}{{end}}", "1: unexpected {{else}}");
     refuse("{{secret \"x\"}}", r#"1: function "secret" not defined"#);
     refuse("{{$x}}", r#"1: undefined variable "$x""#);
-    refuse(
-        "{{range .Service.Labels}}{{end}}",
-        r#"1: "range" is not supported by this version of swarmd"#,
-    );
+    refuse("\n{{break}}", "2: {{break}} outside {{range}}");
+    refuse("\n\n{{}}", "3: missing value for command");
     refuse("{{(\"a\"}}", "1: unclosed left paren");
     refuse("{{1x}}", r#"1: bad number syntax: "1x""#);
     refuse("{{99999999999999999999}}", r#"1: bad number syntax: "99999999999999999999""#);
@@ -313,6 +325,13 @@ proptest! {
     }
 
     #[test]
+    fn no_format_of_printf_panics(format in "(%[-+# 0]{0,2}[0-9*.\\[\\]]{0,6}[a-zA-Zé%]?){1,4}") {
+        for arguments in ["1 -2 3", "`é` `` 2", "1.5 -1e300 0.0", "nil $ true"] {
+            expand(&format!("{{{{printf `{format}` {arguments}}}}}"), &context()).ok();
+        }
+    }
+
+    #[test]
     fn text_without_braces_stays(text in "[^{]*") {
         prop_assert_eq!(expand(&text, &Context::default()), Ok(text));
     }
@@ -347,6 +366,17 @@ fn words() -> impl Strategy<Value = String> {
         "secret ",
         "env ",
         "eq ",
+        "range ",
+        "with ",
+        "break",
+        "define ",
+        "template ",
+        "slice ",
+        "printf ",
+        "$x",
+        ":=",
+        ",",
+        "'",
         "\"a\"",
         "`b`",
         "\"",
