@@ -14,7 +14,7 @@ use crate::{
     annotations::{self, NewLabels},
     connect::{ANSWER_BYTES_MAX, Client, Connection},
     error::Error,
-    output::{Format, json},
+    output::{FORMAT_HELP, Format, docker, json},
     resolve::{by_id, only},
     several::{for_each, show_each},
     text::{
@@ -41,8 +41,7 @@ pub(crate) enum Command {
         /// IDs or names
         #[arg(required = true)]
         names: Vec<String>,
-        /// Output format
-        #[arg(long, value_enum, default_value = "table")]
+        #[arg(long, value_parser = Format::parse, default_value = "table", help = FORMAT_HELP)]
         format: Format,
     },
     /// List extensions
@@ -50,8 +49,7 @@ pub(crate) enum Command {
         /// Print only IDs
         #[arg(short, long)]
         quiet: bool,
-        /// Output format
-        #[arg(long, value_enum, default_value = "table")]
+        #[arg(long, value_parser = Format::parse, default_value = "table", help = FORMAT_HELP)]
         format: Format,
     },
     /// Remove extensions that have no resources
@@ -78,6 +76,9 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             show_each(&names, format, async |name| {
                 let found = find(&mut client, name).await?;
                 match format {
+                    Format::Template(template) => {
+                        template.print([docker::object("Extension", &found)])
+                    }
                     Format::Json => {
                         json::print(&json!({ "extension": json::of("Extension", &found) }))
                     }
@@ -90,7 +91,12 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             let found = list(&client.await?, Vec::new()).await?;
             match format {
                 Format::Json if !quiet => json::print(&json::all("Extension", &found)),
-                Format::Json | Format::Table => text::print(&listing(&found, quiet)),
+                Format::Template(template) if !quiet => {
+                    template.print(docker::all("Extension", &found))
+                }
+                Format::Json | Format::Table | Format::Template(_) => {
+                    text::print(&listing(&found, quiet))
+                }
             }
         }
         Command::Remove { names } => {

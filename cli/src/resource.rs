@@ -18,7 +18,7 @@ use crate::{
     connect::{Client, Connection},
     error::Error,
     input::{self, READ_BYTES_MAX},
-    output::{self, Format, Listing, json},
+    output::{self, FORMAT_HELP, Format, Listing, docker, json},
     resolve::{by_id, only},
     retry::retry_on_conflict,
     several::{for_each, show_each},
@@ -48,8 +48,7 @@ pub(crate) enum Command {
         /// IDs or names
         #[arg(required = true)]
         names: Vec<String>,
-        /// Output format
-        #[arg(long, value_enum, default_value = "table")]
+        #[arg(long, value_parser = Format::parse, default_value = "table", help = FORMAT_HELP)]
         format: Format,
         /// Print only the payload, unchanged
         #[arg(long, conflicts_with = "format")]
@@ -132,6 +131,9 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             show_each(&names, format, async |name| {
                 let found = find(&mut client, name).await?;
                 match format {
+                    Format::Template(template) => {
+                        template.print([docker::object("Resource", &found)])
+                    }
                     Format::Json => {
                         json::print(&json!({ "resource": json::of("Resource", &found) }))
                     }
@@ -140,13 +142,9 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             })
             .await
         }
-        Command::Ls(Listing { quiet, output }) => {
-            let filters = output::resources(&output.filter)?;
-            let found = list(&mut client.await?, filters).await?;
-            match output.format {
-                Format::Json if !quiet => json::print(&json::all("Resource", &found)),
-                Format::Json | Format::Table => text::print(&listing(&found, quiet)),
-            }
+        Command::Ls(flags) => {
+            let filters = output::resources(&flags.output.filter)?;
+            print_list(&list(&mut client.await?, filters).await?, &flags)
         }
         Command::Remove { names } => {
             let mut client = client.await?;
@@ -178,6 +176,16 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             };
             text::print(&format!("{}\n", retry_on_conflict(written).await?))
         }
+    }
+}
+
+fn print_list(found: &[Resource], flags: &Listing) -> Result<(), Error> {
+    match flags.template() {
+        Some(template) => template.print(docker::all("Resource", found)),
+        None if flags.output.format == Format::Json && !flags.quiet => {
+            json::print(&json::all("Resource", found))
+        }
+        None => text::print(&listing(found, flags.quiet)),
     }
 }
 

@@ -22,7 +22,7 @@ use crate::{
     explain,
     logs::{self, LogFlags},
     object::task::{Instance, container, created, image, is_wanted, service_name, states},
-    output::{self, Format, Listing, Output, json},
+    output::{self, Format, Listing, Output, docker, json},
     resolve::NodeNames,
     several::{for_each, show_each},
     text::{
@@ -89,8 +89,13 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
     }
     let mut client = Client::open(connection).await?;
     match command {
-        Command::Ls { all, listing: Listing { quiet, output } } => {
+        Command::Ls { all, listing } => {
+            let (template, Listing { quiet, output }) = (listing.template(), listing);
             let filters = listed(output::tasks(&mut client, &output.filter).await?, all);
+            if let Some(template) = template {
+                let tasks = client.tasks(filters).await?;
+                return ps::print_template(&mut client, tasks, template).await;
+            }
             let has_whole_slots = listing::has_whole_slots(&filters);
             let request = ListTasksRequest { filters: Some(filters) };
             let tasks = client.list("Task", request).await?;
@@ -206,6 +211,9 @@ async fn inspect(client: &mut Client, id: &str, output: &Output) -> Result<(), E
     let Some(task) = answer.into_inner().task else {
         return Err(Error::usage(format!("task {id} not found")));
     };
+    if let Format::Template(template) = output.format {
+        return template.print([docker::object("Task", &task)]);
+    }
     let mut filters = output::tasks(client, &output.filter).await?;
     filters.service_ids = vec![task.service_id.clone()];
     let mut parents = client.tasks(filters).await?;

@@ -19,7 +19,7 @@ use self::flags::{ClusterChanges, UpdateCluster};
 use crate::{
     connect::{Client, Connection},
     error::Error,
-    output::{self, CommonFilters, Format, Listing, json},
+    output::{self, CommonFilters, FORMAT_HELP, Format, Listing, docker, json},
     retry::retry_on_conflict,
     text,
 };
@@ -32,8 +32,7 @@ pub(crate) enum Command {
     Inspect {
         /// Cluster ID or name
         cluster: String,
-        /// Output format
-        #[arg(long, value_enum, default_value = "table")]
+        #[arg(long, value_parser = Format::parse, default_value = "table", help = FORMAT_HELP)]
         format: Format,
     },
     /// Print the command with which a worker or a manager joins
@@ -53,15 +52,21 @@ pub(crate) enum Command {
 pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(), Error> {
     let client = Client::open(connection);
     match command {
-        Command::Ls(Listing { quiet, output }) => {
+        Command::Ls(listing) => {
+            let (template, Listing { quiet, output }) = (listing.template(), listing);
             let CommonFilters { id_prefixes, labels, names } = output::common(&output.filter)?;
             let filters = Filters { id_prefixes, labels, names, ..Filters::default() };
             let request = ListClustersRequest { filters: Some(filters) };
             let answer = client.await?.control.list_clusters(request).await?;
             let clusters = answer.into_inner().clusters;
+            if let Some(template) = template {
+                return template.print(docker::all("Cluster", &page::without_tokens(clusters)));
+            }
             match output.format {
                 Format::Json if !quiet => json::print(&page::json(clusters)),
-                Format::Json | Format::Table => text::print(&page::listing(&clusters, quiet)),
+                Format::Json | Format::Table | Format::Template(_) => {
+                    text::print(&page::listing(&clusters, quiet))
+                }
             }
         }
         Command::Inspect { cluster, format } => {
@@ -69,6 +74,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             let cluster = client.cluster(&cluster).await?;
             let partition = suspected_partition(&mut client).await;
             match format {
+                Format::Template(template) => template.print([docker::object("Cluster", &cluster)]),
                 Format::Json => {
                     let mut shown = json!({ "cluster": json::of("Cluster", &cluster) });
                     if let Some(partition) = partition {

@@ -33,11 +33,15 @@ pub(super) fn listing(clusters: &[Cluster], quiet: bool) -> String {
 }
 
 /// The list as JSON. Like the table, it contains no join tokens.
-pub(super) fn json(mut clusters: Vec<Cluster>) -> Value {
+pub(super) fn json(clusters: Vec<Cluster>) -> Value {
+    json::all("Cluster", &without_tokens(clusters))
+}
+
+pub(super) fn without_tokens(mut clusters: Vec<Cluster>) -> Vec<Cluster> {
     for root in clusters.iter_mut().filter_map(|cluster| cluster.root_ca.as_mut()) {
         root.join_tokens = None;
     }
-    json::all("Cluster", &clusters)
+    clusters
 }
 
 pub(super) fn page(cluster: &Cluster, partition: Option<GetDoubtResponse>) -> String {

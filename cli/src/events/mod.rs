@@ -164,6 +164,9 @@ impl EventPrinter {
         let line = match self.format {
             Format::Table => line,
             Format::Json => json_line,
+            Format::Template(template) => {
+                return template.print_part(events.iter().map(template_fields));
+            }
         };
         let lines: String = events.iter().map(line).collect();
         text::write_part(std::io::stdout().lock(), lines.as_bytes())
@@ -192,6 +195,21 @@ fn line(event: &ClusterEvent) -> String {
     }
     line.push('\n');
     line
+}
+
+/// The fields of an event in templates. `Type`, `Action` and `Actor` are Docker's.
+fn template_fields(event: &ClusterEvent) -> serde_json::Value {
+    json!({
+        "Time": event.time.as_ref().map_or_else(|| "-".to_owned(), human::absolute),
+        "Type": event.kind,
+        "Action": event.event,
+        "Actor": { "ID": event.id, "Attributes": { "name": event.name } },
+        "ID": event.id,
+        "Name": event.name,
+        "Service": event.service,
+        "Node": event.node,
+        "Detail": event.detail,
+    })
 }
 
 fn json_line(event: &ClusterEvent) -> String {

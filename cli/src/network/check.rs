@@ -16,7 +16,7 @@ pub(super) async fn run(client: &mut Client, name: &str, format: Format) -> Resu
     let response = response.into_inner();
     match format {
         Format::Json => json::print(&json::ours("CheckNetworkResponse", &response))?,
-        Format::Table => text::print(&page(&response))?,
+        Format::Table | Format::Template(_) => text::print(&page(&response))?,
     }
     match (response.machines, response.failures.is_empty()) {
         (0, _) => Err(Error::Failed(format!("no node can carry network {name}"))),

@@ -18,7 +18,7 @@ use self::create::CreateNetwork;
 use crate::{
     connect::{Client, Connection},
     error::Error,
-    output::{self, CommonFilters, Format, Listing, json},
+    output::{self, CommonFilters, FORMAT_HELP, Format, Listing, docker, json},
     several::{for_each, show_each},
     text,
 };
@@ -41,8 +41,7 @@ pub(crate) enum Command {
         /// Network IDs or names
         #[arg(required = true)]
         networks: Vec<String>,
-        /// Output format
-        #[arg(long, value_enum, default_value = "table")]
+        #[arg(long, value_parser = Format::parse, default_value = "table", help = FORMAT_HELP)]
         format: Format,
     },
     /// List networks
@@ -76,6 +75,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
                 let network = client.network(name).await?;
                 let addresses = addresses::request(&mut client, &network).await?;
                 match format {
+                    Format::Template(template) => template.print([docker::object("Network", &network)]),
                     Format::Json => json::print(
                         &json!({ "network": json::of("Network", &network), "addresses": addresses }),
                     ),
@@ -84,15 +84,21 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             })
             .await
         }
-        Command::Ls(Listing { quiet, output }) => {
+        Command::Ls(listing) => {
+            let (template, Listing { quiet, output }) = (listing.template(), listing);
             let CommonFilters { id_prefixes, labels, names } = output::common(&output.filter)?;
             let filters = Some(Filters { id_prefixes, labels, names, ..Filters::default() });
             let request = ListNetworksRequest { filters, appdata: None };
             let answer = client.await?.control.list_networks(request).await?;
             let networks = answer.into_inner().networks;
+            if let Some(template) = template {
+                return template.print(docker::all("Network", &networks));
+            }
             match output.format {
                 Format::Json if !quiet => json::print(&json::all("Network", &networks)),
-                Format::Json | Format::Table => text::print(&page::listing(&networks, quiet)),
+                Format::Json | Format::Table | Format::Template(_) => {
+                    text::print(&page::listing(&networks, quiet))
+                }
             }
         }
         Command::Remove { networks } => {

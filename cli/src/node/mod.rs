@@ -21,7 +21,7 @@ use crate::{
     connect::{Client, Connection},
     error::Error,
     object::task::is_wanted,
-    output::{self, Format, Listing, Output, json},
+    output::{self, Format, Listing, Output, docker, json},
     retry::retry_on_conflict,
     several::{for_each, show_each},
     task::{self, ps::PsOptions},
@@ -160,6 +160,10 @@ async fn ls(
         return json::print(&client.list("Node", request).await?);
     }
     let nodes = client.control.list_nodes(request).await?.into_inner().nodes;
+    if let Some(template) = listing.template() {
+        return template
+            .print(nodes.iter().map(|node| page::template_fields(node, &client.node_id)));
+    }
     text::print(&page::listing(&nodes, listing.quiet))
 }
 
@@ -200,6 +204,11 @@ async fn inspect(
     actors: bool,
     output: &Output,
 ) -> Result<(), Error> {
+    if let Format::Template(template) = output.format {
+        let name = name.filter(|_| !actors);
+        let name = name.ok_or_else(|| Error::usage("--actors needs --format table or json"))?;
+        return template.print([docker::object("Node", &client.node(name).await?)]);
+    }
     let mut shown = Map::new();
     if let Some(name) = name {
         let node = client.node(name).await?;
@@ -212,7 +221,7 @@ async fn inspect(
                 shown.insert("node".to_owned(), json::of("Node", &node));
                 shown.insert("tasks".to_owned(), json::all("Task", &tasks));
             }
-            Format::Table => {
+            Format::Table | Format::Template(_) => {
                 text::print(&page::page(&node))?;
                 task::print_below(client, tasks, all).await?;
             }
@@ -225,12 +234,12 @@ async fn inspect(
                 let actors = answer.actors.iter().map(|actor| json::ours("Actor", actor));
                 shown.insert("actors".to_owned(), actors.collect());
             }
-            Format::Table => text::print(&actor_table(&answer.actors))?,
+            Format::Table | Format::Template(_) => text::print(&actor_table(&answer.actors))?,
         }
     }
     match output.format {
         Format::Json => json::print(&shown),
-        Format::Table => Ok(()),
+        Format::Table | Format::Template(_) => Ok(()),
     }
 }
 

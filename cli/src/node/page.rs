@@ -44,6 +44,26 @@ pub(super) fn listing(nodes: &[Node], quiet: bool) -> String {
     table.align(Layout::LIST)
 }
 
+/// The fields of a node in the template of a list. `own_id` is the ID of the node behind the socket.
+pub(super) fn template_fields(node: &Node, own_id: &str) -> serde_json::Value {
+    let spec = node.spec.clone().unwrap_or_default();
+    let engine = node.description.as_ref().and_then(|description| description.engine.as_ref());
+    let manager = match &node.manager_status {
+        Some(status) if status.leader => "Leader".to_owned(),
+        Some(_) | None => human::capitalized(&manager_status(node)),
+    };
+    serde_json::json!({
+        "ID": node.id,
+        "Name": name(node),
+        "Hostname": hostname(node),
+        "Self": node.id == own_id,
+        "Status": human::capitalized(node.status.clone().unwrap_or_default().state().as_str_name()),
+        "Availability": human::capitalized(spec.availability().as_str_name()),
+        "ManagerStatus": manager,
+        "EngineVersion": engine.map_or("", |engine| &engine.engine_version),
+    })
+}
+
 pub(super) fn page(node: &Node) -> String {
     let spec = node.spec.clone().unwrap_or_default();
     let status = node.status.clone().unwrap_or_default();

@@ -49,8 +49,12 @@ pub(crate) fn ours(name: &str, message: &impl Message) -> Value {
 }
 
 fn named(name: &str, message: &[u8]) -> Result<Value, DecodeError> {
-    let descriptor = pool().get_message_by_name(name).expect("only messages of ours are shown");
-    Ok(object(&DynamicMessage::decode(descriptor, message)?))
+    Ok(object(&DynamicMessage::decode(descriptor(name), message)?))
+}
+
+/// Describes a message, given its full name.
+pub(super) fn descriptor(name: &str) -> prost_reflect::MessageDescriptor {
+    pool().get_message_by_name(name).expect("only messages of ours are shown")
 }
 
 /// Converts several messages of one kind.

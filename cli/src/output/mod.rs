@@ -1,7 +1,9 @@
 //! The output formats and filters that lists and pages share.
 
+pub(crate) mod docker;
 mod filter;
 pub(crate) mod json;
+mod template;
 #[cfg(test)]
 mod tests;
 
@@ -11,6 +13,8 @@ pub(crate) use self::filter::{
     CommonFilters, EventFilters, Filter, ServiceFilters, common, events, nodes, resources,
     services, tasks,
 };
+pub(crate) use self::template::Template;
+use crate::{text, value::Invalid};
 
 /// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -20,6 +24,23 @@ pub(crate) enum Format {
     Table,
     /// The messages of the protocol
     Json,
+    /// A template for each object. Only lists, `inspect` and `events` accept one.
+    #[value(skip)]
+    Template(Template),
+}
+
+/// The help of `--format` where it accepts a template.
+pub(crate) const FORMAT_HELP: &str =
+    "Output format: table, json, or a template such as '{{.Name}}'";
+
+impl Format {
+    /// Parses the name of a format, or a template.
+    pub(crate) fn parse(text: &str) -> Result<Self, Invalid> {
+        if text.contains("{{") {
+            return Template::parse(text).map(Self::Template);
+        }
+        Self::from_str(text, false).map_err(|_| Invalid::new("must be one of table, json"))
+    }
 }
 
 /// The flags of a list.
@@ -32,11 +53,21 @@ pub(crate) struct Listing {
     pub(crate) output: Output,
 }
 
+impl Listing {
+    /// Returns the template of the list. As in Docker, `--quiet` overrides it with a warning.
+    pub(crate) fn template(&self) -> Option<Template> {
+        let Format::Template(template) = self.output.format else { return None };
+        if self.quiet {
+            text::warn(&["no effect beside --quiet: --format".to_owned()]);
+        }
+        (!self.quiet).then_some(template)
+    }
+}
+
 /// The flags of lists and pages.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Output {
-    /// Output format
-    #[arg(long, value_enum, default_value = "table")]
+    #[arg(long, value_parser = Format::parse, default_value = "table", help = FORMAT_HELP)]
     pub(crate) format: Format,
     /// Filter the list, or the tasks of a page, by key=value (for example name=web)
     #[arg(short, long, allow_hyphen_values = true)]

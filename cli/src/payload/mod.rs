@@ -19,7 +19,7 @@ use crate::{
     annotations::LabelEdits,
     connect::{Client, Connection},
     error::Error,
-    output::{self, CommonFilters, Format, Listing, json},
+    output::{self, CommonFilters, FORMAT_HELP, Format, Listing, docker, json},
     retry::retry_on_conflict,
     several::{for_each, show_each},
     text,
@@ -57,8 +57,7 @@ pub(crate) enum Command {
         /// IDs or names
         #[arg(required = true)]
         names: Vec<String>,
-        /// Output format
-        #[arg(long, value_enum, default_value = "table")]
+        #[arg(long, value_parser = Format::parse, default_value = "table", help = FORMAT_HELP)]
         format: Format,
     },
     /// List IDs and names, newest first
@@ -156,6 +155,9 @@ async fn ls(
             && (id_prefixes.is_empty() || id_prefixes.iter().any(|id| one.id.starts_with(id)))
     });
     found.sort_by_key(|one| Reverse(created(one)));
+    if let Some(template) = listing.template() {
+        return template.print(docker::all(kind.name(), &found));
+    }
     if listing.output.format == Format::Json && !listing.quiet {
         return json::print(&json::all(kind.name(), &found));
     }
@@ -176,6 +178,7 @@ async fn inspect(
 ) -> Result<(), Error> {
     let found = client.payload(kind, name).await?;
     match format {
+        Format::Template(template) => template.print([docker::object(kind.name(), &found)]),
         Format::Json => json::print(&json!({ (kind.noun()): json::of(kind.name(), &found) })),
         Format::Table => text::write(|output| output.write_all(&page::page(&found))),
     }

@@ -22,7 +22,9 @@ pub(super) async fn print(client: &mut Client, name: &str, format: Format) -> Re
     let changes = changes(&service, &earlier);
     match format {
         Format::Json => json::print(&as_json(&earlier, &changes)),
-        Format::Table => text::print(&page(&service, &earlier, &changes, &text::now())),
+        Format::Table | Format::Template(_) => {
+            text::print(&page(&service, &earlier, &changes, &text::now()))
+        }
     }
 }
 

@@ -34,7 +34,7 @@ use crate::{
         service::name,
         task::{image, is_running, is_wanted},
     },
-    output::{self, Format, Listing, Output, ServiceFilters, json},
+    output::{self, Format, Listing, Output, ServiceFilters, docker, json},
     service::{
         flags::{CreateService, UpdateService},
         spec_change::ServiceScale,
@@ -230,6 +230,11 @@ pub(crate) async fn ls(
     }
     let mut services = client.control.list_services(request).await?.into_inner().services;
     services.retain(fits);
+    if let Some(template) = listing.template() {
+        let statuses = statuses(client, &services).await?;
+        return template
+            .print(services.iter().map(|one| template_fields(one, statuses.get(&one.id))));
+    }
     if listing.quiet {
         let ids: String = services.iter().map(|service| format!("{}\n", service.id)).collect();
         return text::print(&ids);
@@ -242,6 +247,22 @@ pub(crate) async fn ls(
         table.row(&[&service.id, name(service), image, &mode::replicas(service, &status)]);
     }
     text::print(&table.align(Layout::LIST))
+}
+
+/// The fields of a service in the template of a list.
+fn template_fields(service: &Service, status: Option<&ServiceStatus>) -> serde_json::Value {
+    let ports = service.endpoint.iter().flat_map(|endpoint| &endpoint.ports).map(|port| {
+        let protocol = port.protocol().as_str_name().to_lowercase();
+        format!("*:{}->{}/{protocol}", port.published_port, port.target_port)
+    });
+    json!({
+        "ID": service.id,
+        "Name": name(service),
+        "Mode": mode::shown(service).unwrap_or("replicated"),
+        "Replicas": mode::replicas(service, &status.cloned().unwrap_or_default()),
+        "Image": image(service.spec.as_ref().and_then(|spec| spec.task.as_ref())),
+        "Ports": ports.collect::<Vec<_>>().join(", "),
+    })
 }
 
 async fn ps(client: &mut Client, names: &[String], options: &PsOptions) -> Result<(), Error> {
@@ -295,6 +316,9 @@ fn without_lost(
 
 async fn inspect(client: &mut Client, name: &str, all: bool, output: &Output) -> Result<(), Error> {
     let service = client.service(name).await?;
+    if let Format::Template(template) = output.format {
+        return template.print([docker::object("Service", &service)]);
+    }
     let mut filters = output::tasks(client, &output.filter).await?;
     filters.service_ids = vec![service.id.clone()];
     let mut tasks = client.tasks(task::listed(filters, all)).await?;

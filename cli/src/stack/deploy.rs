@@ -98,7 +98,7 @@ pub(super) async fn deploy(flags: DeployStack, connection: &Connection) -> Resul
     outcome?;
     match manner.format {
         Format::Json => changes::print(&changes, Format::Json),
-        Format::Table => Ok(()),
+        Format::Table | Format::Template(_) => Ok(()),
     }
 }
 

@@ -22,7 +22,7 @@ use crate::{
     connect::{Client, Connection},
     error::Error,
     logs::{self, LogFlags},
-    output::{self, Format, Listing, json},
+    output::{self, FORMAT_HELP, Format, Listing, json},
     service,
     several::for_each,
     task::{self, ps::PsOptions},
@@ -50,8 +50,7 @@ pub(crate) enum Command {
     },
     /// List stacks
     Ls {
-        /// Output format
-        #[arg(long, value_enum, default_value = "table")]
+        #[arg(long, value_parser = Format::parse, default_value = "table", help = FORMAT_HELP)]
         format: Format,
     },
     /// List the tasks of a stack
@@ -122,6 +121,10 @@ async fn ls(client: &mut Client, format: Format) -> Result<(), Error> {
         *counts
             .entry(annotations.labels.get(NAMESPACE_LABEL).map_or("", String::as_str))
             .or_default() += 1;
+    }
+    if let Format::Template(template) = format {
+        let stack = |(name, services)| json!({ "Name": name, "Services": services });
+        return template.print(counts.into_iter().map(stack));
     }
     if format == Format::Json {
         let stack = |(name, services)| json!({ "name": name, "services": services });

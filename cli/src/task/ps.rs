@@ -4,16 +4,18 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use protocol::wire::{Task, list_tasks_request};
+use serde_json::json;
 
 use super::{last_state, ports};
 use crate::{
     connect::Client,
     error::Error,
     object::task::{Instance, created, failure, image, service_name},
-    output::{self, Format, Listing, json},
+    output::{self, Format, Listing, Template, json},
     resolve::NodeNames,
     text::{
-        self, human,
+        self,
+        human::{self, capitalized},
         table::{Layout, Table},
     },
 };
@@ -44,6 +46,9 @@ pub(crate) async fn print(
     let mut filters = output::tasks(client, &output.filter).await?;
     scope(&mut filters);
     let mut tasks = client.tasks(filters).await?;
+    if let Some(template) = options.listing.template() {
+        return print_template(client, tasks, template).await;
+    }
     let global = client.global_services(&tasks).await?;
     tasks.sort_by_cached_key(|task| (place(task, &global), created(task)));
     if *quiet {
@@ -77,10 +82,7 @@ fn table<'t>(
     let mut last = None;
     for task in tasks {
         let place = place(task, global);
-        let name = match &place.2 {
-            Instance::Slot(slot) => format!("{}.{slot}", service(task)),
-            Instance::Node(id) => format!("{}.{id}", service(task)),
-        };
+        let name = name(service(task), &place.2);
         let name = match last.as_ref() == Some(&place) {
             // Network attachments have no service, and no history.
             _ if task.service_id.is_empty() => task.id.clone(),
@@ -108,10 +110,38 @@ fn table<'t>(
     table.align(Layout::PS)
 }
 
-/// Writes a text in lower case, except for the first letter.
-fn capitalized(text: &str) -> String {
-    let (first, rest) = text.split_at(text.len().min(1));
-    format!("{first}{}", rest.to_lowercase())
+/// Prints tasks with a template, in the order of the table.
+pub(super) async fn print_template(
+    client: &mut Client,
+    mut tasks: Vec<Task>,
+    template: Template,
+) -> Result<(), Error> {
+    let global = client.global_services(&tasks).await?;
+    tasks.sort_by_cached_key(|task| (place(task, &global), created(task)));
+    let mut nodes = NodeNames::default();
+    nodes.request(client, tasks.iter().map(|task| &*task.node_id)).await;
+    template.print(tasks.iter().map(|task| {
+        let service = client.name_or_id(service_name(task), &task.service_id);
+        json!({
+            "ID": task.id,
+            "Name": name(service, &place(task, &global).2),
+            "Service": service,
+            "Image": image(task.spec.as_ref()),
+            "Node": nodes.name(&task.node_id),
+            "DesiredState": capitalized(task.desired_state().as_str_name()),
+            "CurrentState": capitalized(&last_state(task)),
+            "Error": failure(task),
+            "Ports": ports(&task.status.clone().unwrap_or_default(), "*"),
+        })
+    }))
+}
+
+/// The name of the tasks of an instance: `web.1`.
+fn name(service: &str, instance: &Instance) -> String {
+    match instance {
+        Instance::Slot(slot) => format!("{service}.{slot}"),
+        Instance::Node(id) => format!("{service}.{id}"),
+    }
 }
 
 #[cfg(test)]

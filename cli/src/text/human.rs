@@ -90,6 +90,12 @@ fn decimal(value: u128, unit: u128) -> String {
     }
 }
 
+/// Writes a text in lower case, except for the first letter.
+pub(crate) fn capitalized(text: &str) -> String {
+    let (first, rest) = text.split_at(text.len().min(1));
+    format!("{first}{}", rest.to_lowercase())
+}
+
 /// Writes a number of bytes in its largest binary unit, with one decimal below ten.
 pub(crate) fn bytes(bytes: i64) -> String {
     let mut value = bytes as f64;

@@ -22,7 +22,7 @@ use self::create::{AvailabilityFlag, CreateVolume, items};
 use crate::{
     connect::{Client, Connection},
     error::Error,
-    output::{self, CommonFilters, Format, Listing, json},
+    output::{self, CommonFilters, FORMAT_HELP, Format, Listing, docker, json},
     payload::PayloadKind,
     retry::retry_on_conflict,
     several::{for_each, show_each},
@@ -43,8 +43,7 @@ pub(crate) enum Command {
         /// Inspect local volumes of this node
         #[arg(long)]
         node: Option<String>,
-        /// Output format
-        #[arg(long, value_enum, default_value = "table")]
+        #[arg(long, value_parser = Format::parse, default_value = "table", help = FORMAT_HELP)]
         format: Format,
     },
     /// List cluster volumes, and the local volumes of all nodes
@@ -154,6 +153,9 @@ async fn ls(
         let filters = Filters { id_prefixes, labels, names, ..Filters::default() };
         cluster = client.cluster_volumes(filters).await?;
     }
+    if let Some(template) = listing.template() {
+        return template.print(docker::all("Volume", &cluster).chain(local_objects(&local)));
+    }
     if listing.quiet {
         let words = cluster.iter().map(|one| &one.id).chain(local.iter().map(|one| &one.name));
         return text::print(&words.map(|word| format!("{word}\n")).collect::<String>());
@@ -163,7 +165,7 @@ async fn ls(
             "volumes": json::all("Volume", &cluster),
             "local_volumes": local_json(&local),
         })),
-        Format::Table => {
+        Format::Table | Format::Template(_) => {
             let names = client.volume_nodes(&cluster, &local).await;
             text::print(&page::listing(&cluster, &local, &names))
         }
@@ -177,6 +179,10 @@ fn is_wanted(volume: &LocalVolume, wanted: &CommonFilters) -> bool {
     };
     (wanted.names.is_empty() || wanted.names.contains(&volume.name))
         && wanted.labels.iter().all(has_label)
+}
+
+fn local_objects(volumes: &[LocalVolume]) -> impl Iterator<Item = Value> {
+    volumes.iter().map(|volume| docker::ours("LocalVolume", volume))
 }
 
 fn local_json(volumes: &[LocalVolume]) -> Value {
@@ -194,6 +200,9 @@ async fn inspect(
     if node.is_none()
         && let Some(volume) = client.cluster_volume(name).await?
     {
+        if let Format::Template(template) = format {
+            return template.print([docker::object("Volume", &volume)]);
+        }
         if format == Format::Json {
             return json::print(&json!({ "volume": json::of("Volume", &volume) }));
         }
@@ -206,6 +215,9 @@ async fn inspect(
     let local: Vec<_> = listed.iter().flatten().filter(|one| one.name == name).cloned().collect();
     if local.is_empty() {
         return Err(Error::usage(format!("volume {name} not found")));
+    }
+    if let Format::Template(template) = format {
+        return template.print(local_objects(&local));
     }
     if format == Format::Json {
         return json::print(&json!({ "local_volumes": local_json(&local) }));

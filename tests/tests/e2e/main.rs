@@ -12,6 +12,7 @@ mod daemon;
 mod dev;
 mod disks;
 mod docker_engine;
+mod docker_habits;
 mod drains;
 mod engine;
 mod exec;

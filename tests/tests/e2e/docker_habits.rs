@@ -1,0 +1,59 @@
+//! Command lines that users of Docker type, and the warnings about input that would be lost.
+
+use std::fs;
+
+use crate::daemon::Daemon;
+
+#[test]
+fn command_lines_of_docker_work() {
+    let daemon = Daemon::start();
+    let file = daemon.state().with_extension("data");
+    fs::write(&file, "data").unwrap();
+    daemon.swarmctl(&format!("secret create key {}", file.display()));
+    daemon.swarmctl("network create -d overlay back");
+    daemon.swarmctl("service create --name web --secret key host sleep 100977");
+    daemon.await_replicas("web", "1/1");
+    let task = daemon.swarmctl("task ls -q");
+    for (line, expected) in [
+        ("secret list --format {{.Name}}", "key"),
+        ("network ls --format {{.Name}}", "back"),
+        ("service ls --format {{.Name}}:{{.Replicas}}", "web:1/1"),
+        ("service ps web --format {{.Name}}:{{.DesiredState}}", "web.1:Running"),
+        ("service inspect web --format {{.Spec.TaskTemplate.ContainerSpec.Image}}", "host"),
+        ("node ls --format {{.Hostname}}:{{.ManagerStatus}}", "node-1:Leader"),
+        ("node inspect self --format {{.Spec.Role}}", "manager"),
+        ("task inspect web.1 --format {{.ID}}", task.trim()),
+        ("task exec web.1 echo hello", "hello"),
+    ] {
+        assert_eq!(daemon.swarmctl(line), format!("{expected}\n"), "{line}");
+    }
+    join_token_is_printed_and_rotated(&daemon);
+    lost_input_causes_warnings(&daemon);
+    assert_eq!(daemon.swarmctl("service delete web"), "web\n");
+}
+
+fn join_token_is_printed_and_rotated(daemon: &Daemon) {
+    let stored =
+        || daemon.swarmctl("cluster inspect default --format {{.RootCA.JoinTokens.Worker}}");
+    let token = stored();
+    let address = daemon.swarmctl("node inspect self --format {{.ManagerStatus.Addr}}");
+    let command = format!("swarmd --join-addr {} --join-token {token}", address.trim());
+    assert!(daemon.swarmctl("cluster join-token worker").ends_with(&command));
+    let rotated = daemon.swarmctl("cluster join-token --rotate -q worker");
+    assert!(rotated != token && rotated == stored());
+}
+
+fn lost_input_causes_warnings(daemon: &Daemon) {
+    daemon.swarmctl("service update web --replicas 0 --env-add OLD=1 --network-add back");
+    let line = "service update web --env BASE=dc=a,dc=b --network= --secret-rm key";
+    let output = daemon.run_words(&line.split(' ').collect::<Vec<_>>());
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{said}");
+    for warning in [
+        "for one value write --env '\"BASE=dc=a,dc=b\"'",
+        "Warning: --env replaces the whole list and drops OLD: use --env-add",
+        "Warning: --network replaces the whole list and drops back: use --network-add",
+    ] {
+        assert!(said.contains(warning), "{said}");
+    }
+}
