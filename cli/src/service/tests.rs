@@ -265,6 +265,13 @@ fn variable_without_a_value_gets_that_of_the_environment_or_causes_a_warning() {
 }
 
 #[test]
+fn option_in_a_bind_mount_causes_a_warning_with_our_form() {
+    let (before, flags) = (created("").unwrap(), "--bind /a:/b:ro --image nginx");
+    let warning = warnings(&changes(flags), &before, &updated(&before, flags)).concat();
+    assert!(warning.ends_with("use --mount type=bind,source=/a,target=/b,readonly"), "{warning}");
+}
+
+#[test]
 fn missing_credentials_cause_a_warning() {
     let spec = create("--name a --image a/b").unwrap();
     let warned = |flags: &str| warnings(&changes(flags), &spec, &spec);
