@@ -50,7 +50,7 @@ pub use directory::{Error, OutputSize, TaskDirectory};
 pub use exec::{main_process, spawn_exec};
 pub use health::HealthCheck;
 pub use mounts::VolumeMount;
-pub use output::{DamagedLine, OutputLine, Stream};
+pub use output::{DamagedLine, ENCODED_LINE_BYTES_MAX, LINE_BYTES_MAX, OutputLine, Stream};
 pub use process::{ProcessIdentity, Stat, boot_id, carries, open, processes};
 pub use record::{
     Claim, Exit, ExitOutcome, Healthy, ProcessSpec, Record, RecordError, StartError, Started,

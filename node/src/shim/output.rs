@@ -9,7 +9,10 @@ use std::mem;
 use time::{UtcDateTime, format_description::well_known::Rfc3339};
 
 /// The maximum length of a line in bytes. Longer lines are stored in parts.
-pub(super) const LINE_BYTES_MAX: usize = 16 * 1024;
+pub const LINE_BYTES_MAX: usize = 1 << 20;
+
+/// The maximum length of a line on disk, with its time, its stream and its line break.
+pub const ENCODED_LINE_BYTES_MAX: usize = LINE_BYTES_MAX + 64;
 
 /// An output stream of a task.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -183,8 +186,17 @@ mod tests {
     }
 
     #[test]
+    fn line_of_the_maximum_length_is_whole() {
+        let lines = split(&[vec![b'x'; 1 << 20], b"\n".to_vec()]);
+        assert!(matches!(&lines[..], [line] if line.whole && line.bytes.len() == 1 << 20));
+        let mut kept = Vec::new();
+        OutputLine { at: UtcDateTime::MAX, ..lines[0].clone() }.encode(&mut kept);
+        assert!(kept.len() <= ENCODED_LINE_BYTES_MAX);
+    }
+
+    #[test]
     fn a_line_without_end_is_kept_in_parts() {
-        let chunks = vec![vec![b'x'; 5000]; 10];
+        let chunks = vec![vec![b'x'; LINE_BYTES_MAX / 3]; 10];
         let lines = split(&chunks);
         assert!(lines.iter().all(|line| line.bytes.len() <= LINE_BYTES_MAX && !line.whole));
         assert_eq!(lines.len(), 4);

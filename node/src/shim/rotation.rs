@@ -10,11 +10,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::output::{LINE_BYTES_MAX, OutputLine};
+use super::output::{ENCODED_LINE_BYTES_MAX, OutputLine};
 
 /// The size of the write buffer: more than the longest line, so that a line is buffered completely or not at
-/// all.
-const BUFFER_BYTES: usize = 2 * LINE_BYTES_MAX;
+/// all. Only the part that was used occupies memory.
+const BUFFER_BYTES: usize = ENCODED_LINE_BYTES_MAX + 1;
 
 /// The limits of the output that is kept.
 #[derive(Clone, Copy, Debug)]

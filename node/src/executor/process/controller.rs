@@ -64,28 +64,31 @@ impl Controller for ProcessController {
 
     fn prepare(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let process = self.process.clone();
-        self.while_open(Box::pin(async move { process.prepare().await }))
+        self.while_open(self.logs.wake_after(async move { process.prepare().await }))
     }
 
     fn start(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let process = self.process.clone();
-        self.while_open(Box::pin(async move { process.end_failed(process.start().await).await }))
+        self.while_open(
+            self.logs.wake_after(async move { process.end_failed(process.start().await).await }),
+        )
     }
 
     fn wait(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let process = self.process.clone();
-        let waiting = Box::pin(async move { process.end_failed(process.wait().await).await });
+        let waiting =
+            self.logs.wake_after(async move { process.end_failed(process.wait().await).await });
         self.then_close(self.while_open(waiting))
     }
 
     fn shutdown(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let process = self.process.clone();
-        self.after_drain(Box::pin(async move { process.shutdown().await }))
+        self.after_drain(self.logs.wake_after(async move { process.shutdown().await }))
     }
 
     fn remove(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
         let process = self.process.clone();
-        self.after_drain(Box::pin(async move { process.remove().await }))
+        self.after_drain(self.logs.wake_after(async move { process.remove().await }))
     }
 
     fn container_status(&self) -> Option<wire::ContainerStatus> {

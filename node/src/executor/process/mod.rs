@@ -41,9 +41,16 @@ use protocol::{id::TaskId, wire};
 use tokio::sync::watch;
 
 use self::{
-    cgroup_hierarchies::CgroupHierarchies, cleanup::CleanupQueue, controller::ProcessController,
-    exec::TaskExec, forwarding::TaskForwarding, limits::TaskLimits, logs::TaskLogs,
-    open_files::OpenFiles, output_history::OutputHistory, task_process::TaskProcess,
+    cgroup_hierarchies::CgroupHierarchies,
+    cleanup::CleanupQueue,
+    controller::ProcessController,
+    exec::TaskExec,
+    forwarding::TaskForwarding,
+    limits::TaskLimits,
+    logs::{OutputWrites, TaskLogs},
+    open_files::OpenFiles,
+    output_history::OutputHistory,
+    task_process::TaskProcess,
     unsupported_spec::UnsupportedSpec,
 };
 use crate::{
@@ -118,6 +125,7 @@ struct Shared {
     config: Config,
     removal: CleanupQueue,
     outputs: OutputHistory,
+    writes: OutputWrites,
     files: OpenFiles,
 }
 
@@ -136,6 +144,7 @@ impl ProcessExecutor {
             config,
             removal: CleanupQueue::default(),
             outputs: OutputHistory::default(),
+            writes: OutputWrites::default(),
         };
         Self { shared: Rc::new(shared), hierarchies: OnceCell::new() }
     }
@@ -234,7 +243,7 @@ impl Executor for ProcessExecutor {
         let (task, payloads, shared) = (task.clone(), payloads.clone(), self.shared.clone());
         let ports = ports::host_ports(&task);
         let forwarding = TaskForwarding::of(&task, &instructions, &directory, &shared);
-        let logs = TaskLogs { directory: directory.clone(), shared: shared.clone() };
+        let logs = TaskLogs::new(directory.clone(), shared.clone());
         let exec = TaskExec { directory: directory.clone(), shared: shared.clone() };
         let process = TaskProcess::new(directory, instructions, task, payloads, shared);
         Ok(Rc::new(ProcessController::new(process, ports, forwarding, logs, exec)))
