@@ -18,7 +18,7 @@ use futures_util::{
 };
 use network::GATEWAY;
 use protocol::{swarm::ExecStart, wire};
-use tokio::time::timeout;
+use tokio::{sync::watch, time::timeout};
 
 use super::{
     NodeEngine,
@@ -50,6 +50,8 @@ pub(super) struct TaskContainer {
     payloads: Payloads,
     /// The container at the last look.
     observed: RefCell<Option<ObservedContainer>>,
+    /// Whether a look has found that the container has started. Followed logs wait for it.
+    has_started: watch::Sender<bool>,
     unfinished: UnfinishedRequest,
     /// Whether a shutdown has waited for the connections.
     is_drained: Cell<bool>,
@@ -65,13 +67,14 @@ pub(super) struct TaskContainer {
 
 impl TaskContainer {
     pub(super) fn new(node: Rc<NodeEngine>, task: wire::Task, payloads: Payloads) -> Self {
-        let (observed, unfinished, is_drained, is_pulled, confinement, shown, guard) =
+        let (observed, has_started, unfinished, is_drained, is_pulled, confinement, shown, guard) =
             Default::default();
         Self {
             node,
             task,
             payloads,
             observed,
+            has_started,
             unfinished,
             is_drained,
             is_pulled,
@@ -272,7 +275,7 @@ impl TaskContainer {
         &self,
         options: LogOptions,
     ) -> LocalBoxStream<'static, Result<LogLine, ExecutorError>> {
-        read_logs(self.node.clone(), self.task.id.clone(), options)
+        read_logs(self.node.clone(), self.task.id.clone(), options, self.has_started.subscribe())
     }
 
     pub(super) async fn exec(
@@ -338,6 +341,9 @@ impl TaskContainer {
         let container = ObservedContainer::look(&self.node.engine, &id).await?;
         if container.is_some() {
             self.observed.borrow_mut().clone_from(&container);
+        }
+        if container.as_ref().is_some_and(|found| found.phase != ContainerPhase::Created) {
+            self.has_started.send_if_modified(|had| !std::mem::replace(had, true));
         }
         Ok(container)
     }

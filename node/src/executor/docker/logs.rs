@@ -1,18 +1,18 @@
 //! Reads the log of a task's container from the engine.
 
-use std::{future::ready, rc::Rc, time::Duration};
+use std::{future::ready, mem, rc::Rc};
 
 use actors::agent::port::{ExecutorError, LogLine, LogOptions};
 use bollard::errors::Error;
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::{
-    StreamExt, TryFutureExt,
+    StreamExt, TryFutureExt, TryStreamExt,
     stream::{self, LocalBoxStream},
 };
 use prost_types::Timestamp;
 use protocol::wire::LogStream;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
-use tokio::time::sleep;
+use tokio::sync::watch;
 
 use super::{
     NodeEngine,
@@ -20,40 +20,95 @@ use super::{
     engine::EngineError,
     observed_container::{ContainerPhase, ObservedContainer},
 };
-
-/// How often to look whether a container has started whose log is followed.
-const START_POLL_INTERVAL: Duration = Duration::from_secs(1);
+use crate::shim::LINE_BYTES_MAX;
 
 /// The length of the time before each line, with the space behind it.
 const TIME_BYTES: usize = "2026-01-02T03:04:05.000000006Z ".len();
 
 /// How much of a line is read at once, with its time. The engine itself divides longer ones.
-const LINE_BYTES_MAX: usize = TIME_BYTES + (16 << 10);
+const PART_BYTES_MAX: usize = TIME_BYTES + (16 << 10);
 
 type LogLines = LocalBoxStream<'static, Result<LogLine, ExecutorError>>;
 
 /// Streams the log of a task's container. If it is not followed, a container that has not started
-/// has no log. If the engine ends the log of a running container, the last item is an error.
-pub(super) fn read_logs(node: Rc<NodeEngine>, task_id: String, options: LogOptions) -> LogLines {
-    open(node, task_id, options).map_err(ExecutorError::from).try_flatten_stream().boxed_local()
+/// has no log; otherwise the log begins when `has_started` changes. If the engine ends the log of a
+/// running container, the last item is an error.
+pub(super) fn read_logs(
+    node: Rc<NodeEngine>,
+    task_id: String,
+    options: LogOptions,
+    has_started: watch::Receiver<bool>,
+) -> LogLines {
+    open(node, task_id, options, has_started).try_flatten_stream().boxed_local()
 }
 
 async fn open(
     node: Rc<NodeEngine>,
     task_id: String,
     mut options: LogOptions,
-) -> Result<LogLines, EngineError> {
+    mut has_started: watch::Receiver<bool>,
+) -> Result<LogLines, ExecutorError> {
     let container = loop {
-        match started_container(&node, &task_id).await? {
-            Some(container) => break container,
-            None if !options.follow => return Ok(stream::empty().boxed_local()),
-            None => {
-                // All lines of the container will be new.
-                options.tail = None;
-                sleep(START_POLL_INTERVAL).await;
-            }
+        if let Some(container) = started_container(&node, &task_id).await? {
+            break container;
         }
+        if !options.follow || has_started.changed().await.is_err() {
+            return Ok(stream::empty().boxed_local());
+        }
+        // All lines of the container are new.
+        options.tail = None;
     };
+    let (tail, skipped) = match options.tail {
+        Some(count @ 1..) => last_lines(&node, &container, options, count).await?,
+        tail => (tail, 0),
+    };
+    let parts = request_parts(&node, &container, LogOptions { tail, ..options }).await?;
+    let is_wanted = move |(number, line): (usize, Result<LogLine, ExecutorError>)| {
+        let is_left_out = |line: &LogLine| number < skipped || options.is_too_old(line.time);
+        ready((!line.as_ref().is_ok_and(is_left_out)).then_some(line))
+    };
+    let lines = joined(parts).enumerate().filter_map(is_wanted);
+    if !options.follow {
+        return Ok(lines.boxed_local());
+    }
+    let end = stream::once(check_ended(node, container));
+    Ok(lines.chain(end.filter_map(|ended| ready(ended.err().map(Err)))).boxed_local())
+}
+
+/// Finds the last `count` lines. The engine counts the parts of long lines, so this returns how many
+/// parts to ask for, and how many of the lines in them to leave out.
+async fn last_lines(
+    node: &NodeEngine,
+    container: &str,
+    options: LogOptions,
+    count: u64,
+) -> Result<(Option<u64>, usize), ExecutorError> {
+    // The first line of each stream may lack its beginning.
+    let needed = count.saturating_add(2).min(i64::MAX.unsigned_abs());
+    let mut tail = needed;
+    loop {
+        let options = LogOptions { follow: false, tail: Some(tail), ..options };
+        let mut received = request_parts(node, container, options).await?;
+        let (mut joiner, mut parts, mut lines) = (LineJoiner::default(), 0_u64, 0_u64);
+        while let Some(part) = received.try_next().await? {
+            parts += 1;
+            lines += u64::from(joiner.push(part).is_some());
+        }
+        lines += joiner.finish().len() as u64;
+        if lines >= needed || parts < tail {
+            let skipped = usize::try_from(lines.saturating_sub(count)).unwrap_or(usize::MAX);
+            return Ok((Some(tail), skipped));
+        }
+        tail = tail.saturating_mul(4);
+    }
+}
+
+/// Streams a log as the engine keeps it, with long lines in parts.
+async fn request_parts(
+    node: &NodeEngine,
+    container: &str,
+    options: LogOptions,
+) -> Result<LogLines, EngineError> {
     // bollard's own function for logs waits for the end of a line, however long that is. This one
     // returns what the engine sends, and `#` cuts off the end of its path.
     let path = format!("{container}/logs?{}#", query(&options));
@@ -61,20 +116,54 @@ async fn open(
     let mut decoder = LogDecoder::default();
     // At the end, the last line is complete.
     let received = received.map(Some).chain(stream::iter([None]));
-    let lines = received.flat_map(move |part| {
+    let parts = received.flat_map(move |part| {
         stream::iter(match part.transpose() {
             Ok(part) => decoder.decode(part).into_iter().map(Ok).collect(),
             Err(error) => vec![Err(interrupted(error))],
         })
     });
-    let lines = lines.filter(move |line| {
-        ready(line.as_ref().map_or(true, |line| !options.is_too_old(line.time)))
+    Ok(parts.boxed_local())
+}
+
+/// Joins the parts of long lines.
+fn joined(parts: LogLines) -> LogLines {
+    let mut joiner = LineJoiner::default();
+    let lines = parts.map(Some).chain(stream::iter([None])).flat_map(move |part| {
+        stream::iter(match part {
+            Some(part) => Vec::from_iter(part.map(|part| joiner.push(part)).transpose()),
+            None => joiner.finish().into_iter().map(Ok).collect(),
+        })
     });
-    if !options.follow {
-        return Ok(lines.boxed_local());
+    lines.boxed_local()
+}
+
+/// The lines whose end has not arrived, at most one for each stream.
+#[derive(Default)]
+struct LineJoiner(Vec<(LogLine, BytesMut)>);
+
+impl LineJoiner {
+    /// Adds a part, and returns its line if that is complete or too long. It has the time of its
+    /// last part.
+    fn push(&mut self, part: LogLine) -> Option<LogLine> {
+        let begun = self.0.iter().position(|(last, _)| last.stream == part.stream);
+        let is_end = part.data.ends_with(b"\n");
+        if is_end && begun.is_none() {
+            return Some(part);
+        }
+        let mut data = begun.map(|begun| self.0.remove(begun).1).unwrap_or_default();
+        data.extend_from_slice(&part.data);
+        if is_end || data.len() > LINE_BYTES_MAX {
+            return Some(LogLine { data: data.freeze(), ..part });
+        }
+        self.0.push((part, data));
+        None
     }
-    let end = stream::once(check_ended(node, container));
-    Ok(lines.chain(end.filter_map(|ended| ready(ended.err().map(Err)))).boxed_local())
+
+    /// Returns the lines without a line break at the end of the log.
+    fn finish(&mut self) -> Vec<LogLine> {
+        let line = |(last, data): (LogLine, BytesMut)| LogLine { data: data.freeze(), ..last };
+        mem::take(&mut self.0).into_iter().map(line).collect()
+    }
 }
 
 /// Returns the ID of the task's container, unless it has yet to start.
@@ -119,7 +208,7 @@ fn query(options: &LogOptions) -> String {
     )
 }
 
-/// Divides a log into lines.
+/// Divides a log into lines, and the parts of long ones.
 ///
 /// The engine sends each line with its time. If the container has no terminal, a header precedes
 /// it: the stream, three empty bytes, and the length. If it has one, nothing separates the parts of
@@ -160,10 +249,10 @@ impl LogDecoder {
             self.received.advance(8);
         }
         let length = if has_headers {
-            self.remaining.min(LINE_BYTES_MAX)
+            self.remaining.min(PART_BYTES_MAX)
         } else {
-            let mut searched = self.received.iter().take(LINE_BYTES_MAX);
-            searched.position(|byte| *byte == b'\n').map_or(LINE_BYTES_MAX, |end| end + 1)
+            let mut searched = self.received.iter().take(PART_BYTES_MAX);
+            searched.position(|byte| *byte == b'\n').map_or(PART_BYTES_MAX, |end| end + 1)
         };
         let length = if is_end { length.min(self.received.len()) } else { length };
         if self.received.len() < length {

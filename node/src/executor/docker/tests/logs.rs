@@ -57,6 +57,25 @@ fn lines_have_their_time_and_stream() {
 }
 
 #[test]
+fn parts_of_long_lines_are_joined_and_count_once() {
+    run_node(async |node: DockerNode| {
+        let controller = node.controller(&task("t"));
+        controller.prepare().await.unwrap();
+        controller.start().await.unwrap();
+        let part = frame(1, &"x".repeat(16 << 10));
+        let longest = [part.repeat(64), frame(1, "\n")].concat();
+        let mixed = [part.clone(), frame(2, "err\n"), part.clone(), frame(1, "y\n")].concat();
+        node.fake.set_log(NAME, &[longest, mixed, part, frame(1, "z")].concat());
+        let lengths = [(1 << 20) + 1, 4, (32 << 10) + 2, (16 << 10) + 1];
+        for (tail, first) in [(None, 0), (Some(1), 3), (Some(2), 2), (Some(9), 0)] {
+            let lines = read(&*controller, LogOptions { tail, ..all() }).await;
+            let found: Vec<_> = lines.iter().map(|(_, text)| text.len()).collect();
+            assert_eq!(found, lengths[first..], "{tail:?}");
+        }
+    });
+}
+
+#[test]
 fn engine_selects_the_lines() {
     run_node(async |node: DockerNode| {
         let controller = node.controller(&task("t"));
@@ -67,7 +86,7 @@ fn engine_selects_the_lines() {
         let options = LogOptions { stdout: false, tail: Some(5), since: since(6), ..all() };
         assert_eq!(read(&*controller, options).await.len(), 1);
         let call = log_call(&node);
-        for part in ["stdout=false", "stderr=true", "tail=5", "since=1767323045", "follow=false"] {
+        for part in ["stdout=false", "stderr=true", "tail=7", "since=1767323045", "follow=false"] {
             assert!(call.contains(part), "{call}");
         }
         // The engine compares whole seconds.
@@ -82,6 +101,9 @@ fn followed_log_begins_with_the_container() {
         node.fake.set_log(NAME, &frame(1, "a"));
         let start = async {
             sleep(Duration::from_secs(60)).await;
+            let calls = node.fake.calls().len();
+            sleep(Duration::from_secs(60)).await;
+            assert_eq!(node.fake.calls().len(), calls, "the engine is not polled");
             controller.prepare().await.unwrap();
             sleep(Duration::from_secs(60)).await;
             controller.start().await.unwrap();
