@@ -14,7 +14,7 @@ use crate::{
 #[derive(Args)]
 pub(crate) struct ComposeFiles {
     /// Compose file, or - for standard input; a later one overrides an earlier one
-    #[arg(short, long, required = true, value_delimiter = ',', value_name = "FILE")]
+    #[arg(short, long, required = true, value_name = "FILE")]
     compose_file: Vec<PathBuf>,
     /// File with variables to interpolate, instead of .env beside the first compose file
     #[arg(long, value_name = "FILE")]
@@ -40,6 +40,7 @@ impl ComposeFiles {
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
             .collect();
         let Self { compose_file: files, env_file: env_files, profile: profiles } = self;
+        let files = files.into_iter().flat_map(separated).collect();
         let options = Options { files, env_files, profiles, environment, folder };
         Ok(compose::load(&options, &compose::read_file)?)
     }
@@ -63,6 +64,14 @@ impl ComposeFiles {
     }
 }
 
+/// Docker takes several files with commas between them. The name of a file that exists stays whole.
+fn separated(path: PathBuf) -> Vec<PathBuf> {
+    match path.to_str().filter(|_| !path.exists()) {
+        Some(list) => list.split(',').map(PathBuf::from).collect(),
+        None => vec![path],
+    }
+}
+
 fn convert_and_warn(project: Project<'_>, name: &str) -> Result<Stack, Error> {
     let stack = compose::convert(project, name)?;
     if let Some(refusal) = stack.refusals.first() {
@@ -70,4 +79,19 @@ fn convert_and_warn(project: Project<'_>, name: &str) -> Result<Stack, Error> {
     }
     text::warn(&stack.warnings.iter().map(ToString::to_string).collect::<Vec<_>>());
     Ok(stack)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn comma_separates_files_unless_it_is_part_of_a_name() {
+        assert_eq!(separated("a.yml,b.yml".into()), ["a.yml", "b.yml"].map(PathBuf::from));
+        let path = env::temp_dir().join(format!("swarmctl-{},a.yml", std::process::id()));
+        std::fs::write(&path, "").unwrap();
+        let files = separated(path.clone());
+        std::fs::remove_file(&path).unwrap();
+        assert_eq!(files, [path]);
+    }
 }
