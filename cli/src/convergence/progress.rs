@@ -112,6 +112,11 @@ impl ProgressTracker {
         if let Some(message) = update::in_progress(&seen.service) {
             return Step::Wait(message.to_owned());
         }
+        let has_failures = seen.tasks.iter().any(|task| seen.has_failed(task));
+        if count == 0 && is_global(&seen.service) && seen.desired > 0 && has_failures {
+            let why = format!("0 of {} tasks run: they have ended, and none follows", seen.desired);
+            return wait_or_fail(why, now.saturating_sub(since), STABLE_PERIOD);
+        }
         // A global service that was just created has no tasks yet.
         let needs_no_tasks = count == 0 && !is_global(&seen.service);
         let is_stable = now.saturating_sub(since) >= STABLE_PERIOD;

@@ -46,7 +46,9 @@ pub(crate) fn replicas(service: &Service, status: &ServiceStatus) -> String {
     let completed = status.completed_tasks;
     match mode(service) {
         Some(Mode::Replicated(mode)) => format!("{}/{}", status.running_tasks, mode.replicas),
-        Some(Mode::Global(_)) => "global".to_owned(),
+        Some(Mode::Global(_)) => {
+            format!("{}/{} global", status.running_tasks, status.desired_tasks)
+        }
         Some(Mode::ReplicatedJob(job)) => {
             format!("{completed}/{} completed", job.total_completions)
         }
@@ -79,7 +81,7 @@ mod tests {
             assert_eq!(name(&service).replace('-', " "), expected.0.unwrap_or("replicated"));
         };
         check(Mode::Replicated(ReplicatedService { replicas: 4 }), (None, "1/4"));
-        check(Mode::Global(GlobalService {}), (Some("global"), "global"));
+        check(Mode::Global(GlobalService {}), (Some("global"), "1/3 global"));
         let job = ReplicatedJob { max_concurrent: 3, total_completions: 7 };
         check(Mode::ReplicatedJob(job), (Some("replicated job"), "2/7 completed"));
         check(Mode::GlobalJob(GlobalJob {}), (Some("global job"), "2/5 completed"));

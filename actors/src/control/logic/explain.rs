@@ -16,6 +16,7 @@ use protocol::{
     wire::{node_spec::Availability, node_status::State, port_config::Protocol},
 };
 
+pub(super) use self::restarts::given_up;
 use crate::{
     control::Error,
     orchestrator::{
@@ -49,7 +50,7 @@ fn of_service(view: &View, id: &str) -> Result<ExplainResponse, Error> {
     let tasks = view.tasks_of_service(&ServiceId::from(id));
     let mut missing: Vec<_> =
         tasks.filter(|task| is_current(service, task) && is_not_running(task)).collect();
-    missing.extend(restarts::given_up(view, service));
+    missing.extend(given_up(view, service));
     missing.sort_by_key(|task| (Instance::of(service, task), task.id.clone()));
     let tasks = missing.iter().take(EXPLAINED_MAX).map(|task| explained(view, task));
     let excluded = nodes::excluded(view, service);

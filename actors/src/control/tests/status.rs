@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use protocol::{
-    objects::{Service, Task, TaskState},
+    objects::{Node, Service, Task, TaskState},
     wire::{
         self, GlobalJob, GlobalService, JobStatus, ReplicatedJob, ReplicatedService, Version,
-        service_spec::Mode,
+        node_status::State, service_spec::Mode,
     },
 };
 
@@ -28,7 +28,13 @@ fn check(mode: Mode, iteration: Option<u64>, tasks: &[Row], expected: (u64, u64,
     let view = write(&View::default(), |transaction| {
         transaction.create(Service::from(service))?;
         for (number, (desired_state, state, job_iteration)) in tasks.iter().enumerate() {
+            let node_id = format!("n{number}");
+            let status = wire::NodeStatus { state: State::Ready.into(), ..Default::default() };
+            let node =
+                wire::Node { id: node_id.clone(), status: Some(status), ..Default::default() };
+            transaction.create(Node::from(node))?;
             let mut task = Task {
+                node_id: node_id.into(),
                 id: format!("t{number}").into(),
                 service_id: "s1".into(),
                 desired_state: *desired_state,
@@ -61,7 +67,20 @@ fn tasks_of_replicated_and_global_services_are_counted() {
     ];
     check(replicated, None, &[], (3, 0, 0));
     check(replicated, None, &tasks, (3, 2, 1));
-    check(Mode::Global(GlobalService {}), None, &tasks, (2, 2, 1));
+    check(Mode::Global(GlobalService {}), None, &tasks[..2], (2, 1, 0));
+}
+
+#[test]
+fn nodes_whose_tasks_fail_count_as_desired() {
+    let tasks = [
+        // It waits for the restart delay.
+        (TaskState::READY, TaskState::READY, Some(1)),
+        // It is not restarted.
+        (SHUTDOWN, TaskState::FAILED, Some(1)),
+        (TaskState::REMOVE, TaskState::FAILED, Some(1)),
+    ];
+    check(Mode::Global(GlobalService {}), None, &tasks, (2, 0, 0));
+    check(Mode::GlobalJob(GlobalJob {}), Some(1), &tasks, (2, 0, 0));
 }
 
 #[test]

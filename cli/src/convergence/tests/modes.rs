@@ -72,6 +72,16 @@ fn new_global_service_is_not_complete_without_tasks() {
 }
 
 #[test]
+fn global_service_that_has_failed_everywhere_fails_the_wait_with_its_counts() {
+    let tasks = vec![on_node("n1", "a", Shutdown, Failed), on_node("n2", "b", Shutdown, Failed)];
+    let failed = ServiceSnapshot { desired: 2, ..global(tasks) };
+    let why = "0 of 2 tasks run: they have ended, and none follows".to_owned();
+    let mut tracker = ProgressTracker::default();
+    assert_eq!(tracker.update(&failed, Duration::ZERO), Step::Wait(why.clone()));
+    assert_eq!(tracker.update(&failed, STABLE_PERIOD), Step::Failed(why));
+}
+
+#[test]
 fn job_is_complete_after_all_completions() {
     let done = |id, slot| task(id, slot, Complete, Complete, "");
     let text = "1 of 3 completed, task b in slot 1 is RUNNING";

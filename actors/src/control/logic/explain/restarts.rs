@@ -22,7 +22,7 @@ use crate::{
 
 /// Returns the last task of every slot or node that the service still needs, but in which no task
 /// should run any more.
-pub(super) fn given_up<'v>(view: &'v View, service: &Service) -> Vec<&'v Arc<Task>> {
+pub(in crate::control) fn given_up<'v>(view: &'v View, service: &Service) -> Vec<&'v Arc<Task>> {
     let mut instances: BTreeMap<Instance, Option<&Arc<Task>>> = BTreeMap::new();
     for task in view.tasks_of_service(&service.id).filter(|task| is_current(service, task)) {
         let last = instances.entry(Instance::of(service, task)).or_insert(Some(task));
