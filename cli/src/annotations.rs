@@ -1,13 +1,13 @@
 //! The names and labels of secrets, configs, extensions and resources: their flags, and how they are shown.
 
-use std::{collections::BTreeMap, fmt::Write};
+use std::collections::BTreeMap;
 
 use clap::Args;
 use protocol::wire::{Annotations, Meta};
 
 use crate::{
     error::Error,
-    text::{self, human},
+    text::{self, Page, human},
     value::{self, List},
 };
 
@@ -66,20 +66,18 @@ pub(crate) fn age(meta: Option<&Meta>) -> String {
 }
 
 /// Returns the first lines of an object's page, not aligned yet.
-pub(crate) fn page_head(
-    id: &str,
-    annotations: Option<&Annotations>,
-    meta: Option<&Meta>,
-) -> String {
-    let mut page = format!("ID\t: {id}\nName\t: {}\n", name(annotations));
+pub(crate) fn page_head(id: &str, annotations: Option<&Annotations>, meta: Option<&Meta>) -> Page {
+    let mut page = Page::default();
+    page.field("ID", id);
+    page.field("Name", name(annotations));
     if let Some(annotations) = annotations.filter(|annotations| !annotations.labels.is_empty()) {
-        page.push_str("Labels\t\n");
+        page.heading("Labels");
         for (key, value) in &annotations.labels {
-            let _ = writeln!(page, "  {key}\t: {value}");
+            page.field(format!("  {key}"), value);
         }
     }
     if let Some(created) = meta.and_then(|meta| meta.created_at.as_ref()) {
-        let _ = writeln!(page, "Created\t: {}", human::absolute(created));
+        page.field("Created", human::absolute(created));
     }
     page
 }

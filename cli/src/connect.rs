@@ -65,7 +65,8 @@ pub(crate) struct Connection {
     pub(crate) no_resolve: bool,
 }
 
-/// Clients for the gRPC services of one manager.
+/// Clients for the gRPC services of one manager. Clones share the connection.
+#[derive(Clone)]
 pub(crate) struct Client {
     pub(crate) control: ControlClient<Channel>,
     pub(crate) advisor: AdvisorClient<Channel>,

@@ -80,15 +80,10 @@ impl Error {
             Self::Status(status) => {
                 ErrorCode::OutOfSequence.matches(status, |text| text.ends_with(OUT_OF_SEQUENCE))
             }
-            Self::Connection(_) | Self::Usage(_) | Self::Failed(_) | Self::Output(_) => false,
-        }
-    }
-
-    /// Writes the error to standard error; `advice` returns what follows an error of the command line.
-    pub(crate) fn print(&self, advice: impl FnOnce() -> String) {
-        eprintln!("Error: {self}");
-        if let Self::Usage(_) = self {
-            eprintln!("{}", advice());
+            Self::Connection(_)
+            | Self::Usage(_)
+            | Self::Failed(_)
+            | Self::Output(_) => false,
         }
     }
 }

@@ -1,7 +1,5 @@
 //! `swarmctl extension`: the kinds of resources.
 
-use std::fmt::Write;
-
 use clap::Subcommand;
 use protocol::{
     swarm::{ListExtensionsRequest, extensions_client::ExtensionsClient},
@@ -18,7 +16,7 @@ use crate::{
     resolve::{by_id, only},
     several::{for_each, show_each},
     text::{
-        self, human,
+        self, Page,
         table::{Layout, Table},
     },
 };
@@ -69,7 +67,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             let annotations = Some(labels.named(name)?);
             let request = CreateExtensionRequest { annotations, description };
             let answer = client.await?.control.create_extension(request).await?.into_inner();
-            text::print(&format!("{}\n", answer.extension.unwrap_or_default().id))
+            text::print_line(answer.extension.unwrap_or_default().id)
         }
         Command::Inspect { names, format } => {
             let mut client = client.await?;
@@ -104,7 +102,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             for_each(&names, async |name| {
                 let extension_id = find(&mut client, name).await?.id;
                 client.control.remove_extension(RemoveExtensionRequest { extension_id }).await?;
-                text::print(&format!("{name}\n"))
+                text::print_line(name)
             })
             .await
         }
@@ -137,9 +135,9 @@ fn list_error(status: Status) -> Error {
     Error::Failed(text.to_owned())
 }
 
-fn listing(extensions: &[Extension], quiet: bool) -> String {
+fn listing(extensions: &[Extension], quiet: bool) -> Page {
     if quiet {
-        return extensions.iter().map(|one| format!("{}\n", one.id)).collect();
+        return Page::of_lines(extensions.iter().map(|one| &one.id));
     }
     let mut table = Table::new(&["ID", "Name", "Created", "Description"]);
     for one in extensions {
@@ -150,11 +148,11 @@ fn listing(extensions: &[Extension], quiet: bool) -> String {
     table.align(Layout::LIST)
 }
 
-fn page(extension: &Extension) -> String {
+fn page(extension: &Extension) -> Page {
     let Extension { id, meta, annotations, description } = extension;
     let mut page = annotations::page_head(id, annotations.as_ref(), meta.as_ref());
     if !description.is_empty() {
-        let _ = writeln!(page, "Description\t: {}", human::one_line(description));
+        page.field("Description", description);
     }
     Layout::PAGE.align(&page)
 }

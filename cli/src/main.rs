@@ -3,7 +3,6 @@
 //! Each top-level command has its own module. Results go to standard output, errors and warnings to standard
 //! error. Every error ends with exit code 255; `task exec` otherwise ends with that of its command.
 
-#![allow(clippy::print_stderr, reason = "errors are written to standard error")]
 #![allow(rustdoc::broken_intra_doc_links, reason = "help texts have defaults in brackets")]
 
 mod annotations;
@@ -60,7 +59,7 @@ fn main() -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            error.print(|| usage_error::advice(parser_error.as_ref(), &mut command));
+            text::report_error(&error, || usage_error::advice(parser_error.as_ref(), &mut command));
             ExitCode::from(FAILED)
         }
     }
@@ -70,9 +69,11 @@ fn main() -> ExitCode {
 async fn run(arguments: Arguments) -> Result<(), Error> {
     let connection = &arguments.connection;
     match arguments.command {
-        Command::Version => text::print(concat!("swarmctl ", env!("CARGO_PKG_VERSION"), "\n")),
+        Command::Version => text::print_line(concat!("swarmctl ", env!("CARGO_PKG_VERSION"))),
         Command::Cluster(command) => Box::pin(cluster::run(command, connection)).await,
-        Command::Completion { shell } => text::print(&arguments::completion(shell)),
+        Command::Completion { shell } => {
+            text::print(&text::Page::of_document(arguments::completion(shell)))
+        }
         Command::Config(command) => Box::pin(payload::run_config(command, connection)).await,
         Command::Events(command) => Box::pin(events::run(command, connection)).await,
         Command::Extension(command) => Box::pin(extension::run(command, connection)).await,

@@ -20,7 +20,6 @@ use crate::{
     connect::Client,
     error::Error,
     object::{mode::is_global, node},
-    text::human,
 };
 
 /// How long a command waits for warnings, which it can do without.
@@ -134,8 +133,7 @@ impl Client {
     pub(crate) async fn network_warnings(&mut self, service_id: &str) -> Vec<String> {
         let request = ListNetworkWarningsRequest { service_id: service_id.to_owned() };
         let answer = timeout(WARNINGS_TIMEOUT, self.networks.list_network_warnings(request)).await;
-        let warnings = answer.into_iter().flatten().flat_map(|answer| answer.into_inner().warnings);
-        warnings.map(|warning| human::one_line(&warning).into_owned()).collect()
+        answer.into_iter().flatten().flat_map(|answer| answer.into_inner().warnings).collect()
     }
 
     /// Returns the tasks that match all filters.

@@ -1,7 +1,7 @@
 //! `swarmctl resource`: objects that programs keep in the cluster, of the kinds that extensions register.
 
 use std::{
-    fmt::Write,
+    io::IsTerminal,
     path::{Path, PathBuf},
 };
 
@@ -23,7 +23,7 @@ use crate::{
     retry::retry_on_conflict,
     several::{for_each, show_each},
     text::{
-        self, human,
+        self, Page,
         table::{Layout, Table},
     },
 };
@@ -116,13 +116,16 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             let (annotations, payload) = (Some(labels.named(name)?), payload.read()?(None));
             let request = CreateResourceRequest { annotations, kind, payload };
             let answer = client.await?.control.create_resource(request).await?.into_inner();
-            text::print(&format!("{}\n", answer.resource.unwrap_or_default().id))
+            text::print_line(answer.resource.unwrap_or_default().id)
         }
         Command::Inspect { names, payload: true, .. } => {
             let mut client = client.await?;
             for_each(&names, async |name| {
                 let payload = find(&mut client, name).await?.payload.unwrap_or_default();
-                text::write(|output| std::io::Write::write_all(output, &payload.value))
+                match std::io::stdout().is_terminal() {
+                    true => text::print(&Page::of_document(&payload.value)),
+                    false => text::raw::to_stdout(&payload.value).map(drop),
+                }
             })
             .await
         }
@@ -151,7 +154,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             for_each(&names, async |name| {
                 let resource_id = find(&mut client, name).await?.id;
                 client.control.remove_resource(RemoveResourceRequest { resource_id }).await?;
-                text::print(&format!("{name}\n"))
+                text::print_line(name)
             })
             .await
         }
@@ -174,7 +177,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
                 client.control.update_resource(request).await?;
                 Ok(stored.id)
             };
-            text::print(&format!("{}\n", retry_on_conflict(written).await?))
+            text::print_line(retry_on_conflict(written).await?)
         }
     }
 }
@@ -205,9 +208,9 @@ async fn list(client: &mut Client, filters: Filters) -> Result<Vec<Resource>, Er
     Ok(client.control.list_resources(request).await?.into_inner().resources)
 }
 
-fn listing(resources: &[Resource], quiet: bool) -> String {
+fn listing(resources: &[Resource], quiet: bool) -> Page {
     if quiet {
-        return resources.iter().map(|one| format!("{}\n", one.id)).collect();
+        return Page::of_lines(resources.iter().map(|one| &one.id));
     }
     let mut table = Table::new(&["ID", "Name", "Kind", "Created"]);
     for one in resources {
@@ -217,15 +220,15 @@ fn listing(resources: &[Resource], quiet: bool) -> String {
     table.align(Layout::LIST)
 }
 
-fn page(resource: &Resource) -> String {
+fn page(resource: &Resource) -> Page {
     let Resource { id, meta, annotations, kind, payload } = resource;
     let mut page = annotations::page_head(id, annotations.as_ref(), meta.as_ref());
-    let _ = writeln!(page, "Kind\t: {kind}");
+    page.field("Kind", kind);
     if let Some(Any { type_url, value }) = payload {
         if !type_url.is_empty() {
-            let _ = writeln!(page, "Type URL\t: {}", human::one_line(type_url));
+            page.field("Type URL", type_url);
         }
-        let _ = writeln!(page, "Payload\t: {} bytes", value.len());
+        page.field("Payload", format!("{} bytes", value.len()));
     }
     Layout::PAGE.align(&page)
 }

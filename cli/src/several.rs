@@ -24,7 +24,7 @@ pub(crate) async fn show_each<'n>(
     for_each(names, async |name: &'n String| {
         left -= 1;
         show(name.as_str()).await?;
-        if left == 0 || format != Format::Table { Ok(()) } else { text::print("\n") }
+        if left == 0 || format != Format::Table { Ok(()) } else { text::print_line("") }
     })
     .await
 }

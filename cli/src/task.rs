@@ -6,8 +6,6 @@ mod listing;
 mod name;
 pub(crate) mod ps;
 
-use std::fmt::Write;
-
 use clap::Subcommand;
 use protocol::wire::{
     GetTaskRequest, ListTasksRequest, PortConfig, RemoveTaskRequest, Task, TaskState, TaskStatus,
@@ -26,7 +24,7 @@ use crate::{
     resolve::NodeNames,
     several::{for_each, show_each},
     text::{
-        self, human,
+        self, Page, human,
         table::{Layout, Table},
     },
 };
@@ -104,7 +102,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             }
             let rows = listing::rows(&tasks, has_whole_slots)?;
             let page = match quiet {
-                true => rows.iter().map(|row| format!("{}\n", row.id)).collect(),
+                true => Page::of_lines(rows.iter().map(|row| &row.id)),
                 false => listing::table(&mut client, &rows, all).await,
             };
             text::print(&page)?;
@@ -130,9 +128,9 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         Command::Remove { tasks } => {
             for_each(tasks, async |task: String| {
                 let task_id = name::resolve(&mut client, &task).await?;
-                let removed = format!("{task_id}\n");
+                let removed = task_id.clone();
                 client.control.remove_task(RemoveTaskRequest { task_id }).await?;
-                text::print(&removed)
+                text::print_line(removed)
             })
             .await?;
         }
@@ -170,7 +168,7 @@ fn error(task: &Task) -> String {
 
 /// The table below a page, sorted by slot, the newest task first. It has an error column if a task has an
 /// error.
-fn table(nodes: &NodeNames, mut tasks: Vec<Task>) -> String {
+fn table(nodes: &NodeNames, mut tasks: Vec<Task>) -> Page {
     tasks.sort_by_key(|task| (task.slot, created(task)));
     let with_errors = tasks.iter().any(|task| !error(task).is_empty());
     let mut head =
@@ -202,7 +200,8 @@ pub(crate) async fn print_below(
     tasks.retain(|task| all || is_wanted(task));
     let mut nodes = NodeNames::default();
     nodes.request(client, tasks.iter().map(|task| &*task.node_id)).await;
-    text::print(&format!("\n{}", table(&nodes, tasks)))
+    text::print_line("")?;
+    text::print(&table(&nodes, tasks))
 }
 
 async fn inspect(client: &mut Client, id: &str, output: &Output) -> Result<(), Error> {
@@ -230,31 +229,34 @@ async fn inspect(client: &mut Client, id: &str, output: &Output) -> Result<(), E
     nodes.request(client, parents.iter().chain([&task]).map(|task| &*task.node_id)).await;
     let service = client.name_or_id(service_name(&task), &task.service_id);
     text::print(&page(&task, service, nodes.name(&task.node_id)))?;
-    text::print(&format!("\n===> Task Parents\n{}", table(&nodes, parents)))
+    text::print(&Page::of_lines(["", "===> Task Parents"]))?;
+    text::print(&table(&nodes, parents))
 }
 
-fn page(task: &Task, service: &str, node: &str) -> String {
-    let mut page = format!("ID\t: {}\n", task.id);
-    let _ = writeln!(page, "Slot\t: {}", task.slot);
-    let _ = writeln!(page, "Service\t: {service}");
-    page.push_str(&status_lines(task));
+fn page(task: &Task, service: &str, node: &str) -> Page {
+    let mut page = Page::default();
+    page.field("ID", &task.id);
+    page.field("Slot", task.slot);
+    page.field("Service", service);
+    page.append(&status_lines(task));
     if !node.is_empty() {
-        let _ = writeln!(page, "Node\t: {node}");
+        page.field("Node", node);
     }
-    page.push_str("Spec\t\n");
+    page.heading("Spec");
     if let Some(container) = task.spec.as_ref().and_then(container) {
-        page.push_str(&container_lines(container, "  "));
-        page.push_str(&reference_lines(container, false));
+        page.append(&container_lines(container, "  "));
+        page.append(&reference_lines(container, false));
     }
     Layout::PAGE.align(&page)
 }
 
-fn status_lines(task: &Task) -> String {
+fn status_lines(task: &Task) -> Page {
     let status = task.status.clone().unwrap_or_default();
-    let mut lines = "Status\t\n".to_owned();
+    let mut lines = Page::default();
+    lines.heading("Status");
     let mut line = |label: &str, value: &str| {
         if !value.is_empty() {
-            let _ = writeln!(lines, "  {label}\t: {value}");
+            lines.field(format!("  {label}"), value);
         }
     };
     line("Desired State", task.desired_state().as_str_name());
@@ -273,7 +275,7 @@ fn status_lines(task: &Task) -> String {
     }
     let ports = ports(&status, "0.0.0.0");
     if !ports.is_empty() {
-        let _ = writeln!(lines, "Ports\t: {ports}");
+        lines.field("Ports", ports);
     }
     lines
 }

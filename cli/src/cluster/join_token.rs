@@ -34,14 +34,14 @@ pub(super) async fn print(client: &mut Client, arguments: JoinTokenArguments) ->
         JoinRole::Manager => ("manager", tokens.manager),
     };
     if arguments.quiet {
-        return text::print(&format!("{token}\n"));
+        return text::print_line(token);
     }
     let node_id = client.node_id.clone();
     let address = client.node(&node_id).await?.manager_status.unwrap_or_default().addr;
-    text::print(&format!(
+    text::print(&text::Page::of_document(format!(
         "To add a {role} to this cluster, run the following command on its machine:\n\n    \
          swarmd --join-addr {address} --join-token {token}\n"
-    ))
+    )))
 }
 
 /// Returns the cluster, after the rotation of the token if that is requested.

@@ -87,7 +87,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         }
         Command::JoinToken(arguments) => join_token::print(&mut client.await?, arguments).await,
         // A manager serves one cluster, so the argument is ignored.
-        Command::UnlockKey { .. } => text::print(&unlock_key(&mut client.await?).await?),
+        Command::UnlockKey { .. } => text::print_line(unlock_key(&mut client.await?).await?),
         Command::Update(flags) => {
             let (cluster, changes) = flags.changes()?;
             update(&mut client.await?, &cluster, &changes).await
@@ -120,9 +120,9 @@ async fn update(client: &mut Client, name: &str, changes: &ClusterChanges) -> Re
         let ended = client.doubt.end_doubt(EndDoubtRequest {}).await;
         ended.map_err(|status| Error::of_call("suspected partitions", status))?;
     }
-    text::print(&format!("{id}\n"))?;
+    text::print_line(id)?;
     if changes.rotation.manager_unlock_key {
-        text::print(&unlock_key(client).await?)?;
+        text::print_line(unlock_key(client).await?)?;
     }
     Ok(())
 }
@@ -138,10 +138,10 @@ async fn unlock_key(client: &mut Client) -> Result<String, Error> {
     let answer = client.authority.get_unlock_key(GetUnlockKeyRequest {}).await;
     let answer = answer.map_err(|status| Error::of_call("unlock keys", status))?.into_inner();
     if answer.unlock_key.is_empty() {
-        return Ok("Managers not auto-locked\n".to_owned());
+        return Ok("Managers not auto-locked".to_owned());
     }
     let key = <[u8; 32]>::try_from(&answer.unlock_key[..]).map(UnlockKey).map_err(|_| {
         Error::Failed(format!("an unlock key has 32 bytes, not {}", answer.unlock_key.len()))
     })?;
-    Ok(format!("Managers auto-locked.  Unlock key: {key}\n"))
+    Ok(format!("Managers auto-locked.  Unlock key: {key}"))
 }

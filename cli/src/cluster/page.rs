@@ -1,7 +1,5 @@
 //! The output of `cluster ls` and `cluster inspect`.
 
-use std::fmt::Write;
-
 use protocol::{
     swarm::{GetDoubtResponse, PlacementStrategy},
     wire::Cluster,
@@ -11,7 +9,7 @@ use serde_json::Value;
 use crate::{
     output::json,
     text::{
-        human,
+        Page, human,
         table::{Layout, Table},
     },
 };
@@ -21,9 +19,9 @@ fn name(cluster: &Cluster) -> &str {
     spec.and_then(|spec| spec.annotations.as_ref()).map_or("", |annotations| &annotations.name)
 }
 
-pub(super) fn listing(clusters: &[Cluster], quiet: bool) -> String {
+pub(super) fn listing(clusters: &[Cluster], quiet: bool) -> Page {
     if quiet {
-        return clusters.iter().map(|cluster| format!("{}\n", cluster.id)).collect();
+        return Page::of_lines(clusters.iter().map(|cluster| &cluster.id));
     }
     let mut table = Table::new(&["ID", "Name"]);
     for cluster in clusters {
@@ -44,62 +42,62 @@ pub(super) fn without_tokens(mut clusters: Vec<Cluster>) -> Vec<Cluster> {
     clusters
 }
 
-pub(super) fn page(cluster: &Cluster, partition: Option<GetDoubtResponse>) -> String {
+pub(super) fn page(cluster: &Cluster, partition: Option<GetDoubtResponse>) -> Page {
     let spec = cluster.spec.clone().unwrap_or_default();
-    let mut page = String::new();
-    let mut line = |text: String| {
-        let _ = writeln!(page, "{text}");
-    };
-    line(format!("ID\t: {}", cluster.id));
-    line(format!("Name\t: {}", name(cluster)));
-    line("Orchestration settings:".to_owned());
+    let mut page = Page::default();
+    page.field("ID", &cluster.id);
+    page.field("Name", name(cluster));
+    page.line("Orchestration settings:");
     let settings = spec.orchestration.unwrap_or_default();
-    line(format!("  Task history entries: {}", settings.task_history_retention_limit));
+    page.line(format!("  Task history entries: {}", settings.task_history_retention_limit));
     if settings.strategy() != PlacementStrategy::Default {
-        line(format!("  Placement strategy: {}", settings.strategy().as_str_name().to_lowercase()));
+        page.line(format!(
+            "  Placement strategy: {}",
+            settings.strategy().as_str_name().to_lowercase()
+        ));
     }
     if settings.rebalance_per_minute > 0 {
-        line(format!("  Rebalanced tasks per minute: {}", settings.rebalance_per_minute));
+        page.line(format!("  Rebalanced tasks per minute: {}", settings.rebalance_per_minute));
     }
     if let Some(count) = settings.service_history {
-        line(format!("  Service history entries: {count}"));
+        page.line(format!("  Service history entries: {count}"));
     }
     if let Some(is_on) = spec.exec {
-        line(format!("  Exec in tasks: {}", if is_on { "on" } else { "off" }));
+        page.line(format!("  Exec in tasks: {}", if is_on { "on" } else { "off" }));
     }
-    line("Dispatcher settings:".to_owned());
+    page.line("Dispatcher settings:");
     let period = spec.dispatcher.and_then(|settings| settings.heartbeat_period).unwrap_or_default();
-    line(format!("  Dispatcher heartbeat period: {}", human::duration(&period)));
+    page.line(format!("  Dispatcher heartbeat period: {}", human::duration(&period)));
     if let Some(GetDoubtResponse { since, ready_nodes, present_nodes }) = partition {
         let since = since.as_ref().map(human::absolute).unwrap_or_default();
-        line(format!(
+        page.line(format!(
             "  Suspected partition: {present_nodes} of {ready_nodes} nodes responding since \
              {since}, task replacement suspended"
         ));
     }
-    line("Certificate Authority settings:".to_owned());
+    page.line("Certificate Authority settings:");
     if let Some(settings) = &spec.ca_config {
         if let Some(expiry) = &settings.node_cert_expiry {
-            line(format!("  Certificate Validity Duration: {}", human::duration(expiry)));
+            page.line(format!("  Certificate Validity Duration: {}", human::duration(expiry)));
         }
         if !settings.external_cas.is_empty() {
-            line("  External CAs:".to_owned());
+            page.line("  External CAs:");
         }
         for external in &settings.external_cas {
-            line(format!("    {}: {}", external.protocol().as_str_name(), external.url));
+            page.line(format!("    {}: {}", external.protocol().as_str_name(), external.url));
         }
     }
     let tokens = cluster.root_ca.as_ref().and_then(|root| root.join_tokens.clone());
     let tokens = tokens.unwrap_or_default();
-    line("  Join Tokens:".to_owned());
-    line(format!("    Worker: {}", tokens.worker));
-    line(format!("    Manager: {}", tokens.manager));
+    page.line("  Join Tokens:");
+    page.line(format!("    Worker: {}", tokens.worker));
+    page.line(format!("    Manager: {}", tokens.manager));
     if let Some(driver) = spec.task_defaults.and_then(|defaults| defaults.log_driver) {
-        line(format!("Default Log Driver\t: {}", driver.name));
+        page.field("Default Log Driver", &driver.name);
         for (key, value) in &driver.options {
             match value.as_str() {
-                "" => line(format!("  {key}\t")),
-                value => line(format!("  {key}\t: {value}")),
+                "" => page.heading(format!("  {key}")),
+                value => page.field(format!("  {key}"), value),
             }
         }
     }

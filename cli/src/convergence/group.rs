@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io::{IsTerminal, Write},
+    io::IsTerminal,
     time::Duration,
 };
 
@@ -23,7 +23,6 @@ use crate::{
         mode::{is_global, is_job, mode},
         task::{Instance, container, created, is_wanted, state},
     },
-    text::human::one_line,
 };
 
 /// How far the tasks of a service have come.
@@ -179,12 +178,12 @@ impl ServiceWaits {
     /// Returns what the first service waits for; none if all have reached their goals.
     pub(crate) fn status(&self) -> Option<String> {
         let (name, wait) = self.waits.iter().find(|(_, wait)| wait.reached < wait.goal)?;
-        Some(format!("{name}: {}", one_line(&wait.status)))
+        Some(format!("{name}: {}", wait.status))
     }
 
     /// Erases the bars, so that a line can be printed.
     pub(crate) fn erase(&mut self) {
-        let _ = std::io::stderr().write_all(self.bars.erase().as_bytes());
+        progress_bars::draw(&self.bars.erase());
     }
 
     /// Polls every service that has not reached its goal. Fails if one cannot.
@@ -205,8 +204,7 @@ impl ServiceWaits {
                 Step::Wait(status) => wait.status = status,
                 Step::Failed(why) => {
                     let advice = format!("`swarmctl service explain {name}` tells more");
-                    outcome =
-                        Err(Error::Failed(format!("service {name}: {}; {advice}", one_line(&why))));
+                    outcome = Err(Error::Failed(format!("service {name}: {why}; {advice}")));
                 }
             }
             // The other services have the same manager.
@@ -230,7 +228,6 @@ impl ServiceWaits {
         let label = |slot: &Slot| labels[slot.number as usize].clone();
         let (status, now) = (self.status().unwrap_or_default(), self.start.elapsed());
         let drawn = self.bars.next_labelled(&slots, label, &status, now, progress_bars::size());
-        // The wait continues if the bars cannot be drawn.
-        let _ = std::io::stderr().write_all(drawn.as_bytes());
+        progress_bars::draw(&drawn);
     }
 }

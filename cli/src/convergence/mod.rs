@@ -10,11 +10,7 @@ mod task_exits;
 mod tests;
 mod update;
 
-use std::{
-    io::{IsTerminal, Write},
-    pin::pin,
-    time::Duration,
-};
+use std::{io::IsTerminal, pin::pin, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 
@@ -94,8 +90,7 @@ async fn follow(
     let mut slots = Vec::new();
     let mut draw = |slots: &[Slot], text: &str| {
         let drawn = bars.next(slots, text, start.elapsed(), progress_bars::size());
-        // The wait continues if the bars cannot be drawn.
-        let _ = std::io::stderr().write_all(drawn.as_bytes());
+        progress_bars::draw(&drawn);
     };
     loop {
         let poll_start = Instant::now();

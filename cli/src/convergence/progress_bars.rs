@@ -6,6 +6,7 @@ use std::{fmt::Write, time::Duration};
 use protocol::wire::TaskState;
 
 use super::evaluate::Slot;
+use crate::text::{escaped, raw};
 
 /// The maximum number of bars. One line summarizes the other slots.
 const BARS_MAX: usize = 20;
@@ -28,6 +29,11 @@ const SILENCE: Duration = Duration::from_secs(15);
 pub(super) fn size() -> (u16, u16) {
     let size = rustix::termios::tcgetwinsize(std::io::stderr()).ok();
     size.map_or((0, 0), |size| (size.ws_col, size.ws_row))
+}
+
+/// Writes the output of `ProgressBars`. A wait continues if that fails.
+pub(super) fn draw(drawn: &str) {
+    let _ = raw::to_stderr(drawn.as_bytes());
 }
 
 const GREEN: &str = "\u{1b}[32m";
@@ -87,7 +93,7 @@ impl ProgressBars {
         now: Duration,
         (columns, lines): (u16, u16),
     ) -> String {
-        let mut drawn = String::new();
+        let (mut drawn, waits_for) = (String::new(), &*escaped(waits_for));
         if !self.is_drawn {
             if !waits_for.is_empty() && now.saturating_sub(self.last_status) >= SILENCE {
                 self.last_status = now;
@@ -137,7 +143,7 @@ impl ProgressBars {
         };
         let mut room = wide;
         let mut clip = |text: &str| {
-            let clipped: String = text.chars().filter(|one| !one.is_control()).take(room).collect();
+            let clipped: String = escaped(text).chars().take(room).collect();
             room -= clipped.chars().count();
             clipped
         };
@@ -151,7 +157,7 @@ impl ProgressBars {
 fn wrapped(text: &str, wide: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split_whitespace() {
-        let word: Vec<_> = word.chars().filter(|one| !one.is_control()).collect();
+        let word: Vec<_> = word.chars().collect();
         // Only words that are wider than a line are split.
         for part in word.chunks(wide.max(1)) {
             let line = lines.last_mut().expect("there is always one");

@@ -24,7 +24,7 @@ use crate::{
     error::Error,
     output::{self, EventFilters, Format, Output},
     resolve::NodeNames,
-    text::{self, human},
+    text::{self, Page, human},
     value::{self, Invalid},
 };
 
@@ -169,7 +169,7 @@ impl EventPrinter {
             }
         };
         let lines: String = events.iter().map(line).collect();
-        text::write_part(std::io::stdout().lock(), lines.as_bytes())
+        text::raw::to_stdout(lines.as_bytes())
     }
 }
 
@@ -191,10 +191,9 @@ fn line(event: &ClusterEvent) -> String {
         let _ = write!(line, " on {}", event.node);
     }
     if !event.detail.is_empty() {
-        let _ = write!(line, ": {}", human::one_line(&event.detail));
+        let _ = write!(line, ": {}", event.detail);
     }
-    line.push('\n');
-    line
+    Page::of_lines([line]).to_string()
 }
 
 /// The fields of an event in templates. `Type`, `Action` and `Actor` are Docker's.

@@ -16,7 +16,7 @@ use crate::{
     error::Error,
     output::{Format, json},
     resolve::NodeNames,
-    text,
+    text::{self, Page},
 };
 
 /// Explains a service.
@@ -38,25 +38,25 @@ pub(crate) async fn explain_service(
     }
     let status = client.service_status(&service.id).await?;
     let mut shown = page::service(&service, &status, &answer.update);
-    shown.extend(warnings.iter().map(|warning| format!("Warning: {warning}\n")));
+    warnings.iter().for_each(|warning| shown.line(format!("Warning: {warning}")));
     for task in pages(client, &answer.tasks).await {
-        shown.push('\n');
-        shown.push_str(&task);
+        shown.paragraph(&task);
     }
     if answer.left_out > 0 {
-        shown.push_str(&format!("\n... and {} more tasks\n", answer.left_out));
+        shown.line("");
+        shown.line(format!("... and {} more tasks", answer.left_out));
     }
     let mut nodes = NodeNames::default();
     nodes.request(client, answer.excluded_nodes.iter().map(|node| &*node.node_id)).await;
-    shown.push_str(&page::excluded_nodes(&answer, &nodes));
+    shown.append(&page::excluded_nodes(&answer, &nodes));
     text::print(&shown)
 }
 
 /// Returns the failures of a service as lines for its page. A SwarmKit manager cannot explain any.
-pub(crate) async fn failures(client: &mut Client, service_id: &str) -> String {
+pub(crate) async fn failures(client: &mut Client, service_id: &str) -> Page {
     let service_id = service_id.to_owned();
     let request = ExplainRequest { service_id, task_id: String::new() };
-    let Ok(answer) = client.advisor.explain(request).await else { return String::new() };
+    let Ok(answer) = client.advisor.explain(request).await else { return Page::default() };
     let tasks = answer.into_inner().tasks;
     let mut nodes = NodeNames::default();
     nodes.request(client, tasks.iter().map(|task| &*task.node_id)).await;
@@ -74,11 +74,11 @@ pub(crate) async fn explain_task(
     if format == Format::Json {
         return json::print(&json::ours("ExplainResponse", &answer));
     }
-    text::print(&pages(client, &answer.tasks).await.concat())
+    pages(client, &answer.tasks).await.iter().try_for_each(text::print)
 }
 
 /// Returns a page for each task.
-async fn pages(client: &mut Client, tasks: &[TaskExplanation]) -> Vec<String> {
+async fn pages(client: &mut Client, tasks: &[TaskExplanation]) -> Vec<Page> {
     let mut nodes = NodeNames::default();
     nodes.request(client, tasks.iter().flat_map(|task| [&*task.node_id, nearest(task)])).await;
     tasks

@@ -15,7 +15,7 @@ use super::diff::FieldDiff;
 use crate::{
     resolve::NodeNames,
     text::{
-        self, human,
+        self, Page, human,
         table::{Layout, Table},
     },
 };
@@ -24,23 +24,24 @@ use crate::{
 const FAILURES_MAX: usize = 5;
 
 /// The running tasks of a service, the status of its update, and what that waits for.
-pub(super) fn service(service: &Service, status: &ServiceStatus, waits: &[String]) -> String {
-    let mut page = format!("ID\t: {}\n", service.id);
-    let _ = writeln!(page, "Name\t: {}", crate::object::service::name(service));
-    let _ = writeln!(page, "Running\t: {} of {}", status.running_tasks, status.desired_tasks);
+pub(super) fn service(service: &Service, status: &ServiceStatus, waits: &[String]) -> Page {
+    let mut page = Page::default();
+    page.field("ID", &service.id);
+    page.field("Name", crate::object::service::name(service));
+    page.field("Running", format!("{} of {}", status.running_tasks, status.desired_tasks));
     if let Some(update) = &service.update_status {
-        let _ = writeln!(page, "Update\t: {}, {}", update.state().as_str_name(), update.message);
+        page.field("Update", format!("{}, {}", update.state().as_str_name(), update.message));
     }
     for wait in waits {
-        let _ = writeln!(page, "  Reason\t: {}", human::one_line(wait));
+        page.field("  Reason", wait);
     }
     Layout::PAGE.align(&page)
 }
 
 /// The nodes that a global service skips, with what each lacks.
-pub(super) fn excluded_nodes(answer: &ExplainResponse, nodes: &NodeNames) -> String {
+pub(super) fn excluded_nodes(answer: &ExplainResponse, nodes: &NodeNames) -> Page {
     if answer.excluded_nodes.is_empty() {
-        return String::new();
+        return Page::default();
     }
     let mut table = Table::new(&["Node without a task", "Reason", "Remedy"]);
     for node in &answer.excluded_nodes {
@@ -48,9 +49,10 @@ pub(super) fn excluded_nodes(answer: &ExplainResponse, nodes: &NodeNames) -> Str
             table.row(&[nodes.name(&node.node_id), text, remedy]);
         }
     }
-    let mut page = format!("\n{}", table.align(Layout::LIST));
+    let mut page = Page::default();
+    page.paragraph(&table.align(Layout::LIST));
     if answer.excluded_nodes_left_out > 0 {
-        let _ = writeln!(page, "... and {} more nodes", answer.excluded_nodes_left_out);
+        page.line(format!("... and {} more nodes", answer.excluded_nodes_left_out));
     }
     page
 }
@@ -61,59 +63,60 @@ fn has_no_slot(task: &TaskExplanation) -> bool {
 }
 
 /// The state of one task, its last failure, and the filters that exclude nodes.
-pub(super) fn task(task: &TaskExplanation, node: &str, nearest: &str) -> String {
-    let mut page = format!("Task\t: {}\n", task.task_id);
+pub(super) fn task(task: &TaskExplanation, node: &str, nearest: &str) -> Page {
+    let mut page = Page::default();
+    page.field("Task", &task.task_id);
     if !has_no_slot(task) {
-        let _ = writeln!(page, "Slot\t: {}", task.slot);
+        page.field("Slot", task.slot);
     }
     let (state, desired) = (task.state().as_str_name(), task.desired_state().as_str_name());
-    let _ = writeln!(page, "State\t: {state}, desired {desired}");
+    page.field("State", format!("{state}, desired {desired}"));
     if !node.is_empty() {
-        let _ = writeln!(page, "Node\t: {node}");
+        page.field("Node", node);
     }
     if !task.reason.is_empty() {
-        let _ = writeln!(page, "Reason\t: {}", human::one_line(&task.reason));
+        page.field("Reason", &task.reason);
     }
     if let Some(since) = &task.since {
-        let _ = writeln!(page, "Since\t: {}", human::relative(since, &text::now()));
+        page.field("Since", human::relative(since, &text::now()));
     }
     if let Some(end) = &task.last_end {
-        page.push_str(&end_lines(task, end));
+        page.append(&end_lines(task, end));
     }
     if let Some(restarts) = restarts(task) {
-        let _ = writeln!(page, "Restarts\t: {restarts}");
+        page.field("Restarts", restarts);
     }
     if task.suitable_nodes > 0 {
-        let _ = writeln!(page, "Nodes that could run it\t: {}", task.suitable_nodes);
+        page.field("Nodes that could run it", task.suitable_nodes);
     }
     if !task.failed.is_empty() {
-        page.push_str("Nodes that fail:\t\n");
+        page.heading("Nodes that fail:");
     }
     for failed in &task.failed {
-        let _ = writeln!(page, "  {}\t: {}", failed.filter, failed.nodes);
+        page.field(format!("  {}", failed.filter), failed.nodes);
     }
     if let Some(miss) = &task.nearest {
-        let _ = writeln!(page, "Nearest\t: {nearest}");
+        page.field("Nearest", nearest);
         for Lack { filter, text, remedy } in &miss.lacks {
-            let _ = writeln!(page, "  {filter}\t: {text}; {remedy}");
+            page.field(format!("  {filter}"), format!("{text}; {remedy}"));
         }
     }
     Layout::PAGE.align(&page)
 }
 
 /// How the task or its predecessor ended.
-fn end_lines(task: &TaskExplanation, end: &TaskEnd) -> String {
-    let mut lines = String::new();
+fn end_lines(task: &TaskExplanation, end: &TaskEnd) -> Page {
+    let mut lines = Page::default();
     let is_other = end.task_id != task.task_id;
     if is_other {
-        let _ = writeln!(lines, "Previous task\t: {}, {}", end.task_id, end.state().as_str_name());
+        lines.field("Previous task", format!("{}, {}", end.task_id, end.state().as_str_name()));
     }
     let indent = if is_other { "  " } else { "" };
     if is_other && !end.error.is_empty() {
-        let _ = writeln!(lines, "{indent}Error\t: {}", human::one_line(&end.error));
+        lines.field(format!("{indent}Error"), &end.error);
     }
     if let Some(code) = end.exit_code {
-        let _ = writeln!(lines, "{indent}Exit code\t: {code}");
+        lines.field(format!("{indent}Exit code"), code);
     }
     lines
 }
@@ -136,51 +139,50 @@ fn restarts(task: &TaskExplanation) -> Option<String> {
 }
 
 /// The failures as lines for the page of a service.
-pub(super) fn failures(tasks: &[TaskExplanation], nodes: &NodeNames) -> String {
+pub(super) fn failures(tasks: &[TaskExplanation], nodes: &NodeNames) -> Page {
     let failed = tasks.iter().filter_map(|task| {
         let end = task.last_end.as_ref()?;
         let error = if end.error.is_empty() { end.state().as_str_name() } else { &end.error };
-        let error = human::one_line(error);
         let restarts = restarts(task).map(|restarts| format!("; restarts: {restarts}"));
         let place = match has_no_slot(task) {
             true => nodes.name(&task.node_id).to_owned(),
             false => format!("Slot {}", task.slot),
         };
-        Some(format!("  {place}\t: {error}{}\n", restarts.unwrap_or_default()))
+        Some((format!("  {place}"), format!("{error}{}", restarts.unwrap_or_default())))
     });
     let failed: Vec<_> = failed.collect();
-    let mut lines = String::new();
+    let mut lines = Page::default();
     if !failed.is_empty() {
-        lines.push_str("Failures\t\n");
+        lines.heading("Failures");
     }
-    lines.extend(failed.iter().take(FAILURES_MAX).map(String::as_str));
+    failed.iter().take(FAILURES_MAX).for_each(|(place, error)| lines.field(place, error));
     if failed.len() > FAILURES_MAX {
-        lines.push_str("  More\t: see `swarmctl service explain`\n");
+        lines.field("  More", "see `swarmctl service explain`");
     }
     lines
 }
 
 /// How an update replaces tasks, and where it stands still.
-fn update_lines(settings: &UpdateConfig, plan: &PlanResponse, nodes: &NodeNames) -> String {
+fn update_lines(settings: &UpdateConfig, plan: &PlanResponse, nodes: &NodeNames) -> Page {
     let count = match settings.parallelism {
         0 => "all tasks at once".to_owned(),
         1 => "1 task at a time".to_owned(),
         count => format!("{count} tasks at a time"),
     };
     let order = settings.order().as_str_name().to_lowercase().replace('_', "-");
-    let mut lines = format!("Update: {count}, {order}");
+    let mut line = format!("Update: {count}, {order}");
     // If all tasks are replaced at once, the delay has no effect.
     let delay = settings.delay.filter(|_| settings.parallelism > 0);
     if let Some(delay) = delay.filter(|delay| *delay != Duration::default()) {
-        let _ = write!(lines, ", delay {}", human::duration(&delay));
+        let _ = write!(line, ", delay {}", human::duration(&delay));
     }
-    lines.push('\n');
+    let mut lines = Page::of_lines([line]);
     if let Some(task) = obstacle(settings, plan) {
         let place = match &*task.instance_node_id {
             "" => format!("slot {}", task.slot),
             id => nodes.name(id).to_owned(),
         };
-        let _ = writeln!(lines, "Held up at {place}: {}", human::one_line(&task.reason));
+        lines.line(format!("Held up at {place}: {}", task.reason));
     }
     lines
 }
@@ -200,19 +202,20 @@ pub(super) fn plan(
     plan: &PlanResponse,
     settings: Option<&UpdateConfig>,
     nodes: &NodeNames,
-) -> String {
-    let mut page = "Changes:\n".to_owned();
+) -> Page {
+    let mut page = Page::default();
+    page.line("Changes:");
     for change in changes {
-        let _ = writeln!(page, "  {change}");
+        page.line(format!("  {change}"));
     }
-    let _ = writeln!(page, "Tasks that stay: {}", plan.kept);
+    page.line(format!("Tasks that stay: {}", plan.kept));
     if let Some(settings) = settings {
-        page.push_str(&update_lines(settings, plan, nodes));
+        page.append(&update_lines(settings, plan, nodes));
     }
     if plan.tasks.is_empty() {
         return page;
     }
-    page.push('\n');
+    page.line("");
     let is_global = plan.tasks.iter().any(|task| !task.instance_node_id.is_empty());
     let mut table = match is_global {
         true => Table::new(&["Node", "Action", "Reason"]),
@@ -227,9 +230,9 @@ pub(super) fn plan(
             table.row(&[&slot, action, nodes.name(&task.node_id), &task.reason]);
         }
     }
-    page.push_str(&table.align(Layout::LIST));
+    page.append(&table.align(Layout::LIST));
     if plan.left_out > 0 {
-        let _ = writeln!(page, "... and {} more tasks", plan.left_out);
+        page.line(format!("... and {} more tasks", plan.left_out));
     }
     page
 }

@@ -1,24 +1,31 @@
 //! `service logs` and `task logs`: what tasks have written on any node, each stream in its order.
 
 mod names;
+mod printer;
 mod progress;
 mod reader;
+mod subject;
 #[cfg(test)]
 mod tests;
 
-use std::num::ParseIntError;
+use std::{num::ParseIntError, time::Duration};
 
 use clap::Args;
 use prost_types::Timestamp;
-use protocol::wire::{GetTaskRequest, LogMessage, LogSelector, LogStream, LogSubscriptionOptions};
+use protocol::wire::{GetTaskRequest, LogSelector, LogSubscriptionOptions};
+use tokio::time::sleep;
 
-use self::{names::OriginNames, reader::LogReader};
+use self::{names::OriginNames, printer::LinePrinter, reader::LogReader};
 use crate::{
     connect::Client,
     error::Error,
-    text::{self, human},
+    text,
     value::{self, Invalid},
 };
+
+/// How long no line must arrive before following stops. The last subscription does not ask again for the
+/// old lines of `--tail`, which may still be on their way.
+const QUIET_DELAY: Duration = Duration::from_millis(250);
 
 /// The flags of both commands.
 #[derive(Args, Clone, Debug)]
@@ -104,37 +111,41 @@ pub(crate) async fn of_tasks(
     print(client, LogSelector { task_ids, ..LogSelector::default() }, flags).await
 }
 
-/// Copies logs to standard output and standard error until they end. With `--follow`, they do not.
+/// Copies logs to standard output and standard error until they end. With `--follow`, they end with
+/// the selected services or tasks.
 async fn print(client: &mut Client, selector: LogSelector, flags: &LogFlags) -> Result<(), Error> {
-    let mut reader = LogReader::new(selector, flags.options());
+    let mut follow = flags.follow && !subject::has_ended(client, &selector).await;
+    let mut ended = Box::pin(subject::wait_for_end(client.clone(), selector.clone()));
+    let mut reader = LogReader::new(selector, LogSubscriptionOptions { follow, ..flags.options() });
     let mut names = OriginNames::new(flags.no_trunc && !flags.no_task_ids);
-    while let Some(lines) = reader.next(client).await? {
+    let mut printer = LinePrinter::new(flags.raw, flags.timestamps);
+    let mut has_ended = false;
+    loop {
+        let quiet_end = async {
+            if !has_ended {
+                ended.as_mut().await;
+                has_ended = true;
+            }
+            sleep(QUIET_DELAY).await;
+        };
+        let lines = tokio::select! {
+            biased;
+            lines = reader.next(client) => lines?,
+            () = quiet_end, if follow => {
+                follow = false;
+                reader.stop_following();
+                continue;
+            }
+        };
+        let Some(lines) = lines else { return printer::write(printer.finish()).map(drop) };
         for line in lines {
             let origin = match flags.raw {
                 true => String::new(),
                 false => names.origin(client, &line).await,
             };
-            let shown = shown(&line, &origin, flags.timestamps);
-            let has_reader = match line.stream() {
-                LogStream::Stderr => text::write_part(std::io::stderr().lock(), &shown)?,
-                LogStream::Stdout | LogStream::Unknown => {
-                    text::write_part(std::io::stdout().lock(), &shown)?
-                }
-            };
-            if !has_reader {
+            if !printer::write(printer.message(&line, &origin))? {
                 return Ok(());
             }
         }
     }
-    Ok(())
-}
-
-/// Returns a line behind its time and its origin. It ends as the task has written it.
-fn shown(line: &LogMessage, origin: &str, has_time: bool) -> Vec<u8> {
-    let time = line.timestamp.filter(|_| has_time).map_or_else(String::new, |time| {
-        // With all decimals, so that sorted lines are in the order of their times.
-        let second = human::absolute(&Timestamp { nanos: 0, ..time });
-        format!("{}.{:09}Z ", second.trim_end_matches('Z'), time.nanos)
-    });
-    [time.as_bytes(), origin.as_bytes(), &line.data].concat()
 }

@@ -68,6 +68,12 @@ impl<S: LogSource> LogReader<S> {
         Self { selector, progress: LogProgress::new(options), messages: None, retries: 0 }
     }
 
+    /// Replaces the subscription with one that ends after the lines that are still missing.
+    pub(super) fn stop_following(&mut self) {
+        self.progress.options.follow = false;
+        self.messages = None;
+    }
+
     /// Returns the next lines, of which there may be none; nothing at the end of the logs. If logs
     /// are missing, a warning says which.
     pub(super) async fn next(&mut self, source: &mut S) -> Result<Option<Vec<LogMessage>>, Error> {
@@ -251,6 +257,21 @@ mod tests {
             assert_eq!(read, expected, "after {first} and {second} lines");
             assert_eq!(cluster.requests.len(), 3);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn missing_lines_are_read_when_following_stops() {
+        let mut cluster = FakeCluster { log: vec![line("a", 1, "a1")], ..FakeCluster::default() };
+        let mut reader = LogReader::new(LogSelector::default(), following());
+        assert_eq!(reader.next(&mut cluster).await.unwrap().unwrap(), cluster.log);
+        cluster.log.push(line("a", 1, "a2"));
+        cluster.ends.push_back((2, None));
+        reader.stop_following();
+        let mut rest = Vec::new();
+        while let Some(lines) = reader.next(&mut cluster).await.unwrap() {
+            rest.extend(lines);
+        }
+        assert_eq!(rest, cluster.log[1..]);
     }
 
     #[tokio::test(start_paused = true)]

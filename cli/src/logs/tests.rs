@@ -2,9 +2,9 @@
 
 use clap::Parser;
 use prost_types::Timestamp;
-use protocol::wire::LogMessage;
+use protocol::wire::{LogContext, LogMessage, LogStream};
 
-use super::{LogFlags, shown, since, tail};
+use super::{LinePrinter, LogFlags, since, tail};
 use crate::text;
 
 #[derive(Parser)]
@@ -46,9 +46,34 @@ fn lines_are_shown_as_they_were_written() {
         ..LogMessage::default()
     };
     let check = |origin, has_time, expected: &str| {
-        assert_eq!(String::from_utf8(shown(&line, origin, has_time)).unwrap(), expected);
+        let shown = LinePrinter::new(false, has_time).message(&line, origin);
+        assert_eq!(shown, [(LogStream::Unknown, expected.as_bytes().to_vec())]);
     };
     check("web.1@n1❯ ", false, "web.1@n1❯ \u{fffd}\r\n");
     check("web.1@n1❯ ", true, "1970-01-01T00:00:00.050000000Z web.1@n1❯ \u{fffd}\r\n");
+    check("web.1@n\n1❯ ", false, "web.1@n\\n1❯ \u{fffd}\r\n");
     check("", true, "1970-01-01T00:00:00.050000000Z \u{fffd}\r\n");
+}
+
+#[test]
+fn no_line_contains_the_output_of_two_tasks() {
+    let part = "x".repeat(16 << 10);
+    let shown = |is_raw, messages: &[(&str, &str)]| {
+        let mut printer = LinePrinter::new(is_raw, false);
+        let mut outputs = Vec::new();
+        for (task, data) in messages {
+            let context = LogContext { task_id: (*task).to_owned(), ..LogContext::default() };
+            let data = data.replace("PART", &part).into();
+            let message = LogMessage { context: Some(context), data, ..LogMessage::default() };
+            outputs.extend(printer.message(&message, if is_raw { "" } else { task }));
+        }
+        outputs.extend(printer.finish());
+        let bytes = outputs.into_iter().flat_map(|(_, bytes)| bytes).collect();
+        String::from_utf8(bytes).unwrap().replace(&part, "PART")
+    };
+    let unfinished = [("a:", "1"), ("b:", "2")];
+    assert_eq!(shown(false, &unfinished), "a:1\nb:2\n");
+    assert_eq!(shown(true, &unfinished), "1\n2");
+    let parts = [("a:", "PART"), ("a:", "1\n"), ("a:", "PART"), ("b:", "PART")];
+    assert_eq!(shown(false, &parts), "a:PART1\na:PART\nb:PART\n");
 }

@@ -13,7 +13,7 @@ use crate::{
     object::{service, task},
     resolve::NodeNames,
     text::{
-        human,
+        Page,
         table::{Layout, Table},
     },
 };
@@ -89,14 +89,16 @@ pub(super) fn find(network_id: &str, services: &[Service], tasks: &[Task]) -> Ve
 }
 
 /// The table below the page of a network.
-pub(super) fn table(addresses: &[UsedAddress]) -> String {
+pub(super) fn table(addresses: &[UsedAddress]) -> Page {
     if addresses.is_empty() {
-        return String::new();
+        return Page::default();
     }
     let mut table = Table::new(&["Address", "Service", "Task", "State", "Node"]);
     for UsedAddress { address, service, task_id, state, node, .. } in addresses {
         let task = if task_id.is_empty() { "(virtual IP)" } else { task_id };
-        table.row(&[&address.to_string(), service, task, state, &human::one_line(node)]);
+        table.row(&[&address.to_string(), service, task, state, node]);
     }
-    format!("\n{}", table.align(Layout::LIST))
+    let mut page = Page::default();
+    page.paragraph(&table.align(Layout::LIST));
+    page
 }

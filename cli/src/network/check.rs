@@ -6,7 +6,7 @@ use crate::{
     connect::Client,
     error::Error,
     output::{Format, json},
-    text::{self, human},
+    text::{self, Page},
 };
 
 /// Checks a network, and fails if a pair of machines does.
@@ -25,16 +25,16 @@ pub(super) async fn run(client: &mut Client, name: &str, format: Format) -> Resu
     }
 }
 
-fn page(response: &CheckNetworkResponse) -> String {
+fn page(response: &CheckNetworkResponse) -> Page {
     let CheckNetworkResponse { machines, mtu, failures, skipped } = response;
-    let line = |label: &str, text: &String| format!("{label}: {}\n", human::one_line(text));
+    let line = |label: &str, text: &String| format!("{label}: {text}");
     let lines = skipped.iter().map(|text| line("Skipped", text));
-    let mut page = String::from_iter(lines.chain(failures.iter().map(|text| line("Failed", text))));
+    let mut page = Page::of_lines(lines.chain(failures.iter().map(|text| line("Failed", text))));
     match machines {
         _ if !failures.is_empty() => {}
         0 => {}
-        1 => page.push_str("OK: the router works, and there is no other machine to reach\n"),
-        _ => page.push_str(&format!("OK: {machines} machines reach each other with {mtu} bytes\n")),
+        1 => page.line("OK: the router works, and there is no other machine to reach"),
+        _ => page.line(format!("OK: {machines} machines reach each other with {mtu} bytes")),
     }
     page
 }

@@ -67,7 +67,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             text::warn(&Vec::from_iter(spec.is_encrypted().then(|| ENCRYPTION_WARNING.to_owned())));
             let request = CreateNetworkRequest { spec: Some(spec) };
             let answer = client.await?.control.create_network(request).await?.into_inner();
-            text::print(&format!("{}\n", answer.network.unwrap_or_default().id))
+            text::print_line(answer.network.unwrap_or_default().id)
         }
         Command::Inspect { networks, format } => {
             let mut client = client.await?;
@@ -79,7 +79,10 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
                     Format::Json => json::print(
                         &json!({ "network": json::of("Network", &network), "addresses": addresses }),
                     ),
-                    Format::Table => text::print(&(page::page(&network) + &addresses::table(&addresses))),
+                    Format::Table => {
+                        text::print(&page::page(&network))?;
+                        text::print(&addresses::table(&addresses))
+                    }
                 }
             })
             .await
@@ -107,7 +110,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
                 let network_id = client.network(name).await?.id;
                 let request = RemoveNetworkRequest { network_id, ..Default::default() };
                 client.control.remove_network(request).await?;
-                text::print(&format!("{name}\n"))
+                text::print_line(name)
             })
             .await
         }

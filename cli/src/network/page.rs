@@ -1,19 +1,22 @@
 //! The output of `network ls` and `network inspect`.
 
-use std::{collections::BTreeMap, fmt::Write};
+use std::collections::BTreeMap;
 
 use protocol::wire::{Driver, IpamConfig, Network};
 
-use crate::text::table::{Layout, Table};
+use crate::text::{
+    Page,
+    table::{Layout, Table},
+};
 
 fn name(network: &Network) -> &str {
     let spec = network.spec.as_ref();
     spec.and_then(|spec| spec.annotations.as_ref()).map_or("", |annotations| &annotations.name)
 }
 
-pub(super) fn listing(networks: &[Network], quiet: bool) -> String {
+pub(super) fn listing(networks: &[Network], quiet: bool) -> Page {
     if quiet {
-        return networks.iter().map(|network| format!("{}\n", network.id)).collect();
+        return Page::of_lines(networks.iter().map(|network| &network.id));
     }
     let mut table = Table::new(&["ID", "Name", "Driver"]);
     for network in networks {
@@ -24,44 +27,49 @@ pub(super) fn listing(networks: &[Network], quiet: bool) -> String {
     table.align(Layout::LIST)
 }
 
-pub(super) fn page(network: &Network) -> String {
+pub(super) fn page(network: &Network) -> Page {
     let spec = network.spec.clone().unwrap_or_default();
     let labels = spec.annotations.unwrap_or_default().labels;
-    let mut page = format!("ID\t: {}\nName\t: {}\nSpec:\t\n", network.id, name(network));
+    let mut page = Page::default();
+    page.field("ID", &network.id);
+    page.field("Name", name(network));
+    page.heading("Spec:");
     if !labels.is_empty() {
-        page.push_str("  Labels:\t\n");
-        page.push_str(&pairs(&labels, "    "));
+        page.heading("  Labels:");
+        page.append(&pairs(&labels, "    "));
     }
-    let _ = writeln!(page, "  IPv6Enabled\t: {}", spec.ipv6_enabled);
-    let _ = writeln!(page, "  Internal\t: {}", spec.internal);
+    page.field("  IPv6Enabled", spec.ipv6_enabled);
+    page.field("  Internal", spec.internal);
     if let Some(driver) = &network.driver_state {
-        page.push_str("Driver:\t\n");
-        page.push_str(&driver_lines(driver, "  "));
+        page.heading("Driver:");
+        page.append(&driver_lines(driver, "  "));
     }
     if let Some(ipam) = &network.ipam {
-        page.push_str("IPAM:\t\n");
+        page.heading("IPAM:");
         if let Some(driver) = &ipam.driver {
-            page.push_str("  Driver:\t\n");
-            page.push_str(&driver_lines(driver, "    "));
+            page.heading("  Driver:");
+            page.append(&driver_lines(driver, "    "));
         }
         for config in &ipam.configs {
-            page.push_str(&config_lines(config));
+            page.append(&config_lines(config));
         }
     }
     Layout::PAGE.align(&page)
 }
 
-fn driver_lines(driver: &Driver, indent: &str) -> String {
-    let mut lines = format!("{indent}Name\t: {}\n", driver.name);
+fn driver_lines(driver: &Driver, indent: &str) -> Page {
+    let mut lines = Page::default();
+    lines.field(format!("{indent}Name"), &driver.name);
     if !driver.options.is_empty() {
-        let _ = writeln!(lines, "{indent}Options:\t");
-        lines.push_str(&pairs(&driver.options, &format!("{indent}  ")));
+        lines.heading(format!("{indent}Options:"));
+        lines.append(&pairs(&driver.options, &format!("{indent}  ")));
     }
     lines
 }
 
-fn config_lines(config: &IpamConfig) -> String {
-    let mut lines = "  IPAM Config:\t\n".to_owned();
+fn config_lines(config: &IpamConfig) -> Page {
+    let mut lines = Page::default();
+    lines.heading("  IPAM Config:");
     let parts = [
         ("Family", config.family().as_str_name()),
         ("Subnet", config.subnet.as_str()),
@@ -69,15 +77,15 @@ fn config_lines(config: &IpamConfig) -> String {
         ("Gateway", config.gateway.as_str()),
     ];
     for (label, value) in parts.into_iter().filter(|(_, value)| !value.is_empty()) {
-        let _ = writeln!(lines, "    {label}\t: {value}");
+        lines.field(format!("    {label}"), value);
     }
     if !config.reserved.is_empty() {
-        lines.push_str("    Reserved:\t\n");
-        lines.push_str(&pairs(&config.reserved, "      "));
+        lines.heading("    Reserved:");
+        lines.append(&pairs(&config.reserved, "      "));
     }
     lines
 }
 
-fn pairs(pairs: &BTreeMap<String, String>, indent: &str) -> String {
-    pairs.iter().map(|(key, value)| format!("{indent}{key} = {value}\n")).collect()
+fn pairs(pairs: &BTreeMap<String, String>, indent: &str) -> Page {
+    Page::of_lines(pairs.iter().map(|(key, value)| format!("{indent}{key} = {value}")))
 }

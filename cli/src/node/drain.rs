@@ -30,7 +30,7 @@ use crate::{
     output::{Format, json},
     retry::retry_on_conflict,
     text::{
-        self, human,
+        self,
         table::{Layout, Table},
     },
     value::{Invalid, span},
@@ -268,7 +268,7 @@ pub(super) async fn follow(
             }
         };
         if printed.1 != *waits_for && printed.0.elapsed() >= STATUS_INTERVAL {
-            eprintln!("waiting: {waits_for}");
+            text::report_line(format!("waiting: {waits_for}"));
             printed = (Instant::now(), waits_for.clone());
         }
         sleep(POLL_INTERVAL).await;
@@ -307,7 +307,7 @@ async fn poll(client: &mut Client, node: &Node) -> Result<Option<(String, Change
         watch(client, [("task", Some(By::ServiceId(first.service_id.clone())))]).await;
     let reason = reason(client, first).await?;
     let tasks = if left.len() == 1 { "task runs" } else { "tasks run" };
-    let status = format!("{} {tasks} on {name}: {}", left.len(), human::one_line(&reason));
+    let status = format!("{} {tasks} on {name}: {reason}", left.len());
     let changed = Box::pin(async {
         tokio::select! {
             biased;

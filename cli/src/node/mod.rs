@@ -26,7 +26,7 @@ use crate::{
     several::{for_each, show_each},
     task::{self, ps::PsOptions},
     text::{
-        self, human,
+        self, Page, human,
         table::{Layout, Table},
     },
 };
@@ -243,7 +243,7 @@ async fn inspect(
     }
 }
 
-fn actor_table(actors: &[Actor]) -> String {
+fn actor_table(actors: &[Actor]) -> Page {
     let head = ["Actor", "State", "Restarts", "Mailbox", "Handled", "Longest", "Last Failure"];
     let mut table = Table::new(&head);
     for actor in actors {

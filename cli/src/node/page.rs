@@ -1,14 +1,12 @@
 //! The output of `node ls` and `node inspect`.
 
-use std::fmt::Write;
-
 use protocol::wire::{Node, NodeRole, Resources};
 
 use crate::{
     object::node::{hostname, name},
     service::page::generic_lines,
     text::{
-        human,
+        Page, human,
         table::{Layout, Table},
     },
 };
@@ -23,9 +21,9 @@ fn manager_status(node: &Node) -> String {
     }
 }
 
-pub(super) fn listing(nodes: &[Node], quiet: bool) -> String {
+pub(super) fn listing(nodes: &[Node], quiet: bool) -> Page {
     if quiet {
-        return nodes.iter().map(|node| format!("{}\n", node.id)).collect();
+        return Page::of_lines(nodes.iter().map(|node| &node.id));
     }
     let head = ["ID", "Name", "Membership", "Status", "Availability", "Manager Status"];
     let mut table = Table::new(&head);
@@ -64,22 +62,23 @@ pub(super) fn template_fields(node: &Node, own_id: &str) -> serde_json::Value {
     })
 }
 
-pub(super) fn page(node: &Node) -> String {
+pub(super) fn page(node: &Node) -> Page {
     let spec = node.spec.clone().unwrap_or_default();
     let status = node.status.clone().unwrap_or_default();
-    let mut page = format!("ID\t: {}\n", node.id);
+    let mut page = Page::default();
+    page.field("ID", &node.id);
     let mut line = |label: &str, value: &str| {
         if !value.is_empty() {
-            let _ = writeln!(page, "{label}\t: {value}");
+            page.field(label, value);
         }
     };
     line("Hostname", hostname(node));
     let labels = spec.annotations.as_ref().map(|annotations| pairs(&annotations.labels));
     line("Node Labels", &labels.unwrap_or_default());
-    page.push_str("Status:\t\n");
+    page.heading("Status:");
     let mut line = |label: &str, value: &str| {
         if !value.is_empty() {
-            let _ = writeln!(page, "  {label}\t: {value}");
+            page.field(format!("  {label}"), value);
         }
     };
     line("State", status.state().as_str_name());
@@ -87,52 +86,52 @@ pub(super) fn page(node: &Node) -> String {
     line("Availability", spec.availability().as_str_name());
     line("Address", &status.addr);
     if let Some(manager) = &node.manager_status {
-        page.push_str("Manager status:\t\n");
+        page.heading("Manager status:");
         let leader = if manager.leader { "yes" } else { "no" };
-        let _ = writeln!(page, "  Address\t: {}", manager.addr);
-        let _ = writeln!(page, "  Raft status\t: {}", manager.reachability().as_str_name());
-        let _ = writeln!(page, "  Leader\t: {leader}");
+        page.field("  Address", &manager.addr);
+        page.field("  Raft status", manager.reachability().as_str_name());
+        page.field("  Leader", leader);
     }
     describe(node, &mut page);
     Layout::PAGE.align(&page)
 }
 
-fn describe(node: &Node, page: &mut String) {
+fn describe(node: &Node, page: &mut Page) {
     let Some(description) = &node.description else { return };
     if let Some(platform) = &description.platform {
-        page.push_str("Platform:\t\n");
-        let _ = writeln!(page, "  Operating System\t: {}", platform.os);
-        let _ = writeln!(page, "  Architecture\t: {}", platform.architecture);
+        page.heading("Platform:");
+        page.field("  Operating System", &platform.os);
+        page.field("  Architecture", &platform.architecture);
     }
     if let Some(resources) = &description.resources {
         describe_resources(resources, page);
     }
     let Some(engine) = &description.engine else { return };
-    page.push_str("Plugins:\t\n");
+    page.heading("Plugins:");
     let mut kinds: Vec<_> = engine.plugins.iter().map(|plugin| &plugin.r#type).collect();
     kinds.sort();
     kinds.dedup();
     for kind in kinds {
         let of_kind = engine.plugins.iter().filter(|plugin| plugin.r#type == *kind);
         let names: Vec<_> = of_kind.map(|plugin| plugin.name.as_str()).collect();
-        let _ = writeln!(page, "  {kind}\t: [{}]", names.join(" "));
+        page.field(format!("  {kind}"), format!("[{}]", names.join(" ")));
     }
     if !engine.engine_version.is_empty() {
-        let _ = writeln!(page, "Engine Version\t: {}", engine.engine_version);
+        page.field("Engine Version", &engine.engine_version);
     }
     if !engine.labels.is_empty() {
-        let _ = writeln!(page, "Engine Labels\t: {}", pairs(&engine.labels));
+        page.field("Engine Labels", pairs(&engine.labels));
     }
 }
 
-fn describe_resources(resources: &Resources, page: &mut String) {
-    page.push_str("Resources:\t\n");
-    let _ = writeln!(page, "  CPUs\t: {}", resources.nano_cpus / 1_000_000_000);
-    let _ = writeln!(page, "  Memory\t: {}", human::bytes(resources.memory_bytes));
+fn describe_resources(resources: &Resources, page: &mut Page) {
+    page.heading("Resources:");
+    page.field("  CPUs", resources.nano_cpus / 1_000_000_000);
+    page.field("  Memory", human::bytes(resources.memory_bytes));
     if !resources.generic.is_empty() {
-        page.push_str("  Generic Resources:\t\n");
+        page.heading("  Generic Resources:");
     }
-    page.push_str(&generic_lines(&resources.generic, "    "));
+    page.append(&generic_lines(&resources.generic, "    "));
 }
 
 fn pairs(labels: &std::collections::BTreeMap<String, String>) -> String {

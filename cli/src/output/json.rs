@@ -12,7 +12,10 @@ use prost_types::{Duration, Timestamp};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use crate::{error::Error, text::human};
+use crate::{
+    error::Error,
+    text::{human, raw},
+};
 
 /// Fields that are never shown: passwords of registries, and the secrets with which old clusters admitted
 /// nodes.
@@ -64,10 +67,11 @@ pub(crate) fn all<M: Message>(name: &str, messages: &[M]) -> Value {
 
 /// Writes a value to standard output.
 pub(crate) fn print(value: &impl Serialize) -> Result<(), Error> {
-    crate::text::write(|output| {
+    let written = raw::stream(|output| {
         serde_json::to_writer_pretty(&mut *output, value)?;
         output.write_all(b"\n")
-    })
+    });
+    written.map(drop)
 }
 
 fn object(message: &DynamicMessage) -> Value {

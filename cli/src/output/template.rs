@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::{
     error::Error,
     text::{
-        self,
+        self, Page,
         table::{Layout, Table},
     },
     value::Invalid,
@@ -46,12 +46,16 @@ impl Template {
         objects: impl IntoIterator<Item = Value>,
     ) -> Result<bool, Error> {
         let lines = Self { is_table: false, ..self }.render(objects)?;
-        text::write_part(std::io::stdout().lock(), lines.as_bytes())
+        text::raw::to_stdout(lines.as_bytes())
     }
 
-    fn render(self, objects: impl IntoIterator<Item = Value>) -> Result<String, Error> {
+    fn render(self, objects: impl IntoIterator<Item = Value>) -> Result<Page, Error> {
         let format = template::Format::parse(self.text).expect("the syntax was checked");
-        let expand = |object: Value| {
+        let expand = |mut object: Value| {
+            // JSON has escapes of its own.
+            if !self.text.contains("json") {
+                escape_values(&mut object);
+            }
             format.render(&object).map_err(|error| {
                 let fields = object.as_object().into_iter().flat_map(|fields| fields.keys());
                 let fields = fields.map(|name| format!(".{name}")).collect::<Vec<_>>().join(", ");
@@ -60,7 +64,8 @@ impl Template {
         };
         let rows = objects.into_iter().map(expand);
         if !self.is_table {
-            return rows.map(|row| Ok(row? + "\n")).collect();
+            let lines: Result<String, Error> = rows.map(|row| Ok(row? + "\n")).collect();
+            return lines.map(Page::of_document);
         }
         let header: Vec<_> = self.text.split('\t').map(column_name).collect();
         let mut table = Table::plain(&header.iter().map(String::as_str).collect::<Vec<_>>());
@@ -68,6 +73,16 @@ impl Template {
             table.row(&row?.split('\t').collect::<Vec<_>>());
         }
         Ok(table.align(Layout::PS))
+    }
+}
+
+/// Escapes all strings, so that the only line ends and tabs of the output are those of the template.
+fn escape_values(value: &mut Value) {
+    match value {
+        Value::String(string) => *string = text::escaped(string).into_owned(),
+        Value::Array(items) => items.iter_mut().for_each(escape_values),
+        Value::Object(fields) => fields.values_mut().for_each(escape_values),
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
 }
 
@@ -113,5 +128,15 @@ mod tests {
         let error = render("{{.Nmae}}").unwrap_err();
         assert!(error.contains("\"Nmae\"") && error.contains(" .DesiredState"), "{error}");
         Template::parse("{{.ID").unwrap_err();
+    }
+
+    #[test]
+    fn values_cannot_add_lines_or_command_a_terminal() {
+        let render = |typed| {
+            let object = serde_json::json!({ "Name": "a\n\x1bb" });
+            Template::parse(typed).unwrap().render([object]).unwrap()
+        };
+        assert_eq!(render(r"{{.Name}}\t."), "a\\n\\x1bb\t.\n");
+        assert_eq!(render("{{json .Name}}"), "\"a\\n\\u001bb\"\n");
     }
 }

@@ -62,5 +62,5 @@ pub(super) async fn create(
         templating: flags.template_driver.map(named),
         driver: driver.map(named),
     };
-    text::print(&format!("{}\n", client.create_payload(kind, spec).await?))
+    text::print_line(client.create_payload(kind, spec).await?)
 }

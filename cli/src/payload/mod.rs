@@ -7,7 +7,7 @@ mod page;
 mod tests;
 pub(crate) mod versions;
 
-use std::{cmp::Reverse, collections::BTreeMap, io::Write};
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use clap::Subcommand;
 use protocol::wire::{Secret, list_secrets_request::Filters};
@@ -124,7 +124,7 @@ async fn run(kind: PayloadKind, command: Command, connection: &Connection) -> Re
             for_each(&names, async |name| {
                 let id = client.payload(kind, name).await?.id;
                 client.remove_payload(kind, &id).await?;
-                text::print(&format!("{id}\n"))
+                text::print_line(id)
             })
             .await
         }
@@ -180,7 +180,7 @@ async fn inspect(
     match format {
         Format::Template(template) => template.print([docker::object(kind.name(), &found)]),
         Format::Json => json::print(&json!({ (kind.noun()): json::of(kind.name(), &found) })),
-        Format::Table => text::write(|output| output.write_all(&page::page(&found))),
+        Format::Table => text::print(&page::page(&found)),
     }
 }
 
@@ -203,5 +203,5 @@ async fn update(
         Ok(id)
     };
     let id = retry_on_conflict(written).await?;
-    text::print(&format!("{id}\n"))
+    text::print_line(id)
 }

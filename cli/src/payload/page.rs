@@ -5,12 +5,15 @@ use protocol::wire::Secret;
 use super::{PayloadKind, versions};
 use crate::{
     annotations,
-    text::table::{Layout, Table},
+    text::{
+        Page,
+        table::{Layout, Table},
+    },
 };
 
-pub(super) fn listing(kind: PayloadKind, objects: &[Secret], quiet: bool) -> String {
+pub(super) fn listing(kind: PayloadKind, objects: &[Secret], quiet: bool) -> Page {
     if quiet {
-        return objects.iter().map(|one| format!("{}\n", one.id)).collect();
+        return Page::of_lines(objects.iter().map(|one| &one.id));
     }
     let mut table = Table::new(match kind {
         PayloadKind::Secret => &["ID", "Name", "Driver", "Created"],
@@ -29,16 +32,16 @@ pub(super) fn listing(kind: PayloadKind, objects: &[Secret], quiet: bool) -> Str
     table.align(Layout::TASKS)
 }
 
-/// The page, with the data of a config as it is. No manager returns that of a secret.
-pub(super) fn page(object: &Secret) -> Vec<u8> {
+/// The page, with the lines of a config. No manager returns the data of a secret.
+pub(super) fn page(object: &Secret) -> Page {
     let spec = object.spec.clone().unwrap_or_default();
     let page = annotations::page_head(&object.id, spec.annotations.as_ref(), object.meta.as_ref());
-    let mut page = Layout::PAGE.align(&page).into_bytes();
+    let mut page = Layout::PAGE.align(&page);
     if !spec.data.is_empty() {
-        page.extend_from_slice(b"Payload:\n\n");
-        page.extend_from_slice(&spec.data);
+        page.line("Payload:");
+        page.paragraph(&Page::of_document(&spec.data));
         if !spec.data.ends_with(b"\n") {
-            page.push(b'\n');
+            page.line("");
         }
     }
     page

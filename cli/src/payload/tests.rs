@@ -117,8 +117,8 @@ fn page_of_a_config_ends_with_its_data() {
         "Created             : 2001-09-09T01:46:40Z\n",
     ];
     let head = head.concat();
-    assert_eq!(String::from_utf8(page::page(&config)).unwrap(), head, "as for a secret");
+    assert_eq!(page::page(&config), head, "as for a secret");
     config.spec.as_mut().unwrap().data = b"a\tb\xff".to_vec().into();
-    let expected = [head.as_bytes(), b"Payload:\n\na\tb\xff\n"].concat();
-    assert_eq!(page::page(&config), expected, "the data is not changed");
+    let expected = head + "Payload:\n\na\tb\\xff\n";
+    assert_eq!(page::page(&config), expected, "the data keeps its tabs");
 }

@@ -76,7 +76,7 @@ impl ApplyOptions {
     /// Prints the ID of a service.
     pub(super) fn print_id(self, id: &str) -> Result<(), Error> {
         match self.format {
-            Format::Table | Format::Template(_) => text::print(&format!("{id}\n")),
+            Format::Table | Format::Template(_) => text::print_line(id),
             Format::Json => json::print(&json!({ "id": id })),
         }
     }

@@ -1,6 +1,6 @@
 //! `service history`: the earlier specs of a service, and what the next one changed.
 
-use std::{fmt::Write, iter};
+use std::iter;
 
 use prost_types::Timestamp;
 use protocol::{swarm::EarlierSpec, wire::Service};
@@ -12,7 +12,7 @@ use crate::{
     error::Error,
     explain::diff::{FieldDiff, diff},
     output::{Format, json},
-    text::{self, human},
+    text::{self, Page, human},
 };
 
 /// Prints the earlier specs of a service, the newest first.
@@ -50,15 +50,16 @@ fn page(
     earlier: &[EarlierSpec],
     changes: &[Vec<FieldDiff>],
     now: &Timestamp,
-) -> String {
+) -> Page {
     let current = service.spec_version.map_or(0, |version| version.index);
-    let mut page = format!("Version {current}: current\n");
+    let mut page = Page::default();
+    page.line(format!("Version {current}: current"));
     for (one, changes) in earlier.iter().zip(changes) {
         let replaced = one.replaced_at.as_ref().map(|time| human::relative(time, now));
         let replaced = replaced.unwrap_or_else(|| "earlier".to_owned());
-        let _ = writeln!(page, "Version {}: replaced {replaced}", one.version);
+        page.line(format!("Version {}: replaced {replaced}", one.version));
         for change in changes {
-            let _ = writeln!(page, "  {change}");
+            page.line(format!("  {change}"));
         }
     }
     page

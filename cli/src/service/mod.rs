@@ -42,7 +42,7 @@ use crate::{
     several::{for_each, show_each},
     task::{self, ps::PsOptions},
     text::{
-        self,
+        self, Page,
         table::{Layout, Table},
     },
 };
@@ -206,7 +206,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             for_each(&services, async |name| {
                 let service_id = client.service(name).await?.id;
                 client.control.remove_service(RemoveServiceRequest { service_id }).await?;
-                text::print(&format!("{name}\n"))
+                text::print_line(name)
             })
             .await
         }
@@ -236,8 +236,7 @@ pub(crate) async fn ls(
             .print(services.iter().map(|one| template_fields(one, statuses.get(&one.id))));
     }
     if listing.quiet {
-        let ids: String = services.iter().map(|service| format!("{}\n", service.id)).collect();
-        return text::print(&ids);
+        return text::print(&Page::of_lines(services.iter().map(|service| &service.id)));
     }
     let statuses = statuses(client, &services).await?;
     let mut table = Table::new(&["ID", "Name", "Image", "Replicas"]);
@@ -332,7 +331,7 @@ async fn inspect(client: &mut Client, name: &str, all: bool, output: &Output) ->
     let status = client.service_status(&service.id).await?;
     let failures = match status.running_tasks < status.desired_tasks {
         true => explain::failures(client, &service.id).await,
-        false => String::new(),
+        false => Page::default(),
     };
     let replicas = mode::replicas(&service, &status);
     text::print(&page::page(&service, &replicas, &failures))?;

@@ -1,7 +1,5 @@
 //! `service rebalance`: moves running tasks of a service to nodes with fewer of them.
 
-use std::fmt::Write;
-
 use protocol::swarm::{RebalanceRequest, RebalanceResponse};
 use tonic::{Code, Status};
 
@@ -11,7 +9,7 @@ use crate::{
     output::{Format, json},
     resolve::NodeNames,
     text::{
-        self,
+        self, Page,
         table::{Layout, Table},
     },
 };
@@ -42,9 +40,9 @@ fn error(status: Status) -> Error {
     Error::of_call("moves of tasks", status)
 }
 
-fn page(answer: &RebalanceResponse, nodes: &NodeNames) -> String {
+fn page(answer: &RebalanceResponse, nodes: &NodeNames) -> Page {
     let mut page = if answer.moves.is_empty() {
-        "No task moves\n".to_owned()
+        Page::of_lines(["No task moves"])
     } else {
         let mut table = Table::new(&["Slot", "From", "To"]);
         for one in &answer.moves {
@@ -55,10 +53,10 @@ fn page(answer: &RebalanceResponse, nodes: &NodeNames) -> String {
     };
     if answer.left_out > 0 {
         let left_out = answer.left_out;
-        let _ = writeln!(page, "... and {left_out} more tasks: run the command again in a minute");
+        page.line(format!("... and {left_out} more tasks: run the command again in a minute"));
     }
     if answer.recent > 0 {
-        let _ = writeln!(page, "Tasks that stay until they are an hour old: {}", answer.recent);
+        page.line(format!("Tasks that stay until they are an hour old: {}", answer.recent));
     }
     page
 }

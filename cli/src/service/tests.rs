@@ -16,6 +16,7 @@ use super::{
     warnings::warnings,
     without_lost,
 };
+use crate::text::Page;
 
 #[derive(Parser)]
 struct Typed {
@@ -148,9 +149,9 @@ fn force_replaces_tasks_that_did_not_change() {
 #[test]
 fn the_page_says_why_a_service_has_no_ports() {
     let mut service = Service::default();
-    assert!(!page(&service, "", "").contains("Allocation"));
+    assert!(!page(&service, "", &Page::default()).contains("Allocation"));
     service.allocation_error = "ingress network is missing".to_owned();
-    let page = page(&service, "0/1", "");
+    let page = page(&service, "0/1", &Page::default());
     let line = page.lines().find(|line| line.starts_with("Allocation Error")).unwrap();
     assert!(line.ends_with(": ingress network is missing"), "{line}");
 }
@@ -159,7 +160,7 @@ fn the_page_says_why_a_service_has_no_ports() {
 fn the_page_shows_a_strategy_that_is_set() {
     let shown = |flags: &str| {
         let spec = Some(created(flags).unwrap());
-        let page = page(&Service { spec, ..Service::default() }, "", "");
+        let page = page(&Service { spec, ..Service::default() }, "", &Page::default());
         page.lines().find(|line| line.starts_with("  Strategy")).map(str::to_owned)
     };
     assert_eq!(shown("--strategy default --constraint node.id==a"), None);

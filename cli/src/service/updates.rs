@@ -10,7 +10,7 @@ pub(super) async fn pause(client: &mut Client, name: &str) -> Result<(), Error> 
     let service_id = client.service(name).await?.id;
     let request = PauseRequest { service_id: service_id.clone() };
     client.updates.pause(request).await.map_err(error)?;
-    text::print(&format!("{service_id}\n"))
+    text::print_line(service_id)
 }
 
 /// Continues the paused update of a service.
@@ -18,7 +18,7 @@ pub(super) async fn resume(client: &mut Client, name: &str) -> Result<(), Error>
     let service_id = client.service(name).await?.id;
     let request = ResumeRequest { service_id: service_id.clone() };
     client.updates.resume(request).await.map_err(error)?;
-    text::print(&format!("{service_id}\n"))
+    text::print_line(service_id)
 }
 
 /// Returns the earlier specs of a service, the newest first.

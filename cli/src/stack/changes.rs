@@ -1,7 +1,5 @@
 //! Shows what a deployment changes: the result of `--dry-run`, and of `--format json`.
 
-use std::fmt::Write;
-
 use serde::Serialize;
 use serde_json::json;
 
@@ -16,7 +14,7 @@ use crate::{
     object::service::name,
     output::{Format, json},
     payload::versions,
-    text::{self, human::one_line},
+    text::{self, Page},
 };
 
 /// What happens to one object.
@@ -70,11 +68,11 @@ pub(super) fn print(changes: &[ObjectChange], format: Format) -> Result<(), Erro
     if format == Format::Json {
         return json::print(&json!({ "changes": changes }));
     }
-    let mut page = String::new();
+    let mut page = Page::default();
     for ObjectChange { action, kind, name, fields } in changes {
-        let _ = writeln!(page, "{action} {kind} {name}");
+        page.line(format!("{action} {kind} {name}"));
         for field in fields {
-            let _ = writeln!(page, "  {}", one_line(&field.to_string()));
+            page.line(format!("  {field}"));
         }
     }
     text::print(&page)

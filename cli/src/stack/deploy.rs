@@ -139,7 +139,7 @@ impl Rollout {
             return Ok(());
         }
         self.waits.erase();
-        text::print(&format!("{line}\n"))
+        text::print_line(line)
     }
 
     /// Prunes services, and writes the networks, secrets and configs.

@@ -60,7 +60,7 @@ impl ComposeFiles {
         let project = self.load()?;
         let (merged, name) = (project.to_yaml(), project.name().unwrap_or("stack").to_owned());
         convert_and_warn(project, &name)?;
-        text::print(&merged)
+        text::print(&text::Page::of_document(merged))
     }
 }
 

@@ -8,9 +8,7 @@ use protocol::wire::{
     list_services_request,
 };
 
-use crate::{
-    annotations, connect::Client, error::Error, object::service::name, text::human::one_line,
-};
+use crate::{annotations, connect::Client, error::Error, object::service::name};
 
 /// The maximum number of names in a message.
 const LISTED_MAX: usize = 10;
@@ -64,7 +62,6 @@ pub(super) async fn service_ids(client: &mut Client, stack: &str) -> Result<Vec<
     let ids: Vec<_> =
         services(client, stack).await?.into_iter().map(|service| service.id).collect();
     if ids.is_empty() {
-        let stack = one_line(stack);
         return Err(Error::Failed(format!(
             "nothing found in stack {stack}: `swarmctl stack ls` lists stacks"
         )));

@@ -19,7 +19,7 @@ use crate::{
         task::{container, state},
     },
     payload::{PayloadKind, versions},
-    text::{self, human::one_line},
+    text,
 };
 
 /// How long tasks may take to stop beyond their grace period. It covers the drain of their connections.
@@ -36,7 +36,7 @@ pub(super) async fn remove(client: &mut Client, stack: &str, waits: bool) -> Res
     let mut is_empty = true;
     let mut begin = |noun: &str, name: &str| {
         is_empty = false;
-        text::print(&format!("Removing {noun} {name}\n"))
+        text::print_line(format!("Removing {noun} {name}"))
             .map(|()| format!("cannot remove {noun} {name}"))
     };
     let failed = |what: String, error: Error| Error::Failed(format!("{what}: {error}"));
@@ -75,7 +75,7 @@ pub(super) async fn remove(client: &mut Client, stack: &str, waits: bool) -> Res
         );
     }
     if is_empty {
-        eprintln!("Nothing found in stack: {}", one_line(stack));
+        text::report_line(format!("Nothing found in stack: {stack}"));
     }
     Error::combined(errors)
 }

@@ -1,37 +1,36 @@
 //! The lines about a container on the pages of tasks and services.
 
-use std::fmt::Write;
-
 use protocol::wire::{ContainerSpec, config_reference, secret_reference};
 
-use crate::text::human;
+use crate::text::{Page, human};
 
 /// What runs in the container: image, command, arguments, environment.
-pub(crate) fn container_lines(container: &ContainerSpec, indent: &str) -> String {
-    let mut lines = format!("{indent}Image\t: {}\n", container.image);
+pub(crate) fn container_lines(container: &ContainerSpec, indent: &str) -> Page {
+    let mut lines = Page::default();
+    lines.field(format!("{indent}Image"), &container.image);
     if !container.command.is_empty() {
         let command = human::quoted(&container.command.join(" "));
-        let _ = writeln!(lines, "{indent}Command\t: {command}");
+        lines.field(format!("{indent}Command"), command);
     }
     if !container.args.is_empty() {
-        let _ = writeln!(lines, "{indent}Args\t: [{}]", container.args.join(", "));
+        lines.field(format!("{indent}Args"), format!("[{}]", container.args.join(", ")));
     }
     if !container.env.is_empty() {
-        let _ = writeln!(lines, "{indent}Env\t: [{}]", container.env.join(", "));
+        lines.field(format!("{indent}Env"), format!("[{}]", container.env.join(", ")));
     }
     lines
 }
 
 /// The secrets and configs of a container with the names of their files, and with their IDs if `with_ids` is
 /// set.
-pub(crate) fn reference_lines(container: &ContainerSpec, with_ids: bool) -> String {
-    let mut lines = String::new();
-    let line = |lines: &mut String, name: &str, id: &str, target: &str| {
+pub(crate) fn reference_lines(container: &ContainerSpec, with_ids: bool) -> Page {
+    let mut lines = Page::default();
+    let line = |lines: &mut Page, name: &str, id: &str, target: &str| {
         let id = if with_ids { format!("@{id}") } else { String::new() };
-        let _ = writeln!(lines, "    [FILE] {name}{id}:{target}");
+        lines.line(format!("    [FILE] {name}{id}:{target}"));
     };
     if !container.secrets.is_empty() {
-        lines.push_str("  Secrets:\n");
+        lines.line("  Secrets:");
     }
     for secret in &container.secrets {
         if let Some(secret_reference::Target::File(file)) = &secret.target {
@@ -39,7 +38,7 @@ pub(crate) fn reference_lines(container: &ContainerSpec, with_ids: bool) -> Stri
         }
     }
     if !container.configs.is_empty() {
-        lines.push_str("  Configs:\n");
+        lines.line("  Configs:");
     }
     for config in &container.configs {
         match &config.target {
@@ -48,7 +47,7 @@ pub(crate) fn reference_lines(container: &ContainerSpec, with_ids: bool) -> Stri
             }
             Some(config_reference::Target::Runtime(_)) => {
                 let id = if with_ids { format!("@{}", config.config_id) } else { String::new() };
-                let _ = writeln!(lines, "    [RUNTIME] {}{id}", config.config_name);
+                lines.line(format!("    [RUNTIME] {}{id}", config.config_name));
             }
             None => {}
         }

@@ -11,7 +11,10 @@ use crate::{
     listing::Objects,
     object::task::{created, service_name},
     resolve::NodeNames,
-    text::table::{Layout, Table},
+    text::{
+        Page,
+        table::{Layout, Table},
+    },
 };
 
 /// One task of the list.
@@ -79,7 +82,7 @@ fn given_up_after(task: &Task) -> Option<u64> {
     (has_ended && is_included && policy.max_attempts > 0).then_some(policy.max_attempts)
 }
 
-pub(super) async fn table(client: &mut Client, rows: &[Row], with_errors: bool) -> String {
+pub(super) async fn table(client: &mut Client, rows: &[Row], with_errors: bool) -> Page {
     let mut nodes = NodeNames::default();
     nodes.request(client, rows.iter().map(|row| &*row.node_id)).await;
     let mut head = vec!["ID", "Service", "Desired State", "Last State", "Node"];
@@ -141,7 +144,7 @@ mod tests {
         let check = |has_whole_slots, last: &str| {
             let rows = rows(&objects, has_whole_slots).unwrap();
             let shown: Vec<_> = rows.iter().map(|row| (&*row.id, &*row.error)).collect();
-            let rest = [("d", "exit (1)"), ("c", ""), ("b", "exit (3) lost"), ("a", "")];
+            let rest = [("d", "exit (1)"), ("c", ""), ("b", "exit (3)\nlost"), ("a", "")];
             assert_eq!((shown[0], &shown[1..]), (("e", last), &rest[..]));
         };
         check(true, "exit (2); restarts: 1 of 1, gave up");

@@ -14,7 +14,7 @@ use crate::{
     output::{self, Format, Listing, Template, json},
     resolve::NodeNames,
     text::{
-        self,
+        self, Page,
         human::{self, capitalized},
         table::{Layout, Table},
     },
@@ -52,8 +52,7 @@ pub(crate) async fn print(
     let global = client.global_services(&tasks).await?;
     tasks.sort_by_cached_key(|task| (place(task, &global), created(task)));
     if *quiet {
-        let ids: String = tasks.iter().map(|task| format!("{}\n", task.id)).collect();
-        return text::print(&ids);
+        return text::print(&Page::of_lines(tasks.iter().map(|task| &task.id)));
     }
     if output.format == Format::Json {
         return json::print(&json::all("Task", &tasks));
@@ -77,7 +76,7 @@ fn table<'t>(
     nodes: &NodeNames,
     service: impl Fn(&'t Task) -> &'t str,
     is_whole: bool,
-) -> String {
+) -> Page {
     let mut table = Table::plain(&COLUMNS);
     let mut last = None;
     for task in tasks {

@@ -1,9 +1,11 @@
 //! Times, durations, sizes and quoted text as people read them.
 
-use std::{borrow::Cow, fmt::Write};
+use std::fmt::Write;
 
 use prost_types::{Duration, Timestamp};
 use time::OffsetDateTime;
+
+use super::escaped;
 
 const MINUTE: i64 = 60;
 const HOUR: i64 = 60 * MINUTE;
@@ -123,41 +125,15 @@ pub(crate) fn cpus(nano_cpus: i64) -> String {
     (nano_cpus as f64 / 1e9).to_string()
 }
 
-/// Replaces line ends, tabs and other control characters: they would break a table or a page.
-pub(crate) fn one_line(text: &str) -> Cow<'_, str> {
-    match text.contains(char::is_control) {
-        true => Cow::Owned(text.replace(char::is_control, " ")),
-        false => Cow::Borrowed(text),
-    }
-}
-
-/// Writes a text on one line, cut after `chars_max` characters.
+/// Cuts a text after `chars_max` characters.
 pub(crate) fn shortened(text: &str, chars_max: usize) -> String {
     match text.char_indices().nth(chars_max) {
-        Some((end, _)) => format!("{}...", one_line(&text[..end])),
-        None => one_line(text).into_owned(),
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.to_owned(),
     }
 }
 
 /// Quotes text like a string literal in a program.
 pub(crate) fn quoted(text: &str) -> String {
-    let mut quoted = String::from('"');
-    for character in text.chars() {
-        match character {
-            '"' => quoted.push_str("\\\""),
-            '\\' => quoted.push_str("\\\\"),
-            '\n' => quoted.push_str("\\n"),
-            '\r' => quoted.push_str("\\r"),
-            '\t' => quoted.push_str("\\t"),
-            control if control.is_control() && (control as u32) < 0x80 => {
-                let _ = write!(quoted, "\\x{:02x}", control as u32);
-            }
-            control if control.is_control() => {
-                let _ = write!(quoted, "\\u{:04x}", control as u32);
-            }
-            other => quoted.push(other),
-        }
-    }
-    quoted.push('"');
-    quoted
+    format!("\"{}\"", escaped(&text.replace('\\', "\\\\").replace('"', "\\\"")))
 }

@@ -1,13 +1,16 @@
-//! Text output for people: formats of values, tables and warnings.
+//! All output: formats of values, pages, tables and warnings. Only `raw` writes anything but a `Page`.
 
 pub(crate) mod human;
+mod page;
+pub(crate) mod raw;
 pub(crate) mod table;
 
 #[cfg(test)]
 mod tests;
 
-use std::io::{self, BufWriter, StdoutLock, Write};
+use std::fmt::Display;
 
+pub(crate) use self::page::{Page, escaped};
 use crate::error::Error;
 
 /// The wall clock, for "3 minutes ago".
@@ -16,34 +19,37 @@ pub(crate) fn now() -> prost_types::Timestamp {
     std::time::SystemTime::now().into()
 }
 
-/// Writes text to standard output.
-pub(crate) fn print(text: &str) -> Result<(), Error> {
-    write(|output| output.write_all(text.as_bytes()))
+/// Writes a page to standard output. A reader that closes the pipe early is no error.
+pub(crate) fn print(page: &Page) -> Result<(), Error> {
+    raw::to_stdout(page.as_bytes()).map(drop)
 }
 
-/// Writes results to standard output while they are produced. A reader that closes the pipe early is no
-/// error.
-pub(crate) fn write(
-    results: impl FnOnce(&mut BufWriter<StdoutLock<'_>>) -> io::Result<()>,
-) -> Result<(), Error> {
-    let mut output = BufWriter::new(io::stdout().lock());
-    match results(&mut output).and_then(|()| output.flush()) {
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-        outcome => Ok(outcome?),
-    }
+/// Writes one line to standard output.
+pub(crate) fn print_line(line: impl Display) -> Result<(), Error> {
+    print(&Page::of_lines([line]))
 }
 
-/// Writes a part of an output that may never end. Returns false if the reader has closed the pipe.
-pub(crate) fn write_part(mut output: impl Write, part: &[u8]) -> Result<bool, Error> {
-    match output.write_all(part).and_then(|()| output.flush()) {
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
-        outcome => Ok(outcome.map(|()| true)?),
-    }
+/// Writes a page to standard error. A command continues if that fails.
+pub(crate) fn report(page: &Page) {
+    let _ = raw::to_stderr(page.as_bytes());
+}
+
+/// Writes one line to standard error.
+pub(crate) fn report_line(line: impl Display) {
+    report(&Page::of_lines([line]));
 }
 
 /// Writes warnings to standard error, one per line.
 pub(crate) fn warn(warnings: &[String]) {
     for warning in warnings {
-        eprintln!("Warning: {warning}");
+        report_line(format!("Warning: {warning}"));
+    }
+}
+
+/// Writes an error to standard error; `advice` returns what follows an error of the command line.
+pub(crate) fn report_error(error: &Error, advice: impl FnOnce() -> Page) {
+    report_line(format!("Error: {error}"));
+    if let Error::Usage(_) = error {
+        report(&advice());
     }
 }

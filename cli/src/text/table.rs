@@ -1,9 +1,9 @@
 //! Columns of text. A cell ends with a tab. A column is as wide as its widest cell in consecutive lines that
 //! have this column.
 
-use std::fmt::Write;
+use std::iter::repeat_n;
 
-use super::human::one_line;
+use super::Page;
 
 /// The minimum width of a column, and its distance from the next.
 #[derive(Clone, Copy)]
@@ -22,11 +22,11 @@ impl Layout {
     /// The pages of `inspect`.
     pub(crate) const PAGE: Self = Self { width_min: 8, padding: 8 };
 
-    /// Aligns the cells of `text`, which tabs separate. The last cell of a line belongs to no column.
-    pub(crate) fn align(self, text: &str) -> String {
-        let cells = cells(text);
+    /// Aligns the cells of a page. The last cell of a line belongs to no column.
+    pub(crate) fn align(self, page: &Page) -> Page {
+        let cells = cells(page);
         let widths = widths(&cells);
-        let mut aligned = String::with_capacity(text.len());
+        let mut aligned = String::with_capacity(page.len());
         for (cell, block) in cells {
             let Some(block) = block else {
                 aligned.push_str(cell);
@@ -34,9 +34,11 @@ impl Layout {
                 continue;
             };
             let width = (widths[block] + self.padding).max(self.width_min);
-            let _ = write!(aligned, "{cell:<width$}");
+            // A width in a format string may not exceed 65,535.
+            aligned.push_str(cell);
+            aligned.extend(repeat_n(' ', width - cell.chars().count()));
         }
-        aligned
+        Page::aligned(aligned)
     }
 }
 
@@ -81,31 +83,29 @@ fn widths(cells: &[(&str, Option<usize>)]) -> Vec<usize> {
 
 /// A table whose header consists of the column names and, by default, a line under each.
 pub(crate) struct Table {
-    text: String,
+    page: Page,
 }
 
 impl Table {
     pub(crate) fn new(names: &[&str]) -> Self {
         let rules: Vec<_> = names.iter().map(|name| "-".repeat(name.len())).collect();
-        Self { text: format!("{}\n{}\n", names.join("\t"), rules.join("\t")) }
+        let mut table = Self::plain(names);
+        table.row(&rules.iter().map(String::as_str).collect::<Vec<_>>());
+        table
     }
 
     /// A table with nothing under the column names.
     pub(crate) fn plain(names: &[&str]) -> Self {
-        Self { text: format!("{}\n", names.join("\t")) }
+        let mut table = Self { page: Page::default() };
+        table.row(names);
+        table
     }
 
     pub(crate) fn row(&mut self, cells: &[&str]) {
-        for (column, cell) in cells.iter().enumerate() {
-            if column > 0 {
-                self.text.push('\t');
-            }
-            self.text.push_str(&one_line(cell));
-        }
-        self.text.push('\n');
+        self.page.cells(cells);
     }
 
-    pub(crate) fn align(&self, layout: Layout) -> String {
-        layout.align(&self.text)
+    pub(crate) fn align(&self, layout: Layout) -> Page {
+        layout.align(&self.page)
     }
 }

@@ -1,9 +1,10 @@
 //! Tests of the text output.
 
+use proptest::prelude::*;
 use prost_types::{Duration, Timestamp};
 
 use super::{
-    human,
+    Page, escaped, human,
     table::{Layout, Table},
 };
 
@@ -18,18 +19,23 @@ fn listings_keep_two_blanks_between_columns() {
 
 #[test]
 fn line_without_columns_ends_all_columns() {
-    let page = Layout::PAGE.align("ID\t: x\nName\t: default\nSettings:\n  Log\t: y\n");
+    let page =
+        Layout::PAGE.align(&Page::of_document("ID\t: x\nName\t: default\nSettings:\n  Log\t: y\n"));
     assert_eq!(page, "ID          : x\nName        : default\nSettings:\n  Log        : y\n");
 }
 
 #[test]
 fn columns_are_as_wide_as_their_widest_cell() {
-    assert_eq!(Layout::LIST.align("a\tb\tc\nlonger\td\n"), "a       b  c\nlonger  d\n");
+    assert_eq!(
+        Layout::LIST.align(&Page::of_document("a\tb\tc\nlonger\td\n")),
+        "a       b  c\nlonger  d\n"
+    );
 }
 
 #[test]
 fn a_column_ends_where_a_line_lacks_it() {
-    let aligned = Layout::LIST.align("a\tb\tc\nd\te\nlong\tlonger\tf\n\ng\th\n");
+    let aligned =
+        Layout::LIST.align(&Page::of_document("a\tb\tc\nd\te\nlong\tlonger\tf\n\ng\th\n"));
     assert_eq!(aligned, "a     b  c\nd     e\nlong  longer  f\n\ng  h\n");
 }
 
@@ -47,9 +53,34 @@ fn large_tables_are_aligned_in_one_pass() {
 fn cells_stay_on_their_line() {
     let mut table = Table::new(&["A", "B"]);
     table.row(&["x\ty", "1\n2"]);
-    assert_eq!(table.align(Layout::LIST).lines().nth(2), Some("x y  1 2"));
-    assert_eq!(human::shortened("é\nbc", 3), "é b...");
-    assert_eq!(human::shortened("é\nb", 3), "é b");
+    assert_eq!(table.align(Layout::LIST).lines().nth(2), Some(r"x\ty  1\n2"));
+    assert_eq!(human::shortened("éabc", 3), "éab...");
+    assert_eq!(human::shortened("éab", 3), "éab");
+}
+
+#[test]
+fn cells_of_any_width_are_aligned() {
+    let mut table = Table::plain(&["A", "B"]);
+    table.row(&[&"x".repeat(70_000), "y"]);
+    assert_eq!(table.align(Layout::LIST).find('B'), Some(70_002));
+}
+
+#[test]
+fn control_characters_are_escaped_as_in_a_literal() {
+    let text = "é\u{1b}[2J\r\n\u{7f}\u{9b}\u{2028}\u{202e} \\";
+    assert_eq!(escaped(text), r"é\x1b[2J\r\n\x7f\u009b\u2028\u202e \");
+    assert_eq!(Page::of_document(b"a\tb\n\n\x1b\xff"), "a\tb\n\n\\x1b\\xff");
+}
+
+proptest! {
+    #[test]
+    fn no_text_adds_a_control_character_to_a_page(text in "[\\x00-\\xa0]*") {
+        let mut page = Page::of_lines([&text]);
+        page.field(&text, &text);
+        page.heading(&text);
+        let controls: String = page.chars().filter(|one| one.is_control()).collect();
+        prop_assert_eq!(controls, "\n\t\n\t\n");
+    }
 }
 
 #[test]

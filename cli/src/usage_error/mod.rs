@@ -9,7 +9,7 @@ use std::num::{IntErrorKind, ParseIntError};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use self::suggestions::suggestions;
-use crate::{error::Error, text};
+use crate::{error::Error, text::{self, Page, escaped}};
 
 /// The messages for a missing argument: the top-level command, its subcommands, and the text.
 const MISSING: &[(&str, &[&str], &str)] = &[
@@ -33,7 +33,7 @@ pub(crate) fn print_usage_error(
 ) -> Result<(), Error> {
     let typed = typed(command, &words());
     if error.kind() == ErrorKind::MissingSubcommand {
-        return text::print(&typed.command.render_long_help().to_string());
+        return text::print(&Page::of_document(typed.command.render_long_help().to_string()));
     }
     let shown = [
         ErrorKind::DisplayHelp,
@@ -41,20 +41,20 @@ pub(crate) fn print_usage_error(
         ErrorKind::DisplayVersion,
     ];
     if shown.contains(&error.kind()) {
-        return text::print(&error.render().to_string());
+        return text::print(&Page::of_document(error.render().to_string()));
     }
     Err(Error::usage(describe(error, &typed)))
 }
 
 /// Returns the lines that follow the error of the command line: what the user may have meant, and the
 /// help command. `error` is that of the parser, if it has failed.
-pub(crate) fn advice(error: Option<&clap::Error>, command: &mut clap::Command) -> String {
-    advice_for(error, &typed(command, &words()))
+pub(crate) fn advice(error: Option<&clap::Error>, command: &mut clap::Command) -> Page {
+    Page::of_document(advice_for(error, &typed(command, &words())) + "\n")
 }
 
 fn advice_for(error: Option<&clap::Error>, typed: &ParsedCommand<'_>) -> String {
     let help = format!("See '{} --help'.", typed.name());
-    let lines: String = suggestions(error, typed).iter().map(|one| format!("\t{one}\n")).collect();
+    let lines: String = suggestions(error, typed).iter().map(|one| format!("\t{}\n", escaped(one))).collect();
     if lines.is_empty() { help } else { format!("\nDid you mean this?\n{lines}\n{help}") }
 }
 

@@ -26,7 +26,7 @@ use crate::{
     payload::PayloadKind,
     retry::retry_on_conflict,
     several::{for_each, show_each},
-    text,
+    text::{self, Page},
     value::{self, List},
 };
 
@@ -105,7 +105,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
                 reference.secret = client.payload(PayloadKind::Secret, &reference.secret).await?.id;
             }
             let answer = client.control.create_volume(CreateVolumeRequest { spec: Some(spec) });
-            text::print(&format!("{}\n", answer.await?.into_inner().volume.unwrap_or_default().id))
+            text::print_line(answer.await?.into_inner().volume.unwrap_or_default().id)
         }
         Command::Inspect { volumes, node, format } => {
             let (mut client, node) = (client.await?, node.as_deref());
@@ -123,7 +123,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             let mut client = client.await?;
             for_each(&flags.volumes, async |name| {
                 remove(&mut client, name, &flags).await?;
-                text::print(&format!("{name}\n"))
+                text::print_line(name)
             })
             .await
         }
@@ -131,7 +131,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             let added = value::labels(&items(flags.label_add.as_deref()))?;
             let mut client = client.await?;
             let id = retry_on_conflict(async || update(&mut client, &flags, &added).await).await?;
-            text::print(&format!("{id}\n"))
+            text::print_line(id)
         }
     }
 }
@@ -158,7 +158,7 @@ async fn ls(
     }
     if listing.quiet {
         let words = cluster.iter().map(|one| &one.id).chain(local.iter().map(|one| &one.name));
-        return text::print(&words.map(|word| format!("{word}\n")).collect::<String>());
+        return text::print(&Page::of_lines(words));
     }
     match listing.output.format {
         Format::Json => json::print(&json!({
@@ -223,8 +223,10 @@ async fn inspect(
         return json::print(&json!({ "local_volumes": local_json(&local) }));
     }
     let names = client.volume_nodes(&[], &local).await;
-    let pages: Vec<_> = local.iter().map(|volume| page::local_page(volume, &names)).collect();
-    text::print(&pages.join("\n"))
+    let mut pages = local.iter().map(|volume| page::local_page(volume, &names));
+    let mut shown = pages.next().unwrap_or_default();
+    pages.for_each(|page| shown.paragraph(&page));
+    text::print(&shown)
 }
 
 /// Finds a cluster volume. `hint` says what to do about a local one.

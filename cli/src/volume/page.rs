@@ -1,6 +1,6 @@
 //! The output of `volume ls` and `volume inspect`.
 
-use std::{collections::BTreeMap, fmt::Write};
+use std::collections::BTreeMap;
 
 use protocol::{
     swarm::LocalVolume,
@@ -13,7 +13,7 @@ use protocol::{
 use crate::{
     resolve::NodeNames,
     text::{
-        human,
+        Page, human,
         table::{Layout, Table},
     },
 };
@@ -35,7 +35,7 @@ fn status(volume: &Volume) -> &'static str {
     }
 }
 
-pub(super) fn listing(cluster: &[Volume], local: &[LocalVolume], names: &NodeNames) -> String {
+pub(super) fn listing(cluster: &[Volume], local: &[LocalVolume], names: &NodeNames) -> Page {
     let mut table = Table::new(&["ID", "Name", "Type", "Driver", "Availability", "Status", "Node"]);
     for volume in cluster {
         let spec = volume.spec.clone().unwrap_or_default();
@@ -55,7 +55,7 @@ pub(super) fn listing(cluster: &[Volume], local: &[LocalVolume], names: &NodeNam
     table.align(Layout::LIST)
 }
 
-pub(super) fn cluster_page(volume: &Volume, names: &NodeNames) -> String {
+pub(super) fn cluster_page(volume: &Volume, names: &NodeNames) -> Page {
     let spec = volume.spec.clone().unwrap_or_default();
     let availability = words(spec.availability().as_str_name());
     let (annotations, driver) =
@@ -87,17 +87,17 @@ pub(super) fn cluster_page(volume: &Volume, names: &NodeNames) -> String {
         ("Topology", &topology.collect::<Vec<_>>().join("; ")),
     ]);
     if !volume.publish_status.is_empty() {
-        page.push_str("Nodes:\t\n");
+        page.heading("Nodes:");
     }
     for status in &volume.publish_status {
         let (node, state) = (names.name(&status.node_id), words(status.state().as_str_name()));
         let colon = if status.message.is_empty() { "" } else { ": " };
-        let _ = writeln!(page, "  {node}\t: {state}{colon}{}", human::one_line(&status.message));
+        page.field(format!("  {node}"), format!("{state}{colon}{}", &status.message));
     }
     Layout::PAGE.align(&page)
 }
 
-pub(super) fn local_page(volume: &LocalVolume, names: &NodeNames) -> String {
+pub(super) fn local_page(volume: &LocalVolume, names: &NodeNames) -> Page {
     Layout::PAGE.align(&lines(&[
         ("Name", &volume.name),
         ("Labels", &pairs(&volume.labels)),
@@ -111,9 +111,11 @@ pub(super) fn local_page(volume: &LocalVolume, names: &NodeNames) -> String {
 }
 
 /// Returns one line for each field that has a value.
-fn lines(fields: &[(&str, &str)]) -> String {
+fn lines(fields: &[(&str, &str)]) -> Page {
     let given = fields.iter().filter(|(_, value)| !value.is_empty());
-    given.map(|(label, value)| format!("{label}\t: {}\n", human::one_line(value))).collect()
+    let mut page = Page::default();
+    given.for_each(|(label, value)| page.field(label, value));
+    page
 }
 
 fn pairs(pairs: &BTreeMap<String, String>) -> String {

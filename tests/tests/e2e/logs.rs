@@ -103,6 +103,60 @@ fn logs_of_ended_tasks_remain_and_tasks_that_never_started_have_none() {
     assert_eq!(logs(&daemon, "service logs never"), ["", ""]);
     let [out, err] = logs(&daemon, &format!("task logs {pending}"));
     assert!(out.is_empty() && err.contains("has not been scheduled"), "{out}{err}");
+
+    assert_eq!(LogFollower::run(&daemon, &["task", "logs", "-f", &ended]).await_end(), expected);
+    following_ends_with_its_subject(&daemon);
+    long_lines_stay_whole_and_separate(&daemon);
+    text_of_users_is_escaped(&daemon);
+}
+
+fn following_ends_with_its_subject(daemon: &Daemon) {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let go = folder.path().join("go");
+    let script =
+        format!("echo first; until [ -e {} ]; do sleep 0.1; done; printf last", go.display());
+    create(daemon, "--name job --mode replicated-job --replicas 2", &script);
+    create(daemon, "--name web", "echo first; exec sleep 100963");
+    let task = task_in_state(daemon, "web", "RUNNING");
+    let mut followers = [
+        LogFollower::begin(daemon, "job"),
+        LogFollower::begin(daemon, "web"),
+        LogFollower::run(daemon, &["task", "logs", "-f", &task]),
+    ];
+    eventually("the first lines", || {
+        let counts = followers.each_ref().map(|follower| follower.lines().len());
+        if counts == [2, 1, 1] { Ok(()) } else { Err(format!("{counts:?} tasks")) }
+    });
+    fs::write(go, "").expect("it can be written");
+    daemon.swarmctl("service remove web");
+    let counts = followers.each_mut().map(|follower| follower.await_end().lines().count());
+    assert_eq!(counts, [4, 1, 1]);
+    assert!(followers[0].lines().values().all(|lines| *lines == ["first", "last"]));
+}
+
+fn long_lines_stay_whole_and_separate(daemon: &Daemon) {
+    let script = "printf %01048576d 1; echo; printf %040000d 2";
+    create(daemon, "--name long --mode replicated-job --replicas 2", script);
+    let lengths = |text: &str| {
+        let lines = text.lines().map(|line| line.split_once("❯ ").map_or(line, |(_, data)| data));
+        let mut lengths: Vec<_> = lines.map(str::len).collect();
+        lengths.sort_unstable();
+        lengths
+    };
+    let followed = LogFollower::begin(daemon, "long").await_end();
+    assert_eq!(lengths(&followed), [40_000, 40_000, 1 << 20, 1 << 20]);
+    assert_eq!(lengths(&logs(daemon, "service logs long --raw --tail 1")[0]), [40_000; 2]);
+}
+
+fn text_of_users_is_escaped(daemon: &Daemon) {
+    let (text, escaped) = ("a\u{1b}[2J\nb", r"a\x1b[2J\nb");
+    let label = format!("key={text}");
+    assert!(daemon.run_words(&["node", "update", "node-1", "--label", &label]).status.success());
+    for words in [["node", "inspect", "node-1"], ["service", "inspect", text]] {
+        let output = daemon.run_words(&words);
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
+        assert!(said.contains(escaped) && !said.contains('\u{1b}'), "{said}");
+    }
 }
 
 /// A `swarmctl` that follows the logs of a service. Dropping it ends it.
@@ -132,6 +186,17 @@ impl LogFollower {
             let said = fs::read_to_string(self.errors.path()).unwrap_or_default();
             if said.contains(text) { Ok(()) } else { Err(said) }
         });
+    }
+
+    /// Waits until it has succeeded, and returns its standard output.
+    #[track_caller]
+    pub(crate) fn await_end(&mut self) -> String {
+        let status = eventually("the end of the logs", || {
+            let status = self.child.try_wait().map_err(|error| error.to_string())?;
+            status.ok_or_else(|| "they are followed".to_owned())
+        });
+        assert!(status.success(), "{:?}", fs::read_to_string(self.errors.path()));
+        fs::read_to_string(self.output.path()).expect("it can be read")
     }
 
     /// What it has printed, by task.

@@ -4,6 +4,7 @@ mod crates;
 mod decoders;
 mod imports;
 mod operating;
+mod output;
 mod references;
 mod sources;
 mod type_names;

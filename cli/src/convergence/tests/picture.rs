@@ -15,14 +15,14 @@ fn each_frame_overwrites_the_previous_one() {
     let start = Duration::ZERO;
     let mut plain = ProgressBars::with(true, false);
     let first =
-        "     1 [====================] RUNNING \n     2 [==                  ] PENDING nonode\n";
+        "     1 [====================] RUNNING \n     2 [==                  ] PENDING no\\nnode\n";
     assert_eq!(plain.next(&slots, "", start, TERMINAL), format!("\u{1b}[J{first}"));
     assert_eq!(plain.next(&slots, "", start, TERMINAL), format!("\u{1b}[2A\u{1b}[J{first}"));
     let coloured = ProgressBars::with(true, true).next(&slots, "", start, TERMINAL);
     assert!(coloured.contains("\u{1b}[32mRUNNING\u{1b}[0m"), "{coloured}");
     assert!(coloured.contains("\u{1b}[31mPENDING\u{1b}[0m"), "{coloured}");
     let text = plain.next(&slots[..1], "one\nmore", start, TERMINAL);
-    assert!(text.ends_with("RUNNING \none more\n"), "{text}");
+    assert!(text.ends_with("RUNNING \none\\nmore\n"), "{text}");
     assert!(
         plain.next(&slots, "", start, TERMINAL).starts_with("\u{1b}[2A"),
         "the text is drawn over, too"

@@ -129,12 +129,8 @@ impl ExecSession<'_> {
                     continue;
                 }
                 // On another thread, so that a slow reader does not delay signals.
-                Some(Output::Stdout(data)) => {
-                    spawn_blocking(move || text::write_part(io::stdout(), &data))
-                }
-                Some(Output::Stderr(data)) => {
-                    spawn_blocking(move || text::write_part(io::stderr(), &data))
-                }
+                Some(Output::Stdout(data)) => spawn_blocking(move || text::raw::to_stdout(&data)),
+                Some(Output::Stderr(data)) => spawn_blocking(move || text::raw::to_stderr(&data)),
                 Some(Output::ExitCode(code)) => return Ok(code),
                 Some(Output::Failure(reason)) => return Err(Error::Failed(reason)),
                 Some(Output::SessionId(_) | Output::Volume(_)) | None => continue,

@@ -22,13 +22,19 @@ fn logs_of_containers_reach_the_client() {
     create("--name terminal --tty", both);
     create("--name silent --log-driver none", both);
     create("--name count", "echo 1; sleep 0.1; echo 2; echo 3");
-    for service in ["both", "terminal", "silent", "count"] {
+    let long = "echo 1; printf %01048576d 2; echo; printf %040000d 3";
+    create("--name long", long);
+    for service in ["both", "terminal", "silent", "count", "long"] {
         await_task(&manager, service, "COMPLETE");
     }
     assert_eq!(read("both"), ["out\n", "err\n"]);
     assert_eq!(read("terminal"), ["out\r\nerr\r\n", ""]);
     assert_eq!(read("count --tail 2"), ["2\n3\n", ""]);
     assert_eq!(read("count --tail 0"), ["", ""]);
+    let lengths = |line| read(line)[0].lines().map(str::len).collect::<Vec<_>>();
+    assert_eq!(lengths("long --follow"), [1, 1 << 20, 40_000]);
+    assert_eq!(lengths("long --tail 2"), [1 << 20, 40_000]);
+    assert_eq!(lengths("long --tail 1"), [40_000]);
     let [timed, _] = read("count --timestamps");
     let times: Vec<_> = timed.lines().filter_map(|line| line.split(' ').next()).collect();
     // Lines that the engine reads at once have the same time.

@@ -1,0 +1,33 @@
+//! Rules for the output of `swarmctl`: it is a `text::Page`, which escapes control characters. Clippy
+//! forbids the macros that print.
+
+use crate::{assert_none, sources::sources};
+
+/// The files that may write output that is not escaped.
+const RAW_WRITERS: [(&str, &str); 6] = [
+    ("cli/src/convergence/progress_bars.rs", "moves the cursor"),
+    ("cli/src/events/mod.rs", "JSON"),
+    ("cli/src/logs/printer.rs", "the output of tasks"),
+    ("cli/src/output/json.rs", "JSON"),
+    ("cli/src/resource.rs", "a payload for a pipe or a file"),
+    ("cli/src/task/exec/mod.rs", "the output of a command"),
+];
+
+#[test]
+fn swarmctl_writes_only_pages() {
+    let mut complaints = Vec::new();
+    for source in sources().iter().filter(|source| source.path.starts_with("cli/src/")) {
+        if source.path.starts_with("cli/src/text/") {
+            continue;
+        }
+        let is_raw_writer = RAW_WRITERS.iter().any(|(path, _)| *path == source.path);
+        for line in source.shipped().lines() {
+            let has = |words: &[&str]| words.iter().any(|word| line.contains(word));
+            let opens = has(&["stdout()", "stderr()"]) && !has(&["is_terminal()", "tcgetwinsize("]);
+            if opens || has(&["clippy::print_std"]) || has(&["raw::"]) && !is_raw_writer {
+                complaints.push(format!("{}: {}", source.path, line.trim()));
+            }
+        }
+    }
+    assert_none("output that is no `text::Page`", &complaints);
+}
