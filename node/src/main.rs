@@ -109,7 +109,14 @@ fn run(Arguments { configuration, command }: Arguments) -> Result<()> {
                 };
                 Box::pin(run_node(&configuration, asked)).await
             }
-            None => Box::pin(run_node(&configuration, asked_to_end(&ENDS_BY)?)).await,
+            None => {
+                let asked = asked_to_end(&ENDS_BY)?;
+                let asked = async {
+                    asked.await;
+                    tracing::info!("shutting down, tasks keep running");
+                };
+                Box::pin(run_node(&configuration, asked)).await
+            }
         }
     });
     // Does not wait for blocked threads: the timeouts for stopping have elapsed.
@@ -139,10 +146,6 @@ async fn run_node(
     configuration: &Configuration,
     asked: impl Future<Output = ()> + Send,
 ) -> Result<()> {
-    let asked = async {
-        asked.await;
-        tracing::info!("shutting down, tasks keep running");
-    };
     tokio::pin!(asked);
     // If SIGCHLD stayed ignored as inherited, the kernel would discard the exit codes of children.
     drop(signal(SignalKind::child()).context("signals cannot be received")?);

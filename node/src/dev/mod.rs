@@ -82,7 +82,10 @@ pub async fn run(
         () = at_once => Err(anyhow!("ended before everything was taken down, as asked")),
         result = Box::pin(live(&configuration, &options, folder.path(), shutdown)) => result,
     };
-    let Err(error) = result else { return Ok(()) };
+    let Err(error) = result else {
+        tracing::info!("temporary cluster stopped with all its tasks");
+        return Ok(());
+    };
     if let Some(command) = containers::removal_command(folder.path()) {
         writeln!(stderr(), "Containers may be left. This removes them:\n\n  {command}\n").ok();
     }

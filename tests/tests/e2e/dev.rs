@@ -47,8 +47,12 @@ impl Dev {
 
     /// Starts a cluster whose containers run in an engine.
     fn start_on(engine: &str, options: &[&str]) -> Self {
+        Self::start_logging("warn", engine, options)
+    }
+
+    fn start_logging(level: &str, engine: &str, options: &[&str]) -> Self {
         let mut child = Command::new(binary("swarmd"))
-            .args(["--log-level", "warn", "--hostname", "h", "--engine-addr", engine, "dev"])
+            .args(["--log-level", level, "--hostname", "h", "--engine-addr", engine, "dev"])
             .args(options)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -216,7 +220,7 @@ fn control_groups(tasks: &BTreeSet<String>) -> Vec<PathBuf> {
 
 #[test]
 fn sample_service_responds_and_nothing_is_left_afterwards() {
-    let mut dev = Dev::start(&["--replicas", "1"]);
+    let mut dev = Dev::start_logging("info", NO_ENGINE, &["--replicas", "1"]);
     let (task, port) = dev.answering(1);
     assert_eq!(answer(port), "slot 1 on h: answer 1\n");
     assert_eq!(answer(port), "slot 1 on h: answer 2\n");
@@ -247,6 +251,10 @@ fn sample_service_responds_and_nothing_is_left_afterwards() {
     dev.interrupt();
     let (status, said) = dev.ended();
     assert_eq!(status.code(), Some(0), "{said}");
+    assert!(
+        said.ends_with("stopped with all its tasks\n") && !said.contains("keep running"),
+        "{said}"
+    );
     assert!(!dev.folder().exists(), "its folder is gone");
     assert_eq!(samples(base, None), Vec::<i32>::new());
     assert_eq!(processes_with("100201"), Vec::<i32>::new());
