@@ -176,6 +176,11 @@ impl Daemon {
         self.spawn_with_words::<&str>(&[]);
     }
 
+    /// Starts another command line as this daemon.
+    pub(crate) fn spawn_command(&mut self, mut command: Command) {
+        self.child = Some(command.stderr(self.log_file()).spawn().expect("it starts"));
+    }
+
     fn log_file(&self) -> fs::File {
         fs::File::options()
             .create(true)

@@ -33,6 +33,7 @@ mod open_files;
 mod overlay;
 mod partition;
 mod payloads;
+mod readme;
 mod refusals;
 mod released;
 mod renewal;

@@ -1,39 +1,10 @@
-//! The walk-through of the README on one machine.
+//! What the README says about one machine. `readme.rs` runs its commands.
 
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
 use crate::daemon::{Daemon, eventually, now};
-
-#[test]
-fn a_service_is_created_scaled_and_removed() {
-    let daemon = Daemon::start();
-    let id =
-        daemon.swarmctl("service create --name redis --image host --command sleep --args 100001");
-    assert_eq!(id.trim().len(), 25, "the answer is the id alone: {id:?}");
-    daemon.await_replicas("redis", "1/1");
-    daemon.await_processes("100001", 1);
-
-    assert_eq!(daemon.swarmctl("service update redis --replicas 6"), id);
-    daemon.await_replicas("redis", "6/6");
-    daemon.await_processes("100001", 6);
-
-    daemon.swarmctl("service update redis --replicas 2");
-    daemon.await_replicas("redis", "2/2");
-    daemon.await_processes("100001", 2);
-
-    assert_eq!(daemon.swarmctl("service remove redis"), "redis\n");
-    daemon.await_processes("100001", 0);
-    eventually("no task is left", || {
-        let tasks = daemon.swarmctl("task ls -a");
-        if tasks.lines().count() == 2 { Ok(()) } else { Err(tasks) }
-    });
-    eventually("no shim is left", || {
-        let shims = daemon.shims();
-        if shims.is_empty() { Ok(()) } else { Err(format!("{shims:?}")) }
-    });
-}
 
 #[test]
 fn cluster_and_node_are_shown_as_in_the_original_walkthrough() {
