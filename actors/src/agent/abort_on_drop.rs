@@ -16,6 +16,12 @@ use futures_util::future::LocalBoxFuture;
 
 type Slot<T> = Rc<RefCell<Option<LocalBoxFuture<'static, T>>>>;
 
+#[cfg(test)]
+thread_local! {
+    /// How often this thread has polled such futures.
+    pub(super) static POLLS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
+}
+
 /// A running future of an actor. Dropping this value drops the future.
 pub struct AbortOnDrop {
     forget: Box<dyn Fn()>,
@@ -35,6 +41,8 @@ impl AbortOnDrop {
         let slot: Slot<T> = Rc::new(RefCell::new(Some(Box::pin(future))));
         let polled = slot.clone();
         let driver = poll_fn(move |cx| {
+            #[cfg(test)]
+            POLLS.set(POLLS.get() + 1);
             let mut slot = polled.borrow_mut();
             let Some(future) = slot.as_mut() else { return Poll::Ready(None) };
             let Poll::Ready(result) = future.as_mut().poll(cx) else { return Poll::Pending };

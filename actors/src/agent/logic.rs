@@ -62,19 +62,18 @@ struct TaskRecord {
     observed: bool,
 }
 
-impl TaskRecord {
-    fn is_saved(&self) -> bool {
-        !self.task_unsaved && !self.wanted_unsaved && !self.status_unsaved
-    }
-}
-
 /// The tasks of this node.
 ///
 /// Nothing starts, changes or is reported before it is in the database (AGENT-1, AGENT-2). Inputs
-/// therefore only mark what is unsaved, and `next_batch` collects it.
+/// therefore only mark what is unsaved, and `next_batch` collects it. A change of one task reads no
+/// other, because a job leaves thousands of completed ones.
 #[derive(Debug, Default)]
 pub(super) struct TaskTable {
     tasks: BTreeMap<TaskId, TaskRecord>,
+    /// The tasks with unsaved changes.
+    unsaved: BTreeSet<TaskId>,
+    /// The tasks that have not ended.
+    unfinished: BTreeSet<TaskId>,
     /// Removed tasks that are still in the database.
     departed: BTreeSet<TaskId>,
     /// Whether a write is in progress.
@@ -109,9 +108,21 @@ impl TaskTable {
                 status_unsaved: false,
                 observed: false,
             };
-            table.tasks.insert(id, held);
+            table.insert(id, held);
         }
         (table, commands)
+    }
+
+    fn insert(&mut self, id: TaskId, held: TaskRecord) {
+        if held.assignment.status.state() <= TaskState::Running {
+            self.unfinished.insert(id.clone());
+        }
+        self.tasks.insert(id, held);
+    }
+
+    /// The assignments of the tasks that have not ended.
+    pub(super) fn unfinished(&self) -> impl Iterator<Item = &Assignment> {
+        self.unfinished.iter().filter_map(|id| self.assignment(id))
     }
 
     /// The assignment of one task.
@@ -169,6 +180,7 @@ impl TaskTable {
                 if held.assignment.is_assigned && !lowered && task != *known {
                     held.assignment.task = Arc::new(task);
                     held.task_unsaved = true;
+                    self.unsaved.insert(id);
                 }
             }
             None => {
@@ -180,7 +192,8 @@ impl TaskTable {
                     status_unsaved: true,
                     observed: false,
                 };
-                self.tasks.insert(id, held);
+                self.unsaved.insert(id.clone());
+                self.insert(id, held);
             }
         }
     }
@@ -191,6 +204,7 @@ impl TaskTable {
         };
         held.assignment.is_assigned = false;
         held.wanted_unsaved = true;
+        self.unsaved.insert(id.clone());
         if held.presence == RunnerState::Lost {
             held.presence = RunnerState::Awaited;
         }
@@ -202,9 +216,13 @@ impl TaskTable {
         if status.state < held.assignment.status.state || status == held.assignment.status {
             return;
         }
+        if status.state() > TaskState::Running {
+            self.unfinished.remove(id);
+        }
         held.assignment.status = status;
         held.status_unsaved = true;
         held.observed = true;
+        self.unsaved.insert(id.clone());
     }
 
     /// Handles the failure of a task's supervision tree (AGENT-7). Another actor then stops or
@@ -235,6 +253,8 @@ impl TaskTable {
     /// Removes a task whose removal from this node has finished.
     pub(super) fn remove(&mut self, id: &TaskId) {
         if self.tasks.remove(id).is_some() {
+            self.unsaved.remove(id);
+            self.unfinished.remove(id);
             self.departed.insert(id.clone());
         }
     }
@@ -265,11 +285,12 @@ impl TaskTable {
         // A removed task may have been assigned again, so the removals come first.
         let departed = std::mem::take(&mut self.departed);
         batch.changes.extend(departed.into_iter().map(DatabaseChange::Remove));
-        for (id, held) in self.tasks.iter_mut().filter(|(_, held)| !held.is_saved()) {
+        for id in std::mem::take(&mut self.unsaved) {
+            let held = self.tasks.get_mut(&id).expect("a removed task is not unsaved");
             if held.status_unsaved {
                 self.saving_status.insert(id.clone());
             }
-            batch.save(id, held);
+            batch.save(&id, held);
         }
         self.saving = !batch.changes.is_empty();
         self.saving.then_some(batch)

@@ -15,6 +15,7 @@ mod networks;
 pub mod port;
 mod reporter;
 mod routes;
+mod saving;
 mod session;
 #[cfg(any(test, feature = "testing"))]
 pub mod simulated;
@@ -27,13 +28,13 @@ mod tests;
 use std::{cell::OnceCell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, fut::wrap_future};
-use futures_util::future::join;
+use futures_util::{future::join, stream::poll_fn};
 use protocol::{
     id::TaskId,
     wire::{self, assignments_message::Type},
 };
 use tokio::{
-    sync::{oneshot, watch},
+    sync::{mpsc, watch},
     time::sleep,
 };
 
@@ -45,17 +46,14 @@ use crate::{
 
 pub use abort_on_drop::AbortOnDrop;
 pub use backoff::session_delay_limit;
-use logic::{Command, DatabaseBatch, TaskTable};
+use logic::TaskTable;
 use logs::{TaskControllers, TaskLogPublisher};
 pub use networks::follow_networks;
 use port::{ConnectionBroker, Executor, Payloads, SessionUpdate, TaskDatabase};
 use reporter::{ReportStatuses, StatusReporter};
 use session::{ReopenSession, Session};
-use task::{AssignmentChanged, TaskRunner};
+use task::TaskRunner;
 use volumes::AssignedVolumes;
-
-/// The delay before a failed database write is retried.
-const WRITE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The delay before a failed cleanup of unknown tasks is retried.
 const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -132,6 +130,11 @@ pub struct Agent {
     shared: Rc<AgentContext>,
     task_table: TaskTable,
     tasks: BTreeMap<TaskId, RunningTask>,
+    /// Takes the failures of the tasks' trees, one per tree at most. The trees share it, because
+    /// actix polls all futures of an actor whenever one of them or a message wakes it.
+    runner_failures: mpsc::UnboundedSender<RunnerFailed>,
+    /// The other end, until the actor has started.
+    failed_runners: Option<mpsc::UnboundedReceiver<RunnerFailed>>,
     /// The current batch, on its way to the database and from there to the reporter.
     saving: Option<AbortOnDrop>,
     /// Tasks without an actor that get another one after a delay.
@@ -153,7 +156,6 @@ supervised!(Agent, mailbox = 1024);
 struct RunningTask {
     tree: Tree,
     address: Address<TaskRunner>,
-    _lost: AbortOnDrop,
 }
 
 impl Drop for RunningTask {
@@ -215,10 +217,20 @@ struct TaskRemoved {
     clean: bool,
 }
 
+/// The actor of a task has exhausted its restart budget.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+struct RunnerFailed {
+    task: TaskId,
+    reason: String,
+}
+
 impl Actor for Agent {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
+        let mut failed = self.failed_runners.take().expect("an incarnation starts once");
+        ctx.add_message_stream(poll_fn(move |context| failed.poll_recv(context)));
         let loaded = self.shared.ports.database.load();
         // The agent handles no messages until this completes.
         ctx.wait(wrap_future::<_, Self>(loaded).map(|stored, agent, ctx| {
@@ -308,12 +320,32 @@ impl Handler<TaskRemoved> for Agent {
     }
 }
 
+impl Handler<RunnerFailed> for Agent {
+    type Result = ();
+
+    fn handle(&mut self, RunnerFailed { task, reason }: RunnerFailed, ctx: &mut Self::Context) {
+        self.tasks.remove(&task);
+        if self.task_table.runner_failed(&task, &reason, self.shared.environment.clock.now()) {
+            tracing::warn!(
+                task_id = %task,
+                error = reason,
+                "task runner failed while stopping its task, retrying"
+            );
+            self.schedule_restart(task, ctx);
+        }
+        self.flush(ctx);
+    }
+}
+
 impl Agent {
     fn new(shared: Rc<AgentContext>) -> Self {
+        let (runner_failures, failed_runners) = mpsc::unbounded_channel();
         Self {
             shared,
             task_table: TaskTable::default(),
             tasks: BTreeMap::new(),
+            runner_failures,
+            failed_runners: Some(failed_runners),
             saving: None,
             restarting: BTreeMap::new(),
             cleanup: None,
@@ -375,79 +407,16 @@ impl Agent {
         self.report_removal(ctx);
     }
 
-    /// Writes all unsaved changes. During a write it does nothing, since the end of the write calls
-    /// it again.
-    fn flush(&mut self, ctx: &mut Context<Self>) {
-        if self.saving.is_none()
-            && let Some(batch) = self.task_table.next_batch()
-        {
-            self.save(batch, ctx);
-        }
-        self.report_removal(ctx);
-    }
-
-    fn save(&mut self, batch: DatabaseBatch, ctx: &mut Context<Self>) {
-        let written = self.shared.ports.database.write(batch.changes.clone());
-        self.saving =
-            Some(AbortOnDrop::spawn(ctx, written, move |agent, result, ctx| match result {
-                Ok(()) => {
-                    agent.saving = None;
-                    agent.task_table.batch_written();
-                    agent.run_commands(batch.then, ctx);
-                    agent.flush(ctx);
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "task database write failed, retrying");
-                    let wait = sleep(WRITE_RETRY_DELAY);
-                    let again = move |agent: &mut Self, (), ctx: &mut Context<Self>| {
-                        agent.save(batch, ctx);
-                    };
-                    agent.saving = Some(AbortOnDrop::spawn(ctx, wait, again));
-                }
-            }));
-    }
-
-    fn run_commands(&mut self, commands: Vec<Command>, ctx: &mut Context<Self>) {
-        let mut reports = Vec::new();
-        for command in commands {
-            match command {
-                Command::Start(task) => self.start_task(task, ctx),
-                Command::Touch(task) => {
-                    if let Some(running) = self.tasks.get(&task) {
-                        // If the mailbox is full, it contains an earlier notification, which is
-                        // sufficient.
-                        running.address.try_send(AssignmentChanged).ok();
-                    }
-                }
-                Command::Report(task, status) => reports.push((task, status)),
-            }
-        }
-        if !reports.is_empty() {
-            self.report(reports, ctx);
-        }
-    }
-
-    /// Passes statuses to the reporter. The next batch waits until the reporter has received them.
-    fn report(&mut self, reports: Vec<(TaskId, wire::TaskStatus)>, ctx: &mut Context<Self>) {
-        let submitted = self.shared.peers().reporter.send(ReportStatuses(reports));
-        self.saving = Some(AbortOnDrop::spawn(ctx, submitted, |agent, _, ctx| {
-            // If the reporter has failed, its next incarnation opens a new session, which reports
-            // all statuses again.
-            agent.saving = None;
-            agent.flush(ctx);
-        }));
-    }
-
-    fn start_task(&mut self, id: TaskId, ctx: &mut Context<Self>) {
+    fn start_task(&mut self, id: TaskId) {
         self.restarting.remove(&id);
-        let (lost, on_lost) = oneshot::channel::<TreeFailed>();
+        let (task, failures) = (id.clone(), self.runner_failures.clone());
         let tree = Tree::root(
             "agent/task",
             task::BUDGET,
             self.shared.registry.clone(),
             // If the agent has failed meanwhile, the receiver is gone. Its next incarnation starts
             // all tasks.
-            move |reason| drop(lost.send(reason)),
+            move |TreeFailed { reason, .. }| drop(failures.send(RunnerFailed { task, reason })),
         );
         let (task, shared) = (id.clone(), self.shared.clone());
         let address = tree.child(id.as_str(), move |_| {
@@ -462,36 +431,18 @@ impl Agent {
                 environment.clock.clone(),
             )
         });
-        let task = id.clone();
-        let lost = AbortOnDrop::spawn(ctx, on_lost, move |agent: &mut Self, lost, ctx| {
-            let Ok(TreeFailed { reason, .. }) = lost else { return };
-            agent.tasks.remove(&task);
-            if agent.task_table.runner_failed(&task, &reason, agent.shared.environment.clock.now())
-            {
-                tracing::warn!(
-                    task_id = %task,
-                    error = reason,
-                    "task runner failed while stopping its task, retrying"
-                );
-                agent.schedule_restart(task, ctx);
-            }
-            agent.flush(ctx);
-        });
-        self.tasks.insert(id, RunningTask { tree, address, _lost: lost });
+        self.tasks.insert(id, RunningTask { tree, address });
     }
 
     fn schedule_restart(&mut self, id: TaskId, ctx: &mut Context<Self>) {
         let task = id.clone();
-        let restart = AbortOnDrop::spawn(
-            ctx,
-            sleep(RUNNER_RESTART_DELAY),
-            move |agent: &mut Self, (), ctx| {
+        let restart =
+            AbortOnDrop::spawn(ctx, sleep(RUNNER_RESTART_DELAY), move |agent: &mut Self, (), _| {
                 agent.restarting.remove(&task);
                 if agent.task_table.restart_runner(&task) {
-                    agent.start_task(task, ctx);
+                    agent.start_task(task);
                 }
-            },
-        );
+            });
         self.restarting.insert(id, restart);
     }
 }

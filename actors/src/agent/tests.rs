@@ -2,6 +2,7 @@
 //! machine.
 
 mod actors;
+mod cost;
 mod logs;
 mod manager;
 mod payloads;

@@ -9,10 +9,14 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use imbl::OrdMap;
 use tokio::sync::Semaphore;
 
 /// The maximum length of a recorded failure, in characters.
 const FAILURE_CHARS_MAX: usize = 500;
+
+/// The number of the next actor of this process.
+static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
 
 /// The state of an actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +63,8 @@ pub struct ActorReport {
 /// All actors of a process, in all trees and on all threads.
 #[derive(Clone, Default)]
 pub struct ActorRegistry {
-    records: Arc<ArcSwap<Vec<Arc<ActorStats>>>>,
+    /// By their numbers. A persistent map, because every task of a node has an actor.
+    records: Arc<ArcSwap<OrdMap<u64, Arc<ActorStats>>>>,
 }
 
 impl ActorRegistry {
@@ -67,30 +72,23 @@ impl ActorRegistry {
     /// included.
     pub fn report(&self) -> Vec<ActorReport> {
         let records = self.records.load();
-        let mut reports: Vec<_> = records.iter().map(|record| record.report()).collect();
+        let mut reports: Vec<_> = records.values().map(|record| record.report()).collect();
         reports.sort_by(|left, right| left.path.cmp(&right.path));
         reports
     }
 
     pub(super) fn add(&self, record: Arc<ActorStats>) {
-        self.records.rcu(|records| {
-            let mut records = records.as_ref().clone();
-            records.push(record.clone());
-            records
-        });
+        self.records.rcu(|records| records.update(record.number, record.clone()));
     }
 
     pub(super) fn remove(&self, record: &Arc<ActorStats>) {
-        self.records.rcu(|records| {
-            let mut records = records.as_ref().clone();
-            records.retain(|other| !Arc::ptr_eq(other, record));
-            records
-        });
+        self.records.rcu(|records| records.without(&record.number));
     }
 }
 
 /// The counters of one actor.
 pub(super) struct ActorStats {
+    number: u64,
     path: String,
     capacity: usize,
     permits: Arc<Semaphore>,
@@ -104,6 +102,7 @@ pub(super) struct ActorStats {
 impl ActorStats {
     pub(super) fn new(path: String, capacity: usize, permits: Arc<Semaphore>) -> Self {
         Self {
+            number: NEXT_NUMBER.fetch_add(1, Ordering::Relaxed),
             path,
             capacity,
             permits,

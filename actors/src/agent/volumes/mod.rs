@@ -81,9 +81,7 @@ impl Handler<IsVolumeUsed> for Agent {
     type Result = bool;
 
     fn handle(&mut self, IsVolumeUsed(volume): IsVolumeUsed, _: &mut Self::Context) -> bool {
-        let ids = self.task_table.task_ids();
-        let mut tasks = ids.iter().filter_map(|id| self.task_table.assignment(id));
-        tasks.any(|task| logic::is_user(task, &volume))
+        self.task_table.unfinished().any(|task| logic::is_user(task, &volume))
     }
 }
 

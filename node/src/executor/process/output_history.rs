@@ -3,13 +3,35 @@
 //! The task history limit of the cluster only bounds the number of ended tasks. It can be any
 //! number, and a service can have many replicas on one node.
 
-use std::{cell::RefCell, collections::BTreeMap, path::PathBuf};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
 
 use crate::shim::{OutputSize, TaskDirectory};
 
-/// The output sizes of ended tasks, by service and directory.
+/// The output sizes of ended tasks, by service.
 #[derive(Debug, Default)]
-pub(super) struct OutputHistory(RefCell<BTreeMap<String, BTreeMap<PathBuf, OutputSize>>>);
+pub(super) struct OutputHistory(RefCell<BTreeMap<String, ServiceOutput>>);
+
+/// The ended tasks of one service that have output. A job has thousands, so no change reads all.
+#[derive(Debug, Default)]
+struct ServiceOutput {
+    tasks: BTreeMap<PathBuf, OutputSize>,
+    by_age: BTreeSet<(Option<SystemTime>, PathBuf)>,
+    bytes: u64,
+}
+
+impl ServiceOutput {
+    fn remove(&mut self, path: &Path) {
+        if let Some((path, output)) = self.tasks.remove_entry(path) {
+            self.bytes -= output.bytes;
+            self.by_age.remove(&(output.ended, path));
+        }
+    }
+}
 
 impl OutputHistory {
     /// Records the output of an ended task. Returns the tasks whose output must be deleted so that
@@ -22,31 +44,29 @@ impl OutputHistory {
         bytes_max: u64,
     ) -> Vec<TaskDirectory> {
         let mut services = self.0.borrow_mut();
-        let tasks = services.entry(service.to_owned()).or_default();
-        tasks.insert(task.path().to_owned(), output);
-        let mut bytes: u64 = tasks.values().map(|output| output.bytes).sum();
-        if bytes <= bytes_max {
-            return Vec::new();
+        let kept = services.entry(service.to_owned()).or_default();
+        kept.remove(task.path());
+        if output.bytes > 0 {
+            kept.tasks.insert(task.path().to_owned(), output);
+            kept.by_age.insert((output.ended, task.path().to_owned()));
+            kept.bytes += output.bytes;
         }
-        let mut by_age: Vec<_> = tasks.iter_mut().filter(|(_, output)| output.bytes > 0).collect();
-        by_age.sort_by_key(|(path, output)| (output.ended, path.to_owned()));
-        by_age.pop();
         let mut surplus = Vec::new();
-        for (path, output) in by_age {
-            if bytes <= bytes_max {
-                break;
-            }
-            bytes -= std::mem::take(&mut output.bytes);
-            surplus.push(TaskDirectory::new(path.clone()));
+        while kept.bytes > bytes_max
+            && kept.tasks.len() > 1
+            && let Some((_, oldest)) = kept.by_age.pop_first()
+        {
+            kept.remove(&oldest);
+            surplus.push(TaskDirectory::new(oldest));
         }
         surplus
     }
 
     /// Drops a removed task.
     pub(super) fn forget(&self, task: &TaskDirectory) {
-        self.0.borrow_mut().retain(|_, tasks| {
-            tasks.remove(task.path());
-            !tasks.is_empty()
+        self.0.borrow_mut().retain(|_, kept| {
+            kept.remove(task.path());
+            !kept.tasks.is_empty()
         });
     }
 }
