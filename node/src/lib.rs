@@ -13,6 +13,7 @@ pub mod dev;
 pub mod disk;
 mod error_chain;
 pub mod executor;
+mod free_space;
 pub mod identity;
 pub mod incoming;
 pub mod ingress;

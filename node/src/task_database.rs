@@ -3,6 +3,7 @@
 //! A record contains one task, its status, and whether it is assigned. sled writes in the
 //! background; a write waits until the data is flushed to the system, so that a killed process loses
 //! nothing. After a failure sled returns the same error forever, so the database is opened again.
+//! That is expensive, so no write is tried while the disk is full.
 
 use std::{
     cell::RefCell,
@@ -19,6 +20,8 @@ use actors::agent::port::{DatabaseChange, DatabaseError, StoredTask, TaskDatabas
 use futures_util::future::LocalBoxFuture;
 use prost::Message;
 use protocol::{id::TaskId, wire};
+
+use crate::free_space;
 
 /// Size of sled's cache, which is 1 GiB by default.
 const CACHE_BYTES: u64 = 1 << 20;
@@ -119,12 +122,7 @@ fn apply(db: &sled::Db, changes: Vec<DatabaseChange>) -> Result<(), DatabaseErro
     // Later changes of one write see the earlier ones.
     let mut written = BTreeMap::<TaskId, Option<StoredRecord>>::new();
     for change in changes {
-        let id = match &change {
-            DatabaseChange::PutTask(task) => TaskId::from(task.id.as_str()),
-            DatabaseChange::PutStatus(id, _)
-            | DatabaseChange::PutAssigned(id, _)
-            | DatabaseChange::Remove(id) => id.clone(),
-        };
+        let id = change.task_id();
         let before = match written.remove(&id) {
             Some(record) => record,
             None => record(db, &id)?,
@@ -241,7 +239,10 @@ impl TaskDatabase for SledDatabase {
         &self,
         changes: Vec<DatabaseChange>,
     ) -> LocalBoxFuture<'static, Result<(), DatabaseError>> {
-        let written = self.with(|db| apply(db, changes));
+        let full = |error| DatabaseError(format!("cannot write {}: {error}", self.path.display()));
+        let written = free_space::check(&self.path).map_err(full).and_then(|()| {
+            if changes.is_empty() { Ok(()) } else { self.with(|db| apply(db, changes)) }
+        });
         Box::pin(async move { written })
     }
 }

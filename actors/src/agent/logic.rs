@@ -8,6 +8,7 @@ use std::{
 
 use prost_types::Timestamp;
 use protocol::{
+    disk,
     id::TaskId,
     wire::{
         self, TaskState, assignment::Item, assignment_change::AssignmentAction,
@@ -62,11 +63,21 @@ struct TaskRecord {
     observed: bool,
 }
 
+impl Assignment {
+    /// Whether the task's actor may start a process.
+    fn can_start(&self) -> bool {
+        self.is_assigned
+            && self.task.desired_state() < TaskState::Shutdown
+            && self.status.state() < TaskState::Running
+    }
+}
+
 /// The tasks of this node.
 ///
-/// Nothing starts, changes or is reported before it is in the database (AGENT-1, AGENT-2). Inputs
-/// therefore only mark what is unsaved, and `next_batch` collects it. A change of one task reads no
-/// other, because a job leaves thousands of completed ones.
+/// Nothing starts before it is in the database, and nothing changes or is reported before the write
+/// has succeeded or failed (AGENT-1, AGENT-2). Inputs therefore only mark what is unsaved, and
+/// `next_batch` collects it. A change of one task reads no other, because a job leaves thousands of
+/// completed ones.
 #[derive(Debug, Default)]
 pub(super) struct TaskTable {
     tasks: BTreeMap<TaskId, TaskRecord>,
@@ -76,6 +87,8 @@ pub(super) struct TaskTable {
     unfinished: BTreeSet<TaskId>,
     /// Removed tasks that are still in the database.
     departed: BTreeSet<TaskId>,
+    /// The tasks, also removed ones, whose changes a failed write has left out.
+    unwritten: BTreeSet<TaskId>,
     /// Whether a write is in progress.
     saving: bool,
     /// The tasks whose status is part of the current write.
@@ -300,6 +313,75 @@ impl TaskTable {
     pub(super) fn batch_written(&mut self) {
         self.saving = false;
         self.saving_status.clear();
+    }
+
+    /// Records that a batch was not written, and returns the commands that run nevertheless: all but
+    /// those that may start a process. `retry_batch` has the rest.
+    pub(super) fn batch_failed(&mut self, mut batch: DatabaseBatch) -> Vec<Command> {
+        self.batch_written();
+        self.unwritten.extend(batch.changes.iter().map(DatabaseChange::task_id));
+        batch.then.retain(|command| {
+            let Command::Start(id) = command else { return true };
+            let waiting = self.tasks.get_mut(id).filter(|held| held.assignment.can_start());
+            waiting.map(|held| held.presence = RunnerState::Awaited).is_none()
+        });
+        batch.then
+    }
+
+    /// Returns the current records of all tasks that failed writes have left out, which may be none.
+    /// No write may be in progress.
+    pub(super) fn retry_batch(&mut self) -> DatabaseBatch {
+        let mut batch = DatabaseBatch { changes: Vec::new(), then: Vec::new() };
+        for id in std::mem::take(&mut self.unwritten) {
+            let Some(held) = self.tasks.get_mut(&id) else {
+                batch.changes.push(DatabaseChange::Remove(id));
+                continue;
+            };
+            let Assignment { task, status, is_assigned } = held.assignment.clone();
+            batch.changes.extend([
+                DatabaseChange::PutTask(task),
+                DatabaseChange::PutAssigned(id.clone(), is_assigned),
+                DatabaseChange::PutStatus(id.clone(), status),
+            ]);
+            if held.presence == RunnerState::Awaited {
+                held.presence = RunnerState::Started;
+                batch.then.push(Command::Start(id));
+            }
+        }
+        self.saving = true;
+        batch
+    }
+
+    /// Rejects the tasks that are to start and have no process, because the disk cannot be written.
+    /// Returns them: their actors must be dropped, and the next batch starts others that clean up.
+    pub(super) fn reject_unstarted(&mut self, error: &str, now: Timestamp) -> Vec<TaskId> {
+        let is_unstarted =
+            |one: &&Assignment| one.can_start() && one.status.state() < TaskState::Starting;
+        let unstarted = self.unfinished().filter(is_unstarted);
+        let ids = Vec::from_iter(unstarted.map(|one| TaskId::from(one.task.id.as_str())));
+        for id in &ids {
+            let Some(held) = self.tasks.get_mut(id) else { continue };
+            held.presence = RunnerState::Awaited;
+            let status = wire::TaskStatus {
+                state: TaskState::Rejected.into(),
+                message: disk::REJECTED.to_owned(),
+                err: error.to_owned(),
+                timestamp: Some(now),
+                ..wire::TaskStatus::default()
+            };
+            self.record_status(id, status);
+        }
+        ids
+    }
+}
+
+impl DatabaseChange {
+    /// The task that changes.
+    pub fn task_id(&self) -> TaskId {
+        match self {
+            Self::PutTask(task) => task.id.as_str().into(),
+            Self::PutStatus(id, _) | Self::PutAssigned(id, _) | Self::Remove(id) => id.clone(),
+        }
     }
 }
 

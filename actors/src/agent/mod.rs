@@ -81,6 +81,8 @@ struct AgentContext {
     payloads: Payloads,
     volumes: AssignedVolumes,
     controllers: TaskControllers,
+    /// Why the task database cannot be written. The node description contains it.
+    disk_error: watch::Sender<Option<String>>,
     environment: Environment,
     registry: ActorRegistry,
     /// Set once all actors are started, before any of them runs.
@@ -108,6 +110,7 @@ pub fn start(tree: &Tree, census: ActorRegistry, ports: Ports, environment: Envi
         payloads: Payloads::default(),
         volumes: AssignedVolumes::default(),
         controllers: TaskControllers::default(),
+        disk_error: watch::Sender::default(),
         environment,
         registry: census,
         peers: OnceCell::new(),
@@ -137,6 +140,8 @@ pub struct Agent {
     failed_runners: Option<mpsc::UnboundedReceiver<RunnerFailed>>,
     /// The current batch, on its way to the database and from there to the reporter.
     saving: Option<AbortOnDrop>,
+    /// How many writes in a row have failed.
+    failed_writes: u32,
     /// Tasks without an actor that get another one after a delay.
     restarting: BTreeMap<TaskId, AbortOnDrop>,
     /// The cleanup of unknown tasks. It runs after the first complete assignment set of this
@@ -231,6 +236,7 @@ impl Actor for Agent {
     fn started(&mut self, ctx: &mut Self::Context) {
         let mut failed = self.failed_runners.take().expect("an incarnation starts once");
         ctx.add_message_stream(poll_fn(move |context| failed.poll_recv(context)));
+        ctx.run_interval(saving::DISK_CHECK_INTERVAL, Self::check_disk);
         let loaded = self.shared.ports.database.load();
         // The agent handles no messages until this completes.
         ctx.wait(wrap_future::<_, Self>(loaded).map(|stored, agent, ctx| {
@@ -347,6 +353,7 @@ impl Agent {
             runner_failures,
             failed_runners: Some(failed_runners),
             saving: None,
+            failed_writes: 0,
             restarting: BTreeMap::new(),
             cleanup: None,
             sweep_again: false,

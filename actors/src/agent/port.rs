@@ -454,7 +454,7 @@ pub trait TaskDatabase: 'static {
     fn load(&self) -> LocalBoxFuture<'static, Result<Vec<StoredTask>, DatabaseError>>;
 
     /// Writes the changes in order and atomically. When it returns, they survive the end of the
-    /// daemon, even if it is killed.
+    /// daemon, even if it is killed. Fails while the disk is full, also without changes.
     fn write(
         &self,
         changes: Vec<DatabaseChange>,

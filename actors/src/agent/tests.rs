@@ -3,6 +3,7 @@
 
 mod actors;
 mod cost;
+mod full_disk;
 mod logs;
 mod manager;
 mod payloads;

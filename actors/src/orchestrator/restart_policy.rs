@@ -9,7 +9,7 @@ use protocol::{
 
 use super::{
     attempts::{limited, restarts, window},
-    task::last_updated,
+    task::{is_rejected_for_disk, last_updated},
     time,
 };
 
@@ -49,6 +49,9 @@ pub(super) fn should_restart_since<'t>(
     // The task has done its part of a job.
     if task.job_iteration.is_some() && task.status.state == TaskState::COMPLETE {
         return false;
+    }
+    if is_rejected_for_disk(task) {
+        return true;
     }
     let Some(restart) = &task.spec.restart else { return true };
     match restart.condition() {

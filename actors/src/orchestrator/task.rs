@@ -172,6 +172,12 @@ pub(super) fn is_evicted(task: &Task) -> bool {
     status.state == TaskState::REJECTED && (task.running_since != 0 || had_process)
 }
 
+/// Whether a node has rejected a task before its start because of its own disk. That is no failure
+/// of the task, and no attempt.
+pub(super) fn is_rejected_for_disk(task: &Task) -> bool {
+    *task.status.message == *protocol::disk::REJECTED
+}
+
 /// Whether a task should run, complete, or wait for its start.
 pub(crate) fn is_wanted(task: &Task) -> bool {
     task.desired_state <= TaskState::COMPLETE

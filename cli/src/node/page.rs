@@ -83,6 +83,7 @@ pub(super) fn page(node: &Node) -> Page {
     };
     line("State", status.state().as_str_name());
     line("Message", &status.message);
+    line("Disk", node.description.as_ref().and_then(|it| it.disk_error()).unwrap_or_default());
     line("Availability", spec.availability().as_str_name());
     line("Address", &status.addr);
     if let Some(manager) = &node.manager_status {

@@ -36,6 +36,11 @@ impl Node {
     pub fn hostname(&self) -> &str {
         self.description.as_ref().map_or("", |description| &description.hostname)
     }
+
+    /// Why the node cannot write to its disk, and therefore starts no tasks.
+    pub fn disk_error(&self) -> Option<&str> {
+        self.description.as_ref()?.disk_error()
+    }
 }
 
 impl From<wire::Node> for Node {

@@ -6,7 +6,12 @@ use std::{
     process::Command,
 };
 
-use crate::daemon::{Daemon, ends, error_line, eventually};
+use crate::{
+    daemon::{Daemon, Place, ends, error_line, eventually},
+    fleet::{await_nodes, processes_on},
+    swarm::{Swarm, invitation},
+    volumes::await_output,
+};
 
 /// An in-memory file system, mounted on a daemon's state directory.
 pub(crate) struct Mounted(PathBuf);
@@ -99,9 +104,9 @@ fn temporarily_full_disk_stops_no_task() {
     let running = daemon.await_processes(ARGUMENT, 2);
     let filler = daemon.state().join("filler");
     fill(&filler).expect_err("the disk is full");
-    // The log has preallocated space for this change. The files of the new task have none.
+    // The log has preallocated space for this change. The new task has none.
     daemon.swarmctl("service update web --replicas 3");
-    eventually("a task that cannot be prepared", || {
+    eventually("a task that cannot start", || {
         let reason = daemon.swarmctl("service explain web");
         if reason.contains("No space left") { Ok(()) } else { Err(reason) }
     });
@@ -123,6 +128,45 @@ fn temporarily_full_disk_stops_no_task() {
     daemon.swarmctl("service remove web");
     daemon.await_processes(ARGUMENT, 0);
     daemon.kill();
+    drop(mounted);
+}
+
+#[test]
+fn worker_with_a_full_disk_stops_tasks_and_gets_none_until_it_has_space() {
+    if !may_mount() {
+        return;
+    }
+    let swarm = Swarm::of(1);
+    let (manager, mut worker) = (&swarm.managers[0], Daemon::at(Place::here("w1")));
+    let mounted = Mounted::new(&worker.state());
+    worker.spawn_with_words(&invitation(manager, "worker"));
+    await_nodes(manager, &[("m1", "READY"), ("w1", "READY")]);
+    let create = |name: &str, flags: &str, argument: u32| {
+        manager.swarmctl(&format!(
+            "service create --name {name} --image host --command sleep --args {argument} \
+             --restart-delay 100ms {flags}"
+        ))
+    };
+    create("pinned", "--constraint node.hostname==w1", 100_311);
+    manager.await_replicas("pinned", "1/1");
+    let filler = worker.state().join("filler");
+    fill(&filler).expect_err("the disk is full");
+    // The worker usually gets some of these tasks before it has noticed.
+    create("web", "--replicas 4 --restart-condition none", 100_312);
+    manager.await_replicas("web", "4/4");
+    assert_eq!(processes_on(manager, 100_312).len(), 4);
+    await_output(manager, "node inspect w1", "State : READY Disk : cannot write /");
+    manager.swarmctl("service remove pinned");
+    worker.await_processes("100311", 0);
+    create("waiting", "--constraint node.hostname==w1", 100_313);
+    await_output(manager, "service explain waiting", "its disk is full or not writable: cannot");
+    fs::remove_file(&filler).expect("the filler can be removed");
+    worker.await_processes("100313", 1);
+    assert!(!manager.swarmctl("node inspect w1").contains("No space left"));
+    assert_eq!(processes_on(&worker, 100_312).len(), 0);
+    manager.swarmctl("service remove waiting");
+    worker.await_processes("100313", 0);
+    worker.kill();
     drop(mounted);
 }
 

@@ -38,7 +38,7 @@ impl StatusReporter {
     }
 }
 
-/// Statuses to report to a manager. All of them are in the database.
+/// Statuses to report to a manager. They are in the database, unless it cannot be written.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct ReportStatuses(pub(super) Vec<(TaskId, wire::TaskStatus)>);

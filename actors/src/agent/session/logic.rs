@@ -36,7 +36,7 @@ pub(super) enum Command {
     /// Requests the node description. `SessionEvent::Described` follows.
     Describe,
     /// Requests the node description after the polling interval, or as soon as the node has another
-    /// certificate.
+    /// certificate or its disk fails or recovers.
     DescribeLater,
     /// Selects a manager and registers the node there.
     Open(Box<wire::SessionRequest>),

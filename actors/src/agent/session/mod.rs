@@ -6,13 +6,7 @@ mod logic;
 mod tests;
 mod updates;
 
-use std::{
-    collections::VecDeque,
-    future::{Future, pending},
-    rc::Rc,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::VecDeque, future::Future, rc::Rc, sync::Arc, time::Duration};
 
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, fut::wrap_future};
 use futures_util::{FutureExt, StreamExt};
@@ -49,6 +43,8 @@ pub(super) struct Session {
     seen_updates: SeenUpdates,
     /// What the node reports about its certificate. Values that were read are marked as seen.
     tls_info: watch::Receiver<wire::NodeTlsInfo>,
+    /// The same for the error of its disk.
+    disk_error: watch::Receiver<Option<String>>,
     /// The number of the current session. Messages about earlier sessions are ignored.
     session_number: u64,
     /// The current step before a session is open: a delay, the node description, or the
@@ -89,6 +85,7 @@ impl Session {
         let tls_info = shared.ports.tls_info.clone();
         Self {
             tls_info,
+            disk_error: shared.disk_error.subscribe(),
             shared,
             random,
             sessions: SessionMachine::new(),
@@ -187,14 +184,14 @@ impl Session {
                 self.preparing = Some(AbortOnDrop::spawn(ctx, described, Self::described));
             }
             Command::DescribeLater => {
-                let mut tls_info = self.tls_info.clone();
+                let (mut tls_info, mut disk) = (self.tls_info.clone(), self.disk_error.clone());
                 let later = async move {
-                    let changed = async {
-                        if tls_info.changed().await.is_err() {
-                            pending::<()>().await;
-                        }
-                    };
-                    timeout(DESCRIBE_INTERVAL, changed).await.ok();
+                    tokio::select! {
+                        biased;
+                        Ok(()) = tls_info.changed() => {}
+                        Ok(()) = disk.changed() => {}
+                        () = sleep(DESCRIBE_INTERVAL) => {}
+                    }
                 };
                 let work = AbortOnDrop::spawn(ctx, later, |session: &mut Self, (), ctx| {
                     let described = session.describe();
@@ -261,9 +258,13 @@ impl Session {
     fn describe(&mut self) -> impl Future<Output = Option<Box<wire::NodeDescription>>> + use<> {
         let executor = self.shared.ports.executor.clone();
         let tls_info = Some(self.tls_info.borrow_and_update().clone());
+        let disk_error = self.disk_error.borrow_and_update().clone();
         async move {
             match timeout(RESPONSE_TIMEOUT, executor.describe()).await {
-                Ok(Ok(description)) => {
+                Ok(Ok(mut description)) => {
+                    if let Some(error) = disk_error {
+                        description.set_disk_error(error);
+                    }
                     Some(Box::new(wire::NodeDescription { tls_info, ..description }))
                 }
                 Ok(Err(error)) => {

@@ -146,26 +146,6 @@ fn interrupted_removal_is_finished_by_the_next_daemon() {
 }
 
 #[test]
-fn nothing_starts_and_nothing_is_reported_while_the_database_is_full() {
-    simulate(async || {
-        let node = with_a();
-        node.database.set_full(true);
-        let _tree = node.boot();
-        node.until("registered", |node| node.manager.heartbeats() > 0).await;
-        sleep(Duration::from_secs(3)).await;
-        assert!(node.machine.present().is_empty());
-        node.database.set_full(false);
-        node.until_reported(&a(), TaskState::Running).await;
-        node.database.set_full(true);
-        node.machine.exit(&a(), 0);
-        sleep(Duration::from_secs(3)).await;
-        assert_eq!(node.manager.reported(&a()).last(), Some(&TaskState::Running));
-        node.database.set_full(false);
-        node.until_reported(&a(), TaskState::Complete).await;
-    });
-}
-
-#[test]
 fn statuses_are_reported_when_the_manager_returns() {
     simulate(async || {
         let node = with_a();

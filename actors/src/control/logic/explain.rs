@@ -107,7 +107,13 @@ fn reason(view: &View, task: &Task) -> String {
     let status = &task.status;
     let own = if status.err.is_empty() { &status.message } else { &status.err };
     let awaited = volumes::awaited(view, task).or_else(|| restarts::awaited(view, task));
-    awaited.unwrap_or_else(|| own.to_string())
+    awaited_disk(view, task).or(awaited).unwrap_or_else(|| own.to_string())
+}
+
+/// Why the node of a task that has not started cannot write to its disk.
+fn awaited_disk(view: &View, task: &Task) -> Option<String> {
+    let node = view.node(&task.node_id).filter(|_| task.status.state < TaskState::STARTING)?;
+    Some(format!("the disk of its node is full or not writable: {}", node.disk_error()?))
 }
 
 fn nearest(view: &View, ClosestNode { node, lacks }: ClosestNode) -> NearestMiss {
@@ -120,6 +126,7 @@ fn nearest(view: &View, ClosestNode { node, lacks }: ClosestNode) -> NearestMiss
 fn name(filter: Filter) -> &'static str {
     match filter {
         Filter::Ready => "ready",
+        Filter::Disk => "disk",
         Filter::Resources => "resources",
         Filter::Runtime => "runtime",
         Filter::Plugin => "plugin",
@@ -137,6 +144,10 @@ fn name(filter: Filter) -> &'static str {
 fn to_response(view: &View, node: &NodeId, lack: &MissingRequirement) -> swarm::Lack {
     let (text, remedy) = match lack {
         MissingRequirement::Ready { state, availability } => not_ready(*state, *availability),
+        MissingRequirement::Disk { error } => (
+            format!("its disk is full or not writable: {error}"),
+            "free space on that disk, or repair it".to_owned(),
+        ),
         MissingRequirement::NanoCpus { wanted, free } => {
             let cpus = |nanos: i64| nanos as f64 / 1e9;
             let text = format!("requires {} CPUs, {} available", cpus(*wanted), cpus(*free));

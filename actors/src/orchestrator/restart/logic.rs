@@ -18,8 +18,9 @@ use super::super::{
     restart_policy::{restart_delay, should_restart, stop_grace_period},
     task::{
         TaskTemplate, accepts_global_tasks, creation_order, is_current, is_down, is_drained,
-        is_evicted, is_global, is_job, is_leaving, is_node_invalid, is_stopping, is_wanted,
-        last_updated, started_state, starts_first, stops_in_turns, with_desired_state,
+        is_evicted, is_global, is_job, is_leaving, is_node_invalid, is_rejected_for_disk,
+        is_stopping, is_wanted, last_updated, started_state, starts_first, stops_in_turns,
+        with_desired_state,
     },
     time,
 };
@@ -140,7 +141,7 @@ fn was_on_drained_node(view: &View, task: &Task) -> bool {
 /// Whether the replacement of a task is a restart: the task has ended by itself or was lost.
 fn is_restart(head: &View, task: &Task) -> bool {
     if task.status.state > TaskState::RUNNING {
-        !is_evicted(task)
+        !is_evicted(task) && !is_rejected_for_disk(task)
     } else {
         !was_on_drained_node(head, task)
     }

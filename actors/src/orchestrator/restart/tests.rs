@@ -44,6 +44,15 @@ fn check(spec: &TaskSpec, tasks: &str, id: &str, expected: RestartDecision) {
 }
 
 #[test]
+fn task_that_a_full_disk_kept_from_starting_is_replaced_under_every_policy() {
+    let view = served(&service(1, &spec(RestartCondition::None, 0)), "1:rejected@n1");
+    assert_eq!(decided(&view, "t1"), RestartDecision::Finish);
+    let message = protocol::disk::REJECTED.into();
+    let view = commit(&view, 0, |head| change(head, "t1", |task| task.status.message = message));
+    assert_eq!(decided(&view, "t1"), RestartDecision::Replace);
+}
+
+#[test]
 fn a_task_is_over_when_it_ended_or_lost_its_node() {
     let any = spec(ANY, 0);
     check(&any, "1:new", "t1", LEFT(IgnoreReason::Alive));

@@ -44,6 +44,8 @@ pub struct ClosestNode {
 pub enum MissingRequirement {
     /// The node is not ready, or does not accept new tasks.
     Ready { state: i32, availability: i32 },
+    /// The node cannot write to its disk.
+    Disk { error: String },
     /// CPU time, in billionths of a CPU.
     NanoCpus { wanted: i64, free: i64 },
     /// Memory in bytes.
@@ -73,6 +75,7 @@ impl MissingRequirement {
     pub fn filter(&self) -> Filter {
         match self {
             Self::Ready { .. } => Filter::Ready,
+            Self::Disk { .. } => Filter::Disk,
             Self::NanoCpus { .. } | Self::MemoryBytes { .. } | Self::Generic { .. } => {
                 Filter::Resources
             }
@@ -100,6 +103,7 @@ impl MissingRequirement {
             | Self::Generic { wanted: Some(wanted), free, .. } => share(*wanted, *free),
             Self::Generic { wanted: None, .. }
             | Self::Ready { .. }
+            | Self::Disk { .. }
             | Self::Runtime { .. }
             | Self::Plugin { .. }
             | Self::Side(_)
@@ -166,6 +170,7 @@ fn missing_requirements(
         let (state, availability) = (node.status.state, node.spec.availability);
         lacks.push(MissingRequirement::Ready { state, availability });
     }
+    lacks.extend(node.disk_error().map(|error| MissingRequirement::Disk { error: error.into() }));
     lack_resources(kind, place, &mut lacks);
     if !runs(&asks.image, node) {
         lacks.push(MissingRequirement::Runtime { image: asks.image.clone() });

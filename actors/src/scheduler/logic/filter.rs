@@ -34,6 +34,8 @@ const OVERLAY: &str = "overlay";
 pub enum Filter {
     /// The node is ready and accepts new tasks.
     Ready,
+    /// The node can write to its disk.
+    Disk,
     /// The node has enough free CPU, memory and generic resources.
     Resources,
     /// The node can run the image.
@@ -59,8 +61,9 @@ pub enum Filter {
 
 impl Filter {
     /// All filters, in order.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Ready,
+        Self::Disk,
         Self::Resources,
         Self::Runtime,
         Self::Plugin,
@@ -77,6 +80,7 @@ impl Filter {
     pub(crate) fn phrase(self) -> &'static str {
         match self {
             Self::Ready => "not available for new tasks",
+            Self::Disk => "disk full or not writable",
             Self::Resources => "insufficient resources",
             Self::Runtime => "no node can run image",
             Self::Plugin => "missing plugin",
@@ -101,6 +105,8 @@ pub(crate) fn first_static_failure(
     let asks = &kind.requirements;
     let failed = if !is_ready(node) {
         Filter::Ready
+    } else if node.disk_error().is_some() {
+        Filter::Disk
     } else if !runs(&asks.image, node) {
         Filter::Runtime
     } else if missing_plugin(kind, node).is_some() {
@@ -144,7 +150,7 @@ pub(crate) fn first_failure(
     place: &NodeInfo,
     static_failure: Option<Filter>,
 ) -> Option<Filter> {
-    if static_failure == Some(Filter::Ready) {
+    if matches!(static_failure, Some(Filter::Ready | Filter::Disk)) {
         return static_failure;
     }
     if kind.requirements.reserves() && !place.load.taken.fits(place.offered(), &kind.requirements) {
@@ -275,7 +281,8 @@ fn describe_one(filter: Filter, count: usize, image: &str) -> String {
         Filter::Ready => format!("{count} {nodes} {phrase}"),
         Filter::Runtime => format!("{phrase} {image}"),
         Filter::MaxReplicas => phrase.to_owned(),
-        Filter::Resources
+        Filter::Disk
+        | Filter::Resources
         | Filter::Plugin
         | Filter::Overlay
         | Filter::Encryption

@@ -110,7 +110,19 @@ fn every_failed_filter_has_a_missing_requirement() {
     let miss = explain(&view, &task).closest.expect("a node");
     let mut filters: Vec<_> = miss.lacks.iter().map(MissingRequirement::filter).collect();
     filters.dedup();
-    let unused = [Filter::Plugin, Filter::Overlay, Filter::Encryption];
+    let unused = [Filter::Disk, Filter::Plugin, Filter::Overlay, Filter::Encryption];
     let expected = Filter::ALL.into_iter().filter(|filter| !unused.contains(filter));
     assert_eq!(filters, expected.collect::<Vec<_>>(), "log plugins are only checked if listed");
+}
+
+#[test]
+fn node_with_a_full_disk_gets_no_tasks() {
+    let error = "no space left".to_owned();
+    let full = node("a", |node| node.description.as_mut().unwrap().set_disk_error(error.clone()));
+    let both = [full.clone().into(), plain("b").into(), task("t").into(), task("u").into()];
+    assert_eq!(outcome(both), ["t@b", "u@b"]);
+    let reasons = outcome([full.clone().into(), task("t").into()]);
+    assert_eq!(reasons, ["no suitable node (disk full or not writable on 1 node)"]);
+    let miss = explain(&with([full.into()]), &task("t")).closest.expect("a node");
+    assert_eq!(miss.lacks, [MissingRequirement::Disk { error }]);
 }

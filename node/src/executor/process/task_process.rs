@@ -187,7 +187,13 @@ impl TaskProcess {
                 return Ok(());
             } else {
                 // Prevents a shim that is still starting from starting the task.
-                self.work(|directory| directory.claim(&Claim { shim: None })).await?;
+                let claimed = self.work(|directory| directory.claim(&Claim { shim: None })).await;
+                // A full disk takes no claim, and none is needed without such a shim.
+                let shim = || ShimHandle::find(self.directory.path(), &self.shared.files);
+                if claimed.is_err() && matches!(shim(), Ok(None)) {
+                    break;
+                }
+                claimed?;
             }
         }
         self.kill_orphans(watched).await;

@@ -26,7 +26,7 @@ use super::super::{
     instance::{Instance, updatable},
     restart_policy::{should_restart, stop_grace_period},
     task::{
-        EVICTED, accepts_global_tasks, creation_order, is_node_invalid, is_stopping, is_wanted,
+        EVICTED, accepts_global_tasks, creation_order, is_node_invalid, is_rejected_for_disk, is_stopping, is_wanted,
         last_updated,
     },
 };
@@ -271,10 +271,10 @@ fn has_ended_itself(task: &Task) -> bool {
     ends.contains(&task.status.state) && !is_misplaced(task)
 }
 
-/// Whether the constraint enforcer has rejected a task, before or after its start. Tasks that a
-/// node rejects have other messages.
+/// Whether the constraint enforcer has rejected a task, before or after its start, or a node
+/// whose disk is full. Tasks that a node rejects for their own sake have other messages.
 fn is_misplaced(task: &Task) -> bool {
-    *task.status.message == *EVICTED
+    *task.status.message == *EVICTED || is_rejected_for_disk(task)
 }
 
 /// Whether a task has ended before it ran, or within `monitor` after that. Both times are those of
