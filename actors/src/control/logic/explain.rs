@@ -193,7 +193,11 @@ fn to_response(view: &View, node: &NodeId, lack: &MissingRequirement) -> swarm::
             format!("it has {active} tasks of the service, of at most {most}"),
             "allow more replicas per node, or add a node".to_owned(),
         ),
-        MissingRequirement::Volume { source } => volumes::lack(view, node, source),
+        MissingRequirement::Volume { source, limit: None } => volumes::lack(view, node, source),
+        MissingRequirement::Volume { source, limit: Some(limit) } => (
+            format!("volume {source} would exceed its CSI plugin's limit of {limit} per node"),
+            "stop a task with another volume there, or add a node".to_owned(),
+        ),
     };
     swarm::Lack { filter: name(lack.filter()).to_owned(), text, remedy }
 }

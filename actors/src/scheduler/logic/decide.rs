@@ -168,7 +168,7 @@ impl SchedulerState {
                     return slice
                         .push(self.assign(kind, index, id, waiting, volumes.into()), weight);
                 }
-                Err(source) => format!("cannot find volume to satisfy mount with source {source}"),
+                Err(unmatched) => format!("cannot find volume to satisfy mount with source {}", unmatched.source),
             },
         };
         if let Some(reason) = self.queue.tell_preassigned(&task, &reason) {

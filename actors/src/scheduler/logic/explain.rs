@@ -13,7 +13,7 @@ use super::{
     node_set::NodeInfo,
     side::NetworkSide,
     state::build_node_set,
-    volumes::Volumes,
+    volumes::{UnmatchedMount, Volumes},
 };
 use crate::store::View;
 
@@ -66,8 +66,9 @@ pub enum MissingRequirement {
     HostPort { protocol: i32, port: u32 },
     /// The node runs the maximum number of the service's tasks.
     MaxReplicas { most: u64, active: u64 },
-    /// A volume for the mount with this source.
-    Volume { source: String },
+    /// A volume for the mount with this source. `limit` is set if one matches, but the node has as
+    /// many volumes as its plugin allows.
+    Volume { source: String, limit: Option<usize> },
 }
 
 impl MissingRequirement {
@@ -200,8 +201,8 @@ fn missing_requirements(
     if most > 0 && active >= most {
         lacks.push(MissingRequirement::MaxReplicas { most, active });
     }
-    if let Err(source) = volumes.choose(&asks.mounts, node) {
-        lacks.push(MissingRequirement::Volume { source: source.to_owned() });
+    if let Err(UnmatchedMount { source, limit }) = volumes.choose(&asks.mounts, node) {
+        lacks.push(MissingRequirement::Volume { source: source.to_owned(), limit });
     }
     lacks
 }

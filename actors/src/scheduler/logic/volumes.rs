@@ -31,6 +31,9 @@ pub(crate) struct Volumes {
     known: BTreeMap<VolumeId, Arc<Volume>>,
     by_source: BTreeMap<String, BTreeSet<VolumeId>>,
     users: BTreeMap<VolumeId, BTreeMap<TaskId, VolumeUser>>,
+    /// The volumes that each node has or gets, with the number of their users and publish statuses
+    /// there. A volume without users stays attached until its status ends.
+    attached: BTreeMap<NodeId, BTreeMap<VolumeId, usize>>,
 }
 
 /// A task that uses a volume.
@@ -38,6 +41,14 @@ pub(crate) struct Volumes {
 struct VolumeUser {
     node: NodeId,
     is_readonly: bool,
+}
+
+/// A mount that gets no volume on a node.
+#[derive(Debug)]
+pub(crate) struct UnmatchedMount<'k> {
+    pub(crate) source: &'k str,
+    /// The number of volumes that the plugin allows on the node, if only that is in the way.
+    pub(crate) limit: Option<usize>,
 }
 
 impl Volumes {
@@ -58,6 +69,9 @@ impl Volumes {
             for source in sources(&volume) {
                 self.by_source.entry(source).or_default().insert(volume.id.clone());
             }
+            for status in &volume.body.publish_status {
+                self.attach(&status.node_id.as_str().into(), &volume.id);
+            }
             self.known.insert(volume.id.clone(), volume);
         }
     }
@@ -65,6 +79,9 @@ impl Volumes {
     /// Removes a volume.
     pub(crate) fn remove(&mut self, id: &VolumeId) {
         let Some(volume) = self.known.remove(id) else { return };
+        for status in &volume.body.publish_status {
+            self.detach(&status.node_id.as_str().into(), id);
+        }
         for source in sources(&volume) {
             if let Some(ids) = self.by_source.get_mut(&source) {
                 ids.remove(id);
@@ -72,6 +89,22 @@ impl Volumes {
                     self.by_source.remove(&source);
                 }
             }
+        }
+    }
+
+    fn attach(&mut self, node: &NodeId, volume: &VolumeId) {
+        *self.attached.entry(node.clone()).or_default().entry(volume.clone()).or_default() += 1;
+    }
+
+    fn detach(&mut self, node: &NodeId, volume: &VolumeId) {
+        let volumes = self.attached.get_mut(node).expect("the node was counted");
+        let count = volumes.get_mut(volume).expect("the volume was counted");
+        *count -= 1;
+        if *count == 0 {
+            volumes.remove(volume);
+        }
+        if volumes.is_empty() {
+            self.attached.remove(node);
         }
     }
 
@@ -94,7 +127,11 @@ impl Volumes {
             let mut mounts = kind.requirements.mounts.iter();
             let mount = mounts.find(|mount| mount.source == *source && mount.target == *target);
             let is_readonly = mount.is_some_and(|mount| mount.is_readonly);
-            let users = self.users.entry(id.as_str().into()).or_default();
+            let id = VolumeId::from(id.as_str());
+            if !self.users.get(&id).is_some_and(|users| users.contains_key(task)) {
+                self.attach(node, &id);
+            }
+            let users = self.users.entry(id).or_default();
             // The task may mount the volume twice, and writes to it if one of the mounts is
             // writable.
             let user = VolumeUser { node: node.clone(), is_readonly };
@@ -106,36 +143,62 @@ impl Volumes {
     pub(crate) fn release(&mut self, task: &TaskId, attachments: &[VolumeAttachment]) -> bool {
         for VolumeAttachment { id, .. } in attachments {
             let id = id.as_str().into();
-            if let Some(users) = self.users.get_mut(&id) {
-                users.remove(task);
+            if let Some(users) = self.users.get_mut(&id)
+                && let Some(user) = users.remove(task)
+            {
                 if users.is_empty() {
                     self.users.remove(&id);
                 }
+                self.detach(&user.node, &id);
             }
         }
         !attachments.is_empty()
     }
 
-    /// Chooses a volume for every mount, or returns the first source without a matching volume.
+    /// Chooses a volume for every mount, or returns why the first one gets none.
     /// Mounts that name groups get different volumes.
     pub(crate) fn choose<'k>(
         &self,
         mounts: &'k [ClusterMount],
         node: &Node,
-    ) -> Result<Vec<VolumeAttachment>, &'k str> {
+    ) -> Result<Vec<VolumeAttachment>, UnmatchedMount<'k>> {
         let mut chosen: Vec<VolumeAttachment> = Vec::new();
         for mount in mounts {
             let is_group = mount.source.starts_with(GROUP);
             let is_chosen = |id: &VolumeId| chosen.iter().any(|one| one.id == id.as_str());
             let ids = self.by_source.get(&mount.source).into_iter().flatten();
-            let mut fitting = ids
+            let fitting = ids
                 .filter(|id| !(is_group && is_chosen(id)))
                 .filter(|id| self.fits(&self.known[*id], mount, node));
-            let id = fitting.next().ok_or(mount.source.as_str())?.as_str().to_owned();
+            let mut limit = None;
+            let mut allowed = fitting.filter(|id| {
+                limit = self.reached_limit(&self.known[*id], node, &chosen);
+                limit.is_none()
+            });
+            let id = allowed.next().map(|id| id.as_str().to_owned());
+            let id = id.ok_or(UnmatchedMount { source: &mount.source, limit })?;
             let (source, target) = (mount.source.clone(), mount.target.clone());
             chosen.push(VolumeAttachment { id, source, target });
         }
         Ok(chosen)
+    }
+
+    /// Returns the `max_volumes_per_node` of a volume's plugin if the node would exceed it with this
+    /// volume, beside those that it has and those that are `chosen`.
+    fn reached_limit(
+        &self,
+        volume: &Volume,
+        node: &Node,
+        chosen: &[VolumeAttachment],
+    ) -> Option<usize> {
+        let limit = csi_info(node, volume.driver())?.max_volumes_per_node;
+        let limit = usize::try_from(limit).ok().filter(|limit| *limit > 0)?;
+        let attached = self.attached.get(&node.id).into_iter().flat_map(BTreeMap::keys).cloned();
+        let chosen = chosen.iter().map(|one| VolumeId::from(one.id.as_str()));
+        let ids: BTreeSet<_> = attached.chain(chosen).collect();
+        let volumes = ids.iter().filter_map(|id| self.known.get(id));
+        let count = volumes.filter(|other| other.driver() == volume.driver()).count();
+        (count >= limit && !ids.contains(&volume.id)).then_some(limit)
     }
 
     fn fits(&self, volume: &Volume, mount: &ClusterMount, node: &Node) -> bool {
@@ -188,23 +251,19 @@ pub(crate) fn is_active(volume: &Volume) -> bool {
 
 /// Whether a node does not report a CSI plugin. The leader cannot publish a volume for such a node.
 pub(crate) fn lacks_csi_plugin(node: &Node, driver: &str) -> bool {
-    let mut plugins = node.description.iter().flat_map(|description| &description.csi_info);
-    plugins.all(|info| info.plugin_name != driver)
+    csi_info(node, driver).is_none()
+}
+
+fn csi_info<'n>(node: &'n Node, driver: &str) -> Option<&'n NodeCsiInfo> {
+    node.description.as_ref()?.csi_info.iter().find(|info| info.plugin_name == driver)
 }
 
 /// Whether a node can reach a volume. With the plugin, it can if one of the two reports no topology.
 fn is_reachable(volume: &Volume, node: &Node) -> bool {
-    let driver = volume.driver();
-    if lacks_csi_plugin(node, driver) {
-        return false;
-    }
+    let Some(info) = csi_info(node, volume.driver()) else { return false };
     let accessible = volume.body.volume_info.as_ref();
     let accessible = accessible.map_or(&[][..], |info| &info.accessible_topology);
-    let known = node.description.iter().flat_map(|description| &description.csi_info);
-    let mut of_driver = known.filter(|info: &&NodeCsiInfo| info.plugin_name == driver);
-    let Some(own) = of_driver.next().and_then(|info| info.accessible_topology.as_ref()) else {
-        return true;
-    };
+    let Some(own) = &info.accessible_topology else { return true };
     let agrees = |topology: &Topology| {
         topology.segments.iter().all(|(name, value)| own.segments.get(name) == Some(value))
     };

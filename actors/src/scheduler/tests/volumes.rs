@@ -11,7 +11,7 @@ use wire::{
 };
 
 use super::{actor::run, *};
-use crate::store::CHANGES_PER_TRANSACTION;
+use crate::{scheduler::MissingRequirement, store::CHANGES_PER_TRANSACTION};
 
 const NO_VOLUME: &str = "no suitable node (cannot fulfill requested CSI volume mounts on 1 node)";
 
@@ -394,4 +394,61 @@ fn volume_changes_are_applied() {
     let view = carry_out(&mut board, &view, decisions);
     let once = [("a".to_owned(), Publish::PendingPublish)];
     assert_eq!(publications(&view), once, "one publish status for each node");
+}
+
+/// A node whose plugin allows two volumes, the volumes `v1` to `v3` of that plugin and `other` of
+/// another one, and these tasks.
+fn limited_to_two(tasks: impl IntoIterator<Item = Task>) -> View {
+    let limited = node("a", |node| {
+        let plugins = &mut node.description.as_mut().expect("a description").csi_info;
+        plugins[0].max_volumes_per_node = 2;
+        plugins.push(wire::NodeCsiInfo { plugin_name: "shares".into(), ..Default::default() });
+    });
+    let other = volume("other", |volume| {
+        volume.spec.as_mut().unwrap().driver.as_mut().unwrap().name = "shares".into();
+    });
+    let volumes = ["v1", "v2", "v3"].map(|id| volume(id, |_| {})).into_iter().chain([other]);
+    let objects = volumes.map(Object::from).chain(tasks.into_iter().map(Object::from));
+    with(objects.chain([limited.into()]))
+}
+
+#[test]
+fn node_gets_no_more_volumes_than_its_plugin_allows() {
+    let rows: [(&[&[&str]], usize); 5] = [
+        (&[&["v1"], &["v2"], &["v3"]], 2),
+        (&[&["v1", "v2", "v3"]], 0),
+        (&[&["v1", "v1:ro", "v2"]], 1),
+        (&[&["v1"], &["v2"], &["v1"], &["v2", "v1"]], 4),
+        (&[&["other"], &["v1", "v2"], &["other", "v1"]], 3),
+    ];
+    for (mounts, expected) in rows {
+        let tasks = mounts.iter().enumerate().map(|(at, all)| mounting(&format!("t{at}"), all));
+        let mut board = board(limited_to_two(tasks));
+        let assigned = decide_all(&mut board).iter().filter(|one| text(one) != NO_VOLUME).count();
+        assert_eq!(assigned, expected, "{mounts:?}");
+        board.verify();
+    }
+}
+
+#[test]
+fn volume_counts_for_the_limit_until_it_is_detached() {
+    let view = limited_to_two([mounting("old", &["v1", "v2"])]);
+    let mut board = board(view.clone());
+    let decisions = decide_all(&mut board);
+    let view = carry_out(&mut board, &view, decisions);
+    let view = commit(&mut board, &view, |head| {
+        let mut ended = Task::clone(head.task(&"old".into()).unwrap());
+        ended.status.state = TaskState::COMPLETE;
+        head.update(ended).unwrap();
+        head.create(mounting("new", &["v3"])).unwrap();
+    });
+    assert_eq!(Vec::from_iter(decide_all(&mut board).iter().map(text)), [NO_VOLUME]);
+    let lacks = explain(&view, &mounting("new", &["v3"])).closest.expect("a node").lacks;
+    assert_eq!(lacks, [MissingRequirement::Volume { source: "v3".into(), limit: Some(2) }]);
+    commit(&mut board, &view, |head| {
+        let mut detached = Volume::clone(head.volume(&"v1".into()).unwrap());
+        Arc::make_mut(&mut detached.body).publish_status.clear();
+        head.update(detached).unwrap();
+    });
+    assert_eq!(Vec::from_iter(decide_all(&mut board).iter().map(text)), ["new@a"]);
 }
