@@ -20,9 +20,10 @@ use protocol::{
 
 use self::{
     logic::{
-        calls::{PluginCall, next_calls, request},
+        calls::{PluginCall, request},
         changes::{self, CallResult},
         drain,
+        refusals::RefusedCalls,
     },
     port::{ControllerResponse, CsiControllers, PluginError},
 };
@@ -44,6 +45,9 @@ pub(crate) const PLUGIN_BACKOFF: ExponentialBackoff =
 /// How many volumes can have a call in flight, on the leader and on each agent.
 pub(crate) const CALLING_VOLUMES_MAX: usize = 16;
 
+/// The most calls for one volume before their results are written.
+const CALLS_MAX: usize = 32;
+
 /// The volume manager. A volume has one call in flight at most, and no further call until the
 /// results of the last ones are committed.
 pub struct VolumeManager {
@@ -63,6 +67,7 @@ pub struct VolumeManager {
     failures: BTreeMap<VolumeId, u32>,
     /// The volumes that wait for their back-off.
     delayed: BTreeSet<VolumeId>,
+    refused: RefusedCalls,
 }
 
 // The store sends one event at a time, and one `StartCalls` is enough.
@@ -94,6 +99,7 @@ impl VolumeManager {
             results: BTreeMap::new(),
             failures: BTreeMap::new(),
             delayed: BTreeSet::new(),
+            refused: RefusedCalls::default(),
         }
     }
 
@@ -106,7 +112,7 @@ impl VolumeManager {
         {
             self.due.remove(&id);
             let Some(volume) = view.volume(&id) else { continue };
-            let calls = next_calls(&view, volume).into_iter();
+            let calls = self.refused.allowed_calls(&view, &id).into_iter().take(CALLS_MAX);
             let calls: Vec<_> = calls.map(|call| (self.call(&view, volume, &call), call)).collect();
             let called = async move {
                 let mut results = Vec::new();
@@ -137,7 +143,18 @@ impl VolumeManager {
 
     fn finish_calls(&mut self, id: VolumeId, results: Vec<CallResult>, ctx: &mut Context<Self>) {
         self.calling.remove(&id);
-        if let Some(error) = results.iter().find_map(|(_, result)| result.as_ref().err()) {
+        let mut temporary = None;
+        for (call, result) in &results {
+            match result {
+                Ok(_) => {}
+                Err(PluginError::Temporary(error)) => temporary = temporary.or(Some(error)),
+                Err(PluginError::Refused(error)) => {
+                    tracing::warn!(volume_id = %id, error, "CSI call refused, not retrying");
+                    self.refused.insert(&self.store.view(), &id, call.clone());
+                }
+            }
+        }
+        if let Some(error) = temporary {
             let failures = self.failures.entry(id.clone()).or_default();
             *failures = failures.saturating_add(1);
             if *failures == 1 {
@@ -244,7 +261,7 @@ impl Reconciler for VolumeManager {
             return ReconcilePlan { keys: vec![id], remaining: None };
         }
         self.results.remove(&id);
-        if volume.is_none_or(|volume| next_calls(view, volume).is_empty()) {
+        if self.refused.allowed_calls(view, &id).is_empty() {
             self.failures.remove(&id);
         } else if !self.calling.contains(&id) && !self.delayed.contains(&id) {
             if self.due.insert(id.clone()) {

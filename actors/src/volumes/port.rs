@@ -9,7 +9,8 @@ use protocol::csi;
 pub type CsiControllers = BTreeMap<String, Arc<dyn CsiController>>;
 
 /// The controller service of one plugin. Every call can be repeated, and ends within a time limit.
-/// A call that the plugin does not need succeeds at once.
+/// A call that the plugin does not need succeeds at once, and so does one that removes what the
+/// plugin cannot find.
 pub trait CsiController: Send + Sync + 'static {
     /// Makes one call.
     fn call(
@@ -46,13 +47,19 @@ pub enum ControllerResponse {
 
 /// Why a call failed. It may have had its effect nevertheless.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct PluginError(pub String);
+pub enum PluginError {
+    /// The call is repeated after a back-off.
+    #[error("{0}")]
+    Temporary(String),
+    /// The plugin will never accept this call, and CSI forbids repeating it.
+    #[error("{0}")]
+    Refused(String),
+}
 
 impl PluginError {
     /// The error of a node whose configuration names no plugin `driver`.
     pub fn unknown(node: &str, driver: &str) -> Self {
-        Self(format!(
+        Self::Temporary(format!(
             "{node} has no CSI plugin {driver}: start its swarmd with --csi-plugin {driver}=SOCKET"
         ))
     }

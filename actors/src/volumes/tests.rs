@@ -12,7 +12,10 @@ use protocol::{
 use tokio::{sync::watch, task::LocalSet, time::sleep};
 
 use super::{
-    logic::{calls::CallTarget, changes::VolumeChange},
+    logic::{
+        calls::{CallTarget, next_calls},
+        changes::VolumeChange,
+    },
     port::{ControllerRequest, CsiController},
     *,
 };
@@ -169,7 +172,7 @@ fn results_change_the_status_once() {
         (PluginCall::Publish(target("a")), PluginCall::Unpublish(target("a")));
     let published = || (publish.clone(), Ok(ControllerResponse::Published(BTreeMap::new())));
     let unpublished = || (unpublish.clone(), Ok(ControllerResponse::Unpublished));
-    let failed = |call: &PluginCall| (call.clone(), Err(PluginError("no".into())));
+    let failed = |call: &PluginCall| (call.clone(), Err(PluginError::Temporary("no".into())));
     for (state, users, result, expected) in [
         (PendingPublish, &["a"][..], published(), "[a Published]"),
         (PendingNodeUnpublish, &[], published(), "unchanged"),
@@ -230,7 +233,8 @@ fn node_that_is_down_is_named_as_the_holder_of_a_volume() {
 }
 
 /// A plugin that records its calls, and fails the first two of each kind. The creation of a volume
-/// named `hung…` always times out.
+/// named `hung…` always times out, and that of `refused` is refused, like a publication
+/// for the node `b`.
 #[derive(Clone, Default)]
 struct FlakyPlugin(watch::Sender<Vec<&'static str>>);
 
@@ -243,8 +247,14 @@ impl CsiController for FlakyPlugin {
         {
             return Box::pin(async {
                 sleep(Duration::from_secs(15)).await;
-                Err(PluginError("timeout".into()))
+                Err(PluginError::Temporary("timeout".into()))
             });
+        }
+        if matches!(&request, ControllerRequest::Create(create) if create.name == "refused")
+            || matches!(&request, ControllerRequest::Publish(call) if call.node_id == "csi-b")
+        {
+            self.0.send_modify(|calls| calls.push("refused"));
+            return Box::pin(ready(Err(PluginError::Refused("never".into()))));
         }
         let made = csi::Volume { volume_id: "made".into(), ..Default::default() };
         let (name, response) = match request {
@@ -259,7 +269,7 @@ impl CsiController for FlakyPlugin {
         let count = self.0.borrow().iter().filter(|call| **call == name).count();
         Box::pin(async move {
             sleep(Duration::from_secs(1)).await;
-            if count > 2 { Ok(response) } else { Err(PluginError("busy".into())) }
+            if count > 2 { Ok(response) } else { Err(PluginError::Temporary("busy".into())) }
         })
     }
 }
@@ -357,4 +367,40 @@ fn forced_removal_rejects_the_tasks_that_have_not_started() {
             assert_eq!(status("on-b").state, TaskState::RUNNING);
         });
     }
+}
+
+#[test]
+fn refused_creation_is_shown_and_repeated_only_after_an_update() {
+    let mut volume = wire::Volume { volume_info: None, ..volume(&[]) };
+    volume.spec.as_mut().unwrap().annotations.as_mut().unwrap().name = "refused".into();
+    run(view(volume, &[]), async |store, plugin| {
+        sleep(10 * A_WHILE).await;
+        assert_eq!(*plugin.0.borrow(), ["refused"]);
+        let mut volume = stored(&store.view()).clone();
+        let message = &volume.body.message;
+        assert!(message.starts_with("error creating volume: never; not retried"), "{message}");
+        let spec = Arc::make_mut(&mut volume.body).spec.as_mut().unwrap();
+        spec.annotations.as_mut().unwrap().labels.insert("try".into(), "2".into());
+        store.transact(|head| head.update(volume)).await.unwrap();
+        sleep(10 * A_WHILE).await;
+        assert_eq!(*plugin.0.borrow(), ["refused"; 2]);
+        store.transact(|head| remove(head, "v", false)).await.unwrap();
+        sleep(A_WHILE).await;
+        assert_eq!(store.view().volumes().count(), 0);
+    });
+}
+
+#[test]
+fn refused_publication_is_explained_and_holds_up_no_other_node() {
+    let mut volume = volume(&[("a", State::PendingPublish), ("b", State::PendingPublish)]);
+    let mode = volume.spec.as_mut().unwrap().access_mode.as_mut().unwrap();
+    mode.set_scope(wire::volume_access_mode::Scope::MultiNode);
+    mode.set_sharing(wire::volume_access_mode::Sharing::All);
+    run(view(volume, &["a", "b"]), async |store, plugin| {
+        sleep(10 * A_WHILE).await;
+        assert_eq!(*plugin.0.borrow(), ["publish", "refused", "publish", "publish"]);
+        let request = ExplainRequest { task_id: "on-b".into(), ..Default::default() };
+        let reason = explain::answer(&store.view(), &request).unwrap().tasks.remove(0).reason;
+        assert!(reason.contains("error publishing volume: never; not retried"), "{reason}");
+    });
 }

@@ -16,12 +16,23 @@ use super::{CsiPlugin, RESPONSE_BYTES_MAX};
 impl CsiController for CsiPlugin {
     fn call(
         &self,
-        request: ControllerRequest,
+        mut request: ControllerRequest,
     ) -> LocalBoxFuture<'static, Result<ControllerResponse, PluginError>> {
         let plugin = self.clone();
         Box::pin(async move {
             let channel = plugin.connect().await?;
-            if plugin.supports(channel.clone(), &request).await? {
+            let services = plugin.services(channel.clone()).await?;
+            if let ControllerRequest::Create(create) = &mut request
+                && !services.contains(&service::Type::VolumeAccessibilityConstraints)
+                && create.accessibility_requirements.take().is_some()
+            {
+                // Every node can reach the volumes of such a plugin, which meets any requirement.
+                let (plugin, volume) = (&plugin.name, &create.name);
+                tracing::warn!(plugin, volume, "CSI plugin has no topology, requirements not sent");
+            }
+            if services.contains(&service::Type::ControllerService)
+                && plugin.supports(channel.clone(), &request).await?
+            {
                 return plugin.send(channel, request).await;
             }
             Ok(match request {
@@ -40,19 +51,20 @@ impl CsiController for CsiPlugin {
 }
 
 impl CsiPlugin {
-    /// Whether the plugin has a controller service with the call for a request.
+    /// Returns the optional parts that the plugin has.
+    async fn services(&self, channel: Channel) -> Result<Vec<service::Type>, PluginError> {
+        let mut identity = IdentityClient::new(channel);
+        let call = identity.get_plugin_capabilities(GetPluginCapabilitiesRequest {});
+        let capabilities = self.response("GetPluginCapabilities", call).await?.capabilities;
+        Ok(capabilities.iter().filter_map(|one| one.service).map(|one| one.r#type()).collect())
+    }
+
+    /// Whether the controller service has the call for a request.
     async fn supports(
         &self,
         channel: Channel,
         request: &ControllerRequest,
     ) -> Result<bool, PluginError> {
-        let mut identity = IdentityClient::new(channel.clone());
-        let call = identity.get_plugin_capabilities(GetPluginCapabilitiesRequest {});
-        let capabilities = self.response("GetPluginCapabilities", call).await?.capabilities;
-        let mut services = capabilities.iter().filter_map(|capability| capability.service);
-        if !services.any(|service| service.r#type() == service::Type::ControllerService) {
-            return Ok(false);
-        }
         let needed = match request {
             ControllerRequest::Create(_) | ControllerRequest::Delete(_) => {
                 rpc::Type::CreateDeleteVolume
@@ -79,7 +91,9 @@ impl CsiPlugin {
                 let created = self.response("CreateVolume", client.create_volume(request)).await?;
                 let volume = created.volume.filter(|volume| !volume.volume_id.is_empty());
                 let missing = || self.failure("CreateVolume", "the response has no volume ID");
-                ControllerResponse::Created(volume.ok_or_else(missing)?)
+                ControllerResponse::Created(
+                    volume.ok_or_else(missing).map_err(PluginError::Temporary)?,
+                )
             }
             ControllerRequest::Publish(request) => {
                 let call = client.controller_publish_volume(request);
@@ -88,11 +102,11 @@ impl CsiPlugin {
             }
             ControllerRequest::Unpublish(request) => {
                 let call = client.controller_unpublish_volume(request);
-                self.response("ControllerUnpublishVolume", call).await?;
+                self.removal("ControllerUnpublishVolume", call).await?;
                 ControllerResponse::Unpublished
             }
             ControllerRequest::Delete(request) => {
-                self.response("DeleteVolume", client.delete_volume(request)).await?;
+                self.removal("DeleteVolume", client.delete_volume(request)).await?;
                 ControllerResponse::Deleted
             }
         })
@@ -127,7 +141,7 @@ mod tests {
         let plugin = CsiPlugin { name: "shares".into(), socket: folder.path().join("s.sock") };
         let create = csi::CreateVolumeRequest { name: "data".into(), ..Default::default() };
         let create = ControllerRequest::Create(create);
-        let error = plugin.call(create.clone()).await.unwrap_err().0;
+        let error = plugin.call(create.clone()).await.unwrap_err().to_string();
         assert!(error.starts_with("CSI plugin shares is not reachable at /"), "{error}");
         let incoming = UnixListenerStream::new(UnixListener::bind(&plugin.socket).unwrap());
         let server = Server::builder().add_service(IdentityServer::new(NodeOnly));

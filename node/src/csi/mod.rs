@@ -3,6 +3,8 @@
 
 mod controller;
 mod node;
+#[cfg(test)]
+mod tests;
 
 use std::{collections::BTreeMap, path::PathBuf, str::FromStr, sync::Arc, time::Duration};
 
@@ -10,7 +12,7 @@ use actors::volumes::port::{CsiController, CsiControllers, PluginError};
 use hyper_util::rt::TokioIo;
 use tokio::{net::UnixStream, time::timeout};
 use tonic::{
-    Response, Status,
+    Code, Response, Status,
     transport::{Channel, Endpoint},
 };
 
@@ -24,6 +26,11 @@ const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 /// The longest error text of a plugin that is passed on.
 const MESSAGE_CHARACTERS_MAX: usize = 500;
+
+/// The codes after which CSI forbids the same call: it is not implemented, or its arguments must
+/// change first. All others allow a retry with a back-off.
+const REFUSALS: [Code; 4] =
+    [Code::InvalidArgument, Code::AlreadyExists, Code::OutOfRange, Code::Unimplemented];
 
 /// A plugin that listens on a Unix socket of this machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,7 +82,9 @@ impl CsiPlugin {
             Err(_) => "no answer".to_owned(),
         };
         let (name, socket) = (&self.name, self.socket.display());
-        Err(PluginError(format!("CSI plugin {name} is not reachable at {socket}: {reason}")))
+        Err(PluginError::Temporary(format!(
+            "CSI plugin {name} is not reachable at {socket}: {reason}"
+        )))
     }
 
     /// Waits for the response of the call `method`.
@@ -84,34 +93,51 @@ impl CsiPlugin {
         method: &str,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, PluginError> {
-        let reason = match timeout(CALL_TIMEOUT, Box::pin(call)).await {
-            Ok(Ok(response)) => return Ok(response.into_inner()),
+        match timeout(CALL_TIMEOUT, Box::pin(call)).await {
+            Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => {
                 let text: String = status.message().chars().take(MESSAGE_CHARACTERS_MAX).collect();
-                format!("{:?}: {text}", status.code())
+                let text = self.failure(method, &format!("{:?}: {text}", status.code()));
+                let is_refused = REFUSALS.contains(&status.code());
+                Err(if is_refused {
+                    PluginError::Refused(text)
+                } else {
+                    PluginError::Temporary(text)
+                })
             }
-            Err(_) => format!("no answer within {CALL_TIMEOUT:?}"),
+            Err(_) => {
+                let reason = format!("no answer within {CALL_TIMEOUT:?}");
+                Err(PluginError::Temporary(self.failure(method, &reason)))
+            }
+        }
+    }
+
+    /// Waits for a call that removes something. What the plugin cannot find counts as removed: no
+    /// retry brings back a volume or a machine that was deleted in the storage system.
+    async fn removal<T>(
+        &self,
+        method: &str,
+        call: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<(), PluginError> {
+        let call = Box::pin(call);
+        let call = async {
+            match call.await {
+                Err(status) if status.code() == Code::NotFound => {
+                    let plugin = &self.name;
+                    tracing::warn!(
+                        plugin,
+                        method,
+                        "CSI plugin found nothing to remove, continuing"
+                    );
+                    Ok(Response::new(()))
+                }
+                result => result.map(|response| response.map(drop)),
+            }
         };
-        Err(self.failure(method, &reason))
+        self.response(method, call).await
     }
 
-    fn failure(&self, method: &str, reason: &str) -> PluginError {
-        PluginError(format!("{method} of CSI plugin {} failed: {reason}", self.name))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn plugins_have_a_name_and_an_absolute_socket() {
-        let plugin = CsiPlugin { name: "nfs".into(), socket: "/run/a=b.sock".into() };
-        for text in ["nfs=/run/a=b.sock", "nfs=unix:///run/a=b.sock"] {
-            assert_eq!(text.parse(), Ok(plugin.clone()));
-        }
-        for text in ["", "nfs", "nfs=", "=/run/a.sock", "nfs=a.sock", "nfs=tcp://a:1"] {
-            assert_eq!(text.parse::<CsiPlugin>(), Err(InvalidCsiPlugin), "{text}");
-        }
+    fn failure(&self, method: &str, reason: &str) -> String {
+        format!("{method} of CSI plugin {} failed: {reason}", self.name)
     }
 }

@@ -37,7 +37,8 @@ impl CsiPlugin {
         };
         let info = self.response("NodeGetInfo", call).await?;
         if info.node_id.is_empty() {
-            return Err(self.failure("NodeGetInfo", "the response has no node ID"));
+            let error = self.failure("NodeGetInfo", "the response has no node ID");
+            return Err(PluginError::Temporary(error));
         }
         Ok(NodeCsiInfo {
             plugin_name: self.name.clone(),
@@ -93,11 +94,11 @@ impl CsiPlugin {
             volume_id: volume_id.clone(),
             target_path: text(published),
         });
-        self.response("NodeUnpublishVolume", call).await?;
+        self.removal("NodeUnpublishVolume", call).await?;
         if is_staging {
             let staging_target_path = text(staged);
             let request = csi::NodeUnstageVolumeRequest { volume_id, staging_target_path };
-            self.response("NodeUnstageVolume", client.node_unstage_volume(request)).await?;
+            self.removal("NodeUnstageVolume", client.node_unstage_volume(request)).await?;
         }
         Ok(())
     }

@@ -48,7 +48,8 @@ impl ClusterVolumes {
     /// because a changed description costs a new session.
     pub(super) async fn describe(&self) -> Vec<NodeCsiInfo> {
         let asked = self.plugins.iter().map(|(name, plugin)| async move {
-            let late = |_| Err(PluginError(format!("no answer within {DESCRIBE_TIMEOUT:?}")));
+            let late =
+                |_| Err(PluginError::Temporary(format!("no answer within {DESCRIBE_TIMEOUT:?}")));
             let info = timeout(DESCRIBE_TIMEOUT, Box::pin(plugin.node_info(&self.node_id))).await;
             (name, info.unwrap_or_else(late))
         });
@@ -100,8 +101,9 @@ impl ClusterVolumes {
         &self,
         volume: VolumeAssignment,
         secrets: BTreeMap<String, String>,
-    ) -> Result<(), StorageError> {
-        let (folder, plugin) = (self.folder_of(&volume.id)?, self.plugin(&volume)?);
+    ) -> Result<(), PluginError> {
+        let folder = self.folder_of(&volume.id).map_err(temporary)?;
+        let plugin = self.plugin(&volume)?;
         let record = volume.encode_to_vec();
         let parent = self.folder.clone();
         in_folder(&folder, move |folder| {
@@ -111,19 +113,17 @@ impl ClusterVolumes {
         })
         .await?;
         let [staged, published] = [STAGED, PUBLISHED].map(|name| folder.join(name));
-        let published = plugin.publish(volume, secrets, [&staged, &published]).await;
-        published.map_err(|error| StorageError(error.0))
+        plugin.publish(volume, secrets, [&staged, &published]).await
     }
 
-    pub(super) async fn unpublish(&self, volume: VolumeAssignment) -> Result<(), StorageError> {
-        let folder = self.folder_of(&volume.id)?;
+    pub(super) async fn unpublish(&self, volume: VolumeAssignment) -> Result<(), PluginError> {
+        let folder = self.folder_of(&volume.id).map_err(temporary)?;
         if !in_folder(&folder, |folder| folder.join(RECORD).try_exists()).await? {
             return Ok(());
         }
         let [staged, published] = [STAGED, PUBLISHED].map(|name| folder.join(name));
         let plugin = self.plugin(&volume)?;
-        let unpublished = plugin.unpublish(volume.volume_id, [&staged, &published]).await;
-        unpublished.map_err(|error| StorageError(error.0))?;
+        plugin.unpublish(volume.volume_id, [&staged, &published]).await?;
         in_folder(&folder, remove_empty).await
     }
 
@@ -132,10 +132,9 @@ impl ClusterVolumes {
         is_name(id).then(|| self.folder.join(id)).ok_or_else(invalid)
     }
 
-    fn plugin(&self, volume: &VolumeAssignment) -> Result<&CsiPlugin, StorageError> {
+    fn plugin(&self, volume: &VolumeAssignment) -> Result<&CsiPlugin, PluginError> {
         let driver = volume.driver.as_ref().map_or("", |driver| &driver.name);
-        let unknown = || StorageError(PluginError::unknown("this node", driver).0);
-        self.plugins.get(driver).ok_or_else(unknown)
+        self.plugins.get(driver).ok_or_else(|| PluginError::unknown("this node", driver))
     }
 }
 
@@ -158,10 +157,15 @@ fn remove_empty(folder: &Path) -> io::Result<()> {
 async fn in_folder<T: Send + 'static>(
     folder: &Path,
     work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
-) -> Result<T, StorageError> {
+) -> Result<T, PluginError> {
     let path = folder.to_owned();
     let done = spawn_blocking(move || work(&path)).await;
-    done.unwrap_or_else(|error| Err(error.into())).map_err(|error| failed(folder, &error))
+    done.unwrap_or_else(|error| Err(error.into()))
+        .map_err(|error| temporary(failed(folder, &error)))
+}
+
+fn temporary(StorageError(text): StorageError) -> PluginError {
+    PluginError::Temporary(text)
 }
 
 fn failed(folder: &Path, error: &io::Error) -> StorageError {
@@ -184,13 +188,13 @@ mod tests {
         let volumes = ClusterVolumes::new(folder.path().into(), &[plugin], "n".into());
         assert_eq!(volumes.unpublish(volume("a")).await, Ok(()), "it was never published");
         for id in ["a", "b"] {
-            let error = volumes.publish(volume(id), BTreeMap::new()).await.unwrap_err().0;
+            let error = volumes.publish(volume(id), BTreeMap::new()).await.unwrap_err().to_string();
             assert!(error.starts_with("CSI plugin disks is not reachable at /"), "{error}");
         }
         volumes.unpublish(volume("a")).await.expect_err("the plugin may have mounted it");
         fs::write(folder.path().join("b").join(RECORD), [0xff; 9]).unwrap();
         assert_eq!(volumes.recorded(), Ok(vec![volume("a")]));
-        let error = volumes.publish(volume("../a"), BTreeMap::new()).await.unwrap_err().0;
+        let error = volumes.publish(volume("../a"), BTreeMap::new()).await.unwrap_err().to_string();
         assert_eq!(error, "volume ID \"../a\" is not a valid directory name");
     }
 

@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, rc::Rc};
 
-use actors::agent::port::{NodeStorage, StorageError, StorageFuture};
+use actors::{
+    agent::port::{NodeStorage, StorageError, StorageFuture},
+    volumes::port::PluginError,
+};
 use futures_util::future::LocalBoxFuture;
 use protocol::{
     swarm::{LocalVolume, RemoveLocalVolumeRequest},
@@ -100,12 +103,12 @@ impl NodeStorage for NodeVolumes {
         &self,
         volume: VolumeAssignment,
         secrets: BTreeMap<String, String>,
-    ) -> StorageFuture<()> {
+    ) -> StorageFuture<(), PluginError> {
         let cluster = self.cluster.clone();
         Box::pin(async move { cluster.publish(volume, secrets).await })
     }
 
-    fn unpublish(&self, volume: VolumeAssignment) -> StorageFuture<()> {
+    fn unpublish(&self, volume: VolumeAssignment) -> StorageFuture<(), PluginError> {
         let cluster = self.cluster.clone();
         Box::pin(async move { cluster.unpublish(volume).await })
     }

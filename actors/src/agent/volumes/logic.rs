@@ -7,7 +7,7 @@ use protocol::wire::{
     assignments_message::Type,
 };
 
-use crate::agent::Assignment;
+use crate::{agent::Assignment, volumes::port::PluginError};
 
 /// What the node does next with a volume.
 #[derive(Clone, Debug, PartialEq)]
@@ -24,7 +24,7 @@ struct HeldVolume {
     step: VolumeStep,
     is_published: bool,
     /// Why the step has failed last time.
-    error: Option<String>,
+    error: Option<PluginError>,
 }
 
 /// The cluster volumes that this node has or should have.
@@ -75,9 +75,10 @@ impl VolumeTable {
         self.volumes.insert(id, HeldVolume { step, is_published: false, error: None });
     }
 
-    /// Returns the steps that have not succeeded yet.
+    /// Returns the steps that have neither succeeded nor been refused.
     pub(super) fn steps(&self) -> impl Iterator<Item = &VolumeStep> {
         let open = self.volumes.values().filter(|held| self.is_complete && !held.is_published);
+        let open = open.filter(|held| !matches!(held.error, Some(PluginError::Refused(_))));
         open.map(|held| &held.step)
     }
 
@@ -87,7 +88,7 @@ impl VolumeTable {
     }
 
     /// Records the result of a step, unless another one has replaced it.
-    pub(super) fn finish(&mut self, step: &VolumeStep, result: Result<(), String>) {
+    pub(super) fn finish(&mut self, step: &VolumeStep, result: Result<(), PluginError>) {
         let held = self.volumes.get_mut(&step.volume.id);
         let Some(held) = held.filter(|held| held.step.number == step.number) else { return };
         held.error = result.err();
@@ -103,7 +104,10 @@ impl VolumeTable {
         attachments.iter().find_map(|attachment| {
             let reason = match self.volumes.get(&attachment.id) {
                 Some(HeldVolume { is_published: true, .. }) => return None,
-                Some(HeldVolume { error: Some(error), .. }) => error,
+                Some(HeldVolume { error: Some(PluginError::Temporary(error)), .. }) => error,
+                Some(HeldVolume { error: Some(PluginError::Refused(error)), .. }) => {
+                    &format!("{error}; not retried until swarmd restarts on the node")
+                }
                 Some(held) if held.step.is_wanted => "its CSI plugin is publishing it",
                 Some(_) | None => {
                     "the leader has not published it for this node, see `swarmctl service explain`"

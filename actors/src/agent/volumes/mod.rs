@@ -31,7 +31,7 @@ use super::{
     Agent, AgentContext,
     port::{ExecutorError, Manager},
 };
-use crate::volumes::{CALLING_VOLUMES_MAX, PLUGIN_BACKOFF};
+use crate::volumes::{CALLING_VOLUMES_MAX, PLUGIN_BACKOFF, port::PluginError};
 
 /// How long a task waits for its volumes before its status says so.
 const QUIET_WAIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -118,7 +118,8 @@ impl VolumePublisher {
         }
     }
 
-    /// Repeats a step until it succeeds or another one replaces it. Returns the ID of its volume.
+    /// Repeats a step until it succeeds, is refused or another one replaces it. Returns the ID of its
+    /// volume.
     async fn persist(&self, step: VolumeStep, calls: &Semaphore) -> String {
         let table = &self.shared.volumes.0;
         let mut failures = 0_u32;
@@ -135,7 +136,14 @@ impl VolumePublisher {
             };
             drop(permit);
             table.send_modify(|table| table.finish(&step, result.clone()));
-            let Err(error) = result else { break };
+            let error = match result {
+                Ok(()) => break,
+                Err(PluginError::Refused(error)) => {
+                    tracing::warn!(volume_id = volume.id, error, "CSI call refused, not retrying");
+                    break;
+                }
+                Err(PluginError::Temporary(error)) => error,
+            };
             failures = failures.saturating_add(1);
             if failures == 1 {
                 tracing::warn!(volume_id = volume.id, error, "volume operation failed, retrying");
@@ -151,24 +159,26 @@ impl VolumePublisher {
         step.volume.id
     }
 
-    async fn publish(&self, volume: &wire::VolumeAssignment) -> Result<(), String> {
+    async fn publish(&self, volume: &wire::VolumeAssignment) -> Result<(), PluginError> {
         let secrets = csi::secrets(&volume.secrets, |id| self.shared.payloads.secret("", id));
-        let secrets = secrets.map_err(|error| error.to_string())?;
-        self.storage.publish(volume.clone(), secrets).await.map_err(|error| error.0)
+        let secrets = secrets.map_err(|error| PluginError::Temporary(error.to_string()))?;
+        self.storage.publish(volume.clone(), secrets).await
     }
 
     /// Unpublishes a volume and reports that. The leader counts a task that it has rejected or
     /// deleted as ended, but its process may still write.
-    async fn release(&self, volume: &wire::VolumeAssignment) -> Result<(), String> {
+    async fn release(&self, volume: &wire::VolumeAssignment) -> Result<(), PluginError> {
         let is_used = self.shared.peers().agent.send(IsVolumeUsed(volume.id.clone())).await;
         if is_used.unwrap_or(true) {
-            return Err("an earlier task with the volume has not stopped yet".to_owned());
+            let reason = "an earlier task with the volume has not stopped yet";
+            return Err(PluginError::Temporary(reason.to_owned()));
         }
-        self.storage.unpublish(volume.clone()).await.map_err(|error| error.0)?;
+        self.storage.unpublish(volume.clone()).await?;
         let updates = vec![VolumeStatusUpdate { id: volume.id.clone(), unpublished: true }];
         let request =
             wire::UpdateVolumeStatusRequest { session_id: self.session_id.clone(), updates };
-        self.manager.update_volume_status(request).await.map_err(|error| error.to_string())
+        let reported = self.manager.update_volume_status(request).await;
+        reported.map_err(|error| PluginError::Temporary(error.to_string()))
     }
 }
 
@@ -186,13 +196,19 @@ pub(super) async fn unpublish_all(storage: Option<Rc<dyn NodeStorage>>) -> Vec<S
         let attempts = async {
             for failures in 1..=u32::MAX {
                 let permit = calls.acquire().await;
-                let Err(failure) = storage.unpublish(volume.clone()).await else { return };
+                let Err(failure) = storage.unpublish(volume.clone()).await else { return true };
                 drop(permit);
-                error = failure.0;
+                error = failure.to_string();
+                if matches!(failure, PluginError::Refused(_)) {
+                    break;
+                }
                 sleep(PLUGIN_BACKOFF.delay(failures)).await;
             }
+            false
         };
-        timeout(REMOVAL_TIMEOUT, attempts).await.err()?;
+        if timeout(REMOVAL_TIMEOUT, attempts).await == Ok(true) {
+            return None;
+        }
         let path = storage.path(volume);
         tracing::warn!(volume_id = volume.id, path, error, "cluster volume may still be mounted");
         Some(path)

@@ -8,8 +8,10 @@ use protocol::{
     wire::VolumeAssignment,
 };
 
+use crate::volumes::port::PluginError;
+
 /// The result of an operation on volumes.
-pub type StorageFuture<T> = LocalBoxFuture<'static, Result<T, StorageError>>;
+pub type StorageFuture<T, E = StorageError> = LocalBoxFuture<'static, Result<T, E>>;
 
 /// The volumes of this node. Used only on the agent's thread.
 pub trait NodeStorage: 'static {
@@ -22,11 +24,11 @@ pub trait NodeStorage: 'static {
         &self,
         volume: VolumeAssignment,
         secrets: BTreeMap<String, String>,
-    ) -> StorageFuture<()>;
+    ) -> StorageFuture<(), PluginError>;
 
     /// Has the plugin unpublish and unstage a recorded volume, then deletes the record. Deletes no
     /// data, and can be repeated.
-    fn unpublish(&self, volume: VolumeAssignment) -> StorageFuture<()>;
+    fn unpublish(&self, volume: VolumeAssignment) -> StorageFuture<(), PluginError>;
 
     /// Returns the directory below which a cluster volume is mounted, for the operator.
     fn path(&self, volume: &VolumeAssignment) -> String;

@@ -74,12 +74,28 @@ fn task_waits_with_a_reason_unless_its_volume_is_published() {
     apply(&mut table, Type::Complete, "+a");
     assert_eq!(awaited(&table), "waiting for volume data: its CSI plugin is publishing it");
     let step = first_step(&table);
-    table.finish(&step, Err("no plugin".into()));
+    table.finish(&step, Err(PluginError::Temporary("no plugin".into())));
     assert_eq!(awaited(&table), "waiting for volume data: no plugin");
     table.finish(&step, Ok(()));
     assert_eq!(awaited(&table), "");
     apply(&mut table, Type::Incremental, "-a");
     assert_ne!(awaited(&table), "");
+}
+
+#[test]
+fn refused_step_is_shown_and_not_repeated_until_the_volume_is_assigned_again() {
+    let mut table = VolumeTable::default();
+    apply(&mut table, Type::Complete, "+a");
+    table.finish(&first_step(&table), Err(PluginError::Refused("never".into())));
+    // The next session.
+    apply(&mut table, Type::Complete, "+a");
+    assert_eq!(steps(&table), "");
+    let reason = table.awaited(&[attachment()]).expect("it is not published");
+    assert!(reason.starts_with("waiting for volume data: never; not retried"), "{reason}");
+    for change in ["-a", "+a"] {
+        apply(&mut table, Type::Incremental, change);
+        assert_eq!(steps(&table), change);
+    }
 }
 
 #[test]
@@ -114,24 +130,33 @@ fn only_tasks_that_may_have_a_process_keep_a_volume() {
 #[derive(Default)]
 struct UnreliableStorage {
     has_failed: Cell<bool>,
+    has_refused: Cell<bool>,
 }
 
 impl NodeStorage for UnreliableStorage {
     fn recorded(&self) -> Result<Vec<VolumeAssignment>, StorageError> {
-        Ok(["hangs", "fails", "fails-once", "works"].map(volume).into())
+        Ok(["hangs", "fails", "fails-once", "refuses", "works"].map(volume).into())
     }
 
-    fn publish(&self, _: VolumeAssignment, _: BTreeMap<String, String>) -> StorageFuture<()> {
+    fn publish(
+        &self,
+        _: VolumeAssignment,
+        _: BTreeMap<String, String>,
+    ) -> StorageFuture<(), PluginError> {
         unreachable!("a removed node publishes nothing")
     }
 
-    fn unpublish(&self, volume: VolumeAssignment) -> StorageFuture<()> {
+    fn unpublish(&self, volume: VolumeAssignment) -> StorageFuture<(), PluginError> {
         let fails = match &*volume.id {
             "hangs" => return Box::pin(pending()),
+            "refuses" => {
+                assert!(!self.has_refused.replace(true), "a refused call is not repeated");
+                return Box::pin(ready(Err(PluginError::Refused("never".into()))));
+            }
             "fails-once" => !self.has_failed.replace(true),
             id => id == "fails",
         };
-        Box::pin(ready(if fails { Err(StorageError("busy".into())) } else { Ok(()) }))
+        Box::pin(ready(if fails { Err(PluginError::Temporary("busy".into())) } else { Ok(()) }))
     }
 
     fn path(&self, volume: &VolumeAssignment) -> String {
@@ -150,5 +175,5 @@ impl NodeStorage for UnreliableStorage {
 #[tokio::test(start_paused = true)]
 async fn removed_node_gives_up_on_volumes_that_it_cannot_unpublish() {
     let remaining = unpublish_all(Some(Rc::new(UnreliableStorage::default()))).await;
-    assert_eq!(remaining, ["/csi/hangs", "/csi/fails"]);
+    assert_eq!(remaining, ["/csi/hangs", "/csi/fails", "/csi/refuses"]);
 }

@@ -16,9 +16,6 @@ use crate::{
     volumes::port::{ControllerRequest, PluginError},
 };
 
-/// The most calls for one volume before their results are written.
-const CALLS_MAX: usize = 32;
-
 /// A call of a plugin.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::volumes) enum PluginCall {
@@ -81,7 +78,7 @@ pub(super) fn status_step(
             )),
             (None, None) => {
                 let node = format!("node {}", name(view, &status.node_id));
-                StatusStep::Wait(PluginError::unknown(&node, volume.driver()).0)
+                StatusStep::Wait(PluginError::unknown(&node, volume.driver()).to_string())
             }
             (None, Some(target)) => StatusStep::Publish(target),
         },
@@ -132,7 +129,7 @@ pub(in crate::volumes) fn next_calls(view: &View, volume: &Volume) -> Vec<Plugin
         StatusStep::Unpublish(target) => Some(PluginCall::Unpublish(target)),
         StatusStep::Nothing | StatusStep::Wait(_) | StatusStep::Forget => None,
     });
-    calls.take(CALLS_MAX).collect()
+    calls.collect()
 }
 
 /// Returns the request for a call.
@@ -144,17 +141,20 @@ pub(in crate::volumes) fn request(
     let spec = volume.body.spec.clone().unwrap_or_default();
     let info = volume.info().cloned().unwrap_or_default();
     let find = |id: &str| view.secret(&id.into()).map(|secret| (&**secret).into());
-    let secrets =
-        csi::secrets(&spec.secrets, find).map_err(|error| PluginError(error.to_string()))?;
+    let secrets = csi::secrets(&spec.secrets, find);
+    let secrets = secrets.map_err(|error| PluginError::Temporary(error.to_string()))?;
     let capability = csi::capability(spec.access_mode.as_ref());
     Ok(match call {
         PluginCall::Create => ControllerRequest::Create(csi::CreateVolumeRequest {
             name: volume.name().to_owned(),
-            capacity_range: spec.capacity_range,
+            // CSI forbids an empty range, and empty requirements.
+            capacity_range: spec.capacity_range.filter(|range| *range != Default::default()),
             volume_capabilities: vec![capability],
             parameters: spec.driver.unwrap_or_default().options,
             secrets,
-            accessibility_requirements: spec.accessibility_requirements,
+            accessibility_requirements: spec
+                .accessibility_requirements
+                .filter(|one| *one != Default::default()),
         }),
         PluginCall::Publish(target) => {
             ControllerRequest::Publish(csi::ControllerPublishVolumeRequest {

@@ -48,11 +48,11 @@ pub(in crate::volumes) fn change(
             }
             (PluginCall::Create, Ok(_)) => {}
             (PluginCall::Create, Err(error)) => {
-                body.message = format!("error creating volume: {error}");
+                body.message = message("creating", error);
             }
             (PluginCall::Delete, Ok(_)) => return Some(VolumeChange::Remove),
             (PluginCall::Delete, Err(error)) => {
-                body.message = format!("error deleting volume: {error}");
+                body.message = message("deleting", error);
             }
             (PluginCall::Publish(target), result) => record_publish(&mut body, target, result),
             (PluginCall::Unpublish(target), Ok(_)) => {
@@ -60,7 +60,7 @@ pub(in crate::volumes) fn change(
             }
             (PluginCall::Unpublish(target), Err(error)) => {
                 if let Some(status) = status_mut(&mut body, &target.node_id) {
-                    status.message = format!("error unpublishing volume: {error}");
+                    status.message = message("unpublishing", error);
                 }
             }
         }
@@ -81,6 +81,17 @@ pub(in crate::volumes) fn change(
         }
     }
     (body != *volume.body).then(|| VolumeChange::Update(Volume { body: Arc::new(body), ..called }))
+}
+
+/// The text of a failed call for the operator.
+fn message(action: &str, error: &PluginError) -> String {
+    let remedy = match error {
+        PluginError::Temporary(_) => "",
+        PluginError::Refused(_) => {
+            "; not retried until `swarmctl volume update` changes the volume"
+        }
+    };
+    format!("error {action} volume: {error}{remedy}")
 }
 
 fn status_mut<'a>(body: &'a mut wire::Volume, node: &str) -> Option<&'a mut VolumePublishStatus> {
@@ -104,7 +115,7 @@ fn record_publish(
             status.message.clear();
         }
         Ok(_) => {}
-        Err(error) => status.message = format!("error publishing volume: {error}"),
+        Err(error) => status.message = message("publishing", error),
     }
 }
 

@@ -1,9 +1,11 @@
 //! The decisions of the volume manager: `calls` selects the next calls of a volume, `changes`
-//! writes their results, and `drain` rejects the tasks of a drained or removed volume.
+//! writes their results, `refusals` holds back those that must not be repeated, and `drain` rejects
+//! the tasks of a drained or removed volume.
 
 pub(super) mod calls;
 pub(super) mod changes;
 pub(super) mod drain;
+pub(super) mod refusals;
 
 use std::{collections::BTreeSet, sync::Arc};
 
