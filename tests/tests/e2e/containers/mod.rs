@@ -5,6 +5,7 @@ mod exec;
 mod faults;
 mod images;
 mod logs;
+mod manual_changes;
 mod networks;
 mod payloads;
 mod proxy;
