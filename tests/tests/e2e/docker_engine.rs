@@ -1,9 +1,9 @@
 //! A Docker Engine for one test, with its own folders and socket. Needs root, and Debian's
-//! `docker.io` and `busybox-static`.
+//! `docker.io` and `busybox-static`. `docs/docker.md` describes how to test with another engine.
 
 use std::{
-    fs, io,
-    os::unix::fs::symlink,
+    env, fs, io,
+    os::unix::fs::{PermissionsExt, symlink},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     sync::Arc,
@@ -39,6 +39,13 @@ const PROGRAMS: [&str; 11] =
 
 /// The network bridge that an engine creates on this machine when it is in a cluster.
 const BRIDGE: &str = "docker_gwbridge";
+
+/// The variable with the program to start in place of `dockerd`.
+const DOCKERD: &str = "SWARM_TEST_DOCKERD";
+
+/// Runs a command with the file `$0` as the subordinate IDs of the machine.
+const WITH_IDS: &str =
+    r#"mount --bind "$0" /etc/subuid && mount --bind "$0" /etc/subgid && exec "$@""#;
 
 /// A `dockerd`. Dropping it ends it and its containers.
 pub(crate) struct Engine {
@@ -92,20 +99,31 @@ impl Engine {
         eventually("an engine that answers", ask);
     }
 
+    /// Starts the engine again with `userns-remap`, under which it has other images and containers.
+    pub(crate) fn relaunch_remapped(&mut self) {
+        self.end(Signal::SIGTERM);
+        fs::write(self.folder().join("ids"), "daemon:200000:65536\n").expect("a file");
+        fs::set_permissions(self.folder(), PermissionsExt::from_mode(0o711)).expect("its folder");
+        self.launch_with(&["--userns-remap=daemon"]);
+        self.import(IMAGE, COMMAND);
+    }
+
     fn spawn(&mut self, flags: &[&str]) -> io::Result<()> {
         let path = |name: &str| self.folder.path().join(name);
-        let mut command = match &self.network {
-            Some((network, machine)) => {
-                let mut enter = Command::new("nsenter");
-                enter.arg(format!("--net={}", network.file(*machine).display())).arg("dockerd");
-                enter
-            }
-            None => {
-                let mut plain = Command::new("dockerd");
-                plain.args(["--iptables=false", "--bridge=none"]);
-                plain
-            }
-        };
+        // Each of these programs replaces itself with the next one.
+        let mut command = Command::new("env");
+        if path("ids").exists() {
+            command
+                .args(["unshare", "--mount", "--propagation=slave", "sh", "-c", WITH_IDS])
+                .arg(path("ids"));
+        }
+        if let Some((network, machine)) = &self.network {
+            command.arg("nsenter").arg(format!("--net={}", network.file(*machine).display()));
+        }
+        command.arg(env::var_os(DOCKERD).unwrap_or_else(|| "dockerd".into()));
+        if self.network.is_none() {
+            command.args(["--iptables=false", "--bridge=none"]);
+        }
         let child = command
             .arg("--data-root")
             .arg(path("data"))

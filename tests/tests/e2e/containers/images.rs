@@ -51,10 +51,15 @@ fn images_are_pulled_once_and_with_credentials() {
     engine.docker(&format!("tag {IMAGE} 127.0.0.1:1/late:1"));
     await_containers(&manager, &engine, "late", 1);
 
+    let (denied, missing) =
+        match engine.docker("info --format {{.DriverStatus}}").contains("containerd") {
+            true => ("401 Unauthorized", "nothing:1: not found"),
+            false => ("unauthorized: wrong password", "nothing:1 not found"),
+        };
     create("anonymous", &format!("{app}:0"));
     await_end(&manager, "anonymous", "REJECTED", "no basic auth credentials");
     create_with_login(&manager, &registry, WRONG_LOGIN, &format!("--name wrong {app}:0"));
-    await_end(&manager, "wrong", "REJECTED", "unauthorized: wrong password");
+    await_end(&manager, "wrong", "REJECTED", denied);
 
     create_with_login(&manager, &registry, LOGIN, &format!("--name web --replicas 3 {app}:1"));
     await_statuses(&manager, "web", 3, ("message", " of 5 MB"));
@@ -72,7 +77,7 @@ fn images_are_pulled_once_and_with_credentials() {
     await_containers(&manager, &engine, "stored", 1);
     let unknown = format!("{}/nothing:1", registry.address);
     create("never", &unknown);
-    await_end(&manager, "never", "REJECTED", &format!("manifest for {unknown} not found"));
+    await_end(&manager, "never", "REJECTED", missing);
 
     let running = await_containers(&manager, &engine, "web", 3);
     manager.swarmctl(&format!("service update web --image {unknown}"));

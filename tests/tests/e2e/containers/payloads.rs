@@ -11,7 +11,7 @@ use crate::{
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn secrets_and_configs_are_files_in_memory() {
-    let engine = Engine::isolated();
+    let mut engine = Engine::isolated();
     engine.found();
     let mut worker = start_worker(&engine, &engine);
     let file = engine.folder().join("payload");
@@ -54,10 +54,14 @@ fn secrets_and_configs_are_files_in_memory() {
     engine.await_clean();
     let left: Vec<_> = sources.iter().filter(|source| Path::new(source).exists()).collect();
     assert!(left.is_empty(), "{left:?}");
+    drop(worker);
+    engine.relaunch_remapped();
+    engine.found();
     check_own_leader(&engine, &file);
 }
 
 /// Checks a cluster of `swarmd`. Only `--executor docker` uses the engine, which is in swarm mode.
+/// Its containers have other users than the machine.
 fn check_own_leader(engine: &Engine, file: &Path) {
     let mut manager = Daemon::at(beside(engine, "node-1"));
     manager.launch_with(&["--executor", "docker"]);

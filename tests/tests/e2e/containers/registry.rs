@@ -29,7 +29,7 @@ pub(super) struct Registry {
     manifest: Vec<u8>,
     config: Vec<u8>,
     layer: Vec<u8>,
-    /// The paths of all requests.
+    /// The paths of all requests with the login. The containerd image store first tries without.
     requests: Sender<Vec<String>>,
     is_released: Sender<bool>,
 }
@@ -98,8 +98,10 @@ impl Registry {
         let lines = reader.lines().map_while(Result::ok);
         let request: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
         let path = request[0].split(' ').nth(1).unwrap_or_default();
-        self.requests.send_modify(|requests| requests.push(path.to_owned()));
         let is_allowed = request.contains(&format!("Authorization: Basic {LOGIN}"));
+        if is_allowed {
+            self.requests.send_modify(|requests| requests.push(path.to_owned()));
+        }
         let (status, kind, body) = self.find(path, is_allowed);
         let head = format!(
             "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {}\r\n\

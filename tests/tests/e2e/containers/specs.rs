@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use nix::sys::stat::{Mode, SFlag, makedev, mknod};
 use serde_json::{Value, json};
 
 use super::{
@@ -271,5 +272,22 @@ fn container_gets_its_mounts_and_leaves_only_named_volumes() {
     manager.swarmctl("volume rm --node n1 data-1 fast");
     assert_eq!(engine.docker("volume ls --quiet"), "foreign");
     engine.docker("volume rm foreign");
+    check_block_volume(&manager, &engine, &storage);
     clear(&manager, &engine);
+}
+
+/// The device has a number for local use and no driver, so an access that is allowed finds nothing.
+fn check_block_volume(manager: &Daemon, engine: &Engine, storage: &Storage) {
+    manager.swarmctl("volume create disk -d folders --secret password=login --type block");
+    let path = storage.data("disk");
+    eventually("the volume", || fs::remove_dir(&path).map_err(|error| error.to_string()));
+    mknod(&path, SFlag::S_IFBLK, Mode::S_IRWXU, makedev(60, 0)).expect("root may create devices");
+    create(manager, "--name db --mount type=cluster,source=disk,target=/disk,readonly", &[IMAGE]);
+    let name = &await_containers(manager, engine, "db", 1)[0];
+    for (script, expected) in [("cat /disk", "No such device"), (">/disk", "not permitted")] {
+        let error = engine.try_shell(name, script).expect_err("it has no driver");
+        assert!(error.contains(expected), "{script}: {error}");
+    }
+    manager.swarmctl("service remove db");
+    await_holder(storage, None);
 }
