@@ -13,6 +13,9 @@ use super::{
 /// The maximum depth of nested blocks and parentheses. Each level uses stack space.
 pub(super) const DEPTH_MAX: usize = 32;
 
+/// The name of a variable and its position.
+type VariableName<'a> = (&'a str, usize);
+
 /// The variables that can be named at the current position.
 pub(super) struct Scope<'a> {
     visible: BTreeMap<&'a str, Variable>,
@@ -137,7 +140,7 @@ impl<'a> Expressions<'a> {
 
     /// Consumes the variables before `:=` or `=`. Returns their names and positions, and whether
     /// they are declared.
-    fn targets(&mut self, place: &'static str) -> Result<(Vec<(&'a str, usize)>, bool), Error> {
+    fn targets(&mut self, place: &'static str) -> Result<(Vec<VariableName<'a>>, bool), Error> {
         let mut names = Vec::new();
         while let TokenKind::Variable(name) = *self.peek()
             && let Some(TokenKind::Declare | TokenKind::Assign | TokenKind::Comma) =
