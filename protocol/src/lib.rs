@@ -14,6 +14,7 @@ pub mod image;
 pub mod objects;
 pub mod overlay;
 pub mod raftpb;
+pub mod registry;
 pub mod rpc;
 pub mod swarm;
 pub mod template;

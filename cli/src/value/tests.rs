@@ -8,7 +8,6 @@ use protocol::wire::{
     mount::{Type, bind_options::Propagation},
     port_config::{Protocol, PublishMode},
 };
-use serde_json::json;
 
 use super::{
     Invalid, List, add_security_option, arguments, attachment, bind, constraints, credential_spec,
@@ -380,17 +379,10 @@ fn security_options_restrict_containers() {
 }
 
 #[test]
-fn credentials_come_from_the_configuration_of_docker() {
+fn registry_is_named_as_in_the_configuration_of_docker() {
     for image in ["nginx", "acme/app", "docker.io/acme/app", "index.docker.io/acme/app"] {
         assert_eq!(registry(image), Some("https://index.docker.io/v1/"), "{image}");
     }
     assert_eq!(registry("example.com/team/web:1"), Some("example.com"));
     assert_eq!(registry(""), None, "an update checks its flags before it has the image");
-    // The login is `user:pass`.
-    let config = json!({ "auths": { "a.example": { "auth": "dXNlcjpwYXNz" }, "b.example": {} } });
-    let found = registry::credentials(&config, "a.example").unwrap();
-    assert!(found.starts_with("eyJ"), "it is JSON in base64: {found}");
-    assert_eq!(registry::credentials(&config, "c.example").unwrap(), "");
-    let why = "the credentials for b.example are in a credential store, which swarmctl cannot read";
-    refuse(|name| registry::credentials(&config, name), &[("b.example", why)]);
 }

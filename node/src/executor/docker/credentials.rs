@@ -2,7 +2,7 @@
 //! machine.
 
 use std::{
-    env,
+    env, io,
     path::{Path, PathBuf},
     process::Stdio,
     time::Duration,
@@ -10,17 +10,13 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use bollard::auth::DockerCredentials;
-use docker_credential::{DockerCredential, get_credential_from_reader};
-use serde_json::{Value, json};
+use protocol::registry::{CONFIG_BYTES_MAX, RegistryLogin, StoredLogin, config_path, registry_of};
 use tokio::{
-    fs,
-    io::AsyncWriteExt,
+    fs::File,
+    io::{AsyncReadExt, AsyncWriteExt},
     process::Command,
     time::{error::Elapsed, timeout},
 };
-
-/// What Docker calls its own registry in stored credentials.
-const DOCKER_HUB: &str = "https://index.docker.io/v1/";
 
 /// How long a credential helper may take. It can be a program that asks a server.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -33,7 +29,7 @@ pub(super) async fn find_credentials(
 ) -> Result<Option<DockerCredentials>, Elapsed> {
     match (decode_auth(registry_auth), login_file()) {
         (None, Some(file)) => {
-            timeout(HELPER_TIMEOUT, stored_credentials(&file, registry(image))).await
+            timeout(HELPER_TIMEOUT, stored_credentials(&file, registry_of(image))).await
         }
         (credentials, _) => Ok(credentials),
     }
@@ -50,97 +46,66 @@ fn decode_auth(registry_auth: &str) -> Option<DockerCredentials> {
     has_secret.then_some(found)
 }
 
-/// Returns the registry of an image as Docker's tools name it. The first part of an image is a host
-/// only if it looks like one.
-fn registry(image: &str) -> &str {
-    match image.split_once('/') {
-        Some(("docker.io" | "index.docker.io", _)) | None => DOCKER_HUB,
-        Some((host, _)) if host.contains(['.', ':']) || host == "localhost" => host,
-        Some(_) => DOCKER_HUB,
-    }
-}
-
 /// The file of `docker login`.
 fn login_file() -> Option<PathBuf> {
     // Unit tests leave the credentials of their machine alone.
     if cfg!(test) {
         return None;
     }
-    let folder = env::var_os("DOCKER_CONFIG").map(PathBuf::from);
-    let folder = folder.or_else(|| Some(env::home_dir()?.join(".docker")))?;
-    Some(folder.join("config.json"))
+    config_path(env::var_os("DOCKER_CONFIG"), env::home_dir())
 }
 
 /// Returns stored credentials: those of the helper program that the file names, or of the file.
 async fn stored_credentials(file: &Path, registry: &str) -> Option<DockerCredentials> {
-    let login: Value = serde_json::from_slice(&fs::read(file).await.ok()?).ok()?;
-    let helpers = [&login["credHelpers"][registry], &login["credsStore"]];
-    let helper = helpers.into_iter().filter_map(Value::as_str).find(|name| !name.is_empty());
-    let mut found = None;
+    let stored = read_login(file, registry).await.inspect_err(|error| {
+        if error.kind() != io::ErrorKind::NotFound {
+            let path = file.display();
+            tracing::warn!(%path, %error, "stored credentials unreadable, pulling without");
+        }
+    });
+    let StoredLogin { helper, mut login, .. } = stored.ok()?;
     if let Some(helper) = helper {
-        found = ask_helper(Command::new(format!("docker-credential-{helper}")), registry).await;
+        login = ask_helper(Command::new(helper), registry).await.or(login);
     }
-    // The crate sees no helpers, because it would wait for them without a limit.
-    let logins = json!({ "auths": login["auths"] }).to_string();
-    let found = found.or_else(|| get_credential_from_reader(logins.as_bytes(), registry).ok());
-    let mut credentials = DockerCredentials {
+    let (login, given) = (login?, |text: String| Some(text).filter(|text| !text.is_empty()));
+    Some(DockerCredentials {
+        username: given(login.username),
+        password: given(login.password),
+        identitytoken: given(login.identity_token),
+        registrytoken: given(login.registry_token),
         serveraddress: Some(registry.to_owned()),
         ..DockerCredentials::default()
-    };
-    match found? {
-        DockerCredential::IdentityToken(token) => credentials.identitytoken = Some(token),
-        DockerCredential::UsernamePassword(name, password) => {
-            credentials.username = Some(name);
-            credentials.password = Some(password);
-        }
-    }
-    Some(credentials)
+    })
+}
+
+async fn read_login(file: &Path, registry: &str) -> io::Result<StoredLogin> {
+    let mut text = Vec::new();
+    File::open(file).await?.take(CONFIG_BYTES_MAX + 1).read_to_end(&mut text).await?;
+    StoredLogin::find(&text, registry).map_err(io::Error::other)
 }
 
 /// Asks a credential helper. If this is cancelled, the program is killed.
-async fn ask_helper(mut helper: Command, registry: &str) -> Option<DockerCredential> {
+async fn ask_helper(mut helper: Command, registry: &str) -> Option<RegistryLogin> {
     helper.arg("get").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut process = helper.kill_on_drop(true).spawn().ok()?;
     process.stdin.take()?.write_all(registry.as_bytes()).await.ok()?;
-    let answer = process.wait_with_output().await.ok()?;
-    let answer: Value = serde_json::from_slice(&answer.stdout).ok()?;
-    let text = |field: &str| answer[field].as_str().map(str::to_owned);
-    let (name, secret) = (text("Username")?, text("Secret")?);
-    Some(if name == "<token>" {
-        DockerCredential::IdentityToken(secret)
-    } else {
-        DockerCredential::UsernamePassword(name, secret)
-    })
+    RegistryLogin::from_helper(&process.wait_with_output().await.ok()?.stdout)
 }
 
 #[cfg(test)]
 mod tests {
     use base64::engine::general_purpose::{STANDARD, URL_SAFE};
     use proptest::prelude::*;
+    use protocol::registry::DOCKER_HUB;
+    use serde_json::json;
 
     use super::*;
 
     proptest! {
         #[test]
         fn no_text_panics(text: String, json: String) {
-            registry(&text);
             decode_auth(&text);
             decode_auth(&STANDARD.encode(json));
-        }
-    }
-
-    #[test]
-    fn first_part_of_an_image_is_a_registry_if_it_looks_like_a_host() {
-        for (image, expected) in [
-            ("redis", DOCKER_HUB),
-            ("redis:7.2", DOCKER_HUB),
-            ("library/redis:7", DOCKER_HUB),
-            ("docker.io/library/redis", DOCKER_HUB),
-            ("ghcr.io/a/b:1", "ghcr.io"),
-            ("registry:5000/b", "registry:5000"),
-            ("localhost/b", "localhost"),
-        ] {
-            assert_eq!(registry(image), expected, "{image}");
         }
     }
 
@@ -163,10 +128,10 @@ mod tests {
         let file = folder.path().join("config.json");
         assert_eq!(stored_credentials(&file, "ghcr.io").await, None);
         let auths = json!({ "auths": {
-            "ghcr.io": { "auth": STANDARD.encode("me:secret") },
+            "https://ghcr.io/v2/": { "auth": STANDARD.encode("me:secret") },
             DOCKER_HUB: { "identitytoken": "token" },
         }});
-        std::fs::write(&file, auths.to_string()).unwrap();
+        std::fs::write(&file, format!("\u{feff}{auths}")).unwrap();
         let found = stored_credentials(&file, "ghcr.io").await.expect("credentials");
         assert_eq!(found.username.as_deref(), Some("me"));
         assert_eq!(found.password.as_deref(), Some("secret"));
@@ -186,9 +151,9 @@ mod tests {
     async fn credential_helper_gets_the_registry() {
         let script = r#"printf '{"Username":"%s","Secret":"secret"}' "$(cat)""#;
         let found = ask_helper(helper(script), "ghcr.io").await;
-        let (name, secret) = ("ghcr.io".to_owned(), "secret".to_owned());
-        assert_eq!(found, Some(DockerCredential::UsernamePassword(name, secret)));
-        assert_eq!(ask_helper(helper("echo not found"), "ghcr.io").await, None);
+        let RegistryLogin { username, password, .. } = found.expect("credentials");
+        assert_eq!([username, password], ["ghcr.io", "secret"]);
+        assert!(ask_helper(helper("echo not found"), "ghcr.io").await.is_none());
     }
 
     /// The test would not end before a thread that waits for the program.
