@@ -4,12 +4,14 @@ use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
 use protocol::id::TaskId;
 use tokio::{
+    io::Interest,
     net::TcpStream,
-    sync::OwnedSemaphorePermit,
+    sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, sleep, timeout},
 };
 
 use super::{
+    copy::reset_on_close,
     relay::{TaskConnection, connect_local, connect_remote},
     state::IngressState,
 };
@@ -26,22 +28,66 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How long a relay that did not answer is only tried after all others.
 const UNREACHABLE_DELAY: Duration = Duration::from_secs(10);
 
+/// The limit of a port's clients is divided by this number for those that have no task yet.
+const SEARCHES_SHARE: usize = 8;
+
+/// How long a client waits for its turn to search before that is logged. Any burst reaches the limit.
+const SEARCHES_REPORT_DELAY: Duration = Duration::from_secs(1);
+
+/// Admits the clients of one published port.
+pub(super) struct PortClients {
+    state: Arc<IngressState>,
+    port: u16,
+    turn: usize,
+    searches: Arc<Semaphore>,
+}
+
+impl PortClients {
+    pub(super) fn new(state: Arc<IngressState>, port: u16) -> Self {
+        let searches = Arc::new(Semaphore::new(state.sockets_max.div_ceil(SEARCHES_SHARE)));
+        Self { state, port, turn: 0, searches }
+    }
+
+    /// Waits until the port has room for a client. Returns the future that serves it.
+    pub(super) async fn admit(&mut self, client: TcpStream) -> impl Future<Output = ()> + use<> {
+        reset_on_close(&client);
+        let (state, port) = (self.state.clone(), self.port);
+        let searching = loop {
+            match timeout(SEARCHES_REPORT_DELAY, self.searches.clone().acquire_owned()).await {
+                Ok(searching) => break searching.expect("the semaphore is never closed"),
+                Err(_) => state.clients.report_limit(port),
+            }
+        };
+        let permit = state.clients.acquire(port).await;
+        self.turn = self.turn.wrapping_add(1);
+        let turn = self.turn;
+        async move {
+            serve(state, port, turn, client, searching).await;
+            drop(permit);
+        }
+    }
+}
+
 /// Serves connection number `turn` of a published port. It holds `searching` until it has a task.
-pub(super) async fn serve(
+async fn serve(
     state: Arc<IngressState>,
     port: u16,
     turn: usize,
     client: TcpStream,
     searching: OwnedSemaphorePermit,
 ) {
-    let found = timeout(SEARCH_TIMEOUT, find_task(&state, port, turn)).await;
+    let found = tokio::select! {
+        biased;
+        found = timeout(SEARCH_TIMEOUT, find_task(&state, port, turn)) => found,
+        _ = client.ready(Interest::ERROR) => return,
+    };
     drop(searching);
     match found {
         Ok(Some(connection)) => {
             state.usage.send_modify(|usage| usage.record_connection(port, connection.is_own_port));
             connection.serve(client).await;
         }
-        Ok(None) | Err(_) => tracing::debug!(port, "no task for a connection, closed"),
+        Ok(None) | Err(_) => tracing::debug!(port, "no task for a connection, reset"),
     }
 }
 

@@ -2,6 +2,8 @@
 //! and forwards each connection to a task: directly, or through the relay of the task's node.
 
 mod client;
+mod copy;
+mod limits;
 mod proxy;
 mod relay;
 mod sockets;

@@ -1,30 +1,31 @@
 //! The actor that owns the listeners and the connections of published ports.
 
 use std::{
-    cell::RefCell, collections::BTreeMap, io, net::SocketAddr, rc::Rc, sync::Arc, time::Duration,
+    cell::RefCell, collections::BTreeMap, io, net::SocketAddr, pin::pin, rc::Rc, sync::Arc,
+    time::Duration,
 };
 
 use actix::{Actor, Context, Handler, Message};
 use actors::{agent::AbortOnDrop, ingress::logic::listeners::wanted_ports, supervised};
+use futures_util::{Stream, StreamExt};
 use network::PORT_TAKEN;
 use tokio::{
     net::{TcpListener, TcpStream},
-    sync::{OwnedSemaphorePermit, Semaphore},
+    sync::Semaphore,
     task::JoinSet,
     time::sleep,
 };
+use tokio_stream::wrappers::TcpListenerStream;
 
-use super::{client, relay, sockets, state::IngressState};
-
-/// The delay before a port that could not be opened is tried again.
-const LISTEN_RETRY_DELAY: Duration = Duration::from_secs(1);
+use super::{
+    client::PortClients,
+    relay,
+    sockets::{self, LISTEN_RETRY_DELAY},
+    state::IngressState,
+};
 
 /// The delay after a failed accept, which usually means that no descriptors are left.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
-
-/// The limit of clients is divided by this number for those of one port that have no task yet. A service
-/// without tasks thus leaves room for the others.
-const SEARCHES_SHARE: usize = 8;
 
 /// Listens on the ports that the shared state asks for.
 pub(super) struct IngressProxy {
@@ -125,62 +126,47 @@ impl IngressProxy {
         if self.listeners.len() >= self.state.sockets_max {
             return Err(io::Error::other("too many published ports for the limit of open files"));
         }
-        let listener = sockets::listen(SocketAddr::new(self.state.config.ip, port))?;
-        let (state, mut turn) = (self.state.clone(), 0_usize);
-        let serve = move |stream, searching| {
-            turn = turn.wrapping_add(1);
-            client::serve(state.clone(), port, turn, stream, searching)
-        };
-        let searches = self.state.sockets_max.div_ceil(SEARCHES_SHARE);
-        let accepting =
-            self.accept(listener, self.state.client_permits.clone(), searches, serve, ctx);
+        let streams = sockets::clients(SocketAddr::new(self.state.config.ip, port))?;
+        let mut clients = PortClients::new(self.state.clone(), port);
+        let accepting = self.accept(streams, async move |stream| clients.admit(stream).await, ctx);
         self.listeners.insert(port, accepting);
         Ok(())
     }
 
     fn start_relay(&mut self, ctx: &mut Context<Self>) -> io::Result<()> {
         if let (None, Some(socket)) = (&self.relay, self.state.relay.get()) {
-            let listener = TcpListener::from_std(socket.try_clone()?)?;
+            let streams = TcpListenerStream::new(TcpListener::from_std(socket.try_clone()?)?);
             let state = self.state.clone();
-            let serve = move |stream, _| relay::serve(state.clone(), stream);
-            let permits = self.state.relay_permits.clone();
-            self.relay = Some(self.accept(listener, permits, 1, serve, ctx));
+            let requests = Arc::new(Semaphore::new(state.sockets_max));
+            let admit = async move |stream| relay::admit(&state, &requests, stream).await;
+            self.relay = Some(self.accept(streams, admit, ctx));
         }
         Ok(())
     }
 
-    /// Serves the connections of a listener, each with a permit, and with one of `searches` more that
-    /// `serve` drops when it has a task. Further ones wait in its backlog.
+    /// Serves the connections of a listener. `admit` waits until there is room for one, and returns the
+    /// future that serves it. Further ones wait in the backlog.
     fn accept<F: Future<Output = ()> + Send + 'static>(
         &self,
-        listener: TcpListener,
-        permits: Arc<Semaphore>,
-        searches: usize,
-        mut serve: impl FnMut(TcpStream, OwnedSemaphorePermit) -> F + 'static,
+        streams: impl Stream<Item = io::Result<TcpStream>> + 'static,
+        mut admit: impl AsyncFnMut(TcpStream) -> F + 'static,
         ctx: &mut Context<Self>,
     ) -> AbortOnDrop {
-        let (connections, searches) =
-            (self.connections.clone(), Arc::new(Semaphore::new(searches)));
+        let connections = self.connections.clone();
         let accepting = async move {
-            loop {
-                let stream = match listener.accept().await {
-                    Ok((stream, _)) => stream,
+            let mut streams = pin!(streams);
+            while let Some(accepted) = streams.next().await {
+                let served = match accepted {
+                    Ok(stream) => admit(stream).await,
                     Err(error) => {
                         tracing::warn!(listener = "ingress", %error, "accept failed, retrying");
                         sleep(ACCEPT_RETRY_DELAY).await;
                         continue;
                     }
                 };
-                let Ok(searching) = searches.clone().acquire_owned().await else { return };
-                // After the accept, so that an idle listener holds no permit.
-                let Ok(permit) = permits.clone().acquire_owned().await else { return };
-                let served = serve(stream, searching);
                 let mut connections = connections.borrow_mut();
                 while connections.try_join_next().is_some() {}
-                connections.spawn(async move {
-                    served.await;
-                    drop(permit);
-                });
+                connections.spawn(served);
             }
         };
         AbortOnDrop::spawn(ctx, accepting, |_: &mut Self, (), _| {})

@@ -14,19 +14,22 @@ use std::{
 use actors::ingress::logic::task_ports::TaskListener;
 use protocol::id::TaskId;
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
+    io::{AsyncReadExt, AsyncWriteExt, Interest},
     net::TcpStream,
-    sync::watch,
+    sync::{OwnedSemaphorePermit, Semaphore, watch},
     time::timeout,
 };
 
-use super::{sockets::copy_both_ways, state::IngressState};
+use super::{
+    copy::{copy_both_ways, reset_on_close},
+    state::IngressState,
+};
 
 const MAGIC: [u8; 4] = *b"SWI1";
 const OWN_PORT: u8 = 1;
 const FIXED_PORT: u8 = 2;
 
-/// How long a caller may take to name a task, and the task to accept.
+/// How long a caller may take to name a task, and how long the task may take to accept.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection that leads to a task.
@@ -39,7 +42,7 @@ pub(super) struct TaskConnection {
 }
 
 impl TaskConnection {
-    /// Serves a client to the end of its connection.
+    /// Serves a client, whose socket is reset on close, to the end of its connection.
     pub(super) async fn serve(self, client: TcpStream) {
         let Self { stream, open, .. } = self;
         copy_both_ways(client, stream).await;
@@ -70,6 +73,7 @@ pub(super) async fn connect_local(
         (addresses, !matches!(port.listener, TaskListener::Fixed(_)), task.connections.subscribe())
     };
     let stream = TcpStream::connect(&addresses[..]).await.ok()?;
+    reset_on_close(&stream);
     Some(TaskConnection { stream, is_own_port, open: Some(open) })
 }
 
@@ -83,19 +87,43 @@ pub(super) async fn connect_remote(
     let Ok(length) = u8::try_from(id.len()) else { return Ok(None) };
     let request = [&MAGIC[..], &published.to_be_bytes(), &[length], id].concat();
     let mut stream = TcpStream::connect(relay).await?;
+    reset_on_close(&stream);
     stream.write_all(&request).await?;
     let Ok(answer @ (OWN_PORT | FIXED_PORT)) = stream.read_u8().await else { return Ok(None) };
     Ok(Some(TaskConnection { stream, is_own_port: answer == OWN_PORT, open: None }))
 }
 
-/// Serves a connection from another node.
-pub(super) async fn serve(state: Arc<IngressState>, mut caller: TcpStream) {
-    if let Ok(Some(connection)) = timeout(ADMISSION_TIMEOUT, admit(&state, &mut caller)).await {
+/// Waits until there is room for another request. Returns the future that serves the caller.
+pub(super) async fn admit(
+    state: &Arc<IngressState>,
+    requests: &Arc<Semaphore>,
+    caller: TcpStream,
+) -> impl Future<Output = ()> + use<> {
+    let reading = requests.clone().acquire_owned().await;
+    serve(state.clone(), caller, reading.expect("the semaphore is never closed"))
+}
+
+/// Serves a connection from another node. It holds `reading` until it knows the port.
+async fn serve(state: Arc<IngressState>, mut caller: TcpStream, reading: OwnedSemaphorePermit) {
+    let request = timeout(ADMISSION_TIMEOUT, read_request(&mut caller)).await;
+    drop(reading);
+    let Ok(Some((task, port))) = request else { return };
+    // The caller of a port at its limit tries other tasks.
+    let Some(_permit) = state.relayed.try_acquire(port) else { return };
+    let connection = tokio::select! {
+        biased;
+        connection = timeout(ADMISSION_TIMEOUT, connect_local(&state, &task, port)) => connection,
+        _ = caller.ready(Interest::ERROR) => return,
+    };
+    let Ok(Some(connection)) = connection else { return };
+    reset_on_close(&caller);
+    if caller.write_u8(if connection.is_own_port { OWN_PORT } else { FIXED_PORT }).await.is_ok() {
         connection.serve(caller).await;
     }
 }
 
-async fn admit(state: &IngressState, caller: &mut TcpStream) -> Option<TaskConnection> {
+/// Reads the task and the published port that a caller names.
+async fn read_request(caller: &mut TcpStream) -> Option<(TaskId, u16)> {
     let mut head = [0; 7];
     caller.read_exact(&mut head).await.ok()?;
     let [magic @ .., high, low, length] = head;
@@ -104,8 +132,5 @@ async fn admit(state: &IngressState, caller: &mut TcpStream) -> Option<TaskConne
     }
     let mut id = vec![0; length.into()];
     caller.read_exact(&mut id).await.ok()?;
-    let task = TaskId::from(String::from_utf8(id).ok()?);
-    let connection = connect_local(state, &task, u16::from_be_bytes([high, low])).await?;
-    caller.write_u8(if connection.is_own_port { OWN_PORT } else { FIXED_PORT }).await.ok()?;
-    Some(connection)
+    Some((TaskId::from(String::from_utf8(id).ok()?), u16::from_be_bytes([high, low])))
 }

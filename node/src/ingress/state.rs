@@ -3,19 +3,18 @@
 use std::{
     collections::BTreeMap,
     net::{self, IpAddr, SocketAddr},
-    sync::{Arc, OnceLock},
+    sync::OnceLock,
 };
 
 use actors::ingress::logic::{listeners::PortUsages, table::RouteTable, task_ports::TaskPort};
 use protocol::id::TaskId;
-use tokio::{
-    sync::{Semaphore, watch},
-    time::Instant,
-};
+use tokio::{sync::watch, time::Instant};
 
-/// The limit of open files is divided by this number for the listeners, for the connections to
-/// them, and for the connections to the relay. A connection has two sockets and a listener at most
-/// two, so they use less than a fifth of the limit.
+use super::limits::ConnectionShares;
+
+/// The limit of open files is divided by this number for the published ports, for the clients of one
+/// port, and for the relayed connections to one port. With every limit reached, the proxy uses half of
+/// the open files.
 const OPEN_FILES_SHARE: u64 = 32;
 
 /// The maximum of each of the three. A connection has two buffers of 8 KiB.
@@ -55,11 +54,11 @@ pub(super) struct IngressState {
     pub(super) unreachable: watch::Sender<BTreeMap<SocketAddr, Instant>>,
     /// The wanted ports that could not be opened, each with the reason.
     pub(super) closed_ports: watch::Sender<BTreeMap<u16, String>>,
-    /// The limit for each of listeners, clients and relayed connections.
+    /// The limit for each of published ports, clients of one port, and relayed connections to one port.
     pub(super) sockets_max: usize,
-    pub(super) client_permits: Arc<Semaphore>,
-    /// Separate permits, so that the clients of two nodes cannot block each other.
-    pub(super) relay_permits: Arc<Semaphore>,
+    pub(super) clients: ConnectionShares,
+    /// Separate shares, so that the clients of two nodes cannot block each other.
+    pub(super) relayed: ConnectionShares,
 }
 
 impl IngressState {
@@ -74,8 +73,8 @@ impl IngressState {
             unreachable: watch::Sender::default(),
             closed_ports: watch::Sender::default(),
             sockets_max: share,
-            client_permits: Arc::new(Semaphore::new(share)),
-            relay_permits: Arc::new(Semaphore::new(share)),
+            clients: ConnectionShares::new("ingress", share),
+            relayed: ConnectionShares::new("relay", share),
         }
     }
 }

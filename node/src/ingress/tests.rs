@@ -34,7 +34,7 @@ fn run(number: u16, open_files_max: u64, test: impl AsyncFnOnce(&Rig)) {
             let config = Config { ip: IP.into(), relay_port: 0, open_files_max };
             Ingress::start(&tree.subtree(name, budget), config)
         };
-        let port = 10_000 + (std::process::id() % 1_000) as u16 * 10 + number;
+        let port = 10_000 + (std::process::id() % 500) as u16 * 20 + number;
         let rig = Rig { entry: start("entry"), host: start("host"), port };
         timeout(Duration::from_secs(60), test(&rig)).await.expect("the test ends");
         tree.stop().await;
@@ -44,6 +44,10 @@ fn run(number: u16, open_files_max: u64, test: impl AsyncFnOnce(&Rig)) {
 impl Rig {
     /// Adds a task and its route. Returns its socket, which does not listen yet.
     async fn task(&self, id: &str) -> TcpSocket {
+        self.task_on(&self.host, id).await
+    }
+
+    async fn task_on(&self, node: &Ingress, id: &str) -> TcpSocket {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
         let port = TaskPort {
@@ -53,8 +57,8 @@ impl Rig {
             own: Some(socket.local_addr().unwrap().port()),
             listener: TaskListener::OwnPort,
         };
-        self.route(id, self.host.relay().unwrap()).await;
-        self.host.open(&id.into(), &[port]).await;
+        self.route(id, node.relay().unwrap()).await;
+        node.open(&id.into(), &[port]).await;
         socket
     }
 
@@ -68,6 +72,34 @@ impl Rig {
     async fn client(&self) -> TcpStream {
         TcpStream::connect((IP, self.port)).await.unwrap()
     }
+
+    /// Returns a client and its task's end of the connection, once bytes pass between them.
+    async fn connection(&self, task: &TcpListener) -> (TcpStream, TcpStream) {
+        let mut client = self.client().await;
+        client.write_u8(1).await.unwrap();
+        loop {
+            let mut server = task.accept().await.unwrap().0;
+            if server.read_u8().await.is_ok() {
+                return (client, server);
+            }
+        }
+    }
+
+    /// Returns the same nodes with another published port.
+    fn with_port(&self, offset: u16) -> Self {
+        Self { entry: self.entry.clone(), host: self.host.clone(), port: self.port + offset }
+    }
+}
+
+fn reset(stream: TcpStream) {
+    copy::reset_on_close(&stream);
+}
+
+/// Checks that a connection delivers these bytes and then a reset.
+async fn expect_reset(mut stream: TcpStream, expected: &[u8]) {
+    let mut received = Vec::new();
+    let error = stream.read_to_end(&mut received).await.unwrap_err();
+    assert_eq!((error.kind(), &received[..]), (io::ErrorKind::ConnectionReset, expected));
 }
 
 /// Sends a request with a half-close, and the response after it.
@@ -76,9 +108,8 @@ async fn exchange(mut client: TcpStream, task: &TcpListener) {
     client.shutdown().await.unwrap();
     let mut server = loop {
         let (mut server, mut request) = (task.accept().await.unwrap().0, String::new());
-        server.read_to_string(&mut request).await.unwrap();
-        // An attempt that timed out on a busy machine leaves an empty connection.
-        if !request.is_empty() {
+        // An attempt that timed out on a busy machine leaves a connection that is reset.
+        if server.read_to_string(&mut request).await.is_ok() {
             assert_eq!(request, "request");
             break server;
         }
@@ -161,20 +192,83 @@ fn client_beyond_the_limit_waits_for_the_end_of_another() {
         let task = rig.task("a").await.listen(8).unwrap();
         let first = (rig.client().await, task.accept().await.unwrap());
         let second = rig.client().await;
-        assert_eq!(rig.entry.state.client_permits.available_permits(), 0);
+        rig.entry.state.clients.reported(rig.port).await;
         assert!(timeout(Duration::from_millis(100), task.accept()).await.is_err(), "it waits");
         drop(first);
         exchange(second, &task).await;
     });
 }
 
+/// The reset stands for the answer to a keepalive probe, which a closed socket gives after a minute.
 #[test]
-fn client_that_stays_after_its_task_has_closed_loses_its_permit() {
-    run(5, 32, async |rig| {
+fn half_closed_connection_ends_when_its_closed_side_is_gone() {
+    run(5, 1024, async |rig| {
         let task = rig.task("a").await.listen(8).unwrap();
-        let _idle = rig.client().await;
-        drop(task.accept().await.unwrap());
-        exchange(rig.client().await, &task).await;
+        for is_client_gone in [true, false] {
+            let (client, server) = rig.connection(&task).await;
+            let (mut gone, mut idle) =
+                if is_client_gone { (client, server) } else { (server, client) };
+            gone.shutdown().await.unwrap();
+            assert_eq!(idle.read(&mut [0]).await.unwrap(), 0);
+            reset(gone);
+            rig.entry.state.clients.emptied().await;
+            rig.host.state.relayed.emptied().await;
+        }
+    });
+}
+
+#[test]
+fn closed_connections_to_a_frozen_task_leave_room_for_other_ports() {
+    run(8, 4 * 32, async |rig| {
+        let _frozen = rig.task("frozen").await.listen(64).unwrap();
+        for _ in 0..20 {
+            drop(rig.client().await);
+        }
+        while rig.entry.state.clients.count(rig.port) < 4 {
+            sleep(Duration::from_millis(10)).await;
+        }
+        rig.entry.state.clients.reported(rig.port).await;
+        // Other nodes use up the share of the port at the relay.
+        let (relay, id) = (rig.host.relay().unwrap(), TaskId::from("frozen"));
+        let mut callers = Vec::new();
+        while let Some(caller) = relay::connect_remote(relay, &id, rig.port).await.unwrap() {
+            callers.push(caller);
+        }
+        rig.host.state.relayed.reported(rig.port).await;
+        let other = rig.with_port(1);
+        let healthy = other.task("healthy").await.listen(8).unwrap();
+        exchange(other.client().await, &healthy).await;
+    });
+}
+
+#[test]
+fn reset_stays_a_reset_in_both_directions_on_one_node_and_across_two() {
+    run(10, 1024, async |rig| {
+        for (offset, node) in [(0, &rig.entry), (1, &rig.host)] {
+            let rig = rig.with_port(offset);
+            let task = rig.task_on(node, &format!("t{offset}")).await.listen(8).unwrap();
+            for is_client_first in [true, false] {
+                let (client, server) = rig.connection(&task).await;
+                let (mut first, second) =
+                    if is_client_first { (client, server) } else { (server, client) };
+                first.write_all(b"half").await.unwrap();
+                reset(first);
+                expect_reset(second, b"half").await;
+            }
+        }
+    });
+}
+
+#[test]
+fn connection_that_the_proxy_drops_is_reset() {
+    run(12, 1024, async |rig| {
+        let ended = Tree::root("ended", actors::tree::AGENT, ActorRegistry::default(), drop);
+        let rig = Rig { entry: Ingress::start(&ended, rig.entry.state.config), ..rig.with_port(0) };
+        let task = rig.task("a").await.listen(8).unwrap();
+        let (client, server) = rig.connection(&task).await;
+        ended.stop().await;
+        expect_reset(client, b"").await;
+        expect_reset(server, b"").await;
     });
 }
 
@@ -186,7 +280,7 @@ fn port_without_tasks_leaves_room_for_other_clients_and_is_no_relay() {
         rig.route("looping", other.local_addr().unwrap()).await;
         let _clients = futures_util::future::join_all((0..8).map(|_| rig.client())).await;
         assert!(timeout(Duration::from_millis(300), other.accept()).await.is_err(), "no relay");
-        assert!(rig.entry.state.client_permits.available_permits() >= 7);
+        assert!(rig.entry.state.clients.count(rig.port) <= 1);
     });
 }
 
