@@ -11,15 +11,19 @@ use actors::{
 use protocol::{id::TaskId, wire};
 use tokio::{task::spawn_blocking, time::sleep};
 
-use super::{Shared, listening::find_listeners};
+use super::{
+    Shared,
+    listening::{ListenerQuery, find_listeners},
+};
 use crate::{
     ingress::Ingress,
     shim::{Exit, ProcessSpec, Started, TaskDirectory},
 };
 
-/// The delays between two searches for the sockets of a task that does not listen yet.
+/// The intervals between two searches for the sockets of a task that does not listen yet. Each is a
+/// multiple of the shorter ones, so that tasks of different ages share probes.
 const SEARCH_BACKOFF: ExponentialBackoff =
-    ExponentialBackoff { first: Duration::from_millis(20), max: Duration::from_secs(2) };
+    ExponentialBackoff { first: Duration::from_millis(16), max: Duration::from_millis(2048) };
 
 /// Selects the own ports of a new task. Ports with the same variable get the same one.
 pub(super) fn add_own_ports(
@@ -119,17 +123,25 @@ impl TaskForwarding {
     async fn search_listeners(&self) -> Infallible {
         let mut unknown = self.ports.clone();
         unknown.retain(|port| port.listener == TaskListener::Unknown);
-        let mut searches = 0_u32;
+        let (mut searches, mut main) = (0_u32, None);
         while !unknown.is_empty() {
             searches = searches.saturating_add(1);
-            sleep(SEARCH_BACKOFF.delay(searches)).await;
-            let Ok(Some(Started { main: Some(main) })) = self.directory.read() else { continue };
-            let (permit, ports) = (self.shared.files.work().await, unknown.clone());
-            let found = spawn_blocking(move || {
-                let _permit = permit;
-                find_listeners(&ports, main.pid)
-            });
-            for (published, listener) in found.await.unwrap_or_default() {
+            let interval = SEARCH_BACKOFF.delay(searches);
+            main = main.or_else(|| Some(self.directory.read::<Started>().ok()??.main?.pid));
+            let Some(main) = main else {
+                sleep(interval).await;
+                continue;
+            };
+            let probe = async |queries: Vec<ListenerQuery>| {
+                let permit = self.shared.files.work().await;
+                let found = spawn_blocking(move || {
+                    let _permit = permit;
+                    find_listeners(&queries)
+                });
+                found.await.unwrap_or_default()
+            };
+            let query = ListenerQuery { main, ports: unknown.clone() };
+            for (published, listener) in self.shared.listeners.ask(query, interval, probe).await {
                 self.ingress.set_listener(&self.id, published, listener);
                 unknown.retain(|port| port.published != published);
             }

@@ -127,6 +127,7 @@ struct Shared {
     outputs: OutputHistory,
     writes: OutputWrites,
     files: OpenFiles,
+    listeners: listening::ListenerProbes,
 }
 
 /// Runs tasks as processes. Requires a tokio runtime with I/O and time enabled.
@@ -145,6 +146,7 @@ impl ProcessExecutor {
             removal: CleanupQueue::default(),
             outputs: OutputHistory::default(),
             writes: OutputWrites::default(),
+            listeners: listening::ListenerProbes::new(),
         };
         Self { shared: Rc::new(shared), hierarchies: OnceCell::new() }
     }
