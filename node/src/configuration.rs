@@ -1,7 +1,7 @@
 //! The flags of `swarmd` and their defaults: `docs/compatibility/swarmctl.md`.
 
 use std::{
-    net::{AddrParseError, IpAddr, Ipv4Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     ops::Range,
     path::PathBuf,
     str::FromStr,
@@ -21,6 +21,7 @@ use tracing::level_filters::LevelFilter;
 use crate::{
     csi::CsiPlugin,
     executor::{ExecutorKind, docker::EngineAddress},
+    join::arguments::{DEFAULT_PORT, JoinTokenParser, manager_address, trimmed},
 };
 
 /// Run a cluster node
@@ -44,9 +45,10 @@ pub struct Configuration {
     #[arg(long)]
     pub hostname: Option<String>,
     /// Listen address of the remote API; port 0 selects a free port
-    #[arg(long, default_value = "0.0.0.0:4242", value_parser = listened)]
+    #[arg(long, default_value = "0.0.0.0:4242", value_parser = remote_api)]
     pub listen_remote_api: SocketAddr,
-    /// Advertised address of the remote API, if it differs from the listen address
+    /// Advertised address of the remote API, if it differs from the listen address; an IP address
+    /// without a port gets the listen port
     #[arg(long, value_parser = advertised)]
     pub advertise_remote_api: Option<String>,
     /// Path of the control API socket
@@ -66,11 +68,11 @@ pub struct Configuration {
     /// [default: that of the remote API, or of the route to the managers]
     #[arg(long)]
     pub data_path_addr: Option<Ipv4Addr>,
-    /// Join the cluster of the manager at this address
-    #[arg(long)]
+    /// Join the cluster of the manager at this address [default port: 4242]
+    #[arg(long, value_parser = manager_address)]
     pub join_addr: Option<String>,
     /// Token that lets this node join
-    #[arg(long)]
+    #[arg(long, value_parser = JoinTokenParser)]
     pub join_token: Option<JoinToken>,
     /// Force a new raft group with this manager as its only member, keeping its data
     #[arg(long)]
@@ -143,7 +145,9 @@ impl Configuration {
 
     /// Returns the advertised address of a manager that listens on `listens`.
     pub fn advertised(&self, listens: SocketAddr) -> String {
-        self.advertise_remote_api.clone().unwrap_or_else(|| listens.to_string())
+        let Some(address) = &self.advertise_remote_api else { return listens.to_string() };
+        bare_ip(address)
+            .map_or_else(|| address.clone(), |ip| SocketAddr::new(ip, listens.port()).to_string())
     }
 }
 
@@ -162,16 +166,30 @@ impl RaftTiming {
 }
 
 /// Parses a listen address. Without a host it means all IPv4 interfaces.
-fn listened(text: &str) -> Result<SocketAddr, AddrParseError> {
-    match text.strip_prefix(':') {
-        Some(port) => format!("0.0.0.0:{port}").parse(),
-        None => text.parse(),
-    }
+fn listened(text: &str) -> Result<SocketAddr, &'static str> {
+    let text = trimmed(text);
+    let host = if text.starts_with(':') { "0.0.0.0" } else { "" };
+    format!("{host}{text}").parse().map_err(|_| "expected IP:PORT, [IPv6]:PORT or :PORT")
 }
 
-/// Parses an advertised address: a host name or IP address, with a port.
+/// Parses the listen address of the remote API, whose port is optional.
+fn remote_api(text: &str) -> Result<SocketAddr, &'static str> {
+    bare_ip(trimmed(text)).map_or_else(|| listened(text), |ip| Ok((ip, DEFAULT_PORT).into()))
+}
+
+/// Parses an IP address without a port. IPv6 needs brackets, because `::1:4242` could have one.
+fn bare_ip(text: &str) -> Option<IpAddr> {
+    format!("{text}:0").parse().ok().map(|address: SocketAddr| address.ip())
+}
+
+/// Parses an advertised address: a host name with a port, or an IP address. A name alone is refused,
+/// because Docker would read it as a network interface.
 fn advertised(text: &str) -> Result<String, InvalidAddress> {
-    Ok(Address::from_str(text)?.to_string())
+    let text = trimmed(text);
+    match bare_ip(text) {
+        Some(_) => Ok(text.to_owned()),
+        None => Ok(Address::from_str(text)?.to_string()),
+    }
 }
 
 /// Limits of the tick interval. A tick costs a wake-up and, on the leader, a message to each
@@ -318,11 +336,22 @@ mod tests {
             let given = advertised(&format!("--advertise-remote-api {address}"));
             assert_eq!(given, Ok(address.to_owned()));
         }
-        for wrong in
-            ["10.0.0.1", "10.0.0.1:0", "host:", ":4242", "a@b:1", "h:65536", "::1:1", "a/b:1"]
+        assert_eq!(advertised("--advertise-remote-api 10.0.0.1"), Ok("10.0.0.1:7".to_owned()));
+        assert_eq!(advertised("--advertise-remote-api [fd00::1]"), Ok("[fd00::1]:7".to_owned()));
+        for wrong in ["eth0", "10.0.0.1:0", "host:", ":4242", "a@b:1", "h:65536", "::1:1", "a/b:1"]
         {
             let said = typed(&format!("--advertise-remote-api={wrong}")).expect_err(wrong);
             assert!(said.contains("expected host:port"), "{wrong}: {said}");
+        }
+    }
+
+    #[test]
+    fn listen_address_without_a_port_gets_the_default_one() {
+        for (text, expected) in
+            [("10.0.0.1", "10.0.0.1:4242"), ("[::]", "[::]:4242"), (":7", "0.0.0.0:7")]
+        {
+            let given = typed(&format!("--listen-remote-api {text}")).unwrap();
+            assert_eq!(given.listen_remote_api.to_string(), expected);
         }
     }
 

@@ -18,6 +18,7 @@ use node::{
     configuration::{Configuration, LogFormat},
     daemon::{Daemon, Rejected},
     dev::{self, sample},
+    join::arguments::without_tokens,
     shim,
 };
 use tokio::{
@@ -67,7 +68,7 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             // The error is printed at every log level. A closed standard error is ignored.
-            writeln!(io::stderr(), "Error: {error:#}").ok();
+            writeln!(io::stderr(), "Error: {}", without_tokens(&format!("{error:#}"))).ok();
             let is_rejected = error.chain().any(|cause| cause.is::<Rejected>());
             if is_rejected { ExitCode::from(REJECTED) } else { ExitCode::FAILURE }
         }

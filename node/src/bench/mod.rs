@@ -73,10 +73,10 @@ const MANY: usize = 0;
 #[derive(Clone, Debug, Args)]
 pub struct Options {
     /// Where managers listen for nodes, as host:port; all that the cluster shows when none is given
-    #[arg(long = "manager")]
+    #[arg(long = "manager", value_parser = crate::join::arguments::manager_address)]
     managers: Vec<String>,
     /// Worker join token; read from the cluster if not set
-    #[arg(long)]
+    #[arg(long, value_parser = crate::join::arguments::JoinTokenParser)]
     worker_token: Option<JoinToken>,
     /// Control socket of a manager; of more than one, the next is used where one does not answer,
     /// and the processes of all are measured

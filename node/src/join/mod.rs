@@ -2,6 +2,7 @@
 //! certificate. A manager then joins the raft group. The rules are in
 //! `docs/compatibility/security.md` and `docs/compatibility/raft.md`.
 
+pub mod arguments;
 mod clock_skew;
 mod ephemeral;
 mod error;
