@@ -3,6 +3,7 @@
 
 pub mod arguments;
 mod atomic_file;
+mod background;
 pub mod bench;
 pub mod cipher;
 pub mod clock;

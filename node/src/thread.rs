@@ -24,11 +24,29 @@ impl ActorThread {
         name: &str,
         start_tree: impl AsyncFnOnce() -> (Tree, T) + Send + 'static,
     ) -> io::Result<(Self, T)> {
+        Self::start_with(name, start_tree, drop).await
+    }
+
+    /// Like [`ActorThread::start`], but the end of the thread does not wait for its blocking calls. A
+    /// name lookup cannot be cancelled.
+    pub async fn start_detaching<T: Send + 'static>(
+        name: &str,
+        start_tree: impl AsyncFnOnce() -> (Tree, T) + Send + 'static,
+    ) -> io::Result<(Self, T)> {
+        Self::start_with(name, start_tree, Runtime::shutdown_background).await
+    }
+
+    async fn start_with<T: Send + 'static>(
+        name: &str,
+        start_tree: impl AsyncFnOnce() -> (Tree, T) + Send + 'static,
+        shut_down: fn(Runtime),
+    ) -> io::Result<(Self, T)> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let (stop, stopped) = oneshot::channel();
         let (sender, output) = oneshot::channel();
         let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
             run_tree(&runtime, start_tree, sender, stopped);
+            shut_down(runtime);
         })?;
         let output = output.await.map_err(|_| io::Error::other("an actor thread ended at once"))?;
         Ok((Self { stop, thread }, output))

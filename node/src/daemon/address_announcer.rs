@@ -31,6 +31,7 @@ const ISOLATION_DELAY: Duration = Duration::from_secs(10);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
 /// Announces the address of this manager to the leader.
+#[derive(Clone)]
 pub(crate) struct AddressAnnouncer {
     pub(crate) node_id: String,
     pub(crate) address: String,

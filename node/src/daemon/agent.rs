@@ -31,6 +31,7 @@ use super::{
     removal::{Rejected, mark},
 };
 use crate::{
+    background::supervise,
     configuration::Configuration,
     executor::{
         self, ClusterVolumes, NodeExecutor, NodeVolumes, ProcessExecutor,
@@ -67,13 +68,7 @@ pub(super) async fn start_agent(
         volume_folder: volumes(LOCAL_VOLUMES)?,
         ..executor::Config::new(tasks)
     };
-    let containers = docker::Config {
-        engine: configuration.engine_addr.clone(),
-        node_id: node_id.to_string(),
-        hostname: configuration.hostname.clone(),
-        record_folder: state.folder(CONTAINERS)?,
-        payload_folder,
-    };
+    let containers = container_config(parts, &node_id, payload_folder)?;
     let kind = configuration.executor;
     let database = SledDatabase::open(&worker)?;
     let heartbeat_thread =
@@ -88,6 +83,8 @@ pub(super) async fn start_agent(
     let started = ActorThread::start("agent", async move || {
         let tree = Tree::root("agent", tree::AGENT, census.clone(), agent_lost);
         let renewer = tree.child("renewer", Renewer::factory(renewal));
+        let known = remotes.clone();
+        supervise(&tree, "remotes-writer", move || known.clone().repeat_failed_writes());
         let listener = RenewerNotifier {
             renewer: renewer.clone(),
             node_id: node_id.clone(),
@@ -107,7 +104,7 @@ pub(super) async fn start_agent(
         };
         let ports = agent::Ports {
             managers: Rc::new(WeightedBroker::new(config)),
-            executor: Rc::new(node_executor(kind, processes, containers, cluster, network)),
+            executor: Rc::new(node_executor(&tree, kind, processes, containers, cluster, network)),
             database: Rc::new(database),
             tls_info,
         };
@@ -116,6 +113,20 @@ pub(super) async fn start_agent(
     });
     let (thread, renewer) = started.await.context("cannot start agent thread")?;
     Ok((vec![proxy_thread, thread], renewer))
+}
+
+fn container_config(
+    parts: &NodeContext,
+    node_id: &NodeId,
+    payload_folder: PathBuf,
+) -> Result<docker::Config> {
+    Ok(docker::Config {
+        engine: parts.configuration.engine_addr.clone(),
+        node_id: node_id.to_string(),
+        hostname: parts.configuration.hostname.clone(),
+        record_folder: parts.state.folder(CONTAINERS)?,
+        payload_folder,
+    })
 }
 
 async fn start_ingress(
@@ -159,8 +170,10 @@ async fn start_ingress(
 /// Returns the function that tells what the data path address depends on now.
 fn address_sources(parts: &NodeContext) -> impl Fn() -> AddressSources + use<> {
     let (configuration, remotes) = (&parts.configuration, parts.remotes.clone());
-    let advertised = configuration.advertise_remote_api.as_deref().and_then(ip_of);
-    let own = Vec::from_iter(advertised.into_iter().chain([configuration.listen_remote_api.ip()]));
+    let listens = configuration.listen_remote_api;
+    let mut own = Vec::from_iter(ip_of(&configuration.advertised(listens)));
+    own.push(listens.ip());
+    own.dedup();
     let fixed = configuration.data_path_addr;
     move || {
         let mut managers = Vec::from_iter(remotes.addresses().iter().filter_map(|it| ip_of(it)));
@@ -192,6 +205,7 @@ pub(super) fn check_local_addresses(configuration: &Configuration) -> Result<()>
 }
 
 fn node_executor(
+    tree: &Tree,
     kind: executor::ExecutorKind,
     processes: executor::Config,
     containers: docker::Config,
@@ -200,6 +214,7 @@ fn node_executor(
 ) -> NodeExecutor {
     let processes = ProcessExecutor::new(processes);
     let containers = DockerExecutor::with_network(containers, Some(network.clone()));
+    containers.supervise(tree);
     let engine = containers.obstacle();
     let volumes = NodeVolumes::new(kind, cluster, &processes, &containers);
     NodeExecutor::new(kind, processes, containers)

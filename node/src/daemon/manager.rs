@@ -25,13 +25,11 @@ use futures_util::FutureExt;
 use protocol::{id::NodeId, wire::NodeRole};
 use rand::{Rng, rngs::OsRng};
 use rustls::ClientConfig;
-use tokio::{
-    sync::{mpsc, oneshot},
-    task::JoinSet,
-};
+use tokio::sync::{mpsc, oneshot};
 
 use super::{
     DaemonContext, NodeContext, STOP_TIMEOUT, address_announcer::AddressAnnouncer, on_lost,
+    peer_tasks::PeerTasks,
 };
 use crate::{
     cipher::LogCipher,
@@ -41,11 +39,11 @@ use crate::{
     join,
     join::JoinedMember,
     listen_addresses::ListenAddresses,
-    managers::known_managers::{record_managers, record_other_managers},
+    managers::known_managers::record_other_managers,
     metrics,
     remote::{
         LeaderConnections, MemberAddresses, PeerConnections, RaftTransport, RemoteListener,
-        TransportConfig, relay_gossip,
+        TransportConfig,
     },
     service,
     service::{
@@ -80,14 +78,16 @@ pub(super) struct ManagerRuntime {
     removed: mpsc::Receiver<()>,
     /// The threads `log`, `core` and `loops`.
     threads: Vec<ActorThread>,
-    /// Tasks that send messages to other managers. They end when this is dropped.
-    background: JoinSet<()>,
+    /// The threads `transport` and `peers`.
+    background: Vec<ActorThread>,
 }
 
 /// The listeners of a manager.
 struct ManagerListeners {
     socket: ControlSocket,
     port: RemoteListener,
+    /// The open connections to `port`.
+    connections: PeerConnections,
 }
 
 impl ManagerRuntime {
@@ -101,16 +101,7 @@ impl ManagerRuntime {
     /// Starts every part. A manager without a log first joins the raft group, unless it creates a cluster.
     pub(super) async fn start(parts: &NodeContext, identity: Identity) -> Result<Self> {
         let NodeContext { given, configuration, credentials, state, .. } = parts;
-        let socket = ControlSocket::bind(&configuration.listen_control_api).await?;
-        let listens = configuration.listen_remote_api;
-        let port = RemoteListener::bind(listens).await;
-        let port = port.with_context(|| format!("cannot listen for remote nodes on {listens}"))?;
-        let addresses = ListenAddresses {
-            remote_api: Some(port.address()),
-            control_api: path::absolute(&configuration.listen_control_api).ok(),
-            metrics: parts.metrics,
-        };
-        addresses.write(state.path())?;
+        let (socket, port) = bind_listeners(parts).await?;
         let (folder, tls) = (state.folder(RAFT)?, credentials.client_config()?);
         let directory = MemberAddresses::new(parts.dispatcher_handle.raft_group().clone());
         let address = configuration.advertised(port.address());
@@ -153,8 +144,6 @@ impl ManagerRuntime {
         let wiring = RaftWiring { writer, transport, group, on_removed };
         let node_id = identity.node_id().to_string();
         let ((store, raft), core, loops) = start_core(parts, config, wiring, identity).await?;
-        let mut background = JoinSet::new();
-        background.spawn(transport_worker.run(raft.recipient()));
         let announcer = AddressAnnouncer {
             node_id,
             address,
@@ -163,8 +152,16 @@ impl ManagerRuntime {
             tls: tls.clone(),
             join: raft.recipient(),
         };
-        background.spawn(announcer.run());
-        let listeners = ManagerListeners { socket, port };
+        let listeners = ManagerListeners { socket, port, connections: PeerConnections::default() };
+        let tasks = PeerTasks {
+            transport: transport_worker,
+            raft: raft.recipient(),
+            announcer,
+            connections: listeners.connections.clone(),
+            store: store.clone(),
+            ip: listeners.port.address().ip(),
+        };
+        let background = tasks.start(parts).await?;
         let threads = vec![log, core, loops];
         Ok(Self { listeners, store, raft, tls, directory, removed, threads, background })
     }
@@ -175,7 +172,7 @@ impl ManagerRuntime {
         parts: &NodeContext,
         until: impl Future<Output = ManagerExit>,
     ) -> Result<ManagerExit> {
-        let NodeContext { given, credentials, issuers, sources, dispatcher_handle, .. } = parts;
+        let NodeContext { credentials, issuers, sources, dispatcher_handle, .. } = parts;
         let own = parts.identity()?.subject().clone();
         let (stop, stopped) = oneshot::channel::<()>();
         let stopped: service::ShutdownSignal = stopped.map(drop).boxed().shared();
@@ -192,19 +189,13 @@ impl ManagerRuntime {
         );
         sources.manager.store(Some(Arc::new(source)));
         let Self {
-            listeners: ManagerListeners { socket, port },
-            store,
+            listeners: ManagerListeners { socket, port, connections },
             directory,
             mut removed,
             threads,
-            mut background,
+            background,
             ..
         } = self;
-        let connections = PeerConnections::default();
-        let clock = given.environment.clock.clone();
-        background.spawn(relay_gossip(port.address().ip(), store.clone(), clock.clone()));
-        background.spawn(connections.clone().watch(store, directory.clone(), clock));
-        background.spawn(record_managers(parts.remotes.clone(), directory.clone()));
         let (on_socket, on_port) = (services.socket_routes(), services.remote_routes());
         let tls = credentials.control_config()?;
         let on_socket =
@@ -221,11 +212,11 @@ impl ManagerRuntime {
             end
         };
         let (end, on_socket, on_port) = tokio::join!(until, on_socket, on_port);
-        drop(background);
+        let is_background_stopped = stop_all(background, STOP_TIMEOUT).await;
         record_other_managers(&parts.remotes, &directory, &own.node_id);
         issuers.clear_local();
         sources.manager.store(None);
-        if !stop_all(threads, STOP_TIMEOUT).await {
+        if !stop_all(threads, STOP_TIMEOUT).await || !is_background_stopped {
             match end {
                 ManagerExit::Shutdown | ManagerExit::Failed(_) => {
                     tracing::error!("manager did not stop in time, exiting");
@@ -300,6 +291,22 @@ impl ManagerRuntime {
             leadership,
         }
     }
+}
+
+/// Binds the control socket and the remote API, and records their addresses.
+async fn bind_listeners(parts: &NodeContext) -> Result<(ControlSocket, RemoteListener)> {
+    let NodeContext { configuration, state, .. } = parts;
+    let socket = ControlSocket::bind(&configuration.listen_control_api).await?;
+    let listens = configuration.listen_remote_api;
+    let port = RemoteListener::bind(listens).await;
+    let port = port.with_context(|| format!("cannot listen for remote nodes on {listens}"))?;
+    let addresses = ListenAddresses {
+        remote_api: Some(port.address()),
+        control_api: path::absolute(&configuration.listen_control_api).ok(),
+        metrics: parts.metrics,
+    };
+    addresses.write(state.path())?;
+    Ok((socket, port))
 }
 
 /// Returns the identity with which a new log begins.

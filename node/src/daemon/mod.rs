@@ -5,17 +5,17 @@ mod address_announcer;
 mod agent;
 mod issuer_selector;
 mod manager;
+mod peer_tasks;
 mod removal;
 #[cfg(test)]
 mod tests;
 
 use std::{
-    fs,
-    future::pending,
-    io,
+    fs, io,
     net::SocketAddr,
     path::Path,
     pin::Pin,
+    rc::Rc,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
@@ -24,7 +24,8 @@ use actors::{
     dispatcher::DispatcherHandle,
     environment::{Clock, Entropy, Environment},
     raft::RaftGroup,
-    supervision::{ActorRegistry, Address, TreeFailed},
+    supervision::{ActorRegistry, Address, Tree, TreeFailed},
+    tree,
 };
 use anyhow::{Context, Result};
 use arc_swap::ArcSwapOption;
@@ -46,6 +47,7 @@ use self::{
     removal::ObservedIssuer,
 };
 use crate::{
+    background::supervise,
     clock::SystemClock,
     configuration::{Configuration, RaftTiming},
     identity::{Credentials, Identity, Renew, RenewalPorts, Renewer},
@@ -76,10 +78,8 @@ pub struct Daemon {
     parts: NodeContext,
     manager: Option<ManagerRuntime>,
     renewer: Address<Renewer>,
-    /// The threads of the proxy and of the agent.
-    agent: Vec<ActorThread>,
-    /// The metrics server, if it is enabled.
-    metrics: Option<metrics::Server>,
+    /// The threads of the proxy, of the agent, and of the metrics server if it is enabled.
+    threads: Vec<ActorThread>,
     fatal_errors: mpsc::Receiver<anyhow::Error>,
     role: watch::Receiver<NodeRole>,
 }
@@ -178,22 +178,17 @@ impl Daemon {
             false => None,
         };
         let manager = parts.begin_first(identity, &mut fatal_errors).await?;
-        let (agent, renewer) = match early {
+        let (mut threads, renewer) = match early {
             Some(agent) => agent,
             None => start_agent(&parts, node_id, renewal).await?,
         };
-        Ok(Self { parts, manager, renewer, agent, metrics, fatal_errors, role })
+        threads.extend(parts.start_metrics(metrics).await?);
+        Ok(Self { parts, manager, renewer, threads, fatal_errors, role })
     }
 
     /// Runs the node until `shutdown` resolves or a part fails. Tasks keep running afterwards.
     pub async fn run(self, shutdown: impl Future<Output = ()> + Send) -> Result<()> {
-        let Self { parts, mut manager, renewer, agent, metrics, mut fatal_errors, mut role } = self;
-        let metrics = async {
-            match metrics {
-                Some(server) => server.serve(parts.sources.clone()).await,
-                None => pending().await,
-            }
-        };
+        let Self { parts, mut manager, renewer, threads, mut fatal_errors, mut role } = self;
         let mut shutdown = std::pin::pin!(shutdown);
         let run = async {
             tracing::info!("node is ready");
@@ -232,12 +227,8 @@ impl Daemon {
                 };
             }
         };
-        let outcome = tokio::select! {
-            biased;
-            outcome = run => outcome,
-            never = metrics => match never {},
-        };
-        if !stop_all(agent, STOP_TIMEOUT).await {
+        let outcome = run.await;
+        if !stop_all(threads, STOP_TIMEOUT).await {
             tracing::error!("agent did not stop in time, exiting");
         }
         outcome
@@ -279,6 +270,22 @@ impl NodeContext {
         let now = self.given.environment.clock.now();
         let identity = Identity::existing(&self.state.folder(CERTIFICATES)?, &now)?;
         identity.context("node identity files missing: restore certificates/ from a backup")
+    }
+
+    /// Starts the thread that serves metrics, if they are enabled.
+    async fn start_metrics(&self, server: Option<metrics::Server>) -> Result<Option<ActorThread>> {
+        let Some(server) = server else { return Ok(None) };
+        let (sources, lost) = (self.sources.clone(), on_lost(&self.given));
+        let started = ActorThread::start_detaching("metrics", async move || {
+            let tree = Tree::root("metrics", tree::AGENT, sources.census.clone(), lost);
+            let server = Rc::new(server);
+            supervise(&tree, "server", move || {
+                let (server, sources) = (server.clone(), sources.clone());
+                async move { server.serve(sources).await }
+            });
+            (tree, ())
+        });
+        Ok(Some(started.await.context("cannot start metrics thread")?.0))
     }
 
     /// Starts the manager if the certificate has that role. Otherwise deletes the raft state.

@@ -16,7 +16,7 @@ use actors::managers::remotes::{Observation, Remote, Remotes};
 use arc_swap::ArcSwap;
 use protocol::{id::NodeId, wire};
 use serde_json::{Value, json};
-use tokio::{runtime::Handle, task::spawn_blocking, time::sleep};
+use tokio::{sync::Notify, task::spawn_blocking, time::sleep};
 
 use crate::atomic_file::{MODE_PRIVATE, write_durable};
 
@@ -39,6 +39,7 @@ struct RemotesState {
     /// Whether a thread is writing the file, or will repeat a failed write. It continues until the
     /// file is current.
     is_written: AtomicBool,
+    write_failed: Notify,
 }
 
 impl PersistentRemotes {
@@ -60,6 +61,7 @@ impl PersistentRemotes {
             remotes: ArcSwap::from_pointee(Remotes::new(known)),
             folder: folder.to_owned(),
             is_written: AtomicBool::new(false),
+            write_failed: Notify::new(),
         })))
     }
 
@@ -97,32 +99,31 @@ impl PersistentRemotes {
     /// Saves the known managers. If another thread is writing the file, it also writes this change: two
     /// writers at once would damage the file.
     fn write(&self) {
-        let RemotesState { remotes, folder, is_stale, is_written } = &*self.0;
+        let RemotesState { remotes, folder, is_stale, is_written, write_failed } = &*self.0;
         while is_stale.load(Ordering::SeqCst) && !is_written.swap(true, Ordering::SeqCst) {
             while is_stale.swap(false, Ordering::SeqCst) {
                 let encoded = encoded(&remotes.load());
                 if let Err(error) = write_durable(folder, Self::FILE, &encoded, MODE_PRIVATE) {
                     let folder = folder.display();
                     tracing::warn!(%folder, %error, "known managers cannot be saved, retrying");
-                    return self.write_later();
+                    is_stale.store(true, Ordering::SeqCst);
+                    return write_failed.notify_one();
                 }
             }
             is_written.store(false, Ordering::SeqCst);
         }
     }
 
-    /// Repeats a failed write after a delay, unless the daemon ends before. Until then, no other
-    /// thread writes: the repetition includes all changes.
-    fn write_later(&self) {
-        self.0.is_stale.store(true, Ordering::SeqCst);
-        let state = Arc::downgrade(&self.0);
-        Handle::current().spawn(async move {
+    /// Repeats each failed write after a delay. Until then, no other thread writes: the repetition
+    /// includes all changes. Never returns.
+    pub(crate) async fn repeat_failed_writes(self) {
+        loop {
+            self.0.write_failed.notified().await;
             sleep(RETRY_DELAY).await;
-            if let Some(state) = state.upgrade() {
-                state.is_written.store(false, Ordering::SeqCst);
-                spawn_blocking(move || Self(state).write());
-            }
-        });
+            self.0.is_written.store(false, Ordering::SeqCst);
+            let remotes = self.clone();
+            spawn_blocking(move || remotes.write()).await.expect("a write does not panic");
+        }
     }
 }
 
@@ -259,12 +260,13 @@ mod tests {
         let obstacle = folder.path().join(".new-state.json");
         fs::create_dir(&obstacle).expect("a folder");
         let remotes = PersistentRemotes::open(folder.path(), []).expect("readable");
+        let mut repeating = Box::pin(remotes.clone().repeat_failed_writes());
         remotes.update(&[peer("a")]);
-        sleep(3 * RETRY_DELAY).await;
+        tokio::time::timeout(3 * RETRY_DELAY, &mut repeating).await.expect_err("it never ends");
         remotes.update(&[peer("a"), peer("b")]);
         assert!(!path.exists());
         fs::remove_dir(&obstacle).expect("it is empty");
-        sleep(2 * RETRY_DELAY).await;
+        tokio::time::timeout(2 * RETRY_DELAY, repeating).await.expect_err("it never ends");
         assert_eq!(fs::read(&path).expect("a file"), encoded(&remotes.0.remotes.load()));
     }
 

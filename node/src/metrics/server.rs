@@ -70,7 +70,7 @@ impl Server {
     }
 
     /// Serves until it is dropped. Errors of one connection do not affect others.
-    pub async fn serve(self, sources: MetricSources) -> Infallible {
+    pub async fn serve(&self, sources: MetricSources) -> Infallible {
         let sources = Arc::new(sources);
         let mut connections = FuturesUnordered::new();
         loop {

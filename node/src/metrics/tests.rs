@@ -367,7 +367,7 @@ async fn serving() -> SocketAddr {
         manager: Arc::default(),
     };
     #[expect(clippy::disallowed_methods, reason = "a test has no supervision tree")]
-    tokio::spawn(server.serve(sources));
+    tokio::spawn(async move { server.serve(sources).await });
     address
 }
 

@@ -36,7 +36,9 @@ fn cluster_and_node_are_shown_as_in_the_original_walkthrough() {
     let page = daemon.swarmctl("node inspect node-1");
     assert!(page.contains(": node-1") && page.contains("Operating System"), "{page}");
     let actors = daemon.swarmctl("node inspect --actors");
-    for actor in ["raft", "store", "scheduler", "replicated", "dispatcher", "agent"] {
+    let core = ["raft", "store", "scheduler", "replicated", "dispatcher", "agent"];
+    let peers = ["announcer", "gossip-relay", "certificate-checker", "manager-recorder"];
+    for actor in [&core[..], &peers, &["sender", "remotes-writer", "docker-events"]].concat() {
         assert!(actors.contains(actor), "no actor {actor} in:\n{actors}");
     }
 }

@@ -62,7 +62,8 @@ pub fn main() -> ! {
 struct ServedRouter {
     namespace: File,
     gateways: Vec<Ipv4Net>,
-    _listeners: JoinSet<()>,
+    /// They end only by a panic. Then the router gets new ones.
+    listeners: JoinSet<()>,
 }
 
 /// Answers the daemon on the socket that is the standard input, until that socket has no path any more.
@@ -112,15 +113,16 @@ fn listen(
         let gateways = if settings.ingress { Vec::new() } else { gateways(&settings) };
         let found =
             namespace::open(Path::new(&format!("{root}{}", machine.namespace(id).display())));
-        let known = before.remove(&id).filter(|known| {
+        let known = before.remove(&id).take_if(|known| {
             known.gateways == gateways
+                && known.listeners.try_join_next().is_none()
                 && found.as_ref().is_none_or(|it| inode(it) == inode(&known.namespace))
         });
         let router = known.map_or_else(
             || {
                 let namespace = found.ok_or(io::ErrorKind::NotFound)?;
                 let listeners = server.listen(&namespace, id, &gateways)?;
-                io::Result::Ok(ServedRouter { namespace, gateways, _listeners: listeners })
+                io::Result::Ok(ServedRouter { namespace, gateways, listeners })
             },
             Ok,
         );

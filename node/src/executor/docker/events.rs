@@ -16,7 +16,6 @@ use http::Method;
 use serde_json::{Value, json};
 use tokio::{
     sync::watch,
-    task::JoinSet,
     time::{Instant, sleep},
 };
 
@@ -24,6 +23,7 @@ use super::{
     answers,
     engine::{Engine, EngineError},
 };
+use crate::background::OnDemandTask;
 
 /// The events after which a container has another state. Health checks alone cause many others.
 const ACTIONS: [&str; 12] = [
@@ -56,7 +56,7 @@ pub(super) struct ContainerEvents {
     subscribed: RefCell<BTreeMap<String, watch::Sender<()>>>,
     is_open: Cell<bool>,
     /// The task that reads the stream, while there are subscriptions.
-    reader: RefCell<JoinSet<()>>,
+    pub(super) reader: OnDemandTask,
 }
 
 /// Follows one container until it is dropped.
@@ -74,7 +74,7 @@ impl ContainerEvents {
             engine,
             subscribed: RefCell::default(),
             is_open: Cell::default(),
-            reader: RefCell::default(),
+            reader: OnDemandTask::default(),
         }
     }
 
@@ -83,7 +83,8 @@ impl ContainerEvents {
         let mut subscribed = self.subscribed.borrow_mut();
         if subscribed.is_empty() {
             self.is_open.set(false);
-            self.reader.borrow_mut().spawn_local(self.clone().read());
+            let events = self.clone();
+            self.reader.start(move || events.clone().read());
         }
         let sender = subscribed.entry(container.to_owned());
         let mut changes = sender.or_insert_with(|| watch::Sender::new(())).subscribe();
@@ -175,8 +176,7 @@ impl Drop for EventSubscription {
             subscribed.remove(&self.container);
         }
         if subscribed.is_empty() {
-            // This aborts the task.
-            drop(self.events.reader.take());
+            self.events.reader.stop();
         }
     }
 }

@@ -142,6 +142,11 @@ impl DockerExecutor {
         Self { node: Rc::new(node) }
     }
 
+    /// Makes the reader of the engine's events a child of `tree`.
+    pub fn supervise(&self, tree: &actors::supervision::Tree) {
+        self.node.events.reader.attach(tree, "docker-events");
+    }
+
     /// Returns what tells whether the engine can use the routers of this daemon.
     pub fn obstacle(&self) -> EngineObstacle {
         EngineObstacle(self.node.clone())

@@ -6,10 +6,10 @@ mod peer_sender;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, mem, sync::Arc};
 
 use actors::{
-    raft::{DeliveryReport, Transport},
+    raft::{DeliveryReport, DeliveryStatus, Transport},
     supervision::Recipient,
 };
 use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
@@ -84,8 +84,14 @@ impl Transport for RaftTransport {
 }
 
 impl TransportWorker {
-    /// Sends messages until the transport is dropped, and reports their delivery to `raft`.
-    pub async fn run(mut self, raft: Recipient<DeliveryReport>) {
+    /// Sends messages until the transport is dropped, and reports their delivery to `raft`. A call
+    /// after a panic continues with new connections.
+    pub async fn run(&mut self, raft: Recipient<DeliveryReport>) {
+        self.running.clear();
+        // Raft would wait for ever for the result of a snapshot that the previous call has lost.
+        for to in mem::take(&mut self.senders).into_keys() {
+            raft.send(DeliveryReport { to, delivery: DeliveryStatus::SnapshotFailed }).await.ok();
+        }
         loop {
             tokio::select! {
                 biased;

@@ -244,7 +244,7 @@ async fn called(log: Log, connections: usize, test: impl AsyncFnOnce(Broken)) {
     let way = way(folder.path(), directory, tls);
     let peer = Some(Peer { node_id: identity.node_id().to_string(), addr: address });
     way.remotes.update(&[WeightedPeer { peer, weight: 1 }]);
-    let (carrier, worker) = RaftTransport::new(way);
+    let (carrier, mut worker) = RaftTransport::new(way);
     let tested = timeout(Duration::from_secs(60), test(Broken { carrier, told, cut, heard }));
     let relayed = async {
         relay(listener, connections, behind, cuts).await;
@@ -376,7 +376,7 @@ fn snapshot_is_queued_although_the_message_queue_is_full() {
         let raft = tree.child("raft", move |_| Told(tell.clone()));
         let folder = tempfile::tempdir().expect("a temporary folder");
         let way = way(folder.path(), MemberAddresses::default(), anonymous_tls());
-        let (carrier, worker) = RaftTransport::new(way);
+        let (carrier, mut worker) = RaftTransport::new(way);
         for _ in 0..=ON_THE_WAY_MAX {
             carrier.send(to_member(Message::default()));
         }
@@ -388,6 +388,26 @@ fn snapshot_is_queued_although_the_message_queue_is_full() {
             seen = timeout(Duration::from_secs(60), seen) => seen.expect("it was not dropped"),
             () = worker.run(raft.recipient()) => panic!("the carrier lives"),
         }
+        tree.stop().await;
+    });
+}
+
+#[test]
+fn restarted_worker_reports_the_snapshot_that_it_has_lost() {
+    run(async {
+        let (tell, mut reports) = mpsc::unbounded_channel();
+        let budget = RestartBudget { restarts: 5, window: Duration::from_secs(60) };
+        let tree = Tree::root("test", budget, ActorRegistry::default(), |lost| panic!("{lost}"));
+        let raft = tree.child("raft", move |_| Told(tell.clone()));
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let way = way(folder.path(), MemberAddresses::default(), anonymous_tls());
+        let (transport, mut worker) = RaftTransport::new(way);
+        worker.queue(to_member(snapshot(Bytes::new())), &raft.recipient()).await;
+        drop(transport);
+        worker.run(raft.recipient()).await;
+        let lost = DeliveryReport { to: 2, delivery: DeliveryStatus::SnapshotFailed };
+        assert_eq!(reports.try_recv(), Ok(lost));
+        assert!(worker.running.is_empty());
         tree.stop().await;
     });
 }

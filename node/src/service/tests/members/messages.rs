@@ -74,7 +74,7 @@ impl World {
             Some(1),
             vec![GroupMember { raft_id: 1, node_id, address }],
         );
-        let (transport, worker) = RaftTransport::new(TransportConfig {
+        let (transport, mut worker) = RaftTransport::new(TransportConfig {
             directory,
             remotes: PersistentRemotes::open(folder.path(), []).expect("a book"),
             tls: self.node("n2").member_config().expect("a configuration"),

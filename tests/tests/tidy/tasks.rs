@@ -1,0 +1,75 @@
+//! Every long-lived task of a daemon is in the supervision tree, where a panic is noticed.
+
+use crate::{
+    assert_none,
+    sources::{Source, sources},
+};
+
+/// The files that start tasks or threads outside the tree: how many, and why none can fail unnoticed.
+const UNSUPERVISED: &[(&str, usize, &str)] = &[
+    ("actors/src/supervision/tree.rs", 3, "the tree itself"),
+    ("node/network/src/resolver/control.rs", 1, "only waits for a process"),
+    ("node/network/src/resolver/server.rs", 4, "another process, which replaces ended listeners"),
+    ("node/src/executor/docker/exec.rs", 1, "one call of the engine"),
+    ("node/src/executor/docker/images.rs", 1, "one pull, which is repeated after a panic"),
+    ("node/src/executor/process/exec.rs", 1, "only waits for a process"),
+    ("node/src/incoming/mod.rs", 1, "one handshake"),
+    ("node/src/ingress/proxy.rs", 1, "one connection"),
+    ("node/src/remote/broker/dedicated_thread.rs", 1, "its jobs report a panic to their actor"),
+    ("node/src/remote/gossip_relay.rs", 1, "one connection"),
+    ("node/src/thread.rs", 1, "the thread of a tree"),
+];
+
+/// Calls that start a process, or something that belongs to an actor or to the caller.
+const OWNED: &[&str] = &[
+    ".spawn()",
+    "fn spawn(",
+    "posix_spawn(",
+    "shim::spawn(",
+    "RunningHealthCheck::spawn(",
+    "ctx.spawn(",
+    "AbortOnDrop::spawn(",
+    "scope.spawn(",
+];
+
+/// Counts the tasks and threads that a text starts.
+fn count_spawns(text: &str) -> usize {
+    let code = text.lines().map(str::trim).filter(|line| !line.starts_with("//"));
+    let code = OWNED.iter().fold(String::from_iter(code), |code, call| code.replace(call, ""));
+    let calls = ["spawn(", "spawn_local(", "spawn_on(", "spawn_local_on(", "spawn_fn("];
+    calls.iter().map(|call| code.matches(call).count()).sum()
+}
+
+fn is_of_a_daemon(source: &Source) -> bool {
+    let others = ["tests", "testing", "node/src/bench/", "node/src/dev/"];
+    ["node/", "actors/src/"].iter().any(|folder| source.path.starts_with(folder))
+        && !others.iter().any(|part| source.path.contains(part))
+}
+
+#[test]
+fn tasks_and_threads_are_counted_but_not_futures_of_actors() {
+    for (text, expected) in [
+        ("background.spawn(run());\ntokio::spawn(run());", 2),
+        ("set\n    .spawn_local(run());", 1),
+        ("Handle::current().spawn(\n    run(),\n);", 1),
+        ("ctx\n    .spawn(run()); command.spawn()?; spawn_blocking(work);", 0),
+        ("// tokio::spawn(run());", 0),
+    ] {
+        assert_eq!(count_spawns(text), expected, "{text}");
+    }
+}
+
+#[test]
+fn long_lived_tasks_are_in_the_supervision_tree() {
+    let mut complaints = Vec::new();
+    for source in sources().iter().filter(|source| is_of_a_daemon(source)) {
+        let listed = UNSUPERVISED.iter().find(|(path, ..)| *path == source.path);
+        let listed = listed.map_or(0, |(_, count, _)| *count);
+        let found = count_spawns(source.shipped());
+        if found != listed {
+            complaints.push(format!("{}: starts {found}, {listed} are listed", source.path));
+        }
+    }
+    let rule = "tasks outside the tree: use `background::supervise`, or list a short-lived one";
+    assert_none(rule, &complaints);
+}
