@@ -175,7 +175,7 @@ fn transaction_receives_a_limited_number_of_keys() {
 #[test]
 fn needed_keys_are_found_after_any_number_of_others() {
     assert_eq!(handed_over(3 * KEYS_PER_PASS_MAX, 3 * KEYS_PER_PASS_MAX - 2), [2]);
-    assert_eq!(handed_over(3 * KEYS_PER_PASS_MAX, usize::MAX), []);
+    assert_eq!(handed_over(3 * KEYS_PER_PASS_MAX, usize::MAX), [0_usize; 0]);
 }
 
 #[test]
