@@ -80,10 +80,7 @@ impl Error {
             Self::Status(status) => {
                 ErrorCode::OutOfSequence.matches(status, |text| text.ends_with(OUT_OF_SEQUENCE))
             }
-            Self::Connection(_)
-            | Self::Usage(_)
-            | Self::Failed(_)
-            | Self::Output(_) => false,
+            Self::Connection(_) | Self::Usage(_) | Self::Failed(_) | Self::Output(_) => false,
         }
     }
 }

@@ -222,9 +222,8 @@ pub(crate) fn unreachable(error: Error) -> Result<Unreachable, Error> {
         {
             Ok(Unreachable { why: status.message().to_owned(), is_cut: false })
         }
-        error @ (Error::Status(_)
-        | Error::Usage(_)
-        | Error::Failed(_)
-        | Error::Output(_)) => Err(error),
+        error @ (Error::Status(_) | Error::Usage(_) | Error::Failed(_) | Error::Output(_)) => {
+            Err(error)
+        }
     }
 }

@@ -9,7 +9,10 @@ use std::num::{IntErrorKind, ParseIntError};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use self::suggestions::suggestions;
-use crate::{error::Error, text::{self, Page, escaped}};
+use crate::{
+    error::Error,
+    text::{self, Page, escaped},
+};
 
 /// The messages for a missing argument: the top-level command, its subcommands, and the text.
 const MISSING: &[(&str, &[&str], &str)] = &[
@@ -54,7 +57,8 @@ pub(crate) fn advice(error: Option<&clap::Error>, command: &mut clap::Command) -
 
 fn advice_for(error: Option<&clap::Error>, typed: &ParsedCommand<'_>) -> String {
     let help = format!("See '{} --help'.", typed.name());
-    let lines: String = suggestions(error, typed).iter().map(|one| format!("\t{}\n", escaped(one))).collect();
+    let lines: String =
+        suggestions(error, typed).iter().map(|one| format!("\t{}\n", escaped(one))).collect();
     if lines.is_empty() { help } else { format!("\nDid you mean this?\n{lines}\n{help}") }
 }
 

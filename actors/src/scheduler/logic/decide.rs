@@ -168,7 +168,9 @@ impl SchedulerState {
                     return slice
                         .push(self.assign(kind, index, id, waiting, volumes.into()), weight);
                 }
-                Err(unmatched) => format!("cannot find volume to satisfy mount with source {}", unmatched.source),
+                Err(unmatched) => {
+                    format!("cannot find volume to satisfy mount with source {}", unmatched.source)
+                }
             },
         };
         if let Some(reason) = self.queue.tell_preassigned(&task, &reason) {

@@ -26,8 +26,8 @@ use super::super::{
     instance::{Instance, updatable},
     restart_policy::{should_restart, stop_grace_period},
     task::{
-        EVICTED, accepts_global_tasks, creation_order, is_node_invalid, is_rejected_for_disk, is_stopping, is_wanted,
-        last_updated,
+        EVICTED, accepts_global_tasks, creation_order, is_node_invalid, is_rejected_for_disk,
+        is_stopping, is_wanted, last_updated,
     },
 };
 use crate::{
