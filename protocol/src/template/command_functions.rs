@@ -1,11 +1,9 @@
 //! The functions that Docker's command line adds to those of Go.
 
-use serde_json::Value as Json;
-
-use super::{error::Reason, function::Function, printf, value::Value};
+use super::{budget::Output, error::Reason, escape, function::Function, printf, value::Value};
 
 pub(super) const COMMAND: &[Function] = &[
-    Function::text("json", |call, out| out.push(&json(call.only()?)?.to_string())),
+    Function::text("json", |call, out| json(call.only()?, out)),
     Function::text("upper", |call, out| out.push(&call.only()?.text()?.to_uppercase())),
     Function::text("lower", |call, out| out.push(&call.only()?.text()?.to_lowercase())),
     Function::text("title", |call, out| out.push(&title(call.only()?.text()?))),
@@ -44,18 +42,28 @@ pub(super) const COMMAND: &[Function] = &[
     }),
 ];
 
-fn json(value: &Value) -> Result<Json, Reason> {
-    let entry = |key: &str, value| Ok((key.to_owned(), json(value)?));
-    match value {
-        Value::Text(text) => Ok(text.as_ref().into()),
-        Value::Number(number) => Ok((*number).into()),
-        Value::Float(number) => Ok((*number).into()),
-        Value::Truth(truth) => Ok((*truth).into()),
-        Value::List(list) => list.iter().map(json).collect(),
-        Value::Map(map) => map.iter().map(|(key, value)| entry(key, value)).collect(),
-        Value::Record(record) => record.fields.iter().map(|(key, it)| entry(key, it)).collect(),
-        Value::Nil | Value::Missing(_) => value.check_present().map(|()| Json::Null),
+fn json(value: &Value, out: &mut Output) -> Result<(), Reason> {
+    let (brackets, entries): (_, Vec<(Option<&str>, _)>) = match value {
+        Value::Text(text) => return out.push(&escape::json(text)),
+        Value::Float(number) => return out.push(&number.to_string()),
+        Value::Nil => return out.push("null"),
+        Value::Number(_) | Value::Truth(_) | Value::Missing(_) => return printf::show(value, out),
+        Value::List(list) => (["[", "]"], list.iter().map(|it| (None, it)).collect()),
+        Value::Map(map) => (["{", "}"], map.iter().map(|(key, it)| (Some(&**key), it)).collect()),
+        Value::Record(record) => {
+            (["{", "}"], record.fields.iter().map(|(key, it)| (Some(*key), it)).collect())
+        }
+    };
+    out.push(brackets[0])?;
+    for (at, (key, entry)) in entries.into_iter().enumerate() {
+        out.push(if at > 0 { "," } else { "" })?;
+        if let Some(key) = key {
+            out.push(&escape::json(key))?;
+            out.push(":")?;
+        }
+        json(entry, out)?;
     }
+    out.push(brackets[1])
 }
 
 /// Returns a text with the first letter of each word in upper case.

@@ -75,6 +75,8 @@ pub(super) enum Reason {
     NoFile { kind: &'static str, name: String },
     #[error("error calling {kind}: {kind} target {name} is not text")]
     NoText { kind: &'static str, name: String },
+    #[error("the data has a value that JSON cannot express")]
+    Data,
     #[error("nil is not a command")]
     Nil,
     #[error("error calling {function}: index out of range: {index}")]

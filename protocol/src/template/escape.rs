@@ -1,4 +1,4 @@
-//! Escapes text for URLs, HTML, JavaScript and string literals, as Go does.
+//! Escapes text for URLs, HTML, JavaScript, JSON and string literals, as Go does.
 
 use std::fmt::Write;
 
@@ -43,6 +43,25 @@ pub(super) fn javascript(text: &str) -> String {
             _ => out.push(character),
         }
     }
+    out
+}
+
+/// Returns a string of JSON with its quotes.
+pub(super) fn json(text: &str) -> String {
+    let mut out = String::from('"');
+    for character in text.chars() {
+        match character {
+            '\\' | '"' => out.extend(['\\', character]),
+            '\n' => out.push_str("\\n"),
+            '\r' => out.push_str("\\r"),
+            '\t' => out.push_str("\\t"),
+            _ if character.is_control() => {
+                let _ = write!(out, "\\u{:04x}", u32::from(character));
+            }
+            _ => out.push(character),
+        }
+    }
+    out.push('"');
     out
 }
 

@@ -1,12 +1,12 @@
 //! Templates that format the output of a command, as Docker's `--format` does.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use serde_json::Value as Json;
+use serde::{Deserialize, Deserializer};
 
 use super::{
-    Error, PayloadValues, budget::Budget, evaluate::evaluate, function::Dialect, parser::parse,
-    syntax::Template, value::Value,
+    Error, PayloadValues, budget::Budget, error::Reason, evaluate::evaluate, function::Dialect,
+    parser::parse, syntax::Template, value::Value,
 };
 
 /// A template over JSON values. Beside the functions of Go it has `json`, `join LIST SEPARATOR`,
@@ -23,27 +23,42 @@ impl<'a> Format<'a> {
         parse(text, Dialect::Command, &mut budget).map(Self)
     }
 
-    /// Returns the expansion with `data` as the value of `.`.
-    pub fn render(&self, data: &Json) -> Result<String, Error> {
+    /// Returns the expansion with `data`, such as a `&serde_json::Value`, as the value of `.`.
+    pub fn render<'de>(&self, data: impl Deserializer<'de>) -> Result<String, Error> {
+        let data =
+            FormatData::deserialize(data).map_err(|_| Error::parsing("", 0, Reason::Data))?;
         let mut budget = Budget::FORMAT;
-        evaluate(&self.0, &value(data), &PayloadValues::default(), &mut budget)
+        evaluate(&self.0, &data.into(), &PayloadValues::default(), &mut budget)
     }
 }
 
-fn value(data: &Json) -> Value {
-    match data {
-        Json::Null => Value::Nil,
-        Json::Bool(truth) => Value::Truth(*truth),
-        Json::Number(number) => match (number.as_i64(), number.as_f64()) {
-            (Some(whole), _) => Value::Number(whole),
-            (None, Some(float)) if number.is_f64() => Value::Float(float),
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum FormatData {
+    Text(String),
+    Map(BTreeMap<String, Self>),
+    List(Vec<Self>),
+    Truth(bool),
+    Number(i64),
+    LargeNumber(u64),
+    Float(f64),
+    Nil,
+}
+
+impl From<FormatData> for Value {
+    fn from(data: FormatData) -> Self {
+        match data {
+            FormatData::Text(text) => Self::Text(text.into()),
+            FormatData::Map(map) => Self::Map(Arc::new(
+                map.into_iter().map(|(key, entry)| (key.into(), entry.into())).collect(),
+            )),
+            FormatData::List(list) => Self::List(list.into_iter().map(Self::from).collect()),
+            FormatData::Truth(truth) => Self::Truth(truth),
+            FormatData::Number(number) => Self::Number(number),
             // A float would lose digits.
-            (None, _) => number.to_string().as_str().into(),
-        },
-        Json::String(text) => text.as_str().into(),
-        Json::Array(list) => Value::List(list.iter().map(value).collect()),
-        Json::Object(map) => Value::Map(Arc::new(
-            map.iter().map(|(key, entry)| (key.as_str().into(), value(entry))).collect(),
-        )),
+            FormatData::LargeNumber(number) => Self::Text(number.to_string().into()),
+            FormatData::Float(number) => Self::Float(number),
+            FormatData::Nil => Self::Nil,
+        }
     }
 }

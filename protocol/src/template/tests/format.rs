@@ -40,3 +40,12 @@ fn missing_key_is_false_but_cannot_be_printed() {
         assert!(error.ends_with(r#"map has no entry for key "Nmae""#), "{error}");
     }
 }
+
+proptest::proptest! {
+    #[test]
+    fn json_can_be_read_again(text in "(?s).{0,8}[\\x00-\\x22\\\\]{0,4}", number: i64) {
+        let data = json!({ &text: [&text, number, 0.25, null, true, {}, []] });
+        let written = Format::parse("{{json .}}").unwrap().render(&data).unwrap();
+        proptest::prop_assert_eq!(serde_json::from_str::<serde_json::Value>(&written).unwrap(), data);
+    }
+}
