@@ -66,6 +66,8 @@ impl TaskTemplate {
             Instance::Node(node_id) => (0, node_id.clone()),
         };
         Task {
+            annotations: (*instance == Instance::Slot(0))
+                .then(|| Task::slot_zero_annotations(&self.annotations.name, &id)),
             id,
             slot,
             node_id,
@@ -247,6 +249,22 @@ mod tests {
         },
         *,
     };
+
+    #[test]
+    fn first_task_of_a_replicated_job_has_slot_0_in_its_templates() {
+        for (mode, instance, slot) in
+            [(JOB, Instance::Slot(0), "0"), (GLOBAL_JOB, Instance::Node("n1".into()), "n1")]
+        {
+            let service = Arc::new(service_in(mode, &TaskSpec::default()));
+            let template = TaskTemplate::new(&View::default(), &service, None);
+            let new = template.task("t".into(), &instance, TaskState::READY, Timestamp::default());
+            let task = Task { node_id: "n1".into(), ..new };
+            let context =
+                protocol::template::Context::of_task(&(&task).into(), &Default::default());
+            assert_eq!((context.task_slot.as_str(), task.has_slot()), (slot, slot == "0"));
+            assert_eq!([&*context.task_name, &*task.name()], [&*format!("web.{slot}.t"); 2]);
+        }
+    }
 
     #[test]
     fn global_tasks_need_an_active_node_that_satisfies_the_constraints() {

@@ -320,9 +320,9 @@ async fn poll(client: &mut Client, node: &Node) -> Result<Option<(String, Change
 
 /// The service and the slot of a task.
 fn title(task: &Task) -> String {
-    match task.slot {
-        0 => service_name(task).to_owned(),
-        slot => format!("{}.{slot}", service_name(task)),
+    match task.has_slot() {
+        false => service_name(task).to_owned(),
+        true => format!("{}.{}", service_name(task), task.slot),
     }
 }
 

@@ -78,7 +78,7 @@ fn given_up_after(task: &Task) -> Option<u64> {
         RestartCondition::Any => true,
     };
     // Tasks of a global service have no slot.
-    let has_ended = task.slot > 0 && task.desired_state() == TaskState::Shutdown;
+    let has_ended = task.has_slot() && task.desired_state() == TaskState::Shutdown;
     (has_ended && is_included && policy.max_attempts > 0).then_some(policy.max_attempts)
 }
 

@@ -158,7 +158,7 @@ pub struct Task {
     pub spec_version: Option<u64>,
     /// The service; empty for a task without one.
     pub service_id: ServiceId,
-    /// The slot, counted from 1; 0 for a task without a slot, such as a task of a global service.
+    /// The slot, counted from 1, and from 0 in a replicated job. See [`Self::has_slot`].
     pub slot: u64,
     /// The assigned node; empty before the assignment.
     pub node_id: NodeId,
@@ -199,7 +199,37 @@ pub struct Task {
     pub must_move: bool,
 }
 
+/// Whether a task has a slot. Replicated jobs count theirs from 0, which is also the slot of a task
+/// without one. Their first task differs by its own name, `<service>.0.<id>`.
+fn has_slot(slot: u64, own: Option<&wire::Annotations>, service: &str, id: &str) -> bool {
+    slot != 0 || own.is_some_and(|own| own.name == name_in_slot_zero(service, id))
+}
+
+fn name_in_slot_zero(service: &str, id: &str) -> String {
+    format!("{service}.0.{id}")
+}
+
+impl wire::Task {
+    /// Whether the task fills a slot. A task of a global service or job has none.
+    pub fn has_slot(&self) -> bool {
+        let service = self.service_annotations.as_ref().map_or("", |service| &service.name);
+        has_slot(self.slot, self.annotations.as_ref(), service, &self.id)
+    }
+}
+
 impl Task {
+    /// Whether the task fills a slot. A task of a global service or job has none.
+    pub fn has_slot(&self) -> bool {
+        let service = &self.service_annotations.name;
+        has_slot(self.slot, self.annotations.as_deref(), service, self.id.as_str())
+    }
+
+    /// Returns the annotations that mark a task as the one in slot 0 of a replicated job.
+    pub fn slot_zero_annotations(service: &str, id: &TaskId) -> Arc<wire::Annotations> {
+        let name = name_in_slot_zero(service, id.as_str());
+        Arc::new(wire::Annotations { name, ..Default::default() })
+    }
+
     /// The task's own name, or else `<service>.<slot>.<id>`, with the node id instead of a missing slot.
     pub fn name(&self) -> Cow<'_, str> {
         match &self.annotations {

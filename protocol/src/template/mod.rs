@@ -73,7 +73,7 @@ impl Context {
         let service = task.service_annotations.clone().unwrap_or_default();
         let platform = node.platform.clone().unwrap_or_default();
         // A task without a slot is identified by its node.
-        let slot = if task.slot == 0 { task.node_id.clone() } else { task.slot.to_string() };
+        let slot = if task.has_slot() { task.slot.to_string() } else { task.node_id.clone() };
         let own_name = task.annotations.as_ref().map_or("", |own| &own.name);
         let task_name = if own_name.is_empty() {
             format!("{}.{slot}.{}", service.name, task.id)

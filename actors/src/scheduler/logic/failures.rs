@@ -34,7 +34,7 @@ impl Failures {
     pub(crate) fn record(&mut self, before: &Task, after: &Task, now: Instant) {
         let failed = [TaskState::FAILED, TaskState::REJECTED].contains(&after.status.state);
         // The failure of a preassigned task does not affect the placement of other tasks.
-        let is_bound = after.slot == 0 && !after.service_id.is_empty();
+        let is_bound = !after.has_slot() && !after.service_id.is_empty();
         if !failed || before.status.state >= TaskState::FAILED || is_bound {
             return;
         }
