@@ -9,6 +9,7 @@ pub mod network;
 pub mod node;
 mod payload;
 pub mod plan;
+mod readonly_devices;
 pub mod rebalance;
 pub mod resource;
 pub mod secret;
@@ -16,6 +17,7 @@ pub mod service;
 pub mod service_defaults;
 pub mod service_status;
 pub mod task;
+mod task_payloads;
 pub mod updates;
 pub mod volume;
 

@@ -13,7 +13,7 @@ use protocol::{
     },
 };
 
-use super::updates;
+use super::{readonly_devices, task_payloads, updates};
 use crate::{
     control::{Error, validate::ValidService},
     orchestrator::{
@@ -50,6 +50,8 @@ pub fn create(
     check_ports(transaction, &id, spec)?;
     check_ingress(transaction, spec)?;
     check_references(transaction, spec)?;
+    task_payloads::check(transaction, None, spec)?;
+    readonly_devices::check(transaction, spec)?;
     let name = valid.name();
     if transaction.service_named(name).is_some() {
         return Err(Error::AlreadyExists(format!(
@@ -118,6 +120,10 @@ pub fn update(
     }
     match direction {
         UpdateKind::Update => {
+            task_payloads::check(transaction, Some(old), new)?;
+            if old.task != new.task {
+                readonly_devices::check(transaction, new)?;
+            }
             service.previous_spec = Some(service.spec);
             service.previous_spec_version = service.spec_version;
             service.spec = new.clone();

@@ -20,6 +20,7 @@ mod service;
 mod size;
 mod spec;
 mod status;
+mod templates;
 mod updates;
 mod volume;
 

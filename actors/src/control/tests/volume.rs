@@ -58,6 +58,32 @@ fn view() -> View {
 }
 
 #[test]
+fn process_cannot_mount_a_writable_block_volume_read_only() {
+    use crate::control::{logic::service, validate::ValidService};
+
+    let shared = spec(|spec| {
+        spec.annotations = Some(named("shared"));
+        spec.access_mode.as_mut().unwrap().set_sharing(wire::volume_access_mode::Sharing::ReadOnly);
+    });
+    let view = create(&view(), "w", Some(shared)).unwrap();
+    for (image, source, readonly, is_refused) in [
+        ("host", "data", true, true),
+        ("host", "data", false, false),
+        ("host", "shared", true, false),
+        ("redis", "data", true, false),
+    ] {
+        let (kind, source, target) = (wire::mount::Type::Cluster, source.into(), "/disk".into());
+        let mount =
+            wire::Mount { r#type: kind.into(), source, target, readonly, ..Default::default() };
+        let spec = super::container(|it| (it.image, it.mounts) = (image.into(), vec![mount]));
+        let valid = ValidService::try_from(Some(spec)).unwrap();
+        let created = write(&view, |head| service::create(head, "s1".into(), &valid, super::NOW));
+        let names_it = created.err().map(|error| refusal(&error).contains("block volume data"));
+        assert_eq!(names_it, is_refused.then_some(true), "{image} {readonly}");
+    }
+}
+
+#[test]
 fn invalid_specs_are_refused() {
     assert_eq!(create(&view(), "w", None).unwrap_err(), "IA: spec must not be nil");
     let rows: [(Change, &str); 10] = [

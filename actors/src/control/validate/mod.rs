@@ -19,6 +19,7 @@ pub use network::ValidNetwork;
 pub use payload::{ValidConfig, ValidSecret};
 use protocol::wire::Version;
 pub use service::ValidService;
+pub(super) use template::sample_context;
 pub use volume::ValidVolume;
 pub(super) use volume::check_volume_size;
 

@@ -1,6 +1,9 @@
 //! Checks of the specs of secrets and configs that do not need the store.
 
-use protocol::wire::{ConfigSpec, Driver, SecretSpec};
+use protocol::{
+    template::{InvalidPayload, check_payload},
+    wire::{Annotations, ConfigSpec, Driver, SecretSpec},
+};
 
 use super::annotations::check_payload_name;
 use crate::control::Error;
@@ -31,6 +34,7 @@ impl TryFrom<Option<SecretSpec>> for ValidSecret {
             return Err(unsupported(driver));
         }
         check_size("secret", &spec.data, SECRET_BYTES)?;
+        check_template("secret", spec.annotations.as_ref(), &spec.data, spec.templating.as_ref())?;
         Ok(Self(spec))
     }
 }
@@ -62,6 +66,7 @@ impl TryFrom<Option<ConfigSpec>> for ValidConfig {
         let spec = spec.ok_or_else(Error::incomplete)?;
         check_payload_name(spec.annotations.as_ref())?;
         check_size("config", &spec.data, CONFIG_BYTES)?;
+        check_template("config", spec.annotations.as_ref(), &spec.data, spec.templating.as_ref())?;
         Ok(Self(spec))
     }
 }
@@ -73,4 +78,19 @@ fn check_size(kind: &str, data: &[u8], bytes: usize) -> Result<(), Error> {
         )));
     }
     Ok(())
+}
+
+fn check_template(
+    kind: &str,
+    annotations: Option<&Annotations>,
+    data: &[u8],
+    templating: Option<&Driver>,
+) -> Result<(), Error> {
+    let Some(Err(error)) = templating.map(|driver| check_payload(data, driver)) else {
+        return Ok(());
+    };
+    let name = annotations.map_or("", |annotations| &annotations.name);
+    let remedy =
+        if error == InvalidPayload::Driver { ": use the template driver golang" } else { "" };
+    Err(Error::invalid(format!("invalid template in {kind} {name}: {error}{remedy}")))
 }

@@ -6,7 +6,7 @@ use protocol::wire::{ServiceSpec, UpdateConfig, service_spec::Mode};
 
 use super::{
     annotations::check_name, duration::check_not_negative, endpoint::check_endpoint,
-    task::check_task,
+    task::check_task, template::sample_context,
 };
 use crate::{
     control::Error,
@@ -39,7 +39,7 @@ impl TryFrom<Option<ServiceSpec>> for ValidService {
         let spec = spec.ok_or_else(Error::incomplete)?;
         check_name(spec.annotations.as_ref().map_or("", |annotations| &annotations.name))?;
         match &spec.task {
-            Some(task) => check_task(task)?,
+            Some(task) => check_task(task, &sample_context(&spec))?,
             None => return Err(Error::invalid("TaskSpec: missing runtime")),
         }
         check_mode(&spec)?;

@@ -2,6 +2,7 @@
 
 use protocol::{
     constraint::Constraint,
+    template::Context,
     wire::{self, task_spec::Runtime},
 };
 
@@ -17,7 +18,7 @@ const MEMORY_BYTES_MIN: i64 = 4 << 20;
 const KIND_BYTES_MIN: usize = 3;
 
 /// Runs all checks of a task template that do not need the store.
-pub(super) fn check_task(task: &wire::TaskSpec) -> Result<(), Error> {
+pub(super) fn check_task(task: &wire::TaskSpec, sample: &Context) -> Result<(), Error> {
     if let Some(resources) = &task.resources {
         check_resources(resources.limits.as_ref())?;
         check_resources(resources.reservations.as_ref())?;
@@ -37,7 +38,7 @@ pub(super) fn check_task(task: &wire::TaskSpec) -> Result<(), Error> {
         Some(Runtime::Container(container)) => {
             check_secrets(&container.secrets)?;
             check_configs(container)?;
-            let expanded = check_templates(container)?;
+            let expanded = check_templates(container, sample)?;
             check_container(&expanded)
         }
     }

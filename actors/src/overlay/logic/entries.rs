@@ -11,7 +11,7 @@ use protocol::{
         OverlayEndpoint, OverlayPort, OverlayService, OverlaySettings, OverlaySubnet,
         overlay_endpoint::State,
     },
-    template::{Context, expand},
+    template::{Context, expand_hostname},
     wire::{self, node_status, port_config::PublishMode, task_spec::Runtime},
 };
 
@@ -192,7 +192,7 @@ fn ports(view: &View, task: &Task) -> Vec<OverlayPort> {
 fn names(view: &View, task: &Task, container: &wire::ContainerSpec) -> Vec<String> {
     let hostname = match view.node(&task.node_id).and_then(|node| node.description.as_ref()) {
         Some(node) if !container.hostname.is_empty() => {
-            expand(&container.hostname, &Context::of_task(&task.into(), node)).ok()
+            expand_hostname(&container.hostname, &Context::of_task(&task.into(), node)).ok()
         }
         Some(_) | None => None,
     };
