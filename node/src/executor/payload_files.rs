@@ -2,7 +2,6 @@
 //! so a reboot deletes them.
 
 use std::{
-    fmt::Display,
     fs::{self, DirBuilder, OpenOptions, Permissions},
     io::{self, Write},
     os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown},
@@ -16,14 +15,11 @@ use nix::{
     unistd::geteuid,
 };
 use protocol::{
-    template::{Context, PayloadValues, expand_payload},
-    wire::{self, config_reference, secret_reference, task_spec::Runtime},
+    template::{Context, Expansion, InvalidPayload, PayloadValues},
+    wire::{self, task_spec::Runtime},
 };
 
 use super::payloads::{PayloadFile, PayloadReference};
-
-/// The only template language.
-const GOLANG: &str = "golang";
 
 /// The secrets and configs of one task.
 pub(super) struct TaskPayloads<'a> {
@@ -61,8 +57,7 @@ impl TaskPayloads<'_> {
         if files.is_empty() || folder.exists() {
             return Ok(());
         }
-        let contents = files.iter().map(|file| self.content(&file.reference));
-        let contents = contents.collect::<Result<Vec<_>, _>>()?;
+        let contents = self.contents(files.iter().map(|file| &file.reference))?;
         create_parent(parent, access)?;
         create(&folder, files, &contents).map_err(|error| {
             remove_folder(&unfinished(&folder)).ok();
@@ -70,7 +65,34 @@ impl TaskPayloads<'_> {
         })
     }
 
-    fn content(&self, reference: &PayloadReference) -> Result<Bytes, ExecutorError> {
+    /// Returns the content of each file. Their templates get what those of the spec have left of the
+    /// task's budget.
+    fn contents<'a>(
+        &self,
+        references: impl Iterator<Item = &'a PayloadReference>,
+    ) -> Result<Vec<Bytes>, ExecutorError> {
+        let mut expansion = Expansion::new(&Context::of_task(self.task, self.node));
+        let mut values = PayloadValues::default();
+        if let Some(Runtime::Container(container)) =
+            self.task.spec.as_ref().and_then(|spec| spec.runtime.as_ref())
+        {
+            values = PayloadValues::of_container(
+                container,
+                |one| self.secret(&one.secret_id, &one.secret_name).map(|spec| spec.data),
+                |one| self.config(&one.config_id, &one.config_name).map(|spec| spec.data),
+            )?;
+            let expanded = expansion.container(container);
+            expanded.map_err(|error| ExecutorError::Failed(error.to_string()))?;
+        }
+        references.map(|reference| self.content(reference, &mut expansion, &values)).collect()
+    }
+
+    fn content(
+        &self,
+        reference: &PayloadReference,
+        expansion: &mut Expansion,
+        values: &PayloadValues,
+    ) -> Result<Bytes, ExecutorError> {
         let (kind, id, data, templating) = match reference {
             PayloadReference::Secret { id, name } => {
                 let spec = self.secret(id, name)?;
@@ -81,44 +103,13 @@ impl TaskPayloads<'_> {
                 ("config", id, spec.data, spec.templating)
             }
         };
-        let Some(driver) = templating else { return Ok(data) };
-        let failed = |error: &dyn Display| {
-            ExecutorError::Failed(format!("failed to expand templated {kind} {id}: {error}"))
-        };
-        if driver.name != GOLANG {
-            return Err(failed(&"unrecognized template type"));
-        }
-        let text = str::from_utf8(&data).map_err(|error| failed(&error))?;
-        let context = Context::of_task(self.task, self.node);
-        let expanded = expand_payload(text, &context, &self.values()?);
-        Ok(expanded.map_err(|error| failed(&error))?.into())
-    }
-
-    /// Returns what the template in a secret or config can insert.
-    fn values(&self) -> Result<PayloadValues, ExecutorError> {
-        let mut values = PayloadValues::default();
-        let Some(Runtime::Container(container)) =
-            self.task.spec.as_ref().and_then(|spec| spec.runtime.as_ref())
-        else {
-            return Ok(values);
-        };
-        for secret in &container.secrets {
-            if let Some(secret_reference::Target::File(file)) = &secret.target {
-                let data = self.secret(&secret.secret_id, &secret.secret_name)?.data;
-                values.secrets.insert(file.name.clone(), data);
-            }
-        }
-        for config in &container.configs {
-            if let Some(config_reference::Target::File(file)) = &config.target {
-                let data = self.config(&config.config_id, &config.config_name)?.data;
-                values.configs.insert(file.name.clone(), data);
-            }
-        }
-        // The first one of several variables with the same name counts.
-        let variables = container.env.iter().rev().filter_map(|entry| entry.split_once('='));
-        values.environment =
-            variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        Ok(values)
+        expansion.payload(&data, templating.as_ref(), values).map_err(|error| {
+            ExecutorError::Failed(if error == InvalidPayload::TooLarge {
+                error.to_string()
+            } else {
+                format!("failed to expand templated {kind} {id}: {error}")
+            })
+        })
     }
 
     fn secret(&self, id: &str, name: &str) -> Result<wire::SecretSpec, ExecutorError> {
@@ -257,16 +248,19 @@ mod tests {
         let of_task = TaskPayloads { task: &task, node: &node, payloads: &payloads };
         let reference = PayloadReference::Secret { id: "s".to_owned(), name: "key".to_owned() };
         let early = "secret key has not arrived from a manager yet".to_owned();
-        assert_eq!(of_task.content(&reference), Err(ExecutorError::Temporary(early)));
+        assert_eq!(
+            of_task.contents([&reference].into_iter()),
+            Err(ExecutorError::Temporary(early))
+        );
         payloads.apply(&wire::AssignmentsMessage::default());
         let late = "secret key not found".to_owned();
-        assert_eq!(of_task.content(&reference), Err(ExecutorError::Failed(late)));
+        assert_eq!(of_task.contents([&reference].into_iter()), Err(ExecutorError::Failed(late)));
     }
 
-    #[test]
-    fn binary_data_is_no_template() {
-        let templating = Some(wire::Driver { name: GOLANG.to_owned(), ..Default::default() });
-        let data = vec![0xff].into();
+    /// Returns why a task cannot have a secret as that many files.
+    fn refusal(data: Vec<u8>, is_template: bool, files: usize) -> String {
+        let golang = wire::Driver { name: "golang".to_owned(), ..Default::default() };
+        let (data, templating) = (data.into(), is_template.then_some(golang));
         let spec = Some(wire::SecretSpec { data, templating, ..Default::default() });
         let item = Item::Secret(wire::Secret { id: "s".to_owned(), spec, ..Default::default() });
         let assignment = Some(wire::Assignment { item: Some(item) });
@@ -276,7 +270,19 @@ mod tests {
         let (task, node) = (wire::Task::default(), wire::NodeDescription::default());
         let payloads = TaskPayloads { task: &task, node: &node, payloads: &payloads };
         let reference = PayloadReference::Secret { id: "s".to_owned(), name: "key".to_owned() };
-        let text = payloads.content(&reference).unwrap_err().to_string();
+        payloads.contents(std::iter::repeat_n(&reference, files)).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn binary_data_is_no_template() {
+        let text = refusal(vec![0xff], true, 1);
         assert!(text.starts_with("failed to expand templated secret s: invalid utf-8"), "{text}");
+    }
+
+    #[test]
+    fn files_of_a_task_share_their_limits() {
+        let text = refusal("{{range 600000}}{{end}}".into(), true, 2);
+        assert!(text.contains("more than 1000000 steps together"), "{text}");
+        assert_eq!(refusal(vec![0; 500_000], false, 68), InvalidPayload::TooLarge.to_string());
     }
 }
