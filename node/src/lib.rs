@@ -31,3 +31,4 @@ pub mod socket;
 pub mod state_directory;
 pub mod task_database;
 pub mod thread;
+mod trusted_path;

@@ -22,7 +22,7 @@ use nix::{
         signal::SigSet,
         stat::{Mode, umask},
     },
-    unistd::{dup2_stdin, setsid},
+    unistd::{dup2_stdin, fchdir, setsid},
 };
 use rustix::process::{Signal, ioctl_tiocsctty, set_parent_process_death_signal};
 
@@ -36,7 +36,10 @@ use super::{
     ulimit::Ulimit,
     user::ProcessUser,
 };
-use crate::error_chain::error_chain;
+use crate::{
+    error_chain::error_chain,
+    trusted_path::{MissingPath, OpenPath},
+};
 
 /// The exit codes of a shell: 127 if the program does not exist, 126 for all other failures.
 const NOT_FOUND: i32 = 127;
@@ -155,7 +158,18 @@ fn prepare(
     }
     // Health checks and the commands of exec mount the same directories as the task.
     let owner = (*program == EntryProgram::Task).then(|| rights.ids());
-    mounts::enter(&instructions.mounts, owner).map_err(|error| cannot_run(&error))?;
+    mounts::enter(&instructions.mounts, rights.ids().0, owner)
+        .map_err(|error| cannot_run(&error))?;
+    let cannot_enter = |error: io::Error| {
+        let reason = format!("chdir: {:?}: {}", instructions.directory, text(&error));
+        of(number(&error), not_started(CANNOT_RUN, &reason))
+    };
+    // Root follows no link of a task. Another user enters its directory below, with its own rights.
+    let is_root = rights.ids().0.is_root();
+    if is_root {
+        let directory = OpenPath::open(instructions.directory.as_ref(), MissingPath::Fail, &[]);
+        directory.and_then(|directory| Ok(fchdir(directory.file)?)).map_err(cannot_enter)?;
+    }
     // Set after everything that needs a file or much memory, because the limits may allow none. Set before
     // the change of user, because the task may not have the right to raise a limit.
     for limit in &instructions.ulimits {
@@ -165,10 +179,9 @@ fn prepare(
         })?;
     }
     rights.take().map_err(|error| of(error.errno(), cannot_run(&error)))?;
-    env::set_current_dir(&instructions.directory).map_err(|error| {
-        let reason = format!("chdir: {:?}: {}", instructions.directory, text(&error));
-        of(number(&error), not_started(CANNOT_RUN, &reason))
-    })?;
+    if !is_root {
+        env::set_current_dir(&instructions.directory).map_err(cannot_enter)?;
+    }
     // Requested last, because a change of user clears the request. The parent is checked afterwards, because
     // the kernel sends no signal for a parent that has already died.
     set_parent_process_death_signal(Some(Signal::KILL))

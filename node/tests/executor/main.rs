@@ -12,6 +12,7 @@ mod logs;
 mod payloads;
 mod signals;
 mod survival;
+mod volumes;
 
 use std::{
     cell::RefCell,

@@ -2,6 +2,7 @@
 //! an absolute target stays there, too, and only a link to it is on the host's disk.
 
 use std::{
+    fmt::Display,
     fs, io,
     os::unix::fs::symlink,
     path::{Component, Path, PathBuf},
@@ -27,6 +28,7 @@ use crate::{
         payloads::{PayloadFile, find_payload_files},
     },
     shim::ProcessSpec,
+    trusted_path::{MissingPath, OpenPath},
 };
 
 /// The folders of files without an absolute target.
@@ -97,7 +99,9 @@ pub(super) async fn create_links(
     let folder = Path::new(&process.payload_folder);
     let files = task_files(task, folder).map_err(|error| refused(&error))?;
     let stopped = async {
-        let is_used = |file| foreign_link(file, folder).is_some_and(|found| found.exists());
+        let is_used = |file: &PayloadFile| {
+            foreign_link(file.target.as_ref(), folder).is_some_and(|found| found.exists())
+        };
         while linked(&files, folder).any(is_used) {
             sleep(LOOK_INTERVAL).await;
         }
@@ -112,12 +116,25 @@ pub(super) fn delete(process: &ProcessSpec) -> Result<(), ExecutorError> {
     let folder = Path::new(&process.payload_folder);
     let Some(parent) = folder.parent() else { return Ok(()) };
     payload_files::remove(parent, &process.task_id)?;
-    // What another program has put in the place of a link stays.
-    let is_ours = |link: &&String| fs::read_link(link).is_ok_and(|file| file.starts_with(folder));
-    process.payload_links.iter().filter(is_ours).try_for_each(|link| {
+    process.payload_links.iter().try_for_each(|target| {
+        // What another program has put in the place of a link, or of its folder, stays.
+        let Ok((_folder, link)) = pin_folder(target) else { return Ok(()) };
+        if !fs::read_link(&link).is_ok_and(|file| file.starts_with(folder)) {
+            return Ok(());
+        }
         let deleted = fs::remove_file(link);
-        deleted.map_err(|error| ExecutorError::Temporary(format!("cannot delete {link}: {error}")))
+        deleted
+            .map_err(|error| ExecutorError::Temporary(format!("cannot delete {target}: {error}")))
     })
+}
+
+/// Opens the folder of an absolute target. Returns it, and a path of the target that stays in this
+/// folder while it is open.
+fn pin_folder(target: &str) -> io::Result<(OpenPath, PathBuf)> {
+    let target = Path::new(target);
+    let folder = OpenPath::open(target.parent().unwrap_or(target), MissingPath::Fail, &[])?;
+    let pinned = folder.pinned().join(target.file_name().unwrap_or_default());
+    Ok((folder, pinned))
 }
 
 /// Returns the files of a task. Those without an absolute target are in `folder` under their names.
@@ -153,8 +170,8 @@ fn linked<'a>(files: &'a [PayloadFile], folder: &'a Path) -> impl Iterator<Item 
 }
 
 /// Returns where the target of a file leads if it is the link of another task.
-fn foreign_link(file: &PayloadFile, folder: &Path) -> Option<PathBuf> {
-    let found = fs::read_link(&file.target).ok()?;
+fn foreign_link(target: &Path, folder: &Path) -> Option<PathBuf> {
+    let found = fs::read_link(target).ok()?;
     let is_foreign = found.starts_with(folder.parent()?) && !found.starts_with(folder);
     is_foreign.then_some(found)
 }
@@ -162,25 +179,29 @@ fn foreign_link(file: &PayloadFile, folder: &Path) -> Option<PathBuf> {
 /// Creates the link to a file. It only replaces the link of a task whose files are gone.
 fn create_link(file: &PayloadFile, folder: &Path) -> Result<(), ExecutorError> {
     let (target, source) = (&file.target, folder.join(&file.path));
-    if foreign_link(file, folder).is_some_and(|found| !found.exists()) {
+    let failed = |reason: &dyn Display| {
+        ExecutorError::Failed(format!("cannot create {target} for a secret or config: {reason}"))
+    };
+    let (_folder, link) = pin_folder(target).map_err(|error| failed(&error))?;
+    if foreign_link(&link, folder).is_some_and(|found| !found.exists()) {
         // If that fails, so does the creation.
-        fs::remove_file(target).ok();
+        fs::remove_file(&link).ok();
     }
-    let Err(error) = symlink(&source, target) else { return Ok(()) };
-    if fs::read_link(target).is_ok_and(|found| found == source) {
+    let Err(error) = symlink(&source, &link) else { return Ok(()) };
+    if fs::read_link(&link).is_ok_and(|found| found == source) {
         // The start was interrupted.
         return Ok(());
     }
-    let reason = if error.kind() == io::ErrorKind::AlreadyExists {
-        "it exists already. Remove it, or choose another target".to_owned()
-    } else {
-        error.to_string()
-    };
-    Err(ExecutorError::Failed(format!("cannot create {target} for a secret or config: {reason}")))
+    if error.kind() == io::ErrorKind::AlreadyExists {
+        return Err(failed(&"it exists already. Remove it, or choose another target"));
+    }
+    Err(failed(&error))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use protocol::wire::{config_reference, secret_reference};
 
     use super::*;
@@ -244,6 +265,27 @@ mod tests {
         let refused = create_links(&process, &task).await.unwrap_err().to_string();
         assert!(refused.ends_with("Remove it, or choose another target"), "{refused}");
         assert_eq!(fs::read_link(target).unwrap(), other);
+    }
+
+    #[tokio::test]
+    async fn link_of_a_task_does_not_move_a_target() {
+        let top = tempfile::tempdir().unwrap();
+        let [shared, outside, parent] =
+            ["shared", "outside", "tasks"].map(|at| top.path().join(at));
+        fs::create_dir(&outside).unwrap();
+        fs::create_dir(&shared).unwrap();
+        fs::set_permissions(&shared, fs::Permissions::from_mode(0o777)).unwrap();
+        symlink(&outside, shared.join("link")).unwrap();
+        let secrets = vec![secret(shared.join("link/key").to_str().unwrap())];
+        let task = task(wire::ContainerSpec { secrets, ..Default::default() });
+        let mut process = ProcessSpec { task_id: "t".into(), ..Default::default() };
+        add_payloads(&mut process, &task, &parent).unwrap();
+        let refused = create_links(&process, &task).await.unwrap_err().to_string();
+        assert!(refused.contains("link is a symbolic link in a place that a task"), "{refused}");
+        // This fails if the name is taken.
+        symlink(parent.join("t/0"), outside.join("key")).unwrap();
+        delete(&process).unwrap();
+        assert!(outside.join("key").is_symlink());
     }
 
     #[test]
