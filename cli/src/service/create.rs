@@ -8,6 +8,7 @@ use protocol::{
 use super::{
     change::ApplyOptions,
     flags::{References, ServiceChanges},
+    node_failures,
     warnings::warnings,
 };
 use crate::{connect::Client, error::Error, explain, text};
@@ -21,7 +22,9 @@ pub(super) async fn create(
 ) -> Result<(), Error> {
     references.apply(client, &mut spec).await?;
     let before = ServiceSpec::default();
-    let warnings = warnings(changes, &before, &spec);
+    let mut warnings = warnings(changes, &before, &spec);
+    warnings.extend(node_failures::warnings(&spec));
+    warnings.extend(node_failures::taken_targets(client, &[&spec]).await);
     if manner.dry_run {
         let request = PlanRequest { spec: Some(spec), ..PlanRequest::default() };
         explain::plan(client, &before, request, None, manner.format).await?;

@@ -4,6 +4,7 @@ mod change;
 mod create;
 mod flags;
 mod history;
+pub(crate) mod node_failures;
 pub(crate) mod page;
 mod rebalance;
 mod spec_change;

@@ -13,7 +13,7 @@ use protocol::{
 use super::{
     change::ApplyOptions,
     flags::{References, ServiceChanges, keep_lockstep},
-    updates,
+    node_failures, updates,
     warnings::warnings,
 };
 use crate::{
@@ -215,6 +215,10 @@ async fn write(
         return Err(Error::usage("no changes detected"));
     }
     warnings.extend(change.warnings(&service, &spec));
+    warnings.extend(node_failures::new_warnings(&before, &spec));
+    if before.task != spec.task {
+        warnings.extend(node_failures::taken_targets(client, &[&spec]).await);
+    }
     let service_version = service.meta.and_then(|meta| meta.version);
     if manner.dry_run {
         let settings = change.settings(&service, &spec);

@@ -27,7 +27,7 @@ use crate::{
     output::Format,
     payload::versions,
     retry::retry_on_conflict,
-    service::ApplyOptions,
+    service::{ApplyOptions, node_failures},
     text, value,
 };
 
@@ -73,6 +73,8 @@ pub(super) async fn deploy(flags: DeployStack, connection: &Connection) -> Resul
         add_credentials(&mut stack)?;
     }
     let mut client = Client::open(connection).await?;
+    let specs: Vec<_> = stack.services.iter().map(|service| &service.spec).collect();
+    text::warn(&node_failures::of_stack(&mut client, &specs).await);
     let (prunes, keeps_digests) =
         (flags.prune == Some(true), flags.resolve_image != ImageResolution::Always);
     let mut plan = Box::pin(StackPlan::new(&mut client, stack, prunes, keeps_digests)).await?;

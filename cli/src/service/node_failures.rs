@@ -1,0 +1,281 @@
+//! Warnings about specs that a manager accepts and whose tasks fail on their node.
+
+use std::{collections::BTreeSet, path::Path};
+
+use protocol::{
+    image::is_host,
+    wire::{
+        ContainerSpec, FileTarget, ListServicesRequest, Mount, ServiceSpec, config_reference,
+        mount::Type, secret_reference, service_spec::Mode, update_config::UpdateOrder,
+    },
+};
+
+use crate::{connect::Client, object::task};
+
+/// The names of signals without `SIG`. Real-time signals begin with `RTMIN` or `RTMAX`.
+const SIGNALS: &str = "ABRT ALRM BUS CHLD CLD CONT FPE HUP ILL INT IO IOT KILL PIPE POLL PROF PWR \
+    QUIT SEGV STKFLT STOP SYS TERM TRAP TSTP TTIN TTOU URG USR1 USR2 VTALRM WINCH XCPU XFSZ";
+
+const RELATIVE_TARGET: &str =
+    "or use a target without a leading /, which is in $SWARM_SECRETS_DIR or $SWARM_CONFIGS_DIR";
+
+/// Returns the warnings that a spec has and the one before it had not.
+pub(super) fn new_warnings(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
+    let known = warnings(before);
+    warnings(after).into_iter().filter(|warning| !known.contains(warning)).collect()
+}
+
+pub(super) fn warnings(spec: &ServiceSpec) -> Vec<String> {
+    let Some(container) = container(spec) else { return Vec::new() };
+    let mut reasons = faults(container);
+    if is_host(&container.image) {
+        reasons.extend(faults_of_process(container));
+    }
+    let reasons = reasons.into_iter().map(|reason| format!("no task will run, {reason}"));
+    reasons.chain(shared_target(spec)).collect()
+}
+
+/// Returns all warnings for the services of a stack.
+pub(crate) async fn of_stack(client: &mut Client, specs: &[&ServiceSpec]) -> Vec<String> {
+    let mut found = Vec::new();
+    for spec in specs {
+        found.extend(warnings(spec).iter().map(|text| format!("service {}: {text}", name(spec))));
+    }
+    found.extend(taken_targets(client, specs).await);
+    found
+}
+
+/// Warns of other services whose processes have one of the absolute targets of these specs. Stored
+/// services with their names are about to be replaced.
+pub(super) async fn taken_targets(client: &mut Client, specs: &[&ServiceSpec]) -> Vec<String> {
+    if specs.iter().all(|spec| absolute_targets(spec).is_empty()) {
+        return Vec::new();
+    }
+    // A warning is no reason to fail. If the manager is gone, the next call reports that.
+    let listed = client.control.list_services(ListServicesRequest::default()).await;
+    let services = listed.map(|listed| listed.into_inner().services).unwrap_or_default();
+    let stored: Vec<_> = services.into_iter().filter_map(|service| service.spec).collect();
+    conflicts(specs, &stored)
+}
+
+fn conflicts(specs: &[&ServiceSpec], stored: &[ServiceSpec]) -> Vec<String> {
+    let is_kept = |old: &&ServiceSpec| specs.iter().all(|spec| name(spec) != name(old));
+    let mut others: Vec<_> = stored.iter().filter(is_kept).collect();
+    let mut warnings = Vec::new();
+    for spec in specs {
+        let targets = absolute_targets(spec);
+        let shared = others.iter().find_map(|other| {
+            Some((name(other), *absolute_targets(other).intersection(&targets).next()?))
+        });
+        warnings.extend(shared.map(|(other, target)| {
+            format!(
+                "tasks of {} fail on nodes that run {other}, because only one process of a node can \
+                 have a file at {}: keep them apart with constraints, {RELATIVE_TARGET}",
+                name(spec),
+                target.display()
+            )
+        }));
+        others.push(spec);
+    }
+    warnings
+}
+
+/// Warns if two tasks of a service can meet on a node and need the same path there.
+fn shared_target(spec: &ServiceSpec) -> Option<String> {
+    let target = absolute_targets(spec).first()?.display();
+    let per_node = spec.task.as_ref()?.placement.as_ref().map_or(0, |it| it.max_replicas);
+    let starts_first = spec.update.is_some_and(|update| update.order() == UpdateOrder::StartFirst);
+    let remedy = match spec.mode.as_ref()? {
+        Mode::Replicated(mode) if mode.replicas > 1 && per_node != 1 => {
+            "add --replicas-max-per-node 1"
+        }
+        Mode::ReplicatedJob(job) if job.total_completions > 1 && job.max_concurrent != 1 => {
+            "add --max-concurrent 1"
+        }
+        Mode::Replicated(_) | Mode::Global(_) if starts_first => "use --update-order stop-first",
+        Mode::Replicated(_) | Mode::ReplicatedJob(_) | Mode::Global(_) | Mode::GlobalJob(_) => {
+            return None;
+        }
+    };
+    Some(format!(
+        "a second task on a node fails, because only one process can have a file at {target}: \
+         {remedy}, {RELATIVE_TARGET}"
+    ))
+}
+
+/// What neither a container nor a process can have.
+fn faults(container: &ContainerSpec) -> Vec<String> {
+    let mut faults = Vec::new();
+    if !is_signal(&container.stop_signal) {
+        faults.push(format!("the stop signal {} is unknown", container.stop_signal));
+    }
+    let mut absolute = BTreeSet::new();
+    for FileTarget { name, uid, gid, .. } in files(container) {
+        if [uid, gid].iter().any(|owner| !owner.is_empty() && owner.parse::<u32>().is_err()) {
+            faults.push(format!("the uid and gid of the file {name} must be numbers"));
+        }
+        if name.starts_with('/') && !absolute.insert(Path::new(name)) {
+            faults.push(format!("two secrets or configs have the target {name}"));
+        }
+    }
+    for Mount { target, .. } in container.mounts.iter().filter(|mount| !is_template(&mount.target))
+    {
+        // Nodes with Windows take `C:\data` and `\\.\pipe\name`.
+        let is_windows = !is_host(&container.image) && target.contains([':', '\\']);
+        if !is_windows && (!target.starts_with('/') || Path::new(target).parent().is_none()) {
+            faults.push(format!("the mount target {target:?} must be an absolute path below /"));
+        }
+    }
+    faults
+}
+
+fn faults_of_process(container: &ContainerSpec) -> Vec<String> {
+    let mut faults = Vec::new();
+    if container.command.iter().chain(&container.args).next().is_none_or(String::is_empty) {
+        faults.push("the image host needs a command".to_owned());
+    }
+    let files = files(container).map(|file| &file.name);
+    for target in files.chain(container.mounts.iter().map(|mount| &mount.target)) {
+        if target.split('/').any(|part| part == "..") {
+            faults.push(format!("the target {target} of a plain process must not contain \"..\""));
+        }
+    }
+    for mount in container.mounts.iter().filter(|mount| mount.is_named_volume()) {
+        faults.extend(fault_of_volume(mount, container));
+    }
+    faults
+}
+
+fn fault_of_volume(mount: &Mount, container: &ContainerSpec) -> Option<String> {
+    let Mount { source, target, .. } = mount;
+    let options = mount.volume_options.clone().unwrap_or_default();
+    let driver = options.driver_config.unwrap_or_default();
+    let is_name = source.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && source.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
+    if !["", "local"].contains(&&*driver.name) || !driver.options.is_empty() {
+        Some("plain processes cannot have volume drivers and their options".to_owned())
+    } else if !options.subpath.is_empty() {
+        Some("plain processes cannot have volume-subpath".to_owned())
+    } else if mount.r#type() == Type::Volume && !is_name && !is_template(source) {
+        Some(format!("the volume name {source:?} may only have letters, digits, _, . and -"))
+    } else {
+        let is_hidden = |file: &&FileTarget| Path::new(&file.name).starts_with(target);
+        let hidden = files(container).find(is_hidden).filter(|_| target.starts_with('/'))?;
+        Some(format!("the volume at {target} would hide the file {}", hidden.name))
+    }
+}
+
+fn is_signal(text: &str) -> bool {
+    let name = text.to_ascii_uppercase();
+    let name = name.strip_prefix("SIG").unwrap_or(&name);
+    text.is_empty()
+        || text.parse().is_ok_and(|number: u8| (1..=64).contains(&number))
+        || ["RTMIN", "RTMAX"].iter().any(|start| name.starts_with(start))
+        || SIGNALS.split(' ').any(|known| known == name)
+}
+
+fn is_template(text: &str) -> bool {
+    text.contains("{{")
+}
+
+fn name(spec: &ServiceSpec) -> &str {
+    spec.annotations.as_ref().map_or("", |annotations| &annotations.name)
+}
+
+fn container(spec: &ServiceSpec) -> Option<&ContainerSpec> {
+    task::container(spec.task.as_ref()?)
+}
+
+/// The paths of the machine at which the processes of a service have secrets and configs.
+fn absolute_targets(spec: &ServiceSpec) -> BTreeSet<&Path> {
+    let process = container(spec).filter(|container| is_host(&container.image));
+    let targets = process.into_iter().flat_map(files).map(|file| Path::new(&file.name));
+    targets.filter(|target| target.is_absolute()).collect()
+}
+
+fn files(container: &ContainerSpec) -> impl Iterator<Item = &FileTarget> {
+    let secrets = container.secrets.iter().filter_map(|secret| {
+        let secret_reference::Target::File(file) = secret.target.as_ref()?;
+        Some(file)
+    });
+    secrets.chain(container.configs.iter().filter_map(|config| match config.target.as_ref()? {
+        config_reference::Target::File(file) => Some(file),
+        config_reference::Target::Runtime(_) => None,
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::wire::{self, task_spec::Runtime};
+
+    use super::*;
+
+    fn config(name: &str, uid: &str) -> wire::ConfigReference {
+        let file = FileTarget { name: name.into(), uid: uid.into(), ..FileTarget::default() };
+        let target = Some(config_reference::Target::File(file));
+        wire::ConfigReference { target, ..Default::default() }
+    }
+
+    fn volume(source: &str, target: &str) -> Vec<Mount> {
+        let (source, target) = (source.to_owned(), target.to_owned());
+        vec![Mount { r#type: Type::Volume.into(), source, target, ..Mount::default() }]
+    }
+
+    /// A process with a config at `/etc/site`.
+    fn spec(name: &str, replicas: u64, change: impl FnOnce(&mut ContainerSpec)) -> ServiceSpec {
+        let mut container = ContainerSpec {
+            image: "host".into(),
+            args: vec!["true".into()],
+            configs: vec![config("/etc/site", "")],
+            ..ContainerSpec::default()
+        };
+        change(&mut container);
+        let runtime = Some(Runtime::Container(container));
+        ServiceSpec {
+            annotations: Some(wire::Annotations { name: name.into(), ..Default::default() }),
+            task: Some(wire::TaskSpec { runtime, ..Default::default() }),
+            mode: Some(Mode::Replicated(wire::ReplicatedService { replicas })),
+            ..ServiceSpec::default()
+        }
+    }
+
+    #[test]
+    fn spec_that_no_node_can_run_causes_a_warning() {
+        #[track_caller]
+        fn check(change: impl FnOnce(&mut ContainerSpec), expected: &str) {
+            let found = warnings(&spec("a", 1, change));
+            assert_eq!(found.len(), usize::from(!expected.is_empty()), "{found:?}");
+            assert!(found.concat().contains(expected), "{found:?}");
+        }
+        check(|_| {}, "");
+        check(|it| it.args.clear(), "needs a command");
+        check(|it| it.stop_signal = "SIGTREM".into(), "SIGTREM is unknown");
+        check(|it| it.stop_signal = "quit".into(), "");
+        check(|it| it.configs.push(config("a", "www")), "must be numbers");
+        check(|it| it.configs.push(config("/etc//site", "")), "two secrets or configs");
+        check(|it| it.configs.push(config("../a", "")), "must not contain");
+        check(|it| it.mounts = volume("v", "data"), "must be an absolute path");
+        check(|it| it.mounts = volume("a b", "/data"), "the volume name");
+        check(|it| it.mounts = volume("v{{.Task.Slot}}", "/data"), "");
+        check(|it| it.mounts = volume("v", "/etc"), "would hide the file /etc/site");
+    }
+
+    #[test]
+    fn processes_that_can_meet_at_one_target_cause_a_warning() {
+        let (one, mut two) = (spec("a", 1, |_| {}), spec("a", 2, |_| {}));
+        assert!(new_warnings(&one, &two).concat().contains("/etc/site: add --replicas-max-per"));
+        assert_eq!(new_warnings(&two, &spec("a", 3, |_| {})), [""; 0]);
+        assert_eq!(warnings(&spec("a", 2, |it| it.image = "redis".into())), [""; 0]);
+        assert_eq!(warnings(&spec("a", 2, |it| it.configs = vec![config("site", "")])), [""; 0]);
+        two.task.as_mut().unwrap().placement.get_or_insert_default().max_replicas = 1;
+        assert_eq!(warnings(&two), [""; 0]);
+        two.update.get_or_insert_default().set_order(UpdateOrder::StartFirst);
+        assert!(warnings(&two).concat().contains("--update-order stop-first"));
+        let other = spec("b", 1, |_| {});
+        assert_eq!(conflicts(&[&one], &[two]), [""; 0], "it replaces the stored one");
+        assert_eq!(conflicts(&[&one, &other], &[]).len(), 1);
+        assert!(
+            conflicts(&[&one], &[other])[0].starts_with("tasks of a fail on nodes that run b,")
+        );
+    }
+}
