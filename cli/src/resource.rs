@@ -122,10 +122,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             let mut client = client.await?;
             for_each(&names, async |name| {
                 let payload = find(&mut client, name).await?.payload.unwrap_or_default();
-                match std::io::stdout().is_terminal() {
-                    true => text::print(&Page::of_document(&payload.value)),
-                    false => text::raw::to_stdout(&payload.value).map(drop),
-                }
+                print_payload(&payload.value)
             })
             .await
         }
@@ -206,6 +203,14 @@ async fn find(client: &mut Client, name: &str) -> Result<Resource, Error> {
 async fn list(client: &mut Client, filters: Filters) -> Result<Vec<Resource>, Error> {
     let request = ListResourcesRequest { filters: Some(filters) };
     Ok(client.control.list_resources(request).await?.into_inner().resources)
+}
+
+/// Writes a payload as it is, but escapes its control characters for a terminal.
+fn print_payload(payload: &[u8]) -> Result<(), Error> {
+    match std::io::stdout().is_terminal() {
+        true => text::print(&Page::of_document(payload)),
+        false => text::raw::to_stdout(payload).map(drop),
+    }
 }
 
 fn listing(resources: &[Resource], quiet: bool) -> Page {
