@@ -14,7 +14,6 @@ pub mod image;
 pub mod objects;
 pub mod overlay;
 pub mod raftpb;
-pub mod registry;
 pub mod rpc;
 pub mod swarm;
 pub mod template;

@@ -111,7 +111,7 @@ mod tests {
     fn render(typed: &str) -> Result<String, String> {
         let objects = ["a", "b"].map(|id| json!({ "ID": id, "DesiredState": "Running" }));
         let template = Template::parse(typed).map_err(|error| error.to_string())?;
-        template.render(objects).map_err(|error| error.to_string())
+        template.render(objects).map(|page| page.to_string()).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::URL_SAFE};
-use protocol::registry::{CONFIG_BYTES_MAX, RegistryLogin, StoredLogin, config_path, registry_of};
+use logins::{CONFIG_BYTES_MAX, RegistryLogin, StoredLogin, config_path, registry_of};
 use serde_json::json;
 
 use super::Invalid;

@@ -116,9 +116,10 @@ fn crates_depend_only_on_allowed_crates() {
         ("protocol", &[][..]),
         ("actors", &["protocol"]),
         ("network", &["actors", "protocol"]),
-        ("swarmd", &["actors", "network", "protocol"]),
+        ("logins", &[]),
+        ("swarmd", &["actors", "logins", "network", "protocol"]),
         ("compose", &["protocol"]),
-        ("swarmctl", &["compose", "protocol"]),
+        ("swarmctl", &["compose", "logins", "protocol"]),
         ("tests", &["actors", "network", "protocol", "swarmd"]),
     ]);
     let metadata = metadata();

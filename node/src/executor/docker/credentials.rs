@@ -10,7 +10,7 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use bollard::auth::DockerCredentials;
-use protocol::registry::{CONFIG_BYTES_MAX, RegistryLogin, StoredLogin, config_path, registry_of};
+use logins::{CONFIG_BYTES_MAX, RegistryLogin, StoredLogin, config_path, registry_of};
 use tokio::{
     fs::File,
     io::{AsyncReadExt, AsyncWriteExt},
@@ -95,8 +95,8 @@ async fn ask_helper(mut helper: Command, registry: &str) -> Option<RegistryLogin
 #[cfg(test)]
 mod tests {
     use base64::engine::general_purpose::{STANDARD, URL_SAFE};
+    use logins::DOCKER_HUB;
     use proptest::prelude::*;
-    use protocol::registry::DOCKER_HUB;
     use serde_json::json;
 
     use super::*;

@@ -1,4 +1,7 @@
 //! The credentials for registries in Docker's `config.json`, found as Docker's tools find them.
+//!
+//! This is not part of `protocol`, because `serde_json` adds comparisons to the primitive types, which would
+//! break type inference in programs that use `protocol`.
 
 use std::{ffi::OsString, path::PathBuf};
 
