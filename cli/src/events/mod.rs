@@ -161,15 +161,13 @@ impl EventPrinter {
         if !client.resolve {
             events.iter_mut().for_each(|event| event.name.clone_from(&event.id));
         }
-        let line = match self.format {
-            Format::Table => line,
-            Format::Json => json_line,
-            Format::Template(template) => {
-                return template.print_part(events.iter().map(template_fields));
+        match self.format {
+            Format::Table => text::print_part(&Page::of_lines(events.iter().map(line))),
+            Format::Json => {
+                text::raw::to_stdout(events.iter().map(json_line).collect::<String>().as_bytes())
             }
-        };
-        let lines: String = events.iter().map(line).collect();
-        text::raw::to_stdout(lines.as_bytes())
+            Format::Template(template) => template.print_part(events.iter().map(template_fields)),
+        }
     }
 }
 
@@ -193,7 +191,7 @@ fn line(event: &ClusterEvent) -> String {
     if !event.detail.is_empty() {
         let _ = write!(line, ": {}", event.detail);
     }
-    Page::of_lines([line]).to_string()
+    line
 }
 
 /// The fields of an event in templates. `Type`, `Action` and `Actor` are Docker's.

@@ -46,7 +46,7 @@ impl Template {
         objects: impl IntoIterator<Item = Value>,
     ) -> Result<bool, Error> {
         let lines = Self { is_table: false, ..self }.render(objects)?;
-        text::raw::to_stdout(lines.as_bytes())
+        text::print_part(&lines)
     }
 
     fn render(self, objects: impl IntoIterator<Item = Value>) -> Result<Page, Error> {
@@ -81,7 +81,11 @@ fn escape_values(value: &mut Value) {
     match value {
         Value::String(string) => *string = text::escaped(string).into_owned(),
         Value::Array(items) => items.iter_mut().for_each(escape_values),
-        Value::Object(fields) => fields.values_mut().for_each(escape_values),
+        Value::Object(fields) => {
+            fields.values_mut().for_each(escape_values);
+            let escaped = |(key, value): (String, _)| (text::escaped(&key).into_owned(), value);
+            *fields = std::mem::take(fields).into_iter().map(escaped).collect();
+        }
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
 }
@@ -133,10 +137,11 @@ mod tests {
     #[test]
     fn values_cannot_add_lines_or_command_a_terminal() {
         let render = |typed| {
-            let object = serde_json::json!({ "Name": "a\n\x1bb" });
+            let object = serde_json::json!({ "Name": "a\n\x1bb", "Labels": { "a\nb": 1 } });
             Template::parse(typed).unwrap().render([object]).unwrap()
         };
         assert_eq!(render(r"{{.Name}}\t."), "a\\n\\x1bb\t.\n");
+        assert_eq!(render("{{.Labels}}"), "map[a\\nb:1]\n");
         assert_eq!(render("{{json .Name}}"), "\"a\\n\\u001bb\"\n");
     }
 }

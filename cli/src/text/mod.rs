@@ -21,7 +21,12 @@ pub(crate) fn now() -> prost_types::Timestamp {
 
 /// Writes a page to standard output. A reader that closes the pipe early is no error.
 pub(crate) fn print(page: &Page) -> Result<(), Error> {
-    raw::to_stdout(page.as_bytes()).map(drop)
+    print_part(page).map(drop)
+}
+
+/// The same for an output that goes on. Returns false if the reader has closed the pipe.
+pub(crate) fn print_part(page: &Page) -> Result<bool, Error> {
+    raw::to_stdout(page.as_bytes())
 }
 
 /// Writes one line to standard output.
