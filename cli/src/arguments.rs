@@ -174,8 +174,10 @@ mod tests {
                 r#"--env is split at commas into ["BASE=dc=a", "dc=b"]: for one value write --env '"BASE=dc=a,dc=b"', for several repeat the flag"#
             ]
         );
-        let warning = warned("service create --env", "A=it's,\"B=2\"").concat();
-        assert!(warning.contains(r#" --env '"A=it'\''s,""B=2"""', "#), "{warning}");
+        let warning = warned("service create --env", "A=it's,B=2").concat();
+        assert!(warning.contains(r#" --env '"A=it'\''s,B=2"', "#), "{warning}");
+        let warning = warned("service create --command", "sh,-c,echo a,b,c").concat();
+        assert!(warning.contains(r#" --command 'sh,-c,"echo a,b,c"', "#), "{warning}");
         for (command, value) in [
             ("service update a --env-add", "a=b,c=d"),
             ("service update a --container-label-add", "a=b,c=d"),
@@ -183,7 +185,6 @@ mod tests {
             ("service create --sysctl", "a=b,c=d"),
             ("service create --log-opt", "labels=a,b"),
             ("service create --args", "--hosts=a,b"),
-            ("service create --command", "sh,-c,echo a,b"),
             ("cluster update a --log-opt", "labels=a,b"),
             ("node update a --label-add", "a=b,c=d"),
             ("network create --opts", "a=b,c=d"),
@@ -201,6 +202,7 @@ mod tests {
         for (command, value) in [
             ("service create --env", "OPTS=-Xms1g,-Xmx2g"),
             ("service create --command", "sh,-c,echo a"),
+            ("service create --args", "-c,\"echo a b\",name"),
             ("service create --args", "--port=80,--verbose"),
             ("service create --dns", "10.0.0.1,10.0.0.2"),
             ("service create --mount", "source=a,target=/a"),

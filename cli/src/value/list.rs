@@ -8,7 +8,7 @@ use super::Invalid;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct List {
     items: Vec<String>,
-    /// The text as it was typed, if it was split at a comma that may belong to a value.
+    /// The record with quotes around each value that a comma may have split.
     ambiguous: Option<String>,
 }
 
@@ -17,19 +17,30 @@ impl List {
         Self { items, ambiguous: None }
     }
 
-    /// Marks the list as ambiguous if `continues` says that an item may be the rest of the one before
-    /// it. A text that begins with a quote is meant as a record.
+    /// Marks the list as ambiguous if `continues` says that an item may be the rest of the value before
+    /// it. A text with quotes is meant as a record.
     fn marked(mut self, text: &str, continues: fn(&str, &str) -> bool) -> Self {
-        let is_ambiguous = self.items.windows(2).any(|pair| continues(&pair[0], &pair[1]));
-        self.ambiguous = (is_ambiguous && !text.starts_with('"')).then(|| text.to_owned());
+        let mut values: Vec<String> = Vec::new();
+        for item in text.split(',') {
+            match values.last_mut() {
+                Some(value) if continues(value, item) => value.extend([",", item]),
+                Some(_) | None => values.push(item.to_owned()),
+            }
+        }
+        let quoted = |value: &String| {
+            if value.contains(',') { format!("\"{value}\"") } else { value.clone() }
+        };
+        if values.len() < self.items.len() && !text.contains('"') {
+            self.ambiguous = Some(values.iter().map(quoted).collect::<Vec<_>>().join(","));
+        }
         self
     }
 
     /// Returns the warning for a value of `flag` that was split, with the form that keeps it whole.
     pub(crate) fn split_warning(&self, flag: &str) -> Option<String> {
-        let whole = self.ambiguous.as_ref()?.replace('"', "\"\"").replace('\'', r"'\''");
+        let whole = self.ambiguous.as_ref()?.replace('\'', r"'\''");
         Some(format!(
-            "--{flag} is split at commas into {:?}: for one value write --{flag} '\"{whole}\"', for \
+            "--{flag} is split at commas into {:?}: for one value write --{flag} '{whole}', for \
              several repeat the flag",
             self.items
         ))
