@@ -46,8 +46,9 @@ fn json(value: &Value, out: &mut Output) -> Result<(), Reason> {
     let (brackets, entries): (_, Vec<(Option<&str>, _)>) = match value {
         Value::Text(text) => return out.push(&escape::json(text)),
         Value::Float(number) => return out.push(&number.to_string()),
-        Value::Nil => return out.push("null"),
-        Value::Number(_) | Value::Truth(_) | Value::Missing(_) => return printf::show(value, out),
+        // Docker has `null` for messages that are not set.
+        Value::Nil | Value::Missing(_) => return out.push("null"),
+        Value::Number(_) | Value::Truth(_) => return printf::show(value, out),
         Value::List(list) => (["[", "]"], list.iter().map(|it| (None, it)).collect()),
         Value::Map(map) => (["{", "}"], map.iter().map(|(key, it)| (Some(&**key), it)).collect()),
         Value::Record(record) => {

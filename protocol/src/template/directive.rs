@@ -2,8 +2,8 @@
 
 use super::{budget::Output, error::Reason, escape, value::Value};
 
-/// The most digits of a float. Further ones are zeros, and Rust's formatter panics above 65,535.
-const FLOAT_DIGITS_MAX: usize = 1100;
+/// The most digits of a float. A float has 17, and further ones take far longer than a step of the budget.
+const FLOAT_DIGITS_MAX: usize = 20;
 
 #[derive(Clone, Copy)]
 pub(super) struct Directive {

@@ -12,7 +12,7 @@ struct ErrorDetail {
     /// Where the expansion failed: the column and the expression.
     place: Option<(usize, String)>,
     reason: Reason,
-    /// Whether the arguments of the failed function were not all literals.
+    /// Whether the arguments of the failed function were not all literals, or a condition led to it.
     is_computed: bool,
 }
 
@@ -120,7 +120,10 @@ impl Error {
         self.0.is_computed
             && matches!(
                 self.0.reason,
-                Reason::NoFile { .. } | Reason::NoText { .. } | Reason::OutOfRange { .. }
+                Reason::NoEntry(_)
+                    | Reason::NoFile { .. }
+                    | Reason::NoText { .. }
+                    | Reason::OutOfRange { .. }
             )
     }
 }

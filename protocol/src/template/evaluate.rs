@@ -113,13 +113,16 @@ impl Evaluation<'_> {
         otherwise: &[TemplateNode<'_>],
         dot: &Value,
     ) -> Result<Flow, Error> {
+        let conditional = |error: Error| error.computed(true);
         for arm in arms {
             let value = self.pipeline(&arm.condition, dot)?;
             if value.is_true() {
-                return self.block(&arm.body, if arm.sets_dot { &value } else { dot });
+                return self
+                    .block(&arm.body, if arm.sets_dot { &value } else { dot })
+                    .map_err(conditional);
             }
         }
-        self.block(otherwise, dot)
+        self.block(otherwise, dot).map_err(conditional)
     }
 
     /// Runs a loop. Returns whether it had no elements.

@@ -80,6 +80,7 @@ fn service_is_refused_if_no_node_could_expand_its_configs() {
         ("{{.Task.Bad}}", Some("can't evaluate field Bad")),
         ("{{.Service.Labels.tier}}", None),
         ("{{config .Node.Hostname}}", None),
+        (r#"{{if eq .Node.Platform.OS "linux"}}{{else}}{{secret "other"}}{{end}}"#, None),
     ] {
         let mut spec = user(&["large", "template", "template"]);
         spec.annotations.as_mut().unwrap().labels.insert("tier".into(), "front".into());

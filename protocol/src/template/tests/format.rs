@@ -18,6 +18,7 @@ fn format_has_the_functions_of_docker() {
     for (text, expected) in [
         ("{{.Name}} {{.Replicas}} {{.Share}} {{.Ready}} {{.Status}}", "web app 3 0.5 true <nil>"),
         ("{{.Args}} {{.Ports}}", "[a b] [map[Port:80] map[Port:443]]"),
+        ("{{json .UpdateStatus}}", "null"),
         ("{{.Large}}", "18446744073709551615"),
         ("{{json .Labels}} {{json .Args}} {{json .Status}}", r#"{"x.y":"<z>"} ["a","b"] null"#),
         (r#"{{join .Args ", "}} {{join (split .Name " ") "+"}}"#, "a, b web+app"),
@@ -34,8 +35,7 @@ fn format_has_the_functions_of_docker() {
 fn missing_key_is_false_but_cannot_be_printed() {
     let tolerant = r#"{{if .No.Key}}a{{end}}{{range .No}}b{{end}}{{index .No "c"}}{{or .No "d"}}"#;
     assert_eq!(render(tolerant), Ok("d".to_owned()));
-    for text in ["{{.Nmae}}", "{{.Nmae.X}}", "{{json .Nmae}}", "{{print .Nmae}}", "{{upper .Nmae}}"]
-    {
+    for text in ["{{.Nmae}}", "{{.Nmae.X}}", "{{print .Nmae}}", "{{upper .Nmae}}"] {
         let error = render(text).unwrap_err();
         assert!(error.ends_with(r#"map has no entry for key "Nmae""#), "{error}");
     }

@@ -34,7 +34,7 @@ fn every_way_to_waste_time_or_memory_ends_at_a_limit() {
         (r#"{{printf "%99999999999999999999d" 1}}"#, LENGTH),
         (r#"{{printf "%.*d" 9999999999 1}}"#, LENGTH),
         (r#"{{printf "%09999999999f" 1.0}}"#, LENGTH),
-        (r#"{{printf "%.99999f" 1.0}}"#, LENGTH),
+        (r#"{{printf "%.1000g" 1.2345e-300}}"#, LENGTH),
         (
             r#"{{define "a"}}{{if 1}}{{template "a"}}{{end}}{{end}}{{template "a"}}"#,
             "too many blocks",
