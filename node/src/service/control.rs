@@ -16,7 +16,7 @@ use actors::{
             node::{self, ManagerStatuses},
             resource,
             service::{self, UpdateKind},
-            service_defaults, service_status, task,
+            service_defaults, service_status, task, task_payloads,
         },
         validate::{self, ValidCluster, ValidService},
     },
@@ -200,6 +200,7 @@ impl control_server::Control for Control {
     ) -> ControlResult<wire::CreateServiceResponse> {
         let valid = checked(ValidService::try_from(request.into_inner().spec))?;
         let (id, now) = (ServiceId::random(&mut OsRng), self.now());
+        checked(task_payloads::check(&self.leadership.store.view(), id.as_str(), &valid))?;
         let created = id.clone();
         let change =
             move |transaction: &mut Transaction| service::create(transaction, id, &valid, now);
@@ -257,6 +258,9 @@ impl control_server::Control for Control {
             request.into_inner();
         let version = checked(validate::version(&id, service_version))?;
         let valid = checked(ValidService::try_from(spec))?;
+        if direction == UpdateKind::Update {
+            checked(task_payloads::check(&self.leadership.store.view(), &id, &valid))?;
+        }
         let (updated, now) = (id.clone(), self.now());
         let change = move |transaction: &mut Transaction| {
             service::update(transaction, &id, version, &valid, direction, now)

@@ -17,7 +17,7 @@ pub mod service;
 pub mod service_defaults;
 pub mod service_status;
 pub mod task;
-mod task_payloads;
+pub mod task_payloads;
 pub mod updates;
 pub mod volume;
 

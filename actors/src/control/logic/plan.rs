@@ -17,7 +17,10 @@ use self::{
     changes::changes,
     placement::{PlannedPlace, placed},
 };
-use super::service::{self, UpdateKind};
+use super::{
+    service::{self, UpdateKind},
+    task_payloads,
+};
 use crate::{
     control::{
         Error,
@@ -46,11 +49,13 @@ pub fn answer(
     let (mut head, id) = (Transaction::begin(view), ServiceId::from(&*service_id));
     let id = if service_id.is_empty() {
         let (valid, id) = (ValidService::try_from(spec)?, ServiceId::random(random));
+        task_payloads::check(view, id.as_str(), &valid)?;
         service::create(&mut head, id.clone(), &valid, now.wall)?;
         id
     } else {
         let version = validate::version(&service_id, service_version)?;
         let valid = ValidService::try_from(spec)?;
+        task_payloads::check(view, &service_id, &valid)?;
         service::update(&mut head, &service_id, version, &valid, UpdateKind::Update, now.wall)?;
         id
     };

@@ -13,7 +13,7 @@ use protocol::{
     },
 };
 
-use super::{readonly_devices, task_payloads, updates};
+use super::{readonly_devices, updates};
 use crate::{
     control::{Error, validate::ValidService},
     orchestrator::{
@@ -50,7 +50,6 @@ pub fn create(
     check_ports(transaction, &id, spec)?;
     check_ingress(transaction, spec)?;
     check_references(transaction, spec)?;
-    task_payloads::check(transaction, None, spec)?;
     readonly_devices::check(transaction, spec)?;
     let name = valid.name();
     if transaction.service_named(name).is_some() {
@@ -120,7 +119,6 @@ pub fn update(
     }
     match direction {
         UpdateKind::Update => {
-            task_payloads::check(transaction, Some(old), new)?;
             if old.task != new.task {
                 readonly_devices::check(transaction, new)?;
             }

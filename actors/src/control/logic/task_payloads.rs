@@ -10,7 +10,10 @@ use protocol::{
 
 use super::service::container;
 use crate::{
-    control::{Error, validate::sample_context},
+    control::{
+        Error,
+        validate::{ValidService, sample_context},
+    },
     store::View,
 };
 
@@ -22,13 +25,19 @@ struct StoredPayload<'a> {
     templating: Option<&'a Driver>,
 }
 
-/// Checks a spec whose references exist. After `old`, only a change that reaches the tasks is
-/// checked, so that a service can always be scaled.
-pub(super) fn check(
-    view: &View,
-    old: Option<&ServiceSpec>,
-    spec: &ServiceSpec,
-) -> Result<(), Error> {
+/// Checks the spec for the service `id`, which may be new. Call it before the transaction: templates
+/// can take long, and the store shares its thread with raft. The data of a payload never changes.
+pub fn check(view: &View, id: &str, valid: &ValidService) -> Result<(), Error> {
+    let old = view.service(&id.into()).map(|service| &service.spec);
+    // The transaction reports missing references.
+    match check_change(view, old, valid.spec()) {
+        Err(Error::NotFound { .. }) => Ok(()),
+        verdict => verdict,
+    }
+}
+
+/// Only a change that reaches the tasks is checked, so that a service can always be scaled.
+fn check_change(view: &View, old: Option<&ServiceSpec>, spec: &ServiceSpec) -> Result<(), Error> {
     let is_same = |old: &ServiceSpec| old.task == spec.task && old.annotations == spec.annotations;
     let Some(container) = container(spec).filter(|_| !old.is_some_and(is_same)) else {
         return Ok(());

@@ -8,10 +8,7 @@ use protocol::wire::{
 
 use super::{NOW, View, container, named, refusal, write};
 use crate::control::{
-    logic::{
-        config,
-        service::{self, UpdateKind},
-    },
+    logic::{config, service, task_payloads},
     validate::{ValidConfig, ValidSecret, ValidService},
 };
 
@@ -45,6 +42,7 @@ fn user(configs: &[&str]) -> ServiceSpec {
 
 fn create(view: &View, spec: ServiceSpec) -> Result<View, String> {
     let valid = ValidService::try_from(Some(spec)).map_err(|error| refusal(&error))?;
+    task_payloads::check(view, "s1", &valid).map_err(|error| refusal(&error))?;
     write(view, |transaction| service::create(transaction, "s1".into(), &valid, NOW))
         .map_err(|error| refusal(&error))
 }
@@ -103,11 +101,8 @@ fn files_of_a_task_have_a_total_size() {
     let view = configs("a");
     assert_eq!(create(&view, user(&["large"; 34])).err().unwrap(), expected);
     let view = create(&view, user(&["large"; 33])).unwrap();
-    let version = service::get(&view, "s1").unwrap().meta.version;
     let valid = ValidService::try_from(Some(user(&["large"; 34]))).unwrap();
-    let updated = write(&view, |transaction| {
-        service::update(transaction, "s1", version, &valid, UpdateKind::Update, NOW)
-    });
+    let updated = task_payloads::check(&view, "s1", &valid);
     assert_eq!(refusal(&updated.err().unwrap()), expected);
 }
 
