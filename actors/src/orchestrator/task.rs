@@ -36,11 +36,8 @@ impl TaskTemplate {
         let annotations = service.spec.annotations.clone().unwrap_or_default();
         let cluster = head.default_cluster();
         let defaults = cluster.and_then(|cluster| cluster.spec.task_defaults.as_ref());
-        let log_driver = spec
-            .log_driver
-            .as_ref()
-            .or_else(|| defaults.and_then(|defaults| defaults.log_driver.as_ref()))
-            .map(|driver| Arc::new(driver.clone()));
+        let default = defaults.and_then(|defaults| defaults.log_driver.as_ref());
+        let log_driver = log_driver(spec.log_driver.as_ref(), default).map(Arc::new);
         let endpoint = service.spec.endpoint.as_ref().map(|endpoint| {
             Arc::new(Endpoint { spec: Some(endpoint.clone()), ..Default::default() })
         });
@@ -238,6 +235,18 @@ pub(super) fn with_desired_state(task: &Task, to: TaskState) -> Option<Arc<Task>
     (task.desired_state < to).then(|| Arc::new(Task { desired_state: to, ..task.clone() }))
 }
 
+/// Returns the log driver of a task. Options without a driver apply to the default of the cluster.
+fn log_driver(own: Option<&Driver>, default: Option<&Driver>) -> Option<Driver> {
+    match (own, default) {
+        (Some(own), Some(default)) if own.name.is_empty() => {
+            let mut driver = default.clone();
+            driver.options.extend(own.options.clone());
+            Some(driver)
+        }
+        _ => own.or(default).cloned(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use protocol::wire::node_status::State;
@@ -249,6 +258,17 @@ mod tests {
         },
         *,
     };
+
+    #[test]
+    fn log_options_without_a_driver_keep_the_default_of_the_cluster() {
+        let driver = |name: &str, keys: &[&str]| Driver {
+            name: name.into(),
+            options: keys.iter().map(|key| ((*key).into(), String::new())).collect(),
+        };
+        let merged = |own| log_driver(Some(&own), Some(&driver("syslog", &["a"])));
+        assert_eq!(merged(driver("", &["b"])), Some(driver("syslog", &["a", "b"])));
+        assert_eq!(merged(driver("local", &["b"])), Some(driver("local", &["b"])));
+    }
 
     #[test]
     fn first_task_of_a_replicated_job_has_slot_0_in_its_templates() {
