@@ -183,7 +183,7 @@ fn events_are_lines_of_text_or_json() {
     let mut detector = EventDetector::default();
     let mut event = detector.events(&change(CREATE, task(TaskState::Running, ""), None)).remove(0);
     (event.node, event.version) = ("node-1".to_owned(), 7);
-    assert_eq!(line(&event), "1970-01-01T00:00:00Z task web.3 running on node-1\n");
+    assert_eq!(line(&event), "1970-01-01T00:00:00Z task web.3 running on node-1");
     let shown: Value = serde_json::from_str(&json_line(&event)).unwrap();
     assert_eq!(
         shown,
@@ -194,7 +194,7 @@ fn events_are_lines_of_text_or_json() {
         })
     );
     let removed = detector.events(&change(REMOVE, service(1, UpdateState::Unknown), None));
-    assert_eq!(line(&removed[0]), "- service web removed\n", "the store keeps no time for it");
+    assert_eq!(line(&removed[0]), "- service web removed", "the store keeps no time for it");
 }
 
 #[test]

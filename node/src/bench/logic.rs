@@ -138,8 +138,11 @@ impl SimulatedTask {
             return TaskState::Shutdown;
         }
         // The state READY also tells an update that the image is pulled.
-        if self.desired <= TaskState::Ready {
+        if self.desired == TaskState::Preparing {
             return TaskState::Ready;
+        }
+        if self.desired <= TaskState::Ready {
+            return self.desired;
         }
         if self.state < TaskState::Running && now < *self.due.get_or_insert(now + delay) {
             return TaskState::Preparing;

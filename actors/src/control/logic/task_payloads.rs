@@ -31,7 +31,7 @@ pub fn check(view: &View, id: &str, valid: &ValidService) -> Result<(), Error> {
     let old = view.service(&id.into()).map(|service| &service.spec);
     // The transaction reports missing references.
     match check_change(view, old, valid.spec()) {
-        Err(Error::NotFound { .. }) => Ok(()),
+        Err(Error::NotFound(_)) => Ok(()),
         verdict => verdict,
     }
 }

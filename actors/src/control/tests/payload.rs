@@ -209,6 +209,7 @@ fn payloads_to_which_an_update_can_return_cannot_be_removed() {
             service::create(transaction, "x1".into(), &user("web"), NOW)?;
             let mut updated = Service::clone(service::get(transaction, "x1")?);
             updated.previous_spec = Some(std::mem::replace(&mut updated.spec, spec.into()));
+            (updated.previous_spec_version, updated.spec_version) = (Some(0), Some(1));
             updated.update_status =
                 status.map(|state| UpdateStatus { state: state.into(), ..Default::default() });
             Ok::<_, Error>(transaction.update(updated)?)

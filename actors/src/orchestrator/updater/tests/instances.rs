@@ -87,7 +87,8 @@ fn states_of_an_instance() {
         (stop_first, "1#3:failed>shutdown 1:running", 5, "replaced, t1 failed"),
         (stop_first, "1#3:failed>shutdown 1:running", 6, "replaced"),
         (stop_first, "1#2:failed>shutdown 1:running", 5, "replaced"),
-        (stop_first, "1~#3:failed", 0, "replaced"),
+        // The service was scaled meanwhile.
+        (stop_first, "1~#3:failed", 0, "replaced, t1 failed"),
         // Another leader has stored the end, and its clock is behind.
         (stop_first, "1#3:failed>shutdown 1:running", -5, "replaced, t1 failed"),
         (stop_first, "1#3:failed>shutdown 1:running", -6, "replaced"),
