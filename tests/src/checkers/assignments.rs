@@ -2,6 +2,8 @@
 //! reservations and host ports are never oversubscribed, and the maximum number of replicas is
 //! kept.
 
+use std::sync::Arc;
+
 use actors::store::View;
 use protocol::{
     objects::{Node, Task, TaskState},
@@ -59,11 +61,25 @@ fn lacking(view: &View, node: &Node, task: &Task) -> Option<&'static str> {
     };
     let others = view.tasks_on_node(&node.id).filter(|other| !is_replaced(other));
     let others: Vec<_> = others.filter(|other| other.id != task.id && uses_node(other)).collect();
-    let taken: Vec<_> = others.iter().map(|other| reserved(other)).collect();
+    let predecessor = |new: &Task| {
+        let is_old = |old: &&&Arc<Task>| {
+            only_pulls(new) && is_started(old) && instance(view, old) == instance(view, new)
+        };
+        others.iter().find(is_old)
+    };
+    let beyond_predecessor = |new: &Task| -> ResourceAmounts {
+        let old = predecessor(new).map(|old| reserved(old)).unwrap_or_default();
+        let own = reserved(new);
+        let [cpus, memory] = [0, 1].map(|kind| (own[kind] - old[kind]).max(0));
+        [cpus, memory, if own[2] == old[2] { 0 } else { own[2] }]
+    };
+    let taken: Vec<_> = others.iter().map(|other| beyond_predecessor(other)).collect();
     let own_ports: Vec<_> = host_ports(task).collect();
     let mut taken_ports = others.iter().flat_map(|other| host_ports(other));
     let replicas_max = task.spec.placement.as_ref().map_or(0, |placement| placement.max_replicas);
-    let replicas = others.iter().filter(|other| other.service_id == task.service_id);
+    let replicas = others
+        .iter()
+        .filter(|other| other.service_id == task.service_id && predecessor(other).is_none());
     if !is_healthy(node) {
         Some("readiness")
     } else if !task.spec.networks.is_empty() && !can_route(node) {
@@ -126,8 +142,6 @@ fn host_ports(task: &Task) -> impl Iterator<Item = (i32, u32)> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use protocol::{
         objects::Object,
         wire::{Endpoint, Placement, PortConfig, ResourceRequirements, Resources, TaskSpec},

@@ -68,7 +68,7 @@ impl SchedulerState {
         view.volumes().for_each(|volume| self.volumes.put(volume.clone()));
         self.queue = SchedulingQueue::default();
         self.unwanted.clear();
-        self.outgoing.clear();
+        self.predecessors = Default::default();
         self.released = self.volumes.all().map(|volume| volume.id.clone()).collect();
         self.in_flight.retain(|id, assignment| {
             view.task(id).is_some_and(|task| task.meta.version == assignment.version)
@@ -115,6 +115,7 @@ impl SchedulerState {
                 return false;
             }
             self.load = LoadProgress::Done;
+            self.join_predecessors();
         }
         true
     }
@@ -123,7 +124,7 @@ impl SchedulerState {
         // Tasks are scattered in memory. This short loop lets the processor fetch many at once.
         let counted: Vec<_> = tasks.iter().map(|task| counts(task)).collect();
         for (task, is_counted) in tasks.iter().zip(counted) {
-            self.follow_predecessor(view, &task.id, Some(task));
+            self.predecessors.note(task);
             if is_counted {
                 self.nodes.add(&task.node_id, &TaskUsage::of(task));
                 self.volumes.reserve_for(task);

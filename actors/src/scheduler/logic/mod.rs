@@ -10,6 +10,7 @@ mod failures;
 pub(super) mod filter;
 mod load;
 mod node_set;
+mod predecessors;
 mod queue;
 mod reason;
 pub(super) mod rebalance;

@@ -35,7 +35,7 @@ pub(crate) struct NodeInfo {
     /// A number that no other node, and no other version of this node, has had in this set.
     pub(crate) generation: u64,
     pub(crate) load: Load,
-    /// The active tasks whose replacements pull their images, in total and by service.
+    /// The active tasks whose replacements pull their images elsewhere, in total and by service.
     outgoing: (u64, BTreeMap<ServiceId, u64>),
     touched_at: u64,
 }
@@ -102,6 +102,19 @@ impl<'t> TaskUsage<'t> {
             ports: Cow::Owned(host_ports(task)),
             side_keys: Cow::Owned(side_keys(task)),
             is_active: is_active(task),
+        }
+    }
+
+    /// The reservations that two active tasks of a service have in common.
+    pub(crate) fn overlap(one: &'t Task, other: &'t Task) -> Self {
+        let (one, other) = (Self::of(one), Self::of(other));
+        Self {
+            nano_cpus: one.nano_cpus.min(other.nano_cpus),
+            memory_bytes: one.memory_bytes.min(other.memory_bytes),
+            generic: if one.generic == other.generic { one.generic } else { &[] },
+            ports: Cow::default(),
+            side_keys: Cow::default(),
+            ..one
         }
     }
 

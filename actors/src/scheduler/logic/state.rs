@@ -8,7 +8,7 @@ use std::{
 };
 
 use protocol::{
-    id::{NodeId, ServiceId, TaskId, VolumeId},
+    id::{NodeId, TaskId, VolumeId},
     objects::{List, Service, Task, TaskState},
     wire::{GenericResource, VolumeAttachment},
 };
@@ -19,6 +19,7 @@ use super::{
     failures::Failures,
     load::LoadProgress,
     node_set::{Load, NodeSet, TaskUsage, counts, is_active},
+    predecessors::Predecessors,
     queue::{SchedulingQueue, is_pending},
     volumes::Volumes,
 };
@@ -39,8 +40,7 @@ pub struct SchedulerState {
     pub(super) in_flight: BTreeMap<TaskId, InFlightAssignment>,
     /// Tasks that never had a node and are no longer needed.
     pub(super) unwanted: BTreeMap<TaskId, Arc<Task>>,
-    /// The node and the service of the predecessor of each task that only pulls its image.
-    pub(super) outgoing: BTreeMap<TaskId, (NodeId, ServiceId)>,
+    pub(super) predecessors: Predecessors,
     /// Volumes that may be published on nodes where no task uses them.
     pub(super) released: BTreeSet<VolumeId>,
     /// Whether a node, a volume or the spec of a service has changed, or a volume was released. All
@@ -92,6 +92,9 @@ impl SchedulerState {
                 // The node is not loaded yet.
                 continue;
             }
+            if touched.before.is_none() || touched.after.is_none() {
+                self.predecessors.split_on(&mut self.nodes, id);
+            }
             match &touched.after {
                 Some(node) => {
                     if self.nodes.put(node.clone()) {
@@ -108,6 +111,8 @@ impl SchedulerState {
             }
             self.released.insert(id.clone());
         }
+        self.view = view;
+        self.join_predecessors();
         if std::mem::take(&mut self.has_new_room) {
             self.queue.all_due();
             self.freed.clear();
@@ -115,7 +120,6 @@ impl SchedulerState {
             // The check reads all classes, and most changes free nothing.
             self.freed.clear();
         }
-        self.view = view;
     }
 
     /// Applies the change of one task.
@@ -131,7 +135,8 @@ impl SchedulerState {
         if let (Some(before), Some(after)) = (before, after) {
             self.failures.record(before, after, now);
         }
-        self.follow_predecessor(view, id, after.filter(|_| is_here));
+        self.predecessors.split(&mut self.nodes, id);
+        after.into_iter().for_each(|task| self.predecessors.note(task));
         if let Some(assignment) = self.in_flight.remove(id) {
             if is_here && after.is_some_and(|task| assignment.is_kept(task)) {
                 return;
@@ -174,19 +179,10 @@ impl SchedulerState {
         }
     }
 
-    /// Ranks the node of a task's predecessor as if that had stopped, while the task only pulls.
-    pub(super) fn follow_predecessor(
-        &mut self,
-        view: &View,
-        id: &TaskId,
-        task: Option<&Arc<Task>>,
-    ) {
-        if let Some((node, service)) = self.outgoing.remove(id) {
-            self.nodes.count_outgoing(&node, &service, -1);
-        }
-        if let Some(old) = task.and_then(|task| predecessor(view, task)) {
-            self.nodes.count_outgoing(&old.node_id, &old.service_id, 1);
-            self.outgoing.insert(id.clone(), (old.node_id.clone(), old.service_id.clone()));
+    /// Counts each task that only pulls and its predecessor as one.
+    pub(super) fn join_predecessors(&mut self) {
+        if self.is_loaded() {
+            self.predecessors.join(&self.view, &mut self.nodes, &mut self.freed);
         }
     }
 
@@ -287,6 +283,7 @@ impl SchedulerState {
             fresh.add(&assignment.node, &assignment.usage());
             volumes.reserve(id, &assignment.node, &assignment.kind, &assignment.volumes);
         }
+        self.predecessors.subtract_overlaps(&mut fresh);
         assert_eq!(self.volumes, volumes, "volumes have the users that the store says");
         let loads = |places: &NodeSet| -> BTreeMap<NodeId, Load> {
             places.all().map(|place| (place.node.id.clone(), place.load.clone())).collect()

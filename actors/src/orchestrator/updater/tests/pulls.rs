@@ -17,6 +17,7 @@ use super::{Cluster, RUNS_IF_PLACED, act, one_by_one, report, restarted, running
 use crate::{
     control::logic::updates::{pause, resume},
     orchestrator::{
+        constraint_enforcer::ConstraintEnforcer,
         task::is_wanted,
         testing::{GLOBAL, change_node, offer, run},
     },
@@ -56,6 +57,8 @@ async fn start(tree: &Tree, service: &Service, tasks: &str) -> Cluster {
     let offers = |head: &mut _| offers.for_each(|id| change_node(head, id, |n| offer(n, cpus(2))));
     cluster.write(offers).await;
     cluster.schedule(tree);
+    let store = cluster.store.clone();
+    tree.child_with_address("enforcer", move |_, own| ConstraintEnforcer::new(store.clone(), own));
     cluster.lead(tree, cluster.environment.clone());
     cluster
 }
@@ -126,6 +129,7 @@ fn image_that_cannot_be_pulled_stops_no_task() {
 #[test]
 fn replacements_are_placed_as_if_the_old_tasks_had_stopped() {
     let placement = Some(Placement { max_replicas: 2, ..Default::default() });
+    let limited = TaskSpec { placement, ..container() };
     let start_first = UpdateConfig { order: UpdateOrder::StartFirst.into(), ..one_by_one() };
     let uneven = "1!:running@n1 2!:running@n1 3!:running@n1 4!:running@n1";
     for (name, config, spec, tasks) in [
@@ -135,12 +139,14 @@ fn replacements_are_placed_as_if_the_old_tasks_had_stopped() {
         ("full nodes", one_by_one(), reserving(), FOUR),
         ("full nodes, all at once", UpdateConfig::default(), reserving(), FOUR),
         ("full nodes, new tasks first", start_first, reserving(), FOUR),
-        ("replicas per node", one_by_one(), TaskSpec { placement, ..container() }, FOUR),
+        ("replicas per node", one_by_one(), limited.clone(), FOUR),
+        ("replicas per node, all at once", UpdateConfig::default(), limited, FOUR),
     ] {
         run(async |tree| {
             let cluster = start(tree, &updated(config, &spec), tasks).await;
             assert_eq!(cluster.pull(10, Registry::Silent).await, (4, 4), "{name}");
-            assert!(cluster.new_nodes().contains('n'), "{name}: a replacement has a node");
+            let placed = cluster.new_nodes().matches('n').count();
+            assert_eq!(placed, if config.parallelism == 0 { 4 } else { 1 }, "{name}");
             let (_, most) = cluster.pull(50, Registry::Delivers).await;
             assert_eq!((most, &*cluster.status()), (4, COMPLETED), "{name}");
             assert_eq!(cluster.new_nodes(), "n1 n1 n2 n2", "{name}");
