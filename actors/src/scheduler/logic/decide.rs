@@ -25,6 +25,7 @@ use super::{
     reason::Reason,
     state::{InFlightAssignment, SchedulerState},
     strategy::is_packed,
+    substitution::NO_VOLUME,
 };
 
 /// What one pass may still do.
@@ -169,7 +170,7 @@ impl SchedulerState {
                         .push(self.assign(kind, index, id, waiting, volumes.into()), weight);
                 }
                 Err(unmatched) => {
-                    format!("cannot find volume to satisfy mount with source {}", unmatched.source)
+                    format!("{NO_VOLUME} {}", unmatched.source)
                 }
             },
         };

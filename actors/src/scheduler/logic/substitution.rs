@@ -11,7 +11,15 @@ use super::{
 };
 use crate::store::View;
 
+/// How the error of a preassigned task begins that lacks a cluster volume.
+pub(super) const NO_VOLUME: &str = "cannot find volume to satisfy mount with source";
+
 impl Filter {
+    /// Whether a pending task says that a cluster volume keeps it from a node.
+    pub(crate) fn lacks_volume(task: &Task) -> bool {
+        [Self::Volumes.phrase(), NO_VOLUME].iter().any(|text| task.status.err.contains(text))
+    }
+
     /// Whether the node of `old` could run `task` if `old` were gone. Reads the tasks of that node.
     pub(crate) fn all_pass_without(view: &View, task: &Task, old: &Task) -> bool {
         let Some(node) = view.node(&old.node_id) else { return false };

@@ -21,7 +21,7 @@ use super::{
         next_iteration, update_state,
     },
     service_update::{PlannedStep, UpdateStep},
-    stable::{current_as_stable, rollback_target},
+    stable::{current_as_stable, removed_reference, rollback_target},
 };
 use crate::{
     orchestrator::{
@@ -49,8 +49,9 @@ struct InstanceReplacement<'i> {
 /// A task that an update creates.
 struct NewTask {
     desired_state: TaskState,
-    /// The new task without a node whose place it takes. The instance is then in transition already.
-    instead_of: Option<Arc<Task>>,
+    /// Set if it takes the place of a new task without a node: whether that was a first attempt. The
+    /// instance is then in transition already.
+    was_first_attempt: Option<bool>,
 }
 
 /// Writes a step if the service is still the one that it was planned for. Returns false if the
@@ -77,7 +78,7 @@ pub(crate) fn apply(
             return apply_drain(head, &service, instances, room, now, random);
         }
         UpdateStep::Pause(message) => paused(&service, message),
-        UpdateStep::RollBack(message) => rolled_back(&service, message, now),
+        UpdateStep::RollBack(message) => rolled_back(head, &service, message, now),
         UpdateStep::Complete => completed(&service, now),
     };
     write_service(head, next, room)
@@ -114,7 +115,7 @@ fn replace(
     let changes = changes.filter_map(|instance| change(head, service, &policy, instance));
     let changes: Vec<_> = changes
         .filter(|change| {
-            let begins = change.new.as_ref().is_some_and(|new| new.instead_of.is_none());
+            let begins = change.new.as_ref().is_some_and(|new| new.was_first_attempt.is_none());
             created += usize::from(begins);
             !begins || created <= *created_max
         })
@@ -130,13 +131,13 @@ fn replace(
     let Some(service) = head.service(&service.id).cloned() else { return Ok(true) };
     let template = TaskTemplate::new(head, &service, newest(head, &service));
     for change in changes {
-        let new = change.new.map(|NewTask { desired_state, instead_of }| {
+        let new = change.new.map(|NewTask { desired_state, was_first_attempt }| {
             let task = template.task(TaskId::random(random), change.instance, desired_state, now);
             // The restart policy limits the attempts beside the old task.
             let mut attempts = change.instance.tasks(head, &service.id).into_iter();
             let is_restart = attempts.any(|task| is_of_update(&service, task));
             let first_attempt = task.first_attempt && !is_restart;
-            let first_attempt = instead_of.map_or(first_attempt, |other| other.first_attempt);
+            let first_attempt = was_first_attempt.unwrap_or(first_attempt);
             Arc::new(Task { update_iteration: service.update_iteration, first_attempt, ..task })
         });
         if !write_tasks(head, change.changed, new, room)? {
@@ -179,7 +180,7 @@ fn change<'i>(
     old.sort_by_key(|task| (!is_running(task), creation_order(task)));
     let runs = old.first().is_some_and(|task| is_wanted(task) && is_running(task));
     let pulls_first = runs && needs_image(service) && !injected_bug!(StopsWithoutImage);
-    let raised = |tasks: &[&Arc<Task>], to| -> Vec<_> {
+    let with_state = |tasks: &[&Arc<Task>], to| -> Vec<_> {
         tasks.iter().filter_map(|task| with_desired_state(task, to)).collect()
     };
     let (changed, new) = match phase {
@@ -189,18 +190,22 @@ fn change<'i>(
             let kept = (starts_first || pulls_first) && !injected_bug!(OldTaskStopsFirst);
             let desired_state =
                 if pulls_first && !starts_first { PULLING } else { TaskState::READY };
-            let stopped = raised(&old[usize::from(kept)..], TaskState::SHUTDOWN);
-            (stopped, Some(NewTask { desired_state, instead_of: None }))
+            let stopped = with_state(&old[usize::from(kept)..], TaskState::SHUTDOWN);
+            (stopped, Some(NewTask { desired_state, was_first_attempt: None }))
         }
         // The new task would start as soon as it had room, so one that only pulls takes its place.
         UpdatePhase::Overlapping { lacks_room: true } if pulls_first => {
-            let instead_of = new.first().map(|task| Arc::clone(task));
-            let pulling = NewTask { desired_state: PULLING, instead_of };
-            (raised(&new, TaskState::REMOVE), Some(pulling))
+            let was_first_attempt = new.first().map(|task| task.first_attempt);
+            let pulling = NewTask { desired_state: PULLING, was_first_attempt };
+            (with_state(&new, TaskState::REMOVE), Some(pulling))
         }
         UpdatePhase::Overlapping { .. } => {
             let pulling: Vec<_> = new.into_iter().filter(|task| only_pulls(task)).collect();
-            ([raised(&old, TaskState::SHUTDOWN), raised(&pulling, TaskState::READY)].concat(), None)
+            (
+                [with_state(&old, TaskState::SHUTDOWN), with_state(&pulling, TaskState::READY)]
+                    .concat(),
+                None,
+            )
         }
         UpdatePhase::Outdated(_) | UpdatePhase::Starting { .. } | UpdatePhase::Replaced => {
             return None;
@@ -267,8 +272,12 @@ fn completed(service: &Service, now: Timestamp) -> Service {
 }
 
 /// The service with its stable spec.
-fn rolled_back(service: &Service, message: &str, now: Timestamp) -> Service {
+fn rolled_back(view: &View, service: &Service, message: &str, now: Timestamp) -> Service {
     let Some((version, spec)) = rollback_target(service) else { return paused(service, message) };
+    if let Some(removed) = removed_reference(view, &spec) {
+        let reason = format!("no rollback, because its spec needs the removed {removed}");
+        return paused(service, &format!("{message}; {reason}"));
+    }
     let spec = if injected_bug!(RollbackKeepsSpec) { service.spec.clone() } else { spec.into() };
     let restored = Service {
         spec,

@@ -178,7 +178,7 @@ fn outdated_phase(
         return Some((phase, None, Duration::ZERO));
     };
     // A new task has ended beside the old one. Without another attempt the old one stays.
-    let is_tried_again = is_misplaced(last) || should_restart(last, tasks.iter().copied());
+    let is_tried_again = !has_ended_itself(last) || should_restart(last, tasks.iter().copied());
     let phase = if is_tried_again { phase } else { UpdatePhase::Replaced };
     Some((phase, Some(ended_at(last)), policy.delay))
 }
@@ -198,7 +198,9 @@ fn overlapping_phase(
     let awaits_image = !runs && needs_image(service) && old.iter().any(|task| is_running(task));
     let pulling = new.iter().find(|task| awaits_image && only_pulls(task));
     let phase = if let Some(task) = pulling {
-        match has_image(task) && !is_node_invalid(view, &task.node_id) && !is_paused(service) {
+        let is_pulled = has_image(task) && !is_node_invalid(view, &task.node_id);
+        match (is_pulled || old.iter().any(|old| holds_up(view, old, task))) && !is_paused(service)
+        {
             true => UpdatePhase::Overlapping { lacks_room: false },
             false => UpdatePhase::Starting { lacks_room: unplaced.is_some() },
         }
@@ -211,6 +213,15 @@ fn overlapping_phase(
     };
     let moved_at = new.iter().filter_map(|task| created_at(task)).max();
     (phase, moved_at, Duration::ZERO)
+}
+
+/// Whether a task cannot get a node, and so cannot pull, before the old one has released its
+/// address or its cluster volume.
+fn holds_up(view: &View, old: &Task, new: &Task) -> bool {
+    let lacks_address = new.status.state == TaskState::NEW && !new.status.err.is_empty();
+    let lacks_volume = is_unplaced(new) && Filter::lacks_volume(new);
+    (lacks_address && !old.networks.is_empty())
+        || (lacks_volume && !old.volumes.is_empty() && !Filter::all_pass_without(view, new, old))
 }
 
 /// The instances whose tasks are all outdated, in the order of slots or node IDs.
@@ -268,12 +279,12 @@ fn is_of_update(service: &Service, task: &Task) -> bool {
 /// longer fits it.
 fn has_ended_itself(task: &Task) -> bool {
     let ends = [TaskState::COMPLETE, TaskState::FAILED, TaskState::REJECTED];
-    ends.contains(&task.status.state) && !is_misplaced(task)
+    ends.contains(&task.status.state) && !is_rejected_for_node(task)
 }
 
 /// Whether the constraint enforcer has rejected a task, before or after its start, or a node
 /// whose disk is full. Tasks that a node rejects for their own sake have other messages.
-fn is_misplaced(task: &Task) -> bool {
+fn is_rejected_for_node(task: &Task) -> bool {
     *task.status.message == *EVICTED || is_rejected_for_disk(task)
 }
 

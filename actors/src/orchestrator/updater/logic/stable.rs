@@ -8,7 +8,7 @@ use prost::Message;
 use protocol::{
     objects::{Service, Task},
     swarm::StableSpec,
-    wire::{ServiceSpec, service_spec::Mode, update_status::UpdateState},
+    wire::{ServiceSpec, service_spec::Mode, task_spec::Runtime, update_status::UpdateState},
 };
 
 use super::{
@@ -66,6 +66,21 @@ pub(crate) fn rollback_target(service: &Service) -> Option<(u64, ServiceSpec)> {
         spec.mode = service.spec.mode;
     }
     Some((version, spec))
+}
+
+/// Names a secret, config or network of a spec that no longer exists.
+pub(super) fn removed_reference(view: &View, spec: &ServiceSpec) -> Option<String> {
+    let task = spec.task.as_ref()?;
+    let Some(Runtime::Container(container)) = &task.runtime else { return None };
+    let (secrets, configs) = (container.secrets.iter(), container.configs.iter());
+    let secrets = secrets.filter(|one| view.secret(&one.secret_id.as_str().into()).is_none());
+    let configs = configs.filter(|one| view.config(&one.config_id.as_str().into()).is_none());
+    let networks = task.networks.iter().map(|network| network.target.as_str());
+    let networks = networks.filter(|id| view.network(&(*id).into()).is_none());
+    (secrets.map(|one| format!("secret {}", one.secret_name)))
+        .chain(configs.map(|one| format!("config {}", one.config_name)))
+        .chain(networks.map(|id| format!("network {id}")))
+        .next()
 }
 
 /// Other managers store no stable spec. During their updates it is the previous one.

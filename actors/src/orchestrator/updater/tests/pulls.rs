@@ -3,10 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use protocol::{
-    objects::{Service, Task, TaskState},
+    objects::{Node, Service, Task, TaskState},
+    swarm::ExplainRequest,
     wire::{
         ContainerSpec, Placement, ResourceRequirements, Resources, TaskSpec, UpdateConfig,
         node_status::State,
+        restart_policy::RestartCondition,
         task_spec::Runtime,
         update_config::{FailureAction, UpdateOrder},
     },
@@ -15,13 +17,17 @@ use tokio::time::sleep;
 
 use super::{Cluster, RUNS_IF_PLACED, act, one_by_one, report, restarted, running, updated};
 use crate::{
-    control::logic::updates::{pause, resume},
+    control::logic::{
+        explain,
+        updates::{pause, resume},
+    },
     orchestrator::{
         constraint_enforcer::ConstraintEnforcer,
         task::is_wanted,
-        testing::{GLOBAL, change_node, offer, run},
+        testing::{GLOBAL, change, change_node, offer, run},
     },
     pull::{PULLED, only_pulls},
+    store::Transaction,
     supervision::Tree,
 };
 
@@ -172,12 +178,13 @@ fn global_task_pulls_in_the_room_of_its_predecessor() {
 fn replacement_that_loses_its_node_is_tried_elsewhere() {
     run(async |tree| {
         let two = "1!:running@n1 2!:running@n1";
-        let cluster = start(tree, &updated(one_by_one(), &container()), two).await;
+        let mut spec = container();
+        spec.restart.get_or_insert_default().set_condition(RestartCondition::None);
+        let cluster = start(tree, &updated(one_by_one(), &spec), two).await;
         cluster.pull(1, Registry::Silent).await;
         assert_eq!(cluster.new_nodes(), "n2");
         cluster.write(|head| change_node(head, "n2", |n| n.status.set_state(State::Down))).await;
         assert_eq!(cluster.pull(1, Registry::Silent).await, (2, 2));
-        // The restart delay of the second attempt has not passed, and does not keep it from starting.
         cluster.pull(2, Registry::Delivers).await;
         assert_eq!((&*cluster.new_nodes(), running(&cluster.store.view())), ("n1 n1", 2));
     });
@@ -194,5 +201,54 @@ fn paused_update_stops_no_task_for_a_pulled_image() {
         cluster.write(move |head| resume(head, "s", now).unwrap()).await;
         cluster.pull(10, Registry::Delivers).await;
         assert_eq!(cluster.status(), COMPLETED);
+    });
+}
+
+#[test]
+fn old_task_stops_first_if_it_holds_the_address_or_volume_that_the_new_one_needs() {
+    for (state, error, is_stopped) in [
+        (TaskState::NEW, "the subnet is full", true),
+        (TaskState::PENDING, "cannot fulfill requested CSI volume mounts on 1 node", true),
+        (TaskState::PENDING, "scheduling constraints not satisfied on 2 nodes", false),
+    ] {
+        run(async |tree| {
+            let service = updated(one_by_one(), &reserving());
+            let cluster = Cluster::start(tree, &service, "1!:running@n1").await;
+            cluster.lead(tree, cluster.environment.clone());
+            sleep(Duration::from_secs(1)).await;
+            let block = move |head: &mut Transaction| {
+                change(head, "t1", |old| {
+                    old.networks = [Default::default()].into();
+                    old.volumes = [Default::default()].into();
+                });
+                let new = head.tasks().find(|task| only_pulls(task)).unwrap().id.clone();
+                change(head, new.as_str(), |new| {
+                    (new.status.state, new.status.err) = (state, error.into())
+                });
+            };
+            cluster.write(block).await;
+            sleep(Duration::from_secs(5)).await;
+            let view = cluster.store.view();
+            assert_eq!(!is_wanted(view.task(&"t1".into()).unwrap()), is_stopped, "{error}");
+        });
+    }
+}
+
+#[test]
+fn explanation_names_the_task_that_runs_during_the_pull_and_a_full_disk() {
+    run(async |tree| {
+        let cluster = start(tree, &updated(one_by_one(), &container()), "1!:running@n1").await;
+        cluster.pull(1, Registry::Silent).await;
+        let reason = || {
+            let request = ExplainRequest { service_id: "s".into(), ..Default::default() };
+            explain::answer(&cluster.store.view(), &request).unwrap().tasks.remove(0).reason
+        };
+        assert!(reason().ends_with("task t1 runs until the image is pulled"), "{}", reason());
+        let fill = |node: &mut Node| {
+            Arc::make_mut(node.description.get_or_insert_default()).set_disk_error("full".into());
+        };
+        let node = cluster.new_nodes();
+        cluster.write(move |head| change_node(head, &node, fill)).await;
+        assert_eq!(reason(), "the disk of its node is full or not writable: full");
     });
 }

@@ -3,8 +3,8 @@
 use protocol::{
     objects::{Service, Task},
     wire::{
-        ContainerSpec, ReplicatedService, ServiceSpec, UpdateConfig, service_spec::Mode,
-        task_spec::Runtime, update_config::FailureAction,
+        ContainerSpec, NetworkAttachmentConfig, ReplicatedService, ServiceSpec, UpdateConfig,
+        service_spec::Mode, task_spec::Runtime, update_config::FailureAction,
     },
 };
 
@@ -158,5 +158,22 @@ fn stable_spec_is_dropped_if_three_specs_exceed_a_transaction() {
         cluster.revise(5).await;
         cluster.act(5, BAD_FAILS).await;
         assert!(cluster.status().starts_with("Paused"), "{}", cluster.status());
+    });
+}
+
+#[test]
+fn update_pauses_if_the_stable_spec_needs_a_removed_network() {
+    run(async |tree| {
+        let cluster = start(tree, 1, THREE).await;
+        cluster.revise(BAD).await;
+        let attach = |service: &mut Service| {
+            let stable = std::sync::Arc::make_mut(service.previous_spec.as_mut().unwrap());
+            let network = NetworkAttachmentConfig { target: "gone".into(), ..Default::default() };
+            stable.task.as_mut().unwrap().networks = vec![network];
+        };
+        cluster.change(attach).await;
+        cluster.act(5, BAD_FAILS).await;
+        let status = cluster.status();
+        assert!(status.starts_with("Paused") && status.ends_with("network gone"), "{status}");
     });
 }
