@@ -122,8 +122,11 @@ impl VolumeManager {
                 results
             };
             self.calling.insert(id.clone());
+            let volume = volume.clone();
             let called = wrap_future::<_, Self>(called);
-            ctx.spawn(called.map(|results, manager, ctx| manager.finish_calls(id, results, ctx)));
+            ctx.spawn(
+                called.map(|results, manager, ctx| manager.finish_calls(&volume, results, ctx)),
+            );
         }
     }
 
@@ -141,7 +144,9 @@ impl VolumeManager {
         Box::pin(async move { plugin.call(request?).await })
     }
 
-    fn finish_calls(&mut self, id: VolumeId, results: Vec<CallResult>, ctx: &mut Context<Self>) {
+    /// `volume` is the one from which the calls were made. Its spec may have changed since.
+    fn finish_calls(&mut self, volume: &Volume, results: Vec<CallResult>, ctx: &mut Context<Self>) {
+        let id = volume.id.clone();
         self.calling.remove(&id);
         let mut temporary = None;
         for (call, result) in &results {
@@ -150,7 +155,7 @@ impl VolumeManager {
                 Err(PluginError::Temporary(error)) => temporary = temporary.or(Some(error)),
                 Err(PluginError::Refused(error)) => {
                     tracing::warn!(volume_id = %id, error, "CSI call refused, not retrying");
-                    self.refused.insert(&self.store.view(), &id, call.clone());
+                    self.refused.insert(volume, call.clone());
                 }
             }
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::{id::VolumeId, wire::VolumeSpec};
+use protocol::{id::VolumeId, objects::Volume, wire::VolumeSpec};
 
 use super::calls::{PluginCall, next_calls};
 use crate::store::View;
@@ -16,10 +16,8 @@ pub(in crate::volumes) struct RefusedCalls(
 
 impl RefusedCalls {
     /// Records a refusal.
-    pub(in crate::volumes) fn insert(&mut self, view: &View, id: &VolumeId, call: PluginCall) {
-        if let Some(volume) = view.volume(id) {
-            self.0.entry(id.clone()).or_default().push((call, volume.body.spec.clone()));
-        }
+    pub(in crate::volumes) fn insert(&mut self, volume: &Volume, call: PluginCall) {
+        self.0.entry(volume.id.clone()).or_default().push((call, volume.body.spec.clone()));
     }
 
     /// Returns the next calls of a volume that were not refused. A refusal ends when the volume no
