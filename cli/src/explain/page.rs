@@ -59,7 +59,7 @@ pub(super) fn excluded_nodes(answer: &ExplainResponse, nodes: &NodeNames) -> Pag
 
 /// Whether a task is known by its node: tasks of global services have no slot.
 fn has_no_slot(task: &TaskExplanation) -> bool {
-    task.slot == 0 && !task.node_id.is_empty()
+    task.slot == 0 && !task.is_slot_zero && !task.node_id.is_empty()
 }
 
 /// The state of one task, its last failure, and the filters that exclude nodes.

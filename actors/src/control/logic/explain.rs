@@ -81,6 +81,7 @@ fn explained(view: &View, task: &Arc<Task>) -> TaskExplanation {
         task_id: task.id.as_str().to_owned(),
         service_id: task.service_id.as_str().to_owned(),
         slot: task.slot,
+        is_slot_zero: task.slot == 0 && task.has_slot(),
         state: status.state.number(),
         desired_state: task.desired_state.number(),
         node_id: task.node_id.as_str().to_owned(),
