@@ -66,7 +66,9 @@ fn is_final(image: &str, status: u16, message: &str) -> bool {
         if is_name { ":" } else { word }
     });
     let text = format!(": {}", Vec::from_iter(words).join(" ").to_lowercase());
-    let has_status = |status: &StatusCode| text.contains(&status.to_string().to_lowercase());
+    // A status contains a space, so it is no part of a name.
+    let whole = message.to_lowercase();
+    let has_status = |status: &StatusCode| whole.contains(&status.to_string().to_lowercase());
     if TEMPORARY_STATUSES.iter().chain([&StatusCode::INTERNAL_SERVER_ERROR]).any(has_status) {
         return false;
     }
@@ -95,6 +97,7 @@ mod tests {
             (500, &head("401 Unauthorized"), true),
             (500, &head("403 Forbidden"), true),
             (500, &head("403 FORBIDDEN"), true),
+            (500, "error parsing HTTP 403 response body: <h1>403 Forbidden</h1>", true),
             (500, &head("404 Not Found"), true),
             (500, &head("429 Too Many Requests"), false),
             (500, &head("503 Service Unavailable: backend: not found"), false),
