@@ -143,7 +143,11 @@ impl TaskContainer {
 
     /// Starts the container, and waits until it is healthy if it has a health check.
     pub(super) async fn start(&self) -> Result<(), ExecutorError> {
-        self.guard.take();
+        if self.guard.take().is_some_and(|guard| guard.has_killed()) {
+            return Err(ExecutorError::Failed(
+                "the container was started outside of swarmd".into(),
+            ));
+        }
         self.shown.replace(Some(String::new()));
         self.unfinished.finish().await;
         let container = self.look().await?.ok_or_else(destroyed)?;
@@ -222,7 +226,7 @@ impl TaskContainer {
         result: Result<(), ExecutorError>,
     ) -> Result<(), ExecutorError> {
         if result.is_ok() {
-            self.guard.replace(Some(StopGuard::of_task(self.node.clone(), self.task.id.clone())));
+            self.guard.replace(Some(StopGuard::new(self.node.clone(), self.task.id.clone(), None)));
         }
         self.end_on_failure(result)
     }
@@ -323,7 +327,8 @@ impl TaskContainer {
     fn end(&self) {
         let task_id = &self.task.id;
         let id = self.container_status().map(|status| status.container_id);
-        self.guard.replace(id.map(|id| StopGuard::new(self.node.clone(), task_id.clone(), id)));
+        self.guard
+            .replace(id.map(|id| StopGuard::new(self.node.clone(), task_id.clone(), Some(id))));
         if let Err(error) = payload_files::remove(&self.node.config.payload_folder, task_id) {
             tracing::warn!(task_id, %error, "deletion of secrets and configs failed");
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use actors::agent::port::ExecutorError;
-use protocol::wire;
+use protocol::wire::{self, task_spec::Runtime};
 use serde_json::Value;
 
 use super::{
@@ -25,7 +25,10 @@ pub(super) struct ChangeableSettings {
     /// The names of its networks, if the engine lists them.
     networks: Option<BTreeSet<String>>,
     memory: Option<i64>,
+    memory_reservation: Option<i64>,
+    memory_swap: Option<i64>,
     nano_cpus: Option<i64>,
+    pids: Option<i64>,
 }
 
 impl ChangeableSettings {
@@ -44,7 +47,10 @@ impl ChangeableSettings {
             new_name: names.filter(|(now, first)| now != first).map(|(now, _)| now.to_owned()),
             networks: networks.map(|networks| networks.keys().cloned().collect()),
             memory: limit("Memory"),
+            memory_reservation: limit("MemoryReservation"),
+            memory_swap: limit("MemorySwap"),
             nano_cpus: limit("NanoCpus"),
+            pids: limit("PidsLimit"),
         }
     }
 
@@ -73,12 +79,20 @@ impl ChangeableSettings {
         if let Some((wanted, found)) = self.networks(task, has_ingress) {
             changes.extend(found.difference(&wanted).map(|name| format!("connected to {name}")));
         }
-        let planned = resources(task, &wire::ContainerSpec::default(), node);
-        for (limit, found, wanted) in
-            [("memory", self.memory, planned.memory), ("CPU", self.nano_cpus, planned.nano_cpus)]
-        {
+        let planned = match task.spec.as_ref().and_then(|spec| spec.runtime.as_ref()) {
+            Some(Runtime::Container(container)) => resources(task, container, node),
+            _ => Default::default(),
+        };
+        for (limit, found, wanted) in [
+            ("memory limit", self.memory, planned.memory),
+            ("memory reservation", self.memory_reservation, planned.memory_reservation),
+            ("CPU limit", self.nano_cpus, planned.nano_cpus),
+            // Engines have defaults for these.
+            ("swap limit", planned.memory_swap.and(self.memory_swap), planned.memory_swap),
+            ("process limit", planned.pids_limit.and(self.pids), planned.pids_limit),
+        ] {
             if found.is_some() && found != wanted {
-                changes.push(format!("another {limit} limit"));
+                changes.push(format!("another {limit}"));
             }
         }
         let changes = (!changes.is_empty()).then(|| {

@@ -78,6 +78,8 @@ fn container_does_not_run_before_its_task_starts() {
         let controller = node.controller(&task("t"));
         assert_eq!(controller.prepare().await, Ok(()));
         check_stays_stopped(&node).await;
+        let started = "the container was started outside of swarmd".to_owned();
+        assert_eq!(controller.start().await, Err(ExecutorError::Failed(started)));
     });
 }
 
@@ -102,10 +104,11 @@ fn restart_policy_is_removed_from_running_and_ended_containers() {
 fn harmless_changes_are_shown_until_they_are_undone() {
     let networks = ["NetworkSettings", "Networks"];
     let more = json!({ "bridge": {}, "proxy": {} });
-    let cases: [(_, &[&str], _, _, _); 4] = [
+    let cases: [(_, &[&str], _, _, _); 5] = [
         ("pause", &["State", "Status"], json!("paused"), json!("running"), "`docker unpause`"),
         ("rename", &["Name"], json!("/other"), json!("/web.1.t"), "renamed to other"),
         ("update", &["HostConfig", "Memory"], json!(1 << 30), Value::Null, "another memory limit"),
+        ("update", &["HostConfig", "MemoryReservation"], json!(1), Value::Null, "reservation"),
         ("connect", &networks, more, json!({ "bridge": {} }), "connected to proxy"),
     ];
     for (action, path, changed, undone, expected) in cases {
