@@ -1,6 +1,6 @@
 //! Reads the log of a task's container from the engine.
 
-use std::{future::ready, mem, rc::Rc};
+use std::{collections::VecDeque, future::ready, mem, rc::Rc};
 
 use actors::agent::port::{ExecutorError, LogLine, LogOptions};
 use bollard::errors::Error;
@@ -60,11 +60,12 @@ async fn open(
     };
     let (tail, skipped) = match options.tail {
         Some(count @ 1..) => last_lines(&node, &container, options, count).await?,
-        tail => (tail, 0),
+        tail => (tail, SkippedLines::default()),
     };
     let parts = request_parts(&node, &container, LogOptions { tail, ..options }).await?;
     let is_wanted = move |(number, line): (usize, Result<LogLine, ExecutorError>)| {
-        let is_left_out = |line: &LogLine| number < skipped || options.is_too_old(line.time);
+        let is_left_out =
+            |line: &LogLine| skipped.contains(number, line) || options.is_too_old(line.time);
         ready((!line.as_ref().is_ok_and(is_left_out)).then_some(line))
     };
     let lines = joined(parts).enumerate().filter_map(is_wanted);
@@ -75,28 +76,49 @@ async fn open(
     Ok(lines.chain(end.filter_map(|ended| ready(ended.err().map(Err)))).boxed_local())
 }
 
+/// The first lines of a response, which are older than the requested tail.
+#[derive(Clone, Copy, Default)]
+struct SkippedLines {
+    count: usize,
+    /// The time of the newest one. If the log has grown since they were counted, there are fewer.
+    newest: (i64, i32),
+}
+
+impl SkippedLines {
+    fn contains(&self, number: usize, line: &LogLine) -> bool {
+        number < self.count && (line.time.seconds, line.time.nanos) <= self.newest
+    }
+}
+
 /// Finds the last `count` lines. The engine counts the parts of long lines, so this returns how many
-/// parts to ask for, and how many of the lines in them to leave out.
+/// parts to ask for, and which of the lines in them to leave out.
 async fn last_lines(
     node: &NodeEngine,
     container: &str,
     options: LogOptions,
     count: u64,
-) -> Result<(Option<u64>, usize), ExecutorError> {
+) -> Result<(Option<u64>, SkippedLines), ExecutorError> {
     // The first line of each stream may lack its beginning.
     let needed = count.saturating_add(2).min(i64::MAX.unsigned_abs());
     let mut tail = needed;
     loop {
         let options = LogOptions { follow: false, tail: Some(tail), ..options };
         let mut received = request_parts(node, container, options).await?;
-        let (mut joiner, mut parts, mut lines) = (LineJoiner::default(), 0_u64, 0_u64);
+        let (mut joiner, mut parts) = (LineJoiner::default(), 0_u64);
+        let (mut times, mut skipped) = (VecDeque::new(), SkippedLines::default());
+        let mut add = |line: LogLine| {
+            times.push_back((line.time.seconds, line.time.nanos));
+            if times.len() as u64 > count {
+                skipped.count += 1;
+                skipped.newest = skipped.newest.max(times.pop_front().unwrap_or_default());
+            }
+        };
         while let Some(part) = received.try_next().await? {
             parts += 1;
-            lines += u64::from(joiner.push(part).is_some());
+            joiner.push(part).into_iter().for_each(&mut add);
         }
-        lines += joiner.finish().len() as u64;
-        if lines >= needed || parts < tail {
-            let skipped = usize::try_from(lines.saturating_sub(count)).unwrap_or(usize::MAX);
+        joiner.finish().into_iter().for_each(add);
+        if (times.len() + skipped.count) as u64 >= needed || parts < tail {
             return Ok((Some(tail), skipped));
         }
         tail = tail.saturating_mul(4);
