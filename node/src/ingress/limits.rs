@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use actors::ingress::logic::table::RouteTable;
 use tokio::{sync::watch, time::Instant};
 
 /// How often the log says that one port is at its limit.
@@ -11,9 +12,9 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// Whether a port with `own` connections may have another one, if all ports together have `total`.
 ///
 /// A port may have as many as remain of twice the limit for one port. So the more is in use, the less a
-/// further port can take. The first connection of a port is always admitted.
-fn has_room(own: usize, total: usize, port_max: usize) -> bool {
-    own == 0 || own + total < 2 * port_max
+/// further port can take. Each of the published `ports` always has its equal part of one limit.
+fn has_room(own: usize, total: usize, ports: usize, port_max: usize) -> bool {
+    own < (port_max / ports.max(1)).max(1) || own + total < 2 * port_max
 }
 
 #[derive(Debug, Default)]
@@ -28,6 +29,7 @@ pub(super) struct ConnectionShares {
     /// The name of the listeners in the log.
     listener: &'static str,
     port_max: usize,
+    routes: watch::Sender<RouteTable>,
     /// Only the end of a connection counts as a change.
     open: watch::Sender<OpenConnections>,
     /// Until when the limit of each port is not logged again.
@@ -41,16 +43,26 @@ pub(super) struct PortPermit {
 }
 
 impl ConnectionShares {
-    pub(super) fn new(listener: &'static str, port_max: usize) -> Self {
-        Self { listener, port_max, open: Default::default(), reported: Default::default() }
+    pub(super) fn new(
+        listener: &'static str,
+        port_max: usize,
+        routes: &watch::Sender<RouteTable>,
+    ) -> Self {
+        Self {
+            listener,
+            port_max,
+            routes: routes.clone(),
+            open: Default::default(),
+            reported: Default::default(),
+        }
     }
 
     /// Returns a permit, unless the port has used its share.
     pub(super) fn try_acquire(&self, port: u16) -> Option<PortPermit> {
-        let mut is_admitted = false;
+        let (mut is_admitted, ports) = (false, self.routes.borrow().len());
         self.open.send_if_modified(|OpenConnections { by_port, total }| {
             let own = by_port.entry(port).or_default();
-            is_admitted = has_room(*own, *total, self.port_max);
+            is_admitted = has_room(*own, *total, ports, self.port_max);
             *own += usize::from(is_admitted);
             *total += usize::from(is_admitted);
             false
@@ -123,10 +135,11 @@ mod tests {
 
     #[test]
     fn full_ports_leave_room_for_further_ones() {
-        let shares = ConnectionShares::new("test", 64);
+        let routes = watch::Sender::new((1..=9).map(|port| (port, Default::default())).collect());
+        let shares = ConnectionShares::new("test", 64, &routes);
         let fill = |port| Vec::from_iter(from_fn(|| shares.try_acquire(port)));
         let permits = Vec::from_iter((1..=9).map(fill));
-        assert_eq!(Vec::from_iter(permits.iter().map(Vec::len)), [64, 32, 16, 8, 4, 2, 1, 1, 1]);
+        assert_eq!(Vec::from_iter(permits.iter().map(Vec::len)), [64, 32, 16, 8, 7, 7, 7, 7, 7]);
         drop(permits);
         assert_eq!(fill(9).len(), 64);
         assert!(shares.open.borrow().by_port.is_empty());

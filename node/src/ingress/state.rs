@@ -64,17 +64,18 @@ pub(super) struct IngressState {
 impl IngressState {
     pub(super) fn new(config: Config) -> Self {
         let share = (config.open_files_max / OPEN_FILES_SHARE).clamp(1, SOCKETS_MAX) as usize;
+        let routes = watch::Sender::default();
         Self {
             config,
-            routes: watch::Sender::default(),
             tasks: watch::Sender::default(),
             usage: watch::Sender::default(),
             relay: OnceLock::new(),
             unreachable: watch::Sender::default(),
             closed_ports: watch::Sender::default(),
             sockets_max: share,
-            clients: ConnectionShares::new("ingress", share),
-            relayed: ConnectionShares::new("relay", share),
+            clients: ConnectionShares::new("ingress", share, &routes),
+            relayed: ConnectionShares::new("relay", share, &routes),
+            routes,
         }
     }
 }
