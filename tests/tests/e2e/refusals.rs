@@ -51,6 +51,7 @@ fn invalid_command_lines_are_rejected() {
         (&["--listen-remote-api", "here"], "invalid value 'here'"),
         (&["--log-level", "loud"], "must be one of"),
         (&["--join-addr", "10.0.0.1:4242", "--join-token", "SWMTKN-1-x"], "invalid join token"),
+        (&["SWMTKN-1-secret"], "unrecognized subcommand"),
         (&["--listen-metrics", "here"], "invalid value 'here'"),
         (&["--raft-tick", "1ms"], "it must be a time from 10ms to 10s"),
         (&["--heartbeat-tick", "0"], "--heartbeat-tick (0), which must be at least 1"),
@@ -61,7 +62,7 @@ fn invalid_command_lines_are_rejected() {
         let mut command = daemon.command();
         let (status, said) = ends(command.args(arguments));
         assert_eq!(status.code(), Some(1), "{said}");
-        assert!(error_line(&said).contains(expected), "{said}");
+        assert!(error_line(&said).contains(expected) && !said.contains("secret"), "{said}");
     }
     assert!(!daemon.state().exists(), "nothing was touched");
 }
