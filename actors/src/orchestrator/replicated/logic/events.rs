@@ -23,7 +23,7 @@ use crate::{
 
 /// The services that may have too many or too few tasks, each with the index at which that was last
 /// noticed. They are scanned after every change of a slot, because it can make a planned change void.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct UnsettledServices(BTreeMap<ServiceId, u64>);
 
 impl UnsettledServices {

@@ -2,13 +2,17 @@
 
 use std::time::Duration;
 
+use actix::{Handler, Message};
 use protocol::{
     objects::Service,
     wire::{ContainerSpec, restart_policy::RestartCondition, task_spec::Runtime},
 };
 use tokio::time::sleep;
 
-use super::{super::ReplicatedOrchestrator, called, full};
+use super::{
+    super::{ReplicatedOrchestrator, UnsettledServices},
+    called, full,
+};
 use crate::{
     allocator::Allocator,
     environment::testing::environment,
@@ -17,13 +21,26 @@ use crate::{
     store::{CHANGES_PER_TRANSACTION, View, testing},
 };
 
+/// Asks whether replacing a task would cause a scan of all slots.
+#[derive(Message)]
+#[rtype(result = "bool")]
+struct IsUnsettled;
+
+impl Handler<IsUnsettled> for ReplicatedOrchestrator {
+    type Result = bool;
+
+    fn handle(&mut self, _: IsUnsettled, _: &mut Self::Context) -> bool {
+        self.unsettled != UnsettledServices::default()
+    }
+}
+
 #[test]
 fn a_service_that_takes_several_passes_converges() {
     run(async |tree| {
         let store = testing::start(tree, full(3_000, 3_000));
         testing::wait_for_leader(&store).await;
         let subject = store.clone();
-        tree.child_with_address("replicated", move |incarnation, own| {
+        let orchestrator = tree.child_with_address("replicated", move |incarnation, own| {
             ReplicatedOrchestrator::new(subject.clone(), environment(), incarnation, own)
         });
         for replicas in [2_500, 4_000, 10, 0] {
@@ -38,6 +55,7 @@ fn a_service_that_takes_several_passes_converges() {
             }
             sleep(Duration::from_secs(60)).await;
             assert_eq!(runnable(&store.view()) as u64, replicas);
+            assert!(!orchestrator.send(IsUnsettled).await.unwrap(), "{replicas}");
         }
     });
 }

@@ -63,8 +63,10 @@ async fn start(tree: &Tree, service: &Service, tasks: &str) -> Cluster {
     let offers = |head: &mut _| offers.for_each(|id| change_node(head, id, |n| offer(n, cpus(2))));
     cluster.write(offers).await;
     cluster.schedule(tree);
-    let store = cluster.store.clone();
-    tree.child_with_address("enforcer", move |_, own| ConstraintEnforcer::new(store.clone(), own));
+    let (store, environment) = (cluster.store.clone(), cluster.environment.clone());
+    tree.child_with_address("enforcer", move |incarnation, own| {
+        ConstraintEnforcer::new(store.clone(), environment.clone(), incarnation, own)
+    });
     cluster.lead(tree, cluster.environment.clone());
     cluster
 }
