@@ -79,7 +79,7 @@ fn invalid_options_are_reported() {
     for (words, expected) in [
         (vec![], "give a manager's control socket with --socket"),
         (vec!["--socket", "/nowhere.sock"], "no manager listens on /nowhere.sock"),
-        (vec!["--socket", &socket, "--worker-token", "x"], "invalid value 'x'"),
+        (vec!["--socket", &socket, "--worker-token", "x"], "--worker-token: invalid join token"),
         (vec!["--socket", &socket, "--agents", "100000"], "open files, and this process may have"),
         (
             vec!["--socket", &socket, "--worker-token", &token],

@@ -232,6 +232,7 @@ mod tests {
             let events = events(&fake, &["a", "b"]);
             let (mut a, mut b) = (events.subscribe("id-of-a"), events.subscribe("id-of-b"));
             assert!(is_woken(&mut a).await && is_woken(&mut b).await, "the stream is open");
+            assert!(!is_woken(&mut a).await);
             let actor = json!({ "ID": "id-of-a", "Attributes": { "name": null } });
             fake.send_event(&json!({ "Type": "new", "scope": 7, "Actor": actor }));
             assert!(is_woken(&mut a).await && !is_woken(&mut b).await);
