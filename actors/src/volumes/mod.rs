@@ -125,7 +125,8 @@ impl VolumeManager {
             let volume = volume.clone();
             let called = wrap_future::<_, Self>(called);
             ctx.spawn(
-                called.map(|results, manager, ctx| manager.finish_calls(&volume, results, ctx)),
+                called
+                    .map(move |results, manager, ctx| manager.finish_calls(&volume, results, ctx)),
             );
         }
     }

@@ -28,7 +28,7 @@ struct StoredPayload<'a> {
 /// Checks the spec for the service `id`, which may be new. Call it before the transaction: templates
 /// can take long, and the store shares its thread with raft. The data of a payload never changes.
 pub fn check(view: &View, id: &str, valid: &ValidService) -> Result<(), Error> {
-    let old = view.service(&id.into()).map(|service| &service.spec);
+    let old = view.service(&id.into()).map(|service| &*service.spec);
     // The transaction reports missing references.
     match check_change(view, old, valid.spec()) {
         Err(Error::NotFound(_)) => Ok(()),
