@@ -16,7 +16,7 @@ fn command_lines_of_docker_work() {
     let task = daemon.swarmctl("task ls -q");
     for (line, expected) in [
         ("secret list --format {{.Name}}", "key"),
-        ("network ls --format {{.Name}}", "back"),
+        ("network ls --filter name=back --format {{.Name}}", "back"),
         ("service ls --format {{.Name}}:{{.Replicas}}", "web:1/1"),
         ("service ps web --format {{.Name}}:{{.DesiredState}}", "web.1:Running"),
         ("service inspect web --format {{.Spec.TaskTemplate.ContainerSpec.Image}}", "host"),

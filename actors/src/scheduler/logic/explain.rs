@@ -124,8 +124,8 @@ impl fmt::Display for Explanation {
 }
 
 /// Compares all nodes of a view with the requirements of a task. The closest node is the one that
-/// fails the fewest filters, then the one whose first failed filter is the latest, then the one
-/// that lacks the smallest part of the requirements, then the one with the lowest ID.
+/// fails the fewest filters, then one with a full disk, then the one whose first failed filter is the
+/// latest, then the one that lacks the smallest part of the requirements, then the one with the lowest ID.
 pub fn explain(view: &View, task: &Task) -> Explanation {
     let (kind, places, volumes) =
         (EquivalenceClass::of(task), build_node_set(view), Volumes::of(view));
@@ -145,7 +145,8 @@ pub fn explain(view: &View, task: &Task) -> Explanation {
         let mut filters: Vec<_> = lacks.iter().map(MissingRequirement::filter).collect();
         filters.dedup();
         let missing: u64 = lacks.iter().map(MissingRequirement::missing).sum();
-        let distance = (filters.len(), filters.first().map(|first| Reverse(*first)), missing);
+        let first = filters.first().filter(|first| **first != Filter::Disk);
+        let distance = (filters.len(), first.map(|first| Reverse(*first)), missing);
         if nearest.as_ref().is_none_or(|(least, _)| distance < *least) {
             nearest = Some((distance, ClosestNode { node: place.node.id.clone(), lacks }));
         }
