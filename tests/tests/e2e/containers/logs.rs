@@ -32,7 +32,8 @@ fn logs_of_containers_reach_the_client() {
     assert_eq!(read("count --tail 2"), ["2\n3\n", ""]);
     assert_eq!(read("count --tail 0"), ["", ""]);
     let lengths = |line| read(line)[0].lines().map(str::len).collect::<Vec<_>>();
-    assert_eq!(lengths("long --follow"), [1, 1 << 20, 40_000]);
+    assert_eq!(lengths("long"), [1, 1 << 20, 40_000]);
+    assert_eq!(logs(&manager, "task logs --raw --follow long.1"), read("long"));
     assert_eq!(lengths("long --tail 2"), [1 << 20, 40_000]);
     assert_eq!(lengths("long --tail 1"), [40_000]);
     let [timed, _] = read("count --timestamps");
