@@ -17,7 +17,9 @@ use self::logic::{
     decision::{AllocationDecision, write},
     state::AllocatorState,
 };
-pub(crate) use self::logic::{network::vxlan_ids, networks::of_service as networks_of_service};
+pub(crate) use self::logic::{
+    error::full_network, network::vxlan_ids, networks::of_service as networks_of_service,
+};
 use crate::{
     environment::Environment,
     reconciler::{

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use protocol::id::{NetworkId, ServiceId};
+use protocol::objects::Task;
 
 /// Why an allocation failed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
@@ -15,7 +16,7 @@ pub(crate) enum AllocationError {
     Network(NetworkId),
     #[error("network {0} not allocated yet")]
     Unallocated(NetworkId),
-    #[error("could not find an available IP in network {network}: {usage}")]
+    #[error("{NO_ADDRESS} {network}: {usage}")]
     Address { network: NetworkId, usage: String },
     #[error("address {address} is not available in network {network}")]
     RequestedAddress { address: String, network: NetworkId },
@@ -89,4 +90,13 @@ impl AllocationError {
     pub(crate) fn is_reported(&self) -> bool {
         !matches!(self, Self::Pending(_) | Self::Service(_))
     }
+}
+
+/// How the error for a full subnet begins.
+const NO_ADDRESS: &str = "could not find an available IP in network";
+
+/// The network in which a task says that it gets no address.
+pub(crate) fn full_network(task: &Task) -> Option<&str> {
+    let (network, _) = task.status.err.strip_prefix(NO_ADDRESS)?.split_once(':')?;
+    Some(network.trim())
 }

@@ -3,7 +3,7 @@
 mod blocked;
 pub(super) mod decide;
 pub(super) mod decision;
-mod error;
+pub(super) mod error;
 mod load;
 pub(super) mod network;
 pub(super) mod networks;

@@ -31,6 +31,7 @@ use super::super::{
     },
 };
 use crate::{
+    allocator::full_network,
     pull::{has_image, needs_image, only_pulls},
     scheduler::Filter,
     spec::is_dirty,
@@ -218,9 +219,9 @@ fn overlapping_phase(
 /// Whether a task cannot get a node, and so cannot pull, before the old one has released its
 /// address or its cluster volume.
 fn holds_up(view: &View, old: &Task, new: &Task) -> bool {
-    let lacks_address = new.status.state == TaskState::NEW && !new.status.err.is_empty();
+    let mut networks = old.networks.iter().filter_map(|attachment| attachment.network.as_ref());
     let lacks_volume = is_unplaced(new) && Filter::lacks_volume(new);
-    (lacks_address && !old.networks.is_empty())
+    full_network(new).is_some_and(|id| networks.any(|network| network.id == id))
         || (lacks_volume && !old.volumes.is_empty() && !Filter::all_pass_without(view, new, old))
 }
 

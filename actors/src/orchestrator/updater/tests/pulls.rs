@@ -6,7 +6,7 @@ use protocol::{
     objects::{Node, Service, Task, TaskState},
     swarm::ExplainRequest,
     wire::{
-        ContainerSpec, Placement, ResourceRequirements, Resources, TaskSpec, UpdateConfig,
+        self, ContainerSpec, Placement, ResourceRequirements, Resources, TaskSpec, UpdateConfig,
         node_status::State,
         restart_policy::RestartCondition,
         task_spec::Runtime,
@@ -209,7 +209,9 @@ fn paused_update_stops_no_task_for_a_pulled_image() {
 #[test]
 fn old_task_stops_first_if_it_holds_the_address_or_volume_that_the_new_one_needs() {
     for (state, error, is_stopped) in [
-        (TaskState::NEW, "the subnet is full", true),
+        (TaskState::NEW, "could not find an available IP in network a: 6 of 6", true),
+        (TaskState::NEW, "could not find an available IP in network b: 6 of 6", false),
+        (TaskState::NEW, "network a not allocated yet", false),
         (TaskState::PENDING, "cannot fulfill requested CSI volume mounts on 1 node", true),
         (TaskState::PENDING, "scheduling constraints not satisfied on 2 nodes", false),
     ] {
@@ -220,7 +222,9 @@ fn old_task_stops_first_if_it_holds_the_address_or_volume_that_the_new_one_needs
             sleep(Duration::from_secs(1)).await;
             let block = move |head: &mut Transaction| {
                 change(head, "t1", |old| {
-                    old.networks = [Default::default()].into();
+                    let network = Some(wire::Network { id: "a".into(), ..Default::default() });
+                    old.networks =
+                        [wire::NetworkAttachment { network, ..Default::default() }].into();
                     old.volumes = [Default::default()].into();
                 });
                 let new = head.tasks().find(|task| only_pulls(task)).unwrap().id.clone();
