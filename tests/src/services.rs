@@ -114,8 +114,12 @@ pub fn only_pulls(task: &Task) -> bool {
 
 /// Whether the tasks of a service have an image.
 pub fn has_containers(service: &Service) -> bool {
-    let runtime = service.task_spec().and_then(|spec| spec.runtime.as_ref());
-    matches!(runtime, Some(Runtime::Container(container)) if !is_host(&container.image))
+    service.task_spec().is_some_and(is_container)
+}
+
+/// Whether a task with this spec has an image.
+pub fn is_container(spec: &TaskSpec) -> bool {
+    matches!(&spec.runtime, Some(Runtime::Container(container)) if !is_host(&container.image))
 }
 
 /// Whether a task belongs to the current iteration of its job, or to no job.

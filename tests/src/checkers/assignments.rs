@@ -61,9 +61,13 @@ fn lacking(view: &View, node: &Node, task: &Task) -> Option<&'static str> {
     };
     let others = view.tasks_on_node(&node.id).filter(|other| !is_replaced(other));
     let others: Vec<_> = others.filter(|other| other.id != task.id && uses_node(other)).collect();
+    // The assignment may have been decided before the update has stopped the predecessor.
     let predecessor = |new: &Task| {
         let is_old = |old: &&&Arc<Task>| {
-            only_pulls(new) && is_started(old) && instance(view, old) == instance(view, new)
+            new.desired_state < TaskState::RUNNING
+                && old.desired_state >= TaskState::RUNNING
+                && (old.desired_state <= TaskState::COMPLETE) == only_pulls(new)
+                && instance(view, old) == instance(view, new)
         };
         others.iter().find(is_old)
     };
@@ -77,9 +81,9 @@ fn lacking(view: &View, node: &Node, task: &Task) -> Option<&'static str> {
     let own_ports: Vec<_> = host_ports(task).collect();
     let mut taken_ports = others.iter().flat_map(|other| host_ports(other));
     let replicas_max = task.spec.placement.as_ref().map_or(0, |placement| placement.max_replicas);
-    let replicas = others
-        .iter()
-        .filter(|other| other.service_id == task.service_id && predecessor(other).is_none());
+    let replicas = others.iter().filter(|other| {
+        other.service_id == task.service_id && !(only_pulls(other) && predecessor(other).is_some())
+    });
     if !is_healthy(node) {
         Some("readiness")
     } else if !task.spec.networks.is_empty() && !can_route(node) {

@@ -13,7 +13,11 @@ use protocol::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::{cluster::Cluster, routers::RoutedMachines, services::is_wanted};
+use crate::{
+    cluster::Cluster,
+    routers::RoutedMachines,
+    services::{is_container, is_wanted},
+};
 
 /// How long the store has to be unchanged. The broker collects changes for a much shorter time.
 const QUIET_FOR: Duration = Duration::from_millis(50);
@@ -143,7 +147,9 @@ fn entries(
         let Some(path) = path.filter(|path| path.obstacle.is_none()) else { continue };
         hosts.extend(is_ingress.then_some(u32::from(path.address)));
         mtu = mtu.min(path.mtu - 50);
-        for task in view.tasks_on_node(&node.id).filter(|task| is_live(task)) {
+        for task in
+            view.tasks_on_node(&node.id).filter(|task| is_live(task) && is_container(&task.spec))
+        {
             let mut attachments = task.networks.iter();
             let found = attachments.find(|it| it.network.as_ref().is_some_and(|it| it.id == id));
             let Some(attachment) = found else { continue };
