@@ -209,7 +209,7 @@ fn flags_without_effect_and_endless_restarts_cause_warnings() {
     };
     assert_eq!(
         warned("--update-delay 5s --rollback-order start-first --hostname a"),
-        ["no effect, because all tasks are replaced at once: --update-delay; it needs \
+        ["all tasks are replaced at once: to wait between them, --update-delay needs \
           --update-parallelism"]
     );
     assert_eq!(warned("--update-delay 5s --update-parallelism 2"), [""; 0]);

@@ -115,7 +115,7 @@ fn idle_delays(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
         let has_delay = config.delay.is_some_and(|delay| delay != prost_types::Duration::default());
         if config.parallelism == 0 && has_delay {
             warnings.push(format!(
-                "no effect, because all tasks are replaced at once: --{name}-delay; it needs \
+                "all tasks are replaced at once: to wait between them, --{name}-delay needs \
                  --{name}-parallelism"
             ));
         }
