@@ -3,7 +3,7 @@
 use std::{
     fs,
     io::{self, Read, Write},
-    net::{TcpListener, TcpStream},
+    net::TcpStream,
     path::Path,
     sync::atomic::{AtomicBool, Ordering},
     thread,
@@ -158,9 +158,7 @@ fn daemons_on_one_machine_leave_the_published_port_to_a_program_that_listens_the
         "--name web --restart-condition none --env VERSION=fixed --env FIXED={port} --publish {port}:80"
     );
     create(&swarm.managers[0], folder.path(), &flags);
-    let loopback =
-        ["127.0.0.1", "::1"].into_iter().filter(|ip| TcpListener::bind((*ip, 0)).is_ok());
-    await_version(&Vec::from_iter(loopback.map(str::to_owned)), port, "fixed");
+    await_version(&["127.0.0.1".to_owned()], port, "fixed");
 }
 
 #[test]

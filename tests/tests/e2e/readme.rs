@@ -125,6 +125,9 @@ fn commands_of_the_readme_work_in_their_order() {
     assert!(eventually("the web server", || get(port, "/")).ends_with("Hello\n"));
     let outside = eventually("the web server", || get(port, "/etc/passwd"));
     assert!(outside.starts_with("HTTP/1.0 404"), "it serves only its page: {outside}");
+    if TcpListener::bind("[::1]:0").is_ok() {
+        TcpStream::connect(("::1", port)).expect("the port is also open on IPv6");
+    }
 
     let manager = &terminals.daemons[0];
     let tasks = manager.swarmctl("task ls -a");
