@@ -52,10 +52,10 @@ fn namesake_in_another_module_does_not_count() {
         (file, true),
         ("actors/src/log/logic/frame/tests.rs", true),
         ("actors/src/log/logic/tests.rs", true),
-        ("actors/src/log/tests.rs", true),
+        ("actors/src/log/tests/mod.rs", true),
         ("actors/src/log/tests/random.rs", true),
         ("actors/src/log/logic/record.rs", false),
-        ("actors/src/store/tests.rs", false),
+        ("actors/src/store/tests/mod.rs", false),
         ("actors/src/tests.rs", false),
         ("actors/tests/log.rs", false),
     ] {
