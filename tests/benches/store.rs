@@ -205,7 +205,7 @@ async fn transactions(store: &Store) {
     let random = &mut StdRng::seed_from_u64(2);
     let mut create = || {
         let node = Node::from(wire::Node { id: id(random).to_string(), ..Default::default() });
-        store.transact(move |head| head.create(node))
+        store.transact(move |tx| tx.create(node))
     };
     let began = Clocks::now();
     for _ in 0..TRANSACTIONS {
@@ -231,18 +231,18 @@ async fn updates(store: &Store) {
     let began = Clocks::now();
     let created = tasks.chunks(PER_TRANSACTION).map(|tasks| {
         let tasks = tasks.to_vec();
-        store.transact(move |head| tasks.into_iter().try_for_each(|task| head.create(task)))
+        store.transact(move |tx| tasks.into_iter().try_for_each(|task| tx.create(task)))
     });
     assert!(join_all(created).await.iter().all(Result::is_ok), "they are new");
     say("100,000 tasks created, 200 in a transaction", began.each(1));
     let began = Clocks::now();
     let placed = ids.chunks(PER_TRANSACTION).map(|ids| {
         let ids = ids.to_vec();
-        store.transact(move |head| {
+        store.transact(move |tx| {
             ids.iter().enumerate().try_for_each(|(place, id)| {
-                let mut task = Task::clone(head.task(id).expect("it was created"));
+                let mut task = Task::clone(tx.task(id).expect("it was created"));
                 task.node_id = NodeId::from(format!("node-{:020}", place % 1_000).as_str());
-                head.update(task)
+                tx.update(task)
             })
         })
     });
@@ -281,7 +281,7 @@ async fn publishing(store: &Store, log: &Recipient<ReadCommitted>) {
     let random = &mut StdRng::seed_from_u64(6);
     let mut create = || {
         let node = Node::from(wire::Node { id: id(random).to_string(), ..Default::default() });
-        store.transact(move |head| head.create(node))
+        store.transact(move |tx| tx.create(node))
     };
     let began = Clocks::now();
     for _ in 0..ROUNDS {
@@ -329,7 +329,7 @@ async fn watches(store: &Store, log: &Recipient<ReadCommitted>) {
     let began = Clocks::now();
     for _ in 0..ROUNDS {
         let node = Node::from(wire::Node { id: id(random).to_string(), ..Default::default() });
-        let written = store.transact(move |head| head.create(node));
+        let written = store.transact(move |tx| tx.create(node));
         let (written, next) = tokio::join!(written, join_all(watches.iter_mut().map(Watch::next)));
         written.expect("it is new");
         assert!(next.iter().all(Result::is_ok), "everybody hears of it");

@@ -118,11 +118,11 @@ impl Node {
             mode: Some(mode),
             ..Default::default()
         };
-        let written = self.store.transact(move |head| match head.service(&"s".into()).cloned() {
-            Some(service) => head.update(Service { spec: Arc::new(spec), ..(*service).clone() }),
+        let written = self.store.transact(move |tx| match tx.service(&"s".into()).cloned() {
+            Some(service) => tx.update(Service { spec: Arc::new(spec), ..(*service).clone() }),
             None => {
                 let (id, spec) = ("s".to_owned(), Some(spec));
-                head.create(Service::from(wire::Service { id, spec, ..Default::default() }))
+                tx.create(Service::from(wire::Service { id, spec, ..Default::default() }))
             }
         });
         written.await.expect("written");

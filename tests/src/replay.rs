@@ -78,15 +78,15 @@ pub(crate) mod testing {
         before: &View,
         objects: impl IntoIterator<Item = impl Into<Object>>,
     ) -> Transition {
-        let mut head = Transaction::begin(before);
+        let mut tx = Transaction::begin(before);
         for object in objects {
             let object: Object = object.into();
-            match head.get(object.kind(), object.id()) {
-                Some(stored) => head.update(object.with_meta(*stored.meta())).unwrap(),
-                None => head.create(object).unwrap(),
+            match tx.get(object.kind(), object.id()) {
+                Some(stored) => tx.update(object.with_meta(*stored.meta())).unwrap(),
+                None => tx.create(object).unwrap(),
             }
         }
-        let sealed = head.seal(before.index() + DISTANCE, Timestamp::default());
+        let sealed = tx.seal(before.index() + DISTANCE, Timestamp::default());
         Transition { before: before.clone(), after: sealed.view, changes: sealed.changes }
     }
 

@@ -134,7 +134,7 @@ mod tests {
             };
             let failing = Arc::new(spec("s", 1, 5).task.unwrap_or_default());
             let task = Task { id: "c".into(), spec: failing, ..Task::default() };
-            store.transact(move |head: &mut Transaction| head.create(task)).await.unwrap();
+            store.transact(move |tx: &mut Transaction| tx.create(task)).await.unwrap();
             let machine = SimulatedExecutor::default();
             let task = wire::Task { id: "c".to_owned(), ..Default::default() };
             let process = machine.controller(&task, &Payloads::default()).unwrap();

@@ -62,9 +62,9 @@ pub async fn create(cluster: &Cluster, oracle: &Oracle, store: &Store, name: Str
     let written = name.clone();
     // Control loops would treat a task without a service as their own.
     let alone = cluster.worker().is_some();
-    let outcome = store.transact(move |head| {
-        head.create(service(&written, &written, 0))?;
-        if alone { Ok(()) } else { head.create(companion(&written)) }
+    let outcome = store.transact(move |tx| {
+        tx.create(service(&written, &written, 0))?;
+        if alone { Ok(()) } else { tx.create(companion(&written)) }
     });
     let result = ask(cluster, oracle, &format!("create {name}"), outcome).await;
     oracle.finished(&name, result);
@@ -76,9 +76,9 @@ async fn remove(cluster: &Cluster, oracle: &Oracle, store: &Store, name: &str) {
     oracle.leaves(name);
     let id = ServiceId::from(name);
     let leaving = id.clone();
-    let outcome = store.transact(move |head| {
-        let service = head.service(&leaving).cloned().ok_or(store::Error::NotExist)?;
-        head.update(Service { pending_delete: true, ..(*service).clone() })
+    let outcome = store.transact(move |tx| {
+        let service = tx.service(&leaving).cloned().ok_or(store::Error::NotExist)?;
+        tx.update(Service { pending_delete: true, ..(*service).clone() })
     });
     if ask(cluster, oracle, &format!("retire {name}"), outcome).await != ClientResult::Acknowledged
     {
@@ -87,10 +87,10 @@ async fn remove(cluster: &Cluster, oracle: &Oracle, store: &Store, name: &str) {
     let (again, taken) = (format!("{name}-again"), name.to_owned());
     oracle.sent(&again);
     let written = again.clone();
-    let outcome = store.transact(move |head| head.create(service(&written, &taken, 0)));
+    let outcome = store.transact(move |tx| tx.create(service(&written, &taken, 0)));
     let result = ask(cluster, oracle, &format!("create {again}"), outcome).await;
     oracle.finished(&again, result);
-    let outcome = store.transact(move |head| head.remove(Kind::Service, id.as_id()));
+    let outcome = store.transact(move |tx| tx.remove(Kind::Service, id.as_id()));
     if ask(cluster, oracle, &format!("remove {name}"), outcome).await == ClientResult::Acknowledged
     {
         cluster.counts.count("seen: service removed");
@@ -103,12 +103,12 @@ async fn increment(cluster: &Cluster, oracle: &Oracle, store: &Store) {
     oracle.incremented(result);
 }
 
-fn add_one(head: &mut Transaction) -> Result<(), store::Error> {
-    let Some(counter) = head.service(&COUNTER.into()).cloned() else {
-        return head.create(service(COUNTER, COUNTER, 1));
+fn add_one(tx: &mut Transaction) -> Result<(), store::Error> {
+    let Some(counter) = tx.service(&COUNTER.into()).cloned() else {
+        return tx.create(service(COUNTER, COUNTER, 1));
     };
     let replicas = count(&counter) + 1;
-    head.update(Service { spec: spec(COUNTER, replicas), ..(*counter).clone() })
+    tx.update(Service { spec: spec(COUNTER, replicas), ..(*counter).clone() })
 }
 
 /// The value of the counter.

@@ -88,9 +88,9 @@ impl World {
         world.cluster.add_background(world.cluster.fleet().start(&world.cluster, agents, seed));
         for ids in world.cluster.fleet().ids().chunks(NODES_PER_TRANSACTION_MAX) {
             let ids = ids.to_vec();
-            let admit = move |head: &mut Transaction| {
-                let mut new = ids.iter().filter(|id| head.node(id).is_none()).collect::<Vec<_>>();
-                new.drain(..).try_for_each(|id| head.create(worker_node(id.clone())))
+            let admit = move |tx: &mut Transaction| {
+                let mut new = ids.iter().filter(|id| tx.node(id).is_none()).collect::<Vec<_>>();
+                new.drain(..).try_for_each(|id| tx.create(worker_node(id.clone())))
             };
             world.transact(admit).await;
         }
@@ -102,12 +102,12 @@ impl World {
         let mut world = Self::led_with_loops(founders, seed).await;
         start_daemons(&world.cluster, seed);
         world
-            .transact(|head: &mut Transaction| {
-                let cluster = head.default_cluster().ok_or(store::Error::NotExist)?.clone();
+            .transact(|tx: &mut Transaction| {
+                let cluster = tx.default_cluster().ok_or(store::Error::NotExist)?.clone();
                 let mut spec = (*cluster.spec).clone();
                 let expiry = prost_types::Duration::try_from(EXPIRY).expect("minutes");
                 spec.ca_config.get_or_insert_default().node_cert_expiry = Some(expiry);
-                head.update(Settings { spec: Arc::new(spec), ..(*cluster).clone() })
+                tx.update(Settings { spec: Arc::new(spec), ..(*cluster).clone() })
             })
             .await;
         world

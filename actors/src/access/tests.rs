@@ -112,7 +112,7 @@ fn named(node: &str, unit: &str, cluster: &str) -> ForwardedIdentity {
 /// A cluster with a worker, two managers, the founder of another implementation, a former manager,
 /// and two removed nodes.
 fn view() -> View {
-    let mut head = Transaction::begin(&View::default());
+    let mut tx = Transaction::begin(&View::default());
     let annotations = wire::Annotations { name: "default".to_owned(), ..Default::default() };
     let removed = |id: &str| (id.to_owned(), BlacklistedCertificate::default());
     let cluster = wire::Cluster {
@@ -121,7 +121,7 @@ fn view() -> View {
         blacklisted_certificates: ["gone-w", "gone-m"].map(removed).into(),
         ..Default::default()
     };
-    head.create(Settings::from(cluster)).expect("created");
+    tx.create(Settings::from(cluster)).expect("created");
     for (id, role, desired_role) in [
         ("w", NodeRole::Worker, NodeRole::Worker),
         ("m", NodeRole::Manager, NodeRole::Manager),
@@ -134,9 +134,9 @@ fn view() -> View {
         let spec = wire::NodeSpec { desired_role: desired_role.into(), ..Default::default() };
         let role = role.into();
         let node = wire::Node { id: id.to_owned(), role, spec: Some(spec), ..Default::default() };
-        head.create(Node::from(node)).expect("created");
+        tx.create(Node::from(node)).expect("created");
     }
-    head.seal(1, Timestamp { seconds: WRITTEN, nanos: 0 }).view
+    tx.seal(1, Timestamp { seconds: WRITTEN, nanos: 0 }).view
 }
 
 /// Returns the certificate that a caller presents, and the caller that it names.

@@ -75,7 +75,7 @@ impl Allocator {
 
     fn write(&mut self, ctx: &mut Context<Self>, decisions: Vec<AllocationDecision>) {
         let mut dues: Vec<_> = decisions.iter().map(AllocationDecision::decided).collect();
-        let decide = move |head: &mut Transaction| write(head, decisions);
+        let decide = move |tx: &mut Transaction| write(tx, decisions);
         transact(self, ctx, decide, move |allocator, ctx, result| match result {
             Ok(failed) => allocator.state.requeue(failed),
             Err(error @ TransactError::TooLarge { .. }) => {
@@ -137,13 +137,13 @@ impl PipelinedLoop for Allocator {
 }
 
 /// Reserves capacity for a decision in a transaction. Returns false if there is not enough.
-fn take_room(room: &mut TransactionCapacity, decision: &AllocationDecision) -> bool {
+fn take_room(capacity: &mut TransactionCapacity, decision: &AllocationDecision) -> bool {
     let object = &decision.object;
     match object {
-        Object::Task(task) => room.reserve([&**task]),
-        Object::Network(one) => room.reserve_bytes(wire::Network::from(&**one).encoded_len()),
-        Object::Node(one) => room.reserve_bytes(wire::Node::from(&**one).encoded_len()),
-        Object::Service(one) => room.reserve_bytes(wire::Service::from(&**one).encoded_len()),
+        Object::Task(task) => capacity.reserve([&**task]),
+        Object::Network(one) => capacity.reserve_bytes(wire::Network::from(&**one).encoded_len()),
+        Object::Node(one) => capacity.reserve_bytes(wire::Node::from(&**one).encoded_len()),
+        Object::Service(one) => capacity.reserve_bytes(wire::Service::from(&**one).encoded_len()),
         Object::Cluster(_)
         | Object::Config(_)
         | Object::Extension(_)

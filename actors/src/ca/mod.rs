@@ -176,8 +176,8 @@ impl Reconciler for Server {
                 nodes.clear();
             }
         }
-        Box::new(move |head: &mut Transaction| {
-            answers.into_iter().try_for_each(|answer| write(head, answer))?;
+        Box::new(move |tx: &mut Transaction| {
+            answers.into_iter().try_for_each(|answer| write(tx, answer))?;
             Ok(nodes)
         })
     }

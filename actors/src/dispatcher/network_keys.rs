@@ -33,7 +33,7 @@ impl Dispatcher {
         }
         let clock = cluster.rest.encryption_key_lamport_clock;
         let mut random = self.environment.entropy.key_generator(&mut self.random);
-        let written = self.store.transact(move |head| rotate(head, clock, &mut random));
+        let written = self.store.transact(move |tx| rotate(tx, clock, &mut random));
         self.network_keys_due = None;
         ctx.spawn(written.into_actor(self).map(|written, dispatcher, _| {
             dispatcher.network_keys_due = Some(match written {

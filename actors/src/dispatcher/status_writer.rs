@@ -72,7 +72,7 @@ impl Dispatcher {
         let waiting = std::mem::take(&mut self.pending_registrations);
         let parts = self.pending_updates.take().into_iter().map(|part| {
             let (written, stamp) = (part.clone(), stamp.clone());
-            let outcome = self.store.transact(move |head| write(head, written, &stamp));
+            let outcome = self.store.transact(move |tx| write(tx, written, &stamp));
             async move { (part, outcome.await) }
         });
         let written = join_all(parts).into_actor(self);

@@ -30,7 +30,7 @@ impl Handler<UpdateVolumeStatus> for Dispatcher {
             for update in request.updates.into_iter().filter(|update| update.unpublished) {
                 let (id, node) = (VolumeId::from(update.id), node.clone());
                 if store.view().volume(&id).is_some() {
-                    let written = store.transact(move |head| record_unpublished(head, &id, &node));
+                    let written = store.transact(move |tx| record_unpublished(tx, &id, &node));
                     written.await.map_err(|_| Error::Stopped)?;
                 }
             }

@@ -246,7 +246,7 @@ fn number_of_sessions_is_limited() {
 fn nodes_that_cannot_list_their_volumes_cost_one_warning_each() {
     run(async |rig| {
         // The switch is only for commands.
-        rig.store.transact(|head| head.create(cluster(Some(false)))).await.unwrap();
+        rig.store.transact(|tx| tx.create(cluster(Some(false)))).await.unwrap();
         let view = rig.store.view();
         let answered = async {
             let id = rig.offered().await;

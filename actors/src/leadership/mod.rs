@@ -130,9 +130,9 @@ impl Leadership {
         let (node_id, founding) =
             (self.parts.node_id.clone(), self.held.borrow().bootstrap.bootstrap_config());
         let mut random = self.parts.environment.entropy.fork("leadership", self.incarnation.0);
-        let seeded = self.store.transact(move |head| {
-            bootstrap::create_default_objects(head, &node_id, founding.as_ref(), &mut random)
-                .and_then(|()| bootstrap::record_term(head, &node_id, term))
+        let seeded = self.store.transact(move |tx| {
+            bootstrap::create_default_objects(tx, &node_id, founding.as_ref(), &mut random)
+                .and_then(|()| bootstrap::record_term(tx, &node_id, term))
                 .map_err(Arc::new)
         });
         Box::pin(seeded.into_actor(self))

@@ -114,7 +114,7 @@ impl Rig {
     }
 
     async fn ask_for(&self, replicas: u64) {
-        let written = self.store.transact(move |head| {
+        let written = self.store.transact(move |tx| {
             let mode = wire::service_spec::Mode::Replicated(wire::ReplicatedService { replicas });
             let container = wire::ContainerSpec { image: "host".to_owned(), ..Default::default() };
             let runtime = Some(wire::task_spec::Runtime::Container(container));
@@ -123,18 +123,16 @@ impl Rig {
                 mode: Some(mode),
                 ..Default::default()
             };
-            match head.service(&"s".into()).cloned() {
+            match tx.service(&"s".into()).cloned() {
                 None => {
                     let spec = Some(spec);
-                    head.create(Service::from(wire::Service {
+                    tx.create(Service::from(wire::Service {
                         id: "s".to_owned(),
                         spec,
                         ..Default::default()
                     }))
                 }
-                Some(service) => {
-                    head.update(Service { spec: Arc::new(spec), ..(*service).clone() })
-                }
+                Some(service) => tx.update(Service { spec: Arc::new(spec), ..(*service).clone() }),
             }
         });
         written.await.expect("written");

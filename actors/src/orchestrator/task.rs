@@ -31,10 +31,10 @@ pub(super) struct TaskTemplate {
 
 impl TaskTemplate {
     /// Reuses the parts of an existing task that are equal, so that all tasks share them.
-    pub(super) fn new(head: &View, service: &Arc<Service>, existing: Option<&Arc<Task>>) -> Self {
+    pub(super) fn new(view: &View, service: &Arc<Service>, existing: Option<&Arc<Task>>) -> Self {
         let spec = service.spec.task.clone().unwrap_or_default();
         let annotations = service.spec.annotations.clone().unwrap_or_default();
-        let cluster = head.default_cluster();
+        let cluster = view.default_cluster();
         let defaults = cluster.and_then(|cluster| cluster.spec.task_defaults.as_ref());
         let default = defaults.and_then(|defaults| defaults.log_driver.as_ref());
         let log_driver = log_driver(spec.log_driver.as_ref(), default).map(Arc::new);
@@ -152,8 +152,8 @@ pub(super) fn is_leaving(task: &Task, service: &Service, node: Option<&Arc<Node>
 
 /// Whether a task is still stopping, on a node that can stop it. A task that the scheduler has not
 /// assigned has no process, even if its node is preset.
-pub(crate) fn is_stopping(head: &View, task: &Task) -> bool {
-    let node = head.node(&task.node_id);
+pub(crate) fn is_stopping(view: &View, task: &Task) -> bool {
+    let node = view.node(&task.node_id);
     !is_wanted(task)
         && (TaskState::ASSIGNED..=TaskState::RUNNING).contains(&task.status.state)
         && node.is_some_and(|node| !is_down(node))

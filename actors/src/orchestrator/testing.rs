@@ -182,8 +182,8 @@ pub(super) fn cluster(history_limit: i64) -> Cluster {
 pub(super) fn view(objects: impl IntoIterator<Item = Object>) -> View {
     let nodes = nodes().into_iter().map(Object::from);
     let objects: Vec<_> = nodes.chain(objects).collect();
-    commit(&View::default(), 100, |head| {
-        objects.into_iter().for_each(|object| head.create(object).unwrap());
+    commit(&View::default(), 100, |tx| {
+        objects.into_iter().for_each(|object| tx.create(object).unwrap());
     })
 }
 
@@ -217,17 +217,17 @@ pub(super) fn merged(
 }
 
 /// Changes a task in a transaction.
-pub(super) fn change(head: &mut Transaction, id: &str, change: impl FnOnce(&mut Task)) {
-    let mut task = head.task(&id.into()).expect("the task exists").as_ref().clone();
+pub(super) fn change(tx: &mut Transaction, id: &str, change: impl FnOnce(&mut Task)) {
+    let mut task = tx.task(&id.into()).expect("the task exists").as_ref().clone();
     change(&mut task);
-    head.update(task).unwrap();
+    tx.update(task).unwrap();
 }
 
 /// Changes a node in a transaction.
-pub(super) fn change_node(head: &mut Transaction, id: &str, change: impl FnOnce(&mut Node)) {
-    let mut node = head.node(&id.into()).expect("the node exists").as_ref().clone();
+pub(super) fn change_node(tx: &mut Transaction, id: &str, change: impl FnOnce(&mut Node)) {
+    let mut node = tx.node(&id.into()).expect("the node exists").as_ref().clone();
     change(&mut node);
-    head.update(node).unwrap();
+    tx.update(node).unwrap();
 }
 
 /// Sets the availability of a node.

@@ -44,10 +44,10 @@ impl TransactionCapacity {
         keys: BTreeSet<K>,
         mut write: impl FnMut(&K, &mut Self) -> Result<bool, Error>,
     ) -> Result<BTreeSet<K>, Error> {
-        let mut room = Self::new();
+        let mut capacity = Self::new();
         let mut left = BTreeSet::new();
         for key in keys {
-            if room.is_full() || !write(&key, &mut room)? {
+            if capacity.is_full() || !write(&key, &mut capacity)? {
                 left.insert(key);
             }
         }
@@ -97,15 +97,15 @@ pub(crate) fn fill_transactions<T>(
 ) -> Vec<(Vec<T>, TransactionCapacity)> {
     let mut transactions: Vec<(Vec<T>, TransactionCapacity)> = Vec::new();
     for item in items {
-        if let Some((together, room)) = transactions.last_mut()
-            && reserve(room, &item)
+        if let Some((together, capacity)) = transactions.last_mut()
+            && reserve(capacity, &item)
         {
             together.push(item);
             continue;
         }
-        let mut room = TransactionCapacity::new();
-        reserve(&mut room, &item);
-        transactions.push((vec![item], room));
+        let mut capacity = TransactionCapacity::new();
+        reserve(&mut capacity, &item);
+        transactions.push((vec![item], capacity));
     }
     transactions
 }
@@ -149,8 +149,8 @@ mod tests {
     }
 
     fn how_many(task: &Task) -> usize {
-        let mut room = TransactionCapacity::new();
-        std::iter::repeat_with(|| room.reserve([task])).take_while(|fits| *fits).count()
+        let mut capacity = TransactionCapacity::new();
+        std::iter::repeat_with(|| capacity.reserve([task])).take_while(|fits| *fits).count()
     }
 
     #[test]
@@ -163,8 +163,8 @@ mod tests {
     #[test]
     fn keys_are_written_until_the_transaction_is_full() {
         let keys = |count| (0..count).collect::<BTreeSet<_>>();
-        let left = TransactionCapacity::fill(keys(CHANGES_PER_TRANSACTION + 9), |_, room| {
-            Ok(room.reserve_bytes(0))
+        let left = TransactionCapacity::fill(keys(CHANGES_PER_TRANSACTION + 9), |_, capacity| {
+            Ok(capacity.reserve_bytes(0))
         });
         assert_eq!(left.unwrap().first(), Some(&CHANGES_PER_TRANSACTION));
         let failed = TransactionCapacity::fill(keys(1), |_, _| Err(Error::NotExist));
@@ -174,7 +174,8 @@ mod tests {
     #[test]
     fn items_fill_one_transaction_after_the_other() {
         let (small, items) = (task(0), Vec::from_iter(0..=2 * CHANGES_PER_TRANSACTION));
-        let transactions = fill_transactions(items.clone(), |room, _| room.reserve([&small]));
+        let transactions =
+            fill_transactions(items.clone(), |capacity, _| capacity.reserve([&small]));
         let sizes: Vec<_> = transactions.iter().map(|(items, _)| items.len()).collect();
         assert_eq!(sizes, [CHANGES_PER_TRANSACTION, CHANGES_PER_TRANSACTION, 1]);
         assert!(transactions.into_iter().flat_map(|(items, _)| items).eq(items), "in order");
@@ -182,12 +183,12 @@ mod tests {
 
     #[test]
     fn tasks_reserved_together_are_not_separated() {
-        let (small, mut room) = (task(0), TransactionCapacity::new());
-        assert!(!room.is_full());
-        assert!(room.reserve(vec![&small; CHANGES_PER_TRANSACTION - 1]));
-        assert!(!room.reserve([&small, &small]));
-        assert!(room.reserve([&small]));
-        assert!(!room.reserve([&small]));
-        assert!(room.is_full());
+        let (small, mut capacity) = (task(0), TransactionCapacity::new());
+        assert!(!capacity.is_full());
+        assert!(capacity.reserve(vec![&small; CHANGES_PER_TRANSACTION - 1]));
+        assert!(!capacity.reserve([&small, &small]));
+        assert!(capacity.reserve([&small]));
+        assert!(!capacity.reserve([&small]));
+        assert!(capacity.is_full());
     }
 }

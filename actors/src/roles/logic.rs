@@ -119,9 +119,9 @@ pub(super) fn next(node: &Node, members: Option<&MemberNodes>) -> RoleAction {
 /// This manager comes last, because it transfers leadership and thereby the remaining work. Nodes that
 /// already are workers are included: they may have rejoined between their removal and the change of their
 /// role.
-pub(super) fn members_to_remove(head: &View, members: &MemberNodes) -> Vec<u64> {
+pub(super) fn members_to_remove(view: &View, members: &MemberNodes) -> Vec<u64> {
     let of = |leaves: fn(Option<&Arc<Node>>) -> bool| {
-        let leaving = members.nodes.iter().filter(|(_, id)| leaves(head.node(id)));
+        let leaving = members.nodes.iter().filter(|(_, id)| leaves(view.node(id)));
         let mut leaving: Vec<_> = leaving.map(|(raft_id, _)| *raft_id).collect();
         leaving.sort_by_key(|raft_id| (*raft_id == members.own, *raft_id));
         leaving
@@ -135,24 +135,24 @@ pub(super) fn members_to_remove(head: &View, members: &MemberNodes) -> Vec<u64> 
 
 /// Changes the roles that can change now, and returns what raft must do before the others can.
 pub(super) fn apply(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     due: BTreeSet<NodeId>,
     members: Option<&MemberNodes>,
 ) -> Result<RoleChanges, Error> {
-    let leaving = members.map(|members| members_to_remove(head, members)).unwrap_or_default();
+    let leaving = members.map(|members| members_to_remove(tx, members)).unwrap_or_default();
     let mut found = RoleChanges { leaving, ..RoleChanges::default() };
-    let mut room = TransactionCapacity::new();
+    let mut capacity = TransactionCapacity::new();
     for id in due {
-        let Some(node) = head.node(&id).cloned() else { continue };
+        let Some(node) = tx.node(&id).cloned() else { continue };
         match next(&node, members) {
             RoleAction::Keep => {}
             RoleAction::Change(role) => {
                 let changed = Node { role: role.into(), ..(*node).clone() };
-                if !room.reserve_bytes(wire::Node::from(&changed).encoded_len()) {
+                if !capacity.reserve_bytes(wire::Node::from(&changed).encoded_len()) {
                     found.rest.insert(id);
                     continue;
                 }
-                head.update(changed)?;
+                tx.update(changed)?;
                 found.changed.push((id, role));
             }
             RoleAction::Wait => drop(found.waiting.insert(id)),

@@ -87,7 +87,7 @@ impl RoleManager {
             // The members are read before the store, so that the store contains the node of every member,
             // unless the node was deleted.
             let members = raft.members().await;
-            let decide = move |head: &mut _| logic::apply(head, due, members.as_ref());
+            let decide = move |tx: &mut _| logic::apply(tx, due, members.as_ref());
             store.transact(decide).await
         };
         ctx.spawn(looked.into_actor(self).map(|found, roles, ctx| {

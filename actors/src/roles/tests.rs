@@ -75,9 +75,9 @@ fn members(words: &str) -> MemberNodes {
 fn check(before: &str, group: Option<&str>, after: &str, waiting: &str, left: &[u64]) {
     let before = view(before);
     let group = group.map(members);
-    let mut head = Transaction::begin(&before);
-    let found = apply(&mut head, all_mismatched(&before), group.as_ref()).unwrap();
-    let view = head.seal(2, Default::default()).view;
+    let mut tx = Transaction::begin(&before);
+    let found = apply(&mut tx, all_mismatched(&before), group.as_ref()).unwrap();
+    let view = tx.seal(2, Default::default()).view;
     assert_eq!(words(&view), after);
     let waits: Vec<_> = found.waiting.iter().map(|id| id.as_str()).collect();
     assert_eq!((waits.join(" ").as_str(), &found.leaving[..]), (waiting, left));
@@ -127,10 +127,10 @@ fn managers_that_are_not_members_stay_unchanged() {
 fn pass_decides_on_the_speculative_state() {
     // In the meantime, b was promoted again and c was deleted.
     let before = view("a:mm b:mm");
-    let mut head = Transaction::begin(&before);
+    let mut tx = Transaction::begin(&before);
     let due = ["b".into(), "c".into()].into();
-    let found = apply(&mut head, due, Some(&members("1:a 2:b"))).unwrap();
-    assert!(head.is_empty());
+    let found = apply(&mut tx, due, Some(&members("1:a 2:b"))).unwrap();
+    assert!(tx.is_empty());
     assert!(found.waiting.is_empty() && found.leaving.is_empty());
 }
 
@@ -151,15 +151,15 @@ fn only_mismatched_and_deleted_nodes_are_affected() {
         touched.iter().map(|id| id.to_string()).collect::<Vec<_>>()
     };
     let set = |word: &'static str| {
-        move |head: &mut Transaction| {
-            let meta = head.node(&node(word).id).unwrap().meta;
-            head.update(Node { meta, ..node(word) }).unwrap();
+        move |tx: &mut Transaction| {
+            let meta = tx.node(&node(word).id).unwrap().meta;
+            tx.update(Node { meta, ..node(word) }).unwrap();
         }
     };
     assert_eq!(concerned(&set("b:ww")), [""; 0]);
     assert_eq!(concerned(&set("b:wm")), ["b"]);
     assert_eq!(concerned(&set("c:mw")), ["c"]);
-    assert_eq!(concerned(&|head| head.remove(Kind::Node, &"c".into()).unwrap()), ["c"]);
+    assert_eq!(concerned(&|tx| tx.remove(Kind::Node, &"c".into()).unwrap()), ["c"]);
 }
 
 /// A simulated raft group. It grants every removal unless a test configures otherwise.
@@ -285,8 +285,8 @@ impl Rig {
     }
 
     async fn write(&self, write: impl FnOnce(&mut Transaction) + Send + 'static) {
-        let written = self.store.transact(|head| {
-            write(head);
+        let written = self.store.transact(|tx| {
+            write(tx);
             Ok::<_, ()>(())
         });
         written.await.expect("written");
@@ -294,10 +294,10 @@ impl Rig {
 
     /// Sets the desired role of a node, from a word that [`node`] parses.
     async fn want(&self, word: &'static str) {
-        self.write(move |head| {
+        self.write(move |tx| {
             let wanted = node(word);
-            let stored = head.node(&wanted.id).expect("there").as_ref().clone();
-            head.update(Node { spec: wanted.spec, ..stored }).expect("updated");
+            let stored = tx.node(&wanted.id).expect("there").as_ref().clone();
+            tx.update(Node { spec: wanted.spec, ..stored }).expect("updated");
         })
         .await;
     }
@@ -367,7 +367,7 @@ fn slow_removal_does_not_delay_promotions() {
 fn a_removed_node_leaves_the_group() {
     run("a:mm b:mm", "1:a 2:b", async |rig| {
         sleep(SECOND).await;
-        rig.write(|head| head.remove(Kind::Node, &"b".into()).expect("removed")).await;
+        rig.write(|tx| tx.remove(Kind::Node, &"b".into()).expect("removed")).await;
         sleep(SECOND / 10).await;
         assert_eq!(rig.raft().asked, [2]);
         sleep(20 * SECOND).await;

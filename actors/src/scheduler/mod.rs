@@ -127,7 +127,7 @@ impl Scheduler {
     fn write(&mut self, ctx: &mut Context<Self>, next: PreparedWrite) {
         let PreparedWrite { decisions, results, followed, bytes } = next;
         let written = decisions.clone();
-        let decide = move |head: &mut Transaction| write(head, &written, results);
+        let decide = move |tx: &mut Transaction| write(tx, &written, results);
         transact(self, ctx, decide, move |scheduler, ctx, result| {
             scheduler.bytes -= bytes;
             let failed = match result {
@@ -179,7 +179,7 @@ impl Scheduler {
             return;
         }
         let written = unused.clone();
-        let decide = move |head: &mut Transaction| unpublish(head, &written);
+        let decide = move |tx: &mut Transaction| unpublish(tx, &written);
         transact(self, ctx, decide, move |scheduler, ctx, result| {
             match result {
                 Ok(()) => return,

@@ -285,13 +285,12 @@ impl Reconciler for VolumeManager {
         let results: BTreeMap<_, _> = idle
             .map(|id| (id.clone(), self.results.get(id).cloned().unwrap_or_default()))
             .collect();
-        Box::new(move |head: &mut Transaction| {
+        Box::new(move |tx: &mut Transaction| {
             TransactionCapacity::fill(ids, |id, room| {
-                let Some((volume, results)) = head.volume(id).cloned().zip(results.get(id)) else {
-                    return drain::reject(head, id, now, room);
+                let Some((volume, results)) = tx.volume(id).cloned().zip(results.get(id)) else {
+                    return drain::reject(tx, id, now, room);
                 };
-                Ok(drain::reject(head, id, now, room)?
-                    && changes::write(head, &volume, results, room)?)
+                Ok(drain::reject(tx, id, now, room)? && changes::write(tx, &volume, results, room)?)
             })
         })
     }

@@ -70,10 +70,10 @@ fn view(volume: wire::Volume, users: &[&str]) -> View {
             ..Task::default()
         })
     };
-    let mut head = Transaction::begin(&View::default());
+    let mut tx = Transaction::begin(&View::default());
     let objects = ["a", "b", "bare"].map(node).into_iter().chain(users.iter().map(task));
-    objects.chain([Volume::from(volume).into()]).for_each(|one| head.create(one).unwrap());
-    head.seal(1, Timestamp::default()).view
+    objects.chain([Volume::from(volume).into()]).for_each(|one| tx.create(one).unwrap());
+    tx.seal(1, Timestamp::default()).view
 }
 
 fn target(node: &str) -> CallTarget {
@@ -200,14 +200,14 @@ fn results_change_the_status_once() {
 #[test]
 fn node_that_is_down_is_named_as_the_holder_of_a_volume() {
     let view = view(volume(&[("a", State::Published)]), &["a"]);
-    let mut head = Transaction::begin(&view);
+    let mut tx = Transaction::begin(&view);
     for (id, state) in
         [("a", wire::node_status::State::Down), ("b", wire::node_status::State::Ready)]
     {
         let mut node = wire::Node::from(&**view.node(&id.into()).unwrap());
         node.status.get_or_insert_default().set_state(state);
         node.description.as_mut().unwrap().hostname = format!("host-{id}");
-        head.update(Node::from(node)).unwrap();
+        tx.update(Node::from(node)).unwrap();
     }
     let r#type = wire::mount::Type::Cluster.into();
     let mounts = vec![wire::Mount { r#type, source: "data".into(), ..Default::default() }];
@@ -215,20 +215,20 @@ fn node_that_is_down_is_named_as_the_holder_of_a_volume() {
     let runtime = Some(wire::task_spec::Runtime::Container(container));
     let spec = Arc::new(wire::TaskSpec { runtime, ..Default::default() });
     let desired_state = TaskState::RUNNING;
-    head.create(Task { id: "next".into(), spec, desired_state, ..Task::default() }).unwrap();
+    tx.create(Task { id: "next".into(), spec, desired_state, ..Task::default() }).unwrap();
     let request = ExplainRequest { task_id: "next".into(), ..Default::default() };
-    let nearest = explain::answer(&head, &request).unwrap().tasks.remove(0).nearest;
+    let nearest = explain::answer(&tx, &request).unwrap().tasks.remove(0).nearest;
     let text = format!("{nearest:?}");
     assert!(text.contains("node host-a is down and still has volume data"), "{text}");
 
     // With one writer, the node that is down may have only readers.
-    let mut shared = stored(&head).clone();
+    let mut shared = stored(&tx).clone();
     let spec = Arc::make_mut(&mut shared.body).spec.as_mut().unwrap();
     let mode = spec.access_mode.as_mut().unwrap();
     mode.set_scope(wire::volume_access_mode::Scope::MultiNode);
     mode.set_sharing(wire::volume_access_mode::Sharing::OneWriter);
-    head.update(shared).unwrap();
-    let text = format!("{:?}", explain::answer(&head, &request).unwrap().tasks.remove(0).nearest);
+    tx.update(shared).unwrap();
+    let text = format!("{:?}", explain::answer(&tx, &request).unwrap().tasks.remove(0).nearest);
     assert!(text.contains("the access mode or the topology of volume data"), "{text}");
 }
 
@@ -301,7 +301,7 @@ fn volume_that_is_removed_during_its_creation_is_deleted() {
     run(view(wire::Volume { volume_info: None, ..volume(&[]) }, &[]), async |store, plugin| {
         plugin.0.subscribe().wait_for(|calls| calls.len() == 3).await.unwrap();
         assert_eq!(stored(&store.view()).body.message, "error creating volume: busy");
-        store.transact(|head| remove(head, "v", false)).await.unwrap();
+        store.transact(|tx| remove(tx, "v", false)).await.unwrap();
         sleep(A_WHILE).await;
         assert_eq!(*plugin.0.borrow(), [["create"; 3], ["delete"; 3]].concat());
         assert_eq!(store.view().volumes().count(), 0);
@@ -322,7 +322,7 @@ fn failed_publication_is_explained_and_repeated_and_a_drain_rejects_the_task() {
         assert_eq!((status.state(), &*status.csi_node_id), (State::Published, "csi-a"));
         let spec = Arc::make_mut(&mut volume.body).spec.as_mut().unwrap();
         spec.set_availability(VolumeAvailability::Drain);
-        store.transact(|head| head.update(volume)).await.unwrap();
+        store.transact(|tx| tx.update(volume)).await.unwrap();
         sleep(A_WHILE).await;
         let status = store.view().task(&"on-a".into()).unwrap().status.clone();
         assert_eq!(status.state, TaskState::REJECTED);
@@ -340,7 +340,7 @@ fn calls_that_hang_do_not_starve_other_volumes() {
             Volume::from(volume)
         });
         let hung: Vec<_> = hung.collect();
-        let created = store.transact(|head| hung.into_iter().try_for_each(|one| head.create(one)));
+        let created = store.transact(|tx| hung.into_iter().try_for_each(|one| tx.create(one)));
         created.await.unwrap();
         sleep(5 * A_WHILE).await;
         assert!(stored(&store.view()).info().is_some());
@@ -355,11 +355,11 @@ fn forced_removal_rejects_the_tasks_that_have_not_started() {
         let view = view(wire::Volume { id: id.into(), ..volume(&states) }, &["a", "b"]);
         let mut running = Task::clone(view.task(&"on-b".into()).unwrap());
         running.status.state = TaskState::RUNNING;
-        let mut head = Transaction::begin(&view);
-        head.update(running).unwrap();
-        run(head.seal(2, Timestamp::default()).view, async |store, _| {
+        let mut tx = Transaction::begin(&view);
+        tx.update(running).unwrap();
+        run(tx.seal(2, Timestamp::default()).view, async |store, _| {
             sleep(A_WHILE).await;
-            store.transact(move |head| remove(head, id, true)).await.unwrap();
+            store.transact(move |tx| remove(tx, id, true)).await.unwrap();
             sleep(A_WHILE).await;
             let status = |task: &str| store.view().task(&task.into()).unwrap().status.clone();
             assert_eq!(status("on-a").state, TaskState::REJECTED, "{id}");
@@ -381,10 +381,10 @@ fn refused_creation_is_shown_and_repeated_only_after_an_update() {
         assert!(message.starts_with("error creating volume: never; not retried"), "{message}");
         let spec = Arc::make_mut(&mut volume.body).spec.as_mut().unwrap();
         spec.annotations.as_mut().unwrap().labels.insert("try".into(), "2".into());
-        store.transact(|head| head.update(volume)).await.unwrap();
+        store.transact(|tx| tx.update(volume)).await.unwrap();
         sleep(10 * A_WHILE).await;
         assert_eq!(*plugin.0.borrow(), ["refused"; 2]);
-        store.transact(|head| remove(head, "v", false)).await.unwrap();
+        store.transact(|tx| remove(tx, "v", false)).await.unwrap();
         sleep(A_WHILE).await;
         assert_eq!(store.view().volumes().count(), 0);
     });

@@ -255,9 +255,8 @@ fn run(index: u64, begins: u64, test: impl AsyncFnOnce(&Store, Recipient<ReadCom
 }
 
 async fn write(store: &Store, objects: Vec<Object>) {
-    let create = move |head: &mut Transaction| {
-        objects.into_iter().try_for_each(|object| head.create(object))
-    };
+    let create =
+        move |tx: &mut Transaction| objects.into_iter().try_for_each(|object| tx.create(object));
     store.transact(create).await.expect("it is new");
 }
 
@@ -295,10 +294,10 @@ fn a_transaction_is_a_message_with_its_events_in_order() {
         let mut watch = Watch::start(store, log, &services(None)).expect("a good request");
         write(store, vec![service("b", "b"), task(), service("a", "a")]).await;
         write(store, vec![node()]).await;
-        let change = |head: &mut Transaction| {
-            let before = head.service(&"a".into()).expect("it exists").clone();
-            head.update(before)?;
-            head.remove(Kind::Service, &Id::from("b"))
+        let change = |tx: &mut Transaction| {
+            let before = tx.service(&"a".into()).expect("it exists").clone();
+            tx.update(before)?;
+            tx.remove(Kind::Service, &Id::from("b"))
         };
         store.transact(change).await.expect("they are there");
         let first = watch.next().await.expect("a message");
@@ -335,11 +334,11 @@ fn keys_and_the_data_of_secrets_are_left_out() {
         };
         let secret = wire::Secret { id: "s".into(), spec: Some(spec), ..Default::default() };
         write(store, vec![Cluster::from(cluster).into(), Secret::from(secret).into()]).await;
-        let update = |head: &mut Transaction| {
-            let cluster = head.cluster(&"c".into()).expect("it exists").clone();
-            head.update(cluster)?;
-            let secret = head.secret(&"s".into()).expect("it exists").clone();
-            head.update(secret)
+        let update = |tx: &mut Transaction| {
+            let cluster = tx.cluster(&"c".into()).expect("it exists").clone();
+            tx.update(cluster)?;
+            let secret = tx.secret(&"s".into()).expect("it exists").clone();
+            tx.update(secret)
         };
         store.transact(update).await.expect("they are there");
         for _ in 0..2 {
@@ -358,9 +357,9 @@ fn old_objects_are_sent_only_on_request() {
         let request = WatchRequest { include_old_object: false, ..services(None) };
         let mut watch = Watch::start(store, log, &request).expect("a good request");
         write(store, vec![service("a", "a")]).await;
-        let update = |head: &mut Transaction| {
-            let before = head.service(&"a".into()).expect("it exists").clone();
-            head.update(before)
+        let update = |tx: &mut Transaction| {
+            let before = tx.service(&"a".into()).expect("it exists").clone();
+            tx.update(before)
         };
         store.transact(update).await.expect("it exists");
         watch.next().await.expect("the creation");

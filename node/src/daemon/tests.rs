@@ -270,12 +270,12 @@ async fn node_applies_certificate_rotation_and_roots_from_its_session() {
     let used = async {
         leader(node.at_socket().await, 1).await;
         let first = node.shown().await;
-        let rotated = store.transact(move |head| {
-            let known = head.node(&id).expect("it is ready").as_ref().clone();
+        let rotated = store.transact(move |tx| {
+            let known = tx.node(&id).expect("it is ready").as_ref().clone();
             let state = State::Rotate.into();
             let status = Some(IssuanceStatus { state, ..IssuanceStatus::default() });
             let certificate = Certificate { status, ..(*known.certificate).clone() }.into();
-            head.update(objects::Node { certificate, ..known })
+            tx.update(objects::Node { certificate, ..known })
         });
         rotated.await.expect("it leads");
         insist(async || (node.shown().await != first).then_some(())).await;
@@ -288,10 +288,10 @@ async fn node_applies_certificate_rotation_and_roots_from_its_session() {
         let roots = node.folder.path().join("state/certificates/swarm-root-ca.crt");
         let bundle = [fs::read(&roots).expect("a root"), other.root_pem.into()].concat();
         let ca_cert = bundle.clone().into();
-        let named = store.transact(move |head| {
-            let known = head.default_cluster().expect("it leads").as_ref().clone();
+        let named = store.transact(move |tx| {
+            let known = tx.default_cluster().expect("it leads").as_ref().clone();
             let root_ca = RootCa { ca_cert, ..(*known.root_ca).clone() }.into();
-            head.update(objects::Cluster { root_ca, ..known })
+            tx.update(objects::Cluster { root_ca, ..known })
         });
         named.await.expect("it leads");
         insist(async || (fs::read(&roots).ok()? == bundle).then_some(())).await;

@@ -56,7 +56,7 @@ impl CaService {
         request: IssueNodeCertificateRequest,
     ) -> Result<IssueNodeCertificateResponse, TransactError<Error>> {
         let store = &self.leadership.store;
-        store.transact(move |head| calls::issue(head, &caller, &request, &mut OsRng)).await
+        store.transact(move |tx| calls::issue(tx, &caller, &request, &mut OsRng)).await
     }
 
     /// Waits until the request has an answer that satisfies `is_meant`.

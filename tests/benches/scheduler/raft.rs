@@ -117,7 +117,7 @@ async fn fill(store: &Store, shape: Shape) {
     let objects: Vec<_> = objects.into_iter().chain(tasks).collect();
     let written = objects.chunks(TOGETHER).map(|some| {
         let some = some.to_vec();
-        store.transact(move |head| some.into_iter().try_for_each(|object| head.create(object)))
+        store.transact(move |tx| some.into_iter().try_for_each(|object| tx.create(object)))
     });
     assert!(join_all(written).await.iter().all(Result::is_ok), "they are new");
 }

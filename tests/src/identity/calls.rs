@@ -177,11 +177,11 @@ fn authorize(call: &RpcCall<'_>, context: ClusterContext<'_>) -> Result<Caller, 
 
 /// A view in which no node was removed, and a forwarded caller is a manager.
 fn view_without_removals(forwarded: Option<&ForwardedIdentity>) -> View {
-    let mut head = Transaction::begin(&View::default());
+    let mut tx = Transaction::begin(&View::default());
     if let Some(forwarded) = forwarded {
-        head.create(manager_node(&forwarded.common_name)).expect("it is the only object");
+        tx.create(manager_node(&forwarded.common_name)).expect("it is the only object");
     }
-    head.seal(1, Timestamp::default()).view
+    tx.seal(1, Timestamp::default()).view
 }
 
 /// The identity that a manager sends with a call that it forwards.

@@ -281,7 +281,7 @@ pub async fn asked(
         ..Default::default()
     };
     let (caller, mut drawn) = (admitted.caller, StdRng::from_rng(random).expect("it never fails"));
-    let issued = admitted.store.transact(move |head| issue(head, &caller, request, &mut drawn));
+    let issued = admitted.store.transact(move |tx| issue(tx, &caller, request, &mut drawn));
     match timeout(RESPONSE_TIMEOUT, issued).await.ok()? {
         Ok(issued) => Some(Ok((issued.node_id.into(), key))),
         Err(TransactError::Aborted(error)) => Some(Err(error)),
@@ -293,19 +293,19 @@ pub async fn asked(
 /// Records a certificate request. With the injected bug, `ca` gets a valid token in place of an
 /// invalid one.
 fn issue(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     caller: &Caller,
     mut request: IssueNodeCertificateRequest,
     random: &mut StdRng,
 ) -> Result<IssueNodeCertificateResponse, control::Error> {
     if injected_bug!(AnyTokenLetsIn)
-        && let Some(cluster) = head.default_cluster()
+        && let Some(cluster) = tx.default_cluster()
         && let Some(tokens) = &cluster.root_ca.join_tokens
         && tokens.manager != request.token
     {
         request.token.clone_from(&tokens.worker);
     }
-    calls::issue(head, caller, &request, random)
+    calls::issue(tx, caller, &request, random)
 }
 
 /// Waits for the certificate that belongs to a key.

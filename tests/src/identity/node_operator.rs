@@ -102,14 +102,14 @@ impl NodeOperator {
         let Some(node_id) = self.any_node() else { return };
         let Some(status) = self.cluster.leader_status().await else { return };
         let (managers, id) = (nodes::managers(&status), node_id.clone());
-        let changed = self.written(store, move |head| {
-            let node = nodes::get(head, id.as_str())?.clone();
+        let changed = self.written(store, move |tx| {
+            let node = nodes::get(tx, id.as_str())?.clone();
             let role = match node.spec.desired_role() {
                 NodeRole::Worker => NodeRole::Manager,
                 NodeRole::Manager => NodeRole::Worker,
             };
             let spec = NodeSpec { desired_role: role.into(), ..(*node.spec).clone() };
-            nodes::update(head, id.as_str(), node.meta.version, spec, &managers)?;
+            nodes::update(tx, id.as_str(), node.meta.version, spec, &managers)?;
             Ok(role)
         });
         let changed = changed.await;
@@ -128,7 +128,7 @@ impl NodeOperator {
         let (managers, id) = (nodes::managers_with(&status, node_id.as_str()), node_id.clone());
         let now = self.cluster.member(1).borrow().clock().now();
         let removed =
-            self.written(store, move |head| nodes::remove(head, id.as_str(), true, &managers, now));
+            self.written(store, move |tx| nodes::remove(tx, id.as_str(), true, &managers, now));
         let removed = removed.await;
         self.cluster.trace.note("steward", format_args!("{node_id} goes"), effect(&removed));
         if let Some(Ok(())) = removed {
@@ -144,11 +144,11 @@ impl NodeOperator {
         let (worker_join_token, manager_join_token) =
             if random.gen_bool(0.5) { (true, false) } else { (false, true) };
         let rotation = KeyRotation { worker_join_token, manager_join_token, ..Default::default() };
-        let rotated = self.written(store, move |head| {
-            let cluster = head.default_cluster().expect("the view has it").clone();
+        let rotated = self.written(store, move |tx| {
+            let cluster = tx.default_cluster().expect("the view has it").clone();
             let valid = ValidCluster::try_from(Some((*cluster.spec).clone()))?;
             let (id, version) = (cluster.id.as_str(), cluster.meta.version);
-            settings::update(head, id, version, valid, rotation, now, &mut random)
+            settings::update(tx, id, version, valid, rotation, now, &mut random)
         });
         let rotated = rotated.await;
         self.cluster.trace.note("steward", "rotates a token", effect(&rotated));

@@ -82,13 +82,13 @@ impl Handler<RaftStopped> for Listener {
 /// node before they join, from the certificate authority. If the transaction fails, leadership is
 /// lost.
 async fn admit(store: &Store, founders: Vec<GroupMember>) {
-    let written = store.transact(move |head: &mut Transaction| {
-        if head.default_cluster().is_some() {
+    let written = store.transact(move |tx: &mut Transaction| {
+        if tx.default_cluster().is_some() {
             return Ok(());
         }
-        founders.iter().try_for_each(|founder| match head.node(&founder.node_id[..].into()) {
+        founders.iter().try_for_each(|founder| match tx.node(&founder.node_id[..].into()) {
             Some(_) => Ok(()),
-            None => head.create(manager_node(&founder.node_id)),
+            None => tx.create(manager_node(&founder.node_id)),
         })
     });
     written.await.ok();

@@ -43,13 +43,13 @@ pub(super) fn draw(random: &mut StdRng, spec: &mut ServiceSpec) {
 
 /// Creates the networks of a spec that do not exist. The service is then written before the allocator has
 /// seen them, as in the deployment of a stack.
-pub(super) fn create_networks(head: &mut Transaction, spec: &ServiceSpec) -> Result<(), Error> {
+pub(super) fn create_networks(tx: &mut Transaction, spec: &ServiceSpec) -> Result<(), Error> {
     for attachment in spec.task.iter().flat_map(|task| &task.networks) {
         let id = NetworkId::from(attachment.target.as_str());
-        if head.network(&id).is_none() {
+        if tx.network(&id).is_none() {
             let annotations = Some(Annotations { name: id.to_string(), ..Default::default() });
             let spec = NetworkSpec { annotations, ..Default::default() };
-            network::create(head, &id, ValidNetwork::try_from(Some(spec))?)?;
+            network::create(tx, &id, ValidNetwork::try_from(Some(spec))?)?;
         }
     }
     Ok(())

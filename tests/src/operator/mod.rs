@@ -93,8 +93,8 @@ pub async fn resume_updates(cluster: &Cluster, oracle: &Oracle) {
     for service in view.services().filter(|service| paused.contains(&update_state(service))) {
         let name = service.id.to_string();
         let (what, now) = (format!("resume {name}"), now(cluster));
-        attempt(cluster, oracle, &store, &what, move |head: &mut Transaction| {
-            updates::resume(head, &name, now)
+        attempt(cluster, oracle, &store, &what, move |tx: &mut Transaction| {
+            updates::resume(tx, &name, now)
         })
         .await;
     }
@@ -131,12 +131,12 @@ impl ServiceOperator {
             12 => self.roll_back(store, &name).await,
             13 => {
                 let (id, now) = (name.clone(), now(&self.cluster));
-                let pause = move |head: &mut Transaction| updates::pause(head, &id, now);
+                let pause = move |tx: &mut Transaction| updates::pause(tx, &id, now);
                 attempt(&self.cluster, &self.oracle, store, &format!("pause {name}"), pause).await;
             }
             14 => {
                 let (id, now) = (name.clone(), now(&self.cluster));
-                let resume = move |head: &mut Transaction| updates::resume(head, &id, now);
+                let resume = move |tx: &mut Transaction| updates::resume(tx, &id, now);
                 let what = format!("resume {name}");
                 attempt(&self.cluster, &self.oracle, store, &what, resume).await;
             }
@@ -164,9 +164,9 @@ impl ServiceOperator {
         let name = format!("s{}", self.created);
         let spec = self.draw(shape, &name);
         let (id, now) = (name.as_str().into(), now(&self.cluster));
-        let create = move |head: &mut Transaction| {
-            containers::create_networks(head, &spec)?;
-            services::create(head, id, &ValidService::try_from(Some(spec))?, now)
+        let create = move |tx: &mut Transaction| {
+            containers::create_networks(tx, &spec)?;
+            services::create(tx, id, &ValidService::try_from(Some(spec))?, now)
         };
         self.oracle.sent(&name);
         let what = format!("create {name} as {shape:?}");
@@ -184,13 +184,13 @@ impl ServiceOperator {
         change: impl FnOnce(&mut ServiceSpec) + Send + 'static,
     ) -> bool {
         let (id, now) = (name.to_owned(), now(&self.cluster));
-        let update = move |head: &mut Transaction| {
-            let stored = services::get(head, &id)?.clone();
+        let update = move |tx: &mut Transaction| {
+            let stored = services::get(tx, &id)?.clone();
             let mut spec = (*stored.spec).clone();
             change(&mut spec);
-            containers::create_networks(head, &spec)?;
+            containers::create_networks(tx, &spec)?;
             let valid = ValidService::try_from(Some(spec))?;
-            services::update(head, &id, stored.meta.version, &valid, UpdateKind::Update, now)
+            services::update(tx, &id, stored.meta.version, &valid, UpdateKind::Update, now)
         };
         let what = format!("{what} {name}");
         let result = write(&self.cluster, &self.oracle, store, &what, update).await;
@@ -203,10 +203,10 @@ impl ServiceOperator {
 
     async fn roll_back(&self, store: &Store, name: &str) {
         let (id, now) = (name.to_owned(), now(&self.cluster));
-        let roll_back = move |head: &mut Transaction| {
-            let stored = services::get(head, &id)?.clone();
+        let roll_back = move |tx: &mut Transaction| {
+            let stored = services::get(tx, &id)?.clone();
             let valid = ValidService::try_from(Some((*stored.spec).clone()))?;
-            services::update(head, &id, stored.meta.version, &valid, UpdateKind::Rollback, now)
+            services::update(tx, &id, stored.meta.version, &valid, UpdateKind::Rollback, now)
         };
         let what = format!("roll back {name}");
         attempt(&self.cluster, &self.oracle, store, &what, roll_back).await;
@@ -232,7 +232,7 @@ impl ServiceOperator {
             (!moves.is_empty()).then_some((name, moves))
         });
         let Some((name, moves)) = planned else { return };
-        let start = move |head: &mut Transaction| rebalance::start(head, &moves);
+        let start = move |tx: &mut Transaction| rebalance::start(tx, &moves);
         let what = format!("rebalance {name}");
         let result = write(&self.cluster, &self.oracle, store, &what, start).await;
         if result == ClientResult::Acknowledged {
@@ -243,7 +243,7 @@ impl ServiceOperator {
     async fn remove(&self, store: &Store, name: &str) {
         self.oracle.leaves(name);
         let id = name.to_owned();
-        let remove = move |head: &mut Transaction| services::remove(head, &id);
+        let remove = move |tx: &mut Transaction| services::remove(tx, &id);
         let what = format!("remove {name}");
         let result = write(&self.cluster, &self.oracle, store, &what, remove).await;
         if result == ClientResult::Acknowledged {
@@ -266,15 +266,15 @@ impl ServiceOperator {
         let seconds = self.random.gen_range(DRAIN_SECONDS);
         let deadline = self.random.gen_bool(0.5).then_some(Timestamp { seconds, nanos: 0 });
         let what = format!("change {id} to {availability:?} in zone {zone}");
-        let change = move |head: &mut Transaction| {
-            let node = nodes::get(head, id.as_str())?.clone();
+        let change = move |tx: &mut Transaction| {
+            let node = nodes::get(tx, id.as_str())?.clone();
             let mut spec = (*node.spec).clone();
             spec.set_availability(availability);
             spec.drain_deadline = deadline;
             spec.paced_drain = seconds % 4 != 0;
             spec.annotations = Some(labels(zone));
             let version = node.meta.version;
-            nodes::update(head, id.as_str(), version, spec, &ManagerStatuses::new())
+            nodes::update(tx, id.as_str(), version, spec, &ManagerStatuses::new())
         };
         let result = write(&self.cluster, &self.oracle, store, &what, change).await;
         if result == ClientResult::Acknowledged {
@@ -296,7 +296,7 @@ async fn attempt(
     what: &str,
     change: impl FnOnce(&mut Transaction) -> Result<(), control::Error> + Send + 'static,
 ) {
-    let change = |head: &mut Transaction| match change(head) {
+    let change = |tx: &mut Transaction| match change(tx) {
         Err(control::Error::FailedPrecondition(_)) => Ok(()),
         result => result,
     };
@@ -311,9 +311,9 @@ async fn write(
     what: &str,
     change: impl FnOnce(&mut Transaction) -> Result<(), control::Error> + Send + 'static,
 ) -> ClientResult {
-    let outcome = store.transact(|head: &mut Transaction| {
+    let outcome = store.transact(|tx: &mut Transaction| {
         // All requests are valid, so no other error occurs.
-        change(head).map_err(|error| match error {
+        change(tx).map_err(|error| match error {
             control::Error::Store(error) => error,
             control::Error::InvalidArgument(_)
             | control::Error::NotFound(_)
@@ -332,11 +332,11 @@ async fn write(
 /// without control loops.
 async fn admit(cluster: &Cluster, oracle: &Oracle, store: &Store) -> bool {
     let (has_identities, agents) = (cluster.has_identities(), cluster.fleet().ids());
-    let outcome = store.transact(move |head: &mut Transaction| {
-        if head.node(&WORKER.into()).is_some() {
+    let outcome = store.transact(move |tx: &mut Transaction| {
+        if tx.node(&WORKER.into()).is_some() {
             return Ok(());
         }
-        let cluster = head.default_cluster().cloned().ok_or(store::Error::NotExist)?;
+        let cluster = tx.default_cluster().cloned().ok_or(store::Error::NotExist)?;
         let mut spec = (*cluster.spec).clone();
         let raft = spec.raft.get_or_insert_default();
         raft.snapshot_interval = SNAPSHOT_INTERVAL;
@@ -345,9 +345,9 @@ async fn admit(cluster: &Cluster, oracle: &Oracle, store: &Store) -> bool {
             let expiry = prost_types::Duration::try_from(EXPIRY).expect("minutes");
             spec.ca_config.get_or_insert_default().node_cert_expiry = Some(expiry);
         }
-        head.update(objects::Cluster { spec: Arc::new(spec), ..(*cluster).clone() })?;
-        head.create(worker_node(WORKER.into()))?;
-        agents.into_iter().try_for_each(|agent| head.create(worker_node(agent)))
+        tx.update(objects::Cluster { spec: Arc::new(spec), ..(*cluster).clone() })?;
+        tx.create(worker_node(WORKER.into()))?;
+        agents.into_iter().try_for_each(|agent| tx.create(worker_node(agent)))
     });
     ask(cluster, oracle, "admit worker", outcome).await == ClientResult::Acknowledged
 }

@@ -21,11 +21,11 @@ use super::SECOND;
 const AGENTS: u64 = 1_000;
 
 async fn ask_for(world: &mut World, replicas: u64) {
-    let ask = move |head: &mut Transaction| {
+    let ask = move |tx: &mut Transaction| {
         let spec = spec("many", replicas, 0);
-        match head.service(&"many".into()).cloned() {
-            Some(service) => head.update(Service { spec: spec.into(), ..(*service).clone() }),
-            None => head.create(Service::from(wire::Service {
+        match tx.service(&"many".into()).cloned() {
+            Some(service) => tx.update(Service { spec: spec.into(), ..(*service).clone() }),
+            None => tx.create(Service::from(wire::Service {
                 id: "many".to_owned(),
                 spec: Some(spec),
                 ..Default::default()

@@ -85,11 +85,11 @@ fn certificate_is_rejected_once_the_leader_has_applied_the_demotion() {
         let id = identity.subject.node_id.clone();
         world.slow_disk(leader, 2 * SECOND);
         let demoted = id.clone();
-        let written = world.store(leader).transact(move |head: &mut Transaction| {
-            let node = head.node(&demoted).expect("it exists").as_ref().clone();
+        let written = world.store(leader).transact(move |tx: &mut Transaction| {
+            let node = tx.node(&demoted).expect("it exists").as_ref().clone();
             let spec = NodeSpec { desired_role: NodeRole::Worker.into(), ..(*node.spec).clone() };
             let role = NodeRole::Worker.into();
-            head.update(Node { role, spec: Arc::new(spec), ..node })
+            tx.update(Node { role, spec: Arc::new(spec), ..node })
         });
         let is_early = |cluster: &Cluster| {
             let view = cluster.newest_view().expect("all run");

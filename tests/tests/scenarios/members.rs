@@ -218,9 +218,8 @@ fn one_of_two_managers_is_removed_right_after_its_demotion() {
             let status = world.cluster.leader_status().await.expect("there is a leader");
             let (id, managers) = (gone.clone(), node::managers_with(&status, &gone));
             let now = world.cluster.member(leader).borrow().clock().now();
-            let removed = world
-                .store(leader)
-                .transact(move |head| node::remove(head, &id, true, &managers, now));
+            let removed =
+                world.store(leader).transact(move |tx| node::remove(tx, &id, true, &managers, now));
             match removed.await {
                 Ok(()) => break,
                 Err(TransactError::Aborted(_)) => refused += 1,

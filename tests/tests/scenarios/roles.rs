@@ -20,11 +20,11 @@ use super::SECOND;
 /// Sets the desired role of a node.
 pub(super) async fn want(world: &mut World, node_id: &str, role: NodeRole) {
     let id = NodeId::from(node_id);
-    let change = move |head: &mut Transaction| {
-        let node = head.node(&id).expect("it exists").as_ref().clone();
+    let change = move |tx: &mut Transaction| {
+        let node = tx.node(&id).expect("it exists").as_ref().clone();
         let mut spec = (*node.spec).clone();
         spec.desired_role = role.into();
-        head.update(Node { spec: Arc::new(spec), ..node })
+        tx.update(Node { spec: Arc::new(spec), ..node })
     };
     world.transact(change).await;
 }
@@ -87,9 +87,9 @@ fn removed_node_leaves_the_raft_group_and_learns_of_it_when_it_reconnects() {
         let mut world = World::led_with_loops(3, 73).await;
         let gone = world.followers().await[0];
         world.cut_off(gone, CutDirection::Both);
-        let remove = move |head: &mut Transaction| {
+        let remove = move |tx: &mut Transaction| {
             let id = NodeId::from(&*node_id(gone));
-            if head.node(&id).is_some() { head.remove(Kind::Node, id.as_id()) } else { Ok(()) }
+            if tx.node(&id).is_some() { tx.remove(Kind::Node, id.as_id()) } else { Ok(()) }
         };
         world.transact(remove).await;
         world.watch(10 * SECOND).await;

@@ -44,19 +44,19 @@ fn asked(
     revision: u64,
     order: UpdateOrder,
 ) -> impl Fn(&mut Transaction) -> Result<(), Error> + Clone + Send + 'static {
-    move |head: &mut Transaction| {
+    move |tx: &mut Transaction| {
         let delay = Some(Duration { seconds: DELAY_SECONDS, nanos: 0 });
         let order = order.into();
         let update = Some(UpdateConfig { parallelism: 1, delay, order, ..Default::default() });
         let spec = ServiceSpec { update, ..spec(WEB, REPLICAS, revision) };
         let valid = ValidService::try_from(Some(spec)).expect("the spec is valid");
         let now = Timestamp::default();
-        let written = match head.service(&WEB.into()).cloned() {
+        let written = match tx.service(&WEB.into()).cloned() {
             Some(stored) => {
                 let version = stored.meta.version;
-                service::update(head, WEB, version, &valid, UpdateKind::Update, now)
+                service::update(tx, WEB, version, &valid, UpdateKind::Update, now)
             }
-            None => service::create(head, WEB.into(), &valid, now),
+            None => service::create(tx, WEB.into(), &valid, now),
         };
         written.map_err(|_| Error::NotExist)
     }
@@ -107,12 +107,12 @@ fn delayed_update_keeps_its_pace_although_leaders_crash() {
     });
 }
 
-fn drain(head: &mut Transaction, id: &NodeId) -> Result<(), Error> {
-    let node = head.node(id).cloned().ok_or(Error::NotExist)?;
+fn drain(tx: &mut Transaction, id: &NodeId) -> Result<(), Error> {
+    let node = tx.node(id).cloned().ok_or(Error::NotExist)?;
     let mut spec = (*node.spec).clone();
     spec.set_availability(Availability::Drain);
     spec.paced_drain = true;
-    head.update(Node { spec: Arc::new(spec), ..(*node).clone() })
+    tx.update(Node { spec: Arc::new(spec), ..(*node).clone() })
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn drained_nodes_keep_every_replica_available() {
         until_all_run(&mut world).await;
         for drained in (1..=3).map(agent_id) {
             let id = drained.clone();
-            world.transact(move |head: &mut Transaction| drain(head, &id)).await;
+            world.transact(move |tx: &mut Transaction| drain(tx, &id)).await;
             let is_empty = |cluster: &Cluster| {
                 let running = cluster.fleet().running();
                 assert!(running.len() as u64 >= REPLICAS, "{running:?}");
@@ -145,7 +145,7 @@ fn drained_nodes_stop_one_replica_at_a_time() {
         let drained: Vec<_> = running.into_iter().map(|(_, node)| node).take(3).collect();
         let ids = drained.clone();
         world
-            .transact(move |head: &mut Transaction| ids.iter().try_for_each(|id| drain(head, id)))
+            .transact(move |tx: &mut Transaction| ids.iter().try_for_each(|id| drain(tx, id)))
             .await;
         let are_empty = |cluster: &Cluster| {
             let Some(view) = cluster.newest_view() else { return false };
@@ -167,10 +167,10 @@ fn drained_task_that_stops_before_its_successor_runs_is_found() {
         let mut world = World::with_agents(3, 6, 83).await;
         ask_for(&mut world, 0, UpdateOrder::StartFirst).await;
         until_all_run(&mut world).await;
-        let stop_first = |head: &mut Transaction| {
-            let task = head.tasks().next().cloned().ok_or(Error::NotExist)?;
-            drain(head, &task.node_id)?;
-            head.update(Task { desired_state: TaskState::SHUTDOWN, ..(*task).clone() })
+        let stop_first = |tx: &mut Transaction| {
+            let task = tx.tasks().next().cloned().ok_or(Error::NotExist)?;
+            drain(tx, &task.node_id)?;
+            tx.update(Task { desired_state: TaskState::SHUTDOWN, ..(*task).clone() })
         };
         world.transact(stop_first).await;
         world.watch(SECOND).await;
@@ -192,13 +192,13 @@ fn update_in_a_quiet_cluster_is_found_although_another_service_waits() {
         let mut world = World::with_agents(3, 6, 84).await;
         ask_for(&mut world, 0, UpdateOrder::StopFirst).await;
         until_all_run(&mut world).await;
-        let wait = |head: &mut Transaction| {
+        let wait = |tx: &mut Transaction| {
             let mut spec = spec("waits", 1, 0);
             let constraints = vec!["node.id == none".to_owned()];
             let placement = Placement { constraints, ..Default::default() };
             spec.task.get_or_insert_default().placement = Some(placement);
             let valid = ValidService::try_from(Some(spec)).expect("the spec is valid");
-            service::create(head, "waits".into(), &valid, Timestamp::default())
+            service::create(tx, "waits".into(), &valid, Timestamp::default())
                 .map_err(|_| Error::NotExist)
         };
         world.transact(wait).await;

@@ -29,19 +29,19 @@ impl AllocationDecision {
 
 /// Writes the decisions whose versions are unchanged in the speculative state, and returns the others.
 pub(crate) fn write(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     decisions: Vec<AllocationDecision>,
 ) -> Result<Vec<AllocationRef>, Error> {
     let mut failed = Vec::new();
     for decision in decisions {
         let decided = decision.decided();
         let AllocationDecision { object, preconditions: premises, .. } = decision;
-        let is_same = |kind, id: &Id, version| is_version(head, kind, id, version);
+        let is_same = |kind, id: &Id, version| is_version(tx, kind, id, version);
         let version = object.meta().version;
         let applies = is_same(object.kind(), object.id(), version)
             && premises.iter().all(|(kind, id, version)| is_same(*kind, id, *version));
         if applies {
-            head.update(object)?;
+            tx.update(object)?;
         } else {
             failed.push(decided);
         }
@@ -49,6 +49,6 @@ pub(crate) fn write(
     Ok(failed)
 }
 
-fn is_version(head: &View, kind: Kind, id: &Id, version: u64) -> bool {
-    head.get(kind, id).is_some_and(|stored| stored.meta().version == version)
+fn is_version(view: &View, kind: Kind, id: &Id, version: u64) -> bool {
+    view.get(kind, id).is_some_and(|stored| stored.meta().version == version)
 }

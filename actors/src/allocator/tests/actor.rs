@@ -39,8 +39,8 @@ fn start(tree: &Tree, store: &Store, name: &'static str) {
 }
 
 async fn write(store: &Store, write: impl FnOnce(&mut Transaction) + Send + 'static) {
-    let written = store.transact(|head| {
-        write(head);
+    let written = store.transact(|tx| {
+        write(tx);
         Ok::<_, ()>(())
     });
     written.await.expect("written");
@@ -74,15 +74,15 @@ fn every_new_task_is_eventually_allocated() {
     run(view, Duration::from_millis(50), async |store, _| {
         sleep(SECOND).await;
         assert_eq!(count(store, TaskState::PENDING), 1500);
-        write(store, |head| {
-            head.create(task("late", "s")).unwrap();
+        write(store, |tx| {
+            tx.create(task("late", "s")).unwrap();
             // Its service is created later.
-            head.create(task("orphan", "s2")).unwrap();
+            tx.create(task("orphan", "s2")).unwrap();
         })
         .await;
         sleep(SECOND).await;
         assert_eq!(count(store, TaskState::NEW), 1);
-        write(store, |head| head.create(service("s2", &[], &[])).unwrap()).await;
+        write(store, |tx| tx.create(service("s2", &[], &[])).unwrap()).await;
         sleep(SECOND).await;
         assert_eq!((count(store, TaskState::NEW), store.view().tasks().count()), (0, 1502));
         let written = store.view().index();
@@ -108,8 +108,8 @@ fn a_thousand_tasks_get_a_thousand_addresses_while_commits_are_slow() {
                     10.0.0.0/24 are in use; remove tasks, or create a network with a larger subnet";
         assert_eq!(&*waiting.expect("one of the others").status.err, text);
         // 100 tasks fail, and waiting tasks get their addresses.
-        write(store, |head| {
-            let done: Vec<_> = head
+        write(store, |tx| {
+            let done: Vec<_> = tx
                 .tasks()
                 .filter(|task| task.status.state == TaskState::PENDING)
                 .take(100)
@@ -118,7 +118,7 @@ fn a_thousand_tasks_get_a_thousand_addresses_while_commits_are_slow() {
             for mut task in done {
                 task.status.state = TaskState::FAILED;
                 task.networks = Vec::new().into();
-                head.update(task).unwrap();
+                tx.update(task).unwrap();
             }
         })
         .await;
@@ -131,7 +131,7 @@ fn a_thousand_tasks_get_a_thousand_addresses_while_commits_are_slow() {
 fn a_new_allocator_waits_for_in_flight_writes_of_an_earlier_one() {
     let create = |names: &[&'static str]| {
         let tasks: Vec<_> = names.iter().map(|name| attached(name, "", &["n"])).collect();
-        move |head: &mut Transaction| tasks.into_iter().for_each(|task| head.create(task).unwrap())
+        move |tx: &mut Transaction| tasks.into_iter().for_each(|task| tx.create(task).unwrap())
     };
     let range = configured("n", &[("10.9.0.0/24", "10.9.0.64/26", "10.9.0.1")]);
     let network = Rig::new([range.into()]).network("n").as_ref().clone();
@@ -140,17 +140,17 @@ fn a_new_allocator_waits_for_in_flight_writes_of_an_earlier_one() {
         // These tasks get addresses that are released again. The next addresses follow them.
         write(store, create(&["c1", "c2", "c3"])).await;
         sleep(2 * SECOND).await;
-        write(store, |head| {
+        write(store, |tx| {
             for id in ["c1", "c2", "c3"] {
-                head.remove(protocol::objects::Kind::Task, &id.into()).unwrap();
+                tx.remove(protocol::objects::Kind::Task, &id.into()).unwrap();
             }
         })
         .await;
         // More tasks are created just before the allocator decides on these, and committed just after.
-        let first = store.transact(|head| {
+        let first = store.transact(|tx| {
             ["b1", "b2", "b3", "b4"]
                 .into_iter()
-                .try_for_each(|id| head.create(attached(id, "", &["n"])))
+                .try_for_each(|id| tx.create(attached(id, "", &["n"])))
         });
         let second = async {
             sleep(SECOND / 2).await;
@@ -180,7 +180,7 @@ fn a_periodic_retry_does_not_repeat_the_error() {
         let written = store.view().index();
         sleep(700 * SECOND).await;
         assert_eq!(store.view().index(), written, "it is told once");
-        write(store, |head| head.remove(protocol::objects::Kind::Task, &"a".into()).unwrap()).await;
+        write(store, |tx| tx.remove(protocol::objects::Kind::Task, &"a".into()).unwrap()).await;
         sleep(SECOND).await;
         assert_eq!(count(store, TaskState::PENDING), 1);
     });

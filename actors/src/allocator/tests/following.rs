@@ -19,7 +19,7 @@ struct Flight {
 impl Flight {
     /// Decides on all objects and writes nothing.
     fn new(mut rig: Rig, objects: impl IntoIterator<Item = Object>) -> Self {
-        rig.commit(|head| objects.into_iter().for_each(|object| head.create(object).unwrap()));
+        rig.commit(|tx| objects.into_iter().for_each(|object| tx.create(object).unwrap()));
         let view = rig.view.clone();
         let decisions = rig.board.decide(&view, NOW, 100).decisions;
         Self { rig, decisions }
@@ -73,9 +73,9 @@ fn a_failed_write_releases_its_address_and_is_retried() {
 fn a_failed_write_does_not_release_the_address_of_a_later_decision() {
     let mut flight = Flight::new(Rig::new([two()]), [attached("a", "", &["n"]).into()]);
     // The task changes while the first write is in flight, and is decided on again.
-    flight.rig.commit(|head| {
-        let task = Task::clone(head.task(&"a".into()).expect("there"));
-        head.update(Task { desired_state: TaskState::READY, ..task }).unwrap();
+    flight.rig.commit(|tx| {
+        let task = Task::clone(tx.task(&"a".into()).expect("there"));
+        tx.update(Task { desired_state: TaskState::READY, ..task }).unwrap();
     });
     let view = flight.rig.view.clone();
     let later = flight.rig.board.decide(&view, NOW, 100).decisions;
@@ -91,21 +91,21 @@ fn a_failed_write_does_not_release_the_address_of_a_later_decision() {
 fn a_decision_fails_if_an_object_that_it_read_has_changed() {
     type Change = fn(&mut Transaction);
     let rows: [(&str, Change); 4] = [
-        ("the task", |head| {
-            let task = Task::clone(head.task(&"t".into()).expect("there"));
-            head.update(Task { desired_state: TaskState::SHUTDOWN, ..task }).unwrap();
+        ("the task", |tx| {
+            let task = Task::clone(tx.task(&"t".into()).expect("there"));
+            tx.update(Task { desired_state: TaskState::SHUTDOWN, ..task }).unwrap();
         }),
-        ("its service", |head| {
-            let mut service = Service::clone(head.service(&"s".into()).expect("there"));
+        ("its service", |tx| {
+            let mut service = Service::clone(tx.service(&"s".into()).expect("there"));
             Arc::make_mut(&mut service.spec).endpoint = Some(EndpointSpec::default());
-            head.update(service).unwrap();
+            tx.update(service).unwrap();
         }),
-        ("its network", |head| {
-            let network = Network::clone(head.network(&"n".into()).expect("there"));
-            head.update(network).unwrap();
+        ("its network", |tx| {
+            let network = Network::clone(tx.network(&"n".into()).expect("there"));
+            tx.update(network).unwrap();
         }),
-        ("the task is gone", |head| {
-            head.remove(protocol::objects::Kind::Task, &"t".into()).unwrap();
+        ("the task is gone", |tx| {
+            tx.remove(protocol::objects::Kind::Task, &"t".into()).unwrap();
         }),
     ];
     for (row, change) in rows {
@@ -140,7 +140,7 @@ fn an_in_flight_allocation_survives_a_resync() {
 #[test]
 fn an_event_older_than_the_decision_does_not_end_the_allocation() {
     let mut rig = Rig::new([two()]);
-    rig.commit(|head| head.create(attached("a", "", &["n"])).unwrap());
+    rig.commit(|tx| tx.create(attached("a", "", &["n"])).unwrap());
     // Two changes whose events arrive late.
     let mut announcements = Vec::new();
     for _ in 0..2 {

@@ -34,7 +34,7 @@ fn passes(rig: &mut Rig) -> (usize, Vec<AllocationKey>) {
 #[test]
 fn nothing_is_decided_before_the_load_is_complete_and_a_pass_is_bounded() {
     let mut rig = large();
-    rig.commit(|head| head.create(attached("new", "", &["n"])).unwrap());
+    rig.commit(|tx| tx.create(attached("new", "", &["n"])).unwrap());
     let mut rig = rig.restarted();
     let objects = rig.view.objects().count();
     let whole = objects / (10 * AT_MOST);
@@ -59,18 +59,18 @@ fn what_changes_while_a_store_is_taken_in_is_neither_lost_nor_counted_twice() {
             assert!(rig.board.decide(&view, NOW, 1).decisions.is_empty());
         }
         // Objects that the load has read, and objects that it has not.
-        rig.commit(|head| {
+        rig.commit(|tx| {
             for id in ["t00", "t59"] {
-                let mut task = Task::clone(head.task(&id.into()).expect("there"));
+                let mut task = Task::clone(tx.task(&id.into()).expect("there"));
                 task.status.state = TaskState::FAILED;
-                head.update(task).unwrap();
-                head.create(attached(&format!("{id}-again"), "", &["n"])).unwrap();
+                tx.update(task).unwrap();
+                tx.create(attached(&format!("{id}-again"), "", &["n"])).unwrap();
             }
             for id in ["s01", "s18"] {
                 let id = protocol::id::ServiceId::from(id);
-                head.remove(protocol::objects::Kind::Service, id.as_id()).unwrap();
+                tx.remove(protocol::objects::Kind::Service, id.as_id()).unwrap();
             }
-            head.create(node("m005")).unwrap();
+            tx.create(node("m005")).unwrap();
         });
         rig.settle();
         assert_eq!(rig.state("t00-again").0, TaskState::PENDING, "after {steps} passes");
@@ -99,13 +99,13 @@ fn a_resync_keeps_the_search_positions() {
 fn the_dependents_scan_after_a_network_change_is_bounded() {
     let mut rig = large();
     rig.create([overlay("other").into()]);
-    let change = |head: &mut Transaction| {
-        let network = Network::clone(head.network(&"other".into()).expect("there"));
-        head.update(network).unwrap();
+    let change = |tx: &mut Transaction| {
+        let network = Network::clone(tx.network(&"other".into()).expect("there"));
+        tx.update(network).unwrap();
     };
-    let go = |head: &mut Transaction| {
+    let go = |tx: &mut Transaction| {
         let id = protocol::id::NetworkId::from("other");
-        head.remove(protocol::objects::Kind::Network, id.as_id()).unwrap();
+        tx.remove(protocol::objects::Kind::Network, id.as_id()).unwrap();
     };
     // The scan covers 20 nodes, and also 20 services if a network was deleted.
     rig.commit(change);

@@ -158,8 +158,8 @@ impl Rig {
 
     /// Creates objects and allocates everything that they need.
     fn create(&mut self, objects: impl IntoIterator<Item = Object>) {
-        self.commit(|head| {
-            objects.into_iter().for_each(|object| head.create(object).unwrap());
+        self.commit(|tx| {
+            objects.into_iter().for_each(|object| tx.create(object).unwrap());
         });
         self.settle();
     }
@@ -173,7 +173,7 @@ impl Rig {
             written += decisions.len();
             assert!(written < 100_000, "it comes to an end");
             let mut failed = Vec::new();
-            self.commit(|head| failed = write(head, decisions).unwrap());
+            self.commit(|tx| failed = write(tx, decisions).unwrap());
             assert!(failed.is_empty(), "there is no other writer");
         }
         self.board.verify();
@@ -200,7 +200,7 @@ impl Rig {
     fn change_task(&mut self, id: &str, change: impl FnOnce(&mut Task)) {
         let mut task = Task::clone(&self.task(id));
         change(&mut task);
-        self.commit(|head| head.update(task).unwrap());
+        self.commit(|tx| tx.update(task).unwrap());
         self.settle();
     }
 
@@ -212,13 +212,13 @@ impl Rig {
     fn change_service(&mut self, id: &str, change: impl FnOnce(&mut ServiceSpec)) {
         let mut service = Service::clone(&self.service(id));
         change(Arc::make_mut(&mut service.spec));
-        self.commit(|head| head.update(service).unwrap());
+        self.commit(|tx| tx.update(service).unwrap());
         self.settle();
     }
 
     fn remove(&mut self, object: impl Into<Object>) {
         let object = object.into();
-        self.commit(|head| head.remove(object.kind(), object.id()).unwrap());
+        self.commit(|tx| tx.remove(object.kind(), object.id()).unwrap());
         self.settle();
     }
 

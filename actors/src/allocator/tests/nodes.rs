@@ -79,24 +79,24 @@ fn a_full_network_is_reported_once_for_all_nodes() {
             let view = rig.view.clone();
             let pass = rig.board.decide(&view, NOW, 7);
             count += pass.failures.len();
-            rig.commit(|head| assert_eq!(write(head, pass.decisions), Ok(vec![])));
+            rig.commit(|tx| assert_eq!(write(tx, pass.decisions), Ok(vec![])));
         }
         count
     };
     let join = |ids: &'static [&'static str]| {
-        move |head: &mut Transaction| ids.iter().for_each(|id| head.create(node(id)).unwrap())
+        move |tx: &mut Transaction| ids.iter().for_each(|id| tx.create(node(id)).unwrap())
     };
     assert_eq!(reported(&mut rig, &join(&["b", "c", "d"])), 1);
-    let change = |head: &mut Transaction| {
-        let mut node = Node::clone(head.node(&"b".into()).unwrap());
+    let change = |tx: &mut Transaction| {
+        let mut node = Node::clone(tx.node(&"b".into()).unwrap());
         node.status.message = "again".to_owned();
-        head.update(node).unwrap();
+        tx.update(node).unwrap();
     };
     assert_eq!(reported(&mut rig, &change), 0, "the same node");
     assert_eq!(reported(&mut rig, &join(&["e"])), 0, "another node");
     let leave = |ids: &'static [&'static str]| {
-        move |head: &mut Transaction| {
-            ids.iter().for_each(|id| head.remove(Kind::Node, &(*id).into()).unwrap());
+        move |tx: &mut Transaction| {
+            ids.iter().for_each(|id| tx.remove(Kind::Node, &(*id).into()).unwrap());
         }
     };
     assert_eq!(reported(&mut rig, &leave(&["b", "c", "d", "e"])), 0);

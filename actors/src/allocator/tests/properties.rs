@@ -62,14 +62,14 @@ fn wished(id: u8, published: &[u32], networks: &[u8]) -> Service {
 fn created(rig: &mut Rig, object: impl Into<Object>) {
     let object = object.into();
     if rig.view.get(object.kind(), object.id()).is_none() {
-        rig.commit(|head| head.create(object).unwrap());
+        rig.commit(|tx| tx.create(object).unwrap());
     }
 }
 
 fn removed(rig: &mut Rig, kind: Kind, id: &str) {
     let id = protocol::id::Id::from(id);
     if rig.view.get(kind, &id).is_some() {
-        rig.commit(|head| head.remove(kind, &id).unwrap());
+        rig.commit(|tx| tx.remove(kind, &id).unwrap());
     }
 }
 
@@ -77,7 +77,7 @@ fn changed_task(rig: &mut Rig, id: u8, change: impl FnOnce(&mut Task)) {
     if let Some(task) = rig.view.task(&(&*format!("t{id}")).into()) {
         let mut task = Task::clone(task);
         change(&mut task);
-        rig.commit(|head| head.update(task).unwrap());
+        rig.commit(|tx| tx.update(task).unwrap());
     }
 }
 
@@ -99,7 +99,7 @@ fn happen(rig: &mut Rig, event: Event) {
             if let Some(service) = rig.view.service(&(&*format!("s{id}")).into()) {
                 let spec = wished(id, &ports, &networks).spec;
                 let service = Service { spec, ..Service::clone(service) };
-                rig.commit(|head| head.update(service).unwrap());
+                rig.commit(|tx| tx.update(service).unwrap());
             }
         }
         Event::RemoveService(id) => removed(rig, Kind::Service, &format!("s{id}")),
@@ -125,7 +125,7 @@ fn happen(rig: &mut Rig, event: Event) {
             let decisions = rig.board.decide(&view, NOW, count.into()).decisions;
             if is_written {
                 let mut failed = Vec::new();
-                rig.commit(|head| failed = write(head, decisions).unwrap());
+                rig.commit(|tx| failed = write(tx, decisions).unwrap());
                 assert!(failed.is_empty());
             } else {
                 rig.board.requeue(decisions.iter().map(|decision| decision.decided()));

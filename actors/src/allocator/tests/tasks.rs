@@ -28,7 +28,7 @@ fn the_endpoint_of_the_service_is_copied() {
     let endpoint = rig.service("s").endpoint.clone().expect("ports");
     assert_eq!(rig.task("t").endpoint.as_ref(), Some(&endpoint));
     // The same holds for tasks that a new leader finds.
-    rig.commit(|head| head.create(task("late", "s")).unwrap());
+    rig.commit(|tx| tx.create(task("late", "s")).unwrap());
     rig = rig.restarted();
     rig.settle();
     assert!(Arc::ptr_eq(rig.task("late").endpoint.as_ref().expect("copied"), &endpoint), "shared");

@@ -52,7 +52,7 @@ pub fn unlock_key(view: &View) -> Result<GetUnlockKeyResponse, Error> {
 /// Records a certificate request: a renewal for a known node, or the first certificate for a new one with a
 /// join token.
 pub fn issue(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     caller: &Caller,
     request: &IssueNodeCertificateRequest,
     random: &mut impl RngCore,
@@ -68,33 +68,33 @@ pub fn issue(
         return Err(Error::InvalidArgument(text));
     }
     match caller.node() {
-        Some(id) => renew(head, id, request),
-        None => join(head, request, random),
+        Some(id) => renew(tx, id, request),
+        None => join(tx, request, random),
     }
 }
 
 fn renew(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     id: &NodeId,
     request: &IssueNodeCertificateRequest,
 ) -> Result<IssueNodeCertificateResponse, Error> {
-    let Some(node) = head.node(id) else {
+    let Some(node) = tx.node(id) else {
         let text = format!("node {id} not found when attempting to renew certificate");
         return Err(Error::NotFound(text));
     };
     let certificate = asked(id, node.role, request, State::Renew).into();
     let node = Node { certificate, ..(**node).clone() };
     let node_membership = node.spec.membership;
-    head.update(node)?;
+    tx.update(node)?;
     Ok(IssueNodeCertificateResponse { node_id: id.to_string(), node_membership })
 }
 
 fn join(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     request: &IssueNodeCertificateRequest,
     random: &mut impl RngCore,
 ) -> Result<IssueNodeCertificateResponse, Error> {
-    let cluster = head.default_cluster().ok_or_else(no_cluster)?;
+    let cluster = tx.default_cluster().ok_or_else(no_cluster)?;
     let tokens = cluster.root_ca.join_tokens.as_ref();
     let role = tokens.and_then(|tokens| role_of(tokens, &request.token)).ok_or_else(|| {
         let text = "A valid join token is necessary to join this cluster";
@@ -103,16 +103,16 @@ fn join(
     let (vxlanudp_port, role) = (cluster.rest.vxlanudp_port, i32::from(role));
     // A node whose response was lost repeats its request. It must not become a second node.
     let same = |node: &&Arc<Node>| node.certificate.csr == request.csr && node.role == role;
-    if let Some(node) = head.nodes().find(same) {
+    if let Some(node) = tx.nodes().find(same) {
         let (id, node_membership) = (node.id.to_string(), node.spec.membership);
         return Ok(IssueNodeCertificateResponse { node_id: id, node_membership });
     }
     let mut ids = (0..DRAWS_MAX).map(|_| NodeId::random(random));
-    let id = ids.find(|id| head.node(id).is_none()).ok_or_else(|| {
+    let id = ids.find(|id| tx.node(id).is_none()).ok_or_else(|| {
         Error::Internal("the generator of ids draws what is taken, again and again".to_owned())
     })?;
     let node_membership = Membership::Accepted.into();
-    head.create(Node::from(wire::Node {
+    tx.create(Node::from(wire::Node {
         id: id.to_string(),
         spec: Some(NodeSpec {
             desired_role: role,

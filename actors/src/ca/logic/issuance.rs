@@ -23,12 +23,12 @@ pub(crate) struct IssuanceResult {
 
 /// Writes a result, unless the node has a newer request or another role since.
 pub(crate) fn write(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     IssuanceResult { node, request, role, outcome }: IssuanceResult,
 ) -> Result<(), Error> {
     let is_unchanged =
         |found: &&Arc<Node>| found.certificate == request && found.role == i32::from(role);
-    let Some(found) = head.node(&node).filter(is_unchanged) else { return Ok(()) };
+    let Some(found) = tx.node(&node).filter(is_unchanged) else { return Ok(()) };
     let (certificate, state, err) = match outcome {
         Ok(certificate) => (certificate, State::Issued, String::new()),
         Err(reason) => (Bytes::new(), State::Failed, reason),
@@ -37,5 +37,5 @@ pub(crate) fn write(
     let certificate =
         Arc::new(Certificate { role: role.into(), certificate, status, ..(*request).clone() });
     let found = Node { certificate, ..(**found).clone() };
-    head.update(found)
+    tx.update(found)
 }

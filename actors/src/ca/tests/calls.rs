@@ -20,13 +20,13 @@ use crate::{
     store::{Transaction, View},
 };
 
-fn sealed(head: Transaction, index: u64) -> View {
-    head.seal(index, Timestamp::default()).view
+fn sealed(tx: Transaction, index: u64) -> View {
+    tx.seal(index, Timestamp::default()).view
 }
 
 /// A cluster with two join tokens, a manager and a worker.
 pub(super) fn view() -> View {
-    let mut head = Transaction::begin(&View::default());
+    let mut tx = Transaction::begin(&View::default());
     let annotations = wire::Annotations { name: "default".to_owned(), ..Default::default() };
     let tokens = JoinTokens { worker: "token-w".to_owned(), manager: "token-m".to_owned() };
     let cluster = wire::Cluster {
@@ -41,14 +41,14 @@ pub(super) fn view() -> View {
         vxlanudp_port: 4800,
         ..Default::default()
     };
-    head.create(Cluster::from(cluster)).expect("created");
+    tx.create(Cluster::from(cluster)).expect("created");
     for (id, role) in [("m", NodeRole::Manager), ("w", NodeRole::Worker)] {
         let role = role.into();
         let spec = wire::NodeSpec { membership: Membership::Accepted.into(), ..Default::default() };
         let node = wire::Node { id: id.to_owned(), role, spec: Some(spec), ..Default::default() };
-        head.create(Node::from(node)).expect("created");
+        tx.create(Node::from(node)).expect("created");
     }
-    sealed(head, 1)
+    sealed(tx, 1)
 }
 
 fn node(id: &str) -> Caller {
@@ -66,10 +66,10 @@ fn request(token: &str) -> IssueNodeCertificateRequest {
 
 /// Returns the node object after a request.
 fn issued(caller: &Caller, request: &IssueNodeCertificateRequest) -> Result<Node, Error> {
-    let mut head = Transaction::begin(&view());
-    let answer = calls::issue(&mut head, caller, request, &mut StdRng::seed_from_u64(1))?;
+    let mut tx = Transaction::begin(&view());
+    let answer = calls::issue(&mut tx, caller, request, &mut StdRng::seed_from_u64(1))?;
     assert_eq!(answer.node_membership(), Membership::Accepted);
-    let view = sealed(head, 2);
+    let view = sealed(tx, 2);
     Ok(view.node(&answer.node_id.as_str().into()).expect("it has an object").as_ref().clone())
 }
 
@@ -111,12 +111,12 @@ fn join_token_decides_the_role_of_a_new_node() {
 #[test]
 fn repeated_join_returns_the_same_node() {
     let (view, tokens) = with_tokens();
-    let mut head = Transaction::begin(&view);
+    let mut tx = Transaction::begin(&view);
     let random = &mut StdRng::seed_from_u64(3);
     let token = tokens.worker;
     let mut ask = |csr: &'static str| {
         let request = IssueNodeCertificateRequest { csr: csr.into(), ..request(&token) };
-        calls::issue(&mut head, &Caller::Anonymous, &request, random).expect("let in").node_id
+        calls::issue(&mut tx, &Caller::Anonymous, &request, random).expect("let in").node_id
     };
     let first = ask("one");
     assert_eq!(ask("one"), first, "its first answer got lost");
@@ -145,19 +145,19 @@ fn with_tokens() -> (View, JoinTokens) {
     let mut random = StdRng::seed_from_u64(3);
     let mut token = || JoinToken::generate(RootDigest([7; 32]), &mut random).to_string();
     let tokens = JoinTokens { worker: token(), manager: token() };
-    let mut head = Transaction::begin(&view());
-    let cluster = head.default_cluster().expect("there").as_ref().clone();
+    let mut tx = Transaction::begin(&view());
+    let cluster = tx.default_cluster().expect("there").as_ref().clone();
     let root_ca = wire::RootCa { join_tokens: Some(tokens.clone()), ..(*cluster.root_ca).clone() };
-    head.update(Cluster { root_ca: root_ca.into(), ..cluster }).expect("updated");
-    (sealed(head, 2), tokens)
+    tx.update(Cluster { root_ca: root_ca.into(), ..cluster }).expect("updated");
+    (sealed(tx, 2), tokens)
 }
 
 /// Returns the role of a node that joins with a token.
 fn joins(view: &View, token: &str) -> Option<i32> {
-    let mut head = Transaction::begin(view);
+    let mut tx = Transaction::begin(view);
     let random = &mut StdRng::seed_from_u64(1);
-    let answer = calls::issue(&mut head, &Caller::Anonymous, &request(token), random).ok()?;
-    Some(head.node(&answer.node_id.as_str().into()).expect("it has an object").role)
+    let answer = calls::issue(&mut tx, &Caller::Anonymous, &request(token), random).ok()?;
+    Some(tx.node(&answer.node_id.as_str().into()).expect("it has an object").role)
 }
 
 #[test]
@@ -172,12 +172,12 @@ fn rotated_join_token_is_no_longer_valid() {
         };
         let cluster = view.default_cluster().expect("there");
         let spec = ValidCluster::try_from(Some((*cluster.spec).clone())).expect("valid");
-        let mut head = Transaction::begin(&view);
+        let mut tx = Transaction::begin(&view);
         let random = &mut StdRng::seed_from_u64(2);
         let (version, now) = (cluster.meta.version, Timestamp::default());
-        update(&mut head, cluster.id.as_str(), version, spec, rotation, now, random)
+        update(&mut tx, cluster.id.as_str(), version, spec, rotation, now, random)
             .expect("rotated");
-        let view = sealed(head, 3);
+        let view = sealed(tx, 3);
         let root = &view.default_cluster().expect("there").root_ca;
         let new = root.join_tokens.clone().expect("tokens");
         assert_eq!(joins(&view, &old.worker), (!of_workers).then_some(worker));
@@ -205,14 +205,14 @@ fn signing_request_has_a_size_limit() {
 
 #[test]
 fn cluster_without_tokens_refuses_every_join() {
-    let mut head = Transaction::begin(&view());
-    let mut cluster = head.default_cluster().expect("there").as_ref().clone();
+    let mut tx = Transaction::begin(&view());
+    let mut cluster = tx.default_cluster().expect("there").as_ref().clone();
     cluster.root_ca =
         wire::RootCa { join_tokens: Some(JoinTokens::default()), ..(*cluster.root_ca).clone() }
             .into();
-    head.update(cluster).expect("updated");
+    tx.update(cluster).expect("updated");
     let random = &mut StdRng::seed_from_u64(1);
-    let refused = calls::issue(&mut head, &Caller::Anonymous, &request(""), random);
+    let refused = calls::issue(&mut tx, &Caller::Anonymous, &request(""), random);
     assert!(matches!(refused, Err(Error::InvalidArgument(_))), "{refused:?}");
 }
 
@@ -227,12 +227,12 @@ fn status_is_returned_only_when_it_is_final() {
         (State::Rotate, true),
     ];
     for (state, is_final) in rows {
-        let mut head = Transaction::begin(&view());
-        let node = head.node(&"w".into()).expect("there").as_ref().clone();
+        let mut tx = Transaction::begin(&view());
+        let node = tx.node(&"w".into()).expect("there").as_ref().clone();
         let status = IssuanceStatus { state: state.into(), err: "why".to_owned() };
         let certificate = wire::Certificate { status: Some(status), ..Default::default() };
-        head.update(Node { certificate: certificate.into(), ..node }).expect("updated");
-        let view = sealed(head, 2);
+        tx.update(Node { certificate: certificate.into(), ..node }).expect("updated");
+        let view = sealed(tx, 2);
         let request = NodeCertificateStatusRequest { node_id: "w".to_owned() };
         let answer = calls::status(&view, &request).expect("the node exists");
         assert_eq!(answer.is_some(), is_final, "{state:?}");
@@ -244,8 +244,8 @@ fn status_is_returned_only_when_it_is_final() {
 #[test]
 fn unlock_key_is_returned_while_autolock_is_on() {
     for auto_lock_managers in [true, false] {
-        let mut head = Transaction::begin(&view());
-        let mut cluster = head.default_cluster().expect("there").as_ref().clone();
+        let mut tx = Transaction::begin(&view());
+        let mut cluster = tx.default_cluster().expect("there").as_ref().clone();
         let config = wire::EncryptionConfig { auto_lock_managers };
         cluster.spec =
             wire::ClusterSpec { encryption_config: Some(config), ..(*cluster.spec).clone() }.into();
@@ -259,8 +259,8 @@ fn unlock_key_is_returned_while_autolock_is_on() {
             ..(*cluster.rest).clone()
         }
         .into();
-        head.update(cluster).expect("updated");
-        let answer = calls::unlock_key(&sealed(head, 2)).expect("given");
+        tx.update(cluster).expect("updated");
+        let answer = calls::unlock_key(&sealed(tx, 2)).expect("given");
         let expected = if auto_lock_managers { &b"yes"[..] } else { b"" };
         assert_eq!((&*answer.unlock_key, answer.version.expect("one").index), (expected, 2));
     }

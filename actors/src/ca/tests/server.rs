@@ -65,8 +65,8 @@ fn run(commits_after: Duration, test: impl AsyncFnOnce(&Store, &Hand)) {
 }
 
 async fn write(store: &Store, write: impl FnOnce(&mut Transaction) + Send + 'static) {
-    let written = store.transact(|head| {
-        write(head);
+    let written = store.transact(|tx| {
+        write(tx);
         Ok::<_, ()>(())
     });
     written.await.expect("written");
@@ -75,8 +75,8 @@ async fn write(store: &Store, write: impl FnOnce(&mut Transaction) + Send + 'sta
 /// Records a certificate request of a node.
 async fn ask(store: &Store, id: &str, csr: &'static str, state: State) {
     let id = id.to_owned();
-    write(store, move |head| {
-        let node = head.node(&id.as_str().into()).expect("there").as_ref().clone();
+    write(store, move |tx| {
+        let node = tx.node(&id.as_str().into()).expect("there").as_ref().clone();
         let status = IssuanceStatus { state: state.into(), ..Default::default() };
         let certificate = Certificate {
             role: node.role,
@@ -85,7 +85,7 @@ async fn ask(store: &Store, id: &str, csr: &'static str, state: State) {
             cn: id,
             ..Default::default()
         };
-        head.update(Node { certificate: certificate.into(), ..node }).expect("updated");
+        tx.update(Node { certificate: certificate.into(), ..node }).expect("updated");
     })
     .await;
 }
@@ -114,11 +114,11 @@ fn requests_are_signed_for_their_nodes() {
 fn pending_node_waits_until_it_is_accepted() {
     run(Duration::ZERO, async |store, hand| {
         let membership = |membership: node_spec::Membership| {
-            move |head: &mut Transaction| {
-                let node = head.node(&"w".into()).expect("there").as_ref().clone();
+            move |tx: &mut Transaction| {
+                let node = tx.node(&"w".into()).expect("there").as_ref().clone();
                 let membership = membership.into();
                 let spec = wire::NodeSpec { membership, ..Default::default() };
-                head.update(Node { spec: spec.into(), ..node }).expect("updated");
+                tx.update(Node { spec: spec.into(), ..node }).expect("updated");
             }
         };
         write(store, membership(node_spec::Membership::Pending)).await;
@@ -175,9 +175,9 @@ fn the_newest_request_is_answered() {
 
 /// Changes the role as the role manager does: the request keeps the earlier one.
 async fn becomes(store: &Store, role: NodeRole) {
-    write(store, move |head| {
-        let node = head.node(&"w".into()).expect("there").as_ref().clone();
-        head.update(Node { role: role.into(), ..node }).expect("updated");
+    write(store, move |tx| {
+        let node = tx.node(&"w".into()).expect("there").as_ref().clone();
+        tx.update(Node { role: role.into(), ..node }).expect("updated");
     })
     .await;
 }
@@ -222,13 +222,13 @@ fn changed_validity_applies_from_the_next_signature() {
             (Some(3 * day), 3 * day),
         ] {
             let seconds = stored.map(u64::cast_signed);
-            write(store, move |head| {
-                let cluster = head.default_cluster().expect("there").as_ref().clone();
+            write(store, move |tx| {
+                let cluster = tx.default_cluster().expect("there").as_ref().clone();
                 let node_cert_expiry =
                     seconds.map(|seconds| prost_types::Duration { seconds, nanos: 0 });
                 let ca_config = Some(wire::CaConfig { node_cert_expiry, ..Default::default() });
                 let spec = wire::ClusterSpec { ca_config, ..(*cluster.spec).clone() };
-                head.update(Cluster { spec: spec.into(), ..cluster }).expect("updated");
+                tx.update(Cluster { spec: spec.into(), ..cluster }).expect("updated");
             })
             .await;
             // The running actor applies the new value at once. SwarmKit keeps the first one.
@@ -243,7 +243,7 @@ fn changed_validity_applies_from_the_next_signature() {
 #[test]
 fn thousand_simultaneous_joins_are_all_signed() {
     run(Duration::ZERO, async |store, hand| {
-        write(store, |head| {
+        write(store, |tx| {
             for number in 0..1_000 {
                 let status = IssuanceStatus { state: State::Pending.into(), ..Default::default() };
                 let certificate = Certificate {
@@ -262,7 +262,7 @@ fn thousand_simultaneous_joins_are_all_signed() {
                     certificate: Some(certificate),
                     ..Default::default()
                 };
-                head.create(Node::from(node)).expect("created");
+                tx.create(Node::from(node)).expect("created");
             }
         })
         .await;

@@ -28,9 +28,9 @@ pub fn plan(view: &View, id: &str, now: PlanTime) -> Result<RebalanceResponse, E
     scheduler.load_next(&mut unlimited);
     let id = &service.id;
     let planned = plan_moves(&mut scheduler, id, usize::MAX, now, &mut unlimited);
-    let mut room = TransactionCapacity::new();
+    let mut capacity = TransactionCapacity::new();
     let now_possible = planned.iter().take(moves_left(view, id, &now.wall));
-    let moves = now_possible.take_while(|one| room.reserve([&*one.task])).map(to_response);
+    let moves = now_possible.take_while(|one| capacity.reserve([&*one.task])).map(to_response);
     let moves: Vec<_> = moves.collect();
     let recent = running(view, id).count() - movable(view, id, &now.wall).len();
     let left_out = (planned.len() - moves.len()) as u64;

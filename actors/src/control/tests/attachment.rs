@@ -47,7 +47,7 @@ fn outcome(view: &View, change: impl FnOnce(&mut Transaction) -> Result<(), Erro
 #[test]
 fn attachment_is_a_task_of_the_calling_node() {
     for target in ["n1", "open"] {
-        let view = write(&cluster(), |head| attach(head, "a1", "here", target)).unwrap();
+        let view = write(&cluster(), |tx| attach(tx, "a1", "here", target)).unwrap();
         let task = view.task(&"a1".into()).unwrap();
         assert_eq!((task.node_id.as_str(), task.service_id.as_str()), ("here", ""));
         assert_eq!((task.status.state, task.desired_state), (TaskState::NEW, TaskState::RUNNING));
@@ -64,53 +64,53 @@ fn only_attachable_networks_accept_containers() {
         ("other", "NF: network other not found"),
         ("closed", "PD: network closed not manually attachable"),
     ] {
-        assert_eq!(outcome(&cluster(), |head| attach(head, "a1", "here", target)), expected);
+        assert_eq!(outcome(&cluster(), |tx| attach(tx, "a1", "here", target)), expected);
     }
 }
 
 #[test]
 fn node_detaches_only_its_own_attachments() {
-    let view = write(&cluster(), |head| attach(head, "a1", "here", "open")).unwrap();
+    let view = write(&cluster(), |tx| attach(tx, "a1", "here", "open")).unwrap();
     for (id, node, expected) in [
         ("", "here", "IA: invalid argument"),
         ("a2", "here", "NF: attachment a2 not found"),
         ("t1", "here", "NF: attachment t1 not found"),
         ("a1", "there", "PD: attachment a1 doesn't belong to this node"),
     ] {
-        assert_eq!(outcome(&view, |head| attachment::remove(head, id, &node.into())), expected);
+        assert_eq!(outcome(&view, |tx| attachment::remove(tx, id, &node.into())), expected);
     }
-    let view = write(&view, |head| attachment::remove(head, "a1", &"here".into())).unwrap();
+    let view = write(&view, |tx| attachment::remove(tx, "a1", &"here".into())).unwrap();
     assert!(view.task(&"a1".into()).is_none());
 }
 
 #[test]
 fn attachments_of_a_node_are_limited() {
-    let full = write(&cluster(), |head| {
-        attach(head, "a0", "here", "open")?;
-        let first = Task::clone(head.task(&"a0".into()).unwrap());
+    let full = write(&cluster(), |tx| {
+        attach(tx, "a0", "here", "open")?;
+        let first = Task::clone(tx.task(&"a0".into()).unwrap());
         for number in 2..ATTACHMENTS_MAX {
-            head.create(Task { id: format!("a{number}").into(), ..first.clone() })?;
+            tx.create(Task { id: format!("a{number}").into(), ..first.clone() })?;
         }
-        attach(head, "last", "here", "open")
+        attach(tx, "last", "here", "open")
     });
     let full = full.unwrap();
-    let refused = outcome(&full, |head| attach(head, "more", "here", "open"));
+    let refused = outcome(&full, |tx| attach(tx, "more", "here", "open"));
     assert!(refused.starts_with("FP: node here has 4096 network attachments"), "{refused}");
-    assert_eq!(outcome(&full, |head| attach(head, "more", "there", "open")), "done");
-    let replaced = write(&full, |head| {
-        let mut ended = Task::clone(head.task(&"a0".into()).unwrap());
+    assert_eq!(outcome(&full, |tx| attach(tx, "more", "there", "open")), "done");
+    let replaced = write(&full, |tx| {
+        let mut ended = Task::clone(tx.task(&"a0".into()).unwrap());
         ended.status.state = TaskState::COMPLETE;
-        head.update(ended)?;
-        attach(head, "more", "here", "open")
+        tx.update(ended)?;
+        attach(tx, "more", "here", "open")
     });
     assert!(replaced.unwrap().task(&"a0".into()).is_none());
 }
 
 #[test]
 fn network_is_not_removed_after_an_attachment_that_is_not_committed_yet() {
-    let refused = outcome(&cluster(), |head| {
-        attach(head, "a1", "here", "open")?;
-        network::remove(head, "n1")
+    let refused = outcome(&cluster(), |tx| {
+        attach(tx, "a1", "here", "open")?;
+        network::remove(tx, "n1")
     });
     assert_eq!(refused, "FP: network n1 is in use by task a1");
 }

@@ -36,12 +36,12 @@ async fn deadline(store: &Store, id: NodeId, before: DrainSpec, after: DrainSpec
         spec: Some(spec(before)),
         ..wire::Node::default()
     };
-    store.transact(|head| head.create(Node::from(new))).await.unwrap();
+    store.transact(|tx| tx.create(Node::from(new))).await.unwrap();
     let stored = |view: View| view.node(&id).unwrap().as_ref().clone();
     let version = stored(store.view()).meta.version;
     let updated = id.clone();
-    let updated = store.transact(move |head| {
-        node::update(head, updated.as_str(), version, spec(after), &ManagerStatuses::new())
+    let updated = store.transact(move |tx| {
+        node::update(tx, updated.as_str(), version, spec(after), &ManagerStatuses::new())
     });
     updated.await.unwrap();
     stored(store.view()).spec.drain_deadline.map(|deadline| deadline.seconds - BEGINNING)
@@ -96,10 +96,10 @@ fn a_drain_keeps_the_pace_with_which_it_began() {
     ] {
         let new =
             wire::Node { id: "n".to_owned(), spec: Some(paced(before)), ..Default::default() };
-        let view = write(&View::default(), |head| head.create(Node::from(new))).unwrap();
+        let view = write(&View::default(), |tx| tx.create(Node::from(new))).unwrap();
         let version = view.node(&"n".into()).unwrap().meta.version;
         let managers = ManagerStatuses::new();
-        let view = write(&view, |head| node::update(head, "n", version, paced(after), &managers));
+        let view = write(&view, |tx| node::update(tx, "n", version, paced(after), &managers));
         let found = view.unwrap().node(&"n".into()).unwrap().spec.paced_drain;
         assert_eq!(found, expected, "{before:?}, then {after:?}");
     }

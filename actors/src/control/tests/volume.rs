@@ -40,18 +40,17 @@ fn secrets(ids: &[&str]) -> Vec<VolumeSecret> {
 }
 
 fn create(view: &View, id: &str, spec: Option<VolumeSpec>) -> Result<View, String> {
-    let created =
-        write(view, |head| volume::create(head, &id.into(), ValidVolume::try_from(spec)?));
+    let created = write(view, |tx| volume::create(tx, &id.into(), ValidVolume::try_from(spec)?));
     created.map_err(|error| refusal(&error))
 }
 
 /// A view with the secrets `s` and `binary`, and the volume `v`.
 fn view() -> View {
-    let view = write(&View::default(), |head| {
+    let view = write(&View::default(), |tx| {
         [("s", &b"text"[..]), ("binary", b"\xff")].into_iter().try_for_each(|(id, data)| {
             let (annotations, data) = (Some(named(id)), data.into());
             let spec = Some(wire::SecretSpec { annotations, data, ..Default::default() });
-            head.create(Secret::from(wire::Secret { id: id.into(), spec, ..Default::default() }))
+            tx.create(Secret::from(wire::Secret { id: id.into(), spec, ..Default::default() }))
         })
     });
     create(&view.unwrap(), "v", Some(spec(|_| {}))).unwrap()
@@ -77,7 +76,7 @@ fn process_cannot_mount_a_writable_block_volume_read_only() {
             wire::Mount { r#type: kind.into(), source, target, readonly, ..Default::default() };
         let spec = super::container(|it| (it.image, it.mounts) = (image.into(), vec![mount]));
         let valid = ValidService::try_from(Some(spec)).unwrap();
-        let created = write(&view, |head| service::create(head, "s1".into(), &valid, super::NOW));
+        let created = write(&view, |tx| service::create(tx, "s1".into(), &valid, super::NOW));
         let names_it = created.err().map(|error| refusal(&error).contains("block volume data"));
         assert_eq!(names_it, is_refused.then_some(true), "{image} {readonly}");
     }
@@ -116,7 +115,7 @@ fn only_labels_and_availability_are_updated() {
     let update = |id: &str, index: Option<u64>, spec| {
         let volume_version = index.map(|index| Version { index });
         let request = UpdateVolumeRequest { volume_id: id.into(), volume_version, spec };
-        write(&view, |head| volume::update(head, request)).map_err(|error| refusal(&error))
+        write(&view, |tx| volume::update(tx, request)).map_err(|error| refusal(&error))
     };
     let (current, same) = (Some(view.index()), || Some(spec(|_| {})));
     for (id, version, spec, expected) in [
@@ -155,17 +154,17 @@ fn only_labels_and_availability_are_updated() {
 #[test]
 fn removal_waits_for_the_plugin_unless_it_is_forced() {
     let remove = |view: &View, id, force| {
-        write(view, |head| volume::remove(head, id, force)).map_err(|error| refusal(&error))
+        write(view, |tx| volume::remove(tx, id, force)).map_err(|error| refusal(&error))
     };
     let view = view();
     assert_eq!(remove(&view, "", false).unwrap_err(), "NF: volume  not found");
     let marked = remove(&view, "v", false).unwrap();
     assert!(volume::get(&marked, "v").unwrap().body.pending_delete);
-    let refused = write(&marked, |head| secret::remove(head, "s")).unwrap_err();
+    let refused = write(&marked, |tx| secret::remove(tx, "s")).unwrap_err();
     assert_eq!(refusal(&refused), "IA: secret 's' is in use by volume data");
     let mut published = wire::Volume::from(&**volume::get(&view, "v").unwrap());
     published.publish_status.push(Default::default());
-    let used = write(&view, |head| head.update(Volume::from(published))).unwrap();
+    let used = write(&view, |tx| tx.update(Volume::from(published))).unwrap();
     assert_eq!(remove(&used, "v", false).unwrap_err(), "FP: volume is still in use");
     assert_eq!(remove(&used, "v", true).unwrap().volumes().count(), 0);
 }

@@ -24,15 +24,15 @@ const KEY_BYTES: usize = 16;
 /// Replaces the oldest key of each purpose, or creates the first keys. Does nothing if the keys
 /// have changed since their Lamport clock was `clock`.
 pub(crate) fn rotate(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     clock: u64,
     random: &mut StdRng,
 ) -> Result<(), store::Error> {
-    let cluster = head.default_cluster();
+    let cluster = tx.default_cluster();
     let cluster = cluster.filter(|found| found.rest.encryption_key_lamport_clock == clock);
     let Some(cluster) = cluster.cloned() else { return Ok(()) };
     let rest = rotated(&cluster.rest, random);
-    head.update(Cluster { rest: rest.into(), ..(*cluster).clone() })
+    tx.update(Cluster { rest: rest.into(), ..(*cluster).clone() })
 }
 
 fn rotated(cluster: &wire::Cluster, random: &mut StdRng) -> wire::Cluster {

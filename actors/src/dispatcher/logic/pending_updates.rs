@@ -186,7 +186,7 @@ pub(crate) fn write(
     part: UpdateBatch,
     stamp: &AppliedBy,
 ) -> Result<Option<UpdateBatch>, Error> {
-    let mut room = TransactionCapacity::new();
+    let mut capacity = TransactionCapacity::new();
     match part {
         UpdateBatch::Tasks(tasks) => {
             let mut left = Vec::new();
@@ -194,7 +194,7 @@ pub(crate) fn write(
                 let changed = tx.task(&id).and_then(|task| with_status(task, &status, stamp));
                 let Some(task) = changed else { continue };
                 // Small tasks that follow large ones may still fit.
-                if room.reserve([&task]) {
+                if capacity.reserve([&task]) {
                     tx.update(task)?;
                 } else {
                     left.push((id, status));
@@ -207,7 +207,7 @@ pub(crate) fn write(
             for (id, change) in nodes.by_ref() {
                 let changed = tx.node(&id).and_then(|node| with_change(node, &change));
                 let Some(node) = changed else { continue };
-                if !room.reserve_bytes(wire::Node::from(&node).encoded_len()) {
+                if !capacity.reserve_bytes(wire::Node::from(&node).encoded_len()) {
                     let left = iter::once((id, change)).chain(nodes).collect();
                     return Ok(Some(UpdateBatch::Nodes(left)));
                 }
@@ -226,7 +226,7 @@ pub(crate) fn write(
             let mut written = Vec::new();
             let mut is_whole = true;
             for task in lost.map(|task| orphaned_task(task, is_removed, stamp)) {
-                is_whole = room.reserve([&task]);
+                is_whole = capacity.reserve([&task]);
                 if !is_whole {
                     break;
                 }

@@ -96,11 +96,11 @@ fn secrets(volume: Option<&VolumeAssignment>) -> BTreeSet<PayloadId> {
 
 /// Records that a node has unpublished a volume. A report that no status waits for is ignored.
 pub(crate) fn record_unpublished(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     id: &VolumeId,
     node: &NodeId,
 ) -> Result<(), Error> {
-    let Some(volume) = head.volume(id) else { return Ok(()) };
+    let Some(volume) = tx.volume(id) else { return Ok(()) };
     let Some(position) = volume.body.publish_status.iter().position(|status| {
         status.node_id == node.as_str() && status.state() == State::PendingNodeUnpublish
     }) else {
@@ -108,5 +108,5 @@ pub(crate) fn record_unpublished(
     };
     let mut volume = Volume::clone(volume);
     Arc::make_mut(&mut volume.body).publish_status[position].set_state(State::PendingUnpublish);
-    head.update(volume)
+    tx.update(volume)
 }

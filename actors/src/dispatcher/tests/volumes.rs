@@ -59,12 +59,12 @@ fn volume_is_sent_once_and_withdrawn_with_its_secret() {
         (None, "4->5 -secret:s -volume:v"),
     ] {
         let mut volume = Volume::clone(view.volume(&"v".into()).unwrap());
-        view = after(&view, |head| match state {
+        view = after(&view, |tx| match state {
             Some(state) => {
                 Arc::make_mut(&mut volume.body).publish_status[0].set_state(state);
-                head.update(volume).unwrap();
+                tx.update(volume).unwrap();
             }
-            None => head.remove(Kind::Volume, volume.id.as_id()).unwrap(),
+            None => tx.remove(Kind::Volume, volume.id.as_id()).unwrap(),
         });
         stream.touch_volume("v".into());
         assert!(stream.due().is_some());
@@ -81,7 +81,7 @@ fn report_counts_only_for_a_status_that_waits_for_it() {
         ("v", "n", State::Published, State::Published),
     ] {
         let view =
-            after(&view(state), |head| record_unpublished(head, &id.into(), &node.into()).unwrap());
+            after(&view(state), |tx| record_unpublished(tx, &id.into(), &node.into()).unwrap());
         assert_eq!(view.volume(&"v".into()).unwrap().status_on("n").unwrap().state(), expected);
     }
 }

@@ -77,9 +77,9 @@ fn has_other_placement(change: &ObjectChange<Service>) -> bool {
 
 /// The tasks on a node that it can no longer run. Each task needs what the tasks before it leave,
 /// except one that only pulls its image: it may have the room of the task that it replaces.
-pub(super) fn misplaced<'v>(head: &'v View, id: &NodeId) -> MisplacedTasks<'v> {
+pub(super) fn misplaced<'v>(view: &'v View, id: &NodeId) -> MisplacedTasks<'v> {
     let mut misplaced = MisplacedTasks::default();
-    let node = head.node(id).filter(|node| node.spec.availability() == Availability::Active);
+    let node = view.node(id).filter(|node| node.spec.availability() == Availability::Active);
     let Some(node) = node else { return misplaced };
     let offered = node.description.as_ref().and_then(|known| known.resources.as_ref());
     let offered = offered
@@ -88,8 +88,8 @@ pub(super) fn misplaced<'v>(head: &'v View, id: &NodeId) -> MisplacedTasks<'v> {
     let mut free: BTreeMap<_, _> = offered.collect();
     let has_node =
         |task: &Task| (TaskState::ASSIGNED..=TaskState::RUNNING).contains(&task.status.state);
-    for task in head.tasks_on_node(id).filter(|task| has_node(task) && is_wanted(task)) {
-        if !is_allowed(head, task, node) {
+    for task in view.tasks_on_node(id).filter(|task| has_node(task) && is_wanted(task)) {
+        if !is_allowed(view, task, node) {
             misplaced.disallowed.push(task);
         } else if !only_pulls(task) && !reserve(&mut free, task) {
             misplaced.crowded_out.push(task);
@@ -162,21 +162,21 @@ fn amounts(
 /// Rejects the tasks that their node can no longer run; those that it lacks resources for only if
 /// `is_shortage_lasting`. Returns false if the transaction has no capacity for all of them.
 pub(super) fn reject(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     node: &NodeId,
     is_shortage_lasting: bool,
     now: Timestamp,
-    room: &mut TransactionCapacity,
+    capacity: &mut TransactionCapacity,
 ) -> Result<bool, Error> {
-    let MisplacedTasks { disallowed, crowded_out } = misplaced(head, node);
+    let MisplacedTasks { disallowed, crowded_out } = misplaced(tx, node);
     let crowded_out = crowded_out.into_iter().filter(|_| is_shortage_lasting);
     let misplaced: Vec<_> = disallowed.into_iter().chain(crowded_out).cloned().collect();
     for task in misplaced {
         let task = rejected(&task, now);
-        if !room.reserve([&task]) {
+        if !capacity.reserve([&task]) {
             return Ok(false);
         }
-        head.update(task)?;
+        tx.update(task)?;
     }
     Ok(true)
 }

@@ -142,9 +142,9 @@ impl Reconciler for ConstraintEnforcer {
         let now = self.environment.clock.now();
         let lacking = nodes.iter().filter(|node| self.has_lasting_shortage(node));
         let lacking: BTreeSet<_> = lacking.cloned().collect();
-        Box::new(move |head: &mut Transaction| {
+        Box::new(move |tx: &mut Transaction| {
             TransactionCapacity::fill(nodes, |node, room| {
-                logic::reject(head, node, lacking.contains(node), now, room)
+                logic::reject(tx, node, lacking.contains(node), now, room)
             })
         })
     }

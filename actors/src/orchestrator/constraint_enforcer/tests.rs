@@ -31,7 +31,7 @@ fn misplaced_on_n1(view: &View) -> String {
 }
 
 fn with_n1(view: &View, change: impl FnOnce(&mut Node)) -> View {
-    commit(view, 0, |head| change_node(head, "n1", change))
+    commit(view, 0, |tx| change_node(tx, "n1", change))
 }
 
 #[test]
@@ -127,9 +127,9 @@ fn tasks_that_no_longer_fit_beside_those_before_them_are_misplaced() {
 #[test]
 fn a_misplaced_task_is_rejected_once_and_keeps_its_desired_state() {
     let before = served(&service(1, &constrained(SSD)), "1:running@n1");
-    let after = commit(&before, 200, |head| {
-        let mut room = TransactionCapacity::new();
-        assert!(reject(head, &"n1".into(), false, at(200), &mut room).unwrap());
+    let after = commit(&before, 200, |tx| {
+        let mut capacity = TransactionCapacity::new();
+        assert!(reject(tx, &"n1".into(), false, at(200), &mut capacity).unwrap());
     });
     let task = after.task(&"t1".into()).unwrap();
     assert_eq!((task.status.state, task.desired_state), (TaskState::REJECTED, TaskState::RUNNING));
@@ -150,14 +150,14 @@ fn nodes_are_examined_after_relevant_changes_and_assignments_that_may_ignore_the
         let nodes = affected_nodes(&sealed.view, &sealed.changes);
         nodes.iter().map(|id| id.as_str()).collect::<Vec<_>>().join(" ")
     };
-    let changed = |change: fn(&mut Node)| affected(&|head| change_node(head, "n1", change));
+    let changed = |change: fn(&mut Node)| affected(&|tx| change_node(tx, "n1", change));
     assert_eq!(changed(|node| label(node, "x", "y")), "n1");
     assert_eq!(changed(|node| offer(node, Resources::default())), "n1");
     assert_eq!(changed(|node| node.role = 1), "n1");
     assert_eq!(changed(|node| node.status.addr = "10.0.0.1".to_owned()), "n1");
     assert_eq!(changed(|node| node.status.set_state(State::Unknown)), "");
     let assigned =
-        |node: &str| affected(&|head| change(head, "t1", |task| observe(task, node, "assigned")));
+        |node: &str| affected(&|tx| change(tx, "t1", |task| observe(task, node, "assigned")));
     assert_eq!(assigned("n1"), "n1", "the node may have changed after the decision");
     assert_eq!(assigned("n2"), "", "the node is as old as the task");
 }
@@ -166,10 +166,10 @@ fn nodes_are_examined_after_relevant_changes_and_assignments_that_may_ignore_the
 fn constraint_that_is_undone_within_one_event_is_examined() {
     let before = served(&service(1, &constrained(SSD)), "1:running@n1");
     let with = |spec| {
-        move |head: &mut Transaction| {
+        move |tx: &mut Transaction| {
             let mut changed = service(1, &spec);
-            changed.meta = head.service(&changed.id).unwrap().meta;
-            head.update(changed).unwrap();
+            changed.meta = tx.service(&changed.id).unwrap().meta;
+            tx.update(changed).unwrap();
         }
     };
     let (view, changes) = merged(&before, with(Default::default()), with(constrained(SSD)));
@@ -191,8 +191,8 @@ fn states(store: &Store) -> Vec<TaskState> {
 }
 
 async fn set(store: &Store, id: &'static str, change: impl FnOnce(&mut Node) + Send + 'static) {
-    let changed = store.transact(move |head| {
-        change_node(head, id, change);
+    let changed = store.transact(move |tx| {
+        change_node(tx, id, change);
         Ok::<_, ()>(())
     });
     changed.await.unwrap();
@@ -226,9 +226,9 @@ fn only_a_lasting_shortage_of_resources_rejects_tasks() {
 fn a_removed_label_rejects_the_tasks_that_need_it() {
     run(async |tree| {
         let view = served(&service(2, &constrained(SSD)), "1:running@n1 2:running@n2");
-        let view = commit(&view, 0, |head| {
+        let view = commit(&view, 0, |tx| {
             for id in ["n1", "n2"] {
-                change_node(head, id, |node| label(node, "disk", "ssd"));
+                change_node(tx, id, |node| label(node, "disk", "ssd"));
             }
         });
         let store = start(tree, view);
@@ -258,9 +258,9 @@ fn a_rollback_rejects_the_tasks_that_only_the_later_constraints_allowed() {
         let store = start(tree, view(tasks.chain([relaxed])));
         sleep(Duration::from_secs(1)).await;
         assert_eq!(states(&store), [TaskState::RUNNING]);
-        let returned = store.transact(|head| {
-            let meta = head.service(&"s".into()).expect("it exists").meta;
-            head.update(Service { meta, ..service(1, &constrained(SSD)) })
+        let returned = store.transact(|tx| {
+            let meta = tx.service(&"s".into()).expect("it exists").meta;
+            tx.update(Service { meta, ..service(1, &constrained(SSD)) })
         });
         returned.await.unwrap();
         sleep(Duration::from_secs(1)).await;

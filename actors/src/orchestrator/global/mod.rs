@@ -154,8 +154,8 @@ impl Reconciler for GlobalOrchestrator {
             GlobalKey::Node(_) => None,
         });
         let planned: BTreeSet<_> = planned.collect();
-        Box::new(move |head: &mut Transaction| {
-            let left = apply(head, planned, decide, now, &mut random)?;
+        Box::new(move |tx: &mut Transaction| {
+            let left = apply(tx, planned, decide, now, &mut random)?;
             Ok(left.into_iter().map(GlobalKey::Planned).collect())
         })
     }

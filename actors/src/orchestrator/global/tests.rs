@@ -64,16 +64,16 @@ fn each_node_that_may_run_a_global_service_gets_one_task() {
 #[test]
 fn a_new_task_waits_for_one_that_the_constraint_enforcer_has_just_rejected() {
     let service = service_in(GLOBAL, &spec(RestartCondition::Any, 0));
-    let rejected = commit(&served(&service, "0:rejected>shutdown@n1"), 100, |head| {
-        change(head, "t1", |task| {
+    let rejected = commit(&served(&service, "0:rejected>shutdown@n1"), 100, |tx| {
+        change(tx, "t1", |task| {
             (task.running_since, task.status.applied_at) = (1, Some(at(100)));
         });
     });
     let created_at = |seconds| {
         let planned = [PlannedInstance::filled(&service, Instance::Node("n1".into()))];
-        let (mut head, mut random) = (Transaction::begin(&rejected), StdRng::seed_from_u64(1));
-        apply(&mut head, planned.into(), decide, at(seconds), &mut random).unwrap();
-        let new = head.tasks_on_node(&"n1".into()).find(|task| is_wanted(task));
+        let (mut tx, mut random) = (Transaction::begin(&rejected), StdRng::seed_from_u64(1));
+        apply(&mut tx, planned.into(), decide, at(seconds), &mut random).unwrap();
+        let new = tx.tasks_on_node(&"n1".into()).find(|task| is_wanted(task));
         new.expect("a new task").desired_state
     };
     // The stop grace period is ten seconds.
@@ -122,7 +122,7 @@ fn a_new_iteration_of_a_global_job_runs_on_each_node_again() {
 /// The needs of a service without tasks after a change of the node `n1`.
 fn needs_after(mode: Mode, write: impl FnOnce(&mut Node)) -> String {
     let view = served(&service_in(mode, &spec(RestartCondition::Any, 0)), "0:running@n2");
-    needs(&commit(&view, 0, |head| change_node(head, "n1", write)))
+    needs(&commit(&view, 0, |tx| change_node(tx, "n1", write)))
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn only_active_nodes_get_tasks_and_only_ready_ones_those_of_jobs() {
         assert_eq!(needs_after(GLOBAL_JOB, change), "", "{state:?}");
     }
     let before = served(&service_in(GLOBAL, &Default::default()), "0:running@n1 0:running@n2");
-    let paused = commit(&before, 0, |head| change_node(head, "n1", pause));
+    let paused = commit(&before, 0, |tx| change_node(tx, "n1", pause));
     assert_eq!(needs(&paused), "", "a paused node keeps its task");
 }
 
@@ -156,16 +156,16 @@ fn only_changes_that_matter_are_examined() {
         let (view, changes) = changes(&before, write);
         affected_nodes(&view, &changes).contains(&"n1".into())
     };
-    let of_node = |write: &dyn Fn(&mut Node)| affects(&|head| change_node(head, "n1", write));
+    let of_node = |write: &dyn Fn(&mut Node)| affects(&|tx| change_node(tx, "n1", write));
     assert!(!of_node(&|node| node.status.message = "late".to_owned()));
     assert!(of_node(&|node| node.status.set_state(State::Down)));
     assert!(of_node(&|node| node.description = Some(Default::default())));
     assert!(of_node(&|node| label(node, "disk", "ssd")));
-    assert!(affects(&|head| head.remove(Kind::Node, &"n1".into()).unwrap()));
-    let of_task = |state| affects(&|head| change(head, "t1", |task| observe(task, "n1", state)));
+    assert!(affects(&|tx| tx.remove(Kind::Node, &"n1".into()).unwrap()));
+    let of_task = |state| affects(&|tx| change(tx, "t1", |task| observe(task, "n1", state)));
     assert!(!of_task("running"));
     assert!(of_task("failed"));
-    assert!(affects(&|head| head.remove(Kind::Task, &"t1".into()).unwrap()));
+    assert!(affects(&|tx| tx.remove(Kind::Task, &"t1".into()).unwrap()));
 }
 
 /// A transaction that ran between the two writes has decided on a state that the event does not contain.
@@ -176,12 +176,10 @@ fn change_that_is_undone_within_one_event_is_examined() {
         let (after, merged) = merged(&before, write, undo);
         (affected_nodes(&after, &merged).contains(&"n1".into()), affects_all_nodes(&merged))
     };
-    let available = |to| {
-        move |head: &mut Transaction| change_node(head, "n1", |node| set_availability(node, to))
-    };
-    let state = |to| {
-        move |head: &mut Transaction| change_node(head, "n1", |node| node.status.set_state(to))
-    };
+    let available =
+        |to| move |tx: &mut Transaction| change_node(tx, "n1", |node| set_availability(node, to));
+    let state =
+        |to| move |tx: &mut Transaction| change_node(tx, "n1", |node| node.status.set_state(to));
     assert_eq!(
         undone(&available(Availability::Pause), &available(Availability::Active)),
         (true, false)
@@ -189,14 +187,14 @@ fn change_that_is_undone_within_one_event_is_examined() {
     assert_eq!(undone(&state(State::Down), &state(State::Ready)), (true, false));
     let spec = &before.service(&"s".into()).unwrap().spec;
     let restore =
-        |head: &mut Transaction| change_service(head, "s", |service| service.spec = spec.clone());
-    assert_eq!(undone(&|head| change_service(head, "s", force), &restore), (false, true));
+        |tx: &mut Transaction| change_service(tx, "s", |service| service.spec = spec.clone());
+    assert_eq!(undone(&|tx| change_service(tx, "s", force), &restore), (false, true));
 }
 
-fn change_service(head: &mut Transaction, id: &str, write: impl FnOnce(&mut Service)) {
-    let mut service = head.service(&id.into()).unwrap().as_ref().clone();
+fn change_service(tx: &mut Transaction, id: &str, write: impl FnOnce(&mut Service)) {
+    let mut service = tx.service(&id.into()).unwrap().as_ref().clone();
     write(&mut service);
-    head.update(service).unwrap();
+    tx.update(service).unwrap();
 }
 
 /// Changes the spec so that all tasks are replaced.
@@ -210,7 +208,7 @@ fn force(service: &mut Service) {
 fn only_changes_of_the_spec_or_the_iteration_of_a_global_service_affect_all_nodes() {
     let affects = |service: &Service, write: fn(&mut Service)| {
         let before = served(service, "");
-        affects_all_nodes(&changes(&before, |head| change_service(head, "s", write)).1)
+        affects_all_nodes(&changes(&before, |tx| change_service(tx, "s", write)).1)
     };
     let global = service_in(GLOBAL, &Default::default());
     assert!(affects(&global, force));
@@ -251,8 +249,8 @@ fn start(tree: &Tree, view: View, commits_after: Duration) -> Store {
 }
 
 async fn write(store: &Store, write: impl FnOnce(&mut Transaction) + Send + 'static) {
-    let written = store.transact(|head| {
-        write(head);
+    let written = store.transact(|tx| {
+        write(tx);
         Ok::<_, ()>(())
     });
     written.await.unwrap();
@@ -268,24 +266,24 @@ fn a_node_gets_its_task_as_soon_as_it_may_run_it() {
     for mode in [GLOBAL, GLOBAL_JOB] {
         run(async |tree| {
             let service = service_in(mode, &constrained("node.labels.disk != hdd"));
-            let view = commit(&served(&service, ""), 0, |head| {
-                change_node(head, "n2", |node| label(node, "disk", "hdd"));
+            let view = commit(&served(&service, ""), 0, |tx| {
+                change_node(tx, "n2", |node| label(node, "disk", "hdd"));
             });
             let store = start(tree, view, Duration::ZERO);
             sleep(Duration::from_secs(1)).await;
             let nodes = ["n1", "n2", "down", "drained", "new"];
             assert_eq!(nodes.map(|node| wanted_on(&store, node)), [1, 0, 0, 0, 0]);
-            write(&store, |head| change_node(head, "n2", |node| label(node, "disk", "ssd"))).await;
-            write(&store, |head| {
-                change_node(head, "down", |node| node.status.set_state(State::Ready));
-                change_node(head, "drained", |node| set_availability(node, Availability::Active));
-                head.create(node("new", State::Ready, Availability::Active)).unwrap();
+            write(&store, |tx| change_node(tx, "n2", |node| label(node, "disk", "ssd"))).await;
+            write(&store, |tx| {
+                change_node(tx, "down", |node| node.status.set_state(State::Ready));
+                change_node(tx, "drained", |node| set_availability(node, Availability::Active));
+                tx.create(node("new", State::Ready, Availability::Active)).unwrap();
             })
             .await;
             sleep(MOMENT).await;
             assert_eq!(nodes.map(|node| wanted_on(&store, node)), [1; 5]);
-            write(&store, |head| change_node(head, "n1", |node| label(node, "disk", "hdd"))).await;
-            write(&store, |head| head.remove(Kind::Node, &"new".into()).unwrap()).await;
+            write(&store, |tx| change_node(tx, "n1", |node| label(node, "disk", "hdd"))).await;
+            write(&store, |tx| tx.remove(Kind::Node, &"new".into()).unwrap()).await;
             sleep(MOMENT).await;
             assert_eq!(nodes.map(|node| wanted_on(&store, node)), [0, 1, 1, 1, 0]);
         });
@@ -296,18 +294,18 @@ fn a_node_gets_its_task_as_soon_as_it_may_run_it() {
 fn each_node_of_a_large_cluster_gets_one_task_of_each_service() {
     let nodes = 10 * CHANGES_PER_TRANSACTION;
     run(async |tree| {
-        let view = commit(&view([called("a", GLOBAL).into()]), 0, |head| {
+        let view = commit(&view([called("a", GLOBAL).into()]), 0, |tx| {
             for number in 0..nodes {
                 let id = format!("x{number}");
-                head.create(node(&id, State::Ready, Availability::Active)).unwrap();
+                tx.create(node(&id, State::Ready, Availability::Active)).unwrap();
             }
         });
         let store = start(tree, view, Duration::from_millis(50));
         sleep(MOMENT).await;
         // Another service follows, and the first one changes, while its tasks are being created.
-        write(&store, |head| {
-            head.create(called("b", GLOBAL_JOB)).unwrap();
-            change_service(head, "a", force);
+        write(&store, |tx| {
+            tx.create(called("b", GLOBAL_JOB)).unwrap();
+            change_service(tx, "a", force);
         })
         .await;
         let count = |id: &str| store.view().tasks_of_service(&id.into()).count();
@@ -343,18 +341,18 @@ fn the_next_iteration_runs_although_the_tasks_of_a_node_exceed_a_transaction() {
 fn tasks_of_deleted_services_are_left_to_the_other_loops() {
     run(async |tree| {
         let view = served(&service_in(GLOBAL, &Default::default()), "0:running@down");
-        let view = commit(&view, 0, |head| {
-            head.remove(Kind::Service, &"s".into()).unwrap();
-            head.create(called("a", GLOBAL)).unwrap();
+        let view = commit(&view, 0, |tx| {
+            tx.remove(Kind::Service, &"s".into()).unwrap();
+            tx.create(called("a", GLOBAL)).unwrap();
         });
         let store = start(tree, view, Duration::ZERO);
         sleep(Duration::from_secs(1)).await;
         // The tasks of the other service show that the nodes were examined.
         let wanted = || ["n1", "n2", "down", "drained"].map(|node| wanted_on(&store, node));
         assert_eq!(wanted(), [1, 1, 1, 0]);
-        write(&store, |head| {
-            change_node(head, "down", |node| label(node, "disk", "ssd"));
-            change_node(head, "drained", |node| set_availability(node, Availability::Active));
+        write(&store, |tx| {
+            change_node(tx, "down", |node| label(node, "disk", "ssd"));
+            change_node(tx, "drained", |node| set_availability(node, Availability::Active));
         })
         .await;
         sleep(Duration::from_secs(1)).await;

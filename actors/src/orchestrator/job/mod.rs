@@ -172,8 +172,8 @@ impl Reconciler for JobOrchestrator {
             JobKey::Slot(..) | JobKey::Job(_) | JobKey::Reread(_) => None,
         });
         let planned: BTreeSet<_> = planned.collect();
-        Box::new(move |head: &mut Transaction| {
-            let left = apply(head, planned, logic::decide, now, &mut random)?;
+        Box::new(move |tx: &mut Transaction| {
+            let left = apply(tx, planned, logic::decide, now, &mut random)?;
             Ok(left.into_iter().map(JobKey::Planned).collect())
         })
     }

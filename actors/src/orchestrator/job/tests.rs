@@ -41,11 +41,11 @@ fn plan(view: &View, reads_left: usize) -> String {
         left = reads_left;
         planned.extend(slots.plan(view, job, &mut left));
     }
-    let mut head = Transaction::begin(view);
+    let mut tx = Transaction::begin(view);
     let mut random = StdRng::seed_from_u64(1);
-    let left = apply(&mut head, planned, decide, at(200), &mut random);
+    let left = apply(&mut tx, planned, decide, at(200), &mut random);
     assert_eq!(left, Ok(BTreeSet::new()));
-    let changes = head.seal(view.index() + 1, at(200)).changes;
+    let changes = tx.seal(view.index() + 1, at(200)).changes;
     let words = changes.tasks.values().map(|change| {
         let after = change.after.as_ref().expect("no task is deleted");
         let slot = after.slot.to_string();
@@ -186,8 +186,8 @@ fn environment_of(leader: usize) -> Environment {
 }
 
 async fn write(store: &Store, write: impl FnOnce(&mut Transaction) + Send + 'static) {
-    let written = store.transact(|head| {
-        write(head);
+    let written = store.transact(|tx| {
+        write(tx);
         Ok::<_, ()>(())
     });
     written.await.unwrap();
@@ -201,11 +201,11 @@ fn active(view: &View) -> Vec<String> {
 }
 
 /// Ends all started tasks. In rounds that are not divisible by three, every third one fails.
-fn end_tasks(head: &mut Transaction, round: usize) {
-    for (id, number) in active(head).into_iter().zip(0..) {
+fn end_tasks(tx: &mut Transaction, round: usize) {
+    for (id, number) in active(tx).into_iter().zip(0..) {
         let fails = !round.is_multiple_of(3) && (round + number).is_multiple_of(3);
         let state = if fails { TaskState::FAILED } else { TaskState::COMPLETE };
-        change(head, &id, |task| {
+        change(tx, &id, |task| {
             if task.desired_state == TaskState::COMPLETE {
                 task.status.state = state;
             }
@@ -233,7 +233,7 @@ fn a_job_completes_each_slot_once_despite_failures_and_new_leaders() {
             for part in 0..2 {
                 sleep(Duration::from_secs(6)).await;
                 assert!(active(&store.view()).len() <= 7);
-                write(&store, move |head| end_tasks(head, 2 * round + part)).await;
+                write(&store, move |tx| end_tasks(tx, 2 * round + part)).await;
             }
             sleep(Duration::from_millis(30)).await;
             store.view()
@@ -260,11 +260,11 @@ fn a_large_job_gets_each_task_once_and_starts_over_after_an_update() {
             tasks.len() as u64
         };
         assert_eq!(current(2), total);
-        write(&store, |head| {
-            let mut job = head.service(&"s".into()).unwrap().as_ref().clone();
+        write(&store, |tx| {
+            let mut job = tx.service(&"s".into()).unwrap().as_ref().clone();
             let status = job.job_status.as_mut().unwrap();
             status.job_iteration.as_mut().unwrap().index += 1;
-            head.update(job).unwrap();
+            tx.update(job).unwrap();
         })
         .await;
         sleep(Duration::from_secs(20)).await;
@@ -302,8 +302,8 @@ fn a_job_continues_although_a_task_is_created_and_lost_within_one_store_event() 
     let moment = Duration::from_millis(100);
     let resync = Duration::from_secs(301);
     let losses: [(Loss, Duration); 2] = [
-        (|head, id| change(head, id, |task| task.desired_state = TaskState::SHUTDOWN), moment),
-        (|head, id| head.remove(Kind::Task, &id.into()).unwrap(), resync),
+        (|tx, id| change(tx, id, |task| task.desired_state = TaskState::SHUTDOWN), moment),
+        (|tx, id| tx.remove(Kind::Task, &id.into()).unwrap(), resync),
     ];
     run(async |tree| {
         let store = testing::start_slow(tree, served(&job(1, 9, ANY), ""), moment / 2);
@@ -321,7 +321,7 @@ fn a_job_continues_although_a_task_is_created_and_lost_within_one_store_event() 
         sleep(moment).await;
         for (lose, wait) in losses {
             let id = active(&store.view()).pop().expect("a task");
-            write(&store, move |head| lose(head, &id)).await;
+            write(&store, move |tx| lose(tx, &id)).await;
             sleep(moment).await;
             assert_eq!(active(&store.view()), [""; 0]);
             let (view, changes) = (store.view(), missed.take().into());
@@ -338,9 +338,9 @@ fn a_higher_limit_starts_more_tasks_at_once() {
         let store = start(tree, served(&job(2, 9, ANY), ""), Duration::ZERO);
         for (concurrent, expected) in [(2, 2), (5, 5), (1, 5)] {
             sleep(Duration::from_secs(1)).await;
-            write(&store, move |head| {
-                let meta = head.service(&"s".into()).unwrap().meta;
-                head.update(Service { meta, ..job(concurrent, 9, ANY) }).unwrap();
+            write(&store, move |tx| {
+                let meta = tx.service(&"s".into()).unwrap().meta;
+                tx.update(Service { meta, ..job(concurrent, 9, ANY) }).unwrap();
             })
             .await;
             sleep(Duration::from_millis(100)).await;

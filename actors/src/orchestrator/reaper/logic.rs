@@ -109,31 +109,31 @@ fn history_limit(cluster: &Cluster) -> i64 {
 }
 
 /// How many tasks each instance keeps. A negative limit keeps all.
-pub(crate) fn retained_count(head: &View) -> usize {
-    let limit = head.default_cluster().map(|cluster| history_limit(cluster));
+pub(crate) fn retained_count(view: &View) -> usize {
+    let limit = view.default_cluster().map(|cluster| history_limit(cluster));
     usize::try_from(limit.unwrap_or(HISTORY_LIMIT_DEFAULT)).unwrap_or(usize::MAX)
 }
 
 /// The tasks of a target that must be deleted.
-pub(super) fn reap(head: &View, place: &ReapTarget) -> Vec<TaskId> {
+pub(super) fn reap(view: &View, place: &ReapTarget) -> Vec<TaskId> {
     match place {
-        ReapTarget::Task(id) => head
+        ReapTarget::Task(id) => view
             .task(id)
             .filter(|task| is_removable(task))
             .map(|task| task.id.clone())
             .into_iter()
             .collect(),
-        ReapTarget::Instance(service, instance) => reap_history(head, service, instance),
+        ReapTarget::Instance(service, instance) => reap_history(view, service, instance),
     }
 }
 
 /// The oldest ended tasks of an instance beyond the history limit, except those that other loops need.
-fn reap_history(head: &View, id: &ServiceId, instance: &Instance) -> Vec<TaskId> {
-    let Some(service) = head.service(id) else { return Vec::new() };
+fn reap_history(view: &View, id: &ServiceId, instance: &Instance) -> Vec<TaskId> {
+    let Some(service) = view.service(id) else { return Vec::new() };
     // Nothing fills the instance of a deleted node again.
-    let is_lost = matches!(instance, Instance::Node(node) if head.node(node).is_none());
-    let kept = if is_lost { 0 } else { retained_count(head) };
-    let mut tasks = instance.tasks(head, id);
+    let is_lost = matches!(instance, Instance::Node(node) if view.node(node).is_none());
+    let kept = if is_lost { 0 } else { retained_count(view) };
+    let mut tasks = instance.tasks(view, id);
     tasks.sort_by_key(|task| creation_order(task));
     let surplus = tasks.len().saturating_sub(kept);
     // If the newest task has ended for good, the instance would be filled again without it.
@@ -164,32 +164,32 @@ fn is_counted(service: &Service, task: &Task) -> bool {
 /// Deletes the tasks of a target while the transaction has capacity. Returns whether all are deleted. The
 /// same transaction records the deleted restart attempts.
 pub(super) fn delete_tasks(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     place: &ReapTarget,
-    room: &mut TransactionCapacity,
+    capacity: &mut TransactionCapacity,
 ) -> Result<bool, Error> {
-    let surplus = reap(head, place);
+    let surplus = reap(tx, place);
     let successor = match place {
         ReapTarget::Instance(service, instance) => {
-            let tasks = instance.tasks(head, service);
+            let tasks = instance.tasks(tx, service);
             attempts::successor(&tasks, &surplus.iter().cloned().collect()).cloned()
         }
         ReapTarget::Task(_) => None,
     };
     let mut deleted = Vec::new();
     for id in &surplus {
-        let task = head.task(id).cloned().ok_or(Error::NotExist)?;
+        let task = tx.task(id).cloned().ok_or(Error::NotExist)?;
         // The successor is written once. An empty transaction always has capacity for both.
         let successor = successor.as_deref().filter(|_| deleted.is_empty());
         // The log entry of a deletion contains the whole task.
-        if !room.reserve([&*task].into_iter().chain(successor)) {
+        if !capacity.reserve([&*task].into_iter().chain(successor)) {
             break;
         }
-        head.remove(Kind::Task, id.as_id())?;
+        tx.remove(Kind::Task, id.as_id())?;
         deleted.push(task);
     }
     if let Some(successor) = successor.filter(|_| !deleted.is_empty()) {
-        head.update(attempts::counting(&successor, &deleted))?;
+        tx.update(attempts::counting(&successor, &deleted))?;
     }
     Ok(deleted.len() == surplus.len())
 }

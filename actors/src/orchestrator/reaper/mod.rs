@@ -108,8 +108,8 @@ impl Reconciler for TaskReaper {
     }
 
     fn reconcile(&mut self, places: BTreeSet<ReapTarget>) -> ReconcileFn<ReapTarget> {
-        Box::new(move |head: &mut Transaction| {
-            TransactionCapacity::fill(places, |place, room| logic::delete_tasks(head, place, room))
+        Box::new(move |tx: &mut Transaction| {
+            TransactionCapacity::fill(places, |place, room| logic::delete_tasks(tx, place, room))
         })
     }
 }

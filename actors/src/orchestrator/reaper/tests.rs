@@ -36,7 +36,7 @@ fn first_slot() -> ReapTarget {
 }
 
 fn with_limit(view: &View, limit: i64) -> View {
-    commit(view, 0, |head| head.create(cluster(limit)).unwrap())
+    commit(view, 0, |tx| tx.create(cluster(limit)).unwrap())
 }
 
 #[track_caller]
@@ -78,11 +78,11 @@ fn an_evicted_task_stays_until_the_task_that_waits_for_it_starts() {
     let view = served(&service(1, &TaskSpec::default()), "1:rejected>shutdown 1:ready>ready");
     let view = with_limit(&view, 1);
     assert_eq!(reaped(&view), "t1", "it has never run");
-    let view = commit(&view, 0, |head| change(head, "t1", |task| task.running_since = 1));
+    let view = commit(&view, 0, |tx| change(tx, "t1", |task| task.running_since = 1));
     assert_eq!(reaped(&view), "");
-    let mut head = Transaction::begin(&view);
-    change(&mut head, "t2", |task| task.desired_state = TaskState::RUNNING);
-    let started = head.seal(view.index() + 1, at(9));
+    let mut tx = Transaction::begin(&view);
+    change(&mut tx, "t2", |task| task.desired_state = TaskState::RUNNING);
+    let started = tx.seal(view.index() + 1, at(9));
     assert_eq!(affected_targets(&started.view, &started.changes), [first_slot()].into());
     assert_eq!(reaped(&started.view), "t1");
 }
@@ -91,15 +91,15 @@ fn an_evicted_task_stays_until_the_task_that_waits_for_it_starts() {
 fn an_evicted_task_that_stays_displaces_no_newer_one() {
     let tasks = "1:rejected>shutdown 1:failed>shutdown 1:ready>ready";
     let view = with_limit(&served(&service(1, &TaskSpec::default()), tasks), 2);
-    let view = commit(&view, 0, |head| change(head, "t1", |task| task.running_since = 1));
+    let view = commit(&view, 0, |tx| change(tx, "t1", |task| task.running_since = 1));
     assert_eq!(reaped(&view), "");
 }
 
 #[test]
 fn a_late_status_report_does_not_make_a_task_the_newest() {
     let view = served(&service(1, &TaskSpec::default()), "1:orphaned>shutdown 1:complete>shutdown");
-    let view = commit(&with_limit(&view, 0), 0, |head| {
-        change(head, "t1", |task| task.status.applied_at = Some(at(100)));
+    let view = commit(&with_limit(&view, 0), 0, |tx| {
+        change(tx, "t1", |task| task.status.applied_at = Some(at(100)));
     });
     assert_eq!(reaped(&view), "t1");
 }
@@ -125,11 +125,11 @@ fn deleted_tasks_count_as_restart_attempts() {
         while is_replaced(&view, &last) {
             restarts += 1;
             let next = TaskId::from(format!("u{restarts:03}").as_str());
-            view = commit(&view, 10 + restarts, |head| {
-                let mut task = head.task(&last).unwrap().as_ref().clone();
+            view = commit(&view, 10 + restarts, |tx| {
+                let mut task = tx.task(&last).unwrap().as_ref().clone();
                 (task.id, task.deleted_attempts) = (next.clone(), None);
                 task.meta.created_at = None;
-                head.create(task).unwrap();
+                tx.create(task).unwrap();
             });
             view = reap_slot(&view, &place).0;
             last = next;
@@ -182,10 +182,10 @@ fn only_changes_that_may_make_tasks_deletable_are_examined() {
         let sealed = transaction.seal(before.index() + 1, at(9));
         affected_targets(&sealed.view, &sealed.changes).len()
     };
-    let observed = |state| places(&|head| change(head, "t1", |task| observe(task, "n1", state)));
+    let observed = |state| places(&|tx| change(tx, "t1", |task| observe(task, "n1", state)));
     assert_eq!(observed("running"), 0);
     assert_eq!(observed("failed"), 1);
-    assert_eq!(places(&|head| head.remove(Kind::Node, &"n1".into()).unwrap()), 0);
+    assert_eq!(places(&|tx| tx.remove(Kind::Node, &"n1".into()).unwrap()), 0);
 }
 
 #[test]
@@ -210,11 +210,11 @@ fn a_changed_history_limit_affects_every_slot() {
         tree.child_with_address("reaper", move |_, own| TaskReaper::new(subject.clone(), own));
         sleep(Duration::from_secs(1)).await;
         assert_eq!(store.view().tasks().count(), 4);
-        let limited = store.transact(|head| {
-            let meta = head.cluster(&"c".into()).unwrap().meta;
+        let limited = store.transact(|tx| {
+            let meta = tx.cluster(&"c".into()).unwrap().meta;
             let mut cluster = cluster(2);
             cluster.meta = meta;
-            head.update(cluster)
+            tx.update(cluster)
         });
         limited.await.unwrap();
         sleep(Duration::from_secs(1)).await;
@@ -225,8 +225,8 @@ fn a_changed_history_limit_affects_every_slot() {
 /// Deletes the tasks of a target that fit into one transaction. Returns whether all are deleted.
 fn reap_slot(view: &View, place: &ReapTarget) -> (View, bool) {
     let mut done = false;
-    let after = commit(view, 0, |head| {
-        done = delete_tasks(head, place, &mut TransactionCapacity::new()).unwrap();
+    let after = commit(view, 0, |tx| {
+        done = delete_tasks(tx, place, &mut TransactionCapacity::new()).unwrap();
     });
     (after, done)
 }
@@ -253,8 +253,8 @@ fn large_tasks_are_deleted_in_several_transactions() {
         let mut is_done = false;
         while !is_done {
             let mut transaction = Transaction::begin(&view);
-            let mut room = TransactionCapacity::new();
-            is_done = delete_tasks(&mut transaction, &first_slot(), &mut room).unwrap();
+            let mut capacity = TransactionCapacity::new();
+            is_done = delete_tasks(&mut transaction, &first_slot(), &mut capacity).unwrap();
             let sealed = transaction.seal(view.index() + 1, at(9));
             let written = sealed.encode(1).len();
             assert!(written <= TRANSACTION_BYTES_MAX, "{written} for tasks of {bytes}");
@@ -275,8 +275,8 @@ fn a_task_marked_remove_is_deleted_when_its_node_reports_the_stop() {
         sleep(Duration::from_secs(1)).await;
         let left = |store: &Store| store.view().tasks().count();
         assert_eq!(left(&store), 1);
-        let stopped = store.transact(|head| {
-            change(head, "t1", |task| observe(task, "n1", "shutdown"));
+        let stopped = store.transact(|tx| {
+            change(tx, "t1", |task| observe(task, "n1", "shutdown"));
             Ok::<_, ()>(())
         });
         stopped.await.unwrap();
@@ -336,10 +336,10 @@ fn the_next_iteration_of_a_global_job_deletes_its_tasks_on_deleted_nodes() {
         let left = || store.view().tasks().count();
         sleep(Duration::from_secs(1)).await;
         assert_eq!(left(), 1);
-        let updated = store.transact(|head| {
-            let mut job = Service::clone(head.service(&"s".into()).unwrap());
+        let updated = store.transact(|tx| {
+            let mut job = Service::clone(tx.service(&"s".into()).unwrap());
             job.job_status = None;
-            head.update(job)
+            tx.update(job)
         });
         updated.await.unwrap();
         sleep(Duration::from_secs(1)).await;
@@ -384,16 +384,16 @@ fn the_end_of_an_update_affects_every_slot_if_the_limit_is_low() {
 fn limit_or_update_that_is_undone_within_one_event_affects_every_slot() {
     let before = with_limit(&served(&in_update(UpdateState::Paused), "1:running"), 1);
     let limit = |limit| {
-        move |head: &mut Transaction| {
+        move |tx: &mut Transaction| {
             let mut cluster = cluster(limit);
-            cluster.meta = head.cluster(&"c".into()).unwrap().meta;
-            head.update(cluster).unwrap();
+            cluster.meta = tx.cluster(&"c".into()).unwrap().meta;
+            tx.update(cluster).unwrap();
         }
     };
     let update = |state| {
-        move |head: &mut Transaction| {
-            let meta = head.service(&"s".into()).unwrap().meta;
-            head.update(Service { meta, ..in_update(state) }).unwrap();
+        move |tx: &mut Transaction| {
+            let meta = tx.service(&"s".into()).unwrap().meta;
+            tx.update(Service { meta, ..in_update(state) }).unwrap();
         }
     };
     let (view, changes) = merged(&before, limit(10), limit(1));
@@ -413,9 +413,9 @@ fn more_than_a_thousand_targets_are_processed_immediately() {
         let subject = store.clone();
         tree.child_with_address("reaper", move |_, own| TaskReaper::new(subject.clone(), own));
         sleep(Duration::from_secs(1)).await;
-        let stopped = store.transact(move |head| {
+        let stopped = store.transact(move |tx| {
             for number in 1..=count {
-                change(head, &format!("t{number}"), |task| observe(task, "n1", "shutdown"));
+                change(tx, &format!("t{number}"), |task| observe(task, "n1", "shutdown"));
             }
             Ok::<_, ()>(())
         });

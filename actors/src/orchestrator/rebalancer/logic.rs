@@ -128,20 +128,20 @@ pub(crate) fn plan_moves(
 /// Marks the tasks that still run, so that the updater moves them. Returns false if the transaction
 /// has no capacity for all of them.
 pub(crate) fn mark(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     tasks: &[TaskId],
-    room: &mut TransactionCapacity,
+    capacity: &mut TransactionCapacity,
 ) -> Result<bool, Error> {
     for id in tasks {
-        let task = head.task(id).filter(|task| is_wanted(task) && !task.must_move);
+        let task = tx.task(id).filter(|task| is_wanted(task) && !task.must_move);
         let Some(task) = task.filter(|task| task.status.state == TaskState::RUNNING) else {
             continue;
         };
         let task = Task { must_move: true, ..Task::clone(task) };
-        if !room.reserve([&task]) {
+        if !capacity.reserve([&task]) {
             return Ok(false);
         }
-        head.update(task)?;
+        tx.update(task)?;
     }
     Ok(true)
 }

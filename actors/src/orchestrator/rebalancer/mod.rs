@@ -147,9 +147,9 @@ impl Reconciler for Rebalancer {
 
     fn reconcile(&mut self, services: BTreeSet<ServiceId>) -> ReconcileFn<ServiceId> {
         let planned = self.planned.clone();
-        Box::new(move |head: &mut Transaction| {
+        Box::new(move |tx: &mut Transaction| {
             TransactionCapacity::fill(services, |id, room| match planned.get(id) {
-                Some(tasks) => logic::mark(head, tasks, room),
+                Some(tasks) => logic::mark(tx, tasks, room),
                 None => Ok(true),
             })
         })

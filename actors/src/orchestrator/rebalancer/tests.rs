@@ -76,8 +76,8 @@ fn a_service_is_rebalanced_again_when_its_marked_tasks_have_moved_or_failed_to()
         ("1:running@n1 1#4294967295:failed>shutdown@n2", None),
     ] {
         let service = starting_first(replicated());
-        let view = commit(&served(&service, tasks), 0, |head| {
-            change(head, "t1", |task| task.must_move = true);
+        let view = commit(&served(&service, tasks), 0, |tx| {
+            change(tx, "t1", |task| task.must_move = true);
         });
         assert_eq!(obstacle(&view, &service), expected, "{tasks}");
         let movable = movable(&view, &service.id, &at(2 * HOUR));
@@ -110,8 +110,8 @@ fn a_task_that_may_have_moved_stays_for_an_hour() {
 fn without_a_task_history_every_task_stays_for_an_hour() {
     for (history_limit, soon) in [(0, 0), (1, 0), (2, 1), (-1, 1)] {
         let service = replicated();
-        let view = commit(&served(&service, "1:running@n1"), 0, |head| {
-            head.create(cluster(history_limit)).unwrap();
+        let view = commit(&served(&service, "1:running@n1"), 0, |tx| {
+            tx.create(cluster(history_limit)).unwrap();
         });
         let count = |seconds| movable(&view, &service.id, &at(seconds)).len();
         assert_eq!((count(10), count(HOUR + 10)), (soon, 1), "{history_limit}");
@@ -130,11 +130,11 @@ fn replaced_tasks_count_towards_the_limit_for_a_minute() {
 fn only_tasks_that_still_run_are_marked() {
     let before = served(&replicated(), "1:running@n1 2:failed@n1 3:running>shutdown@n1");
     let ids = ["t1", "t2", "t3", "t9"].map(TaskId::from);
-    let after = commit(&before, 0, |head| {
+    let after = commit(&before, 0, |tx| {
         let mut full = TransactionCapacity::new();
         while full.reserve([&Task::default()]) {}
-        assert!(!mark(head, &ids, &mut full).unwrap(), "it does not fit");
-        assert!(mark(head, &ids, &mut TransactionCapacity::new()).unwrap());
+        assert!(!mark(tx, &ids, &mut full).unwrap(), "it does not fit");
+        assert!(mark(tx, &ids, &mut TransactionCapacity::new()).unwrap());
     });
     let marked = after.tasks().filter(|task| task.must_move).map(|task| task.id.as_str());
     assert_eq!(marked.collect::<Vec<_>>(), ["t1"]);
@@ -159,11 +159,11 @@ fn moved_by_minute(tasks: usize, per_minute: u32) -> [usize; 2] {
         let mut counts = [0; 2];
         for count in &mut counts {
             sleep(INTERVAL + Duration::from_secs(1)).await;
-            let moved = store.transact(|head| {
-                let marked = head.tasks().filter(|task| task.must_move);
+            let moved = store.transact(|tx| {
+                let marked = tx.tasks().filter(|task| task.must_move);
                 let marked: Vec<_> = marked.map(|task| task.id.to_string()).collect();
                 for id in marked {
-                    change(head, &id, |task| {
+                    change(tx, &id, |task| {
                         (task.must_move, task.update_iteration) = (false, 1);
                         observe(task, "n2", "running");
                     });

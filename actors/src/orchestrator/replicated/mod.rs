@@ -178,8 +178,8 @@ impl Reconciler for ReplicatedOrchestrator {
         });
         let steps: BTreeSet<_> = steps.collect();
         self.turn = steps.first().map_or(self.turn, PlannedChange::turn);
-        Box::new(move |head: &mut Transaction| {
-            let left = apply(head, steps, now, &mut random)?;
+        Box::new(move |tx: &mut Transaction| {
+            let left = apply(tx, steps, now, &mut random)?;
             Ok(left.into_iter().map(ReplicatedKey::Step).collect())
         })
     }

@@ -66,12 +66,12 @@ pub(super) enum IgnoreReason {
 }
 
 /// Decides whether a task has ended or lost its node, and whether it is replaced.
-pub(super) fn decide_restart(head: &View, id: &TaskId, now: &Timestamp) -> RestartDecision {
-    let Some(task) = head.task(id) else { return RestartDecision::Ignore(IgnoreReason::Gone) };
+pub(super) fn decide_restart(view: &View, id: &TaskId, now: &Timestamp) -> RestartDecision {
+    let Some(task) = view.task(id) else { return RestartDecision::Ignore(IgnoreReason::Gone) };
     if !is_wanted(task) {
         return RestartDecision::Ignore(IgnoreReason::Stopping);
     }
-    let service = head.service(&task.service_id).filter(|service| !service.pending_delete);
+    let service = view.service(&task.service_id).filter(|service| !service.pending_delete);
     let Some(service) = service.filter(|service| is_current(service, task)) else {
         return RestartDecision::Ignore(IgnoreReason::Gone);
     };
@@ -81,18 +81,18 @@ pub(super) fn decide_restart(head: &View, id: &TaskId, now: &Timestamp) -> Resta
     if task.desired_state < TaskState::RUNNING {
         return RestartDecision::Ignore(IgnoreReason::NotStarted);
     }
-    if task.status.state <= TaskState::RUNNING && !is_node_invalid(head, &task.node_id) {
+    if task.status.state <= TaskState::RUNNING && !is_node_invalid(view, &task.node_id) {
         return RestartDecision::Ignore(IgnoreReason::Alive);
     }
-    if is_leaving(task, service, head.node(&task.node_id))
-        && time_to_leave(head, task, now) != Some(Duration::ZERO)
+    if is_leaving(task, service, view.node(&task.node_id))
+        && time_to_leave(view, task, now) != Some(Duration::ZERO)
     {
         return RestartDecision::Ignore(IgnoreReason::Leaving);
     }
-    let is_taken = others(head, task).any(|other| is_wanted(other) && is_current(service, other));
+    let is_taken = others(view, task).any(|other| is_wanted(other) && is_current(service, other));
     let has_node = !is_global(service)
-        || head.node(&task.node_id).is_some_and(|node| accepts_global_tasks(service, node));
-    if !is_taken && has_node && should_restart(task, tasks_beside(head, task)) {
+        || view.node(&task.node_id).is_some_and(|node| accepts_global_tasks(service, node));
+    if !is_taken && has_node && should_restart(task, tasks_beside(view, task)) {
         RestartDecision::Replace
     } else {
         RestartDecision::Finish
@@ -107,8 +107,8 @@ pub(super) fn time_to_leave(view: &View, task: &Task, now: &Timestamp) -> Option
 }
 
 /// The other tasks of the instance that a task belongs to.
-fn others<'a>(head: &'a View, task: &'a Task) -> impl Iterator<Item = &'a Arc<Task>> {
-    tasks_beside(head, task).into_iter().filter(|other| other.id != task.id)
+fn others<'a>(view: &'a View, task: &'a Task) -> impl Iterator<Item = &'a Arc<Task>> {
+    tasks_beside(view, task).into_iter().filter(|other| other.id != task.id)
 }
 
 /// Whether a task waits for its start.
@@ -139,11 +139,11 @@ fn was_on_drained_node(view: &View, task: &Task) -> bool {
 }
 
 /// Whether the replacement of a task is a restart: the task has ended by itself or was lost.
-fn is_restart(head: &View, task: &Task) -> bool {
+fn is_restart(view: &View, task: &Task) -> bool {
     if task.status.state > TaskState::RUNNING {
         !is_evicted(task) && !is_rejected_for_disk(task)
     } else {
-        !was_on_drained_node(head, task)
+        !was_on_drained_node(view, task)
     }
 }
 
@@ -159,7 +159,7 @@ fn is_update(before: &Task, task: &Task) -> bool {
 /// When to examine a delayed task again, as time since this leader first saw it; `None` if its wait is over.
 /// `delay` is the rest of its restart delay at that moment, and `waited` the time since.
 pub(super) fn starts_after(
-    head: &View,
+    view: &View,
     task: &Task,
     delay: Duration,
     waited: Duration,
@@ -167,17 +167,17 @@ pub(super) fn starts_after(
     if waited < delay {
         return Some(delay);
     }
-    if predecessor(head, task).is_some() {
+    if predecessor(view, task).is_some() {
         let is_alive =
-            task.status.state <= TaskState::RUNNING && !is_node_invalid(head, &task.node_id);
+            task.status.state <= TaskState::RUNNING && !is_node_invalid(view, &task.node_id);
         return is_alive.then_some(UNTIL_STOPPED);
     }
-    let stopped = others(head, task).filter_map(|other| {
-        if is_stopping(head, other) {
+    let stopped = others(view, task).filter_map(|other| {
+        if is_stopping(view, other) {
             return Some(UNTIL_STOPPED);
         }
         // Its node stops an evicted task, too, but the observed state stays REJECTED.
-        let node = head.node(&other.node_id).filter(|node| is_evicted(other) && !is_down(node));
+        let node = view.node(&other.node_id).filter(|node| is_evicted(other) && !is_down(node));
         node.map(|_| stop_grace_period(&other.spec).saturating_sub(time_between(other, task)))
     });
     stopped.max().filter(|stopped| waited < *stopped)
@@ -229,15 +229,15 @@ pub(super) fn left_instance(view: &View, task: &Task) -> Option<Instance> {
 
 /// Stops and replaces a task if necessary. Returns false if the transaction has no capacity for it.
 pub(super) fn apply(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     id: &TaskId,
-    room: &mut TransactionCapacity,
+    capacity: &mut TransactionCapacity,
     now: Timestamp,
     random: &mut impl RngCore,
 ) -> Result<bool, Error> {
-    let verdict = decide_restart(head, id, &now);
-    let Some(task) = head.task(id) else { return Ok(true) };
-    let service = head.service(&task.service_id);
+    let verdict = decide_restart(tx, id, &now);
+    let Some(task) = tx.task(id) else { return Ok(true) };
+    let service = tx.service(&task.service_id);
     let ended = match verdict {
         RestartDecision::Ignore(_) => None,
         RestartDecision::Replace | RestartDecision::Finish => {
@@ -245,22 +245,22 @@ pub(super) fn apply(
         }
     };
     let next = service.filter(|_| verdict == RestartDecision::Replace).map(|service| {
-        let template = TaskTemplate::new(head, service, Some(task));
+        let template = TaskTemplate::new(tx, service, Some(task));
         let instance = Instance::of(service, task);
         let new = template.task(TaskId::random(random), &instance, TaskState::READY, now);
         // The restarts of each spec version are counted.
-        let is_restart = is_restart(head, task) && task.spec_version == new.spec_version;
+        let is_restart = is_restart(tx, task) && task.spec_version == new.spec_version;
         Arc::new(Task { first_attempt: new.first_attempt && !is_restart, ..new })
     });
     let written = ended.iter().chain(&next).map(AsRef::as_ref);
     if ended.is_none() {
         return Ok(true);
     }
-    if !room.reserve(written) {
+    if !capacity.reserve(written) {
         return Ok(false);
     }
-    ended.into_iter().try_for_each(|task| head.update(task))?;
-    next.into_iter().try_for_each(|task| head.create(task))?;
+    ended.into_iter().try_for_each(|task| tx.update(task))?;
+    next.into_iter().try_for_each(|task| tx.create(task))?;
     Ok(true)
 }
 
@@ -268,25 +268,25 @@ pub(super) fn apply(
 /// stops instead, and the updater decides on another attempt. Returns false if the transaction has no
 /// capacity for it.
 pub(super) fn start(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     id: &TaskId,
     delay: Duration,
     waited: Duration,
-    room: &mut TransactionCapacity,
+    capacity: &mut TransactionCapacity,
 ) -> Result<bool, Error> {
-    let task = head.task(id).filter(|task| is_delayed(head, task));
+    let task = tx.task(id).filter(|task| is_delayed(tx, task));
     let Some(started) = task
-        .filter(|task| starts_after(head, task, delay, waited).is_none())
-        .and_then(|task| match predecessor(head, task) {
+        .filter(|task| starts_after(tx, task, delay, waited).is_none())
+        .and_then(|task| match predecessor(tx, task) {
             Some(_) => with_desired_state(task, TaskState::SHUTDOWN),
-            None => with_desired_state(task, started_state(head.service(&task.service_id)?)),
+            None => with_desired_state(task, started_state(tx.service(&task.service_id)?)),
         })
     else {
         return Ok(true);
     };
-    if !room.reserve([started.as_ref()]) {
+    if !capacity.reserve([started.as_ref()]) {
         return Ok(false);
     }
-    head.update(started)?;
+    tx.update(started)?;
     Ok(true)
 }

@@ -250,11 +250,11 @@ impl Reconciler for RestartSupervisor {
             Some((id.clone(), (delayed.delay, delayed.waited())))
         });
         let delayed: BTreeMap<_, _> = delayed.collect();
-        Box::new(move |head: &mut Transaction| {
+        Box::new(move |tx: &mut Transaction| {
             TransactionCapacity::fill(tasks, |id, room| {
-                let mut has_room = logic::apply(head, id, room, now, &mut random)?;
+                let mut has_room = logic::apply(tx, id, room, now, &mut random)?;
                 if let Some((delay, waited)) = delayed.get(id) {
-                    has_room &= logic::start(head, id, *delay, *waited, room)?;
+                    has_room &= logic::start(tx, id, *delay, *waited, room)?;
                 }
                 Ok(has_room)
             })

@@ -287,9 +287,9 @@ impl Reconciler for Updater {
         // The next step follows at once. By then the view contains this one, and the changed
         // instances are examined again.
         self.queue.enqueue(services.iter().cloned());
-        Box::new(move |head: &mut Transaction| {
+        Box::new(move |tx: &mut Transaction| {
             TransactionCapacity::fill(services, |id, room| match steps.get(id) {
-                Some(planned) => apply(head, id, planned, room, now, &mut random),
+                Some(planned) => apply(tx, id, planned, room, now, &mut random),
                 None => Ok(true),
             })
         })

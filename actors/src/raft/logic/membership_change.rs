@@ -43,14 +43,14 @@ impl MembershipChange {
     /// Whether the cluster permits the change: a node that was removed, or whose desired role is
     /// worker, can neither join nor become a voter. Other members may ignore its messages, and
     /// without its vote there may be no quorum.
-    pub(in crate::raft) fn is_allowed(&self, head: &View) -> bool {
+    pub(in crate::raft) fn is_allowed(&self, view: &View) -> bool {
         let member = match self {
             Self::AddLearner(member) | Self::AddVoter(member) => member,
             Self::UpdateAddress(_) | Self::Remove(_) => return true,
         };
-        let node = head.node(&NodeId::from(&*member.node_id));
+        let node = view.node(&NodeId::from(&*member.node_id));
         let is_worker = node.is_some_and(|node| node.spec.desired_role() == NodeRole::Worker);
-        let is_removed = head.default_cluster().is_some_and(|cluster| {
+        let is_removed = view.default_cluster().is_some_and(|cluster| {
             cluster.rest.blacklisted_certificates.contains_key(&member.node_id)
         });
         !is_worker && !is_removed

@@ -82,7 +82,7 @@ impl RaftNode {
         let asked = self.dependencies.store.send(ProposeMembershipChange {
             term,
             change: change.encode(),
-            is_allowed: Box::new(move |head: &View| change.is_allowed(head)),
+            is_allowed: Box::new(move |tx: &View| change.is_allowed(tx)),
         });
         let Some(running) = self.core() else { return };
         running.membership_queue.proposing = true;

@@ -168,11 +168,11 @@ impl EncodingSnapshot {
         let Self { about, membership, pieces, .. } = self;
         let store_bytes: usize = pieces.iter().map(Vec::len).sum();
         let membership = Some(membership);
-        let mut head = WireSnapshot { membership, ..WireSnapshot::default() }.encode_to_vec();
-        encode_key(3, WireType::LengthDelimited, &mut head);
-        encode_varint(store_bytes as u64, &mut head);
-        let mut whole = Vec::with_capacity(head.len() + store_bytes);
-        whole.extend(head);
+        let mut tx = WireSnapshot { membership, ..WireSnapshot::default() }.encode_to_vec();
+        encode_key(3, WireType::LengthDelimited, &mut tx);
+        encode_varint(store_bytes as u64, &mut tx);
+        let mut whole = Vec::with_capacity(tx.len() + store_bytes);
+        whole.extend(tx);
         ConcatenatingSnapshot { about, pieces, whole }
     }
 }

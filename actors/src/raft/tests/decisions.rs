@@ -236,9 +236,9 @@ fn any_message() -> impl Strategy<Value = raftpb::Message> {
         (first.saturating_add(1)..).zip(terms).map(entry).collect::<Vec<_>>()
     });
     let about = (index(), term(), vec(0_u64..5, 0..4), vec(0_u64..5, 0..2));
-    let head = (0_i32..20, 1_u64..5, term(), term(), index(), index());
+    let tx = (0_i32..20, 1_u64..5, term(), term(), index(), index());
     let rest = (any::<bool>(), index(), vec(any::<u8>(), 0..9));
-    (head, entries, rest, option::weighted(0.3, about)).prop_map(
+    (tx, entries, rest, option::weighted(0.3, about)).prop_map(
         |((kind, from, term, log_term, index, commit), entries, (reject, hint, context), about)| {
             let snapshot = about.map(|(index, term, voters, learners)| {
                 snapshot(index, term, &voters, &learners).snapshot.expect("it has one")

@@ -155,9 +155,9 @@ fn removed_raft_id_cannot_be_added_again() {
 #[test]
 fn removed_node_cannot_become_a_voter() {
     let member = RaftMember { raft_id: 4, node_id: "gone".to_owned(), ..Default::default() };
-    let mut head = Transaction::begin(&View::default());
+    let mut tx = Transaction::begin(&View::default());
     assert!(
-        MembershipChange::AddVoter(member.clone()).is_allowed(&head),
+        MembershipChange::AddVoter(member.clone()).is_allowed(&tx),
         "the store may know it later"
     );
     let annotations = wire::Annotations { name: "default".to_owned(), ..Default::default() };
@@ -166,9 +166,9 @@ fn removed_node_cannot_become_a_voter() {
         blacklisted_certificates: [("gone".to_owned(), Default::default())].into(),
         ..Default::default()
     };
-    head.create(Cluster::from(cluster)).expect("created");
-    assert!(!MembershipChange::AddVoter(member).is_allowed(&head));
-    assert!(MembershipChange::Remove(4).is_allowed(&head));
+    tx.create(Cluster::from(cluster)).expect("created");
+    assert!(!MembershipChange::AddVoter(member).is_allowed(&tx));
+    assert!(MembershipChange::Remove(4).is_allowed(&tx));
 }
 
 async fn status(machine: &Machine) -> Status {
@@ -240,14 +240,14 @@ fn node_with_desired_role_worker_can_neither_join_nor_vote_nor_stop_a_removed_me
             Node::from(wire::Node { id: id.to_owned(), spec, ..Default::default() })
         };
         let nodes = [node("node-4", NodeRole::Worker), node("node-5", NodeRole::Manager)];
-        let created = store.transact(|head| nodes.into_iter().try_for_each(|new| head.create(new)));
+        let created = store.transact(|tx| nodes.into_iter().try_for_each(|new| tx.create(new)));
         created.await.expect("written");
         let refused = join(&machines[leader], "node-4", "node-4:4242").await;
         assert_eq!(refused, Err(MembershipError::Refused));
         let joined = join(&machines[leader], "node-5", "node-5:4242").await.expect("joined");
-        let demoted = store.transact(move |head| {
-            let meta = head.node(&"node-5".into()).expect("created").meta;
-            head.update(Node { meta, ..node("node-5", NodeRole::Worker) })
+        let demoted = store.transact(move |tx| {
+            let meta = tx.node(&"node-5".into()).expect("created").meta;
+            tx.update(Node { meta, ..node("node-5", NodeRole::Worker) })
         });
         demoted.await.expect("written");
         let mut learner = network.joined("node-5", &joined);

@@ -44,7 +44,7 @@ pub(super) fn create(
     let annotations = wire::Annotations { name: name.to_owned(), ..Default::default() };
     let spec = wire::ServiceSpec { annotations: Some(annotations), ..Default::default() };
     let service = wire::Service { id: name.to_owned(), spec: Some(spec), ..Default::default() };
-    store.transact(move |head| head.create(Service::from(service)))
+    store.transact(move |tx| tx.create(Service::from(service)))
 }
 
 /// Creates services with these numbers, one after the other.
@@ -59,9 +59,8 @@ pub(super) async fn create_many(store: &Store, count: usize) {
     for first in (0..count).step_by(200) {
         let services = (first..(first + 200).min(count)).map(large);
         let services: Vec<Service> = services.collect();
-        let created = store.transact(move |head| {
-            services.into_iter().try_for_each(|service| head.create(service))
-        });
+        let created = store
+            .transact(move |tx| services.into_iter().try_for_each(|service| tx.create(service)));
         created.await.expect("written");
     }
 }

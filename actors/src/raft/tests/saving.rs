@@ -103,7 +103,7 @@ fn snapshot_settings_of_the_cluster_take_effect_at_once() {
             ..Default::default()
         };
         let cluster = wire::Cluster { id: "c".to_owned(), spec: Some(spec), ..Default::default() };
-        let created = machine.store().transact(move |head| head.create(Cluster::from(cluster)));
+        let created = machine.store().transact(move |tx| tx.create(Cluster::from(cluster)));
         created.await.expect("written");
         write(&machine, 0..25).await;
         assert_eq!(snapshots(&machine), 1);

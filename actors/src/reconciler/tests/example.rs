@@ -73,10 +73,10 @@ impl Reconciler for EndedTaskRemover {
     }
 
     fn reconcile(&mut self, ids: BTreeSet<TaskId>) -> ReconcileFn<TaskId> {
-        Box::new(move |head| {
+        Box::new(move |tx| {
             let first = ids.iter().take(CHANGES_PER_TRANSACTION);
-            let existing: Vec<_> = first.filter(|id| head.task(id).is_some()).collect();
-            existing.into_iter().try_for_each(|id| head.remove(Kind::Task, id.as_id()))?;
+            let existing: Vec<_> = first.filter(|id| tx.task(id).is_some()).collect();
+            existing.into_iter().try_for_each(|id| tx.remove(Kind::Task, id.as_id()))?;
             Ok(ids.into_iter().skip(CHANGES_PER_TRANSACTION).collect())
         })
     }
@@ -122,9 +122,9 @@ mod tests {
             sleep(SECOND).await;
             let tasks: Vec<_> = store.view().tasks().map(|task| task.id.clone()).collect();
             assert_eq!(tasks, [TaskId::from("t0")], "after the resync");
-            let ends = store.transact(|head| {
-                let meta = head.task(&"t0".into()).expect("it runs").meta;
-                head.update(Task { meta, ..task(0, TaskState::COMPLETE) })
+            let ends = store.transact(|tx| {
+                let meta = tx.task(&"t0".into()).expect("it runs").meta;
+                tx.update(Task { meta, ..task(0, TaskState::COMPLETE) })
             });
             ends.await.expect("written");
             sleep(SECOND).await;

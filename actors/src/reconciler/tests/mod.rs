@@ -105,14 +105,14 @@ impl Reconciler for Counter {
         let left = keys.iter().nth(self.room).copied().map(|first| keys.split_off(&first));
         self.queue.enqueue(keys.iter().filter(|key| **key < endless).copied());
         self.counts.borrow_mut().written.push(keys);
-        Box::new(move |head| {
+        Box::new(move |tx| {
             if is_heavy {
                 let labels = [("x".to_owned(), "y".repeat(2 << 20))].into();
                 let annotations = wire::Annotations { labels, ..Default::default() };
                 let spec =
                     wire::SecretSpec { annotations: Some(annotations), ..Default::default() };
                 let (id, spec) = ("heavy".to_owned(), Some(spec));
-                head.create(Secret::from(wire::Secret { id, spec, ..Default::default() }))?;
+                tx.create(Secret::from(wire::Secret { id, spec, ..Default::default() }))?;
             }
             Ok(left.unwrap_or_default())
         })

@@ -80,10 +80,10 @@ impl Handler<Propose> for ScriptedRaft {
 const SECRETS: usize = 2;
 
 /// Creates the secret with this number. It is an error if that exists.
-fn create(head: &mut Transaction, number: usize) -> Result<(), store::Error> {
+fn create(tx: &mut Transaction, number: usize) -> Result<(), store::Error> {
     let annotations = Some(wire::Annotations { name: format!("s{number}"), ..Default::default() });
     let spec = Some(wire::SecretSpec { annotations, ..Default::default() });
-    head.create(Secret::from(wire::Secret { id: format!("s{number}"), spec, ..Default::default() }))
+    tx.create(Secret::from(wire::Secret { id: format!("s{number}"), spec, ..Default::default() }))
 }
 
 /// Creates the next secret according to the committed view.
@@ -127,7 +127,7 @@ impl Reconciler for QueuedWriter {
     fn reconcile(&mut self, keys: BTreeSet<()>) -> ReconcileFn<()> {
         let number = self.store.view().secrets().count();
         self.tried.borrow_mut().push(number);
-        Box::new(move |head| create(head, number).map(|()| keys))
+        Box::new(move |tx| create(tx, number).map(|()| keys))
     }
 }
 
@@ -172,7 +172,7 @@ impl PipelinedLoop for PipelinedWriter {
         transact(
             self,
             ctx,
-            move |head| create(head, number),
+            move |tx| create(tx, number),
             |writer, ctx, result| match result {
                 Ok(()) => writer.created += 1,
                 Err(error) => back_off(writer, ctx, &error),

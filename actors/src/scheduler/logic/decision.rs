@@ -102,17 +102,17 @@ pub(crate) fn results(decisions: &[SchedulingDecision], now: Timestamp) -> Vec<A
 
 /// Writes the results of all decisions that are still valid. Returns the positions of the others.
 pub(crate) fn write(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     decisions: &[SchedulingDecision],
     results: Vec<Arc<Task>>,
 ) -> Result<Vec<usize>, Error> {
     let mut failed = Vec::new();
     for (position, (decision, result)) in decisions.iter().zip(results).enumerate() {
-        if !is_still_valid(head, &decision.outcome) {
+        if !is_still_valid(tx, &decision.outcome) {
             failed.push(position);
             continue;
         }
-        match head.update(result) {
+        match tx.update(result) {
             Ok(()) => {}
             // The task was removed or has changed.
             Err(Error::NotExist | Error::OutOfSequence) => {
@@ -123,7 +123,7 @@ pub(crate) fn write(
         }
         if let SchedulingOutcome::Assigned { node, volumes, .. } = &decision.outcome {
             for VolumeAttachment { id, .. } in &**volumes {
-                publish(head, &id.as_str().into(), node)?;
+                publish(tx, &id.as_str().into(), node)?;
             }
         }
     }
@@ -131,11 +131,11 @@ pub(crate) fn write(
 }
 
 /// Whether the node is still ready and all volumes are still active.
-fn is_still_valid(head: &View, outcome: &SchedulingOutcome) -> bool {
+fn is_still_valid(view: &View, outcome: &SchedulingOutcome) -> bool {
     match outcome {
         SchedulingOutcome::Assigned { node, volumes, .. } => {
-            let is_usable = |id: &str| head.volume(&id.into()).is_some_and(|one| is_active(one));
-            head.node(node).is_some_and(|node| is_ready(node))
+            let is_usable = |id: &str| view.volume(&id.into()).is_some_and(|one| is_active(one));
+            view.node(node).is_some_and(|node| is_ready(node))
                 && volumes.iter().all(|one| is_usable(&one.id))
         }
         SchedulingOutcome::Pending { .. } | SchedulingOutcome::Shutdown => true,
@@ -143,8 +143,8 @@ fn is_still_valid(head: &View, outcome: &SchedulingOutcome) -> bool {
 }
 
 /// Requests the publication of a volume on a node, unless the volume has a status for this node.
-fn publish(head: &mut Transaction, id: &VolumeId, node: &NodeId) -> Result<(), Error> {
-    let Some(volume) = head.volume(id) else { return Err(Error::NotExist) };
+fn publish(tx: &mut Transaction, id: &VolumeId, node: &NodeId) -> Result<(), Error> {
+    let Some(volume) = tx.volume(id) else { return Err(Error::NotExist) };
     if volume.body.publish_status.iter().any(|entry| entry.node_id == node.as_str()) {
         return Ok(());
     }
@@ -156,13 +156,13 @@ fn publish(head: &mut Transaction, id: &VolumeId, node: &NodeId) -> Result<(), E
     };
     body.publish_status.push(entry);
     let volume = Volume { body: Arc::new(body), ..(**volume).clone() };
-    head.update(volume)
+    tx.update(volume)
 }
 
 /// Requests to unpublish volumes from nodes where no task uses them.
-pub(crate) fn unpublish(head: &mut Transaction, unused: &[UnusedVolume]) -> Result<(), Error> {
+pub(crate) fn unpublish(tx: &mut Transaction, unused: &[UnusedVolume]) -> Result<(), Error> {
     for UnusedVolume { volume, nodes } in unused {
-        let Some(volume) = head.volume(volume) else { continue };
+        let Some(volume) = tx.volume(volume) else { continue };
         let mut body = (*volume.body).clone();
         for entry in &mut body.publish_status {
             let is_unused = nodes.iter().any(|node| node.as_str() == entry.node_id);
@@ -172,7 +172,7 @@ pub(crate) fn unpublish(head: &mut Transaction, unused: &[UnusedVolume]) -> Resu
         }
         if body != *volume.body {
             let volume = Volume { body: Arc::new(body), ..(**volume).clone() };
-            head.update(volume)?;
+            tx.update(volume)?;
         }
     }
     Ok(())

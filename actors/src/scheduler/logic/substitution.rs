@@ -101,11 +101,11 @@ mod tests {
     /// Whether a task fits if `old` is gone and another task stays on the node, which has 4 CPUs.
     fn fits(new: Task, other: Task) -> bool {
         let old = task("old", 2, 80, 1);
-        let mut head = Transaction::begin(&View::default());
-        head.create(node(4)).unwrap();
-        head.create(old.clone()).unwrap();
-        head.create(other).unwrap();
-        let view = head.seal(1, Timestamp::default()).view;
+        let mut tx = Transaction::begin(&View::default());
+        tx.create(node(4)).unwrap();
+        tx.create(old.clone()).unwrap();
+        tx.create(other).unwrap();
+        let view = tx.seal(1, Timestamp::default()).view;
         Filter::all_pass_without(&view, &new, &old)
     }
 
@@ -125,17 +125,17 @@ mod tests {
         Arc::make_mut(&mut new.spec).runtime = Some(wire::task_spec::Runtime::Container(container));
         let port = PortConfig { published_port: 80, ..Default::default() };
         new.endpoint = Some(Arc::new(Endpoint { ports: vec![port], ..Default::default() }));
-        let mut head = Transaction::begin(&View::default());
-        head.create(node(4)).unwrap();
-        head.create(old.clone()).unwrap();
-        let view = head.seal(1, Timestamp::default()).view;
+        let mut tx = Transaction::begin(&View::default());
+        tx.create(node(4)).unwrap();
+        tx.create(old.clone()).unwrap();
+        let view = tx.seal(1, Timestamp::default()).view;
         assert!(Filter::all_pass_without(&view, &new, &old), "no node is an engine");
         let engine = Some(wire::EngineDescription::default());
         let description = Some(wire::NodeDescription { engine, ..Default::default() });
         let engine = wire::Node { id: "e".to_owned(), description, ..Default::default() };
-        let mut head = Transaction::begin(&view);
-        head.create(Node::from(engine)).unwrap();
-        let view = head.seal(2, Timestamp::default()).view;
+        let mut tx = Transaction::begin(&view);
+        tx.create(Node::from(engine)).unwrap();
+        let view = tx.seal(2, Timestamp::default()).view;
         assert!(!Filter::all_pass_without(&view, &new, &old), "only the engine may run it");
         let old = Task { spec: new.spec.clone(), endpoint: new.endpoint.clone(), ..old };
         assert!(!Filter::all_pass_without(&view, &new, &old), "it is older than the engine");

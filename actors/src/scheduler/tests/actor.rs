@@ -50,8 +50,8 @@ fn run_with_restarts(
 }
 
 async fn write(store: &Store, write: impl FnOnce(&mut Transaction) + Send + 'static) {
-    let written = store.transact(|head| {
-        write(head);
+    let written = store.transact(|tx| {
+        write(tx);
         Ok::<_, ()>(())
     });
     written.await.expect("written");
@@ -81,7 +81,7 @@ fn a_thousand_tasks_are_spread_evenly_while_commits_are_slow() {
 #[test]
 fn pending_task_is_assigned_without_delay() {
     run(with([plain("a").into()]), Duration::ZERO, async |store| {
-        write(store, |head| head.create(task("t")).unwrap()).await;
+        write(store, |tx| tx.create(task("t")).unwrap()).await;
         sleep(Duration::from_millis(5)).await;
         let view = store.view();
         let state = view.task(&"t".into()).expect("there").status.state;
@@ -99,10 +99,10 @@ fn reactivated_node_gets_pending_tasks() {
         let written = store.view().index();
         sleep(Duration::from_secs(600)).await;
         assert_eq!(store.view().index(), written, "nothing changes, nothing is written");
-        write(store, |head| {
-            let mut node = head.node(&"a".into()).expect("there").as_ref().clone();
+        write(store, |tx| {
+            let mut node = tx.node(&"a".into()).expect("there").as_ref().clone();
             node.spec = Arc::default();
-            head.update(node).unwrap();
+            tx.update(node).unwrap();
         })
         .await;
         sleep(Duration::from_secs(1)).await;
@@ -117,10 +117,10 @@ fn resources_of_failed_task_are_assigned_again() {
     run(with(objects), Duration::ZERO, async |store| {
         sleep(Duration::from_secs(1)).await;
         assert!(store.view().task(&"new".into()).expect("there").node_id.is_empty());
-        write(store, |head| {
-            let mut old = head.task(&"old".into()).expect("there").as_ref().clone();
+        write(store, |tx| {
+            let mut old = tx.task(&"old".into()).expect("there").as_ref().clone();
             old.status.state = TaskState::FAILED;
-            head.update(old).unwrap();
+            tx.update(old).unwrap();
         })
         .await;
         sleep(Duration::from_secs(1)).await;
@@ -132,12 +132,12 @@ fn resources_of_failed_task_are_assigned_again() {
 fn assignment_does_not_overwrite_a_concurrent_change() {
     let objects = [plain("a").into(), plain("b").into()];
     run(with(objects), Duration::from_millis(500), async |store| {
-        write(store, |head| head.create(task("t")).unwrap()).await;
+        write(store, |tx| tx.create(task("t")).unwrap()).await;
         // While the assignment is in flight, an orchestrator stops the task.
-        write(store, |head| {
-            let mut task = head.task(&"t".into()).expect("there").as_ref().clone();
+        write(store, |tx| {
+            let mut task = tx.task(&"t".into()).expect("there").as_ref().clone();
             task.desired_state = TaskState::SHUTDOWN;
-            head.update(task).unwrap();
+            tx.update(task).unwrap();
         })
         .await;
         sleep(Duration::from_secs(5)).await;
@@ -152,15 +152,15 @@ fn assignment_does_not_overwrite_a_concurrent_change() {
 fn task_is_assigned_once_although_its_node_is_removed() {
     let objects = [plain("a").into()];
     run(with(objects), Duration::from_millis(500), async |store| {
-        write(store, |head| head.create(task("t")).unwrap()).await;
+        write(store, |tx| tx.create(task("t")).unwrap()).await;
         let view = store.view();
         assert!(view.task(&"t".into()).expect("there").node_id.is_empty());
         // The task is assigned before or after this write. In both cases the node is gone in the
         // end.
-        write(store, |head| {
+        write(store, |tx| {
             let id = protocol::id::NodeId::from("a");
-            head.remove(protocol::objects::Kind::Node, id.as_id()).unwrap();
-            head.create(plain("b")).unwrap();
+            tx.remove(protocol::objects::Kind::Node, id.as_id()).unwrap();
+            tx.create(plain("b")).unwrap();
         })
         .await;
         sleep(Duration::from_secs(5)).await;
@@ -175,18 +175,18 @@ fn task_whose_assignment_fails_during_a_resync_is_assigned_later() {
     let view = with([plain("a").into()]);
     run_with_address(view, Duration::from_millis(500), async |store, scheduler| {
         let availability = |availability: Availability| {
-            move |head: &mut Transaction| {
-                let mut node = head.node(&"a".into()).expect("there").as_ref().clone();
+            move |tx: &mut Transaction| {
+                let mut node = tx.node(&"a".into()).expect("there").as_ref().clone();
                 let availability = availability.into();
                 node.spec = Arc::new(wire::NodeSpec { availability, ..Default::default() });
-                head.update(node).unwrap();
+                tx.update(node).unwrap();
             }
         };
         let after = |millis| sleep(Duration::from_millis(millis));
         // The scheduler receives the task when the node is already drained in the speculative
         // state. The assignment fails, and a resync begins before the scheduler learns that.
         tokio::join!(
-            write(store, |head| head.create(task("t")).unwrap()),
+            write(store, |tx| tx.create(task("t")).unwrap()),
             async {
                 after(400).await;
                 write(store, availability(Availability::Drain)).await;
@@ -221,7 +221,7 @@ fn refused_assignment_is_not_retried_immediately() {
         listen(None);
         assert!(store.view().task(&"t".into()).expect("there").node_id.is_empty());
         scheduler.send(StoreEvent::Resync { view: store.view() }).await.expect("it runs");
-        write(store, |head| head.create(plain("b")).unwrap()).await;
+        write(store, |tx| tx.create(plain("b")).unwrap()).await;
         sleep(Duration::from_secs(1)).await;
         assert_eq!(store.view().task(&"t".into()).expect("there").node_id.as_str(), "b");
     });
@@ -253,9 +253,9 @@ fn in_flight_assignment_of_an_earlier_incarnation_counts_on_its_node() {
         let store = testing::start_slow(&tree, view, Duration::from_millis(500));
         sleep(Duration::from_millis(10)).await;
         // The last write of an earlier incarnation.
-        let assigned = store.transact(move |head| {
-            let meta = head.task(&"2".into()).expect("there").meta;
-            head.update(Task { meta, ..running(big("2"), "a") })
+        let assigned = store.transact(move |tx| {
+            let meta = tx.task(&"2".into()).expect("there").meta;
+            tx.update(Task { meta, ..running(big("2"), "a") })
         });
         let for_scheduler = store.clone();
         let start = async {

@@ -64,7 +64,7 @@ async fn write_much(store: Store) {
     let spec = Some(wire::SecretSpec { annotations, ..Default::default() });
     let secret = wire::Secret { id: "large".to_owned(), spec, ..Default::default() };
     let secret = protocol::objects::Secret::from(secret);
-    store.transact(move |head| head.create(secret)).await.expect("written");
+    store.transact(move |tx| tx.create(secret)).await.expect("written");
 }
 
 #[test]

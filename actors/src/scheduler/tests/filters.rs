@@ -249,7 +249,7 @@ fn containers_with_ports_in_ingress_mode_run_on_engines_if_the_cluster_has_any()
     let texts = |board: &mut SchedulerState| decide_all(board).iter().map(text).collect::<Vec<_>>();
     let reason = "no suitable node (1 node not available for new tasks; missing plugin on 1 node)";
     assert_eq!(texts(&mut board), [reason], "it waits for the engine");
-    commit(&mut board, &view, |head| head.remove(Kind::Node, engine.id.as_id()).unwrap());
+    commit(&mut board, &view, |tx| tx.remove(Kind::Node, engine.id.as_id()).unwrap());
     assert_eq!(texts(&mut board), ["t@a"], "the last engine has left the cluster");
 }
 

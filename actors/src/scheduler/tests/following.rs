@@ -30,10 +30,10 @@ fn change(
     id: &str,
     change: impl FnOnce(&mut Task),
 ) -> View {
-    commit(board, view, |head| {
-        let mut task = head.task(&id.into()).expect("there").as_ref().clone();
+    commit(board, view, |tx| {
+        let mut task = tx.task(&id.into()).expect("there").as_ref().clone();
         change(&mut task);
-        head.update(task).unwrap();
+        tx.update(task).unwrap();
     })
 }
 
@@ -70,8 +70,8 @@ fn initial_load() {
 fn task_changes_are_applied() {
     let view = with([plain("a").into()]);
     let mut board = board(view.clone());
-    let view = commit(&mut board, &view, |head| {
-        head.create(in_state(big("1"), TaskState::NEW)).unwrap();
+    let view = commit(&mut board, &view, |tx| {
+        tx.create(in_state(big("1"), TaskState::NEW)).unwrap();
     });
     assert_eq!(texts_of(&mut board), none(), "before PENDING it is not scheduled");
     let view = change(&mut board, &view, "1", |task| task.status.state = TaskState::PENDING);
@@ -79,7 +79,7 @@ fn task_changes_are_applied() {
     assert_eq!(text(&decisions[0]), "1@a", "PENDING without a node");
     let view = carry_out(&mut board, &view, decisions);
     assert_eq!(texts_of(&mut board), none());
-    let view = commit(&mut board, &view, |head| head.create(big("2")).unwrap());
+    let view = commit(&mut board, &view, |tx| tx.create(big("2")).unwrap());
     let full = "no suitable node (insufficient resources on 1 node)";
     assert_eq!(texts_of(&mut board), [full], "a new task");
     let view = change(&mut board, &view, "1", |task| task.status.state = TaskState::RUNNING);
@@ -88,23 +88,23 @@ fn task_changes_are_applied() {
     let decisions = decide_all(&mut board);
     assert_eq!(text(&decisions[0]), "2@a", "COMPLETE frees the node");
     let view = carry_out(&mut board, &view, decisions);
-    let view = commit(&mut board, &view, |head| head.create(big("3")).unwrap());
+    let view = commit(&mut board, &view, |tx| tx.create(big("3")).unwrap());
     assert_eq!(texts_of(&mut board), [full]);
-    let view = commit(&mut board, &view, |head| {
-        head.remove(Kind::Task, protocol::id::TaskId::from("2").as_id()).unwrap();
+    let view = commit(&mut board, &view, |tx| {
+        tx.remove(Kind::Task, protocol::id::TaskId::from("2").as_id()).unwrap();
     });
     assert_eq!(texts_of(&mut board), ["3@a"], "a removed task frees the node");
-    let view = commit(&mut board, &view, |head| {
-        head.create(running(big("4"), "a")).unwrap();
-        head.create(plain("b")).unwrap();
-        head.create(running(big("5"), "b")).unwrap();
-        head.create(big("6")).unwrap();
+    let view = commit(&mut board, &view, |tx| {
+        tx.create(running(big("4"), "a")).unwrap();
+        tx.create(plain("b")).unwrap();
+        tx.create(running(big("5"), "b")).unwrap();
+        tx.create(big("6")).unwrap();
     });
     let both = "no suitable node (insufficient resources on 2 nodes)";
     assert_eq!(texts_of(&mut board), [both], "new tasks that already run count");
-    commit(&mut board, &view, |head| {
-        head.remove(Kind::Task, protocol::id::TaskId::from("6").as_id()).unwrap();
-        head.create(Task { node_id: "b".into(), slot: 0, ..task("7") }).unwrap();
+    commit(&mut board, &view, |tx| {
+        tx.remove(Kind::Task, protocol::id::TaskId::from("6").as_id()).unwrap();
+        tx.create(Task { node_id: "b".into(), slot: 0, ..task("7") }).unwrap();
     });
     assert_eq!(texts_of(&mut board), ["7@b"], "a preassigned task");
 }
@@ -120,12 +120,12 @@ fn withdrawn_assignment_frees_its_node_for_other_tasks() {
         commit(&mut board, &view, write);
         assert_eq!(texts_of(&mut board), ["2@a"], "{row} while the assignment is in flight");
     };
-    check("deleted", |head| {
-        head.remove(Kind::Task, protocol::id::TaskId::from("1").as_id()).unwrap();
+    check("deleted", |tx| {
+        tx.remove(Kind::Task, protocol::id::TaskId::from("1").as_id()).unwrap();
     });
-    check("scaled down", |head| {
-        let task = head.task(&"1".into()).expect("there").as_ref().clone();
-        head.update(Task { desired_state: TaskState::REMOVE, ..task }).unwrap();
+    check("scaled down", |tx| {
+        let task = tx.task(&"1".into()).expect("there").as_ref().clone();
+        tx.update(Task { desired_state: TaskState::REMOVE, ..task }).unwrap();
     });
 }
 
@@ -134,26 +134,26 @@ fn node_changes_are_applied() {
     let view = with([running(big("x"), "b").into(), big("t").into()]);
     let mut board = board(view.clone());
     assert_eq!(texts_of(&mut board), ["no suitable node"]);
-    let view = commit(&mut board, &view, |head| head.create(plain("b")).unwrap());
+    let view = commit(&mut board, &view, |tx| tx.create(plain("b")).unwrap());
     let full = "no suitable node (insufficient resources on 1 node)";
     assert_eq!(texts_of(&mut board), [full], "a new node has the tasks that run on it");
-    let view = commit(&mut board, &view, |head| {
-        let meta = head.node(&"b".into()).expect("there").meta;
+    let view = commit(&mut board, &view, |tx| {
+        let meta = tx.node(&"b".into()).expect("there").meta;
         let larger = node("b", |node| {
             let description = node.description.as_mut().expect("a description");
             description.resources.as_mut().expect("resources").nano_cpus = 4_000_000_000;
         });
-        head.update(Node { meta, ..larger }).unwrap();
+        tx.update(Node { meta, ..larger }).unwrap();
     });
     let decisions = decide_all(&mut board);
     assert_eq!(text(&decisions[0]), "t@b", "a changed node keeps its tasks");
     let view = carry_out(&mut board, &view, decisions);
-    let view = commit(&mut board, &view, |head| {
-        head.remove(Kind::Node, protocol::id::NodeId::from("b").as_id()).unwrap();
-        head.create(task("u")).unwrap();
+    let view = commit(&mut board, &view, |tx| {
+        tx.remove(Kind::Node, protocol::id::NodeId::from("b").as_id()).unwrap();
+        tx.create(task("u")).unwrap();
     });
     assert_eq!(texts_of(&mut board), ["no suitable node"], "a removed node");
-    commit(&mut board, &view, |head| head.create(plain("c")).unwrap());
+    commit(&mut board, &view, |tx| tx.create(plain("c")).unwrap());
     assert_eq!(texts_of(&mut board), ["u@c"], "an index is reused");
 }
 
@@ -168,9 +168,9 @@ fn reason_is_written_again_only_if_the_main_cause_changes() {
     assert_eq!(decisions.len(), 3);
     let mut view = carry_out(&mut board, &view, decisions);
     let drain = |id: &'static str| {
-        move |head: &mut Transaction| {
-            let meta = head.node(&id.into()).expect("there").meta;
-            head.update(Node { meta, ..node(id, drained) }).unwrap();
+        move |tx: &mut Transaction| {
+            let meta = tx.node(&id.into()).expect("there").meta;
+            tx.update(Node { meta, ..node(id, drained) }).unwrap();
         }
     };
     for id in ["a", "b"] {
@@ -178,7 +178,7 @@ fn reason_is_written_again_only_if_the_main_cause_changes() {
         assert_eq!(texts_of(&mut board), none(), "{id} is drained");
         assert_eq!(texts_of(&mut super::board(view.clone())), none(), "nor by a new leader");
     }
-    view = commit(&mut board, &view, |head| head.create(big("4")).unwrap());
+    view = commit(&mut board, &view, |tx| tx.create(big("4")).unwrap());
     let both = "no suitable node (2 nodes not available for new tasks; \
                 insufficient resources on 1 node)";
     assert_eq!(texts_of(&mut board), [both], "a new task gets the current reason");
@@ -196,7 +196,7 @@ fn active_tasks() {
     let view = with([plain("a").into(), plain("b").into(), running(task("x"), "a").into()]);
     let mut board = board(view.clone());
     let view = change(&mut board, &view, "x", |task| task.desired_state = TaskState::SHUTDOWN);
-    commit(&mut board, &view, |head| head.create(task("t")).unwrap());
+    commit(&mut board, &view, |tx| tx.create(task("t")).unwrap());
     assert_eq!(texts_of(&mut board), ["t@a"], "a task that begins to stop is no longer active");
 }
 
@@ -214,11 +214,11 @@ fn five_failures_within_five_minutes_put_a_node_last() {
         for number in 0..failures {
             let id = format!("x{number}");
             let ran = running(task(&id), "a");
-            view = commit(&mut board, &view, |head| head.create(ran).unwrap());
+            view = commit(&mut board, &view, |tx| tx.create(ran).unwrap());
             view = change(&mut board, &view, &id, |task| task.status.state = state);
             view = change(&mut board, &view, &id, |task| task.status.err = "again".into());
         }
-        commit(&mut board, &view, |head| head.create(asking.clone()).unwrap());
+        commit(&mut board, &view, |tx| tx.create(asking.clone()).unwrap());
         let later = board.decide(begun() + after, 1000, 1000);
         text(&later[0])
     };
@@ -247,10 +247,10 @@ fn failures_of_preassigned_tasks_do_not_count() {
     for number in 0..9 {
         let id = format!("x{number}");
         let ran = Task { slot: 0, ..running(task(&id), "a") };
-        view = commit(&mut board, &view, |head| head.create(ran).unwrap());
+        view = commit(&mut board, &view, |tx| tx.create(ran).unwrap());
         view = change(&mut board, &view, &id, |task| task.status.state = TaskState::FAILED);
     }
-    commit(&mut board, &view, |head| head.create(task("t")).unwrap());
+    commit(&mut board, &view, |tx| tx.create(task("t")).unwrap());
     assert_eq!(texts_of(&mut board), ["t@a"], "failures of preassigned tasks do not count");
 }
 
@@ -261,14 +261,14 @@ fn expired_failures_do_not_count_for_nodes_that_are_already_ranked() {
     let mut view = view;
     for number in 0..5 {
         let id = format!("x{number}");
-        view = commit(&mut board, &view, |head| head.create(running(task(&id), "a")).unwrap());
+        view = commit(&mut board, &view, |tx| tx.create(running(task(&id), "a")).unwrap());
         view = change(&mut board, &view, &id, |task| task.status.state = TaskState::FAILED);
     }
-    view = commit(&mut board, &view, |head| head.create(task("t")).unwrap());
+    view = commit(&mut board, &view, |tx| tx.create(task("t")).unwrap());
     let decisions = board.decide(begun(), 1000, 1000);
     assert_eq!(text(&decisions[0]), "t@b");
     view = carry_out(&mut board, &view, decisions);
-    commit(&mut board, &view, |head| head.create(task("u")).unwrap());
+    commit(&mut board, &view, |tx| tx.create(task("u")).unwrap());
     let later = board.decide(begun() + Duration::from_secs(301), 1000, 1000);
     assert_eq!(text(&later[0]), "u@a");
 }

@@ -110,10 +110,10 @@ fn reclaim() {
         decide_all(&mut board).iter().map(text).collect::<Vec<_>>(),
         ["no suitable node (insufficient resources on 1 node)"]
     );
-    commit(&mut board, &view, |head| {
-        let mut old = head.task(&"old".into()).expect("there").as_ref().clone();
+    commit(&mut board, &view, |tx| {
+        let mut old = tx.task(&"old".into()).expect("there").as_ref().clone();
         old.status.state = TaskState::FAILED;
-        head.update(old).unwrap();
+        tx.update(old).unwrap();
     });
     let again = decide_all(&mut board);
     assert_eq!(again.iter().map(text).collect::<Vec<_>>(), ["t@a"], "the ended task releases it");
@@ -126,17 +126,17 @@ fn reclaim() {
 fn left_after(held: &[wire::GenericResource], described: &[wire::GenericResource]) -> usize {
     let view = with([offering("a", held).into(), holding("old", held).into()]);
     let mut board = board(view.clone());
-    let view = commit(&mut board, &view, |head| {
-        let stored = head.node(&"a".into()).expect("there");
+    let view = commit(&mut board, &view, |tx| {
+        let stored = tx.node(&"a".into()).expect("there");
         let node = Node { meta: stored.meta, ..offering("a", described) };
-        head.update(node).unwrap();
+        tx.update(node).unwrap();
     });
-    commit(&mut board, &view, |head| {
-        let mut old = head.task(&"old".into()).expect("there").as_ref().clone();
+    commit(&mut board, &view, |tx| {
+        let mut old = tx.task(&"old".into()).expect("there").as_ref().clone();
         old.status.state = TaskState::COMPLETE;
-        head.update(old).unwrap();
+        tx.update(old).unwrap();
         for number in 0..9 {
-            head.create(wanting(&number.to_string(), &[counted("gpu", 1)])).unwrap();
+            tx.create(wanting(&number.to_string(), &[counted("gpu", 1)])).unwrap();
         }
     });
     decide_all(&mut board).iter().filter(|decision| text(decision).contains('@')).count()

@@ -49,18 +49,18 @@ fn changes_during_the_load_are_counted_once() {
         if steps > 0 {
             board.decide(begun(), steps, 0);
         }
-        let view = commit(&mut board, &view, |head| {
+        let view = commit(&mut board, &view, |tx| {
             for id in ["x000", "x018"] {
-                let mut task = head.task(&id.into()).expect("there").as_ref().clone();
+                let mut task = tx.task(&id.into()).expect("there").as_ref().clone();
                 task.status.state = TaskState::COMPLETE;
-                head.update(task).unwrap();
+                tx.update(task).unwrap();
             }
             for id in ["n001", "n019"] {
                 let id = protocol::id::NodeId::from(id);
-                head.remove(protocol::objects::Kind::Node, id.as_id()).unwrap();
+                tx.remove(protocol::objects::Kind::Node, id.as_id()).unwrap();
             }
             for id in ["n0005", "n9"] {
-                head.create(plain(id)).unwrap();
+                tx.create(plain(id)).unwrap();
             }
         });
         let followed: Vec<_> = decide_all(&mut board).iter().map(text).collect();

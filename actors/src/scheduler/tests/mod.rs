@@ -180,12 +180,12 @@ fn commit(board: &mut SchedulerState, view: &View, write: impl FnOnce(&mut Trans
 
 /// Writes decisions as the actor does, and applies the committed changes to the state.
 fn carry_out(board: &mut SchedulerState, view: &View, decisions: Vec<SchedulingDecision>) -> View {
-    commit(board, view, |head| assert!(write(head, decisions).is_empty()))
+    commit(board, view, |tx| assert!(write(tx, decisions).is_empty()))
 }
 
 /// Writes decisions as the actor does, and returns those that are no longer valid.
-fn write(head: &mut Transaction, decisions: Vec<SchedulingDecision>) -> Vec<SchedulingDecision> {
+fn write(tx: &mut Transaction, decisions: Vec<SchedulingDecision>) -> Vec<SchedulingDecision> {
     let results = decision::results(&decisions, NOW);
-    let failed = decision::write(head, &decisions, results).unwrap();
+    let failed = decision::write(tx, &decisions, results).unwrap();
     failed.into_iter().map(|position| decisions[position].clone()).collect()
 }

@@ -42,10 +42,10 @@ fn of_services(
     let mut board = board(view.clone());
     let mut places = Vec::new();
     for number in 0..count {
-        view = commit(&mut board, &view, |head| {
-            next(head);
+        view = commit(&mut board, &view, |tx| {
+            next(tx);
             let service = format!("service {number}");
-            head.create(Task { service_id: service.as_str().into(), ..task(&service) }).unwrap();
+            tx.create(Task { service_id: service.as_str().into(), ..task(&service) }).unwrap();
         });
         let decisions = decide_all(&mut board);
         assert_eq!(decisions.len(), 1);
@@ -58,9 +58,9 @@ fn of_services(
 #[test]
 fn no_node_of_an_idle_cluster_is_preferred_by_all_services() {
     let nodes = || ["a", "b", "c"].map(plain);
-    let remove_all = |head: &mut Transaction| {
-        let tasks: Vec<_> = head.tasks().map(|task| task.id.as_id().clone()).collect();
-        tasks.iter().for_each(|id| head.remove(protocol::objects::Kind::Task, id).unwrap());
+    let remove_all = |tx: &mut Transaction| {
+        let tasks: Vec<_> = tx.tasks().map(|task| task.id.as_id().clone()).collect();
+        tasks.iter().for_each(|id| tx.remove(protocol::objects::Kind::Task, id).unwrap());
     };
     let places = of_services(nodes(), 60, remove_all);
     for node in ["a", "b", "c"] {
@@ -243,7 +243,7 @@ impl Replay {
         if stops {
             after.desired_state = TaskState::SHUTDOWN;
         }
-        self.commit(|head| match head.task(&after.id).cloned() {
+        self.commit(|tx| match tx.task(&after.id).cloned() {
             // The spec of a task never changes, and neither does its node once it has one.
             Some(before) if before.node_id.is_empty() || state >= before.status.state => {
                 let node_id = match before.node_id.is_empty() {
@@ -253,10 +253,10 @@ impl Replay {
                 let spec = before.spec.clone();
                 let endpoint = before.endpoint.clone();
                 let meta = before.meta;
-                head.update(Task { node_id, spec, endpoint, meta, ..after }).unwrap();
+                tx.update(Task { node_id, spec, endpoint, meta, ..after }).unwrap();
             }
             Some(_) => {}
-            None => head.create(after).unwrap(),
+            None => tx.create(after).unwrap(),
         });
     }
 
@@ -272,9 +272,9 @@ impl Replay {
             let resources = description.resources.as_mut().expect("resources");
             resources.nano_cpus = i64::from(size) * 1_000_000_000;
         });
-        self.commit(|head| match head.node(&after.id).map(|node| node.meta) {
-            Some(meta) => head.update(Node { meta, ..after }).unwrap(),
-            None => head.create(after).unwrap(),
+        self.commit(|tx| match tx.node(&after.id).map(|node| node.meta) {
+            Some(meta) => tx.update(Node { meta, ..after }).unwrap(),
+            None => tx.create(after).unwrap(),
         });
     }
 
@@ -284,12 +284,12 @@ impl Replay {
                 self.put_task(id, node, state, size, stops);
             }
             Step::Node { id, ready, rack, size } => self.put_node(id, ready, rack, size),
-            Step::Remove { id, is_node } => self.commit(|head| {
+            Step::Remove { id, is_node } => self.commit(|tx| {
                 let (kind, id) = match is_node {
                     true => (protocol::objects::Kind::Node, format!("n{}", id % 4)),
                     false => (protocol::objects::Kind::Task, format!("t{id:02}")),
                 };
-                head.remove(kind, &id.as_str().into()).ok();
+                tx.remove(kind, &id.as_str().into()).ok();
             }),
             Step::Decide { steps } => {
                 self.in_flight.extend(self.board.decide(begun(), steps, 200));
@@ -301,7 +301,7 @@ impl Replay {
             Step::Fail { .. } => {}
             Step::Commit => {
                 let (decisions, mut failed) = (std::mem::take(&mut self.in_flight), Vec::new());
-                self.commit(|head| failed = write(head, decisions));
+                self.commit(|tx| failed = write(tx, decisions));
                 failed.iter().for_each(|decision| self.board.requeue(decision));
             }
             Step::Resync => self.board.resync(self.view.clone()),
@@ -395,8 +395,8 @@ proptest! {
         turned.rotate_left(turn % tasks.len());
         let view = with(nodes());
         let mut one_by_one = board(view.clone());
-        commit(&mut one_by_one, &view, |head| {
-            turned.into_iter().for_each(|task| head.create(task).unwrap());
+        commit(&mut one_by_one, &view, |tx| {
+            turned.into_iter().for_each(|task| tx.create(task).unwrap());
         });
         let again: Vec<_> = decide_all(&mut one_by_one).iter().map(text).collect();
         prop_assert_eq!(again, decisions.iter().map(text).collect::<Vec<_>>());

@@ -11,9 +11,9 @@ fn service(version: u64) -> protocol::objects::Service {
     wire::Service { id: "s".to_owned(), spec_version, ..Default::default() }.into()
 }
 
-fn replace_service(head: &mut Transaction, version: u64) {
-    let meta = head.service(&"s".into()).expect("there").meta;
-    head.update(protocol::objects::Service { meta, ..service(version) }).unwrap();
+fn replace_service(tx: &mut Transaction, version: u64) {
+    let meta = tx.service(&"s".into()).expect("there").meta;
+    tx.update(protocol::objects::Service { meta, ..service(version) }).unwrap();
 }
 
 fn texts_of(decisions: &[SchedulingDecision]) -> Vec<String> {
@@ -59,8 +59,8 @@ fn preassigned_does_not_fit() {
     assert_eq!(result.status.timestamp, Some(NOW), "the timestamp is new");
     let view = carry_out(&mut board, &view, decisions);
     assert_eq!(texts_of(&decide_all(&mut board)), [""; 0], "the reason is written once");
-    commit(&mut board, &view, |head| {
-        head.remove(protocol::objects::Kind::Task, protocol::id::TaskId::from("x").as_id())
+    commit(&mut board, &view, |tx| {
+        tx.remove(protocol::objects::Kind::Task, protocol::id::TaskId::from("x").as_id())
             .map(drop)
             .unwrap();
     });
@@ -75,11 +75,11 @@ fn preassigned_task_does_not_get_a_reason_again_that_is_in_flight() {
     let decisions = decide_all(&mut board);
     assert_eq!(texts_of(&decisions), ["insufficient resources on 1 node"]);
     // All tasks are evaluated again before the reason is committed.
-    let view = commit(&mut board, &view, |head| head.create(plain("b")).unwrap());
+    let view = commit(&mut board, &view, |tx| tx.create(plain("b")).unwrap());
     assert_eq!(texts_of(&decide_all(&mut board)), [""; 0], "the reason is in flight");
-    commit(&mut board, &view, |head| {
-        let meta = head.node(&"a".into()).expect("there").meta;
-        head.update(Node { meta, ..node("a", drained) }).unwrap();
+    commit(&mut board, &view, |tx| {
+        let meta = tx.node(&"a".into()).expect("there").meta;
+        tx.update(Node { meta, ..node("a", drained) }).unwrap();
     });
     let changed = decide_all(&mut board);
     assert_eq!(texts_of(&changed), ["1 node not available for new tasks"], "it is another reason");
@@ -100,7 +100,7 @@ fn preassigned_to_an_unknown_node() {
     let view = with([bound("t", "a").into()]);
     let mut board = board(view.clone());
     assert_eq!(texts_of(&decide_all(&mut board)), [""; 0], "unknown node: no decision");
-    commit(&mut board, &view, |head| head.create(plain("a")).unwrap());
+    commit(&mut board, &view, |tx| tx.create(plain("a")).unwrap());
     assert_eq!(texts_of(&decide_all(&mut board)), ["t@a"]);
 }
 
@@ -122,7 +122,7 @@ fn reason_is_written_once_and_again_when_it_changes() {
     assert_eq!(decisions.len(), 1);
     let view = carry_out(&mut board, &view, decisions);
     assert_eq!(texts_of(&decide_all(&mut board)), [""; 0], "the same reason is not written again");
-    commit(&mut board, &view, |head| head.create(plain("b")).unwrap());
+    commit(&mut board, &view, |tx| tx.create(plain("b")).unwrap());
     let both = "no suitable node (1 node not available for new tasks; \
                 insufficient resources on 1 node)";
     assert_eq!(texts_of(&decide_all(&mut board)), [both]);
@@ -134,7 +134,7 @@ fn task_of_a_removed_service_is_not_scheduled() {
     let view = with([node("a", drained).into(), stray.into()]);
     let mut board = board(view.clone());
     assert_eq!(texts_of(&decide_all(&mut board)), [""; 0], "its service is gone");
-    commit(&mut board, &view, |head| head.create(plain("b")).unwrap());
+    commit(&mut board, &view, |tx| tx.create(plain("b")).unwrap());
     assert_eq!(texts_of(&decide_all(&mut board)), [""; 0], "it is not queued again");
 }
 
@@ -149,16 +149,16 @@ fn task_without_a_service_gets_a_reason() {
 fn outdated_task_is_not_scheduled() {
     let view = with([node("a", drained).into(), task("t").into()]);
     let mut board = board(view.clone());
-    let view = commit(&mut board, &view, |head| replace_service(head, 2));
+    let view = commit(&mut board, &view, |tx| replace_service(tx, 2));
     let row = "outdated tasks are not queued again";
     assert_eq!(texts_of(&decide_all(&mut board)), [""; 0], "{row}");
-    let view = commit(&mut board, &view, |head| head.create(plain("b")).unwrap());
+    let view = commit(&mut board, &view, |tx| tx.create(plain("b")).unwrap());
     assert_eq!(texts_of(&decide_all(&mut board)), [""; 0], "{row}");
-    commit(&mut board, &view, |head| {
-        let mut task = head.task(&"t".into()).expect("there").as_ref().clone();
+    commit(&mut board, &view, |tx| {
+        let mut task = tx.task(&"t".into()).expect("there").as_ref().clone();
         task.desired_state = TaskState::SHUTDOWN;
         task.status.err = "no suitable node".into();
-        head.update(task).unwrap();
+        tx.update(task).unwrap();
     });
     let decisions = decide_all(&mut board);
     assert_eq!(texts_of(&decisions), ["t stopped"], "outdated and stopping");
@@ -170,11 +170,11 @@ fn outdated_task_is_not_scheduled() {
 fn pending_task_is_scheduled_again_after_a_rollback() {
     let view = with([node("a", drained).into(), task("t").into()]);
     let mut board = board(view.clone());
-    let view = commit(&mut board, &view, |head| replace_service(head, 2));
+    let view = commit(&mut board, &view, |tx| replace_service(tx, 2));
     assert_eq!(texts_of(&decide_all(&mut board)), [""; 0], "it is outdated");
-    let view = commit(&mut board, &view, |head| head.create(plain("b")).unwrap());
+    let view = commit(&mut board, &view, |tx| tx.create(plain("b")).unwrap());
     assert_eq!(texts_of(&decide_all(&mut board)), [""; 0], "it still is");
-    commit(&mut board, &view, |head| replace_service(head, 1));
+    commit(&mut board, &view, |tx| replace_service(tx, 1));
     assert_eq!(texts_of(&decide_all(&mut board)), ["t@b"], "it is up to date again");
 }
 
@@ -182,17 +182,17 @@ fn pending_task_is_scheduled_again_after_a_rollback() {
 fn scaled_service_keeps_its_pending_tasks() {
     let view = with([node("a", drained).into(), task("t").into()]);
     let mut board = board(view.clone());
-    let view = commit(&mut board, &view, |head| {
+    let view = commit(&mut board, &view, |tx| {
         let spec = wire::ServiceSpec {
-            task: Some((*head.task(&"t".into()).expect("there").spec).clone()),
+            task: Some((*tx.task(&"t".into()).expect("there").spec).clone()),
             ..wire::ServiceSpec::default()
         };
-        let meta = head.service(&"s".into()).expect("there").meta;
+        let meta = tx.service(&"s".into()).expect("there").meta;
         let spec = Arc::new(spec);
-        head.update(protocol::objects::Service { meta, spec, ..service(2) }).unwrap();
+        tx.update(protocol::objects::Service { meta, spec, ..service(2) }).unwrap();
     });
     assert!(texts_of(&decide_all(&mut board))[0].starts_with("no suitable node"));
-    commit(&mut board, &view, |head| head.create(plain("b")).unwrap());
+    commit(&mut board, &view, |tx| tx.create(plain("b")).unwrap());
     assert_eq!(texts_of(&decide_all(&mut board)), ["t@b"]);
 }
 
@@ -201,28 +201,28 @@ fn decision_is_written_only_if_it_is_still_valid() {
     let view = with([plain("a").into(), task("t").into()]);
     let decisions = decide_all(&mut board(view.clone()));
     let write = |change: &dyn Fn(&mut Transaction)| {
-        let mut head = Transaction::begin(&view);
-        change(&mut head);
-        let head = head.seal(2, NOW).view;
-        let mut head = Transaction::begin(&head);
-        let failed = write(&mut head, decisions.clone());
-        (failed.len(), head.task(&"t".into()).map(|task| task.status.state))
+        let mut tx = Transaction::begin(&view);
+        change(&mut tx);
+        let tx = tx.seal(2, NOW).view;
+        let mut tx = Transaction::begin(&tx);
+        let failed = write(&mut tx, decisions.clone());
+        (failed.len(), tx.task(&"t".into()).map(|task| task.status.state))
     };
     assert_eq!(write(&|_| {}), (0, Some(TaskState::ASSIGNED)), "nothing has changed");
-    let gone = |head: &mut Transaction| {
+    let gone = |tx: &mut Transaction| {
         let id = protocol::id::TaskId::from("t");
-        head.remove(protocol::objects::Kind::Task, id.as_id()).unwrap();
+        tx.remove(protocol::objects::Kind::Task, id.as_id()).unwrap();
     };
     assert_eq!(write(&gone), (1, None), "the task is gone");
-    let changed = |head: &mut Transaction| {
-        let task = head.task(&"t".into()).expect("there").as_ref().clone();
-        head.update(task).unwrap();
+    let changed = |tx: &mut Transaction| {
+        let task = tx.task(&"t".into()).expect("there").as_ref().clone();
+        tx.update(task).unwrap();
     };
     let row = "the task has changed";
     assert_eq!(write(&changed), (1, Some(TaskState::PENDING)), "{row}");
-    let away = |head: &mut Transaction| {
-        let meta = head.node(&"a".into()).expect("there").meta;
-        head.update(Node { meta, ..node("a", drained) }).unwrap();
+    let away = |tx: &mut Transaction| {
+        let meta = tx.node(&"a".into()).expect("there").meta;
+        tx.update(Node { meta, ..node("a", drained) }).unwrap();
     };
     let row = "the node is no longer ready";
     assert_eq!(write(&away), (1, Some(TaskState::PENDING)), "{row}");
@@ -246,9 +246,9 @@ fn failure_of_an_outdated_decision_keeps_the_newer_one() {
     let mut board = board(view.clone());
     let first = decide_all(&mut board);
     // Another transaction changes the task before the first decision is written.
-    commit(&mut board, &view, |head| {
-        let task = head.task(&"t".into()).expect("there").as_ref().clone();
-        head.update(task).unwrap();
+    commit(&mut board, &view, |tx| {
+        let task = tx.task(&"t".into()).expect("there").as_ref().clone();
+        tx.update(task).unwrap();
     });
     assert_eq!(texts_of(&decide_all(&mut board)), ["t@a"]);
     board.requeue(&first[0]);

@@ -15,10 +15,10 @@ fn decided_after_the_end_of(ended: &str) -> Vec<String> {
     let view = with(used.into_iter().chain(waiting).chain([plain("a").into()]));
     let mut board = board(view.clone());
     assert!(decide_all(&mut board).iter().all(|decision| !text(decision).contains('@')));
-    commit(&mut board, &view, |head| {
-        let mut task = head.task(&ended.into()).expect("there").as_ref().clone();
+    commit(&mut board, &view, |tx| {
+        let mut task = tx.task(&ended.into()).expect("there").as_ref().clone();
         task.status.state = TaskState::COMPLETE;
-        head.update(task).unwrap();
+        tx.update(task).unwrap();
     });
     let decisions = board.decide(begun(), CLASSES as usize + 10, 100);
     assert!(board.is_idle(), "no other class is evaluated after the end of {ended}");
@@ -42,9 +42,9 @@ fn released_resources_concern_only_the_preassigned_tasks_of_the_node() {
     let view = with(others.chain(nodes));
     let mut board = board(view.clone());
     decide_all(&mut board);
-    commit(&mut board, &view, |head| {
+    commit(&mut board, &view, |tx| {
         let id = protocol::id::TaskId::from("a");
-        head.remove(protocol::objects::Kind::Task, id.as_id()).unwrap();
+        tx.remove(protocol::objects::Kind::Task, id.as_id()).unwrap();
     });
     let decisions = board.decide(begun(), 10, 100);
     assert_eq!(decisions.iter().map(text).collect::<Vec<_>>(), ["t@a"]);

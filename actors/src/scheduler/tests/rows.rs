@@ -78,9 +78,9 @@ fn resources_of_completed_tasks_are_free() {
         let mut board = board(view.clone());
         let waits = texts_of(&mut board);
         assert!(waits[0].starts_with("no suitable node ("), "{row}: in use");
-        commit(&mut board, &view, |head| {
-            let meta = head.task(&"x".into()).expect("there").meta;
-            head.update(Task { meta, ..ended(running(holder.clone(), "a")) }).unwrap();
+        commit(&mut board, &view, |tx| {
+            let meta = tx.task(&"x".into()).expect("there").meta;
+            tx.update(Task { meta, ..ended(running(holder.clone(), "a")) }).unwrap();
         });
         assert_eq!(texts_of(&mut board), ["t@a"], "{row}: free again");
     }
@@ -108,11 +108,11 @@ fn failed_on_a(count: usize, spec_version: Option<u64>) -> (SchedulerState, View
     for number in 0..count {
         let id = format!("x{number}");
         let ran = Task { spec_version, ..running(task(&id), "a") };
-        view = commit(&mut board, &view, |head| head.create(ran).unwrap());
-        view = commit(&mut board, &view, |head| {
-            let mut task = head.task(&id.as_str().into()).expect("there").as_ref().clone();
+        view = commit(&mut board, &view, |tx| tx.create(ran).unwrap());
+        view = commit(&mut board, &view, |tx| {
+            let mut task = tx.task(&id.as_str().into()).expect("there").as_ref().clone();
             task.status.state = TaskState::FAILED;
-            head.update(task).unwrap();
+            tx.update(task).unwrap();
         });
     }
     (board, view)
@@ -122,15 +122,15 @@ fn failed_on_a(count: usize, spec_version: Option<u64>) -> (SchedulerState, View
 fn failures() {
     let (mut board, view) = failed_on_a(5, None);
     let unversioned = Task { spec_version: None, ..task("t") };
-    commit(&mut board, &view, |head| head.create(unversioned).unwrap());
+    commit(&mut board, &view, |tx| tx.create(unversioned).unwrap());
     let row = "tasks without a spec version count together";
     assert_eq!(text(&board.decide(begun(), 1000, 1000)[0]), "t@b", "{row}");
 
     let (mut board, view) = failed_on_a(5, Some(1));
-    commit(&mut board, &view, |head| {
-        head.create(running(task("y"), "b")).unwrap();
-        head.create(running(task("z"), "b")).unwrap();
-        head.create(task("t")).unwrap();
+    commit(&mut board, &view, |tx| {
+        tx.create(running(task("y"), "b")).unwrap();
+        tx.create(running(task("z"), "b")).unwrap();
+        tx.create(task("t")).unwrap();
     });
     let row = "failures come before tasks of the service";
     assert_eq!(text(&board.decide(begun(), 1000, 1000)[0]), "t@b", "{row}");
@@ -138,16 +138,16 @@ fn failures() {
     let (mut board, mut view) = failed_on_a(5, Some(1));
     for number in 0..5 {
         let id = format!("y{number}");
-        view = commit(&mut board, &view, |head| head.create(running(task(&id), "b")).unwrap());
-        view = commit(&mut board, &view, |head| {
-            let mut task = head.task(&id.as_str().into()).expect("there").as_ref().clone();
+        view = commit(&mut board, &view, |tx| tx.create(running(task(&id), "b")).unwrap());
+        view = commit(&mut board, &view, |tx| {
+            let mut task = tx.task(&id.as_str().into()).expect("there").as_ref().clone();
             task.status.state = TaskState::FAILED;
-            head.update(task).unwrap();
+            tx.update(task).unwrap();
         });
     }
-    commit(&mut board, &view, |head| {
-        head.create(running(task("z"), "a")).unwrap();
-        head.create(task("t")).unwrap();
+    commit(&mut board, &view, |tx| {
+        tx.create(running(task("z"), "a")).unwrap();
+        tx.create(task("t")).unwrap();
     });
     let row = "equal failures: the next rule decides";
     assert_eq!(text(&board.decide(begun(), 1000, 1000)[0]), "t@b", "{row}");
@@ -156,12 +156,12 @@ fn failures() {
 #[test]
 fn removed_failures_do_not_count() {
     let (mut board, view) = failed_on_a(5, Some(1));
-    let view = commit(&mut board, &view, |head| head.create(task("t")).unwrap());
+    let view = commit(&mut board, &view, |tx| tx.create(task("t")).unwrap());
     let decisions = board.decide(begun(), 1000, 1000);
     assert_eq!(text(&decisions[0]), "t@b", "the node is avoided");
     let view = carry_out(&mut board, &view, decisions);
     board.forget_old_failures(begun() + HOUR);
-    commit(&mut board, &view, |head| head.create(task("u")).unwrap());
+    commit(&mut board, &view, |tx| tx.create(task("u")).unwrap());
     let later = board.decide(begun() + HOUR, 1000, 1000);
     assert_eq!(text(&later[0]), "u@a", "the failures have expired");
 }
@@ -215,17 +215,17 @@ fn groups() {
     let of = |id: &str, version: u64| Task { spec_version: Some(version), ..reserving(id, 1, 0) };
     let view = with([of("1", 1).into(), of("2", 2).into(), of("3", 1).into()]);
     let mut board = board(view.clone());
-    let view = commit(&mut board, &view, |head| {
-        let meta = head.service(&"s".into()).expect("there").meta;
+    let view = commit(&mut board, &view, |tx| {
+        let meta = tx.service(&"s".into()).expect("there").meta;
         let spec_version = Some(wire::Version { index: 2 });
         let newer = wire::Service { id: "s".to_owned(), spec_version, ..Default::default() };
-        head.update(protocol::objects::Service { meta, ..newer.into() }).unwrap();
+        tx.update(protocol::objects::Service { meta, ..newer.into() }).unwrap();
     });
     let decisions = decide_all(&mut board);
     let ids: Vec<_> = decisions.iter().map(|decision| decision.task.id.as_str()).collect();
     assert_eq!(ids, ["2"], "tasks of an older spec are not scheduled");
     assert_eq!(text(&decisions[0]), "no suitable node", "it fits no node");
-    commit(&mut board, &view, |head| head.create(plain("a")).unwrap());
+    commit(&mut board, &view, |tx| tx.create(plain("a")).unwrap());
     assert_eq!(texts_of(&mut board), ["2@a"], "it is tried again");
 }
 

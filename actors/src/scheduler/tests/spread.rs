@@ -100,7 +100,7 @@ fn services_with_one_task_each_are_spread_over_the_values_as_well() {
     let view = with(nodes());
     let mut board = board(view.clone());
     let view = (0..6).fold(view, |view, number| {
-        let view = commit(&mut board, &view, |head| head.create(of_service(number)).unwrap());
+        let view = commit(&mut board, &view, |tx| tx.create(of_service(number)).unwrap());
         let decisions = decide_all(&mut board);
         carry_out(&mut board, &view, decisions)
     });
@@ -192,12 +192,12 @@ fn node_with_a_changed_label_changes_its_branch() {
     let decisions = decide_all(&mut board);
     let view = carry_out(&mut board, &view, decisions);
     // Rack a has four tasks now, and rack c has none.
-    commit(&mut board, &view, |head| {
-        let meta = head.node(&"b".into()).expect("there").meta;
-        head.update(Node { meta, ..labelled("b", &["rack=a"]) }).unwrap();
-        head.create(labelled("c", &["rack=c"])).unwrap();
+    commit(&mut board, &view, |tx| {
+        let meta = tx.node(&"b".into()).expect("there").meta;
+        tx.update(Node { meta, ..labelled("b", &["rack=a"]) }).unwrap();
+        tx.create(labelled("c", &["rack=c"])).unwrap();
         for number in 0..6 {
-            head.create(over(&format!("u{number}"), &["node.labels.rack"])).unwrap();
+            tx.create(over(&format!("u{number}"), &["node.labels.rack"])).unwrap();
         }
     });
     let decisions = decide_all(&mut board);

@@ -86,14 +86,14 @@ fn spread_preferences_and_failures_come_before_the_strategy() {
     for number in 0..5 {
         let failing = running(task(&format!("x{number}")), "a");
         let id = failing.id.clone();
-        view = commit(&mut board, &view, |head| head.create(failing).unwrap());
-        view = commit(&mut board, &view, |head| {
-            let mut task = head.task(&id).expect("there").as_ref().clone();
+        view = commit(&mut board, &view, |tx| tx.create(failing).unwrap());
+        view = commit(&mut board, &view, |tx| {
+            let mut task = tx.task(&id).expect("there").as_ref().clone();
             task.status.state = TaskState::FAILED;
-            head.update(task).unwrap();
+            tx.update(task).unwrap();
         });
     }
-    commit(&mut board, &view, |head| head.create(packed(task("t"))).unwrap());
+    commit(&mut board, &view, |tx| tx.create(packed(task("t"))).unwrap());
     assert_eq!(text(&board.decide(begun(), 1000, 1000)[0]), "t@b", "failures");
 }
 
@@ -106,10 +106,10 @@ fn another_strategy_of_the_cluster_applies_to_the_next_task() {
     let decisions = decide_all(&mut board);
     assert_eq!(decisions.iter().map(text).collect::<Vec<_>>(), ["1@a", "2@b"]);
     let view = carry_out(&mut board, &view, decisions);
-    commit(&mut board, &view, |head| {
-        let meta = head.default_cluster().expect("there").meta;
-        head.update(Cluster { meta, ..cluster(PlacementStrategy::Binpack) }).unwrap();
-        head.create(task("3")).unwrap();
+    commit(&mut board, &view, |tx| {
+        let meta = tx.default_cluster().expect("there").meta;
+        tx.update(Cluster { meta, ..cluster(PlacementStrategy::Binpack) }).unwrap();
+        tx.create(task("3")).unwrap();
     });
     assert_eq!(text(&decide_all(&mut board)[0]), "3@b");
 }

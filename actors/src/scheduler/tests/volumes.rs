@@ -260,21 +260,21 @@ fn volume_is_published_while_a_task_uses_it() {
     let view = carry_out(&mut board, &view, decisions);
     let pending = [("a".to_owned(), Publish::PendingPublish)];
     assert_eq!(publications(&view), pending, "publication is requested");
-    let view = commit(&mut board, &view, |head| {
-        let mut volume = head.volume(&"v".into()).expect("there").as_ref().clone();
+    let view = commit(&mut board, &view, |tx| {
+        let mut volume = tx.volume(&"v".into()).expect("there").as_ref().clone();
         Arc::make_mut(&mut volume.body).publish_status[0].set_state(Publish::Published);
-        head.update(volume).unwrap();
+        tx.update(volume).unwrap();
     });
     assert_eq!(board.take_unused(100), [], "it is in use");
-    let view = commit(&mut board, &view, |head| {
-        let mut task = head.task(&"t".into()).expect("there").as_ref().clone();
+    let view = commit(&mut board, &view, |tx| {
+        let mut task = tx.task(&"t".into()).expect("there").as_ref().clone();
         task.status.state = TaskState::COMPLETE;
-        head.update(task).unwrap();
+        tx.update(task).unwrap();
     });
     let unused = board.take_unused(100);
     assert_eq!(unused.len(), 1, "no task uses it there");
-    let view = commit(&mut board, &view, |head| {
-        decision::unpublish(head, &unused).unwrap();
+    let view = commit(&mut board, &view, |tx| {
+        decision::unpublish(tx, &unused).unwrap();
     });
     assert_eq!(publications(&view), [("a".to_owned(), Publish::PendingNodeUnpublish)]);
     assert_eq!(board.take_unused(100), []);
@@ -319,12 +319,12 @@ fn unused_volumes_are_unpublished_in_several_transactions() {
 fn volume_that_becomes_inactive_fails_the_assignment() {
     let view = with([plain("a").into(), volume("v", |_| {}).into(), mounting("t", &["v"]).into()]);
     let decisions = decide_all(&mut board(view.clone()));
-    let mut head = Transaction::begin(&view);
-    let mut drained = head.volume(&"v".into()).expect("there").as_ref().clone();
+    let mut tx = Transaction::begin(&view);
+    let mut drained = tx.volume(&"v".into()).expect("there").as_ref().clone();
     let spec = Arc::make_mut(&mut drained.body).spec.as_mut().expect("a spec");
     spec.set_availability(VolumeAvailability::Drain);
-    head.update(drained).unwrap();
-    let failed = write(&mut head, decisions);
+    tx.update(drained).unwrap();
+    let failed = write(&mut tx, decisions);
     assert_eq!(failed.len(), 1, "every volume must be active");
 }
 
@@ -337,12 +337,12 @@ fn refused_assignment_frees_its_node_for_other_tasks() {
     let mut board = board(view.clone());
     let refused = decide_all(&mut board);
     assert_eq!(text(&refused[0]), "1@a");
-    let view = commit(&mut board, &view, |head| {
-        let mut paused = head.volume(&"v".into()).expect("there").as_ref().clone();
+    let view = commit(&mut board, &view, |tx| {
+        let mut paused = tx.volume(&"v".into()).expect("there").as_ref().clone();
         let spec = Arc::make_mut(&mut paused.body).spec.as_mut().expect("a spec");
         spec.set_availability(VolumeAvailability::Pause);
-        head.update(paused).unwrap();
-        head.create(big("2")).unwrap();
+        tx.update(paused).unwrap();
+        tx.create(big("2")).unwrap();
     });
     let decisions = decide_all(&mut board);
     carry_out(&mut board, &view, decisions);
@@ -372,24 +372,24 @@ fn volume_changes_are_applied() {
         |board: &mut SchedulerState| -> Vec<_> { decide_all(board).iter().map(text).collect() };
     assert_eq!(outcomes(&mut board), [NO_VOLUME]);
     let unmade = volume("v", |volume| volume.volume_info = None);
-    let view = commit(&mut board, &view, |head| head.create(unmade).unwrap());
+    let view = commit(&mut board, &view, |tx| tx.create(unmade).unwrap());
     assert_eq!(outcomes(&mut board), [""; 0], "no plugin has created it yet");
-    let set = |head: &mut Transaction, changed: Volume| {
-        let meta = head.volume(&"v".into()).expect("there").meta;
-        head.update(Volume { meta, ..changed }).unwrap();
+    let set = |tx: &mut Transaction, changed: Volume| {
+        let meta = tx.volume(&"v".into()).expect("there").meta;
+        tx.update(Volume { meta, ..changed }).unwrap();
     };
     let paused = volume("v", |volume| {
         volume.spec.as_mut().expect("a spec").set_availability(VolumeAvailability::Pause);
     });
-    let view = commit(&mut board, &view, |head| set(head, paused));
+    let view = commit(&mut board, &view, |tx| set(tx, paused));
     assert_eq!(outcomes(&mut board), [""; 0]);
-    let view = commit(&mut board, &view, |head| set(head, volume("v", |_| {})));
+    let view = commit(&mut board, &view, |tx| set(tx, volume("v", |_| {})));
     let decisions = decide_all(&mut board);
     let row = "a changed volume replaces the old one";
     assert_eq!(decisions.iter().map(text).collect::<Vec<_>>(), ["t@a"], "{row}");
     let view = carry_out(&mut board, &view, decisions);
     let single = mounting("u", &["v"]);
-    let view = commit(&mut board, &view, |head| head.create(single).unwrap());
+    let view = commit(&mut board, &view, |tx| tx.create(single).unwrap());
     let decisions = decide_all(&mut board);
     let view = carry_out(&mut board, &view, decisions);
     let once = [("a".to_owned(), Publish::PendingPublish)];
@@ -436,19 +436,19 @@ fn volume_counts_for_the_limit_until_it_is_detached() {
     let mut board = board(view.clone());
     let decisions = decide_all(&mut board);
     let view = carry_out(&mut board, &view, decisions);
-    let view = commit(&mut board, &view, |head| {
-        let mut ended = Task::clone(head.task(&"old".into()).unwrap());
+    let view = commit(&mut board, &view, |tx| {
+        let mut ended = Task::clone(tx.task(&"old".into()).unwrap());
         ended.status.state = TaskState::COMPLETE;
-        head.update(ended).unwrap();
-        head.create(mounting("new", &["v3"])).unwrap();
+        tx.update(ended).unwrap();
+        tx.create(mounting("new", &["v3"])).unwrap();
     });
     assert_eq!(Vec::from_iter(decide_all(&mut board).iter().map(text)), [NO_VOLUME]);
     let lacks = explain(&view, &mounting("new", &["v3"])).closest.expect("a node").lacks;
     assert_eq!(lacks, [MissingRequirement::Volume { source: "v3".into(), limit: Some(2) }]);
-    commit(&mut board, &view, |head| {
-        let mut detached = Volume::clone(head.volume(&"v1".into()).unwrap());
+    commit(&mut board, &view, |tx| {
+        let mut detached = Volume::clone(tx.volume(&"v1".into()).unwrap());
         Arc::make_mut(&mut detached.body).publish_status.clear();
-        head.update(detached).unwrap();
+        tx.update(detached).unwrap();
     });
     assert_eq!(Vec::from_iter(decide_all(&mut board).iter().map(text)), ["new@a"]);
 }

@@ -134,18 +134,20 @@ fn release(view: &View, volume: &Volume, body: &mut wire::Volume, node: &str) {
 
 /// Writes the change of a volume. Returns false if the transaction is full.
 pub(in crate::volumes) fn write(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     volume: &Volume,
     results: &[CallResult],
-    room: &mut TransactionCapacity,
+    capacity: &mut TransactionCapacity,
 ) -> Result<bool, Error> {
-    match change(head, volume, results) {
+    match change(tx, volume, results) {
         None => {}
-        Some(VolumeChange::Update(changed)) if room.reserve_bytes(changed.body.encoded_len()) => {
-            head.update(changed)?;
+        Some(VolumeChange::Update(changed))
+            if capacity.reserve_bytes(changed.body.encoded_len()) =>
+        {
+            tx.update(changed)?;
         }
-        Some(VolumeChange::Remove) if room.reserve_bytes(volume.body.encoded_len()) => {
-            head.remove(Kind::Volume, volume.id.as_id())?;
+        Some(VolumeChange::Remove) if capacity.reserve_bytes(volume.body.encoded_len()) => {
+            tx.remove(Kind::Volume, volume.id.as_id())?;
         }
         Some(_) => return Ok(false),
     }

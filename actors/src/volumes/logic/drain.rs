@@ -46,16 +46,16 @@ fn waiting_tasks(view: &View) -> impl Iterator<Item = &Arc<Task>> {
 
 /// Rejects the tasks that must leave a volume. Returns false if the transaction is full.
 pub(in crate::volumes) fn reject(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     id: &VolumeId,
     now: Timestamp,
-    room: &mut TransactionCapacity,
+    capacity: &mut TransactionCapacity,
 ) -> Result<bool, Error> {
-    let reason = match head.volume(id) {
+    let reason = match tx.volume(id) {
         Some(_) => "attached to volume which is being drained",
         None => "attached to volume which was removed",
     };
-    for task in drained_tasks(head, id) {
+    for task in drained_tasks(tx, id) {
         let status = TaskStatus {
             state: TaskState::REJECTED,
             message: "task rejected by volume enforcer".into(),
@@ -64,10 +64,10 @@ pub(in crate::volumes) fn reject(
             ..task.status.clone()
         };
         let task = Task { status, ..Task::clone(&task) };
-        if !room.reserve([&task]) {
+        if !capacity.reserve([&task]) {
             return Ok(false);
         }
-        head.update(task)?;
+        tx.update(task)?;
     }
     Ok(true)
 }

@@ -40,7 +40,7 @@ const ROOT: &str = "/docker.swarmkit.v1.CA/GetRootCACertificate";
 
 /// A cluster with a manager, a worker and a token.
 pub(super) fn view() -> View {
-    let mut head = Transaction::begin(&View::default());
+    let mut tx = Transaction::begin(&View::default());
     let annotations = wire::Annotations { name: "default".to_owned(), ..Default::default() };
     let tokens = JoinTokens { worker: "token".to_owned(), ..Default::default() };
     let cluster = wire::Cluster {
@@ -49,13 +49,13 @@ pub(super) fn view() -> View {
         root_ca: Some(wire::RootCa { join_tokens: Some(tokens), ..Default::default() }),
         ..Default::default()
     };
-    head.create(Cluster::from(cluster)).expect("created");
+    tx.create(Cluster::from(cluster)).expect("created");
     for (id, role) in [("n1", NodeRole::Manager), ("w", NodeRole::Worker)] {
         let role = role.into();
         let node = wire::Node { id: id.to_owned(), role, ..Default::default() };
-        head.create(Node::from(node)).expect("created");
+        tx.create(Node::from(node)).expect("created");
     }
-    head.seal(1, Timestamp::default()).view
+    tx.seal(1, Timestamp::default()).view
 }
 
 fn address(text: &str) -> SocketAddr {

@@ -21,7 +21,7 @@ use crate::{identity::Issuer, service::ca::issuance_error};
 
 /// A cluster with this node.
 fn view() -> View {
-    let mut head = Transaction::begin(&View::default());
+    let mut tx = Transaction::begin(&View::default());
     let annotations = wire::Annotations { name: "default".to_owned(), ..Default::default() };
     let cluster = wire::Cluster {
         id: "c".to_owned(),
@@ -29,10 +29,10 @@ fn view() -> View {
         root_ca: Some(wire::RootCa { ca_cert: "root".into(), ..Default::default() }),
         ..Default::default()
     };
-    head.create(Cluster::from(cluster)).expect("created");
-    head.create(Node::from(wire::Node { id: "n1".to_owned(), ..Default::default() }))
+    tx.create(Cluster::from(cluster)).expect("created");
+    tx.create(Node::from(wire::Node { id: "n1".to_owned(), ..Default::default() }))
         .expect("created");
-    head.seal(1, Timestamp::default()).view
+    tx.seal(1, Timestamp::default()).view
 }
 
 fn ca(world: &World) -> CaClient<tonic::transport::Channel> {
@@ -81,8 +81,8 @@ fn client_of_the_socket_renews_the_certificate_of_this_node() {
 
 /// Answers the last certificate request of the node, as if it had contained `csr`.
 async fn sign(world: &World, csr: &'static str) {
-    let signed = world.store.transact(move |head| {
-        let node = head.node(&"n1".into()).expect("there").clone();
+    let signed = world.store.transact(move |tx| {
+        let node = tx.node(&"n1".into()).expect("there").clone();
         let status = wire::IssuanceStatus { state: State::Issued.into(), ..Default::default() };
         let certificate = wire::Certificate {
             csr: csr.into(),
@@ -90,7 +90,7 @@ async fn sign(world: &World, csr: &'static str) {
             certificate: "signed".into(),
             ..(*node.certificate).clone()
         };
-        head.update(Node { certificate: certificate.into(), ..(*node).clone() })
+        tx.update(Node { certificate: certificate.into(), ..(*node).clone() })
     });
     signed.await.expect("written");
 }

@@ -84,7 +84,7 @@ fn update_is_paused_and_resumed() {
         check(updates.pause(request.clone()).await, Code::FailedPrecondition, &text);
         let service = service_id.as_str().into();
         let outdated = Task { id: "t1".into(), service_id: service, ..Task::default() };
-        world.store.transact(|head| head.create(outdated)).await.expect("it is new");
+        world.store.transact(|tx| tx.create(outdated)).await.expect("it is new");
         updates.pause(request).await.expect("paused");
         assert_eq!(state(), Some(UpdateState::Paused));
         let request = ResumeRequest { service_id: service_id.clone() };

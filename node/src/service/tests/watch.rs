@@ -85,7 +85,7 @@ fn client_that_falls_behind_learns_where_to_resume() {
             let service =
                 Service { id: format!("s{number}"), spec: Some(large), ..Service::default() };
             let service = objects::Service::from(service);
-            world.store.transact(move |head| head.create(service)).await.expect("it is new");
+            world.store.transact(move |tx| tx.create(service)).await.expect("it is new");
         }
         let mut last = 0;
         let status = loop {

@@ -46,20 +46,20 @@ pub fn answer(
     random: &mut impl RngCore,
 ) -> Result<PlanResponse, Error> {
     let PlanRequest { spec, service_id, service_version } = request;
-    let (mut head, id) = (Transaction::begin(view), ServiceId::from(&*service_id));
+    let (mut tx, id) = (Transaction::begin(view), ServiceId::from(&*service_id));
     let id = if service_id.is_empty() {
         let (valid, id) = (ValidService::try_from(spec)?, ServiceId::random(random));
         task_payloads::check(view, id.as_str(), &valid)?;
-        service::create(&mut head, id.clone(), &valid, now.wall)?;
+        service::create(&mut tx, id.clone(), &valid, now.wall)?;
         id
     } else {
         let version = validate::version(&service_id, service_version)?;
         let valid = ValidService::try_from(spec)?;
         task_payloads::check(view, &service_id, &valid)?;
-        service::update(&mut head, &service_id, version, &valid, UpdateKind::Update, now.wall)?;
+        service::update(&mut tx, &service_id, version, &valid, UpdateKind::Update, now.wall)?;
         id
     };
-    let wished = head.seal(view.index() + 1, now.wall).view;
+    let wished = tx.seal(view.index() + 1, now.wall).view;
     let service = service::get(&wished, id.as_str())?;
     let all = changes(&wished, service);
     let planned: Vec<_> = all.iter().take(PLANNED_MAX).collect();

@@ -81,11 +81,11 @@ pub(crate) fn new_state(view: &View, service: &Service, tasks: &[&Arc<Task>]) ->
 /// Whether an instance has a task that may still run although the constraint enforcer has rejected
 /// it. Its node reports no end, but stops it within the stop grace period. A new task waits only
 /// during this time, because a task that waits also has to wait for the restart delay.
-fn has_evicted(head: &View, one: &PlannedInstance, now: &Timestamp) -> bool {
-    one.instance.tasks(head, &one.service).into_iter().any(|task| {
+fn has_evicted(view: &View, one: &PlannedInstance, now: &Timestamp) -> bool {
+    one.instance.tasks(view, &one.service).into_iter().any(|task| {
         let grace_period = stop_grace_period(&task.spec).as_nanos();
         is_evicted(task)
-            && head.node(&task.node_id).is_some_and(|node| !is_down(node))
+            && view.node(&task.node_id).is_some_and(|node| !is_down(node))
             && time::nanos(now) < last_updated(task).saturating_add_unsigned(grace_period)
     })
 }
@@ -93,7 +93,7 @@ fn has_evicted(head: &View, one: &PlannedInstance, now: &Timestamp) -> bool {
 /// Changes the planned instances as `decide` says while the transaction has capacity, and returns
 /// the others.
 pub(crate) fn apply(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     planned: BTreeSet<PlannedInstance>,
     decide: impl Fn(&View, &Service, &Instance) -> InstanceChange,
     now: Timestamp,
@@ -102,28 +102,28 @@ pub(crate) fn apply(
     let mut templates = BTreeMap::new();
     TransactionCapacity::fill(planned, |one, room| {
         // The orchestrator of replicated services removes the tasks of deleted services.
-        let service = head.service(&one.service).filter(|service| !service.pending_delete);
+        let service = tx.service(&one.service).filter(|service| !service.pending_delete);
         let Some(service) = service.cloned() else { return Ok(true) };
-        let InstanceChange { stopped, missing } = decide(head, &service, &one.instance);
+        let InstanceChange { stopped, missing } = decide(tx, &service, &one.instance);
         // The tasks of one instance may exceed the size of a transaction. The next transaction then
         // writes the others, and the last one creates the new task.
         for task in stopped {
             if !room.reserve([task.as_ref()]) {
                 return Ok(false);
             }
-            head.update(task)?;
+            tx.update(task)?;
         }
         let missing = missing.filter(|_| one.iteration == Some(job_iteration(&service)));
         let Some(desired) = missing else { return Ok(true) };
-        let desired = if has_evicted(head, one, &now) { TaskState::READY } else { desired };
+        let desired = if has_evicted(tx, one, &now) { TaskState::READY } else { desired };
         let template = templates.entry(one.service.clone()).or_insert_with(|| {
-            TaskTemplate::new(head, &service, head.tasks_of_service(&service.id).next())
+            TaskTemplate::new(tx, &service, tx.tasks_of_service(&service.id).next())
         });
         let new = template.task(TaskId::random(random), &one.instance, desired, now);
         if !room.reserve([&new]) {
             return Ok(false);
         }
-        head.create(new)?;
+        tx.create(new)?;
         Ok(true)
     })
 }

@@ -111,38 +111,38 @@ mod tests {
     fn is_scanned(unsettled: &mut UnsettledServices, write: impl FnOnce(&mut Transaction)) -> bool {
         let service = service(1, &spec(RestartCondition::Any, 0));
         let before = served(&service, "1!:failed>shutdown@n1 1!:running@n1");
-        let mut head = Transaction::begin(&before);
-        write(&mut head);
-        let sealed = head.seal(10, at(9));
+        let mut tx = Transaction::begin(&before);
+        write(&mut tx);
+        let sealed = tx.seal(10, at(9));
         unsettled.follow(&sealed.view, &sealed.changes).contains(&"s".into())
     }
 
-    fn stop(head: &mut Transaction) {
-        change(head, "t2", |task| task.desired_state = TaskState::SHUTDOWN);
+    fn stop(tx: &mut Transaction) {
+        change(tx, "t2", |task| task.desired_state = TaskState::SHUTDOWN);
     }
 
-    fn create(head: &mut Transaction, id: &str, slot: u64) {
-        let service = head.service(&"s".into()).unwrap();
+    fn create(tx: &mut Transaction, id: &str, slot: u64) {
+        let service = tx.service(&"s".into()).unwrap();
         let (spec_version, desired_state) = (service.spec_version, TaskState::READY);
         let (id, service_id) = (id.into(), service.id.clone());
         let task = Task { id, service_id, slot, spec_version, desired_state, ..Task::default() };
-        head.create(task).unwrap();
+        tx.create(task).unwrap();
     }
 
-    fn replace(head: &mut Transaction) {
-        stop(head);
-        create(head, "new", 1);
+    fn replace(tx: &mut Transaction) {
+        stop(tx);
+        create(tx, "new", 1);
     }
 
     #[test]
     fn replacing_a_task_scans_no_other_slots() {
         let check = |write: fn(&mut Transaction)| is_scanned(&mut Default::default(), write);
         assert!(!check(replace));
-        assert!(!check(|head| create(head, "new", 1)), "beside the outdated one");
-        assert!(!check(|head| head.remove(Kind::Task, &"t1".into()).unwrap()), "the history");
+        assert!(!check(|tx| create(tx, "new", 1)), "beside the outdated one");
+        assert!(!check(|tx| tx.remove(Kind::Task, &"t1".into()).unwrap()), "the history");
         assert!(check(stop), "the slot is free");
-        assert!(check(|head| create(head, "new", 2)), "a slot too many");
-        assert!(check(|head| ["a", "b"].into_iter().for_each(|id| create(head, id, 1))));
+        assert!(check(|tx| create(tx, "new", 2)), "a slot too many");
+        assert!(check(|tx| ["a", "b"].into_iter().for_each(|id| create(tx, id, 1))));
     }
 
     #[test]

@@ -45,19 +45,19 @@ pub(super) fn is_running(task: &Task) -> bool {
 /// The changes that leave one up-to-date task in a slot, if possible one that runs. Outdated tasks,
 /// and those that move to other nodes, are left to the updater.
 pub(super) fn updated(
-    head: &View,
+    view: &View,
     service: &Service,
     slot: u64,
     tasks: &[&Arc<Task>],
 ) -> Vec<SlotChange> {
     let is_current = |task: &&Arc<Task>| {
-        let node = head.node(&task.node_id);
+        let node = view.node(&task.node_id);
         !task.must_move && !is_dirty(task, service, node) && !is_leaving(task, service, node)
     };
     let current: Vec<_> = tasks.iter().copied().filter(is_current).collect();
     let kept = current.iter().min_by_key(|task| {
         let has_ended = task.status.state > TaskState::RUNNING;
-        let runs = is_running(task) && !is_node_invalid(head, &task.node_id);
+        let runs = is_running(task) && !is_node_invalid(view, &task.node_id);
         (!runs, task.desired_state != TaskState::RUNNING, has_ended, &task.id)
     });
     let kept = kept.map(|task| &task.id);

@@ -131,39 +131,39 @@ pub(crate) fn is_covered(due: &BTreeSet<ReplicatedKey>, id: &ServiceId) -> bool 
 
 /// Applies planned changes while the transaction has capacity, and returns the others.
 pub(crate) fn apply(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     steps: BTreeSet<PlannedChange>,
     now: Timestamp,
     random: &mut impl RngCore,
 ) -> Result<BTreeSet<PlannedChange>, Error> {
-    let mut room = TransactionCapacity::new();
+    let mut capacity = TransactionCapacity::new();
     let mut templates = BTreeMap::new();
     let mut left = BTreeSet::new();
     for step in steps {
-        if room.is_full() {
+        if capacity.is_full() {
             left.insert(step);
             continue;
         }
-        let step = with_current_surplus(head, step);
-        if !injected_bug!(SlotsOfCommitted) && !is_still_valid(head, &step) {
+        let step = with_current_surplus(tx, step);
+        if !injected_bug!(SlotsOfCommitted) && !is_still_valid(tx, &step) {
             continue;
         }
         let template = templates
             .entry(step.service.clone())
             .or_insert_with(|| {
-                let existing = head.tasks_of_service(&step.service).next();
-                let service = head.service(&step.service);
-                service.map(|service| TaskTemplate::new(head, service, existing))
+                let existing = tx.tasks_of_service(&step.service).next();
+                let service = tx.service(&step.service);
+                service.map(|service| TaskTemplate::new(tx, service, existing))
             })
             .as_ref();
-        let new = new_task(head, &step).zip(template);
+        let new = new_task(tx, &step).zip(template);
         let new = new.map(|((slot, desired), template)| {
             Arc::new(template.task(TaskId::random(random), &Instance::Slot(slot), desired, now))
         });
-        let stopped = stopped(head, &step.change);
-        if room.reserve(new.iter().chain(&stopped).map(AsRef::as_ref)) {
-            stopped.into_iter().try_for_each(|task| head.update(task))?;
-            new.into_iter().try_for_each(|task| head.create(task))?;
+        let stopped = stopped(tx, &step.change);
+        if capacity.reserve(new.iter().chain(&stopped).map(AsRef::as_ref)) {
+            stopped.into_iter().try_for_each(|task| tx.update(task))?;
+            new.into_iter().try_for_each(|task| tx.create(task))?;
         } else {
             left.insert(step);
         }
@@ -173,12 +173,12 @@ pub(crate) fn apply(
 
 /// Lets a planned shutdown stop the task that its slot has too many by now. That is another one if the
 /// planned one has started meanwhile, and a start does not cause a new plan.
-fn with_current_surplus(head: &View, mut step: PlannedChange) -> PlannedChange {
+fn with_current_surplus(view: &View, mut step: PlannedChange) -> PlannedChange {
     if let SlotChange::Shutdown { slot, .. } = step.change
-        && let Some(service) = head.service(&step.service)
+        && let Some(service) = view.service(&step.service)
     {
-        let tasks: Vec<_> = head.tasks_in_slot(&step.service, slot).collect();
-        let mut surplus = updated(head, service, slot, &updatable(&tasks));
+        let tasks: Vec<_> = view.tasks_in_slot(&step.service, slot).collect();
+        let mut surplus = updated(view, service, slot, &updatable(&tasks));
         if !surplus.contains(&step.change) {
             step.change = surplus.pop().unwrap_or(step.change);
         }
@@ -189,36 +189,36 @@ fn with_current_surplus(head: &View, mut step: PlannedChange) -> PlannedChange {
 /// Whether the speculative state still needs a planned change. If it does not, the store reports what has
 /// changed once that is committed, and the service is planned again.
 fn is_still_valid(
-    head: &View,
+    view: &View,
     PlannedChange { service: id, version: planned_for, change, .. }: &PlannedChange,
 ) -> bool {
-    if version(head, id) != *planned_for {
+    if version(view, id) != *planned_for {
         return false;
     }
     let in_slot = |slot| {
-        let tasks: Vec<_> = head.tasks_in_slot(id, slot).collect();
+        let tasks: Vec<_> = view.tasks_in_slot(id, slot).collect();
         updatable(&tasks)
     };
     match change {
         SlotChange::Create(slot) => in_slot(*slot).is_empty(),
-        SlotChange::Shutdown { slot, .. } => head
+        SlotChange::Shutdown { slot, .. } => view
             .service(id)
-            .is_some_and(|service| updated(head, service, *slot, &in_slot(*slot)).contains(change)),
+            .is_some_and(|service| updated(view, service, *slot, &in_slot(*slot)).contains(change)),
         SlotChange::Remove(id) => {
-            head.task(id).is_some_and(|task| task.desired_state < TaskState::REMOVE)
+            view.task(id).is_some_and(|task| task.desired_state < TaskState::REMOVE)
         }
     }
 }
 
 /// The slot and the desired state of the task that a change creates. If another task of the slot is still
 /// stopping, the new one waits, and the restart supervisor starts it.
-fn new_task(head: &View, step: &PlannedChange) -> Option<(u64, TaskState)> {
+fn new_task(view: &View, step: &PlannedChange) -> Option<(u64, TaskState)> {
     match &step.change {
         SlotChange::Create(slot) => {
             let is_waited_for = |other: &Arc<Task>| {
-                other.desired_state == TaskState::SHUTDOWN && is_stopping(head, other)
+                other.desired_state == TaskState::SHUTDOWN && is_stopping(view, other)
             };
-            let waits = head.tasks_in_slot(&step.service, *slot).any(is_waited_for);
+            let waits = view.tasks_in_slot(&step.service, *slot).any(is_waited_for);
             Some((*slot, if waits { TaskState::READY } else { TaskState::RUNNING }))
         }
         SlotChange::Remove(_) | SlotChange::Shutdown { .. } => None,
@@ -226,11 +226,11 @@ fn new_task(head: &View, step: &PlannedChange) -> Option<(u64, TaskState)> {
 }
 
 /// The task that a change stops or marks for deletion, with its new desired state.
-fn stopped(head: &View, change: &SlotChange) -> Option<Arc<Task>> {
+fn stopped(view: &View, change: &SlotChange) -> Option<Arc<Task>> {
     let (id, to) = match change {
         SlotChange::Create(_) => return None,
         SlotChange::Shutdown { task, .. } => (task, TaskState::SHUTDOWN),
         SlotChange::Remove(task) => (task, TaskState::REMOVE),
     };
-    with_desired_state(head.task(id)?, to)
+    with_desired_state(view.task(id)?, to)
 }

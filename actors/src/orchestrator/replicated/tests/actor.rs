@@ -46,10 +46,10 @@ fn a_service_that_takes_several_passes_converges() {
         for replicas in [2_500, 4_000, 10, 0] {
             // The service changes again during the scan.
             for replicas in [replicas + 7, replicas] {
-                let written = store.transact(move |head| {
-                    let meta = head.service(&"s".into()).unwrap().meta;
+                let written = store.transact(move |tx| {
+                    let meta = tx.service(&"s".into()).unwrap().meta;
                     let wish = service(replicas, &spec(RestartCondition::Any, 0));
-                    head.update(Service { meta, ..wish })
+                    tx.update(Service { meta, ..wish })
                 });
                 written.await.unwrap();
             }
@@ -72,11 +72,11 @@ fn a_service_that_changes_continuously_does_not_starve_others() {
             ReplicatedOrchestrator::new(subject.clone(), environment(), incarnation, own)
         });
         for round in 0..30 {
-            let written = store.transact(move |head| {
-                let meta = head.service(&"s".into()).unwrap().meta;
+            let written = store.transact(move |tx| {
+                let meta = tx.service(&"s".into()).unwrap().meta;
                 let wish = service(2_000 * (round % 2), &spec(RestartCondition::Any, 0));
-                head.update(Service { meta, ..wish })?;
-                if round == 10 { head.create(called("z", 1)) } else { Ok(()) }
+                tx.update(Service { meta, ..wish })?;
+                if round == 10 { tx.create(called("z", 1)) } else { Ok(()) }
             });
             written.await.unwrap();
         }
@@ -106,12 +106,12 @@ fn created_beside_a_small_one(replicas: u64, bytes: usize) -> usize {
         let container = ContainerSpec { dir: "x".repeat(bytes), ..Default::default() };
         spec.task.as_mut().expect("a task").runtime = Some(Runtime::Container(container));
         large.spec = spec.into();
-        store.transact(|head| head.create(large)).await.unwrap();
+        store.transact(|tx| tx.create(large)).await.unwrap();
         sleep(Duration::from_secs(3)).await;
         let created = || store.view().tasks_of_service(&"a".into()).count();
         let before = created();
         assert!(before > 0 && before < replicas as usize, "it is being created");
-        store.transact(|head| head.create(called("z", 3))).await.unwrap();
+        store.transact(|tx| tx.create(called("z", 3))).await.unwrap();
         let have_nodes = |view: &View| {
             let tasks = view.tasks_of_service(&"z".into());
             tasks.filter(|task| !task.node_id.is_empty()).count() == 3
@@ -145,11 +145,11 @@ fn slow_commits_create_each_task_once() {
         sleep(Duration::from_secs(1)).await;
         // At each update, some tasks of the previous one are created but not yet committed.
         for replicas in [6, 300, 301, 250] {
-            let written = store.transact(move |head| {
-                let version = head.service(&"s".into()).unwrap().meta;
+            let written = store.transact(move |tx| {
+                let version = tx.service(&"s".into()).unwrap().meta;
                 let mut wish = service(replicas, &spec(RestartCondition::Any, 0));
                 wish.meta = version;
-                head.update(wish)
+                tx.update(wish)
             });
             written.await.unwrap();
             sleep(Duration::from_millis(700)).await;

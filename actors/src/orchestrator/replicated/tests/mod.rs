@@ -83,7 +83,7 @@ fn a_late_report_on_a_replaced_task_does_not_refill_its_slot() {
     let service = service(1, &spec(RestartCondition::OnFailure, 0));
     let view = served(&service, "1:orphaned>shutdown 1:complete>shutdown");
     let view =
-        commit(&view, 0, |head| change(head, "t1", |task| task.status.applied_at = Some(at(100))));
+        commit(&view, 0, |tx| change(tx, "t1", |task| task.status.applied_at = Some(at(100))));
     assert_eq!(describe(&reconcile(&view, &"s".into())), "");
 }
 
@@ -204,17 +204,17 @@ fn only_changes_that_may_affect_slots_are_examined() {
         unsettled.insert(&before, &"s".into());
         unsettled.follow(&sealed.view, &sealed.changes).contains(&"s".into())
     };
-    let observed = |state| concerns(&|head| change(head, "t1", |task| observe(task, "n1", state)));
+    let observed = |state| concerns(&|tx| change(tx, "t1", |task| observe(task, "n1", state)));
     assert!(!observed("running"));
     assert!(observed("failed"));
-    assert!(concerns(&|head| {
-        change(head, "t1", |task| task.desired_state = TaskState::SHUTDOWN);
+    assert!(concerns(&|tx| {
+        change(tx, "t1", |task| task.desired_state = TaskState::SHUTDOWN);
     }));
     let with_node = |change: &dyn Fn(&mut Node)| {
-        concerns(&|head| {
-            let mut node = head.node(&"n1".into()).unwrap().as_ref().clone();
+        concerns(&|tx| {
+            let mut node = tx.node(&"n1".into()).unwrap().as_ref().clone();
             change(&mut node);
-            head.update(node).unwrap();
+            tx.update(node).unwrap();
         })
     };
     assert!(!with_node(&|node| node.status.message = "late".to_owned()));
@@ -231,9 +231,9 @@ fn converge(view: &View) -> View {
             return view;
         }
         while !steps.is_empty() {
-            view = commit(&view, 200, |head| {
-                steps = apply(head, mem::take(&mut steps), at(200), &mut random).unwrap();
-                assert!(head.len() <= CHANGES_PER_TRANSACTION);
+            view = commit(&view, 200, |tx| {
+                steps = apply(tx, mem::take(&mut steps), at(200), &mut random).unwrap();
+                assert!(tx.len() <= CHANGES_PER_TRANSACTION);
             });
         }
     }
@@ -248,8 +248,8 @@ fn a_large_service_takes_several_transactions() {
     assert_eq!(runnable(&created), replicas);
     let slots: BTreeSet<_> = created.tasks().map(|task| task.slot).collect();
     assert_eq!(slots, (1..=replicas as u64).collect());
-    let without = commit(&created, 300, |head| {
-        head.remove(Kind::Service, &"s".into()).unwrap();
+    let without = commit(&created, 300, |tx| {
+        tx.remove(Kind::Service, &"s".into()).unwrap();
     });
     assert_eq!(runnable(&converge(&without)), 0);
 }
@@ -330,15 +330,15 @@ fn a_task_on_a_lost_node_does_not_displace_one_that_runs() {
 #[test]
 fn a_task_that_its_node_makes_up_to_date_affects_its_service() {
     let view = served(&service(1, &spec(RestartCondition::Any, 0)), "1:running@n1 1~:pending");
-    let view = commit(&view, 0, |head| {
+    let view = commit(&view, 0, |tx| {
         let constraints = vec!["node.id==n2".to_owned()];
         let placement = Some(Placement { constraints, ..Placement::default() });
-        change(head, "t2", |task| Arc::make_mut(&mut task.spec).placement = placement);
+        change(tx, "t2", |task| Arc::make_mut(&mut task.spec).placement = placement);
     });
     assert_eq!(describe(&reconcile(&view, &"s".into())), "");
-    let mut head = Transaction::begin(&view);
-    change(&mut head, "t2", |task| observe(task, "n2", "assigned"));
-    let assigned = head.seal(view.index() + 1, at(9));
+    let mut tx = Transaction::begin(&view);
+    change(&mut tx, "t2", |task| observe(task, "n2", "assigned"));
+    let assigned = tx.seal(view.index() + 1, at(9));
     let scanned = UnsettledServices::default().follow(&assigned.view, &assigned.changes);
     assert!(scanned.contains(&"s".into()));
     assert_eq!(describe(&reconcile(&assigned.view, &"s".into())), "shutdown 1 t2");
@@ -354,10 +354,10 @@ fn a_planned_shutdown_stops_the_task_that_is_surplus_when_it_is_written() {
         let view = served(&service(1, &spec(RestartCondition::Any, 0)), words);
         assert_eq!(describe(&reconcile(&view, &"s".into())), format!("shutdown 1 {planned}"));
         let steps = plan(&view, &"s".into()).collect();
-        let mut head = Transaction::begin(&view);
-        change(&mut head, "t1", |task| task.status.state = state);
-        apply(&mut head, steps, at(200), &mut StdRng::seed_from_u64(1)).unwrap();
-        let desired: Vec<_> = head.tasks().map(|task| task.desired_state).collect();
+        let mut tx = Transaction::begin(&view);
+        change(&mut tx, "t1", |task| task.status.state = state);
+        apply(&mut tx, steps, at(200), &mut StdRng::seed_from_u64(1)).unwrap();
+        let desired: Vec<_> = tx.tasks().map(|task| task.desired_state).collect();
         assert_eq!(desired, expected, "{words}");
     }
 }
@@ -368,31 +368,31 @@ fn a_planned_change_that_is_no_longer_needed_is_skipped() {
     let written = |replicas, words: &str, write: &dyn Fn(&mut Transaction)| {
         let view = served(&wish(replicas), words);
         let steps = plan(&view, &"s".into()).collect();
-        let mut head = Transaction::begin(&view);
-        write(&mut head);
-        let before = head.len();
+        let mut tx = Transaction::begin(&view);
+        write(&mut tx);
+        let before = tx.len();
         let mut random = StdRng::seed_from_u64(1);
-        assert_eq!(apply(&mut head, steps, at(200), &mut random), Ok([].into()));
-        head.len() - before
+        assert_eq!(apply(&mut tx, steps, at(200), &mut random), Ok([].into()));
+        tx.len() - before
     };
     let nothing = |_: &mut Transaction| {};
     assert_eq!(written(1, "", &nothing), 1);
-    let taken = |head: &mut Transaction| {
+    let taken = |tx: &mut Transaction| {
         let tasks = super::super::testing::tasks("1:new", &spec(RestartCondition::Any, 0));
-        tasks.into_iter().for_each(|task| head.create(task).unwrap());
+        tasks.into_iter().for_each(|task| tx.create(task).unwrap());
     };
     assert_eq!(written(1, "", &taken), 0, "the slot has a task");
-    let scaled = |head: &mut Transaction| {
-        let meta = head.service(&"s".into()).unwrap().meta;
+    let scaled = |tx: &mut Transaction| {
+        let meta = tx.service(&"s".into()).unwrap().meta;
         // The version that the service has after the commit.
         let meta = Meta { version: meta.version + 1, ..meta };
-        head.remove(Kind::Service, &"s".into()).unwrap();
-        head.create(Service { meta, ..wish(0) }).unwrap();
+        tx.remove(Kind::Service, &"s".into()).unwrap();
+        tx.create(Service { meta, ..wish(0) }).unwrap();
     };
     assert_eq!(written(1, "", &scaled), 0, "the service needs no tasks");
     assert_eq!(written(0, "1:running", &nothing), 1);
-    let stopped = |head: &mut Transaction| {
-        change(head, "t1", |task| task.desired_state = TaskState::REMOVE);
+    let stopped = |tx: &mut Transaction| {
+        change(tx, "t1", |task| task.desired_state = TaskState::REMOVE);
     };
     assert_eq!(written(0, "1:running", &stopped), 0, "it goes already");
     assert_eq!(written(1, "1:running 1:running", &nothing), 1);

@@ -45,7 +45,7 @@ fn running_tasks_stay_until_the_node_is_down_or_the_deadline_passes() {
         ("1:failed@drained", |_| {}, replaced),
     ];
     for (number, (tasks, change, expected)) in rows.into_iter().enumerate() {
-        let view = commit(&view_of(tasks), 100, |head| change_node(head, "drained", change));
+        let view = commit(&view_of(tasks), 100, |tx| change_node(tx, "drained", change));
         assert_eq!(decided(&view, "t1"), expected, "row {number}: {tasks}");
     }
 }
@@ -61,12 +61,12 @@ fn tasks_that_are_left_at_the_deadline_are_replaced() {
         run(async |tree| {
             let mut view = view_of("1:running@n1");
             if is_new_leader {
-                view = commit(&view, 0, |head| change_node(head, "n1", drain));
+                view = commit(&view, 0, |tx| change_node(tx, "n1", drain));
             }
             let store = start(tree, view, Duration::ZERO);
             testing::wait_for_leader(&store).await;
             if !is_new_leader {
-                write(&store, move |head| change_node(head, "n1", drain)).await;
+                write(&store, move |tx| change_node(tx, "n1", drain)).await;
             }
             sleep(Duration::from_secs(59)).await;
             assert_eq!(desired(&store), [TaskState::RUNNING]);
@@ -89,11 +89,11 @@ fn another_update_order_affects_the_tasks_on_drained_nodes() {
     };
     let stops_first = affected(|service| Arc::make_mut(&mut service.spec).update = None);
     assert_eq!(stops_first, BTreeSet::from(["t1".into()]));
-    let in_turns = commit(&before, 9, |head| {
-        let mut service = Service::clone(head.service(&"s".into()).unwrap());
+    let in_turns = commit(&before, 9, |tx| {
+        let mut service = Service::clone(tx.service(&"s".into()).unwrap());
         let update = UpdateConfig { parallelism: 1, ..UpdateConfig::default() };
         Arc::make_mut(&mut service.spec).update = Some(update);
-        head.update(service).unwrap();
+        tx.update(service).unwrap();
     });
     let mut at_once = Service::clone(in_turns.service(&"s".into()).unwrap());
     Arc::make_mut(&mut at_once.spec).update = None;
@@ -103,10 +103,10 @@ fn another_update_order_affects_the_tasks_on_drained_nodes() {
     assert_eq!(affected_tasks(&sealed.view, &sealed.changes), stops_first);
     assert!(affected(|service| service.update_iteration = 9).is_empty());
     let with = |update| {
-        move |head: &mut Transaction| {
-            let mut service = Service::clone(head.service(&"s".into()).unwrap());
+        move |tx: &mut Transaction| {
+            let mut service = Service::clone(tx.service(&"s".into()).unwrap());
             Arc::make_mut(&mut service.spec).update = update;
-            head.update(service).unwrap();
+            tx.update(service).unwrap();
         }
     };
     let starts_first = before.service(&"s".into()).unwrap().spec.update;

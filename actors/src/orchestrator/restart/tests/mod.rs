@@ -48,7 +48,7 @@ fn task_that_a_full_disk_kept_from_starting_is_replaced_under_every_policy() {
     let view = served(&service(1, &spec(RestartCondition::None, 0)), "1:rejected@n1");
     assert_eq!(decided(&view, "t1"), RestartDecision::Finish);
     let message = protocol::disk::REJECTED.into();
-    let view = commit(&view, 0, |head| change(head, "t1", |task| task.status.message = message));
+    let view = commit(&view, 0, |tx| change(tx, "t1", |task| task.status.message = message));
     assert_eq!(decided(&view, "t1"), RestartDecision::Replace);
 }
 
@@ -111,10 +111,10 @@ fn only_the_replacements_of_ended_and_lost_tasks_are_restarts() {
         ("1~:failed@n1", false),
     ] {
         let view = served(&service(1, &spec(ANY, 2)), tasks);
-        let view = commit(&view, 200, |head| change(head, "t1", |task| task.running_since = 1));
-        let view = commit(&view, 200, |head| {
-            let mut room = TransactionCapacity::new();
-            assert!(apply(head, &"t1".into(), &mut room, at(200), &mut random).unwrap());
+        let view = commit(&view, 200, |tx| change(tx, "t1", |task| task.running_since = 1));
+        let view = commit(&view, 200, |tx| {
+            let mut capacity = TransactionCapacity::new();
+            assert!(apply(tx, &"t1".into(), &mut capacity, at(200), &mut random).unwrap());
         });
         assert_eq!(waiting(&view).first_attempt, !is_restart, "{tasks}");
     }
@@ -163,9 +163,9 @@ fn a_task_is_replaced_once() {
     let mut random = StdRng::seed_from_u64(1);
     let before = served(&service(1, &spec(ANY, 0)), "1:failed@n1");
     let mut restart = |view: &View| {
-        commit(view, 200, |head| {
-            let mut room = TransactionCapacity::new();
-            assert!(apply(head, &"t1".into(), &mut room, at(200), &mut random).unwrap());
+        commit(view, 200, |tx| {
+            let mut capacity = TransactionCapacity::new();
+            assert!(apply(tx, &"t1".into(), &mut capacity, at(200), &mut random).unwrap());
         })
     };
     let once = restart(&before);
@@ -252,10 +252,10 @@ fn a_stopped_task_enqueues_the_replacement_that_waits_for_it() {
             let sealed = transaction.seal(before.index() + 1, at(9));
             affected_tasks(&sealed.view, &sealed.changes).contains(&"t2".into())
         };
-        assert!(after(&|head| change(head, "t1", |task| observe(task, "n1", "shutdown"))));
-        assert!(after(&|head| head.remove(Kind::Task, &"t1".into()).unwrap()));
-        assert!(after(&|head| head.remove(Kind::Node, &"n1".into()).unwrap()));
-        assert!(!after(&|head| head.remove(Kind::Node, &"n2".into()).unwrap()));
+        assert!(after(&|tx| change(tx, "t1", |task| observe(task, "n1", "shutdown"))));
+        assert!(after(&|tx| tx.remove(Kind::Task, &"t1".into()).unwrap()));
+        assert!(after(&|tx| tx.remove(Kind::Node, &"n1".into()).unwrap()));
+        assert!(!after(&|tx| tx.remove(Kind::Node, &"n2".into()).unwrap()));
     }
 }
 
@@ -264,7 +264,7 @@ fn nothing_waits_for_the_tasks_of_a_deleted_service() {
     let view = served(&service_in(GLOBAL, &spec(ANY, 0)), "0:running>shutdown@n1");
     let left = |view: &View| left_instance(view, view.task(&"t1".into()).unwrap());
     assert_eq!(left(&view), Some(Instance::Node("n1".into())));
-    let deleted = commit(&view, 0, |head| head.remove(Kind::Service, &"s".into()).unwrap());
+    let deleted = commit(&view, 0, |tx| tx.remove(Kind::Service, &"s".into()).unwrap());
     assert_eq!(left(&deleted), None);
 }
 
@@ -279,8 +279,8 @@ fn start(tree: &Tree, view: View, commits_after: Duration) -> Store {
 }
 
 async fn write(store: &Store, write: impl FnOnce(&mut Transaction) + Send + 'static) {
-    let written = store.transact(|head| {
-        write(head);
+    let written = store.transact(|tx| {
+        write(tx);
         Ok::<_, ()>(())
     });
     written.await.unwrap();
@@ -306,7 +306,7 @@ fn the_replacement_of_a_failed_task_starts_after_the_delay() {
             let store = start(tree, served(&service, "1:running@n1"), Duration::ZERO);
             sleep(Duration::from_secs(2)).await;
             assert_eq!(desired(&store), [started]);
-            write(&store, |head| change(head, "t1", |task| observe(task, "n1", "failed"))).await;
+            write(&store, |tx| change(tx, "t1", |task| observe(task, "n1", "failed"))).await;
             sleep(Duration::from_millis(4_900)).await;
             assert_eq!(desired(&store), [TaskState::SHUTDOWN, TaskState::READY]);
             sleep(Duration::from_millis(200)).await;
@@ -324,10 +324,10 @@ fn slow_commits_replace_each_task_once() {
         sleep(Duration::from_secs(1)).await;
         // More status reports arrive while replacements are in flight.
         for half in 0..2 {
-            write(&store, move |head| {
+            write(&store, move |tx| {
                 for number in (1..=300).filter(|number| number % 2 == half) {
                     let id = format!("t{number}");
-                    change(head, &id, |task| observe(task, "n1", "failed"));
+                    change(tx, &id, |task| observe(task, "n1", "failed"));
                 }
             })
             .await;
@@ -342,10 +342,10 @@ fn slow_commits_replace_each_task_once() {
 #[test]
 fn a_replacement_waits_as_long_as_the_node_of_the_previous_task_answers() {
     let ends: [fn(&mut Transaction); 4] = [
-        |head| change(head, "t1", |task| observe(task, "n1", "shutdown")),
-        |head| head.remove(Kind::Task, &"t1".into()).unwrap(),
-        |head| change_node(head, "n1", |node| node.status.set_state(State::Down)),
-        |head| head.remove(Kind::Node, &"n1".into()).unwrap(),
+        |tx| change(tx, "t1", |task| observe(task, "n1", "shutdown")),
+        |tx| tx.remove(Kind::Task, &"t1".into()).unwrap(),
+        |tx| change_node(tx, "n1", |node| node.status.set_state(State::Down)),
+        |tx| tx.remove(Kind::Node, &"n1".into()).unwrap(),
     ];
     for end in ends {
         run(async |tree| {
@@ -368,9 +368,9 @@ fn a_new_leader_begins_the_wait_for_an_evicted_task_again() {
         let view = served(&service(1, &stopped_within(120)), tasks);
         // The clock of this leader may be ahead of that of the previous one.
         let before = Some(at(-10_000));
-        let view = commit(&view, 0, |head| {
-            change(head, "t1", |task| (task.running_since, task.status.applied_at) = (1, before));
-            change(head, "t2", |task| task.meta.created_at = before);
+        let view = commit(&view, 0, |tx| {
+            change(tx, "t1", |task| (task.running_since, task.status.applied_at) = (1, before));
+            change(tx, "t2", |task| task.meta.created_at = before);
         });
         let store = start(tree, view, Duration::ZERO);
         sleep(Duration::from_secs(119)).await;
@@ -384,8 +384,8 @@ fn a_new_leader_begins_the_wait_for_an_evicted_task_again() {
 fn a_new_leader_waits_for_the_rest_of_the_delay() {
     run(async |tree| {
         let view = served(&service(1, &spec(ANY, 0)), "1:failed>shutdown@n1 1:new>ready");
-        let view = commit(&view, 0, |head| {
-            change(head, "t2", |task| task.meta.created_at = Some(at(-3)));
+        let view = commit(&view, 0, |tx| {
+            change(tx, "t2", |task| task.meta.created_at = Some(at(-3)));
         });
         // The previous task determines the delay only when the waiting task is first seen.
         let store = start(tree, view, Duration::ZERO);
@@ -400,8 +400,8 @@ fn a_new_leader_waits_for_the_rest_of_the_delay() {
 fn a_replacement_that_fails_early_is_replaced_after_its_own_delay() {
     run(async |tree| {
         let view = served(&service(1, &spec(ANY, 0)), "1:failed>shutdown@n1 1:rejected>ready@n1");
-        let view = commit(&view, 0, |head| {
-            change(head, "t2", |task| task.meta.created_at = Some(at(0)));
+        let view = commit(&view, 0, |tx| {
+            change(tx, "t2", |task| task.meta.created_at = Some(at(0)));
         });
         let store = start(tree, view, Duration::ZERO);
         sleep(Duration::from_secs(4)).await;
@@ -419,10 +419,10 @@ fn tasks_of_a_drained_node_are_replaced_without_a_delay() {
         let store = start(tree, view, Duration::ZERO);
         sleep(Duration::from_secs(1)).await;
         let drain = |node: &mut Node| set_availability(node, Availability::Drain);
-        write(&store, move |head| change_node(head, "n1", drain)).await;
+        write(&store, move |tx| change_node(tx, "n1", drain)).await;
         sleep(Duration::from_secs(1)).await;
         assert_eq!(desired(&store).len(), 3, "its replacement waits for it to stop");
-        write(&store, |head| change(head, "t1", |task| observe(task, "n1", "shutdown"))).await;
+        write(&store, |tx| change(tx, "t1", |task| observe(task, "n1", "shutdown"))).await;
         sleep(Duration::from_millis(100)).await;
         assert_eq!(runnable(&store.view()), 2);
         assert!(!desired(&store).contains(&TaskState::READY), "and for nothing else");

@@ -236,9 +236,9 @@ fn before(row: &Row) -> (View, String) {
     let spec = TaskSpec { restart: row.policy, ..TaskSpec::default() };
     let view = served(&service_in(row.mode, &spec), row.tasks);
     let id = format!("t{}", row.tasks.split_whitespace().count());
-    let view = commit(&view, 200, |head| {
-        head.create(node("paused", State::Ready, Availability::Pause)).unwrap();
-        change(head, &id, row.change);
+    let view = commit(&view, 200, |tx| {
+        tx.create(node("paused", State::Ready, Availability::Pause)).unwrap();
+        change(tx, &id, row.change);
     });
     (view, id)
 }
@@ -250,8 +250,8 @@ fn outcome(row: &Row) -> String {
         return format!("left: {reason:?}");
     }
     let mut random = StdRng::seed_from_u64(1);
-    let view = commit(&before, 200, |head| {
-        apply(head, &id.as_str().into(), &mut TransactionCapacity::new(), at(200), &mut random)
+    let view = commit(&before, 200, |tx| {
+        apply(tx, &id.as_str().into(), &mut TransactionCapacity::new(), at(200), &mut random)
             .unwrap();
     });
     let old = view.task(&id.as_str().into()).unwrap();

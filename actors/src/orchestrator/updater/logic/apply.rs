@@ -57,52 +57,52 @@ struct NewTask {
 /// Writes a step if the service is still the one that it was planned for. Returns false if the
 /// transaction has no capacity for any of it.
 pub(crate) fn apply(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     id: &ServiceId,
     planned: &PlannedStep,
-    room: &mut TransactionCapacity,
+    capacity: &mut TransactionCapacity,
     now: Timestamp,
     random: &mut impl RngCore,
 ) -> Result<bool, Error> {
-    let service = head.service(id).filter(|service| has_updates(service));
+    let service = tx.service(id).filter(|service| has_updates(service));
     let service = service.filter(|service| UpdateBasis::of(service) == planned.basis);
     let Some(service) = service.cloned() else { return Ok(true) };
     let next = match &planned.step {
         step @ UpdateStep::Replace { .. } => {
-            return replace(head, &service, step, room, now, random);
+            return replace(tx, &service, step, capacity, now, random);
         }
         UpdateStep::Move(instances) => {
-            return apply_moves(head, &service, instances, room, now, random);
+            return apply_moves(tx, &service, instances, capacity, now, random);
         }
         UpdateStep::Drain(instances) => {
-            return apply_drain(head, &service, instances, room, now, random);
+            return apply_drain(tx, &service, instances, capacity, now, random);
         }
         UpdateStep::Pause(message) => paused(&service, message),
-        UpdateStep::RollBack(message) => rolled_back(head, &service, message, now),
+        UpdateStep::RollBack(message) => rolled_back(tx, &service, message, now),
         UpdateStep::Complete => completed(&service, now),
     };
-    write_service(head, next, room)
+    write_service(tx, next, capacity)
 }
 
 fn write_service(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     service: Service,
-    room: &mut TransactionCapacity,
+    capacity: &mut TransactionCapacity,
 ) -> Result<bool, Error> {
-    if !room.reserve_bytes(wire::Service::from(&service).encoded_len()) {
+    if !capacity.reserve_bytes(wire::Service::from(&service).encoded_len()) {
         return Ok(false);
     }
-    head.update(service)?;
+    tx.update(service)?;
     Ok(true)
 }
 
 /// Replaces as many of the instances as fit into the transaction. The first one also starts the
 /// update.
 fn replace(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     service: &Arc<Service>,
     step: &UpdateStep,
-    room: &mut TransactionCapacity,
+    capacity: &mut TransactionCapacity,
     now: Timestamp,
     random: &mut impl RngCore,
 ) -> Result<bool, Error> {
@@ -111,8 +111,8 @@ fn replace(
     };
     let mut created = 0;
     let policy = UpdatePolicy::of(service);
-    let (changes, written_before) = (instances.iter(), head.len());
-    let changes = changes.filter_map(|instance| change(head, service, &policy, instance));
+    let (changes, written_before) = (instances.iter(), tx.len());
+    let changes = changes.filter_map(|instance| change(tx, service, &policy, instance));
     let changes: Vec<_> = changes
         .filter(|change| {
             let begins = change.new.as_ref().is_some_and(|new| new.was_first_attempt.is_none());
@@ -124,59 +124,59 @@ fn replace(
         return Ok(true);
     }
     if let Some(started) = started(service, now)
-        && !write_service(head, started, room)?
+        && !write_service(tx, started, capacity)?
     {
         return Ok(false);
     }
-    let Some(service) = head.service(&service.id).cloned() else { return Ok(true) };
-    let template = TaskTemplate::new(head, &service, newest(head, &service));
+    let Some(service) = tx.service(&service.id).cloned() else { return Ok(true) };
+    let template = TaskTemplate::new(tx, &service, newest(tx, &service));
     for change in changes {
         let new = change.new.map(|NewTask { desired_state, was_first_attempt }| {
             let task = template.task(TaskId::random(random), change.instance, desired_state, now);
             // The restart policy limits the attempts beside the old task.
-            let mut attempts = change.instance.tasks(head, &service.id).into_iter();
+            let mut attempts = change.instance.tasks(tx, &service.id).into_iter();
             let is_restart = attempts.any(|task| is_of_update(&service, task));
             let first_attempt = task.first_attempt && !is_restart;
             let first_attempt = was_first_attempt.unwrap_or(first_attempt);
             Arc::new(Task { update_iteration: service.update_iteration, first_attempt, ..task })
         });
-        if !write_tasks(head, change.changed, new, room)? {
+        if !write_tasks(tx, change.changed, new, capacity)? {
             break;
         }
     }
     if let Some(service) = with_stopped_first(&service, *stopped_first) {
         // Without capacity for the message, the tasks still stop.
-        write_service(head, service, room)?;
+        write_service(tx, service, capacity)?;
     }
-    Ok(head.len() > written_before)
+    Ok(tx.len() > written_before)
 }
 
 /// Writes the changes of one instance. Returns false if the transaction has no capacity for them.
 pub(super) fn write_tasks(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     changed: Vec<Arc<Task>>,
     new: Option<Arc<Task>>,
-    room: &mut TransactionCapacity,
+    capacity: &mut TransactionCapacity,
 ) -> Result<bool, Error> {
-    if !room.reserve(changed.iter().chain(&new).map(AsRef::as_ref)) {
+    if !capacity.reserve(changed.iter().chain(&new).map(AsRef::as_ref)) {
         return Ok(false);
     }
-    changed.into_iter().try_for_each(|task| head.update(task))?;
-    new.into_iter().try_for_each(|task| head.create(task))?;
+    changed.into_iter().try_for_each(|task| tx.update(task))?;
+    new.into_iter().try_for_each(|task| tx.create(task))?;
     Ok(true)
 }
 
 /// What an instance needs according to the speculative state.
 fn change<'i>(
-    head: &View,
+    view: &View,
     service: &Service,
     policy: &UpdatePolicy,
     instance: &'i Instance,
 ) -> Option<InstanceReplacement<'i>> {
-    let tasks = instance.tasks(head, &service.id);
-    let phase = classify(head, service, policy, instance, &tasks)?.phase;
+    let tasks = instance.tasks(view, &service.id);
+    let phase = classify(view, service, policy, instance, &tasks)?.phase;
     let (mut old, new): (Vec<_>, Vec<_>) =
-        updatable(&tasks).into_iter().partition(|task| is_outdated(head, service, task));
+        updatable(&tasks).into_iter().partition(|task| is_outdated(view, service, task));
     old.sort_by_key(|task| (!is_running(task), creation_order(task)));
     let runs = old.first().is_some_and(|task| is_wanted(task) && is_running(task));
     let pulls_first = runs && needs_image(service) && !injected_bug!(StopsWithoutImage);
@@ -216,8 +216,8 @@ fn change<'i>(
 
 /// The task with which new ones share their spec, if possible one that the update has already
 /// created.
-pub(super) fn newest<'v>(head: &'v View, service: &Service) -> Option<&'v Arc<Task>> {
-    let tasks = head.tasks_of_service(&service.id).filter(|task| is_wanted(task));
+pub(super) fn newest<'v>(view: &'v View, service: &Service) -> Option<&'v Arc<Task>> {
+    let tasks = view.tasks_of_service(&service.id).filter(|task| is_wanted(task));
     tasks.take(TEMPLATES_MAX).max_by_key(|task| creation_order(task))
 }
 

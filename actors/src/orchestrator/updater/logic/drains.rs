@@ -93,17 +93,17 @@ fn phase_after(policy: &UpdatePolicy, tasks: &[&Arc<Task>]) -> Option<PhaseTimes
 
 /// Replaces the tasks of as many instances as fit into the transaction. Returns false if none does.
 pub(super) fn apply_drain(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     service: &Arc<Service>,
     instances: &[Instance],
-    room: &mut TransactionCapacity,
+    capacity: &mut TransactionCapacity,
     now: Timestamp,
     random: &mut impl RngCore,
 ) -> Result<bool, Error> {
-    let template = TaskTemplate::new(head, service, newest(head, service));
-    let written_before = head.len();
+    let template = TaskTemplate::new(tx, service, newest(tx, service));
+    let written_before = tx.len();
     for instance in instances {
-        let (leaving, needs_successor) = leaving(head, service, &instance.tasks(head, &service.id));
+        let (leaving, needs_successor) = leaving(tx, service, &instance.tasks(tx, &service.id));
         if leaving.is_empty() {
             continue;
         }
@@ -114,8 +114,8 @@ pub(super) fn apply_drain(
             let task = template.task(TaskId::random(random), instance, TaskState::READY, now);
             Arc::new(Task { update_iteration: MOVED, ..task })
         });
-        if !write_tasks(head, stopped, new, room)? {
-            return Ok(head.len() > written_before);
+        if !write_tasks(tx, stopped, new, capacity)? {
+            return Ok(tx.len() > written_before);
         }
     }
     Ok(true)

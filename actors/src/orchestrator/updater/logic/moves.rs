@@ -139,25 +139,25 @@ pub(crate) fn classify_move(
 
 /// Moves as many of the instances as fit into the transaction. Returns false if none does.
 pub(super) fn apply_moves(
-    head: &mut Transaction,
+    tx: &mut Transaction,
     service: &Arc<Service>,
     instances: &[Instance],
-    room: &mut TransactionCapacity,
+    capacity: &mut TransactionCapacity,
     now: Timestamp,
     random: &mut impl RngCore,
 ) -> Result<bool, Error> {
     let policy = UpdatePolicy::of_moves(service);
-    let template = TaskTemplate::new(head, service, newest(head, service));
-    let written_before = head.len();
+    let template = TaskTemplate::new(tx, service, newest(tx, service));
+    let written_before = tx.len();
     for instance in instances {
-        let tasks = instance.tasks(head, &service.id);
-        let state = classify_move(head, service, &policy, &tasks);
+        let tasks = instance.tasks(tx, &service.id);
+        let state = classify_move(tx, service, &policy, &tasks);
         let is_replaced = match state.map(|state| state.phase) {
             Some(UpdatePhase::Outdated(_)) => true,
             Some(UpdatePhase::Overlapping { .. }) => false,
             Some(UpdatePhase::Starting { .. } | UpdatePhase::Replaced) | None => continue,
         };
-        let Some(moving) = MovingTasks::of(head, service, &tasks) else { continue };
+        let Some(moving) = MovingTasks::of(tx, service, &tasks) else { continue };
         // With START_FIRST, one old task stays until the new one runs.
         let kept = usize::from(is_replaced && policy.order == UpdateOrder::StartFirst);
         let kept = if injected_bug!(MovedTaskStopsFirst) { 0 } else { kept };
@@ -169,8 +169,8 @@ pub(super) fn apply_moves(
             let first_attempt = task.first_attempt && moving.failed.is_empty();
             Arc::new(Task { update_iteration: MOVED, first_attempt, ..task })
         });
-        if !write_tasks(head, stopped, new, room)? {
-            return Ok(head.len() > written_before);
+        if !write_tasks(tx, stopped, new, capacity)? {
+            return Ok(tx.len() > written_before);
         }
     }
     Ok(true)

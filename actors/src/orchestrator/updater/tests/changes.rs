@@ -78,7 +78,7 @@ fn the_update_of_a_deleted_service_ends() {
         let cluster = Cluster::start(tree, &updated(delayed(), &restarted()), THREE).await;
         cluster.lead(tree, cluster.environment.clone());
         cluster.act(5, RUNS).await;
-        cluster.write(|head| head.remove(Kind::Service, &"s".into()).unwrap()).await;
+        cluster.write(|tx| tx.remove(Kind::Service, &"s".into()).unwrap()).await;
         cluster.act(20, RUNS).await;
         assert_eq!(cluster.timeline(), "0: 1");
     });
@@ -125,8 +125,8 @@ fn a_global_service_is_updated_on_the_nodes_that_accept_tasks() {
         let tasks = "0!:running@n1 0!:running@n2";
         let cluster = Cluster::start(tree, &service, tasks).await;
         let set = |availability| {
-            cluster.write(move |head| {
-                change_node(head, "n2", |node| set_availability(node, availability));
+            cluster.write(move |tx| {
+                change_node(tx, "n2", |node| set_availability(node, availability));
             })
         };
         set(Availability::Pause).await;
@@ -149,8 +149,8 @@ fn a_node_that_was_down_gets_the_new_spec_when_it_returns() {
         Arc::make_mut(&mut service.spec).mode = Some(GLOBAL);
         let cluster = Cluster::start(tree, &service, "0!:running@n1 0!:running@n2").await;
         let set = |state| {
-            cluster.write(move |head| {
-                change_node(head, "n2", |node| node.status.set_state(state));
+            cluster.write(move |tx| {
+                change_node(tx, "n2", |node| node.status.set_state(state));
             })
         };
         set(State::Down).await;
@@ -203,7 +203,7 @@ fn a_restarted_updater_keeps_the_parallelism() {
         let runs = async {
             sleep(millis(300)).await;
             cluster
-                .write(|head| change(head, "t2", |task| task.status.state = TaskState::RUNNING))
+                .write(|tx| change(tx, "t2", |task| task.status.state = TaskState::RUNNING))
                 .await;
         };
         let fails = async {
@@ -232,7 +232,7 @@ fn no_decision_after_a_resync_ignores_what_has_changed_before() {
                 ..Task::default()
             };
             cluster
-                .write(move |head| (0..1_000).for_each(|each| head.create(other(each)).unwrap()))
+                .write(move |tx| (0..1_000).for_each(|each| tx.create(other(each)).unwrap()))
                 .await;
         }
         let updater = cluster.lead(tree, cluster.environment.clone());

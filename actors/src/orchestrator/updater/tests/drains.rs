@@ -27,8 +27,8 @@ fn delayed(parallelism: u64) -> Service {
 /// Drains a node as `swarmctl` does. The deadline is in seconds since the start of the test.
 async fn drain(cluster: &Cluster, id: &'static str, deadline: Option<i64>) {
     cluster
-        .write(move |head| {
-            change_node(head, id, |node| {
+        .write(move |tx| {
+            change_node(tx, id, |node| {
                 let spec = Arc::make_mut(&mut node.spec);
                 spec.set_availability(Availability::Drain);
                 (spec.paced_drain, spec.drain_deadline) = (true, deadline.map(at));
@@ -150,9 +150,9 @@ fn the_delay_passes_also_if_the_reaper_deletes_the_new_task() {
         cluster.act(1, RUNS).await;
         cluster.report(1, TaskState::FAILED, |_| ()).await;
         cluster.act(1, RUNS).await;
-        let reaped = cluster.write(|head| {
-            let moved = head.tasks().find(|task| task.update_iteration != 0).unwrap().id.clone();
-            head.remove(Kind::Task, moved.as_id()).unwrap();
+        let reaped = cluster.write(|tx| {
+            let moved = tx.tasks().find(|task| task.update_iteration != 0).unwrap().id.clone();
+            tx.remove(Kind::Task, moved.as_id()).unwrap();
         });
         reaped.await;
         cluster.act(7, RUNS).await;

@@ -27,18 +27,18 @@ use crate::{
 /// A view of a service, of which some tasks ran for `ran` seconds. No node has room for PENDING
 /// ones, and the constraint enforcer has rejected the REJECTED ones.
 fn observed(service: &Service, tasks: &str, ran: i64) -> View {
-    commit(&served(service, tasks), 200, |head| {
-        let tasks: Vec<_> = head.tasks().cloned().collect();
+    commit(&served(service, tasks), 200, |tx| {
+        let tasks: Vec<_> = tx.tasks().cloned().collect();
         for task in tasks.iter().filter(|task| task.status.state >= TaskState::RUNNING) {
             let ended = unix_nanos(task.status.timestamp.as_ref().unwrap());
             let since = if ran == 0 { 0 } else { ended - ran * 1_000_000_000 };
-            change(head, task.id.as_str(), |task| task.running_since = since);
+            change(tx, task.id.as_str(), |task| task.running_since = since);
         }
         for task in tasks.iter().filter(|task| task.status.state == TaskState::PENDING) {
-            change(head, task.id.as_str(), |task| task.status.err = "no suitable node".into());
+            change(tx, task.id.as_str(), |task| task.status.err = "no suitable node".into());
         }
         for task in tasks.iter().filter(|task| task.status.state == TaskState::REJECTED) {
-            change(head, task.id.as_str(), |task| task.status.message = EVICTED.into());
+            change(tx, task.id.as_str(), |task| task.status.message = EVICTED.into());
         }
     })
 }

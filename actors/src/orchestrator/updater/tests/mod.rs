@@ -89,12 +89,12 @@ impl Cluster {
         tasks: &str,
         commits_after: Duration,
     ) -> Self {
-        let view = commit(&served(service, tasks), 0, |head| {
-            let tasks: Vec<_> = head.tasks().cloned().collect();
+        let view = commit(&served(service, tasks), 0, |tx| {
+            let tasks: Vec<_> = tx.tasks().cloned().collect();
             for (number, task) in (0..).zip(tasks) {
                 let mut task = Task::clone(&task);
                 task.meta.created_at = Some(at(number - 10_000));
-                head.update(task).unwrap();
+                tx.update(task).unwrap();
             }
         });
         let environment = environment();
@@ -128,8 +128,8 @@ impl Cluster {
     }
 
     async fn write(&self, write: impl FnOnce(&mut Transaction) + Send + 'static) {
-        let written = self.store.transact(|head| {
-            write(head);
+        let written = self.store.transact(|tx| {
+            write(tx);
             Ok::<_, ()>(())
         });
         written.await.unwrap();
@@ -137,10 +137,10 @@ impl Cluster {
 
     /// Changes the service.
     async fn change(&self, change: impl FnOnce(&mut Service) + Send + 'static) {
-        self.write(|head| {
-            let mut service = Service::clone(head.service(&"s".into()).unwrap());
+        self.write(|tx| {
+            let mut service = Service::clone(tx.service(&"s".into()).unwrap());
             change(&mut service);
-            head.update(service).unwrap();
+            tx.update(service).unwrap();
         })
         .await;
     }
@@ -153,11 +153,11 @@ impl Cluster {
         change: impl FnOnce(&mut Task) + Send + 'static,
     ) {
         let now = self.environment.clock.now();
-        self.write(move |head| {
-            let new = head.tasks().find(|task| task.update_iteration != 0 && task.slot == slot);
+        self.write(move |tx| {
+            let new = tx.tasks().find(|task| task.update_iteration != 0 && task.slot == slot);
             let mut task = Task::clone(new.unwrap());
             change(&mut task);
-            report(head, &task, now, reached);
+            report(tx, &task, now, reached);
         })
         .await;
     }
@@ -167,7 +167,7 @@ impl Cluster {
         let mut lowest = usize::MAX;
         for _ in 0..seconds * 10 {
             let now = self.environment.clock.now();
-            self.write(move |head| act(head, now, fate)).await;
+            self.write(move |tx| act(tx, now, fate)).await;
             lowest = lowest.min(running(&self.store.view()));
             sleep(Duration::from_millis(100)).await;
         }
@@ -207,8 +207,8 @@ impl Cluster {
 }
 
 /// Stops the tasks that should stop, and starts those that should run.
-fn act(head: &mut Transaction, now: Timestamp, fate: Fate) {
-    let tasks: Vec<_> = head.tasks().cloned().collect();
+fn act(tx: &mut Transaction, now: Timestamp, fate: Fate) {
+    let tasks: Vec<_> = tx.tasks().cloned().collect();
     for task in tasks.iter().filter(|task| task.status.state <= TaskState::RUNNING) {
         let reached = if !is_wanted(task) {
             TaskState::SHUTDOWN
@@ -218,13 +218,13 @@ fn act(head: &mut Transaction, now: Timestamp, fate: Fate) {
             continue;
         };
         if reached > task.status.state {
-            report(head, task, now, reached);
+            report(tx, task, now, reached);
         }
     }
 }
 
 /// Writes a status as the dispatcher does. A task without a node gets `n1`.
-fn report(head: &mut Transaction, task: &Task, now: Timestamp, reached: TaskState) {
+fn report(tx: &mut Transaction, task: &Task, now: Timestamp, reached: TaskState) {
     let mut task = task.clone();
     if task.node_id.is_empty() {
         task.node_id = "n1".into();
@@ -233,7 +233,7 @@ fn report(head: &mut Transaction, task: &Task, now: Timestamp, reached: TaskStat
         task.running_since = unix_nanos(&now);
     }
     task.status = TaskStatus { state: reached, applied_at: Some(now), ..task.status };
-    head.update(task).unwrap();
+    tx.update(task).unwrap();
 }
 
 fn running(view: &View) -> usize {

@@ -55,24 +55,24 @@ fn new_first(config: UpdateConfig) -> Service {
 /// Marks tasks as the rebalancer does.
 async fn mark(cluster: &Cluster, tasks: &'static [&'static str]) {
     cluster
-        .write(move |head| {
-            tasks.iter().for_each(|id| change(head, id, |task| task.must_move = true));
+        .write(move |tx| {
+            tasks.iter().for_each(|id| change(tx, id, |task| task.must_move = true));
         })
         .await;
 }
 
 async fn set(cluster: &Cluster, node: &'static str, availability: Availability) {
     let change = move |node: &mut Node| set_availability(node, availability);
-    cluster.write(move |head| change_node(head, node, change)).await;
+    cluster.write(move |tx| change_node(tx, node, change)).await;
 }
 
 /// Describes slot 1, whose tasks have run since the start of the test.
 fn state(tasks: &str) -> &'static str {
     let service = new_first(one_by_one());
-    let view = commit(&served(&service, tasks), 200, |head| {
-        let tasks: Vec<_> = head.tasks().cloned().collect();
+    let view = commit(&served(&service, tasks), 200, |tx| {
+        let tasks: Vec<_> = tx.tasks().cloned().collect();
         for task in tasks.iter().filter(|task| task.status.state == TaskState::RUNNING) {
-            change(head, task.id.as_str(), |task| task.running_since = 1);
+            change(tx, task.id.as_str(), |task| task.running_since = 1);
         }
     });
     let tasks = Instance::Slot(1).tasks(&view, &service.id);
@@ -114,9 +114,9 @@ fn a_marked_task_moves_again_if_the_node_of_the_new_one_no_longer_fits() {
     let service = new_first(one_by_one());
     for (message, expected) in [("preparing", false), (EVICTED, true)] {
         let tasks = "1:running@n1 1#4294967295:rejected>shutdown@n2";
-        let view = commit(&served(&service, tasks), 200, |head| {
-            change(head, "t1", |task| task.must_move = true);
-            change(head, "t2", |task| task.status.message = message.into());
+        let view = commit(&served(&service, tasks), 200, |tx| {
+            change(tx, "t1", |task| task.must_move = true);
+            change(tx, "t2", |task| task.status.message = message.into());
         });
         let marked = view.task(&"t1".into()).unwrap();
         assert_eq!(is_moving(&view, &service, marked), expected, "{message}");
@@ -136,9 +136,9 @@ fn one_old_task_stays_until_the_new_one_runs() {
         let service = new_first(one_by_one());
         let step = UpdateStep::Move(vec![Instance::Slot(1)]);
         let planned = PlannedStep { basis: UpdateBasis::of(&service), step };
-        let view = commit(&served(&service, tasks), 200, |head| {
+        let view = commit(&served(&service, tasks), 200, |tx| {
             let (mut room, mut random) = (TransactionCapacity::new(), StdRng::seed_from_u64(1));
-            assert!(apply(head, &"s".into(), &planned, &mut room, at(200), &mut random).unwrap());
+            assert!(apply(tx, &"s".into(), &planned, &mut room, at(200), &mut random).unwrap());
         });
         let wanted = view.tasks().filter(|task| task.desired_state <= TaskState::RUNNING);
         let name = |id: &str| if id.len() == 2 { id.to_owned() } else { "new".to_owned() };
@@ -164,8 +164,8 @@ fn the_second_task_of_a_slot_stays_only_while_the_first_one_must_leave() {
         let stopped = stopped.map(|id| Planned::Shutdown { slot: 1, task: id.into() });
         assert_eq!(changes, Vec::from_iter(stopped), "{tasks}");
     }
-    let marked = commit(&served(&service, "1:running@n1 1:new>ready"), 0, |head| {
-        change(head, "t1", |task| task.must_move = true);
+    let marked = commit(&served(&service, "1:running@n1 1:new>ready"), 0, |tx| {
+        change(tx, "t1", |task| task.must_move = true);
     });
     assert_eq!(plan(&marked, &service.id).count(), 0);
 }
@@ -333,9 +333,7 @@ fn new_tasks_take_over_if_the_drained_node_goes_down() {
         cluster.lead(tree, cluster.environment.clone());
         set(&cluster, "n2", Availability::Drain).await;
         cluster.act(1, |_| "preparing").await;
-        cluster
-            .write(|head| change_node(head, "n2", |node| node.status.set_state(State::Down)))
-            .await;
+        cluster.write(|tx| change_node(tx, "n2", |node| node.status.set_state(State::Down))).await;
         cluster.act(9, RUNS).await;
         let view = cluster.store.view();
         // One had a successor already, and the restart supervisor has replaced the other one.

@@ -60,7 +60,7 @@ fn reserving() -> TaskSpec {
 async fn start(tree: &Tree, service: &Service, tasks: &str) -> Cluster {
     let cluster = Cluster::start(tree, service, tasks).await;
     let offers = ["n1", "n2"].into_iter();
-    let offers = |head: &mut _| offers.for_each(|id| change_node(head, id, |n| offer(n, cpus(2))));
+    let offers = |tx: &mut _| offers.for_each(|id| change_node(tx, id, |n| offer(n, cpus(2))));
     cluster.write(offers).await;
     cluster.schedule(tree);
     let (store, environment) = (cluster.store.clone(), cluster.environment.clone());
@@ -77,17 +77,17 @@ impl Cluster {
         let mut counts = (usize::MAX, 0);
         for _ in 0..seconds * 10 {
             let now = self.environment.clock.now();
-            self.write(move |head| {
-                act(head, now, RUNS_IF_PLACED);
-                let pulling = head.tasks().filter(|task| only_pulls(task));
+            self.write(move |tx| {
+                act(tx, now, RUNS_IF_PLACED);
+                let pulling = tx.tasks().filter(|task| only_pulls(task));
                 let pulling = pulling.filter(|task| task.status.state == TaskState::ASSIGNED);
                 for mut task in pulling.map(|task| Task::clone(task)).collect::<Vec<_>>() {
                     match registry {
                         Registry::Silent => {}
-                        Registry::Refuses => report(head, &task, now, TaskState::REJECTED),
+                        Registry::Refuses => report(tx, &task, now, TaskState::REJECTED),
                         Registry::Delivers => {
                             task.status.message = PULLED.into();
-                            report(head, &task, now, TaskState::PREPARING);
+                            report(tx, &task, now, TaskState::PREPARING);
                         }
                     }
                 }
@@ -185,7 +185,7 @@ fn replacement_that_loses_its_node_is_tried_elsewhere() {
         let cluster = start(tree, &updated(one_by_one(), &spec), two).await;
         cluster.pull(1, Registry::Silent).await;
         assert_eq!(cluster.new_nodes(), "n2");
-        cluster.write(|head| change_node(head, "n2", |n| n.status.set_state(State::Down))).await;
+        cluster.write(|tx| change_node(tx, "n2", |n| n.status.set_state(State::Down))).await;
         assert_eq!(cluster.pull(1, Registry::Silent).await, (2, 2));
         cluster.pull(2, Registry::Delivers).await;
         assert_eq!((&*cluster.new_nodes(), running(&cluster.store.view())), ("n1 n1", 2));
@@ -198,9 +198,9 @@ fn paused_update_stops_no_task_for_a_pulled_image() {
         let cluster = start(tree, &updated(UpdateConfig::default(), &container()), FOUR).await;
         cluster.pull(1, Registry::Silent).await;
         let now = cluster.environment.clock.now();
-        cluster.write(move |head| pause(head, "s", now).unwrap()).await;
+        cluster.write(move |tx| pause(tx, "s", now).unwrap()).await;
         assert_eq!(cluster.pull(5, Registry::Delivers).await, (4, 4));
-        cluster.write(move |head| resume(head, "s", now).unwrap()).await;
+        cluster.write(move |tx| resume(tx, "s", now).unwrap()).await;
         cluster.pull(10, Registry::Delivers).await;
         assert_eq!(cluster.status(), COMPLETED);
     });
@@ -220,15 +220,15 @@ fn old_task_stops_first_if_it_holds_the_address_or_volume_that_the_new_one_needs
             let cluster = Cluster::start(tree, &service, "1!:running@n1").await;
             cluster.lead(tree, cluster.environment.clone());
             sleep(Duration::from_secs(1)).await;
-            let block = move |head: &mut Transaction| {
-                change(head, "t1", |old| {
+            let block = move |tx: &mut Transaction| {
+                change(tx, "t1", |old| {
                     let network = Some(wire::Network { id: "a".into(), ..Default::default() });
                     old.networks =
                         [wire::NetworkAttachment { network, ..Default::default() }].into();
                     old.volumes = [Default::default()].into();
                 });
-                let new = head.tasks().find(|task| only_pulls(task)).unwrap().id.clone();
-                change(head, new.as_str(), |new| {
+                let new = tx.tasks().find(|task| only_pulls(task)).unwrap().id.clone();
+                change(tx, new.as_str(), |new| {
                     (new.status.state, new.status.err) = (state, error.into())
                 });
             };
@@ -254,7 +254,7 @@ fn explanation_names_the_task_that_runs_during_the_pull_and_a_full_disk() {
             Arc::make_mut(node.description.get_or_insert_default()).set_disk_error("full".into());
         };
         let node = cluster.new_nodes();
-        cluster.write(move |head| change_node(head, &node, fill)).await;
+        cluster.write(move |tx| change_node(tx, &node, fill)).await;
         assert_eq!(reason(), "the disk of its node is full or not writable: full");
     });
 }

@@ -72,7 +72,7 @@ fn a_task_that_fits_nowhere_does_not_hold_up_the_others() {
         let tasks = "1!:pending 2!:running@n1 3!:running@n1";
         let cluster = Cluster::start(tree, &updated(one_by_one(), &restarted()), tasks).await;
         cluster
-            .write(|head| change(head, "t1", |task| task.status.err = "no suitable node".into()))
+            .write(|tx| change(tx, "t1", |task| task.status.err = "no suitable node".into()))
             .await;
         cluster.lead(tree, cluster.environment.clone());
         cluster.act(9, |task| if task.slot == 1 { "pending" } else { "running" }).await;
@@ -135,13 +135,13 @@ fn no_old_task_stops_first_while_another_one_is_about_to_leave_room() {
     let reservations = Some(one_cpu());
     let resources = Some(ResourceRequirements { reservations, ..Default::default() });
     // Both nodes are full, and a third one has room for one of the new tasks.
-    let outcome = start_first(0, &TaskSpec { resources, ..restarted() }, |head| {
+    let outcome = start_first(0, &TaskSpec { resources, ..restarted() }, |tx| {
         for id in ["n1", "n2"] {
-            change_node(head, id, |node| offer(node, one_cpu()));
+            change_node(tx, id, |node| offer(node, one_cpu()));
         }
         let mut third = node("n3", State::Ready, Availability::Active);
         offer(&mut third, one_cpu());
-        head.create(third).unwrap();
+        tx.create(third).unwrap();
     });
     assert_eq!(outcome, ("Updating: update in progress".to_owned(), 2));
 }

@@ -27,22 +27,22 @@ const PARALLELISM: usize = 100;
 
 /// Writes a transaction, of which the update hears as from the store.
 fn write(view: &View, update: &mut ServiceUpdate, write: impl FnOnce(&mut Transaction)) -> View {
-    let mut head = Transaction::begin(view);
-    write(&mut head);
-    let sealed = head.seal(view.index() + 1, at(0));
+    let mut tx = Transaction::begin(view);
+    write(&mut tx);
+    let sealed = tx.seal(view.index() + 1, at(0));
     let tasks = affected_tasks(&sealed.view, &sealed.changes);
     update.touch(tasks.map(|task| Instance::in_view(&sealed.view, task)));
     sealed.view
 }
 
 /// Stops and starts tasks at once, without a restart supervisor.
-fn settle(head: &mut Transaction) {
-    let tasks: Vec<_> = head.tasks().cloned().collect();
+fn settle(tx: &mut Transaction) {
+    let tasks: Vec<_> = tx.tasks().cloned().collect();
     for task in tasks.iter().filter(|task| task.status.state < TaskState::COMPLETE) {
         if !is_wanted(task) {
-            report(head, task, at(0), TaskState::SHUTDOWN);
+            report(tx, task, at(0), TaskState::SHUTDOWN);
         } else if task.status.state < TaskState::RUNNING {
-            report(head, task, at(0), TaskState::RUNNING);
+            report(tx, task, at(0), TaskState::RUNNING);
         }
     }
 }
@@ -63,9 +63,9 @@ fn objects_read(slots: usize) -> usize {
         read += usize::MAX - reads_left;
         view = match update.decide(&service, now) {
             UpdateDecision::Write(planned) if planned.step == UpdateStep::Complete => return read,
-            UpdateDecision::Write(planned) => write(&view, &mut update, |head| {
-                let mut room = TransactionCapacity::new();
-                apply(head, &"s".into(), &planned, &mut room, at(0), &mut random).unwrap();
+            UpdateDecision::Write(planned) => write(&view, &mut update, |tx| {
+                let mut capacity = TransactionCapacity::new();
+                apply(tx, &"s".into(), &planned, &mut capacity, at(0), &mut random).unwrap();
             }),
             UpdateDecision::Wait(_) => write(&view, &mut update, settle),
             UpdateDecision::Idle => panic!("the update has not completed"),

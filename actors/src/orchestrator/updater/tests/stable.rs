@@ -44,10 +44,10 @@ async fn start(tree: &Tree, parallelism: u64, tasks: &str) -> Cluster {
     service.spec_version = Some(0);
     let cluster = Cluster::start(tree, &service, tasks).await;
     cluster
-        .write(|head| {
-            let tasks: Vec<_> = head.tasks().cloned().collect();
+        .write(|tx| {
+            let tasks: Vec<_> = tx.tasks().cloned().collect();
             for task in tasks {
-                head.update(Task { spec_version: Some(0), ..Task::clone(&task) }).unwrap();
+                tx.update(Task { spec_version: Some(0), ..Task::clone(&task) }).unwrap();
             }
         })
         .await;
@@ -64,12 +64,12 @@ impl Cluster {
 
     async fn request(&self, change: impl FnOnce(&mut ServiceSpec) + Send + 'static) {
         let now = self.environment.clock.now();
-        self.write(move |head| {
-            let stored = head.service(&"s".into()).unwrap().clone();
+        self.write(move |tx| {
+            let stored = tx.service(&"s".into()).unwrap().clone();
             let mut spec = ServiceSpec::clone(&stored.spec);
             change(&mut spec);
             let valid = ValidService::try_from(Some(spec)).unwrap();
-            update(head, "s", stored.meta.version, &valid, UpdateKind::Update, now).unwrap();
+            update(tx, "s", stored.meta.version, &valid, UpdateKind::Update, now).unwrap();
         })
         .await;
     }

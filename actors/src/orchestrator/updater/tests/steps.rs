@@ -29,9 +29,9 @@ use crate::{
 /// The store after a step of the update of a service with these tasks.
 fn applied(service: &Service, tasks: &str, step: UpdateStep) -> View {
     let planned = PlannedStep { basis: UpdateBasis::of(service), step };
-    commit(&served(service, tasks), 200, |head| {
+    commit(&served(service, tasks), 200, |tx| {
         let (mut room, mut random) = (TransactionCapacity::new(), StdRng::seed_from_u64(1));
-        assert!(apply(head, &"s".into(), &planned, &mut room, at(200), &mut random).unwrap());
+        assert!(apply(tx, &"s".into(), &planned, &mut room, at(200), &mut random).unwrap());
     })
 }
 

@@ -52,7 +52,7 @@ fn lost_leadership_resolves_all_transactions() {
     run(async |tree| {
         let rig = Rig::leading(tree).await;
         let proposed = spawn(create(&rig.store, "a"));
-        let reader = spawn(rig.store.transact(|head| Ok::<_, Error>(head.services().count())));
+        let reader = spawn(rig.store.transact(|tx| Ok::<_, Error>(tx.services().count())));
         settle().await;
         let late = spawn(create(&rig.store, "b"));
         rig.tell(1, vec![RaftEvent::BecomeFollower]).await;

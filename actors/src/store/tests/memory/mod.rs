@@ -40,7 +40,7 @@ pub(super) fn run<T>(test: impl AsyncFnOnce(&Tree) -> T) -> T {
 }
 
 pub(super) fn create(store: &Store, id: &'static str) -> impl Future<Output = Outcome> + use<> {
-    store.transact(move |head| head.create(service(id, id)))
+    store.transact(move |tx| tx.create(service(id, id)))
 }
 
 /// A raft actor that accepts or rejects proposals, as the test requires. The test commits them.
@@ -146,9 +146,9 @@ fn waiting_transactions_share_a_batch_and_read_each_other() {
     run(async |tree| {
         let rig = Rig::leading(tree).await;
         let first = spawn(create(&rig.store, "a"));
-        let second = spawn(rig.store.transact(|head| {
-            assert!(head.service(&"a".into()).is_some(), "the head has what is in flight");
-            head.create(service("b", "b"))
+        let second = spawn(rig.store.transact(|tx| {
+            assert!(tx.service(&"a".into()).is_some(), "the head has what is in flight");
+            tx.create(service("b", "b"))
         }));
         settle().await;
         let groups: Vec<_> = rig
@@ -179,7 +179,7 @@ fn full_batches_are_proposed_before_the_rest_of_a_long_mailbox() {
         })));
         for number in 0..2 * BATCH_ENTRIES_MAX + 5 {
             let id = format!("s{number}");
-            spawn(rig.store.transact(move |head| head.create(service(&id, &id))));
+            spawn(rig.store.transact(move |tx| tx.create(service(&id, &id))));
         }
         settle().await;
         listen(None);
@@ -205,7 +205,7 @@ fn reader_of_an_in_flight_write_waits_for_its_commit() {
         rig.tell(1, vec![RaftEvent::Apply(entries)]).await;
         assert_eq!(write.await.unwrap(), Ok(()));
         assert_eq!(refusal.await.unwrap(), Err(TransactError::Aborted(Error::Exists)));
-        let reading = rig.store.transact(|head| Ok::<_, Error>(head.services().count()));
+        let reading = rig.store.transact(|tx| Ok::<_, Error>(tx.services().count()));
         assert_eq!(reading.await, Ok(1), "nothing is in flight, nothing is proposed");
         assert!(rig.taken.borrow().is_empty());
     });
@@ -225,8 +225,8 @@ fn partly_committed_batch_shows_only_committed_entries() {
             assert!(writes[committed - 1].is_finished());
             view.verify_indices();
         }
-        let head = rig.store.transact(|head| Ok::<_, Error>(head.services().count()));
-        assert_eq!(head.await, Ok(3));
+        let tx = rig.store.transact(|tx| Ok::<_, Error>(tx.services().count()));
+        assert_eq!(tx.await, Ok(3));
     });
 }
 
@@ -235,17 +235,17 @@ fn failed_closure_leaves_the_speculative_state_unchanged() {
     run(async |tree| {
         let rig = Rig::leading(tree).await;
         let write = spawn(create(&rig.store, "a"));
-        let refusal = spawn(rig.store.transact(|head| {
-            let mut renamed = Service::clone(head.service(&"a".into()).expect("on the head"));
+        let refusal = spawn(rig.store.transact(|tx| {
+            let mut renamed = Service::clone(tx.service(&"a".into()).expect("on the head"));
             renamed.spec = service("a", "another").spec;
-            head.update(renamed)?;
-            head.create(service("b", "a"))?;
-            head.create(service("c", "a"))
+            tx.update(renamed)?;
+            tx.create(service("b", "a"))?;
+            tx.create(service("c", "a"))
         }));
-        let after = spawn(rig.store.transact(|head| {
-            let names: Vec<_> = head.services().map(|service| service.name().to_owned()).collect();
+        let after = spawn(rig.store.transact(|tx| {
+            let names: Vec<_> = tx.services().map(|service| service.name().to_owned()).collect();
             assert_eq!(names, ["a"]);
-            head.create(service("d", "another"))
+            tx.create(service("d", "another"))
         }));
         settle().await;
         let entries = rig.taken(2);
@@ -270,13 +270,13 @@ fn transaction_larger_than_an_entry_is_refused() {
 }
 
 fn create_large(store: &Store, id: &'static str) -> impl Future<Output = Outcome> + use<> {
-    store.transact(move |head| {
+    store.transact(move |tx| {
         let mut large = service(id, id);
         let labels = [("x".to_owned(), "y".repeat(2 << 20))].into();
         let annotations = wire::Annotations { labels, ..named(id) };
         let spec = wire::ServiceSpec { annotations: Some(annotations), ..(*large.spec).clone() };
         large.spec = Arc::new(spec);
-        head.create(large)
+        tx.create(large)
     })
 }
 
@@ -369,7 +369,7 @@ fn callers_above_the_transaction_limit_wait() {
         let callers: Vec<_> = (0..3000)
             .map(|number| {
                 let id = format!("s{number}");
-                spawn(store.transact(move |head| head.create(service(&id, &id))))
+                spawn(store.transact(move |tx| tx.create(service(&id, &id))))
             })
             .collect();
         for caller in callers {

@@ -203,8 +203,8 @@ fn view() -> View {
         blacklisted_certificates: gone.into(),
         ..Default::default()
     };
-    let mut head = Transaction::begin(&View::default());
-    head.create(objects::Cluster::from(cluster)).expect("created");
+    let mut tx = Transaction::begin(&View::default());
+    tx.create(objects::Cluster::from(cluster)).expect("created");
     for (id, desired) in [
         ("n1", NodeRole::Manager),
         ("n2", NodeRole::Manager),
@@ -214,9 +214,9 @@ fn view() -> View {
         let spec = wire::NodeSpec { desired_role: desired.into(), ..Default::default() };
         let role = NodeRole::Manager.into();
         let node = wire::Node { id: id.to_owned(), spec: Some(spec), role, ..Default::default() };
-        head.create(objects::Node::from(node)).expect("created");
+        tx.create(objects::Node::from(node)).expect("created");
     }
-    head.seal(1, Timestamp::default()).view
+    tx.seal(1, Timestamp::default()).view
 }
 
 impl World {
