@@ -1,35 +1,11 @@
-//! All decisions and all actors. Nothing in this crate opens a socket or a file.
+//! All decisions and all actors, from the crates beside this folder. None of them opens a socket or a
+//! file. The simulation and other programs use these paths; the daemon uses the crates.
 
-#[macro_use]
-pub mod injected_bugs;
-
-pub mod access;
-pub mod agent;
-pub mod allocator;
-mod api;
-pub mod ca;
-pub mod control;
-#[cfg(test)]
-mod corruption;
-pub mod dispatcher;
-pub mod environment;
-pub mod exec;
-pub mod gossip;
-pub mod ingress;
-pub mod leadership;
-pub mod log;
-pub mod log_broker;
-pub mod managers;
-pub mod orchestrator;
-pub mod overlay;
-mod pull;
-pub mod raft;
-mod reconciler;
-pub mod roles;
-pub mod scheduler;
-mod spec;
-pub mod store;
-pub mod supervision;
-pub mod tree;
-pub mod volumes;
-pub mod watch;
+pub use actors_agent::agent;
+pub use actors_loops::{orchestrator, roles, volumes};
+pub use actors_manager::{control, leadership, tree};
+pub use actors_placement::{allocator, scheduler};
+pub use actors_runtime::{environment, injected_bug, injected_bugs, supervised, supervision};
+pub use actors_security::{access, ca};
+pub use actors_sessions::{dispatcher, exec, gossip, ingress, log_broker, overlay};
+pub use actors_state::{log, managers, raft, store, watch};

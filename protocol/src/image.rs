@@ -1,5 +1,8 @@
 //! The image name `host`: the task runs in the file system of its machine, without a container.
 
+/// The message of the state PREPARING of a task that only pulls, when the image is on its node.
+pub const PULLED: &str = "image pulled";
+
 /// The image name of tasks without a container.
 pub const HOST: &str = "host";
 

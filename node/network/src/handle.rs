@@ -2,10 +2,8 @@
 
 use std::{collections::BTreeMap, fs, io, net::Ipv4Addr, sync::Arc, time::Duration};
 
-use actors::{
-    agent::port::{NetworkChannels, WantedNetworks},
-    supervision::{Address, Tree},
-};
+use actors_agent::agent::port::{NetworkChannels, WantedNetworks};
+use actors_runtime::supervision::{Address, Tree};
 use protocol::{
     overlay::DataPath,
     swarm::{OverlayEndpoint, overlay_endpoint::State},

@@ -14,10 +14,8 @@ use std::{
 };
 
 use actix::{Actor, Context, Handler, Message, ResponseFuture};
-use actors::{
-    agent::{AbortOnDrop, port::WantedNetworks},
-    supervised,
-};
+use actors_agent::agent::{AbortOnDrop, port::WantedNetworks};
+use actors_runtime::supervised;
 use protocol::swarm::{NetworkCheckResult, NetworkProblem, NetworkReport, OverlayPort};
 use tokio::{
     sync::{Mutex, watch},

@@ -59,6 +59,36 @@ const WORLD_FEATURES: &[&str] = &[
 /// the features in our own manifests are checked.
 const BY_FEATURE: &[&str] = &["tokio", "tonic"];
 
+/// The crates of the workspace that each one may use, beside `protocol`. `ARCHITECTURE.md` draws them.
+const ARROWS: &[(&str, &[&str])] = &[
+    ("protocol", &[]),
+    ("logins", &[]),
+    ("actors-runtime", &[]),
+    ("actors-agent", &["actors-runtime"]),
+    ("actors-state", &["actors-runtime"]),
+    ("actors-security", &["actors-runtime", "actors-state"]),
+    ("actors-placement", &["actors-runtime", "actors-state"]),
+    ("actors-loops", &["actors-placement", "actors-runtime", "actors-state"]),
+    ("actors-sessions", &["actors-agent", "actors-placement", "actors-runtime", "actors-state"]),
+    ("actors-manager", &["actors-*"]),
+    ("actors", &["actors-*"]),
+    ("network", &["actors-agent", "actors-runtime"]),
+    ("node-os", &["actors-runtime"]),
+    ("node-executor", &["actors-agent", "actors-runtime", "logins", "network", "node-os"]),
+    ("node-transport", &["actors-*", "node-os"]),
+    ("node-api", &["actors-*", "network", "node-os", "node-transport"]),
+    ("node-daemon", &["actors-*", "network", "node-*"]),
+    ("node-tools", &["actors-*", "node-*"]),
+    ("swarmd", &["actors*", "network", "node-*"]),
+    ("compose", &[]),
+    ("swarmctl", &["compose", "logins"]),
+    ("tests", &["actors", "network", "swarmd"]),
+];
+
+/// Upward dependencies of tests that make their changes through the control API.
+const TEST_ARROWS: &[(&str, &str)] =
+    &[("actors-loops", "actors-manager"), ("actors-security", "actors-manager")];
+
 fn metadata() -> Metadata {
     MetadataCommand::new()
         .manifest_path(root().join("Cargo.toml"))
@@ -112,24 +142,23 @@ fn known_advisories_are_named_with_a_reason() {
 
 #[test]
 fn crates_depend_only_on_allowed_crates() {
-    let allowed: BTreeMap<&str, &[&str]> = BTreeMap::from([
-        ("protocol", &[][..]),
-        ("actors", &["protocol"]),
-        ("network", &["actors", "protocol"]),
-        ("logins", &[]),
-        ("swarmd", &["actors", "logins", "network", "protocol"]),
-        ("compose", &["protocol"]),
-        ("swarmctl", &["compose", "logins", "protocol"]),
-        ("tests", &["actors", "network", "protocol", "swarmd"]),
-    ]);
+    let allowed = BTreeMap::from_iter(ARROWS.iter().copied());
     let metadata = metadata();
     let mut complaints = Vec::new();
     for package in metadata.workspace_packages() {
-        let allowed = allowed.get(package.name.as_str()).expect("a crate without a place");
-        let ours = package.dependencies.iter().filter(|dependency| dependency.path.is_some());
-        for dependency in ours.filter(|dependency| dependency.name != package.name.as_str()) {
-            if !allowed.contains(&dependency.name.as_str()) {
-                complaints.push(format!("{} must not depend on {}", package.name, dependency.name));
+        let name = package.name.as_str();
+        let allowed = allowed.get(name).expect("a crate without a place");
+        for dependency in package.dependencies.iter().filter(|dependency| dependency.path.is_some())
+        {
+            let other = dependency.name.as_str();
+            let is_listed = |entry: &&str| match entry.strip_suffix('*') {
+                Some(prefix) => other.starts_with(prefix),
+                None => *entry == other,
+            };
+            let is_for_tests = dependency.kind == DependencyKind::Development
+                && TEST_ARROWS.contains(&(name, other));
+            if !allowed.iter().chain(&["protocol"]).any(is_listed) && !is_for_tests {
+                complaints.push(format!("{name} must not depend on {other}"));
             }
         }
     }
@@ -153,12 +182,10 @@ fn packages_are_named_after_their_binaries() {
 fn actors_and_protocol_perform_no_io() {
     let metadata = metadata();
     let mut complaints = Vec::new();
-    for name in ["protocol", "actors"] {
-        let package = metadata
-            .workspace_packages()
-            .into_iter()
-            .find(|package| package.name == name)
-            .expect("a workspace member");
+    let is_pure =
+        |package: &&Package| package.name == "protocol" || package.name.starts_with("actors");
+    for package in metadata.workspace_packages().into_iter().filter(is_pure) {
+        let name = &package.name;
         for (path, found) in closure(&metadata, &package.id) {
             if WORLD.contains(&found.as_str()) {
                 complaints.push(format!("{name} reaches {found} by {path}"));

@@ -28,7 +28,9 @@ fn quoted(text: &str) -> impl Iterator<Item = &str> {
 
 fn decodes(source: &Source) -> bool {
     let of_a_daemon =
-        ["protocol/src/", "actors/src/", "node/src/"].iter().any(|at| source.path.starts_with(at));
+        ["protocol/src/", "actors/", "node/"].iter().any(|at| source.path.starts_with(at))
+            && source.path.contains("/src/")
+            && !source.path.starts_with("node/network/");
     let for_tests = ["tests", "testing", "simulated", "strategies"];
     let for_tests = for_tests.iter().any(|word| source.path.contains(word));
     of_a_daemon && !for_tests && WORDS.iter().any(|word| source.shipped().contains(word))

@@ -82,7 +82,11 @@ fn files_belong_to_their_folder_or_stand_alone() {
 #[test]
 fn modules_of_a_crate_do_not_import_each_other() {
     let (sources, mut complaints) = (sources(), Vec::new());
-    for name in ["protocol", "actors", "node", "node/network", "cli", "cli/compose"] {
+    let mut count = 0;
+    for name in BTreeSet::from_iter(sources.iter().filter_map(|source| crate_of(&source.path))) {
+        if name == "tests" {
+            continue;
+        }
         let of_crate = sources.iter().filter(|source| crate_of(&source.path) == Some(name));
         let files = of_crate.filter_map(|source| {
             let (module, root) = module_of(source.path.split_once("/src/")?.1);
@@ -95,9 +99,10 @@ fn modules_of_a_crate_do_not_import_each_other() {
             let others = imported(code).into_iter().filter(|other| other != module);
             imports.extend(others.map(|other| (*module, other)));
         }
-        assert!(imports.len() > 3, "too few were found in {name}: the search is wrong");
+        count += imports.len();
         let cyclic = cyclic(imports).into_iter();
         complaints.extend(cyclic.map(|(from, to)| format!("{name}: {from} imports {to}")));
     }
+    assert!(count > 100, "too few were found: the search is wrong");
     assert_none("modules that import each other", &complaints);
 }

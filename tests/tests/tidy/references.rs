@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// A word that begins with one of these is a path from the root of the repository.
-const FOLDERS: &[&str] = &["actors/src/", "cli/src/", "docs/", "node/src/", "protocol/", "tests/"];
+const FOLDERS: &[&str] = &["actors/", "cli/src/", "docs/", "node/", "protocol/", "tests/"];
 
 /// A word with one of these is a pattern, not a path.
 const PLACEHOLDERS: [char; 7] = ['<', '>', '{', '}', '*', '$', '…'];

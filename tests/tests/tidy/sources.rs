@@ -150,11 +150,11 @@ fn selects_are_biased() {
     assert_none("selects that draw from the runtime's generator", &unbiased);
 }
 
-/// The folders of `actors/src` whose `mod.rs` defines an actor.
+/// The folders of `actors/` whose `mod.rs` defines an actor.
 fn subsystems(sources: &[Source]) -> Vec<&str> {
     sources
         .iter()
-        .filter(|source| source.path.starts_with("actors/src/"))
+        .filter(|source| source.path.starts_with("actors/"))
         .filter(|source| source.code().any(|(_, line)| line.contains("impl Actor for ")))
         .filter_map(|source| source.path.strip_suffix("/mod.rs"))
         .collect()
@@ -173,7 +173,7 @@ fn subsystems_have_logic_tests_and_a_design_page() {
                 missing.push(format!("{folder}: no {module}.rs"));
             }
         }
-        let names: Vec<_> = folder.trim_start_matches("actors/src/").split('/').collect();
+        let names: Vec<_> = folder.split('/').skip(3).collect();
         let page = |name: &&str| format!("docs/design/{}.md", name.replace('_', "-"));
         if !names.iter().any(|name| exists(page(name))) {
             missing.push(format!("{folder}: no page in docs/design/"));
@@ -212,4 +212,11 @@ fn sources_name_no_machine_or_registry() {
             .collect()
     });
     assert_none("machines or registries named in the sources", &named);
+}
+
+#[test]
+fn modules_with_a_folder_are_in_its_mod_file() {
+    let has_folder = |source: &Source| root().join(source.path.trim_end_matches(".rs")).is_dir();
+    let beside = sources().into_iter().filter(has_folder).map(|source| source.path);
+    assert_none("files that belong in their folder, as mod.rs", &Vec::from_iter(beside));
 }

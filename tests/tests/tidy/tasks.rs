@@ -44,7 +44,7 @@ fn count_spawns(text: &str) -> usize {
 
 fn is_of_a_daemon(source: &Source) -> bool {
     let others = ["tests", "testing", "node/src/bench/", "node/src/dev/"];
-    ["node/", "actors/src/"].iter().any(|folder| source.path.starts_with(folder))
+    ["node/", "actors/"].iter().any(|folder| source.path.starts_with(folder))
         && !others.iter().any(|part| source.path.contains(part))
 }
 

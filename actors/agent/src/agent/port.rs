@@ -1,0 +1,494 @@
+//! The ports of the agent: managers, an executor for its tasks, and a small database.
+//!
+//! Tasks cross these ports as protobuf messages, which managers send and the database stores.
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    rc::Rc,
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use futures_util::{
+    future::{LocalBoxFuture, ready},
+    stream::{self, BoxStream, LocalBoxStream},
+};
+use prost_types::Timestamp;
+use protocol::{
+    id::TaskId,
+    swarm::{
+        ExecInput, ExecOffer, ExecOutput, ExecStart, NetworkReport, NetworkUpdate, RouteUpdate,
+        TerminalSize,
+    },
+    wire::{
+        self, LogStream, assignment::Item, assignment_change::AssignmentAction,
+        assignments_message::Type,
+    },
+};
+use tokio::sync::{mpsc, watch};
+
+use crate::published_ports::table::RouteTable;
+
+pub use super::{
+    networks::{NetworkChannels, WantedNetworks},
+    volumes::port::{NodeStorage, StorageError, StorageFuture},
+};
+
+/// The response of a manager to one request. Dropping it cancels the request.
+pub type ManagerFuture<T> = LocalBoxFuture<'static, Result<T, ManagerError>>;
+
+/// A stream of messages from a manager. At most one message is in transit: the next one is fetched
+/// when the stream is polled. The stream ends when the manager ends it. Dropping it cancels the
+/// call.
+pub type ManagerStream<T> = LocalBoxStream<'static, Result<T, ManagerError>>;
+
+/// Why a request to a manager failed.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum ManagerError {
+    /// The manager refuses a task status in the request. The session continues.
+    #[error("{0}")]
+    Refused(String),
+    /// The cluster has removed this node. Only a response that says so explicitly, from a manager
+    /// whose certificate is signed by the cluster's root, leads to this error.
+    #[error("{0}")]
+    Removed(String),
+    /// Another machine uses the identity of this node.
+    #[error("{0}")]
+    Duplicate(String),
+    /// Any other error: no manager is reachable, none is the leader, or the session is not valid.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// Selects the manager that the agent connects to.
+pub trait ConnectionBroker: 'static {
+    /// Selects a manager and connects to it. The connection is dropped when its session ends.
+    fn select(&self) -> ManagerFuture<Arc<dyn Manager>>;
+
+    /// Receives an update about the cluster or about this node.
+    fn apply_update(&self, update: SessionUpdate);
+
+    /// Runs the heartbeats of a session where nothing else on this node can delay them. By default,
+    /// that is the current thread.
+    fn run_heartbeats(&self, heartbeats: HeartbeatJob) -> LocalBoxFuture<'static, ManagerError> {
+        heartbeats()
+    }
+}
+
+/// Sends heartbeats until one fails, and returns the error. Can start on any thread.
+pub type HeartbeatJob = Box<dyn FnOnce() -> LocalBoxFuture<'static, ManagerError> + Send>;
+
+/// What a session reports beside the tasks of the node.
+#[derive(Clone, Debug, PartialEq)]
+pub enum SessionUpdate {
+    /// The current managers, changed or not.
+    Managers(Vec<wire::WeightedPeer>),
+    /// The node object has changed: its role, availability or certificate. Does not contain `meta`
+    /// and `status`, which change constantly.
+    Node(Box<wire::Node>),
+    /// The trusted root certificates, in PEM.
+    Root(Bytes),
+    /// The network keys of the cluster.
+    Keys(Vec<wire::EncryptionKey>),
+    /// The cluster has removed this node, and all its tasks are gone.
+    Removed,
+    /// Another machine uses the identity of this node, so the leader no longer serves this one.
+    /// Contains the leader's description of both machines.
+    Duplicate(String),
+}
+
+/// A connection to one manager, authenticated with this node's certificate.
+/// `docs/compatibility/dispatcher.md` describes the calls.
+pub trait Manager: Send + Sync + 'static {
+    /// Whether the connection uses a certificate that the node has replaced since. The manager
+    /// would close it when that certificate expires.
+    fn has_old_certificate(&self) -> bool {
+        false
+    }
+
+    /// Announces that the agent ends the session, so that the weight of the manager is not lowered.
+    fn release(&self) {}
+
+    /// Registers the node. The first message confirms the registration and contains the session ID.
+    fn session(&self, request: wire::SessionRequest) -> ManagerStream<wire::SessionMessage>;
+
+    /// Sends a heartbeat. The response contains the time until the next one.
+    fn heartbeat(&self, request: wire::HeartbeatRequest) -> ManagerFuture<wire::HeartbeatResponse>;
+
+    /// Streams the assignment set of the node: complete at first, then as changes.
+    fn assignments(
+        &self,
+        request: wire::AssignmentsRequest,
+    ) -> ManagerStream<wire::AssignmentsMessage>;
+
+    /// Reports task statuses. If the manager refuses one of them, it stores none.
+    fn update_task_status(
+        &self,
+        request: wire::UpdateTaskStatusRequest,
+    ) -> ManagerFuture<wire::UpdateTaskStatusResponse>;
+
+    /// Reports cluster volumes that this node has unpublished.
+    fn update_volume_status(&self, _: wire::UpdateVolumeStatusRequest) -> ManagerFuture<()> {
+        Box::pin(ready(Err(ManagerError::Failed("no cluster volumes".to_owned()))))
+    }
+
+    /// Streams the log subscriptions that concern this node: the current ones at first, then new
+    /// ones, and each that has ended once more with `close`. Only the stream of a manager without
+    /// log subscriptions ends without an error.
+    fn listen_subscriptions(&self) -> ManagerStream<wire::SubscriptionMessage> {
+        Box::pin(stream::empty())
+    }
+
+    /// Publishes the messages of one subscription, at the pace of the manager. Returns when the
+    /// manager has received the last one, or no longer wants any.
+    fn publish_logs(&self, _: mpsc::Receiver<wire::PublishLogsMessage>) -> ManagerFuture<()> {
+        Box::pin(ready(Err(ManagerError::Failed("no log subscriptions".to_owned()))))
+    }
+
+    /// Streams the routes of published ports: complete at first, then as changes. Only the stream of
+    /// a manager without routes ends without an error.
+    fn listen_routes(&self) -> ManagerStream<RouteUpdate> {
+        Box::pin(stream::empty())
+    }
+
+    /// Sends the reports of this node, and streams its overlay networks in the same way.
+    fn listen_networks(
+        &self,
+        _: BoxStream<'static, NetworkReport>,
+    ) -> ManagerStream<NetworkUpdate> {
+        Box::pin(stream::empty())
+    }
+
+    /// Streams the exec sessions that wait for this node. Only the stream of a manager without exec
+    /// ends without an error.
+    fn listen_execs(&self) -> ManagerStream<ExecOffer> {
+        Box::pin(stream::empty())
+    }
+
+    /// Sends the messages of one exec session, at the pace of its client, and streams those of the
+    /// client. The stream ends with the session.
+    fn attach_exec(&self, _: mpsc::Receiver<ExecOutput>) -> ManagerStream<ExecInput> {
+        Box::pin(stream::empty())
+    }
+}
+
+/// Runs tasks on this machine. Used only on the agent's thread.
+pub trait Executor: 'static {
+    /// Returns the node description, without the parts that the agent adds (certificate, FIPS).
+    fn describe(&self) -> LocalBoxFuture<'static, Result<wire::NodeDescription, ExecutorError>>;
+
+    /// Returns the table that gets the routes of published ports, if this node forwards them.
+    fn routes(&self) -> Option<watch::Sender<RouteTable>> {
+        None
+    }
+
+    /// Returns the channels for overlay networks, if this node carries them.
+    fn networks(&self) -> Option<NetworkChannels> {
+        None
+    }
+
+    /// Removes what a node that has left its cluster keeps on the machine, after all its tasks.
+    fn leave(&self) -> LocalBoxFuture<'static, ()> {
+        Box::pin(ready(()))
+    }
+
+    /// Returns the controller of one task. Fails if the task can never run on this machine.
+    ///
+    /// The controller adopts a process that a previous daemon has started for the same task ID, and
+    /// never starts it again. It can keep a clone of `payloads`, which always contains the latest
+    /// ones.
+    fn controller(
+        &self,
+        task: &wire::Task,
+        payloads: &Payloads,
+    ) -> Result<Rc<dyn Controller>, ExecutorError>;
+
+    /// Stops and removes what a previous daemon has left of tasks that are not in `known`. Only
+    /// affects what exists at the time of the call, not tasks that are assigned later.
+    fn retain(&self, known: BTreeSet<TaskId>)
+    -> LocalBoxFuture<'static, Result<(), ExecutorError>>;
+
+    /// Returns the volumes that its tasks can mount, if it has any.
+    fn storage(&self) -> Option<Rc<dyn NodeStorage>> {
+        None
+    }
+}
+
+/// The secrets and configs that managers have assigned to this node. Clones share them. They exist
+/// only in memory, and a new daemon has none before its first assignment message.
+#[derive(Clone, Default)]
+pub struct Payloads(Rc<RefCell<AssignedPayloads>>);
+
+#[derive(Default)]
+struct AssignedPayloads {
+    secrets: BTreeMap<String, wire::Secret>,
+    configs: BTreeMap<String, wire::Config>,
+    is_complete: bool,
+}
+
+impl Payloads {
+    /// Applies the secrets and configs of an assignment message. A complete message replaces all.
+    pub fn apply(&self, message: &wire::AssignmentsMessage) {
+        let mut held = self.0.borrow_mut();
+        if message.r#type() == Type::Complete {
+            *held = AssignedPayloads { is_complete: true, ..AssignedPayloads::default() };
+        }
+        for change in &message.changes {
+            let action = change.action();
+            match change.assignment.as_ref().and_then(|assignment| assignment.item.as_ref()) {
+                Some(Item::Secret(secret)) => {
+                    change_payload(&mut held.secrets, action, &secret.id, secret);
+                }
+                Some(Item::Config(config)) => {
+                    change_payload(&mut held.configs, action, &config.id, config);
+                }
+                Some(Item::Task(_) | Item::Volume(_)) | None => {}
+            }
+        }
+    }
+
+    /// Whether a manager has sent all secrets and configs that the tasks of this node need. The
+    /// cluster does not have those that are missing then.
+    pub fn is_complete(&self) -> bool {
+        self.0.borrow().is_complete
+    }
+
+    /// Returns a secret for a task. Some secrets have a separate value for each task, with the ID
+    /// `<secret ID>.<task ID>`.
+    pub fn secret(&self, task: &str, secret: &str) -> Option<wire::Secret> {
+        let held = self.0.borrow();
+        let of_task = held.secrets.get(&format!("{secret}.{task}"));
+        of_task.or_else(|| held.secrets.get(secret)).cloned()
+    }
+
+    /// Returns a config.
+    pub fn config(&self, config: &str) -> Option<wire::Config> {
+        self.0.borrow().configs.get(config).cloned()
+    }
+}
+
+/// Shows no payload, because the text may end in a log.
+impl fmt::Debug for Payloads {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Payloads").finish_non_exhaustive()
+    }
+}
+
+fn change_payload<T: Clone>(
+    held: &mut BTreeMap<String, T>,
+    action: AssignmentAction,
+    id: &str,
+    payload: &T,
+) {
+    match action {
+        AssignmentAction::Update => drop(held.insert(id.to_owned(), payload.clone())),
+        AssignmentAction::Remove => drop(held.remove(id)),
+    }
+}
+
+/// Runs one task. Every method can be called again after it succeeded, failed or was cancelled. The
+/// agent calls one at a time.
+pub trait Controller: 'static {
+    /// Applies a changed task, which contains neither status nor `meta`. Called between operations.
+    fn update(&self, task: &wire::Task) -> LocalBoxFuture<'static, Result<(), ExecutorError>>;
+
+    /// Gets the image of the task, if it has one, while the task that it replaces still runs.
+    fn pull(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        Box::pin(ready(Ok(())))
+    }
+
+    /// Prepares everything that the task needs before it starts.
+    fn prepare(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>>;
+
+    /// Starts the task. Returns when it runs and, where that can be determined, is healthy.
+    fn start(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>>;
+
+    /// Waits for the end of the task. Returns `Ok` for success and `ExecutorError::Exit` for a
+    /// non-zero exit code.
+    fn wait(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>>;
+
+    /// Asks the task to stop, and kills it after its grace period. Succeeds if nothing runs.
+    fn shutdown(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>>;
+
+    /// Stops the task if it runs, and removes everything that belongs to it.
+    fn remove(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>>;
+
+    /// The process ID and the exit code of the task, as far as they are known.
+    fn container_status(&self) -> Option<wire::ContainerStatus>;
+
+    /// The ports of the task on this host.
+    fn port_status(&self) -> Option<wire::PortStatus>;
+
+    /// Streams the kept output of the task, in the order of its lines. Reads it only while the
+    /// stream is polled. Unlike other methods, it can be called during any operation.
+    fn logs(&self, _: LogOptions) -> LocalBoxStream<'static, Result<LogLine, ExecutorError>> {
+        Box::pin(stream::empty())
+    }
+
+    /// Runs a command in the running task. Returns its exit code after all its output. Dropping the
+    /// future kills the command. Like `logs`, it can be called during any operation.
+    fn exec(
+        &self,
+        _: ExecStart,
+        _: ExecStreams,
+    ) -> LocalBoxFuture<'static, Result<i32, ExecutorError>> {
+        Box::pin(ready(Err(ExecutorError::Failed("this node cannot run commands".to_owned()))))
+    }
+}
+
+/// Connects a command in a task with its client.
+pub struct ExecStreams {
+    /// The standard input, to its end.
+    pub stdin: LocalBoxStream<'static, Bytes>,
+    /// Signals and sizes. When they end, the client is gone: the controller kills the command and
+    /// returns.
+    pub controls: mpsc::Receiver<ExecControl>,
+    /// Takes the output, at the pace of the client.
+    pub output: mpsc::Sender<ExecOutput>,
+}
+
+/// What a client sends to a command beside its input.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum ExecControl {
+    /// The new size of the terminal.
+    Resize(TerminalSize),
+    /// The number of a signal.
+    Signal(i32),
+}
+
+/// Which lines of a task's output are wanted.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct LogOptions {
+    /// Whether standard output is wanted.
+    pub stdout: bool,
+    /// Whether standard error is wanted.
+    pub stderr: bool,
+    /// Whether the stream continues until the task has ended. It then also waits for the start.
+    pub follow: bool,
+    /// How many of the last lines are wanted. `None` means all.
+    pub tail: Option<u64>,
+    /// The time of the first wanted line.
+    pub since: Option<Timestamp>,
+}
+
+impl LogOptions {
+    /// Whether a line is from before the wanted time.
+    pub fn is_too_old(&self, time: Timestamp) -> bool {
+        let order = |time: Timestamp| (time.seconds, time.nanos);
+        self.since.is_some_and(|since| order(time) < order(since))
+    }
+
+    /// Whether lines of a stream are wanted.
+    pub fn includes(&self, stream: LogStream) -> bool {
+        match stream {
+            LogStream::Stdout => self.stdout,
+            LogStream::Stderr => self.stderr,
+            LogStream::Unknown => false,
+        }
+    }
+}
+
+/// A line of a task's output, or a part of a long one.
+#[derive(Clone, Debug, PartialEq)]
+pub struct LogLine {
+    /// When the task wrote the line.
+    pub time: Timestamp,
+    /// The stream of the line.
+    pub stream: LogStream,
+    /// The content, with the line break if the line is complete.
+    pub data: Bytes,
+}
+
+/// Why an operation on a task failed. The text becomes the `err` of the task's status.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum ExecutorError {
+    /// `prepare` or `start` is not finished. The text describes the progress and becomes the
+    /// `message` of the task's status. The agent calls the method again at once, so the method
+    /// returns this only after a delay.
+    #[error("{0}")]
+    InProgress(String),
+    /// The operation may succeed later. The agent reports the error and retries.
+    #[error("{0}")]
+    Temporary(String),
+    /// The operation timed out, which says nothing about the task. The agent retries without a
+    /// report.
+    #[error("{0}")]
+    TimedOut(String),
+    /// The task ended with a non-zero exit code.
+    #[error("task: non-zero exit ({code}){}", after_colon(.reason.as_deref()))]
+    Exit {
+        /// The exit code as a shell shows it: 128 plus the signal number if a signal ended the
+        /// process.
+        code: i32,
+        /// Further information from the engine.
+        reason: Option<String>,
+    },
+    /// The operation can never succeed.
+    #[error("{0}")]
+    Failed(String),
+    /// An earlier call has prepared the task, which counts as success.
+    #[error("task already prepared")]
+    AlreadyPrepared,
+    /// An earlier call has started the task, which counts as success.
+    #[error("task already started")]
+    AlreadyStarted,
+}
+
+impl ExecutorError {
+    /// The error of a command for a task that does not run on this node.
+    pub fn not_running() -> Self {
+        Self::Failed("the task is no longer running: select a running task".to_owned())
+    }
+}
+
+fn after_colon(reason: Option<&str>) -> String {
+    reason.map(|reason| format!(": {reason}")).unwrap_or_default()
+}
+
+/// Stores the tasks of this node and their statuses across restarts of the daemon. A machine may
+/// lose the database: managers send the tasks again.
+pub trait TaskDatabase: 'static {
+    /// Returns all stored tasks, in the order of their IDs.
+    fn load(&self) -> LocalBoxFuture<'static, Result<Vec<StoredTask>, DatabaseError>>;
+
+    /// Writes the changes in order and atomically. When it returns, they survive the end of the
+    /// daemon, even if it is killed. Fails while the disk is full, also without changes.
+    fn write(
+        &self,
+        changes: Vec<DatabaseChange>,
+    ) -> LocalBoxFuture<'static, Result<(), DatabaseError>>;
+}
+
+/// A task in the database.
+#[derive(Clone, Debug, PartialEq)]
+pub struct StoredTask {
+    /// The ID of the task.
+    pub id: TaskId,
+    /// The task without its status. `None` if only a status was ever written.
+    pub task: Option<Arc<wire::Task>>,
+    /// The last observed status on this node.
+    pub status: Option<wire::TaskStatus>,
+    /// Whether the task is assigned to this node.
+    pub assigned: bool,
+}
+
+/// One change to the database.
+#[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::large_enum_variant, reason = "most changes are statuses")]
+pub enum DatabaseChange {
+    /// Stores a task without its status.
+    PutTask(Arc<wire::Task>),
+    /// Stores the status of a task.
+    PutStatus(TaskId, wire::TaskStatus),
+    /// Stores whether a task is assigned to this node.
+    PutAssigned(TaskId, bool),
+    /// Deletes everything about a task.
+    Remove(TaskId),
+}
+
+/// The database could not be read or written.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+#[error("{0}")]
+pub struct DatabaseError(pub String);

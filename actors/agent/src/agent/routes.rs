@@ -1,0 +1,49 @@
+//! Receives the routes of published ports from a manager, while a session is open.
+
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use protocol::swarm::RouteUpdate;
+use tokio::{sync::watch, time::sleep};
+
+use super::port::ManagerStream;
+use crate::published_ports::table::{RouteTable, apply_update};
+
+/// The delay before a manager that has failed to send routes is asked again.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Writes the routes of a manager to `table`. The last ones stay there when this future is dropped.
+pub(super) async fn follow_routes(
+    listen: impl Fn() -> ManagerStream<RouteUpdate>,
+    table: watch::Sender<RouteTable>,
+) {
+    let mut updates = listen();
+    while let Some(update) = updates.next().await {
+        match update {
+            Ok(update) => table.send_modify(|table| apply_update(table, update)),
+            Err(error) => {
+                tracing::debug!(%error, "routes interrupted, retrying");
+                sleep(RETRY_DELAY).await;
+                updates = listen();
+            }
+        }
+    }
+    // Routes that no manager removes would keep their ports from later tasks.
+    table.send_if_modified(|table| !std::mem::take(table).is_empty());
+    tracing::info!("manager has no routes for published ports");
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::stream;
+
+    use super::*;
+    use crate::published_ports::table::Route;
+
+    #[tokio::test]
+    async fn routes_are_forgotten_under_a_manager_that_has_none() {
+        let table = watch::Sender::new(RouteTable::from([(80, Route::default())]));
+        follow_routes(|| Box::pin(stream::empty()), table.clone()).await;
+        assert!(table.borrow().is_empty());
+    }
+}

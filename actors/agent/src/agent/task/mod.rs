@@ -1,0 +1,213 @@
+//! The actor of one task: runs one controller operation after the other and reports the results to
+//! the agent. `logic.rs` decides which operation is next.
+
+mod logic;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::VecDeque, rc::Rc, sync::Arc, time::Duration};
+
+use actix::{Actor, Context, Handler, Message};
+use actors_runtime::{
+    environment::Clock,
+    supervised,
+    supervision::{Address, RestartBudget},
+};
+use futures_util::future::LocalBoxFuture;
+use protocol::id::TaskId;
+use tokio::time::sleep;
+
+use super::{
+    Agent, GetAssignment, TaskRemoved, TaskStatusChanged,
+    abort_on_drop::AbortOnDrop,
+    logs::TaskControllers,
+    port::{Controller, Executor, ExecutorError, Payloads},
+    volumes::AssignedVolumes,
+};
+
+use logic::{
+    Command, TaskEvent, TaskLifecycle,
+    operations::{Operation, RuntimeStatus},
+};
+
+/// The restart budget of a task's actor. When it is exhausted, the task fails.
+pub(super) const BUDGET: RestartBudget =
+    RestartBudget { restarts: 3, window: Duration::from_secs(10) };
+
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The actor of one task. It holds no state of its own: each incarnation first requests the
+/// assignment from the agent.
+pub(super) struct TaskRunner {
+    id: TaskId,
+    agent: Address<Agent>,
+    executor: Rc<dyn Executor>,
+    payloads: Payloads,
+    volumes: AssignedVolumes,
+    controllers: TaskControllers,
+    clock: Arc<dyn Clock>,
+    lifecycle: Option<TaskLifecycle>,
+    controller: Option<Rc<dyn Controller>>,
+    /// The running operation, or the delay before a retry.
+    operation: Option<AbortOnDrop>,
+    /// Requests to the agent, and statuses sent to it.
+    fetching: Option<AbortOnDrop>,
+    telling: Option<AbortOnDrop>,
+    /// Whether the assignment has changed while it was being fetched.
+    is_changed: bool,
+}
+
+supervised!(TaskRunner, mailbox = 4);
+
+impl TaskRunner {
+    pub(super) fn new(
+        id: TaskId,
+        agent: Address<Agent>,
+        executor: Rc<dyn Executor>,
+        payloads: Payloads,
+        volumes: AssignedVolumes,
+        controllers: TaskControllers,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        Self {
+            id,
+            agent,
+            executor,
+            payloads,
+            volumes,
+            controllers,
+            clock,
+            lifecycle: None,
+            controller: None,
+            operation: None,
+            fetching: None,
+            telling: None,
+            is_changed: false,
+        }
+    }
+}
+
+/// The agent may hold a new assignment for this task.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub(super) struct AssignmentChanged;
+
+impl Actor for TaskRunner {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        self.fetch(ctx);
+    }
+}
+
+impl Handler<AssignmentChanged> for TaskRunner {
+    type Result = ();
+
+    fn handle(&mut self, _: AssignmentChanged, ctx: &mut Self::Context) {
+        if self.fetching.is_some() {
+            self.is_changed = true;
+        } else {
+            self.fetch(ctx);
+        }
+    }
+}
+
+impl TaskRunner {
+    fn fetch(&mut self, ctx: &mut Context<Self>) {
+        let asked = self.agent.send(GetAssignment(self.id.clone()));
+        self.fetching = Some(AbortOnDrop::spawn(ctx, asked, |task, answer, ctx| {
+            task.fetching = None;
+            // Without a reply or an assignment, the agent has failed or has finished with this
+            // task. In both cases it ends this actor.
+            let Ok(Some(assignment)) = answer else { return };
+            match &mut task.lifecycle {
+                Some(_) => task.step(TaskEvent::Assigned(assignment), ctx),
+                None => {
+                    let (lifecycle, commands) = TaskLifecycle::begin(assignment);
+                    task.lifecycle = Some(lifecycle);
+                    task.perform(commands, ctx);
+                }
+            }
+            if std::mem::take(&mut task.is_changed) {
+                task.fetch(ctx);
+            }
+        }));
+    }
+
+    fn step(&mut self, input: TaskEvent, ctx: &mut Context<Self>) {
+        let now = self.clock.now();
+        let lifecycle = self.lifecycle.as_mut().expect("there is no input before the assignment");
+        let commands = lifecycle.step(input, now);
+        self.perform(commands, ctx);
+    }
+
+    fn perform(&mut self, commands: Vec<Command>, ctx: &mut Context<Self>) {
+        let mut commands = VecDeque::from(commands);
+        while let Some(command) = commands.pop_front() {
+            match command {
+                Command::Cancel => self.operation = None,
+                Command::Run(operation) => self.run(operation, ctx),
+                Command::Publish(status) => {
+                    let changed = TaskStatusChanged { task: self.id.clone(), status };
+                    let sent = self.agent.send(changed);
+                    self.telling = Some(AbortOnDrop::spawn(ctx, sent, |task, _, ctx| {
+                        task.step(TaskEvent::Published, ctx);
+                    }));
+                }
+                Command::Retry => {
+                    let wait = sleep(RETRY_DELAY);
+                    self.operation = Some(AbortOnDrop::spawn(ctx, wait, |task, (), ctx| {
+                        task.step(TaskEvent::RetryDue, ctx);
+                    }));
+                }
+                Command::LogFailure(operation, error) => {
+                    tracing::warn!(task_id = %self.id, ?operation, error, "task operation failed");
+                }
+                Command::Finish { clean } => {
+                    let sent = self.agent.send(TaskRemoved { task: self.id.clone(), clean });
+                    self.telling = Some(AbortOnDrop::spawn(ctx, sent, |_, _, _| {}));
+                }
+            }
+        }
+    }
+
+    fn run(&mut self, operation: Operation, ctx: &mut Context<Self>) {
+        tracing::debug!(task_id = %self.id, ?operation, "operation begins");
+        let running = self.operate(operation);
+        self.operation = Some(AbortOnDrop::spawn(ctx, running, |task, result, ctx| {
+            let runtime =
+                task.controller.as_ref().map_or_else(RuntimeStatus::default, |controller| {
+                    RuntimeStatus {
+                        container: controller.container_status(),
+                        ports: controller.port_status(),
+                    }
+                });
+            task.step(TaskEvent::Ended(result, runtime), ctx);
+        }));
+    }
+
+    fn operate(
+        &mut self,
+        operation: Operation,
+    ) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let task = self.lifecycle.as_ref().expect("operations follow the assignment").task();
+        if operation == Operation::Resolve {
+            let resolved = self.executor.controller(task, &self.payloads).map(|found| {
+                self.controllers.insert(task, found.clone());
+                self.controller = Some(found);
+            });
+            return Box::pin(async { resolved });
+        }
+        let controller = self.controller.clone().expect("a task is resolved before anything else");
+        match operation {
+            Operation::Resolve | Operation::Advance(_) => Box::pin(async { Ok(()) }),
+            Operation::Update => controller.update(task),
+            Operation::Pull => controller.pull(),
+            Operation::Prepare => self.volumes.when_published(task, move || controller.prepare()),
+            Operation::Start => self.volumes.when_published(task, move || controller.start()),
+            Operation::Wait => controller.wait(),
+            Operation::Shutdown | Operation::End => controller.shutdown(),
+            Operation::Remove => controller.remove(),
+        }
+    }
+}

@@ -1,0 +1,5 @@
+//! The decisions of a node about published ports.
+
+pub mod listeners;
+pub mod table;
+pub mod task_ports;

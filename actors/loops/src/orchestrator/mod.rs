@@ -1,0 +1,18 @@
+//! Decides which tasks exist: one for each slot or node of a service. Tasks that end are replaced, and deleted
+//! when they are no longer part of the task history.
+
+pub mod attempts;
+pub mod constraint_enforcer;
+pub mod global;
+pub mod instance;
+pub mod job;
+pub mod reaper;
+pub mod rebalancer;
+pub mod replicated;
+pub mod restart;
+mod restart_policy;
+pub mod task;
+#[cfg(test)]
+pub(crate) mod testing;
+mod time;
+pub mod updater;

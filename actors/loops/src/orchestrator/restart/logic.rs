@@ -1,0 +1,292 @@
+//! Which tasks are replaced, and when a replacement starts.
+//!
+//! The store contains everything that the decision needs: a task that waits for its start has the desired
+//! state READY, its creation time, and the previous task of the same instance. A new leader therefore
+//! continues the delays of the previous one.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use actors_placement::pull::predecessor;
+use actors_state::{
+    reconciler::TransactionCapacity,
+    store::{Changes, Error, ObjectChange, Transaction, View},
+};
+use prost_types::Timestamp;
+use protocol::{
+    id::TaskId,
+    objects::{Service, Task, TaskState},
+};
+use rand::RngCore;
+
+use super::super::{
+    instance::{Instance, tasks_beside},
+    restart_policy::{restart_delay, should_restart, stop_grace_period},
+    task::{
+        TaskTemplate, accepts_global_tasks, creation_order, is_current, is_down, is_drained,
+        is_evicted, is_global, is_job, is_leaving, is_node_invalid, is_rejected_for_disk,
+        is_stopping, is_wanted, last_updated, started_state, starts_first, stops_in_turns,
+        with_desired_state,
+    },
+    time,
+};
+
+/// The wait for a task that still stops. No time ends it, only a change in the store: the task ends or is
+/// deleted, or its node is down or deleted. Any limit would let two copies run at once.
+pub(super) const UNTIL_STOPPED: Duration = Duration::MAX;
+
+/// The decision on a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RestartDecision {
+    /// The task stays as it is.
+    Ignore(IgnoreReason),
+    /// The task is over and gets a replacement.
+    Replace,
+    /// The task is over and gets no replacement: the restart policy allows none, another task has its
+    /// place, or the node of a global task may not run another one.
+    Finish,
+}
+
+/// Why a task stays as it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum IgnoreReason {
+    /// The task or its service does not exist, the service is being deleted, or the task belongs to an
+    /// earlier iteration of a job. Other loops delete the task.
+    Gone,
+    /// The task has a desired state above COMPLETE.
+    Stopping,
+    /// The task has completed its part of a job.
+    Done,
+    /// The task waits for its start. It is replaced only after that, because it could otherwise be replaced
+    /// in a tight loop.
+    NotStarted,
+    /// The task has not ended, and its node can keep it.
+    Alive,
+    /// The task runs on a drained node until the updater replaces it.
+    Leaving,
+}
+
+/// Decides whether a task has ended or lost its node, and whether it is replaced.
+pub(super) fn decide_restart(view: &View, id: &TaskId, now: &Timestamp) -> RestartDecision {
+    let Some(task) = view.task(id) else { return RestartDecision::Ignore(IgnoreReason::Gone) };
+    if !is_wanted(task) {
+        return RestartDecision::Ignore(IgnoreReason::Stopping);
+    }
+    let service = view.service(&task.service_id).filter(|service| !service.pending_delete);
+    let Some(service) = service.filter(|service| is_current(service, task)) else {
+        return RestartDecision::Ignore(IgnoreReason::Gone);
+    };
+    if is_job(service) && task.status.state == TaskState::COMPLETE {
+        return RestartDecision::Ignore(IgnoreReason::Done);
+    }
+    if task.desired_state < TaskState::RUNNING {
+        return RestartDecision::Ignore(IgnoreReason::NotStarted);
+    }
+    if task.status.state <= TaskState::RUNNING && !is_node_invalid(view, &task.node_id) {
+        return RestartDecision::Ignore(IgnoreReason::Alive);
+    }
+    if is_leaving(task, service, view.node(&task.node_id))
+        && time_to_leave(view, task, now) != Some(Duration::ZERO)
+    {
+        return RestartDecision::Ignore(IgnoreReason::Leaving);
+    }
+    let is_taken = others(view, task).any(|other| is_wanted(other) && is_current(service, other));
+    let has_node = !is_global(service)
+        || view.node(&task.node_id).is_some_and(|node| accepts_global_tasks(service, node));
+    if !is_taken && has_node && should_restart(task, tasks_beside(view, task)) {
+        RestartDecision::Replace
+    } else {
+        RestartDecision::Finish
+    }
+}
+
+/// How long a task may still run on its drained node, zero if the deadline has passed. `None`
+/// without a deadline.
+pub(super) fn time_to_leave(view: &View, task: &Task, now: &Timestamp) -> Option<Duration> {
+    let node = view.node(&task.node_id).filter(|node| is_drained(node))?;
+    node.spec.drain_deadline.as_ref().map(|deadline| time::elapsed(now, deadline))
+}
+
+/// The other tasks of the instance that a task belongs to.
+fn others<'a>(view: &'a View, task: &'a Task) -> impl Iterator<Item = &'a Arc<Task>> {
+    tasks_beside(view, task).into_iter().filter(|other| other.id != task.id)
+}
+
+/// Whether a task waits for its start.
+pub(super) fn is_delayed(view: &View, task: &Task) -> bool {
+    let service = view.service(&task.service_id);
+    task.desired_state < TaskState::RUNNING
+        && service.is_some_and(|service| is_current(service, task))
+}
+
+/// The delay of a replacement, apart from the wait for the previous task to stop. Zero if the reason for the
+/// replacement is a new spec, a drained node or a move.
+pub(super) fn delay(view: &View, task: &Task) -> Duration {
+    // An update can start the new task before it stops the previous one.
+    let before = others(view, task).max_by_key(|other| creation_order(other));
+    // Without the previous task the reason is unknown. The replacement then waits as after a failure.
+    let Some(before) = before else { return restart_delay(&task.spec) };
+    // The mark has no effect on what follows the end of the task.
+    let is_move = before.must_move && task.update_iteration != 0;
+    if was_on_drained_node(view, before) || is_move || is_update(before, task) {
+        Duration::ZERO
+    } else {
+        restart_delay(&before.spec)
+    }
+}
+
+fn was_on_drained_node(view: &View, task: &Task) -> bool {
+    view.node(&task.node_id).is_some_and(|node| is_drained(node))
+}
+
+/// Whether the replacement of a task is a restart: the task has ended by itself or was lost.
+fn is_restart(view: &View, task: &Task) -> bool {
+    if task.status.state > TaskState::RUNNING {
+        !is_evicted(task) && !is_rejected_for_disk(task)
+    } else {
+        !was_on_drained_node(view, task)
+    }
+}
+
+/// Whether a task follows the previous one because of another spec, endpoint spec or iteration of a job. The
+/// spec version is not enough, because it also changes with the number of replicas.
+fn is_update(before: &Task, task: &Task) -> bool {
+    let endpoint = |task: &Task| task.endpoint.as_ref().map(|endpoint| endpoint.spec.clone());
+    let has_other_spec = before.spec_version != task.spec_version
+        && (before.spec != task.spec || endpoint(before) != endpoint(task));
+    has_other_spec || before.job_iteration != task.job_iteration
+}
+
+/// When to examine a delayed task again, as time since this leader first saw it; `None` if its wait is over.
+/// `delay` is the rest of its restart delay at that moment, and `waited` the time since.
+pub(super) fn starts_after(
+    view: &View,
+    task: &Task,
+    delay: Duration,
+    waited: Duration,
+) -> Option<Duration> {
+    if waited < delay {
+        return Some(delay);
+    }
+    if predecessor(view, task).is_some() {
+        let is_alive =
+            task.status.state <= TaskState::RUNNING && !is_node_invalid(view, &task.node_id);
+        return is_alive.then_some(UNTIL_STOPPED);
+    }
+    let stopped = others(view, task).filter_map(|other| {
+        if is_stopping(view, other) {
+            return Some(UNTIL_STOPPED);
+        }
+        // Its node stops an evicted task, too, but the observed state stays REJECTED.
+        let node = view.node(&other.node_id).filter(|node| is_evicted(other) && !is_down(node));
+        node.map(|_| stop_grace_period(&other.spec).saturating_sub(time_between(other, task)))
+    });
+    stopped.max().filter(|stopped| waited < *stopped)
+}
+
+/// The time from the end of a task to the creation of a later one.
+fn time_between(ended: &Task, created: &Task) -> Duration {
+    let created = created.meta.created_at.as_ref().map_or(i128::MAX, time::nanos);
+    let nanos = created.saturating_sub(last_updated(ended)).max(0);
+    Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
+}
+
+/// The tasks that may have ended, lost their node or become ready to start.
+pub(super) fn affected_tasks(view: &View, changes: &Changes) -> BTreeSet<TaskId> {
+    let tasks = changes.tasks.values();
+    let tasks = tasks.filter_map(ObjectChange::latest);
+    let on_nodes = changes.nodes.keys().flat_map(|node| view.tasks_on_node(node));
+    // With other update settings, tasks may have to leave drained nodes at once.
+    let nodes = changes.services.values().any(drains_differently).then(|| view.nodes());
+    let drained = nodes.into_iter().flatten().filter(|node| is_drained(node));
+    let on_nodes = on_nodes.chain(drained.flat_map(|node| view.tasks_on_node(&node.id)));
+    // All tasks on a changed node are examined anyway.
+    let is_covered = |instance: &Instance| match instance {
+        Instance::Slot(_) => false,
+        Instance::Node(node) => changes.nodes.contains_key(node),
+    };
+    let mut touched = BTreeSet::new();
+    for task in tasks.chain(on_nodes) {
+        touched.insert(task.id.clone());
+        let instance = left_instance(view, task).filter(|instance| !is_covered(instance));
+        let tasks = instance.map(|instance| instance.tasks(view, &task.service_id));
+        let waiting = tasks.into_iter().flatten().filter(|other| is_delayed(view, other));
+        touched.extend(waiting.map(|other| other.id.clone()));
+    }
+    touched
+}
+
+fn drains_differently(change: &ObjectChange<Service>) -> bool {
+    change.may_have_changed(|service| (starts_first(service), stops_in_turns(service)))
+}
+
+/// The instance in which another task may wait for this one. Nothing waits in a deleted service. Its
+/// mode is unknown, and the tasks of a global service all have slot 0.
+pub(super) fn left_instance(view: &View, task: &Task) -> Option<Instance> {
+    let has_left = !is_wanted(task) || view.task(&task.id).is_none();
+    let service = view.service(&task.service_id).filter(|_| has_left);
+    service.map(|service| Instance::of(service, task))
+}
+
+/// Stops and replaces a task if necessary. Returns false if the transaction has no capacity for it.
+pub(super) fn apply(
+    tx: &mut Transaction,
+    id: &TaskId,
+    capacity: &mut TransactionCapacity,
+    now: Timestamp,
+    random: &mut impl RngCore,
+) -> Result<bool, Error> {
+    let verdict = decide_restart(tx, id, &now);
+    let Some(task) = tx.task(id) else { return Ok(true) };
+    let service = tx.service(&task.service_id);
+    let ended = match verdict {
+        RestartDecision::Ignore(_) => None,
+        RestartDecision::Replace | RestartDecision::Finish => {
+            with_desired_state(task, TaskState::SHUTDOWN)
+        }
+    };
+    let next = service.filter(|_| verdict == RestartDecision::Replace).map(|service| {
+        let template = TaskTemplate::new(tx, service, Some(task));
+        let instance = Instance::of(service, task);
+        let new = template.task(TaskId::random(random), &instance, TaskState::READY, now);
+        // The restarts of each spec version are counted.
+        let is_restart = is_restart(tx, task) && task.spec_version == new.spec_version;
+        Arc::new(Task { first_attempt: new.first_attempt && !is_restart, ..new })
+    });
+    let written = ended.iter().chain(&next).map(AsRef::as_ref);
+    if ended.is_none() {
+        return Ok(true);
+    }
+    if !capacity.reserve(written) {
+        return Ok(false);
+    }
+    ended.into_iter().try_for_each(|task| tx.update(task))?;
+    next.into_iter().try_for_each(|task| tx.create(task))?;
+    Ok(true)
+}
+
+/// Starts a task whose delay has also elapsed in the speculative state. One that has failed to pull its image
+/// stops instead, and the updater decides on another attempt. Returns false if the transaction has no
+/// capacity for it.
+pub(super) fn start(
+    tx: &mut Transaction,
+    id: &TaskId,
+    delay: Duration,
+    waited: Duration,
+    capacity: &mut TransactionCapacity,
+) -> Result<bool, Error> {
+    let task = tx.task(id).filter(|task| is_delayed(tx, task));
+    let Some(started) = task
+        .filter(|task| starts_after(tx, task, delay, waited).is_none())
+        .and_then(|task| match predecessor(tx, task) {
+            Some(_) => with_desired_state(task, TaskState::SHUTDOWN),
+            None => with_desired_state(task, started_state(tx.service(&task.service_id)?)),
+        })
+    else {
+        return Ok(true);
+    };
+    if !capacity.reserve([started.as_ref()]) {
+        return Ok(false);
+    }
+    tx.update(started)?;
+    Ok(true)
+}

@@ -1,0 +1,265 @@
+//! The restart supervisor: replaces tasks that have ended or lost their node. A replacement starts after
+//! its delay, and once the previous task has stopped.
+//!
+//! The transaction that creates a replacement also stops the old task. A task is therefore replaced once,
+//! however long the commit takes.
+
+mod logic;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    time::Duration,
+};
+
+use actix::{Actor, AsyncContext, Context, Handler, SpawnHandle};
+use actors_placement::pull::predecessor;
+use actors_runtime::{
+    environment::Environment,
+    supervised,
+    supervision::{Address, Incarnation, Recipient},
+};
+use actors_state::{
+    reconciler::{
+        KeyPage, ReconcileFn, Reconciler, TransactionCapacity, WorkQueue, process_queue,
+        schedule_resync, task_keys,
+    },
+    store::{Store, StoreEvent, Transaction, View},
+};
+use protocol::id::{Id, NodeId, TaskId};
+use rand::{SeedableRng, rngs::StdRng};
+use tokio::time::Instant;
+
+use self::logic::RestartDecision;
+use super::time;
+
+/// The restart supervisor. It runs only on the leader.
+pub struct RestartSupervisor {
+    store: Store,
+    environment: Environment,
+    random: StdRng,
+    changes: Recipient<StoreEvent>,
+    queue: WorkQueue<TaskId>,
+    /// The tasks that wait for their start.
+    delayed: BTreeMap<TaskId, DelayedStart>,
+    /// When to examine the delayed tasks again.
+    start_times: BTreeSet<(Instant, TaskId)>,
+    /// When the tasks that are left on a drained node must stop.
+    drain_deadlines: BTreeMap<NodeId, Instant>,
+    timer: Option<SpawnHandle>,
+}
+
+/// A task that waits for its start. Its delay depends on the previous task, which may be deleted meanwhile,
+/// so it is determined when the waiting task is first seen. From then on the monotonic clock measures the
+/// time. The wait for an evicted task begins only then: the clock of the previous leader may differ, and two
+/// tasks would run at once.
+#[derive(Clone, Copy, Debug)]
+struct DelayedStart {
+    /// The rest of the restart delay when the task was first seen.
+    delay: Duration,
+    seen: Instant,
+    /// Whether it only pulls its image, beside a task that keeps running.
+    has_predecessor: bool,
+}
+
+impl DelayedStart {
+    fn waited(&self) -> Duration {
+        if injected_bug!(StaleTimer) {
+            return Duration::MAX;
+        }
+        self.seen.elapsed()
+    }
+}
+
+impl RestartSupervisor {
+    /// Creates the restart supervisor; for `Tree::child_with_address`.
+    pub fn new(
+        store: Store,
+        environment: Environment,
+        incarnation: Incarnation,
+        own: &Address<Self>,
+    ) -> Self {
+        Self {
+            random: environment.entropy.fork("restart", incarnation.0),
+            changes: own.recipient(),
+            store,
+            environment,
+            queue: WorkQueue::default(),
+            delayed: BTreeMap::new(),
+            start_times: BTreeSet::new(),
+            drain_deadlines: BTreeMap::new(),
+            timer: None,
+        }
+    }
+
+    /// Enqueues tasks, and sets the timer for those that must wait.
+    fn check_tasks(&mut self, view: &View, tasks: BTreeSet<TaskId>, ctx: &mut Context<Self>) {
+        for id in &tasks {
+            self.add_drain_deadline(view, id);
+            self.add_delayed_start(view, id);
+        }
+        self.queue.enqueue(tasks);
+        self.schedule_timer(ctx);
+        process_queue(self, ctx);
+    }
+
+    fn add_drain_deadline(&mut self, view: &View, id: &TaskId) {
+        let Some(task) = view.task(id) else { return };
+        let left = logic::time_to_leave(view, task, &self.environment.clock.now());
+        // A deadline that has passed needs no timer.
+        let left = left.filter(|left| !left.is_zero());
+        let at = left.and_then(|left| Instant::now().checked_add(left));
+        self.drain_deadlines.extend(at.map(|at| (task.node_id.clone(), at)));
+    }
+
+    fn add_delayed_start(&mut self, view: &View, id: &TaskId) {
+        let Some(task) = view.task(id).filter(|task| logic::is_delayed(view, task)) else {
+            self.delayed.remove(id);
+            return;
+        };
+        let has_predecessor = predecessor(view, task).is_some();
+        let delayed = self.delayed.entry(id.clone()).or_insert_with(|| {
+            let now = self.environment.clock.now();
+            let waited = time::elapsed(&task.meta.created_at.unwrap_or(now), &now);
+            let delay = logic::delay(view, task).saturating_sub(waited);
+            DelayedStart { delay, seen: Instant::now(), has_predecessor }
+        });
+        if delayed.has_predecessor && !has_predecessor {
+            // The delay only kept failed pulls apart, and the wait for the previous task begins now.
+            *delayed =
+                DelayedStart { delay: Duration::ZERO, seen: Instant::now(), has_predecessor };
+        }
+        if let Some(after) = logic::starts_after(view, task, delayed.delay, delayed.waited()) {
+            let at = delayed.seen.checked_add(after);
+            // A wait that exceeds the range of the clock, such as `UNTIL_STOPPED`, needs no timer.
+            self.start_times.extend(at.map(|at| (at, id.clone())));
+        }
+    }
+
+    fn schedule_timer(&mut self, ctx: &mut Context<Self>) {
+        if let Some(timer) = self.timer.take() {
+            ctx.cancel_future(timer);
+        }
+        let start = self.start_times.first().map(|(at, _)| at);
+        self.timer =
+            start.into_iter().chain(self.drain_deadlines.values()).min().map(|at| {
+                ctx.run_later(at.saturating_duration_since(Instant::now()), Self::on_timer)
+            });
+    }
+
+    fn on_timer(&mut self, ctx: &mut Context<Self>) {
+        self.timer = None;
+        let mut due = BTreeSet::new();
+        while let Some((at, id)) = self.start_times.pop_first() {
+            if at > Instant::now() {
+                self.start_times.insert((at, id));
+                break;
+            }
+            due.insert(id);
+        }
+        let view = self.store.view();
+        self.drain_deadlines.retain(|node, at| {
+            let is_left = *at > Instant::now();
+            if !is_left {
+                due.extend(view.tasks_on_node(node).map(|task| task.id.clone()));
+            }
+            is_left
+        });
+        self.check_tasks(&view, due, ctx);
+    }
+}
+
+impl Actor for RestartSupervisor {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        self.store.subscribe("restart", self.changes.clone());
+        schedule_resync(ctx);
+    }
+}
+
+// The store sends one event at a time.
+supervised!(RestartSupervisor, mailbox = 4);
+
+impl Handler<StoreEvent> for RestartSupervisor {
+    type Result = ();
+
+    fn handle(&mut self, change: StoreEvent, ctx: &mut Self::Context) {
+        match &change {
+            StoreEvent::Committed { view, changes } => {
+                self.check_tasks(view, logic::affected_tasks(view, changes), ctx);
+            }
+            StoreEvent::Resync { .. } => {
+                self.queue.enqueue_all();
+                process_queue(self, ctx);
+            }
+        }
+    }
+}
+
+impl Reconciler for RestartSupervisor {
+    type Key = TaskId;
+
+    fn queue(&mut self) -> &mut WorkQueue<TaskId> {
+        &mut self.queue
+    }
+
+    fn store(&self) -> &Store {
+        &self.store
+    }
+
+    fn next(
+        &mut self,
+        view: &View,
+        after: Option<&Id>,
+        count: usize,
+        ctx: &mut Context<Self>,
+    ) -> KeyPage<TaskId> {
+        let KeyPage { mut keys, last } = task_keys(view, after, count, |task| [task.id.clone()]);
+        // Deleted tasks are included, so that their delays are removed.
+        let task = |id: &Id| TaskId::from(id.clone());
+        let from = after.map(task).map_or(Bound::Unbounded, Bound::Excluded);
+        let to = last.as_ref().map(task).map_or(Bound::Unbounded, Bound::Included);
+        keys.extend(self.delayed.range((from, to)).map(|(id, _)| id.clone()));
+        for id in &keys {
+            self.add_drain_deadline(view, id);
+            self.add_delayed_start(view, id);
+        }
+        self.schedule_timer(ctx);
+        KeyPage { keys, last }
+    }
+
+    fn is_needed(&self, view: &View, id: &TaskId) -> bool {
+        match logic::decide_restart(view, id, &self.environment.clock.now()) {
+            RestartDecision::Replace | RestartDecision::Finish => true,
+            RestartDecision::Ignore(_) => self.delayed.get(id).is_some_and(|delayed| {
+                view.task(id).is_some_and(|task| {
+                    logic::is_delayed(view, task)
+                        && logic::starts_after(view, task, delayed.delay, delayed.waited())
+                            .is_none()
+                })
+            }),
+        }
+    }
+
+    fn reconcile(&mut self, tasks: BTreeSet<TaskId>) -> ReconcileFn<TaskId> {
+        let now = self.environment.clock.now();
+        let mut random = StdRng::from_rng(&mut self.random).expect("a generator never fails");
+        let delayed = tasks.iter().filter_map(|id| {
+            let delayed = self.delayed.get(id)?;
+            Some((id.clone(), (delayed.delay, delayed.waited())))
+        });
+        let delayed: BTreeMap<_, _> = delayed.collect();
+        Box::new(move |tx: &mut Transaction| {
+            TransactionCapacity::fill(tasks, |id, room| {
+                let mut has_room = logic::apply(tx, id, room, now, &mut random)?;
+                if let Some((delay, waited)) = delayed.get(id) {
+                    has_room &= logic::start(tx, id, *delay, *waited, room)?;
+                }
+                Ok(has_room)
+            })
+        })
+    }
+}

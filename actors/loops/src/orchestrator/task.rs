@@ -1,0 +1,343 @@
+//! Functions on tasks that all orchestrators use: the content of a new task, and whether its node
+//! can keep it.
+
+use std::sync::Arc;
+
+use actors_placement::spec::satisfies_constraints;
+use actors_state::store::{ObjectChange, View};
+use prost_types::Timestamp;
+use protocol::{
+    id::{NodeId, TaskId},
+    objects::{Node, Service, Task, TaskState, TaskStatus},
+    wire::{
+        Annotations, Driver, Endpoint, TaskSpec, node_spec::Availability, node_status,
+        restart_policy::RestartCondition, service_spec::Mode, update_config::UpdateOrder,
+    },
+};
+
+use super::{attempts::limited, instance::Instance, time};
+
+/// The content that all tasks of one service version share.
+#[derive(Debug)]
+pub(super) struct TaskTemplate {
+    spec: Arc<TaskSpec>,
+    annotations: Arc<Annotations>,
+    endpoint: Option<Arc<Endpoint>>,
+    log_driver: Option<Arc<Driver>>,
+    service: Arc<Service>,
+}
+
+impl TaskTemplate {
+    /// Reuses the parts of an existing task that are equal, so that all tasks share them.
+    pub(super) fn new(view: &View, service: &Arc<Service>, existing: Option<&Arc<Task>>) -> Self {
+        let spec = service.spec.task.clone().unwrap_or_default();
+        let annotations = service.spec.annotations.clone().unwrap_or_default();
+        let cluster = view.default_cluster();
+        let defaults = cluster.and_then(|cluster| cluster.spec.task_defaults.as_ref());
+        let default = defaults.and_then(|defaults| defaults.log_driver.as_ref());
+        let log_driver = log_driver(spec.log_driver.as_ref(), default).map(Arc::new);
+        let endpoint = service.spec.endpoint.as_ref().map(|endpoint| {
+            Arc::new(Endpoint { spec: Some(endpoint.clone()), ..Default::default() })
+        });
+        Self {
+            spec: shared(existing.map(|task| &task.spec), spec),
+            annotations: shared(existing.map(|task| &task.service_annotations), annotations),
+            endpoint,
+            log_driver,
+            service: service.clone(),
+        }
+    }
+
+    /// A new task in state NEW. It is a first attempt; the creator of a restart clears that.
+    pub(super) fn task(
+        &self,
+        id: TaskId,
+        instance: &Instance,
+        desired_state: TaskState,
+        now: Timestamp,
+    ) -> Task {
+        let (slot, node_id) = match instance {
+            Instance::Slot(slot) => (*slot, NodeId::default()),
+            Instance::Node(node_id) => (0, node_id.clone()),
+        };
+        Task {
+            annotations: (*instance == Instance::Slot(0))
+                .then(|| Task::slot_zero_annotations(&self.annotations.name, &id)),
+            id,
+            slot,
+            node_id,
+            desired_state,
+            spec: self.spec.clone(),
+            spec_version: self.service.spec_version,
+            service_id: self.service.id.clone(),
+            service_annotations: self.annotations.clone(),
+            endpoint: self.endpoint.clone(),
+            log_driver: self.log_driver.clone(),
+            job_iteration: is_job(&self.service).then(|| Arc::new(job_iteration(&self.service))),
+            status: TaskStatus {
+                timestamp: Some(now),
+                state: TaskState::NEW,
+                message: "created".into(),
+                ..TaskStatus::default()
+            },
+            first_attempt: limited(&self.spec).is_some(),
+            ..Task::default()
+        }
+    }
+}
+
+fn shared<T: PartialEq>(existing: Option<&Arc<T>>, new: T) -> Arc<T> {
+    existing.filter(|existing| ***existing == new).cloned().unwrap_or_else(|| Arc::new(new))
+}
+
+/// Whether a node may get new tasks of a global service or job.
+pub(super) fn accepts_global_tasks(service: &Service, node: &Node) -> bool {
+    let is_active =
+        node.spec.availability() == Availability::Active || injected_bug!(GlobalTaskOnDrainedNode);
+    let spec = service.task_spec();
+    is_active && !is_down(node) && spec.is_none_or(|spec| satisfies_constraints(spec, node))
+}
+
+/// Whether a node may have other resources than before, or satisfy other constraints. These can
+/// also name its role and its address.
+pub(super) fn is_other_node(change: &ObjectChange<Node>) -> bool {
+    change.is_creation_or_removal()
+        || change
+            .may_have_changed(|node| (&node.spec, &node.description, node.role, &node.status.addr))
+}
+
+/// Whether a node cannot keep its tasks because it is deleted, DOWN or drained. False for a task without a
+/// node.
+pub(super) fn is_node_invalid(view: &View, id: &NodeId) -> bool {
+    if id.is_empty() {
+        return false;
+    }
+    view.node(id).is_none_or(|node| is_down(node) || is_drained(node))
+}
+
+/// Whether the dispatcher has marked a node DOWN.
+pub(super) fn is_down(node: &Node) -> bool {
+    node.status.state() == node_status::State::Down
+}
+
+/// Whether a node is drained.
+pub(super) fn is_drained(node: &Node) -> bool {
+    node.spec.availability() == Availability::Drain
+}
+
+/// Whether the updates of a service stop an old task only when the new one runs.
+pub(super) fn starts_first(service: &Service) -> bool {
+    service.spec.update.is_some_and(|update| update.order() == UpdateOrder::StartFirst)
+}
+
+/// Whether the update settings of a service stop old tasks first, and only some at a time. A service
+/// without settings has no pace.
+pub(super) fn stops_in_turns(service: &Service) -> bool {
+    !starts_first(service) && service.spec.update.is_some_and(|update| update.parallelism > 0)
+}
+
+/// Whether a task runs on a drained node until the updater replaces it. The restart supervisor
+/// stops all other tasks of a drained node at once.
+pub(super) fn is_leaving(task: &Task, service: &Service, node: Option<&Arc<Node>>) -> bool {
+    let Some(node) = node.filter(|node| is_drained(node) && !is_down(node)) else { return false };
+    let restart = task.spec.restart.as_ref();
+    let is_final = restart.is_some_and(|restart| restart.condition() == RestartCondition::None);
+    let has_turn = node.spec.paced_drain && stops_in_turns(service) && !is_final;
+    (starts_first(service) || has_turn)
+        && replicas(service).is_some()
+        && task.status.state == TaskState::RUNNING
+}
+
+/// Whether a task is still stopping, on a node that can stop it. A task that the scheduler has not
+/// assigned has no process, even if its node is preset.
+pub fn is_stopping(view: &View, task: &Task) -> bool {
+    let node = view.node(&task.node_id);
+    !is_wanted(task)
+        && (TaskState::ASSIGNED..=TaskState::RUNNING).contains(&task.status.state)
+        && node.is_some_and(|node| !is_down(node))
+}
+
+/// The message of the tasks that the constraint enforcer has rejected.
+pub(super) const EVICTED: &str = "task rejected by constraint enforcer";
+
+/// Whether a task was rejected although it had run. Agents reject tasks only before their start, so
+/// this was the constraint enforcer. Released managers do not store since when a task runs, but its
+/// process.
+pub(super) fn is_evicted(task: &Task) -> bool {
+    let status = &task.status;
+    let had_process = status.container.is_some() && *status.message == *EVICTED;
+    status.state == TaskState::REJECTED && (task.running_since != 0 || had_process)
+}
+
+/// Whether a node has rejected a task before its start because of its own disk. That is no failure
+/// of the task, and no attempt.
+pub(super) fn is_rejected_for_disk(task: &Task) -> bool {
+    *task.status.message == *protocol::disk::REJECTED
+}
+
+/// Whether a task should run, complete, or wait for its start.
+pub fn is_wanted(task: &Task) -> bool {
+    task.desired_state <= TaskState::COMPLETE
+}
+
+/// Whether a service runs one task per node, once or for good.
+pub fn is_global(service: &Service) -> bool {
+    matches!(service.spec.mode, Some(Mode::Global(_) | Mode::GlobalJob(_)))
+}
+
+/// Whether the tasks of a service run until they complete.
+pub fn is_job(service: &Service) -> bool {
+    matches!(service.spec.mode, Some(Mode::ReplicatedJob(_) | Mode::GlobalJob(_)))
+}
+
+/// The current iteration of a job. Each update of the job begins another one.
+pub fn job_iteration(service: &Service) -> u64 {
+    let iteration = service.job_status.and_then(|status| status.job_iteration);
+    iteration.map_or(0, |version| version.index)
+}
+
+/// Whether a task belongs to the current iteration of a job. The tasks of other services always do.
+pub fn is_current(service: &Service, task: &Task) -> bool {
+    !is_job(service) || task.job_iteration.as_deref() == Some(&job_iteration(service))
+}
+
+/// The desired state of a task of the service that may start.
+pub fn started_state(service: &Service) -> TaskState {
+    if is_job(service) { TaskState::COMPLETE } else { TaskState::RUNNING }
+}
+
+/// The number of replicas of a service; `None` if it is not replicated.
+pub(super) fn replicas(service: &Service) -> Option<u64> {
+    match service.spec.mode {
+        Some(Mode::Replicated(replicated)) => Some(replicated.replicas),
+        Some(Mode::Global(_) | Mode::ReplicatedJob(_) | Mode::GlobalJob(_)) | None => None,
+    }
+}
+
+/// When the leader recorded the status of a task, else when the node observed it. A status without a time
+/// is the oldest.
+pub(super) fn last_updated(task: &Task) -> i128 {
+    let time = task.status.applied_at.as_ref().or(task.status.timestamp.as_ref());
+    time.map_or(i128::MIN, time::nanos)
+}
+
+/// The order in which tasks were created, although the clocks of leaders differ. Tasks from before
+/// an upgrade may have no index and are the oldest.
+pub fn creation_order(task: &Task) -> (u64, Option<i128>, &TaskId) {
+    (task.created_index, task.meta.created_at.as_ref().map(time::nanos), &task.id)
+}
+
+/// The task with a higher desired state; `None` if it already has that state or a higher one. Managers
+/// never lower a desired state.
+pub(super) fn with_desired_state(task: &Task, to: TaskState) -> Option<Arc<Task>> {
+    (task.desired_state < to).then(|| Arc::new(Task { desired_state: to, ..task.clone() }))
+}
+
+/// Returns the log driver of a task. Options without a driver apply to the default of the cluster.
+fn log_driver(own: Option<&Driver>, default: Option<&Driver>) -> Option<Driver> {
+    match (own, default) {
+        (Some(own), Some(default)) if own.name.is_empty() => {
+            let mut driver = default.clone();
+            driver.options.extend(own.options.clone());
+            Some(driver)
+        }
+        _ => own.or(default).cloned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::wire::node_status::State;
+
+    use super::{
+        super::testing::{
+            GLOBAL, GLOBAL_JOB, JOB, constrained, node, service, service_in, starting_first, tasks,
+            tasks_of,
+        },
+        *,
+    };
+
+    #[test]
+    fn log_options_without_a_driver_keep_the_default_of_the_cluster() {
+        let driver = |name: &str, keys: &[&str]| Driver {
+            name: name.into(),
+            options: keys.iter().map(|key| ((*key).into(), String::new())).collect(),
+        };
+        let merged = |own| log_driver(Some(&own), Some(&driver("syslog", &["a"])));
+        assert_eq!(merged(driver("", &["b"])), Some(driver("syslog", &["a", "b"])));
+        assert_eq!(merged(driver("local", &["b"])), Some(driver("local", &["b"])));
+    }
+
+    #[test]
+    fn first_task_of_a_replicated_job_has_slot_0_in_its_templates() {
+        for (mode, instance, slot) in
+            [(JOB, Instance::Slot(0), "0"), (GLOBAL_JOB, Instance::Node("n1".into()), "n1")]
+        {
+            let service = Arc::new(service_in(mode, &TaskSpec::default()));
+            let template = TaskTemplate::new(&View::default(), &service, None);
+            let new = template.task("t".into(), &instance, TaskState::READY, Timestamp::default());
+            let task = Task { node_id: "n1".into(), ..new };
+            let context =
+                protocol::template::Context::of_task(&(&task).into(), &Default::default());
+            assert_eq!((context.task_slot.as_str(), task.has_slot()), (slot, slot == "0"));
+            assert_eq!([&*context.task_name, &*task.name()], [&*format!("web.{slot}.t"); 2]);
+        }
+    }
+
+    #[test]
+    fn global_tasks_need_an_active_node_that_satisfies_the_constraints() {
+        let cases = [
+            (State::Ready, Availability::Active, "node.id == n1", true),
+            (State::Unknown, Availability::Active, "node.id == n1", true),
+            (State::Down, Availability::Active, "node.id == n1", false),
+            (State::Ready, Availability::Pause, "node.id == n1", false),
+            (State::Ready, Availability::Drain, "node.id == n1", false),
+            (State::Ready, Availability::Active, "node.id != n1", false),
+        ];
+        for (state, availability, constraint, expected) in cases {
+            let (service, node) =
+                (service_in(GLOBAL, &constrained(constraint)), node("n1", state, availability));
+            let row = format!("{state:?}, {availability:?}, {constraint}");
+            assert_eq!(accepts_global_tasks(&service, &node), expected, "{row}");
+        }
+    }
+
+    #[test]
+    fn running_tasks_of_replicated_start_first_services_may_stay_on_a_drained_node() {
+        let any = TaskSpec::default();
+        let replicated = service(1, &any);
+        let check = |service: &Service, observed: &str, node: &Node, expected: bool| {
+            let task = &tasks(&format!("1:{observed}"), &any)[0];
+            let found = is_leaving(task, service, Some(&Arc::new(node.clone())));
+            assert_eq!(found, expected, "{observed} on {node:?}, {:?}", service.spec);
+        };
+        let drained = node("n", State::Ready, Availability::Drain);
+        check(&starting_first(replicated.clone()), "running", &drained, true);
+        check(&starting_first(replicated.clone()), "starting", &drained, false);
+        check(&starting_first(replicated.clone()), "failed", &drained, false);
+        check(&replicated, "running", &drained, false);
+        for mode in [GLOBAL, JOB, GLOBAL_JOB] {
+            check(&starting_first(service_in(mode, &any)), "running", &drained, false);
+        }
+        for (state, availability) in [
+            (State::Down, Availability::Drain),
+            (State::Ready, Availability::Active),
+            (State::Ready, Availability::Pause),
+        ] {
+            let node = node("n", state, availability);
+            check(&starting_first(replicated.clone()), "running", &node, false);
+        }
+    }
+
+    #[test]
+    fn only_tasks_of_the_current_iteration_of_a_job_are_current() {
+        let are_current = |mode| {
+            let service = service_in(mode, &TaskSpec::default());
+            let tasks = tasks_of(&service, "0:complete 0#1:complete 0:running");
+            tasks.iter().map(|task| is_current(&service, task)).collect::<Vec<_>>()
+        };
+        assert_eq!(are_current(JOB), [true, false, true]);
+        assert_eq!(are_current(GLOBAL_JOB), [true, false, true]);
+        assert_eq!(are_current(GLOBAL), [true, true, true]);
+    }
+}

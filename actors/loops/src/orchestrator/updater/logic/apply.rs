@@ -1,0 +1,311 @@
+//! Writes a step of an update. Every instance is examined again on the speculative state.
+
+use std::sync::Arc;
+
+use actors_placement::{
+    pull::{PULLING, needs_image, only_pulls},
+    spec::history,
+};
+use actors_state::{
+    reconciler::TransactionCapacity,
+    store::{Error, Transaction, View},
+};
+use prost::Message;
+use prost_types::Timestamp;
+use protocol::{
+    id::{ServiceId, TaskId},
+    objects::{Service, Task, TaskState},
+    wire::{self, UpdateStatus, update_config::UpdateOrder, update_status::UpdateState},
+};
+use rand::RngCore;
+
+use super::{
+    UpdatePhase, classify,
+    drains::apply_drain,
+    is_of_update, is_outdated, is_running,
+    moves::apply_moves,
+    policy::{
+        UpdateBasis, UpdatePolicy, has_updates, is_in_progress, is_paused, is_rollback,
+        next_iteration, update_state,
+    },
+    service_update::{PlannedStep, UpdateStep},
+    stable::{current_as_stable, removed_reference, rollback_target},
+};
+use crate::orchestrator::{
+    instance::{Instance, updatable},
+    task::{TaskTemplate, creation_order, is_wanted, with_desired_state},
+};
+
+/// The number of tasks among which the newest is searched, with which new tasks share their spec.
+const TEMPLATES_MAX: usize = 10;
+
+/// The changes of one instance.
+struct InstanceReplacement<'i> {
+    instance: &'i Instance,
+    /// The tasks that stop or go on, with their new desired state.
+    changed: Vec<Arc<Task>>,
+    /// The task that is created.
+    new: Option<NewTask>,
+}
+
+/// A task that an update creates.
+struct NewTask {
+    desired_state: TaskState,
+    /// Set if it takes the place of a new task without a node: whether that was a first attempt. The
+    /// instance is then in transition already.
+    was_first_attempt: Option<bool>,
+}
+
+/// Writes a step if the service is still the one that it was planned for. Returns false if the
+/// transaction has no capacity for any of it.
+pub(crate) fn apply(
+    tx: &mut Transaction,
+    id: &ServiceId,
+    planned: &PlannedStep,
+    capacity: &mut TransactionCapacity,
+    now: Timestamp,
+    random: &mut impl RngCore,
+) -> Result<bool, Error> {
+    let service = tx.service(id).filter(|service| has_updates(service));
+    let service = service.filter(|service| UpdateBasis::of(service) == planned.basis);
+    let Some(service) = service.cloned() else { return Ok(true) };
+    let next = match &planned.step {
+        step @ UpdateStep::Replace { .. } => {
+            return replace(tx, &service, step, capacity, now, random);
+        }
+        UpdateStep::Move(instances) => {
+            return apply_moves(tx, &service, instances, capacity, now, random);
+        }
+        UpdateStep::Drain(instances) => {
+            return apply_drain(tx, &service, instances, capacity, now, random);
+        }
+        UpdateStep::Pause(message) => paused(&service, message),
+        UpdateStep::RollBack(message) => rolled_back(tx, &service, message, now),
+        UpdateStep::Complete => completed(&service, now),
+    };
+    write_service(tx, next, capacity)
+}
+
+fn write_service(
+    tx: &mut Transaction,
+    service: Service,
+    capacity: &mut TransactionCapacity,
+) -> Result<bool, Error> {
+    if !capacity.reserve_bytes(wire::Service::from(&service).encoded_len()) {
+        return Ok(false);
+    }
+    tx.update(service)?;
+    Ok(true)
+}
+
+/// Replaces as many of the instances as fit into the transaction. The first one also starts the
+/// update.
+fn replace(
+    tx: &mut Transaction,
+    service: &Arc<Service>,
+    step: &UpdateStep,
+    capacity: &mut TransactionCapacity,
+    now: Timestamp,
+    random: &mut impl RngCore,
+) -> Result<bool, Error> {
+    let UpdateStep::Replace { instances, created_max, stopped_first } = step else {
+        return Ok(true);
+    };
+    let mut created = 0;
+    let policy = UpdatePolicy::of(service);
+    let (changes, written_before) = (instances.iter(), tx.len());
+    let changes = changes.filter_map(|instance| change(tx, service, &policy, instance));
+    let changes: Vec<_> = changes
+        .filter(|change| {
+            let begins = change.new.as_ref().is_some_and(|new| new.was_first_attempt.is_none());
+            created += usize::from(begins);
+            !begins || created <= *created_max
+        })
+        .collect();
+    if changes.is_empty() {
+        return Ok(true);
+    }
+    if let Some(started) = started(service, now)
+        && !write_service(tx, started, capacity)?
+    {
+        return Ok(false);
+    }
+    let Some(service) = tx.service(&service.id).cloned() else { return Ok(true) };
+    let template = TaskTemplate::new(tx, &service, newest(tx, &service));
+    for change in changes {
+        let new = change.new.map(|NewTask { desired_state, was_first_attempt }| {
+            let task = template.task(TaskId::random(random), change.instance, desired_state, now);
+            // The restart policy limits the attempts beside the old task.
+            let mut attempts = change.instance.tasks(tx, &service.id).into_iter();
+            let is_restart = attempts.any(|task| is_of_update(&service, task));
+            let first_attempt = task.first_attempt && !is_restart;
+            let first_attempt = was_first_attempt.unwrap_or(first_attempt);
+            Arc::new(Task { update_iteration: service.update_iteration, first_attempt, ..task })
+        });
+        if !write_tasks(tx, change.changed, new, capacity)? {
+            break;
+        }
+    }
+    if let Some(service) = with_stopped_first(&service, *stopped_first) {
+        // Without capacity for the message, the tasks still stop.
+        write_service(tx, service, capacity)?;
+    }
+    Ok(tx.len() > written_before)
+}
+
+/// Writes the changes of one instance. Returns false if the transaction has no capacity for them.
+pub(super) fn write_tasks(
+    tx: &mut Transaction,
+    changed: Vec<Arc<Task>>,
+    new: Option<Arc<Task>>,
+    capacity: &mut TransactionCapacity,
+) -> Result<bool, Error> {
+    if !capacity.reserve(changed.iter().chain(&new).map(AsRef::as_ref)) {
+        return Ok(false);
+    }
+    changed.into_iter().try_for_each(|task| tx.update(task))?;
+    new.into_iter().try_for_each(|task| tx.create(task))?;
+    Ok(true)
+}
+
+/// What an instance needs according to the speculative state.
+fn change<'i>(
+    view: &View,
+    service: &Service,
+    policy: &UpdatePolicy,
+    instance: &'i Instance,
+) -> Option<InstanceReplacement<'i>> {
+    let tasks = instance.tasks(view, &service.id);
+    let phase = classify(view, service, policy, instance, &tasks)?.phase;
+    let (mut old, new): (Vec<_>, Vec<_>) =
+        updatable(&tasks).into_iter().partition(|task| is_outdated(view, service, task));
+    old.sort_by_key(|task| (!is_running(task), creation_order(task)));
+    let runs = old.first().is_some_and(|task| is_wanted(task) && is_running(task));
+    let pulls_first = runs && needs_image(service) && !injected_bug!(StopsWithoutImage);
+    let with_state = |tasks: &[&Arc<Task>], to| -> Vec<_> {
+        tasks.iter().filter_map(|task| with_desired_state(task, to)).collect()
+    };
+    let (changed, new) = match phase {
+        UpdatePhase::Outdated(_) if !is_paused(service) => {
+            let starts_first = policy.order == UpdateOrder::StartFirst;
+            // One old task stays until the new one runs or has its image, if possible one that runs.
+            let kept = (starts_first || pulls_first) && !injected_bug!(OldTaskStopsFirst);
+            let desired_state =
+                if pulls_first && !starts_first { PULLING } else { TaskState::READY };
+            let stopped = with_state(&old[usize::from(kept)..], TaskState::SHUTDOWN);
+            (stopped, Some(NewTask { desired_state, was_first_attempt: None }))
+        }
+        // The new task would start as soon as it had room, so one that only pulls takes its place.
+        UpdatePhase::Overlapping { lacks_room: true } if pulls_first => {
+            let was_first_attempt = new.first().map(|task| task.first_attempt);
+            let pulling = NewTask { desired_state: PULLING, was_first_attempt };
+            (with_state(&new, TaskState::REMOVE), Some(pulling))
+        }
+        UpdatePhase::Overlapping { .. } => {
+            let pulling: Vec<_> = new.into_iter().filter(|task| only_pulls(task)).collect();
+            (
+                [with_state(&old, TaskState::SHUTDOWN), with_state(&pulling, TaskState::READY)]
+                    .concat(),
+                None,
+            )
+        }
+        UpdatePhase::Outdated(_) | UpdatePhase::Starting { .. } | UpdatePhase::Replaced => {
+            return None;
+        }
+    };
+    Some(InstanceReplacement { instance, changed, new })
+}
+
+/// The task with which new ones share their spec, if possible one that the update has already
+/// created.
+pub(super) fn newest<'v>(view: &'v View, service: &Service) -> Option<&'v Arc<Task>> {
+    let tasks = view.tasks_of_service(&service.id).filter(|task| is_wanted(task));
+    tasks.take(TEMPLATES_MAX).max_by_key(|task| creation_order(task))
+}
+
+/// The service at the start of an update; `None` if one is in progress or paused. A task can become
+/// outdated after an update has completed, for example when its paused node becomes active. Another
+/// update of the same kind then replaces it, and counts its own failures.
+fn started(service: &Service, now: Timestamp) -> Option<Service> {
+    let is_numbered = service.update_iteration != 0;
+    if is_paused(service) || is_in_progress(service) && is_numbered {
+        return None;
+    }
+    let (state, message) = if is_rollback(service) {
+        (UpdateState::RollbackStarted, "rollback in progress")
+    } else {
+        (UpdateState::Updating, "update in progress")
+    };
+    let is_first = update_state(service) == UpdateState::Unknown && is_numbered;
+    let update_iteration =
+        if is_first { service.update_iteration } else { next_iteration(service) };
+    let status = UpdateStatus {
+        state: state.into(),
+        started_at: Some(now),
+        completed_at: None,
+        message: message.to_owned(),
+    };
+    Some(Service { update_status: Some(status), update_iteration, ..service.clone() })
+}
+
+fn with_status(service: &Service, state: UpdateState, message: &str) -> Service {
+    let started_at = service.update_status.as_ref().and_then(|status| status.started_at);
+    let message = message.to_owned();
+    let status = UpdateStatus { state: state.into(), started_at, completed_at: None, message };
+    Service { update_status: Some(status), ..service.clone() }
+}
+
+fn paused(service: &Service, message: &str) -> Service {
+    let is_rollback = is_rollback(service);
+    let state = if is_rollback { UpdateState::RollbackPaused } else { UpdateState::Paused };
+    with_status(service, state, message)
+}
+
+fn completed(service: &Service, now: Timestamp) -> Service {
+    let mut service = if is_rollback(service) {
+        with_status(service, UpdateState::RollbackCompleted, "rollback completed")
+    } else {
+        with_status(service, UpdateState::Completed, "update completed")
+    };
+    if let Some(status) = &mut service.update_status {
+        status.completed_at = Some(now);
+    }
+    Service { stable: Some(current_as_stable(&service)), ..service }
+}
+
+/// The service with its stable spec.
+fn rolled_back(view: &View, service: &Service, message: &str, now: Timestamp) -> Service {
+    let Some((version, spec)) = rollback_target(service) else { return paused(service, message) };
+    if let Some(removed) = removed_reference(view, &spec) {
+        let reason = format!("no rollback, because its spec needs the removed {removed}");
+        return paused(service, &format!("{message}; {reason}"));
+    }
+    let spec = if injected_bug!(RollbackKeepsSpec) { service.spec.clone() } else { spec.into() };
+    let restored = Service {
+        spec,
+        spec_version: Some(version),
+        previous_spec: None,
+        previous_spec_version: None,
+        update_iteration: next_iteration(service),
+        ..with_status(service, UpdateState::RollbackStarted, message)
+    };
+    let restored = Service { stable: Some(current_as_stable(&restored)), ..restored };
+    Service { history: history(service, &restored, now), ..restored }
+}
+
+/// Adds to the status how many old tasks stop before the new ones start although the order is
+/// START_FIRST. `None` until the number has doubled, because each write contains both specs and the
+/// history of the service.
+fn with_stopped_first(service: &Service, count: usize) -> Option<Service> {
+    let message = service.update_status.as_ref().map_or("", |status| status.message.as_str());
+    let (message, clause) = message.split_once("; ").unwrap_or((message, ""));
+    let known = clause.split(' ').next().and_then(|count| count.parse::<usize>().ok());
+    if count < known.unwrap_or_default().saturating_mul(2).max(1) {
+        return None;
+    }
+    let clause = match count {
+        1 => "1 task stops first: no room beside the old one".to_owned(),
+        count => format!("{count} tasks stop first: no room beside the old ones"),
+    };
+    Some(with_status(service, update_state(service), &format!("{message}; {clause}")))
+}

@@ -1,0 +1,116 @@
+//! The stable spec of a service, which an automatic rollback restores: the last one whose update has
+//! completed, else the first one. The previous spec may be as broken as the current one, because
+//! every scaling replaces it.
+
+use std::sync::Arc;
+
+use actors_placement::spec::free_bytes;
+use actors_state::store::View;
+use prost::Message;
+use protocol::{
+    objects::{Service, Task},
+    swarm::StableSpec,
+    wire::{ServiceSpec, service_spec::Mode, task_spec::Runtime, update_status::UpdateState},
+};
+
+use super::{
+    is_outdated,
+    policy::{has_updates, update_state},
+};
+use crate::orchestrator::instance::{tasks_beside, updatable};
+
+/// How many tasks a change of a service reads to find that none is outdated.
+const TASKS_READ_MAX: usize = 10_000;
+
+/// Whether a new spec leaves the tasks of an update in progress as they are, as scaling does. That
+/// update then goes on, and keeps counting its failures.
+pub fn continues_update(service: &Service, new: &ServiceSpec) -> bool {
+    update_state(service) == UpdateState::Updating && has_same_tasks(&service.spec, new)
+}
+
+/// The stable spec of a service whose spec changes. A spec that replaces no task needs no update,
+/// and is stable at once.
+pub fn stable_after(view: &View, old: &Service, new: &Service) -> Option<Arc<StableSpec>> {
+    if !has_updates(new) {
+        return None;
+    }
+    let version = stable_version(old);
+    let spec = spec_of_version(old, version);
+    let was_stable = version == old.spec_version.unwrap_or_default();
+    if spec.is_some_and(|spec| has_same_tasks(spec, &new.spec))
+        || (was_stable && replaces_nothing(view, new))
+    {
+        return Some(current_as_stable(new));
+    }
+    let is_stored = version == new.previous_spec_version.unwrap_or_default();
+    let spec = spec.filter(|spec| !is_stored && spec.encoded_len() <= free_bytes(new));
+    Some(Arc::new(StableSpec { spec: spec.cloned(), version }))
+}
+
+/// The record which says that the current spec is the stable one.
+pub(super) fn current_as_stable(service: &Service) -> Arc<StableSpec> {
+    Arc::new(StableSpec { spec: None, version: service.spec_version.unwrap_or_default() })
+}
+
+/// The version and the spec that an automatic rollback restores, with the current number of
+/// replicas. `None` if the current spec is the stable one, or if that was too large to be kept.
+pub fn rollback_target(service: &Service) -> Option<(u64, ServiceSpec)> {
+    let version = stable_version(service);
+    if version == service.spec_version.unwrap_or_default() {
+        return None;
+    }
+    let mut spec = spec_of_version(service, version)?.clone();
+    if let Some(Mode::Replicated(_)) = service.spec.mode {
+        spec.mode = service.spec.mode;
+    }
+    Some((version, spec))
+}
+
+/// Names a secret, config or network of a spec that no longer exists.
+pub(super) fn removed_reference(view: &View, spec: &ServiceSpec) -> Option<String> {
+    let task = spec.task.as_ref()?;
+    let Some(Runtime::Container(container)) = &task.runtime else { return None };
+    let (secrets, configs) = (container.secrets.iter(), container.configs.iter());
+    let secrets = secrets.filter(|one| view.secret(&one.secret_id.as_str().into()).is_none());
+    let configs = configs.filter(|one| view.config(&one.config_id.as_str().into()).is_none());
+    let networks = task.networks.iter().map(|network| network.target.as_str());
+    let networks = networks.filter(|id| view.network(&(*id).into()).is_none());
+    (secrets.map(|one| format!("secret {}", one.secret_name)))
+        .chain(configs.map(|one| format!("config {}", one.config_name)))
+        .chain(networks.map(|id| format!("network {id}")))
+        .next()
+}
+
+/// Other managers store no stable spec. During their updates it is the previous one.
+fn stable_version(service: &Service) -> u64 {
+    if let Some(stable) = service.stable.as_ref().filter(|_| !injected_bug!(RollbackToPrevious)) {
+        return stable.version;
+    }
+    let is_updated = matches!(update_state(service), UpdateState::Updating | UpdateState::Paused);
+    let has_previous = is_updated && service.previous_spec.is_some();
+    if has_previous { service.previous_spec_version } else { service.spec_version }
+        .unwrap_or_default()
+}
+
+fn spec_of_version(service: &Service, version: u64) -> Option<&ServiceSpec> {
+    if version == service.spec_version.unwrap_or_default() {
+        return Some(&service.spec);
+    }
+    let is_previous = version == service.previous_spec_version.unwrap_or_default();
+    let previous = service.previous_spec.as_deref().filter(|_| is_previous);
+    previous.or(service.stable.as_ref().and_then(|stable| stable.spec.as_ref()))
+}
+
+fn has_same_tasks(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    one.task == other.task && one.endpoint == other.endpoint
+}
+
+/// Whether no task needs an update: there is none, or only placement or credentials have changed.
+fn replaces_nothing(view: &View, service: &Service) -> bool {
+    let is_replaced = |task: &Arc<Task>| {
+        is_outdated(view, service, task)
+            && updatable(&tasks_beside(view, task)).iter().any(|kept| kept.id == task.id)
+    };
+    let mut tasks = view.tasks_of_service(&service.id);
+    !tasks.by_ref().take(TASKS_READ_MAX).any(is_replaced) && tasks.next().is_none()
+}

@@ -1,0 +1,136 @@
+//! Updates of the cluster settings, and the response that shows them: see `docs/compatibility/validation.md`.
+
+use std::sync::Arc;
+
+use actors_placement::scheduler::is_engine;
+use actors_security::ca::logic::calls::MANAGER_KEYS;
+use actors_state::store::{Transaction, View};
+use prost_types::Timestamp;
+use protocol::{
+    id::ClusterId,
+    objects::{Cluster, Node},
+    token::{InvalidToken, JoinToken},
+    wire::{ClusterSpec, KeyRotation, NodeRole, RootCa},
+};
+use rand::{CryptoRng, RngCore};
+
+use super::node;
+use crate::control::{Error, validate::ValidCluster};
+pub use actors_state::redaction::cluster as to_response;
+
+/// The shortest certificate validity that SwarmKit's managers accept, in seconds.
+const SWARMKIT_EXPIRY_MIN: i64 = 60 * 60;
+
+/// Returns a cluster by its id.
+pub fn get<'a>(view: &'a View, id: &str) -> Result<&'a Arc<Cluster>, Error> {
+    if id.is_empty() {
+        return Err(Error::incomplete());
+    }
+    view.cluster(&ClusterId::from(id)).ok_or_else(|| Error::not_found("cluster", id))
+}
+
+/// Replaces the spec of a cluster that was read at `version`. `rotation` selects the secrets to replace.
+///
+/// The update also drops removed nodes whose certificates expired long before `now`.
+///
+/// Another root certificate, external CAs and locked managers are not supported. The update rejects them
+/// instead of ignoring them, so that no client assumes a change that did not happen.
+pub fn update(
+    transaction: &mut Transaction,
+    id: &str,
+    version: u64,
+    valid: ValidCluster,
+    rotation: KeyRotation,
+    now: Timestamp,
+    random: &mut (impl RngCore + CryptoRng),
+) -> Result<(), Error> {
+    let stored = get(transaction, id)?.clone();
+    let mut spec = valid.into_spec();
+    check_supported(&stored.spec, &spec, rotation)?;
+    check_expiry(transaction, &stored.spec, &spec)?;
+    if let (Some(config), Some(before)) = (&mut spec.ca_config, &stored.spec.ca_config) {
+        // Responses omit both fields, so a client that sends back the spec that it read leaves them out.
+        config.signing_ca_cert = before.signing_ca_cert.clone();
+        config.signing_ca_key = before.signing_ca_key.clone();
+    }
+    // A client that does not know the setting must not switch exec on.
+    spec.exec = spec.exec.or(stored.spec.exec);
+    let mut tokens = stored.root_ca.join_tokens.clone().unwrap_or_default();
+    if rotation.worker_join_token {
+        tokens.worker = rotated(&tokens.worker, random)?;
+    }
+    if rotation.manager_join_token {
+        tokens.manager = rotated(&tokens.manager, random)?;
+    }
+    let mut cluster = Cluster::clone(&stored);
+    cluster.meta.version = version;
+    let rest = Arc::make_mut(&mut cluster.rest);
+    if !locks_managers(&spec) {
+        // SwarmKit's managers stay locked as long as the cluster has an unlock key.
+        rest.unlock_keys.retain(|key| key.subsystem != MANAGER_KEYS);
+    }
+    node::prune(&mut rest.blacklisted_certificates, now, node::REMOVED_NODES_MAX);
+    cluster.spec = Arc::new(spec);
+    cluster.root_ca = Arc::new(RootCa { join_tokens: Some(tokens), ..(*stored.root_ca).clone() });
+    Ok(transaction.update(cluster)?)
+}
+
+fn check_supported(
+    before: &ClusterSpec,
+    after: &ClusterSpec,
+    rotation: KeyRotation,
+) -> Result<(), Error> {
+    let refuse = |text: &str| Err(Error::Unimplemented(text.to_owned()));
+    let old = before.ca_config.clone().unwrap_or_default();
+    let new = after.ca_config.clone().unwrap_or_default();
+    let is_new_root =
+        contains_pem(&new.signing_ca_cert) && new.signing_ca_cert != old.signing_ca_cert;
+    if is_new_root || new.force_rotate != old.force_rotate {
+        return refuse("this version cannot move a cluster to another root certificate");
+    }
+    if !new.external_cas.is_empty() && new.external_cas != old.external_cas {
+        return refuse(
+            "this version signs with its own root certificate, not through external CAs",
+        );
+    }
+    // A SwarmKit leader may have locked the managers. All other settings can still be changed.
+    let locks = locks_managers(after) && !locks_managers(before);
+    if locks || rotation.manager_unlock_key {
+        return refuse("this version cannot lock its managers");
+    }
+    Ok(())
+}
+
+fn locks_managers(spec: &ClusterSpec) -> bool {
+    spec.encryption_config.is_some_and(|config| config.auto_lock_managers)
+}
+
+/// Rejects a certificate validity that is too short for SwarmKit's managers: as leaders, they would reject
+/// every later update of the cluster.
+fn check_expiry(view: &View, before: &ClusterSpec, after: &ClusterSpec) -> Result<(), Error> {
+    let expiry = |spec: &ClusterSpec| spec.ca_config.as_ref()?.node_cert_expiry;
+    let is_too_short = expiry(after).is_some_and(|expiry| expiry.seconds < SWARMKIT_EXPIRY_MIN);
+    let is_foreign =
+        |node: &Arc<Node>| node.spec.desired_role() == NodeRole::Manager && is_engine(node);
+    if is_too_short && expiry(after) != expiry(before) && view.nodes().any(is_foreign) {
+        return Err(Error::FailedPrecondition(
+            "minimum certificate expiry time is 1h0m0s in a cluster with managers of Docker or SwarmKit"
+                .to_owned(),
+        ));
+    }
+    Ok(())
+}
+
+/// A certificate without a PEM block counts as not given.
+fn contains_pem(text: &[u8]) -> bool {
+    const BEGIN: &[u8] = b"-----BEGIN ";
+    text.windows(BEGIN.len()).any(|window| window == BEGIN)
+}
+
+/// Returns the token with a new secret. The old token no longer admits nodes.
+fn rotated(token: &str, random: &mut (impl RngCore + CryptoRng)) -> Result<String, Error> {
+    let token: JoinToken = token.parse().map_err(|error: InvalidToken| {
+        Error::Internal(format!("the stored join token cannot be read: {error}"))
+    })?;
+    Ok(token.rotated(random).to_string())
+}

@@ -1,0 +1,224 @@
+//! Explains why tasks do not run, as data and as sentences. Reads a view and changes nothing.
+
+mod networks;
+mod nodes;
+mod restarts;
+mod update;
+mod volumes;
+
+use std::sync::Arc;
+
+use actors_loops::orchestrator::{
+    instance::Instance,
+    task::{is_current, is_wanted},
+};
+use actors_placement::scheduler::{ClosestNode, Filter, MissingRequirement, explain};
+use actors_state::store::View;
+use protocol::{
+    constraint::Constraint,
+    id::{NodeId, ServiceId},
+    objects::{Task, TaskState},
+    swarm::{self, ExplainRequest, ExplainResponse, FailedFilter, NearestMiss, TaskExplanation},
+    wire::{node_spec::Availability, node_status::State, port_config::Protocol},
+};
+
+pub(super) use self::restarts::given_up;
+use crate::control::Error;
+
+/// The maximum number of explained tasks, and of explained nodes. Each task is compared with every
+/// node.
+const EXPLAINED_MAX: usize = 100;
+
+/// Explains one task, or the tasks of a service that should run and do not, including those that are not
+/// restarted any more.
+pub fn answer(view: &View, request: &ExplainRequest) -> Result<ExplainResponse, Error> {
+    match (request.service_id.as_str(), request.task_id.as_str()) {
+        ("", "") => Err(Error::incomplete()),
+        (_, "") => of_service(view, &request.service_id),
+        ("", _) => {
+            let task = super::task::get(view, &request.task_id)?;
+            Ok(ExplainResponse { tasks: vec![explained(view, task)], ..Default::default() })
+        }
+        _ => Err(Error::invalid("a service or a task can be explained, not both at once")),
+    }
+}
+
+fn of_service(view: &View, id: &str) -> Result<ExplainResponse, Error> {
+    let service = super::service::get(view, id)?;
+    let tasks = view.tasks_of_service(&ServiceId::from(id));
+    let mut missing: Vec<_> =
+        tasks.filter(|task| is_current(service, task) && is_not_running(task)).collect();
+    missing.extend(given_up(view, service));
+    missing.sort_by_key(|task| (Instance::of(service, task), task.id.clone()));
+    let tasks = missing.iter().take(EXPLAINED_MAX).map(|task| explained(view, task));
+    let excluded = nodes::excluded(view, service);
+    let left_out = |count: usize| count.saturating_sub(EXPLAINED_MAX) as u64;
+    Ok(ExplainResponse {
+        tasks: tasks.collect(),
+        left_out: left_out(missing.len()),
+        excluded_nodes_left_out: left_out(excluded.len()),
+        excluded_nodes: excluded
+            .into_iter()
+            .take(EXPLAINED_MAX)
+            .map(|node| nearest(view, node))
+            .collect(),
+        update: update::clauses(view, service),
+    })
+}
+
+/// Whether a task should run or complete, and neither runs nor has completed.
+fn is_not_running(task: &Task) -> bool {
+    let (state, desired) = (task.status.state, task.desired_state);
+    let has_completed = state == TaskState::COMPLETE && desired == TaskState::COMPLETE;
+    is_wanted(task) && state != TaskState::RUNNING && !has_completed
+}
+
+fn explained(view: &View, task: &Arc<Task>) -> TaskExplanation {
+    let status = &task.status;
+    let mut explanation = TaskExplanation {
+        task_id: task.id.as_str().to_owned(),
+        service_id: task.service_id.as_str().to_owned(),
+        slot: task.slot,
+        is_slot_zero: task.slot == 0 && task.has_slot(),
+        state: status.state.number(),
+        desired_state: task.desired_state.number(),
+        node_id: task.node_id.as_str().to_owned(),
+        reason: reason(view, task),
+        since: status.timestamp,
+        ..TaskExplanation::default()
+    };
+    restarts::add(view, task, &mut explanation);
+    if is_not_running(task) && task.node_id.is_empty() {
+        let placement = explain(view, task);
+        let counted = |(filter, nodes): &(Filter, usize)| FailedFilter {
+            filter: name(*filter).to_owned(),
+            nodes: *nodes as u64,
+        };
+        explanation.failed = placement.failed.iter().map(counted).collect();
+        explanation.suitable_nodes = placement.suitable as u64;
+        explanation.nearest = placement.closest.map(|node| nearest(view, node));
+    }
+    explanation
+}
+
+/// What a task waits for, otherwise the error or the message of its status.
+fn reason(view: &View, task: &Task) -> String {
+    let status = &task.status;
+    let own = if status.err.is_empty() { &status.message } else { &status.err };
+    let awaited = volumes::awaited(view, task).or_else(|| restarts::awaited(view, task));
+    awaited_disk(view, task).or(awaited).unwrap_or_else(|| own.to_string())
+}
+
+/// Why the node of a task that has not started cannot write to its disk.
+fn awaited_disk(view: &View, task: &Task) -> Option<String> {
+    let node = view.node(&task.node_id).filter(|_| task.status.state < TaskState::STARTING)?;
+    Some(format!("the disk of its node is full or not writable: {}", node.disk_error()?))
+}
+
+fn nearest(view: &View, ClosestNode { node, lacks }: ClosestNode) -> NearestMiss {
+    NearestMiss {
+        node_id: node.as_str().to_owned(),
+        lacks: lacks.iter().map(|lack| to_response(view, &node, lack)).collect(),
+    }
+}
+
+fn name(filter: Filter) -> &'static str {
+    match filter {
+        Filter::Ready => "ready",
+        Filter::Disk => "disk",
+        Filter::Resources => "resources",
+        Filter::Runtime => "runtime",
+        Filter::Plugin => "plugin",
+        Filter::Overlay => "overlay",
+        Filter::Encryption => "encryption",
+        Filter::Constraints => "constraints",
+        Filter::Platform => "platform",
+        Filter::HostPort => "host port",
+        Filter::MaxReplicas => "max replicas",
+        Filter::Volumes => "volumes",
+    }
+}
+
+/// Describes a missing requirement and its remedy, in one clause each.
+fn to_response(view: &View, node: &NodeId, lack: &MissingRequirement) -> swarm::Lack {
+    let (text, remedy) = match lack {
+        MissingRequirement::Ready { state, availability } => not_ready(*state, *availability),
+        MissingRequirement::Disk { error } => (
+            format!("its disk is full or not writable: {error}"),
+            "free space on that disk, or repair it".to_owned(),
+        ),
+        MissingRequirement::NanoCpus { wanted, free } => {
+            let cpus = |nanos: i64| nanos as f64 / 1e9;
+            let text = format!("requires {} CPUs, {} available", cpus(*wanted), cpus(*free));
+            (text, "reserve fewer CPUs, or free some there".to_owned())
+        }
+        MissingRequirement::MemoryBytes { wanted, free } => {
+            let mib = |bytes: i64| bytes as f64 / f64::from(1 << 20);
+            let (wanted, free) = (mib(*wanted), mib(*free));
+            let text = format!("requires {wanted:.1} MiB of memory, {free:.1} MiB available");
+            (text, "reserve less memory, or free some there".to_owned())
+        }
+        MissingRequirement::Generic { kind, wanted: Some(wanted), free } => (
+            format!("requires {wanted} {kind}, {free} available"),
+            format!("reserve less of {kind}, or free some there"),
+        ),
+        MissingRequirement::Generic { kind, wanted: None, .. } => (
+            format!("{kind} requested by name, which is not supported"),
+            format!("ask for a number of {kind}"),
+        ),
+        MissingRequirement::Runtime { image } => (
+            format!("it cannot run image {image}"),
+            "use another image, or give the node a runtime for it".to_owned(),
+        ),
+        MissingRequirement::Plugin { of, name } => (
+            format!("it has no {of} plugin {name}"),
+            format!("install {name} there, or do without it"),
+        ),
+        MissingRequirement::Side(side) => networks::lack(view, node, side),
+        MissingRequirement::Constraint { expression } => {
+            (format!("the constraint {expression} does not hold"), constraint_remedy(expression))
+        }
+        MissingRequirement::Platform { offered } => {
+            let offered = offered.clone().unwrap_or_default();
+            let text = format!("its platform is {}/{}", offered.os, offered.architecture);
+            (text, "allow this platform, or add a node of another".to_owned())
+        }
+        MissingRequirement::HostPort { protocol, port } => {
+            let protocol = Protocol::try_from(*protocol).map_or("", |one| one.as_str_name());
+            let text = format!("its port {port}/{} is in use", protocol.to_lowercase());
+            (text, "publish another port, or free this one there".to_owned())
+        }
+        MissingRequirement::MaxReplicas { most, active } => (
+            format!("it has {active} tasks of the service, of at most {most}"),
+            "allow more replicas per node, or add a node".to_owned(),
+        ),
+        MissingRequirement::Volume { source, limit: None } => volumes::lack(view, node, source),
+        MissingRequirement::Volume { source, limit: Some(limit) } => (
+            format!("volume {source} would exceed its CSI plugin's limit of {limit} per node"),
+            "stop a task with another volume there, or add a node".to_owned(),
+        ),
+    };
+    swarm::Lack { filter: name(lack.filter()).to_owned(), text, remedy }
+}
+
+/// Returns the remedy for a constraint that does not match. If no node can satisfy the constraint, this is
+/// the reason.
+fn constraint_remedy(expression: &str) -> String {
+    let constraints = Constraint::parse_all(&[expression.to_owned()]).unwrap_or_default();
+    let reason = constraints.iter().find_map(|constraint| constraint.check_satisfiable().err());
+    reason.map_or_else(
+        || "change the constraint, or what it asks of the node".to_owned(),
+        |reason| reason.to_string(),
+    )
+}
+
+fn not_ready(state: i32, availability: i32) -> (String, String) {
+    let state = State::try_from(state).unwrap_or_default();
+    let availability = Availability::try_from(availability).unwrap_or_default();
+    if state != State::Ready {
+        let text = format!("its state is {}", state.as_str_name());
+        return (text, "bring the node up".to_owned());
+    }
+    let text = format!("its availability is {}", availability.as_str_name());
+    (text, "activate the node".to_owned())
+}

@@ -1,0 +1,42 @@
+//! Explains why a node cannot give a task its overlay networks.
+
+use actors_placement::scheduler::{NetworkSide, is_engine};
+use actors_sessions::overlay::logic::obstacle;
+use actors_state::store::View;
+use protocol::{id::NodeId, overlay::SIDE_LABEL};
+
+/// Returns why a node is not on the side of a task, and the remedy.
+pub(super) fn lack(view: &View, node: &NodeId, side: &NetworkSide) -> (String, String) {
+    let change = "a network changes sides when it has no live task".to_owned();
+    match (side, view.node(node)) {
+        (NetworkSide::Encrypted(name), _) => (
+            format!("network {name} is encrypted, which swarmd nodes do not support"),
+            "add a Docker engine as a node, or use a network without the option encrypted over a \
+             VPN"
+            .to_owned(),
+        ),
+        (NetworkSide::Split(engines, swarmd), _) => (
+            format!("network {engines} belongs to Docker engines, and {swarmd} to swarmd nodes"),
+            format!("create both with the same value of the label {SIDE_LABEL}"),
+        ),
+        (NetworkSide::Engines(Some(name)), _) => {
+            (format!("network {name} belongs to the Docker engines that are nodes"), change)
+        }
+        (NetworkSide::Engines(None), _) => (
+            "the Docker engines that are nodes get the networks and ports of the service"
+                .to_owned(),
+            format!("give the service a network with the label {SIDE_LABEL}=swarmd"),
+        ),
+        (NetworkSide::Swarmd(_) | NetworkSide::Any, Some(node)) if !is_engine(node) => (
+            format!("it cannot route containers: {}", obstacle(node).unwrap_or_default()),
+            "correct that on the node".to_owned(),
+        ),
+        (NetworkSide::Swarmd(Some(name)), _) => {
+            (format!("network {name} belongs to swarmd nodes"), change)
+        }
+        (NetworkSide::Swarmd(None) | NetworkSide::Any, _) => (
+            "swarmd nodes get the networks and ports of the service".to_owned(),
+            format!("give the service a network with the label {SIDE_LABEL}=engines"),
+        ),
+    }
+}

@@ -1,0 +1,98 @@
+//! Plans a create or an update of a service: applies it to a copy of a view, with the same checks,
+//! and finds a node for every new task with the scheduler. Writes nothing.
+
+mod changes;
+mod placement;
+
+use std::collections::BTreeMap;
+
+use actors_loops::orchestrator::{
+    instance::Instance,
+    task::{is_current, is_wanted},
+};
+use actors_state::store::{Transaction, View};
+use protocol::{
+    id::ServiceId,
+    objects::Service,
+    swarm::{PlanRequest, PlanResponse, PlannedTask, planned_task::Action},
+};
+use rand::RngCore;
+
+use self::{
+    changes::changes,
+    placement::{PlannedPlace, placed},
+};
+use super::{
+    service::{self, UpdateKind},
+    task_payloads,
+};
+use crate::control::{
+    Error,
+    validate::{self, ValidService},
+};
+
+pub use actors_runtime::environment::PlanTime;
+
+/// The maximum number of tasks in a plan. The decisions for further tasks would be similar.
+const PLANNED_MAX: usize = 1000;
+
+/// Returns the changes that the request would make to the tasks of the service.
+pub fn answer(
+    view: &View,
+    request: PlanRequest,
+    now: PlanTime,
+    random: &mut impl RngCore,
+) -> Result<PlanResponse, Error> {
+    let PlanRequest { spec, service_id, service_version } = request;
+    let (mut tx, id) = (Transaction::begin(view), ServiceId::from(&*service_id));
+    let id = if service_id.is_empty() {
+        let (valid, id) = (ValidService::try_from(spec)?, ServiceId::random(random));
+        task_payloads::check(view, id.as_str(), &valid)?;
+        service::create(&mut tx, id.clone(), &valid, now.wall)?;
+        id
+    } else {
+        let version = validate::version(&service_id, service_version)?;
+        let valid = ValidService::try_from(spec)?;
+        task_payloads::check(view, &service_id, &valid)?;
+        service::update(&mut tx, &service_id, version, &valid, UpdateKind::Update, now.wall)?;
+        id
+    };
+    let wished = tx.seal(view.index() + 1, now.wall).view;
+    let service = service::get(&wished, id.as_str())?;
+    let all = changes(&wished, service);
+    let planned: Vec<_> = all.iter().take(PLANNED_MAX).collect();
+    let places = placed(&wished, service, &planned, now, random)?;
+    let tasks: Vec<_> = planned
+        .into_iter()
+        .map(|(instance, action)| to_response(&wished, service, instance, *action, &places))
+        .collect();
+    let kept = wished.tasks_of_service(&id).filter(|task| {
+        let is_changed = || all.contains_key(&Instance::of(service, task));
+        is_wanted(task) && is_current(service, task) && !is_changed()
+    });
+    let left_out = (all.len() - tasks.len()) as u64;
+    Ok(PlanResponse { kept: kept.count() as u64, tasks, left_out })
+}
+
+/// Describes one change. `view` still has the old tasks as they are.
+fn to_response(
+    view: &View,
+    service: &Service,
+    instance: &Instance,
+    action: Action,
+    places: &BTreeMap<&Instance, PlannedPlace>,
+) -> PlannedTask {
+    let (node_id, reason) = match places.get(instance) {
+        Some(place) => place.clone(),
+        None if action != Action::Stop => (String::new(), "it would not be placed".to_owned()),
+        None => {
+            let old = instance.tasks(view, &service.id).into_iter().find(|task| is_wanted(task));
+            (old.map_or_else(String::new, |task| task.node_id.as_str().to_owned()), String::new())
+        }
+    };
+    let (slot, instance_node_id) = match instance {
+        Instance::Slot(slot) => (*slot, String::new()),
+        Instance::Node(node_id) => (0, node_id.as_str().to_owned()),
+    };
+    PlannedTask { slot, action: action.into(), node_id, reason, instance_node_id }
+}

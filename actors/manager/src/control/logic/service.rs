@@ -1,0 +1,282 @@
+//! Creates, updates, rolls back and removes services: see `docs/compatibility/validation.md`.
+
+use std::sync::Arc;
+
+use actors_loops::orchestrator::{
+    task::{is_job, job_iteration},
+    updater::{continues_update, next_iteration, stable_after},
+};
+use actors_placement::spec::history_up_to;
+use actors_state::store::{Transaction, View};
+use prost_types::Timestamp;
+use protocol::{
+    id::{ConfigId, SecretId, ServiceId},
+    objects::{Kind, List, Meta, Network, Service},
+    wire::{
+        self, ContainerSpec, JobStatus, PortConfig, ServiceSpec, UpdateStatus, Version,
+        port_config::PublishMode, service_spec::Mode, task_spec::Runtime,
+        update_status::UpdateState,
+    },
+};
+
+use super::{readonly_devices, updates};
+use crate::control::{Error, validate::ValidService};
+
+/// Returns a service by its id.
+pub fn get<'a>(view: &'a View, id: &str) -> Result<&'a Arc<Service>, Error> {
+    if id.is_empty() {
+        return Err(Error::incomplete());
+    }
+    view.service(&ServiceId::from(id)).ok_or_else(|| Error::not_found("service", id))
+}
+
+/// The service as responses show it: without its history and its stable spec, which would make every
+/// list long.
+pub fn to_response(service: &Service) -> wire::Service {
+    wire::Service::from(&Service { history: List::default(), stable: None, ..service.clone() })
+}
+
+/// Creates a service under a new id.
+pub fn create(
+    transaction: &mut Transaction,
+    id: ServiceId,
+    valid: &ValidService,
+    now: Timestamp,
+) -> Result<(), Error> {
+    let spec = valid.spec();
+    check_attachments(transaction, spec)?;
+    check_ports(transaction, &id, spec)?;
+    check_ingress(transaction, spec)?;
+    check_references(transaction, spec)?;
+    readonly_devices::check(transaction, spec)?;
+    let name = valid.name();
+    if transaction.service_named(name).is_some() {
+        return Err(Error::AlreadyExists(format!(
+            "name conflicts with an existing object: service {name} already exists"
+        )));
+    }
+    let mut service = Service {
+        id,
+        meta: Meta::default(),
+        spec: spec.clone(),
+        spec_version: Some(0),
+        previous_spec: None,
+        previous_spec_version: None,
+        endpoint: None,
+        update_status: None,
+        job_status: None,
+        pending_delete: false,
+        allocation_error: "".into(),
+        update_iteration: 0,
+        history: List::default(),
+        stable: None,
+    };
+    if is_job(&service) {
+        service.job_status = Some(JobStatus { job_iteration: None, last_execution: Some(now) });
+    }
+    Ok(transaction.create(service)?)
+}
+
+/// The spec that an update stores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UpdateKind {
+    /// The spec in the request.
+    Update,
+    /// The previous spec. The one in the request is checked and then ignored.
+    Rollback,
+}
+
+/// Replaces the spec of a service that was read at `version`.
+pub fn update(
+    transaction: &mut Transaction,
+    id: &str,
+    version: u64,
+    valid: &ValidService,
+    direction: UpdateKind,
+    now: Timestamp,
+) -> Result<(), Error> {
+    check_attachments(transaction, valid.spec())?;
+    let stored = get(transaction, id)?.clone();
+    let (old, new) = (&stored.spec, valid.spec());
+    if old.endpoint != new.endpoint {
+        check_ports(transaction, &stored.id, new)?;
+    }
+    check_networks(old, new)?;
+    check_references(transaction, new)?;
+    if kind_of(old) != kind_of(new) {
+        return Err(Error::Unimplemented("service mode change is not allowed".to_owned()));
+    }
+    if stored.name() != valid.name() {
+        return Err(Error::Unimplemented("renaming services is not supported".to_owned()));
+    }
+    let mut service = Service::clone(&stored);
+    service.meta.version = version;
+    let continues = direction == UpdateKind::Update && continues_update(&stored, new);
+    if !continues {
+        service.update_iteration = next_iteration(&service);
+    }
+    match direction {
+        UpdateKind::Update => {
+            if old.task != new.task {
+                readonly_devices::check(transaction, new)?;
+            }
+            service.previous_spec = Some(service.spec);
+            service.previous_spec_version = service.spec_version;
+            service.spec = new.clone();
+            service.spec_version = Some(version);
+            service.update_status = service.update_status.filter(|_| continues);
+        }
+        UpdateKind::Rollback => {
+            roll_back(&mut service, now)?;
+            // What the previous spec refers to may have been removed since.
+            check_references(transaction, &service.spec)?;
+        }
+    }
+    service.stable = stable_after(transaction, &stored, &service);
+    let specs_max = updates::specs_max(transaction);
+    service.history = history_up_to(specs_max, &stored, &service, now);
+    if is_job(&service) {
+        let index = job_iteration(&service).saturating_add(1);
+        service.job_status =
+            Some(JobStatus { job_iteration: Some(Version { index }), last_execution: Some(now) });
+    }
+    Ok(transaction.update(service)?)
+}
+
+fn roll_back(service: &mut Service, now: Timestamp) -> Result<(), Error> {
+    let Some(previous) = service.previous_spec.take() else {
+        let id = &service.id;
+        let text = format!("service {id} does not have a previous spec");
+        return Err(Error::FailedPrecondition(text));
+    };
+    service.previous_spec = Some(std::mem::replace(&mut service.spec, previous));
+    std::mem::swap(&mut service.spec_version, &mut service.previous_spec_version);
+    // A job begins another iteration instead, and nothing would ever complete a rollback.
+    service.update_status = (!is_job(service)).then(|| UpdateStatus {
+        state: UpdateState::RollbackStarted.into(),
+        started_at: Some(now),
+        completed_at: None,
+        message: "manually requested rollback".to_owned(),
+    });
+    Ok(())
+}
+
+/// Removes a service at once. The orchestrator stops its tasks afterwards.
+pub fn remove(transaction: &mut Transaction, id: &str) -> Result<(), Error> {
+    get(transaction, id)?;
+    Ok(transaction.remove(Kind::Service, ServiceId::from(id).as_id())?)
+}
+
+fn kind_of(spec: &ServiceSpec) -> Option<std::mem::Discriminant<Mode>> {
+    spec.mode.as_ref().map(std::mem::discriminant)
+}
+
+/// Rejects a change of the deprecated `networks` field if the networks of the task spec stay the same.
+#[expect(deprecated, reason = "the field of old clients")]
+fn check_networks(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Error> {
+    let of_tasks = |spec: &ServiceSpec| spec.task.clone().unwrap_or_default().networks;
+    if old.networks != new.networks && of_tasks(old) == of_tasks(new) {
+        let text = "networks must be migrated to TaskSpec before being changed";
+        return Err(Error::Unimplemented(text.to_owned()));
+    }
+    Ok(())
+}
+
+/// The container that the tasks of a service run.
+pub(super) fn container(spec: &ServiceSpec) -> Option<&ContainerSpec> {
+    match spec.task.as_ref()?.runtime.as_ref()? {
+        Runtime::Container(container) => Some(container),
+        Runtime::Attachment(_) | Runtime::Generic(_) => None,
+    }
+}
+
+/// Checks that every secret and config exists under the ID and the name in its reference.
+fn check_references(view: &View, spec: &ServiceSpec) -> Result<(), Error> {
+    let Some(container) = container(spec) else { return Ok(()) };
+    let secrets = container.secrets.iter().filter(|reference| {
+        let secret = view.secret(&SecretId::from(&*reference.secret_id));
+        secret.is_none_or(|secret| secret.name() != reference.secret_name)
+    });
+    missing("secret", secrets.map(|reference| &*reference.secret_name).collect())?;
+    let configs = container.configs.iter().filter(|reference| {
+        let config = view.config(&ConfigId::from(&*reference.config_id));
+        config.is_none_or(|config| config.name() != reference.config_name)
+    });
+    missing("config", configs.map(|reference| &*reference.config_name).collect())
+}
+
+fn missing(kind: &str, names: Vec<&str>) -> Result<(), Error> {
+    match names.len() {
+        0 => Ok(()),
+        1 => Err(Error::invalid(format!("{kind} not found: {}", names[0]))),
+        _ => Err(Error::invalid(format!("{kind}s not found: {}", names.join(", ")))),
+    }
+}
+
+fn ports(spec: &ServiceSpec) -> &[PortConfig] {
+    spec.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports)
+}
+
+/// Checks that no other service uses the published ports. Only host ports can be shared.
+fn check_ports(view: &View, id: &ServiceId, spec: &ServiceSpec) -> Result<(), Error> {
+    let wanted: Vec<_> = ports(spec).iter().filter(|port| port.published_port != 0).collect();
+    if wanted.is_empty() {
+        // Most services publish no port and need no comparison with all others.
+        return Ok(());
+    }
+    for other in view.services().filter(|other| other.id != *id) {
+        let allocated = other.endpoint.as_ref().map_or(&[][..], |endpoint| &endpoint.ports);
+        for taken in ports(&other.spec).iter().chain(allocated) {
+            let conflict = wanted.iter().find(|port| {
+                (port.published_port, port.protocol) == (taken.published_port, taken.protocol)
+                    && (is_ingress(port) || is_ingress(taken))
+            });
+            if let Some(port) = conflict {
+                let how =
+                    if is_ingress(taken) { "an ingress port" } else { "a host-published port" };
+                return Err(Error::invalid(format!(
+                    "port '{}' is already in use by service '{}' ({}) as {how}",
+                    port.published_port,
+                    other.name(),
+                    other.id
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn is_ingress(port: &PortConfig) -> bool {
+    port.publish_mode == PublishMode::Ingress as i32
+}
+
+/// Returns the ingress network, which publishes ports on every node, if the cluster has one.
+pub(super) fn ingress_network(view: &View) -> Option<&Arc<Network>> {
+    view.networks().find(|network| network.body.is_ingress())
+}
+
+/// Whether a service needs the ingress network.
+pub(super) fn publishes_ingress(spec: &ServiceSpec) -> bool {
+    ports(spec).iter().any(is_ingress)
+}
+
+fn check_ingress(view: &View, spec: &ServiceSpec) -> Result<(), Error> {
+    if publishes_ingress(spec) && ingress_network(view).is_none() {
+        let text = "service needs ingress network, but no ingress network is present";
+        return Err(Error::FailedPrecondition(text.to_owned()));
+    }
+    Ok(())
+}
+
+/// Rejects an explicit attachment to the ingress network: services use it by publishing ports.
+fn check_attachments(view: &View, spec: &ServiceSpec) -> Result<(), Error> {
+    let Some(ingress) = ingress_network(view) else { return Ok(()) };
+    let networks = spec.task.as_ref().map_or(&[][..], |task| &task.networks);
+    if networks.iter().any(|network| network.target == ingress.id.as_str()) {
+        let name = ingress.name();
+        return Err(Error::invalid(format!(
+            "Service cannot be explicitly attached to the ingress network \"{name}\""
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,37 @@
+//! Counts the running, desired and completed tasks of services, for `ListServiceStatuses`.
+
+use std::collections::BTreeSet;
+
+use actors_loops::orchestrator::task::{is_current, is_job, is_wanted};
+use actors_state::store::View;
+use protocol::{
+    id::ServiceId,
+    objects::TaskState,
+    wire::{list_service_statuses_response::ServiceStatus, service_spec::Mode},
+};
+
+use super::explain::given_up;
+
+/// Counts the tasks of a service. An unknown ID gives zeros.
+pub fn count(view: &View, id: &str) -> ServiceStatus {
+    let mut status = ServiceStatus { service_id: id.to_owned(), ..ServiceStatus::default() };
+    let Some(service) = view.service(&ServiceId::from(id)) else { return status };
+    let tasks = || view.tasks_of_service(&service.id).filter(|task| is_current(service, task));
+    for task in tasks() {
+        status.running_tasks += u64::from(task.status.state == TaskState::RUNNING);
+        status.completed_tasks += u64::from(task.status.state == TaskState::COMPLETE);
+    }
+    status.desired_tasks = match &service.spec.mode {
+        Some(Mode::Replicated(mode)) => mode.replicas,
+        Some(Mode::ReplicatedJob(mode)) => mode.max_concurrent,
+        Some(Mode::Global(_) | Mode::GlobalJob(_)) => {
+            // A node also counts while its task waits for a restart, and if it gets none.
+            let needed = tasks().filter(|task| is_wanted(task)).chain(given_up(view, service));
+            let open =
+                needed.filter(|task| !is_job(service) || task.status.state != TaskState::COMPLETE);
+            open.map(|task| &task.node_id).collect::<BTreeSet<_>>().len() as u64
+        }
+        None => 0,
+    };
+    status
+}

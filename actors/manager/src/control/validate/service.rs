@@ -1,0 +1,114 @@
+//! Checks of a service spec that do not need the store.
+
+use std::sync::Arc;
+
+use actors_loops::orchestrator::replicated::REPLICAS_MAX;
+use actors_placement::spec::{SPEC_BYTES_MAX, spec_bytes};
+use protocol::wire::{ServiceSpec, UpdateConfig, service_spec::Mode};
+
+use super::{
+    annotations::check_name, duration::check_not_negative, endpoint::check_endpoint,
+    task::check_task, template::sample_context,
+};
+use crate::control::Error;
+
+/// A service spec that passed all checks that do not need the store.
+#[derive(Clone, Debug)]
+pub struct ValidService(Arc<ServiceSpec>);
+
+impl ValidService {
+    /// The spec.
+    pub fn spec(&self) -> &Arc<ServiceSpec> {
+        &self.0
+    }
+
+    /// The name; a valid spec has one.
+    pub fn name(&self) -> &str {
+        self.0.annotations.as_ref().map_or("", |annotations| &annotations.name)
+    }
+}
+
+impl TryFrom<Option<ServiceSpec>> for ValidService {
+    type Error = Error;
+
+    /// Runs the checks in the order of `docs/compatibility/validation.md`. For a spec with several mistakes,
+    /// clients always get the same error.
+    fn try_from(spec: Option<ServiceSpec>) -> Result<Self, Error> {
+        let spec = spec.ok_or_else(Error::incomplete)?;
+        check_name(spec.annotations.as_ref().map_or("", |annotations| &annotations.name))?;
+        match &spec.task {
+            Some(task) => check_task(task, &sample_context(&spec))?,
+            None => return Err(Error::invalid("TaskSpec: missing runtime")),
+        }
+        check_mode(&spec)?;
+        check_endpoint(spec.endpoint.as_ref())?;
+        check_size(&spec)?;
+        Ok(Self(Arc::new(spec)))
+    }
+}
+
+fn check_size(spec: &ServiceSpec) -> Result<(), Error> {
+    let bytes = spec_bytes(spec);
+    if bytes > SPEC_BYTES_MAX {
+        return Err(Error::invalid(format!(
+            "the spec is too large: {bytes} bytes, its endpoint and its log driver counted twice, \
+             and at most {SPEC_BYTES_MAX} are possible"
+        )));
+    }
+    Ok(())
+}
+
+fn check_mode(spec: &ServiceSpec) -> Result<(), Error> {
+    let job = match &spec.mode {
+        None => return Err(Error::invalid("Unrecognized service mode")),
+        Some(Mode::Replicated(mode)) => {
+            let replicas = mode.replicas;
+            check_count(replicas, "Number of replicas must be non-negative")?;
+            if replicas > REPLICAS_MAX {
+                return Err(Error::invalid(format!(
+                    "{replicas} replicas are too many: a service can have at most {REPLICAS_MAX}"
+                )));
+            }
+            false
+        }
+        Some(Mode::ReplicatedJob(mode)) => {
+            check_count(mode.max_concurrent, "Maximum concurrent jobs must not be negative")?;
+            let completions = mode.total_completions;
+            check_count(completions, "Total completed jobs must not be negative")?;
+            // A job keeps one task for each completion.
+            if completions > REPLICAS_MAX {
+                return Err(Error::invalid(format!(
+                    "{completions} completions are too many: a job can have at most {REPLICAS_MAX}"
+                )));
+            }
+            true
+        }
+        Some(Mode::Global(_)) => false,
+        Some(Mode::GlobalJob(_)) => true,
+    };
+    match &spec.update {
+        Some(_) if job => return Err(Error::invalid("Jobs may not have an update config")),
+        Some(update) => check_update(update)?,
+        None => {}
+    }
+    // SwarmKit stores every rollback config. Its clients could not change a service any more if this
+    // check refused the one that the service has. The progress deadline is not SwarmKit's.
+    let deadline = spec.rollback.as_ref().and_then(|rollback| rollback.progress_deadline.as_ref());
+    check_not_negative(deadline, "TaskSpec: rollback-progress-deadline")
+}
+
+/// Counts are unsigned in the request, so a client's negative number arrives as 2⁶³ or more.
+fn check_count(count: u64, text: &str) -> Result<(), Error> {
+    i64::try_from(count).map(drop).map_err(|_| Error::invalid(text))
+}
+
+fn check_update(update: &UpdateConfig) -> Result<(), Error> {
+    check_not_negative(update.delay.as_ref(), "TaskSpec: update-delay")?;
+    check_not_negative(update.monitor.as_ref(), "TaskSpec: update-monitor")?;
+    if !(0.0..=1.0).contains(&update.max_failure_ratio) {
+        return Err(Error::invalid(
+            "TaskSpec: update-maxfailureratio cannot be less than 0 or bigger than 1",
+        ));
+    }
+    check_not_negative(update.progress_deadline.as_ref(), "TaskSpec: update-progress-deadline")
+}

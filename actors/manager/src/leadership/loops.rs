@@ -1,0 +1,189 @@
+//! The supervision tree of a leader's control loops, with its fields in start order.
+
+use std::time::Duration;
+
+use actors_loops::{
+    orchestrator::{
+        constraint_enforcer::ConstraintEnforcer, global::GlobalOrchestrator, job::JobOrchestrator,
+        reaper::TaskReaper, rebalancer::Rebalancer, replicated::ReplicatedOrchestrator,
+        restart::RestartSupervisor, updater::Updater,
+    },
+    roles::{self, RoleManager},
+    volumes::VolumeManager,
+};
+use actors_placement::{allocator::Allocator, scheduler::Scheduler};
+use actors_runtime::{
+    csi::CsiControllers,
+    environment::Environment,
+    supervision::{Address, RestartBudget, Tree},
+};
+use actors_security::ca;
+use actors_sessions::{
+    dispatcher::{Dispatcher, DispatcherHandle},
+    exec::ExecBroker,
+    ingress::RouteBroker,
+    log_broker::LogBroker,
+    overlay::NetworkBroker,
+};
+use actors_state::store::Store;
+use protocol::id::NodeId;
+
+/// The leadership actor, and the tree with the control loops of a leader.
+pub const LOOPS: RestartBudget = RestartBudget { restarts: 5, window: Duration::from_secs(60) };
+
+/// The dependencies of a leader's control loops.
+#[derive(Clone)]
+pub struct LeaderDependencies {
+    /// The ID of this node.
+    pub node_id: NodeId,
+    /// Clock and random numbers.
+    pub environment: Environment,
+    /// The handle through which the agent of this process finds the dispatcher.
+    pub dispatcher_handle: DispatcherHandle,
+    /// Signs certificates.
+    pub signer: ca::port::SharedSigner,
+    /// The client of the raft actor. The caller binds it after it has started raft.
+    pub raft: roles::RaftClient,
+    /// The CSI plugins of this manager.
+    pub csi: CsiControllers,
+}
+
+impl LeaderDependencies {
+    /// Returns the dependencies for one term, with separate random numbers: no two terms of a node
+    /// generate the same IDs.
+    pub(crate) fn for_term(&self, term: u64) -> Self {
+        let entropy = self.environment.entropy.branch("leader", term);
+        let environment = Environment { entropy, ..self.environment.clone() };
+        Self { environment, ..self.clone() }
+    }
+}
+
+/// The control loops of a leader, from its election until it loses leadership. Clones share them.
+#[derive(Clone)]
+pub struct LeaderLoops {
+    tree: Tree,
+    dispatcher_handle: DispatcherHandle,
+    /// Assigns ports, addresses and VXLAN IDs to tasks before they are scheduled.
+    pub allocator: Address<Allocator>,
+    /// Assigns tasks to nodes.
+    pub scheduler: Address<Scheduler>,
+    /// Creates and removes the tasks of replicated services.
+    pub replicated: Address<ReplicatedOrchestrator>,
+    /// Creates and removes the tasks of global services and global jobs.
+    pub global: Address<GlobalOrchestrator>,
+    /// Creates and removes the tasks of replicated jobs.
+    pub job: Address<JobOrchestrator>,
+    /// Replaces the outdated tasks of services, a few at a time.
+    pub updater: Address<Updater>,
+    /// Replaces tasks that ended.
+    pub restart: Address<RestartSupervisor>,
+    /// Rejects tasks whose node no longer satisfies their constraints and reservations.
+    pub constraint_enforcer: Address<ConstraintEnforcer>,
+    /// Deletes tasks that nothing needs.
+    pub reaper: Address<TaskReaper>,
+    /// Moves running tasks to emptier nodes.
+    pub rebalancer: Address<Rebalancer>,
+    /// Has CSI plugins create, publish and delete cluster volumes.
+    pub volumes: Address<VolumeManager>,
+    /// Signs node certificates.
+    pub ca: Address<ca::Server>,
+    /// Promotes and demotes nodes.
+    pub roles: Address<RoleManager>,
+    /// Serves the agents of all nodes.
+    pub dispatcher: Address<Dispatcher>,
+    /// Passes the log lines of tasks from agents to clients.
+    pub log_broker: Address<LogBroker>,
+    /// Connects clients that run commands in tasks with agents.
+    pub exec_broker: Address<ExecBroker>,
+    /// Tells agents which tasks serve the published ports.
+    pub route_broker: Address<RouteBroker>,
+    /// Tells agents the overlay networks of their containers.
+    pub network_broker: Address<NetworkBroker>,
+}
+
+impl LeaderLoops {
+    /// Starts the loops in field order, in one tree with one restart budget.
+    pub fn start(parent: &Tree, store: &Store, parts: &LeaderDependencies) -> Self {
+        let tree = parent.subtree("leader", LOOPS);
+        let LeaderDependencies { node_id, environment, dispatcher_handle, signer, raft, csi } =
+            parts;
+        macro_rules! child {
+            ($name:literal, $actor:ty $(, $more:expr)*) => {{
+                let (store, environment) = (store.clone(), environment.clone());
+                tree.child_with_address($name, move |incarnation, own| {
+                    <$actor>::new(store.clone(), environment.clone(), $($more,)* incarnation, own)
+                })
+            }};
+        }
+        macro_rules! store_child {
+            ($name:literal, $actor:ty) => {{
+                let store = store.clone();
+                tree.child_with_address($name, move |_, own| <$actor>::new(store.clone(), own))
+            }};
+        }
+        let leader = node_id.clone();
+        let allocator = child!("allocator", Allocator);
+        let scheduler = child!("scheduler", Scheduler);
+        let replicated = child!("replicated", ReplicatedOrchestrator);
+        let global = child!("global", GlobalOrchestrator);
+        let job = child!("job", JobOrchestrator);
+        let updater = child!("updater", Updater);
+        let restart = child!("restart", RestartSupervisor);
+        let constraint_enforcer = child!("constraint-enforcer", ConstraintEnforcer);
+        let reaper = store_child!("reaper", TaskReaper);
+        let rebalancer = child!("rebalancer", Rebalancer);
+        let plugins = csi.clone();
+        let volumes = child!("volumes", VolumeManager, plugins.clone());
+        let for_ca = signer.clone();
+        let ca = child!("ca", ca::Server, for_ca.clone());
+        let (for_roles, raft) = (store.clone(), raft.clone());
+        let roles = tree.child_with_address("roles", move |_, own| {
+            RoleManager::new(for_roles.clone(), raft.clone(), own)
+        });
+        let for_dispatcher = dispatcher_handle.clone();
+        let dispatcher = child!("dispatcher", Dispatcher, leader.clone(), for_dispatcher.clone());
+        let log_broker = child!("log-broker", LogBroker);
+        let exec_broker = child!("exec-broker", ExecBroker);
+        let route_broker = store_child!("route-broker", RouteBroker);
+        let network_broker = store_child!("network-broker", NetworkBroker);
+        // An agent that reaches the dispatcher also finds the brokers.
+        dispatcher_handle.network_broker().attach(network_broker.clone());
+        dispatcher_handle.route_broker().attach(route_broker.clone());
+        dispatcher_handle.exec_broker().attach(exec_broker.clone());
+        dispatcher_handle.log_broker().attach(log_broker.clone());
+        dispatcher_handle.attach(dispatcher.clone());
+        let dispatcher_handle = dispatcher_handle.clone();
+        Self {
+            tree,
+            dispatcher_handle,
+            allocator,
+            scheduler,
+            replicated,
+            global,
+            job,
+            updater,
+            restart,
+            constraint_enforcer,
+            reaper,
+            rebalancer,
+            volumes,
+            ca,
+            roles,
+            dispatcher,
+            log_broker,
+            exec_broker,
+            route_broker,
+            network_broker,
+        }
+    }
+
+    /// Stops the loops in reverse start order. A cancelled call can be repeated on a clone.
+    pub async fn stop(self) {
+        self.dispatcher_handle.detach();
+        self.dispatcher_handle.log_broker().detach();
+        self.dispatcher_handle.exec_broker().detach();
+        self.dispatcher_handle.route_broker().detach();
+        self.dispatcher_handle.network_broker().detach();
+        self.tree.stop().await;
+    }
+}

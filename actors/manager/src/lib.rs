@@ -1,0 +1,11 @@
+//! The control API of a manager, and the trees that start its actors.
+
+#[macro_use]
+extern crate actors_runtime;
+
+pub mod control;
+#[cfg(test)]
+#[path = "../../state/src/corruption.rs"]
+mod corruption;
+pub mod leadership;
+pub mod tree;

@@ -1,0 +1,46 @@
+//! Replacements that only pull their image, while the task that they replace still runs. The updater
+//! creates them, the scheduler may give them the room of that task, and the agent reports the image
+//! (`docs/design/updater.md`).
+
+use std::sync::Arc;
+
+use actors_state::store::View;
+use protocol::{
+    image::{PULLED, is_host},
+    objects::{Service, Task, TaskState},
+    wire::task_spec::Runtime,
+};
+
+/// The desired state of such a task. Agents that know nothing of this prepare it and report READY.
+pub const PULLING: TaskState = TaskState::PREPARING;
+
+/// Whether the tasks of a service are containers.
+pub fn needs_image(service: &Service) -> bool {
+    let runtime = service.task_spec().and_then(|spec| spec.runtime.as_ref());
+    matches!(runtime, Some(Runtime::Container(container)) if !is_host(&container.image))
+}
+
+/// Whether a task may do nothing but pull its image.
+pub fn only_pulls(task: &Task) -> bool {
+    task.desired_state == PULLING
+}
+
+/// Whether a task that only pulls has reported that its image is on its node.
+pub fn has_image(task: &Task) -> bool {
+    let status = &task.status;
+    only_pulls(task)
+        && (status.state == TaskState::READY
+            || (status.state == TaskState::PREPARING && *status.message == *PULLED))
+}
+
+/// The task that should keep running while this one only pulls.
+pub fn predecessor<'v>(view: &'v View, task: &Task) -> Option<&'v Arc<Task>> {
+    let is_kept = |other: &&Arc<Task>| {
+        other.service_id == task.service_id && other.desired_state == TaskState::RUNNING
+    };
+    match task.slot {
+        _ if !only_pulls(task) => None,
+        0 => view.tasks_on_node(&task.node_id).find(is_kept),
+        slot => view.tasks_in_slot(&task.service_id, slot).find(is_kept),
+    }
+}

@@ -1,0 +1,143 @@
+//! Whether a task could take the place of another one. Updates ask this when no node has room for
+//! both.
+
+use actors_state::store::View;
+use protocol::objects::Task;
+
+use super::{
+    equivalence_class::EquivalenceClass,
+    filter::{Filter, first_failure, first_static_failure, is_engine},
+    node_set::{NodeSet, TaskUsage, counts},
+    side::{NetworkSide, can_route},
+};
+
+/// How the error of a preassigned task begins that lacks a cluster volume.
+pub(super) const NO_VOLUME: &str = "cannot find volume to satisfy mount with source";
+
+impl Filter {
+    /// Whether a pending task says that a cluster volume keeps it from a node.
+    pub fn lacks_volume(task: &Task) -> bool {
+        [Self::Volumes.phrase(), NO_VOLUME].iter().any(|text| task.status.err.contains(text))
+    }
+
+    /// Whether the node of `old` could run `task` if `old` were gone. Reads the tasks of that node.
+    pub fn all_pass_without(view: &View, task: &Task, old: &Task) -> bool {
+        let Some(node) = view.node(&old.node_id) else { return false };
+        let (kind, mut nodes) = (EquivalenceClass::of(task), NodeSet::default());
+        nodes.put(node.clone());
+        let others = view.tasks_on_node(&node.id).filter(|other| other.id != old.id);
+        for other in others.filter(|other| counts(other)) {
+            nodes.add(&node.id, &TaskUsage::of(other));
+        }
+        // The old task may be older than the first engine of the cluster. If its node can route, it
+        // has kept its networks on that side.
+        let has_engines = !kind.side_keys.is_empty() && view.nodes().any(|other| is_engine(other));
+        let side = match has_engines && !can_route(node) {
+            true => NetworkSide::Engines(None),
+            false => nodes.side(&kind),
+        };
+        let static_failure = first_static_failure(&kind, node, &side);
+        let passes = nodes.all().all(|place| first_failure(&kind, place, static_failure).is_none());
+        // The volumes of the old task are free once it is gone. Who uses others is not looked up.
+        let mut mounts = kind.requirements.mounts.iter();
+        passes && mounts.all(|mount| old.volumes.iter().any(|own| own.source == mount.source))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use prost_types::Timestamp;
+    use protocol::{
+        objects::{Node, TaskState, TaskStatus},
+        wire::{
+            self, Endpoint, Placement, PortConfig, ResourceRequirements, Resources, TaskSpec,
+            node_spec::Availability, node_status::State, port_config::PublishMode,
+        },
+    };
+
+    use super::*;
+    use actors_state::store::Transaction;
+
+    fn node(nano_cpus: i64) -> Node {
+        let resources = Some(Resources { nano_cpus, ..Default::default() });
+        let description = wire::NodeDescription { resources, ..Default::default() };
+        let status = wire::NodeStatus { state: State::Ready.into(), ..Default::default() };
+        let availability = Availability::Active.into();
+        let spec = wire::NodeSpec { availability, ..Default::default() };
+        wire::Node {
+            id: "n".to_owned(),
+            description: Some(description),
+            status: Some(status),
+            spec: Some(spec),
+            ..Default::default()
+        }
+        .into()
+    }
+
+    /// A running task on the node.
+    fn task(id: &str, nano_cpus: i64, port: u32, max_replicas: u64) -> Task {
+        let reservations = Some(Resources { nano_cpus, ..Default::default() });
+        let spec = TaskSpec {
+            resources: Some(ResourceRequirements { reservations, ..Default::default() }),
+            placement: Some(Placement { max_replicas, ..Default::default() }),
+            ..Default::default()
+        };
+        let publish_mode = PublishMode::Host.into();
+        let port = PortConfig { published_port: port, publish_mode, ..Default::default() };
+        Task {
+            id: id.into(),
+            service_id: "s".into(),
+            node_id: "n".into(),
+            desired_state: TaskState::RUNNING,
+            spec: Arc::new(spec),
+            endpoint: Some(Arc::new(Endpoint { ports: vec![port], ..Default::default() })),
+            status: TaskStatus { state: TaskState::RUNNING, ..Default::default() },
+            ..Default::default()
+        }
+    }
+
+    /// Whether a task fits if `old` is gone and another task stays on the node, which has 4 CPUs.
+    fn fits(new: Task, other: Task) -> bool {
+        let old = task("old", 2, 80, 1);
+        let mut tx = Transaction::begin(&View::default());
+        tx.create(node(4)).unwrap();
+        tx.create(old.clone()).unwrap();
+        tx.create(other).unwrap();
+        let view = tx.seal(1, Timestamp::default()).view;
+        Filter::all_pass_without(&view, &new, &old)
+    }
+
+    #[test]
+    fn what_the_old_task_uses_is_free_and_the_rest_is_not() {
+        let elsewhere = |task: Task| Task { service_id: "other".into(), ..task };
+        assert!(fits(task("new", 2, 80, 1), elsewhere(task("x", 2, 81, 0))));
+        assert!(!fits(task("new", 3, 80, 1), elsewhere(task("x", 2, 81, 0))), "CPUs");
+        assert!(!fits(task("new", 2, 80, 1), elsewhere(task("x", 2, 80, 0))), "host port");
+        assert!(!fits(task("new", 2, 80, 1), task("x", 2, 81, 0)), "replicas per node");
+    }
+
+    #[test]
+    fn container_that_gets_a_port_in_ingress_mode_may_have_to_move() {
+        let (old, mut new) = (task("old", 0, 81, 0), task("new", 0, 80, 0));
+        let container = wire::ContainerSpec { image: "redis".to_owned(), ..Default::default() };
+        Arc::make_mut(&mut new.spec).runtime = Some(wire::task_spec::Runtime::Container(container));
+        let port = PortConfig { published_port: 80, ..Default::default() };
+        new.endpoint = Some(Arc::new(Endpoint { ports: vec![port], ..Default::default() }));
+        let mut tx = Transaction::begin(&View::default());
+        tx.create(node(4)).unwrap();
+        tx.create(old.clone()).unwrap();
+        let view = tx.seal(1, Timestamp::default()).view;
+        assert!(Filter::all_pass_without(&view, &new, &old), "no node is an engine");
+        let engine = Some(wire::EngineDescription::default());
+        let description = Some(wire::NodeDescription { engine, ..Default::default() });
+        let engine = wire::Node { id: "e".to_owned(), description, ..Default::default() };
+        let mut tx = Transaction::begin(&view);
+        tx.create(Node::from(engine)).unwrap();
+        let view = tx.seal(2, Timestamp::default()).view;
+        assert!(!Filter::all_pass_without(&view, &new, &old), "only the engine may run it");
+        let old = Task { spec: new.spec.clone(), endpoint: new.endpoint.clone(), ..old };
+        assert!(!Filter::all_pass_without(&view, &new, &old), "it is older than the engine");
+    }
+}

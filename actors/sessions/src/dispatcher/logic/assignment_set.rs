@@ -1,0 +1,224 @@
+//! The assignment stream of one node: all of its tasks at first, with the secrets, configs and
+//! volumes that they need, then changes. The rules are in `docs/compatibility/dispatcher.md`.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use actors_state::store::View;
+use protocol::{
+    id::{NodeId, TaskId, VolumeId},
+    objects::{Task, TaskState},
+    wire::{
+        self, assignment::Item, assignment_change::AssignmentAction, assignments_message::Type,
+    },
+};
+
+use super::{
+    payload_users::{PayloadUsers, item},
+    volume_set::VolumeSet,
+};
+
+/// Changes within this time after a message wait until it has passed, and are sent together. Later ones are
+/// sent at once, so a node of a quiet cluster receives its assignments without delay.
+const BATCHING_DELAY: Duration = Duration::from_millis(100);
+/// The most tasks whose changes one message contains. Once that many are pending, the message does
+/// not wait for more.
+const TASKS_MAX: usize = 100;
+/// Once a message contains this much of secrets and configs, it contains no further task.
+const PAYLOAD_BYTES_MAX: usize = 4 << 20;
+
+/// The state of one assignment stream.
+#[derive(Debug)]
+pub(crate) struct AssignmentSet {
+    node: NodeId,
+    /// The tasks that the node has received, each as it was sent or in a later version that need not be
+    /// sent.
+    sent_tasks: BTreeMap<TaskId, Arc<Task>>,
+    /// The secrets and configs that these tasks need.
+    payload_users: PayloadUsers,
+    /// The tasks that may have changed since the last message.
+    changed: BTreeSet<TaskId>,
+    volumes: VolumeSet,
+    began: Instant,
+    /// When the last message was sent, or was skipped because it would have been empty.
+    last_sent: Instant,
+    /// The number of messages that were sent, which is also the number of the last one.
+    sent: u64,
+}
+
+impl AssignmentSet {
+    /// Creates a stream that has sent no message yet.
+    pub(crate) fn new(node: NodeId, now: Instant) -> Self {
+        Self {
+            node,
+            sent_tasks: BTreeMap::new(),
+            payload_users: PayloadUsers::default(),
+            changed: BTreeSet::new(),
+            volumes: VolumeSet::default(),
+            began: now,
+            last_sent: now,
+            sent: 0,
+        }
+    }
+
+    /// Records that a task of the node may have changed.
+    pub(crate) fn touch(&mut self, task: TaskId) {
+        self.changed.insert(task);
+    }
+
+    /// Records that a volume of the node may have changed.
+    pub(crate) fn touch_volume(&mut self, volume: VolumeId) {
+        self.volumes.touch(volume);
+    }
+
+    /// Records that every task and volume of the node may have changed.
+    pub(crate) fn touch_all(&mut self, view: &View) {
+        self.changed.extend(self.sent_tasks.keys().cloned());
+        self.changed.extend(view.tasks_on_node(&self.node).map(|task| task.id.clone()));
+        self.volumes.touch_all(view, &self.node);
+    }
+
+    /// Returns when the next message is due, or `None` while nothing has changed.
+    pub(crate) fn due(&self) -> Option<Instant> {
+        let at_once = self.sent == 0 || self.changed.len() >= TASKS_MAX;
+        if at_once {
+            return Some(self.began);
+        }
+        let has_changes = !self.changed.is_empty() || self.volumes.has_changes();
+        has_changes.then(|| self.last_sent + BATCHING_DELAY)
+    }
+
+    /// Returns the next message, or `None` if no change concerns the node.
+    pub(crate) fn next(&mut self, view: &View, now: Instant) -> Option<wire::AssignmentsMessage> {
+        self.last_sent = now;
+        let (kind, changes) = if self.sent == 0 {
+            self.touch_all(view);
+            (Type::Complete, self.take_changes(view, usize::MAX, usize::MAX))
+        } else {
+            (Type::Incremental, self.take_changes(view, TASKS_MAX, PAYLOAD_BYTES_MAX))
+        };
+        if kind == Type::Incremental && changes.is_empty() {
+            return None;
+        }
+        let applies_to = if self.sent == 0 { String::new() } else { self.sent.to_string() };
+        self.sent += 1;
+        Some(wire::AssignmentsMessage {
+            r#type: kind.into(),
+            applies_to,
+            results_in: self.sent.to_string(),
+            changes,
+        })
+    }
+
+    /// Returns the changes of at most `tasks_max` tasks, after those of their secrets and configs.
+    /// No task follows the one with which these reach `bytes_max`. The node has every stored task
+    /// that has reached ASSIGNED, also ended ones.
+    fn take_changes(
+        &mut self,
+        view: &View,
+        tasks_max: usize,
+        bytes_max: usize,
+    ) -> Vec<wire::AssignmentChange> {
+        let (mut payloads, mut tasks, mut bytes) = (BTreeMap::new(), Vec::new(), 0);
+        for _ in 0..tasks_max {
+            if bytes >= bytes_max {
+                break;
+            }
+            let Some(id) = self.changed.pop_first() else { break };
+            let task = view.task(&id).filter(|task| task.node_id == self.node && is_assigned(task));
+            let known = match task {
+                Some(task) => self.sent_tasks.insert(id.clone(), task.clone()),
+                None => self.sent_tasks.remove(&id),
+            };
+            let after: Option<&Task> = task.map(AsRef::as_ref);
+            bytes += self.payload_users.replace(known.as_deref(), after, &mut payloads, view);
+            match (known, task) {
+                (Some(known), Some(task)) if is_unchanged_for_node(&known, task) => {}
+                (_, Some(task)) => tasks.push(update(task)),
+                (Some(_), None) => tasks.push(removal(&id)),
+                (None, None) => {}
+            }
+        }
+        let users = &mut self.payload_users;
+        let volumes = self.volumes.take_changes(view, &self.node, users, &mut payloads).into_iter();
+        let volumes = volumes.map(|(action, volume)| change(action, Item::Volume(volume)));
+        let payloads = payloads.into_iter().filter_map(|(payload, action)| {
+            item(view, &payload, action).map(|item| change(action, item))
+        });
+        payloads.chain(volumes).chain(tasks).collect()
+    }
+}
+
+fn is_assigned(task: &Task) -> bool {
+    task.status.state >= TaskState::ASSIGNED
+}
+
+/// Whether a task need not be sent again. In state ASSIGNED it is always sent, since the node has not
+/// confirmed it yet.
+fn is_unchanged_for_node(known: &Task, task: &Task) -> bool {
+    let stops = task.desired_state > TaskState::RUNNING;
+    let is_known = has_same_spec(known, task) || stops && injected_bug!(StopsUntold);
+    task.status.state > TaskState::ASSIGNED && is_known
+}
+
+/// Whether two versions of a task are equal in all fields but status and bookkeeping.
+fn has_same_spec(one: &Task, other: &Task) -> bool {
+    let Task {
+        id,
+        meta: _,
+        spec,
+        spec_version,
+        service_id,
+        slot,
+        node_id,
+        annotations,
+        service_annotations,
+        status: _,
+        desired_state,
+        networks,
+        endpoint,
+        log_driver,
+        assigned_generic_resources,
+        job_iteration,
+        volumes,
+        deleted_attempts: _,
+        running_since: _,
+        update_iteration: _,
+        first_attempt: _,
+        created_index: _,
+        must_move: _,
+    } = one;
+    *id == other.id
+        && *desired_state == other.desired_state
+        && *spec_version == other.spec_version
+        && *service_id == other.service_id
+        && *slot == other.slot
+        && *node_id == other.node_id
+        && *job_iteration == other.job_iteration
+        && *annotations == other.annotations
+        && *service_annotations == other.service_annotations
+        && *networks == other.networks
+        && *endpoint == other.endpoint
+        && *log_driver == other.log_driver
+        && *assigned_generic_resources == other.assigned_generic_resources
+        && *volumes == other.volumes
+        && (Arc::ptr_eq(spec, &other.spec) || *spec == other.spec)
+}
+
+fn update(task: &Task) -> wire::AssignmentChange {
+    change(AssignmentAction::Update, Item::Task(task.into()))
+}
+
+/// Returns the removal of a task, which contains only its ID.
+fn removal(id: &TaskId) -> wire::AssignmentChange {
+    let task = wire::Task { id: id.to_string(), ..wire::Task::default() };
+    change(AssignmentAction::Remove, Item::Task(task))
+}
+
+fn change(action: AssignmentAction, item: Item) -> wire::AssignmentChange {
+    let assignment = wire::Assignment { item: Some(item) };
+    wire::AssignmentChange { assignment: Some(assignment), action: action.into() }
+}

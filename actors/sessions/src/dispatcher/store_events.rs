@@ -1,0 +1,94 @@
+//! Applies committed changes of the store to sessions and streams.
+
+use std::collections::BTreeSet;
+
+use actix::Handler;
+use actors_placement::scheduler::is_engine;
+use actors_state::store::{Changes, StoreEvent, View};
+use protocol::id::NodeId;
+
+use super::{Dispatcher, logic::pending_updates::removed_nodes, period};
+
+impl Dispatcher {
+    /// Marks the connections that the changes affect, and returns their nodes.
+    fn mark_changed(&mut self, changes: &Changes, view: &View) -> BTreeSet<NodeId> {
+        let mut touched = BTreeSet::new();
+        for (id, task) in &changes.tasks {
+            for task in task.before.iter().chain(&task.after) {
+                if let Some(connection) = self.connections.get_mut(&task.node_id) {
+                    connection.mark_task_changed(id.clone());
+                    touched.insert(task.node_id.clone());
+                }
+            }
+        }
+        for (id, volume) in &changes.volumes {
+            let versions = volume.before.iter().chain(&volume.after);
+            for status in versions.flat_map(|volume| &volume.body.publish_status) {
+                let node = NodeId::from(status.node_id.as_str());
+                if let Some(connection) = self.connections.get_mut(&node) {
+                    connection.mark_volume_changed(id.clone());
+                    touched.insert(node);
+                }
+            }
+        }
+        for (id, node) in &changes.nodes {
+            if node.after.is_none() {
+                self.registry.remove(id);
+                self.connections.remove(id);
+                self.pending_updates.add_orphaned_node(id.clone());
+            } else if let Some(connection) = self.connections.get_mut(id) {
+                connection.mark_node_changed();
+                touched.insert(id.clone());
+            }
+            if node.after.as_deref().is_some_and(is_engine) {
+                self.request_network_keys();
+            }
+        }
+        if !changes.clusters.is_empty() {
+            self.set_heartbeat_period(view);
+            // Session messages carry the root certificate.
+            for (id, connection) in &mut self.connections {
+                connection.mark_node_changed();
+                touched.insert(id.clone());
+            }
+        }
+        touched
+    }
+
+    /// Applies the heartbeat period of the cluster. One that is far shorter than before applies at once.
+    fn set_heartbeat_period(&mut self, view: &View) {
+        self.registry.set_period(period(view));
+        self.end_stale_streams();
+    }
+
+    /// Marks all connections, since any object may have changed, and returns their nodes.
+    fn mark_all_changed(&mut self, view: &View) -> BTreeSet<NodeId> {
+        self.set_heartbeat_period(view);
+        self.request_network_keys();
+        self.connections.retain(|node, _| view.node(node).is_some());
+        self.registry.retain(|node| view.node(node).is_some());
+        removed_nodes(view)
+            .into_iter()
+            .for_each(|node| self.pending_updates.add_orphaned_node(node));
+        for connection in self.connections.values_mut() {
+            connection.mark_all_changed(view);
+        }
+        self.connections.keys().cloned().collect()
+    }
+}
+
+impl Handler<StoreEvent> for Dispatcher {
+    type Result = ();
+
+    fn handle(&mut self, change: StoreEvent, ctx: &mut Self::Context) {
+        let touched = match change {
+            StoreEvent::Committed { changes, view } => self.mark_changed(&changes, &view),
+            StoreEvent::Resync { view } => self.mark_all_changed(&view),
+        };
+        self.publish_sessions();
+        self.schedule_write(ctx);
+        for node in touched {
+            self.deliver(node, ctx);
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Which commands may run, on which node, and when a session must end.
+
+use std::time::Duration;
+
+use actors_placement::scheduler::is_engine;
+use actors_state::store::View;
+use prost::Message;
+use protocol::{
+    id::{NodeId, TaskId},
+    objects::TaskState,
+    swarm::ExecStart,
+    wire::node_status::State,
+};
+
+use super::Error;
+
+/// How long a session waits for its node. Agents that look for a new leader return before.
+pub(super) const ATTACH_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The largest encoded request to start a command.
+pub(super) const START_BYTES_MAX: usize = 64 << 10;
+
+/// Returns the node that runs a command, if the command may run.
+pub(super) fn node_of(view: &View, start: &ExecStart) -> Result<NodeId, Error> {
+    if start.task_id.is_empty() || start.command.first().is_none_or(String::is_empty) {
+        return Err(Error::NoCommand);
+    }
+    if start.encoded_len() > START_BYTES_MAX {
+        return Err(Error::CommandTooLarge(start.encoded_len()));
+    }
+    if start.command.iter().chain([&start.term]).any(|word| word.contains('\0')) {
+        return Err(Error::NulCharacter);
+    }
+    check_switch(view)?;
+    let task = view.task(&TaskId::from(start.task_id.as_str()));
+    let task = task.ok_or_else(|| Error::UnknownTask(start.task_id.clone()))?;
+    if task.status.state != TaskState::RUNNING {
+        return Err(Error::NotRunning(start.task_id.clone(), task.status.state));
+    }
+    check_node(view, &task.node_id)?;
+    Ok(task.node_id.clone())
+}
+
+/// Fails if an open session must end. `waited` is `None` once the node has attached.
+///
+/// The state of the task does not count: its node ends the command, and reports the exit code.
+pub(super) fn check_session(
+    view: &View,
+    node: &NodeId,
+    waited: Option<Duration>,
+) -> Result<(), Error> {
+    check_switch(view)?;
+    check_answer(view, node, waited)
+}
+
+/// Fails if the node of an open session will not answer. Only this ends a session without a command.
+pub(super) fn check_answer(
+    view: &View,
+    node: &NodeId,
+    waited: Option<Duration>,
+) -> Result<(), Error> {
+    check_node(view, node)?;
+    if waited.is_some_and(|waited| waited >= ATTACH_TIMEOUT) {
+        return Err(Error::NoAnswer(name(view, node)));
+    }
+    Ok(())
+}
+
+fn check_switch(view: &View) -> Result<(), Error> {
+    let is_off = view.default_cluster().is_some_and(|cluster| cluster.spec.exec == Some(false));
+    if is_off { Err(Error::SwitchedOff) } else { Ok(()) }
+}
+
+pub(super) fn check_node(view: &View, id: &NodeId) -> Result<(), Error> {
+    match view.node(id).filter(|node| node.status.state() != State::Down) {
+        None => Err(Error::NodeDown(name(view, id))),
+        Some(node) if is_engine(node) => Err(Error::EngineNode(name(view, id))),
+        Some(_) => Ok(()),
+    }
+}
+
+/// Returns the hostname of a node, or else its ID.
+pub(super) fn name(view: &View, id: &NodeId) -> String {
+    let hostname = view.node(id).map(|node| node.hostname()).filter(|name| !name.is_empty());
+    hostname.unwrap_or(id.as_str()).to_owned()
+}

@@ -1,0 +1,5 @@
+//! The decisions about published ports: those of the leader, and those of every node.
+
+pub mod routes;
+
+pub use actors_agent::published_ports::{listeners, table, task_ports};

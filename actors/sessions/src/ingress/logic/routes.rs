@@ -1,0 +1,139 @@
+//! The routes that the leader derives from the store.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    net::{IpAddr, SocketAddr},
+};
+
+use actors_state::store::{Changes, View};
+use protocol::{
+    id::ServiceId,
+    objects::{Node, Service, Task, TaskState},
+    swarm::RouteUpdate,
+    wire::node_status::State,
+};
+
+use super::{
+    table::{Route, RouteTable, difference},
+    task_ports::{TaskListener, forwarded_port, task_ports},
+};
+
+/// The routes that agents have received, and the services whose routes may have changed since.
+#[derive(Debug, Default)]
+pub(in crate::ingress) struct ClusterRoutes {
+    services: BTreeMap<ServiceId, RouteTable>,
+    outdated: BTreeSet<ServiceId>,
+}
+
+impl ClusterRoutes {
+    /// Marks the services that the changes concern.
+    pub(in crate::ingress) fn observe(&mut self, changes: &Changes) {
+        for (id, change) in &changes.services {
+            if self.services.contains_key(id) || change.after.as_deref().is_some_and(has_ports) {
+                self.outdated.insert(id.clone());
+            }
+        }
+        if self.services.is_empty() {
+            return;
+        }
+        let tasks = changes.tasks.values().flat_map(|task| task.before.iter().chain(&task.after));
+        for task in tasks.filter(|task| self.services.contains_key(&task.service_id)) {
+            self.outdated.insert(task.service_id.clone());
+        }
+        let mut nodes = changes.nodes.values();
+        if nodes.any(|node| address(node.before.as_deref()) != address(node.after.as_deref())) {
+            self.outdated.extend(self.services.keys().cloned());
+        }
+    }
+
+    /// Marks every service that has or needs routes.
+    pub(in crate::ingress) fn resync(&mut self, view: &View) {
+        let publishing = view.services().filter(|service| has_ports(service));
+        self.outdated.extend(publishing.map(|service| service.id.clone()));
+        self.outdated.extend(self.services.keys().cloned());
+    }
+
+    /// Whether a service is marked.
+    pub(in crate::ingress) fn is_outdated(&self) -> bool {
+        !self.outdated.is_empty()
+    }
+
+    /// Derives the routes of the marked services. Returns the changes, if there are any.
+    pub(in crate::ingress) fn refresh(&mut self, view: &View) -> Option<RouteUpdate> {
+        let (mut before, mut after) = (RouteTable::new(), RouteTable::new());
+        for id in mem::take(&mut self.outdated) {
+            before.extend(self.services.remove(&id).unwrap_or_default());
+            if let Some(routes) = view.service(&id).and_then(|service| routes_of(view, service)) {
+                after.extend(routes.clone());
+                self.services.insert(id, routes);
+            }
+        }
+        (before != after).then(|| difference(&before, &after))
+    }
+
+    /// Returns all routes, as of the last refresh.
+    pub(in crate::ingress) fn complete(&self) -> RouteUpdate {
+        let all = self.services.values().flat_map(RouteTable::clone).collect();
+        RouteUpdate { complete: true, ..difference(&RouteTable::new(), &all) }
+    }
+}
+
+fn has_ports(service: &Service) -> bool {
+    service.endpoint.as_ref().is_some_and(|endpoint| !endpoint.ports.is_empty())
+}
+
+/// Returns the routes of a service; `None` if it has no ports to forward.
+fn routes_of(view: &View, service: &Service) -> Option<RouteTable> {
+    let ports = task_ports(service.spec.task.as_ref(), service.endpoint.as_deref());
+    let mut routes = RouteTable::new();
+    for port in &ports {
+        let is_contested = port.listener == TaskListener::Unknown && is_one_machine(view);
+        routes.insert(port.published, Route { is_contested, ..Route::default() });
+    }
+    if routes.is_empty() {
+        return None;
+    }
+    let (mut is_running, mut has_relay) = (false, false);
+    for task in view.tasks_of_service(&service.id) {
+        is_running |= task.status.state == TaskState::RUNNING;
+        has_relay |= task.status.port_status.as_ref().is_some_and(|ports| !ports.relay.is_empty());
+        let Some(relay) = relay_of(view, task) else { continue };
+        let ports = task.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+        for port in ports.filter_map(forwarded_port) {
+            if let Some(route) = routes.get_mut(&port) {
+                route.tasks.insert(task.id.clone(), relay);
+            }
+        }
+    }
+    // Older daemons have no relay. A port that refuses lets clients look for the node with the task.
+    Some(if is_running && !has_relay { RouteTable::new() } else { routes })
+}
+
+/// Whether the cluster has several nodes, and all of them call from the leader's machine.
+fn is_one_machine(view: &View) -> bool {
+    let addresses = || view.nodes().filter_map(|node| node.status.addr.parse::<IpAddr>().ok());
+    addresses().all(|ip| ip.to_canonical().is_loopback()) && addresses().nth(1).is_some()
+}
+
+/// Returns the relay of a task that takes connections. An unspecified IP becomes the one from which
+/// the node calls, and stays for a node that calls from the leader's machine.
+fn relay_of(view: &View, task: &Task) -> Option<SocketAddr> {
+    if task.status.state != TaskState::RUNNING || task.desired_state >= TaskState::SHUTDOWN {
+        return None;
+    }
+    let mut relay: SocketAddr = task.status.port_status.as_ref()?.relay.parse().ok()?;
+    let address = address(view.node(&task.node_id).map(|node| &**node))?;
+    if relay.ip().is_unspecified() {
+        let ip = address.parse::<IpAddr>().ok()?.to_canonical();
+        if !ip.is_loopback() {
+            relay.set_ip(ip);
+        }
+    }
+    Some(relay)
+}
+
+/// Returns the address of a node that exists and is not down.
+fn address(node: Option<&Node>) -> Option<&str> {
+    node.filter(|node| node.status.state() != State::Down).map(|node| node.status.addr.as_str())
+}

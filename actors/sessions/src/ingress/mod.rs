@@ -1,0 +1,106 @@
+//! Published ports of processes. The route broker tells agents which tasks serve them, and runs
+//! while this manager leads. `logic` also has the decisions of every node's proxy.
+
+mod handle;
+pub mod logic;
+#[cfg(test)]
+mod tests;
+
+use std::{mem, sync::Arc, time::Duration};
+
+use actix::{Actor, AsyncContext, Context, Handler, Message, MessageResult};
+use actors_runtime::{
+    supervised,
+    supervision::{Address, Recipient},
+};
+use actors_state::store::{Store, StoreEvent, View};
+use protocol::swarm::RouteUpdate;
+use tokio::sync::broadcast;
+
+pub use handle::{RouteBrokerHandle, RoutesInterrupted};
+
+use self::logic::routes::ClusterRoutes;
+
+/// How long changes are collected for one update.
+const UPDATE_DELAY: Duration = Duration::from_millis(100);
+
+/// How many updates an agent may be behind. Its stream then ends, and the next one starts complete.
+const UPDATES_MAX: usize = 256;
+
+/// The actor of the route broker.
+pub struct RouteBroker {
+    store: Store,
+    own: Recipient<StoreEvent>,
+    routes: ClusterRoutes,
+    /// All routes, once an agent has asked for them since they changed. After an election all agents do.
+    complete: Option<Arc<RouteUpdate>>,
+    /// The view of the last event, while an update is scheduled.
+    pending: Option<View>,
+    updates: broadcast::Sender<RouteUpdate>,
+    is_subscribed: bool,
+}
+
+supervised!(RouteBroker, mailbox = 1024);
+
+/// Returns all routes, and the updates that follow them.
+#[derive(Message)]
+#[rtype(result = "(Arc<RouteUpdate>, broadcast::Receiver<RouteUpdate>)")]
+struct ListenForRoutes;
+
+impl RouteBroker {
+    /// Creates the route broker of the leader. It does nothing until an agent calls.
+    pub fn new(store: Store, own: &Address<Self>) -> Self {
+        Self {
+            store,
+            own: own.recipient(),
+            routes: ClusterRoutes::default(),
+            complete: None,
+            pending: None,
+            updates: broadcast::Sender::new(UPDATES_MAX),
+            is_subscribed: false,
+        }
+    }
+}
+
+impl Actor for RouteBroker {
+    type Context = Context<Self>;
+}
+
+impl Handler<ListenForRoutes> for RouteBroker {
+    type Result = MessageResult<ListenForRoutes>;
+
+    fn handle(&mut self, _: ListenForRoutes, _: &mut Self::Context) -> Self::Result {
+        if !mem::replace(&mut self.is_subscribed, true) {
+            // The first agent must not replace the routes of the last leader by none.
+            let view = self.store.view();
+            self.routes.resync(&view);
+            self.routes.refresh(&view);
+            self.store.subscribe("route-broker", self.own.clone());
+        }
+        let complete = self.complete.get_or_insert_with(|| Arc::new(self.routes.complete()));
+        MessageResult((complete.clone(), self.updates.subscribe()))
+    }
+}
+
+impl Handler<StoreEvent> for RouteBroker {
+    type Result = ();
+
+    fn handle(&mut self, event: StoreEvent, ctx: &mut Self::Context) {
+        match &event {
+            StoreEvent::Committed { changes, .. } => self.routes.observe(changes),
+            StoreEvent::Resync { view } => self.routes.resync(view),
+        }
+        if !self.routes.is_outdated() || self.pending.replace(event.view().clone()).is_some() {
+            return;
+        }
+        ctx.run_later(UPDATE_DELAY, |broker, _| {
+            if let Some(update) =
+                broker.pending.take().and_then(|view| broker.routes.refresh(&view))
+            {
+                broker.complete = None;
+                // No agent may be listening.
+                broker.updates.send(update).ok();
+            }
+        });
+    }
+}

@@ -1,0 +1,11 @@
+//! What the leader exchanges with agents: assignments, logs, commands, routes and networks.
+
+#[macro_use]
+extern crate actors_runtime;
+
+pub mod dispatcher;
+pub mod exec;
+pub mod gossip;
+pub mod ingress;
+pub mod log_broker;
+pub mod overlay;

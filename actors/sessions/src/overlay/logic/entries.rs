@@ -1,0 +1,198 @@
+//! Converts networks, services and tasks of the store into the entries that nodes get.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use actors_placement::allocator::{networks_of_service, vxlan_ids};
+use actors_state::store::View;
+use ipnet::Ipv4Net;
+use protocol::{
+    image::is_host,
+    objects::{Network, Node, Service, Task, TaskState},
+    overlay::{DataPath, MTU_OPTION, TUNNEL_BYTES, ipv4, is_data_path_address},
+    swarm::{
+        OverlayEndpoint, OverlayPort, OverlayService, OverlaySettings, OverlaySubnet,
+        overlay_endpoint::State,
+    },
+    template::{Context, expand_hostname},
+    wire::{self, node_status, port_config::PublishMode, task_spec::Runtime},
+};
+
+/// The UDP port of tunnels, unless the cluster has another one.
+const TUNNEL_PORT: u32 = 4789;
+
+/// The limits of the MTU under a network: the smallest one of IPv4 with room for the tunnel, and that of
+/// jumbo frames.
+const LINK_MTU_MIN: u32 = 576 + TUNNEL_BYTES;
+const LINK_MTU_MAX: u32 = 9216;
+
+/// The length of the host name that an engine makes from the ID of a container.
+const SHORT_ID_BYTES: usize = 12;
+
+/// What the networks need to know of a `swarmd` node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct RoutingNode {
+    /// Its data path address.
+    pub(super) host: u32,
+    mtu: u32,
+    pub(super) can_route: bool,
+    pub(super) is_down: bool,
+}
+
+impl RoutingNode {
+    pub(super) fn of(node: &Node) -> Option<Self> {
+        let DataPath { address, mtu, obstacle } = DataPath::of(node.description.as_ref()?)?;
+        let is_down = node.status.state() == node_status::State::Down;
+        let node = Self { host: address.into(), mtu, can_route: obstacle.is_none(), is_down };
+        // One route that cannot be added fails a router, on every machine.
+        is_data_path_address(address).then_some(node)
+    }
+}
+
+/// The settings that all networks have in common.
+pub(super) struct CommonSettings {
+    port: u32,
+    link_mtu: u32,
+    /// The machines that can route.
+    hosts: Vec<u32>,
+}
+
+impl CommonSettings {
+    pub(super) fn of<'n>(
+        view: &View,
+        nodes: impl Iterator<Item = &'n RoutingNode> + Clone,
+    ) -> Self {
+        let nodes = nodes.filter(|node| node.can_route);
+        let port = view.default_cluster().map(|cluster| cluster.rest.vxlanudp_port);
+        Self {
+            port: port.filter(|port| *port != 0).unwrap_or(TUNNEL_PORT),
+            link_mtu: nodes.clone().map(|node| node.mtu).min().unwrap_or(1500),
+            hosts: Vec::from_iter(BTreeSet::from_iter(nodes.map(|node| node.host))),
+        }
+    }
+
+    /// Returns the settings of a network, or `None` if `swarmd` nodes cannot carry it.
+    pub(super) fn for_network(&self, network: &Network, check: u64) -> Option<OverlaySettings> {
+        let body = &network.body;
+        if !body.is_overlay() || body.is_encrypted() {
+            return None;
+        }
+        let options = &body.driver_state.as_ref()?.options;
+        let subnets = body.ipam.as_ref()?.configs.iter().filter_map(|config| {
+            let prefix_length = config.subnet.parse::<Ipv4Net>().ok()?.prefix_len().into();
+            Some(OverlaySubnet { gateway: ipv4(&config.gateway)?.into(), prefix_length })
+        });
+        let link_mtu = options.get(MTU_OPTION).and_then(|mtu| mtu.parse().ok());
+        let ingress = body.is_ingress();
+        Some(OverlaySettings {
+            name: network.name().to_owned(),
+            subnets: subnets.collect(),
+            // One router serves all subnets of a network.
+            vxlan_id: *vxlan_ids(options)?.first()?,
+            port: self.port,
+            mtu: link_mtu.unwrap_or(self.link_mtu).clamp(LINK_MTU_MIN, LINK_MTU_MAX) - TUNNEL_BYTES,
+            internal: body.spec.as_ref().is_some_and(|spec| spec.internal),
+            ingress,
+            hosts: if ingress || check != 0 { self.hosts.clone() } else { Vec::new() },
+            check,
+        })
+    }
+}
+
+/// Returns the entries of a service by network. The ingress network has no names and no virtual IPs.
+pub(super) fn services(service: &Service) -> BTreeMap<String, OverlayService> {
+    let mut entries = BTreeMap::<String, OverlayService>::new();
+    for attachment in networks_of_service(&service.spec) {
+        let mut addresses = service.endpoint.iter().flat_map(|endpoint| &endpoint.virtual_ips);
+        let address = addresses.find(|address| address.network_id == attachment.target);
+        let entry = entries.entry(attachment.target.clone()).or_insert_with(|| OverlayService {
+            names: vec![service.name().to_owned()],
+            virtual_ip: address.and_then(|address| ipv4(&address.addr)).map_or(0, u32::from),
+        });
+        entry.names.extend(attachment.aliases.iter().cloned());
+    }
+    entries
+}
+
+/// Returns the spec of a task that is a container.
+pub(super) fn container(spec: &wire::TaskSpec) -> Option<&wire::ContainerSpec> {
+    match &spec.runtime {
+        Some(Runtime::Container(container)) if !is_host(&container.image) => Some(container),
+        Some(Runtime::Container(_) | Runtime::Attachment(_) | Runtime::Generic(_)) | None => None,
+    }
+}
+
+/// Whether a task has a node and has not ended.
+pub(super) fn is_live(task: &Task) -> bool {
+    (TaskState::ASSIGNED..=TaskState::RUNNING).contains(&task.status.state)
+}
+
+/// Whether the container of a running task has joined the ingress network.
+pub(super) fn has_joined_ingress(task: &Task) -> bool {
+    task.status.port_status.as_ref().is_some_and(|ports| !ports.relay.is_empty())
+}
+
+/// Returns the endpoints of a live task by network.
+pub(super) fn endpoints(
+    view: &View,
+    task: &Task,
+    node: RoutingNode,
+    state: State,
+) -> BTreeMap<String, OverlayEndpoint> {
+    let Some(container) = container(&task.spec) else { return BTreeMap::new() };
+    let is_running = task.status.state == TaskState::RUNNING;
+    let has_ports = if is_running { has_joined_ingress(task) } else { node.can_route };
+    let endpoint = |attachment: &wire::NetworkAttachment| {
+        let network = attachment.network.as_ref()?;
+        let mut endpoint = OverlayEndpoint {
+            service_id: task.service_id.to_string(),
+            host: node.host,
+            address: attachment.addresses.iter().find_map(|text| ipv4(text))?.into(),
+            state: state.into(),
+            ..OverlayEndpoint::default()
+        };
+        if network.is_ingress() {
+            // A leader of Docker drops the field that says so, and the router must outlast that.
+            let without_ports = || node.can_route.then(Vec::new);
+            endpoint.ports = has_ports.then(|| ports(view, task)).or_else(without_ports)?;
+        } else {
+            endpoint.names = names(view, task, container);
+            let servers = container.dns_config.iter().flat_map(|config| &config.nameservers);
+            endpoint.name_servers = servers.cloned().collect();
+        }
+        Some((network.id.clone(), endpoint))
+    };
+    task.networks.iter().filter_map(endpoint).collect()
+}
+
+/// Returns the ports in ingress mode.
+pub(super) fn ingress_ports(endpoint: Option<&wire::Endpoint>) -> Vec<OverlayPort> {
+    let ports = endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    let ports = ports.filter(|port| port.publish_mode() == PublishMode::Ingress);
+    let convert = |port: &wire::PortConfig| OverlayPort {
+        protocol: port.protocol().ip_number(),
+        published: port.published_port,
+        target: port.target_port,
+    };
+    ports.map(convert).collect()
+}
+
+/// Returns the ports of a task that its service still has. Another service may have the others by now.
+fn ports(view: &View, task: &Task) -> Vec<OverlayPort> {
+    let service = view.service(&task.service_id);
+    let current = ingress_ports(service.and_then(|service| service.endpoint.as_deref()));
+    let current = BTreeSet::from_iter(current.iter().map(|port| (port.protocol, port.published)));
+    let mut ports = ingress_ports(task.endpoint.as_deref());
+    ports.retain(|port| current.contains(&(port.protocol, port.published)));
+    ports
+}
+
+fn names(view: &View, task: &Task, container: &wire::ContainerSpec) -> Vec<String> {
+    let hostname = match view.node(&task.node_id).and_then(|node| node.description.as_ref()) {
+        Some(node) if !container.hostname.is_empty() => {
+            expand_hostname(&container.hostname, &Context::of_task(&task.into(), node)).ok()
+        }
+        Some(_) | None => None,
+    };
+    let id = task.status.container.as_ref().and_then(|it| it.container_id.get(..SHORT_ID_BYTES));
+    [task.name().into_owned()].into_iter().chain(hostname).chain(id.map(str::to_owned)).collect()
+}

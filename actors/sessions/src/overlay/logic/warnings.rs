@@ -1,0 +1,188 @@
+//! Where the networks and published ports of a service do not work, and why.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use actors_placement::{allocator::networks_of_service, scheduler::is_engine};
+use actors_state::store::View;
+use protocol::{
+    id::{NodeId, ServiceId},
+    objects::{Node, Service, Task, TaskState},
+    overlay::DataPath,
+    swarm::{NetworkProblem, OverlayPort},
+    wire::{
+        node_status::State,
+        port_config::{Protocol, PublishMode},
+    },
+};
+
+use super::entries::{container, has_joined_ingress, ingress_ports};
+
+/// The most sentences in one answer.
+const SENTENCES_MAX: usize = 50;
+
+/// How many nodes a sentence names.
+const NAMES_MAX: usize = 5;
+
+/// The nodes by what is wrong on them: the texts before and after their names.
+type Findings<'v> = BTreeMap<(String, String), BTreeSet<&'v str>>;
+
+/// Returns one sentence for each cause. `problems` returns what a node has reported.
+pub(in crate::overlay) fn warnings<'p>(
+    view: &View,
+    id: &ServiceId,
+    problems: impl Fn(&NodeId) -> Option<&'p [NetworkProblem]>,
+) -> Vec<String> {
+    let Some(service) = view.service(id) else { return Vec::new() };
+    let ports = ingress_ports(service.endpoint.as_deref());
+    let is_container = service.task_spec().and_then(container).is_some();
+    let mut findings = Findings::new();
+    // A service that was written a moment ago has only its spec.
+    let mut requested = service.spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    if is_container && requested.any(|port| port.publish_mode() == PublishMode::Ingress) {
+        find_unreached_tasks(view, service, &mut findings);
+    }
+    if is_container {
+        find_missing_routers(view, service, &mut findings);
+    }
+    // Only one node of a machine can open the port of a process.
+    let mut machines = BTreeMap::<_, Vec<_>>::new();
+    for node in view.nodes().filter(|node| node.status.state() != State::Down) {
+        let path = node.description.as_deref().and_then(DataPath::of);
+        if let (Some(path), Some(problems)) = (path, problems(&node.id)) {
+            machines.entry(path.address).or_default().push((node, problems));
+        }
+    }
+    for nodes in machines.values() {
+        let (node, problems) = nodes[0];
+        for problem in problems {
+            let is_shared = |(_, others): &(_, &[NetworkProblem])| others.contains(problem);
+            if let Some(subject) = subject(view, service, &ports, is_container, problem)
+                && nodes.iter().all(is_shared)
+            {
+                let texts = (subject, format!(": {}", problem.error));
+                findings.entry(texts).or_default().insert(name(node));
+            }
+        }
+    }
+    limited(
+        findings
+            .iter()
+            .map(|((before, after), nodes)| format!("{before} on {}{after}", node_list(nodes))),
+    )
+}
+
+/// Finds the running containers that their published ports do not reach, and the nodes that do not
+/// forward the ports to the others.
+fn find_unreached_tasks<'v>(view: &'v View, service: &Service, findings: &mut Findings<'v>) {
+    let mut add = |before: &str, after: String, node: &'v Node| {
+        findings.entry((before.to_owned(), after)).or_default().insert(name(node));
+    };
+    let (mut is_routed, mut is_running) = (false, false);
+    let tasks = view.tasks_of_service(&service.id);
+    let tasks = tasks.filter(|task| task.status.state == TaskState::RUNNING);
+    for task in tasks.filter(|task| task.desired_state < TaskState::SHUTDOWN) {
+        is_running = true;
+        is_routed |= has_joined_ingress(task);
+        let node = view.node(&task.node_id).filter(|node| !is_engine(node));
+        if let Some(node) = node.filter(|_| !has_joined_ingress(task)) {
+            let of_host = is_on_host(task)
+                .then(|| "they use the network of the host, use mode=host".to_owned());
+            let reason = of_host.or_else(|| obstacle(node)).unwrap_or_else(|| {
+                format!(
+                    "they started outside the ingress network; the next update that replaces them \
+                     opens the ports, such as `swarmctl service update {} --force`",
+                    service.name()
+                )
+            });
+            add("ports in ingress mode do not reach the tasks", format!(": {reason}"), node);
+        }
+    }
+    let will_be_routed = !is_running && !view.nodes().any(|node| is_engine(node));
+    for node in view.nodes().filter(|node| (is_routed || will_be_routed) && !is_engine(node)) {
+        if let Some(reason) = obstacle(node).filter(|_| node.status.state() == State::Ready) {
+            add("ports in ingress mode do not answer", format!(": {reason}"), node);
+        }
+    }
+}
+
+fn is_on_host(task: &Task) -> bool {
+    let networks = task.networks.iter().filter_map(|attachment| attachment.network.as_ref());
+    networks.filter_map(|network| network.driver_state.as_ref()).any(|driver| driver.name == "host")
+}
+
+/// Finds the nodes that cannot route, if a task with an overlay network waits for a node.
+fn find_missing_routers<'v>(view: &'v View, service: &Service, findings: &mut Findings<'v>) {
+    let mut networks = networks_of_service(&service.spec)
+        .iter()
+        .filter_map(|it| view.network(&it.target.as_str().into()));
+    let is_pending = |task: &Arc<Task>| {
+        task.status.state == TaskState::PENDING && task.desired_state < TaskState::SHUTDOWN
+    };
+    if !networks.any(|network| network.body.is_overlay())
+        || !view.tasks_of_service(&service.id).any(is_pending)
+    {
+        return;
+    }
+    for node in view.nodes().filter(|node| node.status.state() == State::Ready && !is_engine(node))
+    {
+        if let Some(reason) = obstacle(node) {
+            let texts = ("overlay networks are not available".to_owned(), format!(": {reason}"));
+            findings.entry(texts).or_default().insert(name(node));
+        }
+    }
+}
+
+/// Returns why a node that is no Docker engine cannot route containers.
+pub fn obstacle(node: &Node) -> Option<String> {
+    match node.description.as_deref().and_then(DataPath::of) {
+        Some(path) => path.obstacle,
+        None => Some("its swarmd has no container network, upgrade it".to_owned()),
+    }
+}
+
+/// Returns what a problem breaks for a service, if anything.
+fn subject(
+    view: &View,
+    service: &Service,
+    ports: &[OverlayPort],
+    is_container: bool,
+    problem: &NetworkProblem,
+) -> Option<String> {
+    if let Some(OverlayPort { protocol, published, .. }) = problem.port {
+        ports.iter().find(|port| (port.protocol, port.published) == (protocol, published))?;
+        let protocols = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
+        let protocol = protocols.into_iter().find(|known| known.ip_number() == protocol)?;
+        let protocol = protocol.as_str_name().to_lowercase();
+        return Some(format!("port {published}/{protocol} has a problem"));
+    }
+    let network = view.network(&problem.network_id.as_str().into()).filter(|_| is_container)?;
+    let mut attachments = networks_of_service(&service.spec).iter();
+    let is_used = attachments.any(|attachment| attachment.target == problem.network_id)
+        || network.body.is_ingress() && !ports.is_empty();
+    is_used.then(|| format!("network {} has an error", network.name()))
+}
+
+/// The hostname of a node, or else its ID.
+pub(super) fn name(node: &Node) -> &str {
+    if node.hostname().is_empty() { node.id.as_str() } else { node.hostname() }
+}
+
+fn node_list(nodes: &BTreeSet<&str>) -> String {
+    let named = Vec::from_iter(nodes.iter().copied().take(NAMES_MAX)).join(", ");
+    match nodes.len() {
+        1 => format!("node {named}"),
+        2..=NAMES_MAX => format!("nodes {named}"),
+        count => format!("nodes {named} and {} more", count - NAMES_MAX),
+    }
+}
+
+/// Returns the first sentences, and one more with the number of the others.
+pub(super) fn limited(mut sentences: impl Iterator<Item = String>) -> Vec<String> {
+    let mut first = Vec::from_iter(sentences.by_ref().take(SENTENCES_MAX));
+    let others = sentences.count();
+    first.extend((others > 0).then(|| format!("and {others} more")));
+    first
+}

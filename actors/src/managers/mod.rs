@@ -1,6 +1,0 @@
-//! The managers: the raft group according to the log, the remotes that an agent knows, and the
-//! weighted list that the dispatcher sends to agents.
-
-pub(super) mod group;
-pub mod remotes;
-pub(super) mod weighted_peers;

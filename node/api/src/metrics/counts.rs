@@ -1,0 +1,78 @@
+//! Counts the objects in the store.
+//!
+//! Tasks are counted one by one, by state. A million tasks take about a fifth of a second of CPU
+//! time. The count therefore runs on a thread for blocking work, for one request at a time, and
+//! only after a change. It neither asks nor delays an actor.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use actors_state::store::{Store, View};
+use arc_swap::ArcSwapOption;
+use protocol::{
+    objects::{Kind, TaskState},
+    wire::node_status::State,
+};
+use tokio::{sync::Semaphore, task::spawn_blocking};
+
+/// The numbers of objects in one view.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ObjectCounts {
+    /// The index of the view.
+    pub index: u64,
+    /// Objects, by kind.
+    pub objects: BTreeMap<Kind, u64>,
+    /// Tasks, by observed state.
+    pub tasks: BTreeMap<TaskState, u64>,
+    /// Nodes, by the state that the dispatcher last stored.
+    pub nodes: BTreeMap<State, u64>,
+}
+
+impl ObjectCounts {
+    /// Counts the objects in a view.
+    pub fn of(view: &View) -> Self {
+        let mut counts = Self { index: view.index(), ..Self::default() };
+        for kind in Kind::ALL {
+            counts.objects.insert(kind, view.count(kind) as u64);
+        }
+        for task in view.tasks() {
+            *counts.tasks.entry(task.status.state).or_default() += 1;
+        }
+        for node in view.nodes() {
+            *counts.nodes.entry(node.status.state()).or_default() += 1;
+        }
+        counts
+    }
+}
+
+/// Counts objects for all requests, and keeps the last result.
+pub(super) struct Counter {
+    turn: Arc<Semaphore>,
+    last: Arc<ArcSwapOption<ObjectCounts>>,
+}
+
+impl Default for Counter {
+    fn default() -> Self {
+        Self { turn: Arc::new(Semaphore::new(1)), last: Arc::default() }
+    }
+}
+
+impl Counter {
+    /// Counts the committed objects. Returns `None` if the process is about to exit.
+    pub(super) async fn count(&self, store: &Store) -> Option<Arc<ObjectCounts>> {
+        let turn = self.turn.clone().acquire_owned().await.expect("the semaphore is never closed");
+        let view = store.view();
+        let last = self.last.load_full().filter(|last| last.index == view.index());
+        if last.is_some() {
+            return last;
+        }
+        let last = self.last.clone();
+        let counted = spawn_blocking(move || {
+            let counts = Arc::new(ObjectCounts::of(&view));
+            last.store(Some(counts.clone()));
+            // Held until here, so that a cancelled request cannot let the next one count at the same time.
+            drop(turn);
+            counts
+        });
+        counted.await.ok()
+    }
+}

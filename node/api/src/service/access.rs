@@ -1,0 +1,234 @@
+//! Identifies the caller of a request, from its connection and from the headers of a manager that
+//! forwards it, and checks its access. Forwarding headers are removed before a service sees the request.
+
+use std::{
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+};
+
+use actors_runtime::environment::Clock;
+use actors_security::{
+    access::logic::{
+        self, AccessDenied, ApiListener, Caller, ClusterContext, ForwardedIdentity, RpcCall,
+        may_forward,
+    },
+    ca::logic::Subject,
+};
+use actors_state::store::View;
+use http::{HeaderMap, Request, header::HeaderValue};
+use node_transport::remote::peer::{ClientCertificate, Peer};
+use protocol::{
+    id::NodeId,
+    rpc::{self, Rpc},
+};
+use tonic::Status;
+
+use super::status::access_denied;
+
+/// Marks a forwarded call. The next three headers name the certificate subject of the original caller.
+pub(super) const FORWARDED: &str = "forwarded_cert";
+pub(super) const COMMON_NAME: &str = "forwarded_cert_cn";
+pub(super) const ORGANIZATION: &str = "forwarded_cert_org";
+pub(super) const UNIT: &str = "forwarded_cert_ou";
+
+/// The address of the original caller of a forwarded call.
+pub(super) const REMOTE_ADDRESS: &str = "remote_addr";
+
+/// Marks a forwarded call with the address of its original caller.
+pub(super) const REDIRECT: &str = "redirect";
+
+/// Checks the access of calls on one listener.
+#[derive(Clone)]
+pub struct Access {
+    /// The listener.
+    pub listener: ApiListener,
+    /// The certificate subject of this node.
+    pub own: Subject,
+    /// Returns the committed view, which contains the nodes of the cluster.
+    pub view: Arc<dyn Fn() -> View + Send + Sync>,
+    /// The time against which certificates are checked.
+    pub clock: Arc<dyn Clock>,
+}
+
+/// The address of the original caller, in the extensions of a request. Calls through the control
+/// socket have none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CallerAddress(pub SocketAddr);
+
+/// The address at which the caller can reach this manager, in the extensions of a request.
+///
+/// For a forwarded call it is the address at which the forwarding manager has reached this one. A
+/// loopback address is left out then: on another machine it would mean that machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct LocalAddress(pub(super) IpAddr);
+
+/// An identified call, with the forwarding headers that its peer is allowed to send.
+#[derive(Clone, Debug)]
+pub(super) struct IncomingCall {
+    pub(super) rpc: &'static Rpc,
+    /// None on the control socket.
+    pub(super) peer: Option<Peer>,
+    /// The original caller, if a manager forwards the call.
+    forwarded: Option<ForwardedIdentity>,
+    address: Option<SocketAddr>,
+    here: Option<IpAddr>,
+    /// The original callers according to the forwarding managers; empty for a direct call.
+    pub(super) redirects: Vec<String>,
+}
+
+impl IncomingCall {
+    /// Whether another manager forwards this call. SwarmKit's managers send either `forwarded_cert` or
+    /// `redirect`.
+    pub(super) fn is_forwarded(&self) -> bool {
+        self.forwarded.is_some() || !self.redirects.is_empty()
+    }
+
+    /// Whether the call comes through the control socket, which makes it this manager's own.
+    pub(super) fn is_own(&self) -> bool {
+        self.peer.is_none()
+    }
+}
+
+impl Access {
+    /// Determines the method and the peer of a call, and removes the headers that only managers may send.
+    pub(super) fn identify<B>(&self, request: &mut Request<B>) -> Result<IncomingCall, Status> {
+        let rpc = rpc::find(request.uri().path());
+        let peer =
+            match self.listener {
+                ApiListener::Socket => None,
+                ApiListener::Network => {
+                    let peer = request.extensions().get::<Peer>().cloned();
+                    Some(peer.ok_or_else(|| {
+                        Status::permission_denied("Permission denied: no peer info")
+                    })?)
+                }
+            };
+        let sent = ForwardedHeaders::take(request.headers_mut());
+        let certificate = peer.as_ref().and_then(|peer| peer.certificate.as_deref());
+        let ForwardedHeaders { forwarded, address, redirects } = match certificate {
+            Some(presented) if may_forward(presented.certificate(), &self.own) => sent,
+            // Only managers may forward calls. The identity is not trusted, but it is kept as a
+            // mark that the call is not the peer's own.
+            Some(_) => {
+                ForwardedHeaders { forwarded: sent.forwarded, ..ForwardedHeaders::default() }
+            }
+            None => ForwardedHeaders::default(),
+        };
+        let rpc = rpc.ok_or_else(|| Status::unimplemented("this method is not known"))?;
+        let here = peer.as_ref().map(|peer| peer.local_ip);
+        let (address, here) = match &forwarded {
+            Some(_) => (address, here.filter(|here| !here.is_loopback())),
+            None => (peer.as_ref().map(|peer| peer.address), here),
+        };
+        let address = address.map(|it| SocketAddr::new(it.ip().to_canonical(), it.port()));
+        Ok(IncomingCall { rpc, peer, forwarded, address, here, redirects })
+    }
+
+    /// Checks the access of a call that this manager answers, and adds the caller to its extensions.
+    pub(super) fn authorize<B>(
+        &self,
+        arrival: &IncomingCall,
+        request: &mut Request<B>,
+    ) -> Result<(), Status> {
+        let caller = self.with(arrival, logic::authorize)?;
+        request.extensions_mut().insert(caller);
+        if let Some(address) = arrival.address {
+            request.extensions_mut().insert(CallerAddress(address));
+        }
+        if let Some(here) = arrival.here {
+            request.extensions_mut().insert(LocalAddress(here));
+        }
+        Ok(())
+    }
+
+    /// Checks the access of a call before its message is read.
+    pub(super) fn check_access(&self, arrival: &IncomingCall) -> Result<(), Status> {
+        self.with(arrival, logic::authorize).map(drop)
+    }
+
+    /// Returns the certificate subject to name to the leader, or none for an anonymous client.
+    pub(super) fn forwarded_subject(
+        &self,
+        arrival: &IncomingCall,
+    ) -> Result<Option<Subject>, Status> {
+        self.with(arrival, |call, cluster| Ok(logic::forwarded_subject(call, cluster)?.cloned()))
+    }
+
+    fn with<T>(
+        &self,
+        arrival: &IncomingCall,
+        check: impl FnOnce(&RpcCall<'_>, ClusterContext<'_>) -> Result<T, AccessDenied>,
+    ) -> Result<T, Status> {
+        let presented = arrival.peer.as_ref().and_then(|peer| peer.certificate.as_deref());
+        let call = RpcCall {
+            rpc: arrival.rpc,
+            listener: self.listener,
+            certificate: presented.map(ClientCertificate::certificate),
+            forwarded: arrival.forwarded.as_ref(),
+        };
+        let (view, now) = ((self.view)(), self.clock.now());
+        let cluster = ClusterContext { own: &self.own, view: &view, now: &now };
+        check(&call, cluster).map_err(|denied| {
+            let addr = arrival.peer.as_ref().map(|peer| peer.address);
+            tracing::info!(path = arrival.rpc.path, ?addr, error = %denied, "rpc denied");
+            let forwarder = presented.filter(|_| arrival.is_forwarded());
+            access_denied(&denied, forwarder.map(|forwarder| &forwarder.subject.node_id))
+        })
+    }
+}
+
+/// Returns the caller that `Access::authorize` has added to the request.
+pub(super) fn caller<T>(request: &tonic::Request<T>) -> Result<Caller, Status> {
+    let caller = request.extensions().get::<Caller>().cloned();
+    caller
+        .ok_or_else(|| Status::internal("cannot identify the caller: the call was not authorized"))
+}
+
+/// Returns the node that calls.
+pub(super) fn calling_node<T>(request: &tonic::Request<T>) -> Result<NodeId, Status> {
+    let unknown = || Status::permission_denied("Permission denied: no peer info");
+    caller(request)?.node().cloned().ok_or_else(unknown)
+}
+
+/// Returns the address of the caller, if it is known.
+pub(super) fn calling_address<T>(request: &tonic::Request<T>) -> Option<IpAddr> {
+    request.extensions().get::<CallerAddress>().map(|CallerAddress(address)| address.ip())
+}
+
+/// The headers that a manager adds to a call that it forwards.
+#[derive(Default)]
+struct ForwardedHeaders {
+    forwarded: Option<ForwardedIdentity>,
+    address: Option<SocketAddr>,
+    redirects: Vec<String>,
+}
+
+impl ForwardedHeaders {
+    /// Removes the headers from a request, also unknown ones that begin with `forwarded_cert`.
+    fn take(headers: &mut HeaderMap) -> Self {
+        let all = |name: &str| headers.get_all(name).iter().map(text).collect::<Vec<_>>();
+        let first = |name: &str| headers.get(name).map(text).unwrap_or_default();
+        let forwarded = headers.contains_key(FORWARDED).then(|| ForwardedIdentity {
+            common_name: first(COMMON_NAME),
+            organization: first(ORGANIZATION),
+            units: all(UNIT),
+        });
+        let parsed = Self {
+            forwarded,
+            address: first(REMOTE_ADDRESS).parse().ok(),
+            redirects: all(REDIRECT),
+        };
+        let others = [REMOTE_ADDRESS, REDIRECT];
+        let is_ours = |name: &str| name.starts_with(FORWARDED) || others.contains(&name);
+        let names: Vec<_> = headers.keys().filter(|name| is_ours(name.as_str())).cloned().collect();
+        for name in names {
+            headers.remove(name);
+        }
+        parsed
+    }
+}
+
+/// Returns the text of a header, or an empty one if it is not ASCII. IDs always are.
+fn text(value: &HeaderValue) -> String {
+    value.to_str().unwrap_or_default().to_owned()
+}

@@ -1,0 +1,60 @@
+//! `swarm.v1.Advisor`: explains why tasks do not run, and plans what a service spec would change.
+//! It reads a committed view and does not involve the control loops.
+
+use std::sync::Arc;
+
+use actors_manager::control::{
+    Error,
+    logic::{explain, plan},
+};
+use actors_runtime::environment::Clock;
+use protocol::swarm::{ExplainRequest, ExplainResponse, PlanRequest, PlanResponse, advisor_server};
+use rand::rngs::OsRng;
+use tonic::{Request, Response, Status};
+
+use super::{
+    RaftReader,
+    status::{control_error, not_leader},
+};
+
+/// Serves explanations and plans. Only the leader answers.
+#[derive(Clone)]
+pub struct Advisor {
+    leadership: RaftReader,
+    clock: Arc<dyn Clock>,
+}
+
+impl Advisor {
+    /// Answers from linearizable views of `leadership`.
+    pub fn new(leadership: RaftReader, clock: Arc<dyn Clock>) -> Self {
+        Self { leadership, clock }
+    }
+}
+
+/// Runs `compute` on a blocking thread: with many nodes it takes longer than other calls may wait.
+pub(super) async fn run_blocking<T: Send + 'static>(
+    compute: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<Response<T>, Status> {
+    let answer = tokio::task::spawn_blocking(compute).await;
+    let answer =
+        answer.map_err(|_| Status::internal("internal error while computing the answer"))?;
+    answer.map(Response::new).map_err(|error| control_error(&error))
+}
+
+#[tonic::async_trait]
+impl advisor_server::Advisor for Advisor {
+    async fn explain(
+        &self,
+        request: Request<ExplainRequest>,
+    ) -> Result<Response<ExplainResponse>, Status> {
+        let view = self.leadership.linearizable_view().await.map_err(not_leader)?;
+        run_blocking(move || explain::answer(&view, request.get_ref())).await
+    }
+
+    async fn plan(&self, request: Request<PlanRequest>) -> Result<Response<PlanResponse>, Status> {
+        let view = self.leadership.linearizable_view().await.map_err(not_leader)?;
+        let instant = tokio::time::Instant::now().into_std();
+        let now = plan::PlanTime { wall: self.clock.now(), instant };
+        run_blocking(move || plan::answer(&view, request.into_inner(), now, &mut OsRng)).await
+    }
+}

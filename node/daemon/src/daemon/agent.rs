@@ -1,0 +1,307 @@
+//! The thread of the agent, which runs the tasks of this node, and of the certificate renewer.
+//! The proxy for published ports and the container network have another one, so that they delay no task.
+
+use std::{
+    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener},
+    path::PathBuf,
+    rc::Rc,
+};
+
+use actors_agent::agent;
+use actors_manager::tree;
+use actors_runtime::supervision::{Address, Tree};
+use actors_sessions::dispatcher::LocalBroker;
+use anyhow::{Context, Result};
+use bytes::Bytes;
+use network::{AddressSources, NodeNetwork};
+use nix::{
+    sys::statfs::{TMPFS_MAGIC, statfs},
+    unistd::geteuid,
+};
+use node_executor::{
+    executor::{
+        self, ClusterVolumes, NodeExecutor, NodeVolumes, ProcessExecutor,
+        docker::{self, DockerExecutor},
+    },
+    ingress::{self, Ingress},
+    task_database::SledDatabase,
+};
+use node_os::{background::supervise, thread::ActorThread};
+use node_transport::{
+    identity::{NodeUpdated, RenewalPorts, Renewer, UpdateRoots},
+    remote::{BrokerConfig, DedicatedThread, NodeUpdateHandler, WeightedBroker},
+};
+use protocol::{
+    id::NodeId,
+    wire::{NodeRole, issuance_status::State},
+};
+use tokio::sync::mpsc;
+
+use super::{
+    NodeContext, on_lost,
+    removal::{Rejected, mark},
+};
+use crate::{
+    configuration::Configuration,
+    state_directory::{CLUSTER_VOLUMES, CONTAINERS, LOCAL_VOLUMES, NETWORK, TASKS, WORKER},
+};
+
+pub(super) async fn start_agent(
+    parts: &NodeContext,
+    node_id: NodeId,
+    renewal: RenewalPorts,
+) -> Result<(Vec<ActorThread>, Address<Renewer>)> {
+    let NodeContext { given, configuration, state, dispatcher_handle, credentials, .. } = parts;
+    let worker = state.folder(WORKER)?;
+    let tasks = state.folder(TASKS)?.canonicalize().context("cannot open task directory")?;
+    let volumes = |name| state.folder(name)?.canonicalize().context("cannot open volume directory");
+    let (plugins, csi_folder) = (configuration.csi_plugin.clone(), volumes(CLUSTER_VOLUMES)?);
+    let open_files = executor::raise_open_files().context("cannot raise the open file limit")?;
+    let payload_folder = payload_folder(&node_id);
+    let (proxy_thread, (ingress, network)) =
+        start_ingress(parts, &node_id, open_files.hard).await?;
+    let processes = executor::Config {
+        payload_folder: payload_folder.with_added_extension("processes"),
+        hostname: configuration.hostname.clone(),
+        generic_resources: configuration.generic_node_resources.clone().unwrap_or_default().0,
+        open_files: Some(open_files),
+        ingress: Some(ingress),
+        volume_folder: volumes(LOCAL_VOLUMES)?,
+        ..executor::Config::new(tasks)
+    };
+    let containers = container_config(parts, &node_id, payload_folder)?;
+    let kind = configuration.executor;
+    let database = SledDatabase::open(&worker)?;
+    let heartbeat_thread =
+        DedicatedThread::start("heartbeats").context("cannot start heartbeat thread")?;
+    let tls = credentials.client_config()?;
+    let local = LocalBroker::new(node_id.clone(), dispatcher_handle.clone());
+    let tls_info = credentials.tls_info();
+    let (remotes, removal) = (parts.remotes.clone(), parts.removal.clone());
+    let (last_words, folder) = (given.fatal_errors.clone(), state.path().to_owned());
+    let (environment, census) = (given.environment.clone(), given.census.clone());
+    let agent_lost = on_lost(given);
+    let started = ActorThread::start("agent", async move || {
+        let tree = Tree::root("agent", tree::AGENT, census.clone(), agent_lost);
+        let renewer = tree.child("renewer", Renewer::factory(renewal));
+        let known = remotes.clone();
+        supervise(&tree, "remotes-writer", move || known.clone().repeat_failed_writes());
+        let listener = RenewerNotifier {
+            renewer: renewer.clone(),
+            node_id: node_id.clone(),
+            state: folder,
+            fatal_errors: last_words,
+        };
+        let cluster = ClusterVolumes::new(csi_folder, &plugins, node_id.to_string());
+        let config = BrokerConfig {
+            own: node_id,
+            local: Some(local),
+            tls,
+            heartbeat_thread,
+            remotes,
+            removal,
+            environment: environment.clone(),
+            listener: Rc::new(listener),
+        };
+        let ports = agent::Ports {
+            managers: Rc::new(WeightedBroker::new(config)),
+            executor: Rc::new(node_executor(&tree, kind, processes, containers, cluster, network)),
+            database: Rc::new(database),
+            tls_info,
+        };
+        agent::start(&tree, census, ports, environment);
+        (tree, renewer)
+    });
+    let (thread, renewer) = started.await.context("cannot start agent thread")?;
+    Ok((vec![proxy_thread, thread], renewer))
+}
+
+fn container_config(
+    parts: &NodeContext,
+    node_id: &NodeId,
+    payload_folder: PathBuf,
+) -> Result<docker::Config> {
+    Ok(docker::Config {
+        engine: parts.configuration.engine_addr.clone(),
+        node_id: node_id.to_string(),
+        hostname: parts.configuration.hostname.clone(),
+        record_folder: parts.state.folder(CONTAINERS)?,
+        payload_folder,
+    })
+}
+
+async fn start_ingress(
+    parts: &NodeContext,
+    node_id: &NodeId,
+    open_files_max: u64,
+) -> Result<(ActorThread, (Ingress, NodeNetwork))> {
+    let NodeContext { given, configuration, state, sources, .. } = parts;
+    let folder = state.folder(NETWORK)?.canonicalize().context("cannot open network directory")?;
+    let (cluster_id, node_id) = (sources.cluster_id.to_string(), node_id.to_string());
+    let publish_address = match configuration.ingress_addr.map(|ip| ip.to_canonical()) {
+        Some(IpAddr::V4(ip)) => Some(ip).filter(|ip| !ip.is_unspecified()),
+        // Containers have no ports on IPv6 addresses. That is no reason to open them on all others.
+        Some(IpAddr::V6(ip)) => Some(Ipv4Addr::LOCALHOST).filter(|_| !ip.is_unspecified()),
+        None => None,
+    };
+    let address_sources = Box::new(address_sources(parts));
+    let ip = configuration.ingress_addr.unwrap_or(configuration.listen_remote_api.ip());
+    let config =
+        ingress::Config { ip, relay_port: configuration.ingress_relay_port, open_files_max };
+    let (census, lost) = (given.census.clone(), on_lost(given));
+    let started = ActorThread::start("ingress", async move || {
+        let tree = Tree::root("ingress", tree::AGENT, census, lost);
+        let ingress = Ingress::start(&tree, config);
+        let (program, closed_ports) = ("/proc/self/exe".into(), ingress.closed_ports());
+        let config = network::Config {
+            cluster_id,
+            node_id,
+            folder,
+            program,
+            publish_address,
+            address_sources,
+            closed_ports,
+        };
+        let network = NodeNetwork::start(&tree, config);
+        (tree, (ingress, network))
+    });
+    started.await.context("cannot start ingress thread")
+}
+
+/// Returns the function that tells what the data path address depends on now.
+fn address_sources(parts: &NodeContext) -> impl Fn() -> AddressSources + use<> {
+    let (configuration, remotes) = (&parts.configuration, parts.remotes.clone());
+    let listens = configuration.listen_remote_api;
+    let mut own = Vec::from_iter(ip_of(&configuration.advertised(listens)));
+    own.push(listens.ip());
+    own.dedup();
+    let fixed = configuration.data_path_addr;
+    move || {
+        let mut managers = Vec::from_iter(remotes.addresses().iter().filter_map(|it| ip_of(it)));
+        managers.sort();
+        AddressSources { fixed, own: own.clone(), managers }
+    }
+}
+
+/// Returns the IP of an address with a port. Host names are not resolved.
+fn ip_of(address: &str) -> Option<IpAddr> {
+    address.parse::<SocketAddr>().ok().map(|address| address.ip())
+}
+
+/// Checks that the addresses for published ports and tunnels are those of this machine. They are used much
+/// later.
+pub(super) fn check_local_addresses(configuration: &Configuration) -> Result<()> {
+    let data_path = configuration.data_path_addr.map(IpAddr::from);
+    for (flag, ip) in
+        [("--ingress-addr", configuration.ingress_addr), ("--data-path-addr", data_path)]
+    {
+        let Some(ip) = ip else { continue };
+        let bound = TcpListener::bind((ip, 0));
+        bound.with_context(|| format!("{flag} {ip} is not an address of this machine"))?;
+    }
+    let is_specific =
+        configuration.data_path_addr.is_none_or(protocol::overlay::is_data_path_address);
+    anyhow::ensure!(is_specific, "--data-path-addr needs one address of this machine");
+    Ok(())
+}
+
+fn node_executor(
+    tree: &Tree,
+    kind: executor::ExecutorKind,
+    processes: executor::Config,
+    containers: docker::Config,
+    cluster: ClusterVolumes,
+    network: NodeNetwork,
+) -> NodeExecutor {
+    let processes = ProcessExecutor::new(processes);
+    let containers = DockerExecutor::with_network(containers, Some(network.clone()));
+    containers.supervise(tree);
+    let engine = containers.obstacle();
+    let volumes = NodeVolumes::new(kind, cluster, &processes, &containers);
+    NodeExecutor::new(kind, processes, containers)
+        .with_volumes(volumes)
+        .with_network(network, engine)
+}
+
+/// Returns the folder for the secrets and configs of this node's containers, on a file system that
+/// exists only in memory. That for processes is beside it, because their users must pass through.
+/// An executor creates its folder when a task needs it.
+fn payload_folder(node_id: &NodeId) -> PathBuf {
+    let user = geteuid();
+    let usual: PathBuf =
+        if user.is_root() { "/run".into() } else { format!("/run/user/{user}").into() };
+    let is_in_memory =
+        |folder: &PathBuf| statfs(folder).is_ok_and(|found| found.filesystem_type() == TMPFS_MAGIC);
+    // If this daemon runs in a container itself, `/run` is often on a disk.
+    let parent = Some(usual).filter(is_in_memory).unwrap_or_else(|| "/dev/shm".into());
+    parent.join(format!("swarmd-{node_id}"))
+}
+
+/// Passes updates of the node's role, certificate and roots to the renewer. Stops the daemon when
+/// the cluster rejects this node.
+struct RenewerNotifier {
+    renewer: Address<Renewer>,
+    node_id: NodeId,
+    state: PathBuf,
+    fatal_errors: mpsc::Sender<anyhow::Error>,
+}
+
+impl NodeUpdateHandler for RenewerNotifier {
+    fn on_node_changed(&self, role: NodeRole, certificate: State) {
+        // A full mailbox already contains such an update.
+        self.renewer.try_send(NodeUpdated { role, rotates: certificate == State::Rotate }).ok();
+    }
+
+    fn on_root_changed(&self, pem: Bytes) {
+        self.renewer.try_send(UpdateRoots { root_pem: pem }).ok();
+    }
+
+    fn on_removed(&self) {
+        // Without the marker file, a manager reports the removal again after the next start.
+        if let Err(error) = mark(&self.state, &self.node_id) {
+            tracing::warn!(%error, "removal of the node was not written to the state directory");
+        }
+        self.fatal_errors.try_send(Rejected::Removed(self.node_id.to_string()).into()).ok();
+    }
+
+    fn on_duplicate(&self, error: String) {
+        self.fatal_errors.try_send(Rejected::Duplicate(error).into()).ok();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn data_path_address_is_one_address_of_this_machine() {
+        #[derive(clap::Parser)]
+        struct Flags {
+            #[command(flatten)]
+            configuration: Configuration,
+        }
+        let check = |address| {
+            let flags: Flags = clap::Parser::parse_from(["swarmd", "--data-path-addr", address]);
+            check_local_addresses(&flags.configuration).map_err(|error| error.to_string())
+        };
+        assert_eq!(check("127.0.0.1"), Ok(()));
+        for address in ["0.0.0.0", "224.0.0.1", "255.255.255.255"] {
+            let error = check(address).unwrap_err();
+            assert_eq!(error, "--data-path-addr needs one address of this machine");
+        }
+    }
+
+    #[test]
+    fn only_ip_addresses_count_for_the_data_path() {
+        assert_eq!(ip_of("10.0.0.1:4242"), Some([10, 0, 0, 1].into()));
+        assert_eq!(["manager:4242", "10.0.0.1", ""].map(ip_of), [None; 3]);
+    }
+
+    #[test]
+    fn secrets_are_only_in_memory() {
+        let folder = payload_folder(&"n1".into());
+        assert!(folder.ends_with("swarmd-n1"));
+        let parent = folder.parent().unwrap();
+        assert_eq!(statfs(parent).unwrap().filesystem_type(), TMPFS_MAGIC);
+    }
+}

@@ -1,0 +1,459 @@
+//! The parts of a manager: log, raft, store, control loops, and connections to the other managers.
+
+use std::{
+    io,
+    path::{self, Path},
+    sync::{Arc, atomic::Ordering},
+};
+
+use actors_loops::roles;
+use actors_manager::{
+    leadership::{FatalError, Leadership, OnFatal},
+    tree::{self, CoreTree, LeaderDependencies, LogTree, LoopsTree},
+};
+use actors_runtime::supervision::{Address, Tree};
+use actors_security::{access::logic::ApiListener, ca::logic::Subject};
+use actors_state::{
+    log::{self, Disk as _},
+    raft::{self, RaftDependencies, RaftGroup, RaftNode},
+    store::Store,
+};
+use anyhow::{Context, Result, bail};
+use futures_util::FutureExt;
+use node_api::{
+    metrics,
+    service::{
+        self, Access, Advisor, ApiLayer, CaService, Control, Diagnostics, Membership, Proxy,
+        Services, Watch,
+    },
+};
+use node_executor::csi;
+use node_os::thread::{ActorThread, stop_all};
+use node_transport::{
+    identity::{Credentials, Identity, RootSigner, bootstrap::IdentityBootstrap},
+    join::{self, JoinedMember},
+    listen_addresses::ListenAddresses,
+    managers::known_managers::record_other_managers,
+    remote::{
+        LeaderConnections, MemberAddresses, PeerConnections, RaftTransport, RemoteListener,
+        TransportConfig,
+    },
+    socket::{ControlClients, ControlSocket},
+};
+use protocol::{id::NodeId, wire::NodeRole};
+use rand::{Rng, rngs::OsRng};
+use rustls::ClientConfig;
+use tokio::sync::{mpsc, oneshot};
+
+use super::{
+    DaemonContext, NodeContext, STOP_TIMEOUT, address_announcer::AddressAnnouncer, on_lost,
+    peer_tasks::PeerTasks,
+};
+use crate::{cipher::LogCipher, disk::FileDisk, state_directory::RAFT};
+
+/// Why a node stops running in its current role.
+pub(super) enum ManagerExit {
+    /// The process has to stop.
+    Shutdown,
+    /// A part has failed.
+    Failed(anyhow::Error),
+    /// The certificate has another role.
+    RoleChanged,
+    /// The raft group has removed this manager.
+    Removed,
+}
+
+/// A running manager.
+pub(super) struct ManagerRuntime {
+    listeners: ManagerListeners,
+    pub(super) store: Store,
+    raft: Address<RaftNode>,
+    tls: Arc<ClientConfig>,
+    directory: MemberAddresses,
+    /// Resolves when the raft group has removed this manager.
+    removed: mpsc::Receiver<()>,
+    /// The threads `log`, `core` and `loops`.
+    threads: Vec<ActorThread>,
+    /// The threads `transport` and `peers`.
+    background: Vec<ActorThread>,
+}
+
+/// The listeners of a manager.
+struct ManagerListeners {
+    socket: ControlSocket,
+    port: RemoteListener,
+    /// The open connections to `port`.
+    connections: PeerConnections,
+}
+
+impl ManagerRuntime {
+    /// Whether this node is a manager that has not joined a raft group yet.
+    pub(super) fn needs_join(parts: &NodeContext, identity: &Identity) -> Result<bool> {
+        let is_manager = identity.subject().role == NodeRole::Manager;
+        let founds = identity.root_key_pem.is_some();
+        Ok(is_manager && !founds && !has_log(&parts.state.folder(RAFT)?)?)
+    }
+
+    /// Starts every part. A manager without a log first joins the raft group, unless it creates a cluster.
+    pub(super) async fn start(parts: &NodeContext, identity: Identity) -> Result<Self> {
+        let NodeContext { given, configuration, credentials, state, .. } = parts;
+        let (socket, port) = bind_listeners(parts).await?;
+        let (folder, tls) = (state.folder(RAFT)?, credentials.client_config()?);
+        let directory = MemberAddresses::new(parts.dispatcher_handle.raft_group().clone());
+        let address = configuration.advertised(port.address());
+        let founds = identity.root_key_pem.is_some();
+        let mut config =
+            raft::Config::single_member(member(&identity), address.clone(), OsRng.r#gen());
+        let port = if founds || has_log(&folder)? {
+            join::remove_saved_response(&folder).context("cannot write raft directory")?;
+            port
+        } else if let Some(JoinedMember { raft_id, members }) = JoinedMember::load(&folder) {
+            config.member.raft_id = raft_id;
+            directory.add_members(&members);
+            port
+        } else {
+            let managers = parts.issuers.managers();
+            let own = identity.node_id();
+            let joining = join::join_raft_group(&managers, own, &address, tls.clone());
+            let (port, joined) = Box::pin(serve_while_joining(port, credentials, joining)).await?;
+            let joined = joined?;
+            joined.save(&folder).context("cannot write raft directory")?;
+            let JoinedMember { raft_id, members } = joined;
+            config.member.raft_id = raft_id;
+            directory.add_members(&members);
+            port
+        };
+        if !founds {
+            config.initial_members.clear();
+        }
+        config.force_new_cluster = parts.force_new_cluster.swap(false, Ordering::Relaxed);
+        let config = parts.pace.clone().apply_to(config);
+        let (transport, transport_worker) = RaftTransport::new(TransportConfig {
+            directory: directory.clone(),
+            remotes: parts.remotes.clone(),
+            tls: credentials.member_config()?,
+            address: address.clone(),
+        });
+        let (log, writer) = start_log(given, &folder, &identity).await?;
+        let (on_removed, removed) = mpsc::channel(1);
+        let group = directory.group().clone();
+        let wiring = RaftWiring { writer, transport, group, on_removed };
+        let node_id = identity.node_id().to_string();
+        let ((store, raft), core, loops) = start_core(parts, config, wiring, identity).await?;
+        let announcer = AddressAnnouncer {
+            node_id,
+            address,
+            directory: directory.clone(),
+            issuers: parts.issuers.clone(),
+            tls: tls.clone(),
+            join: raft.recipient(),
+        };
+        let listeners = ManagerListeners { socket, port, connections: PeerConnections::default() };
+        let tasks = PeerTasks {
+            transport: transport_worker,
+            raft: raft.recipient(),
+            announcer,
+            connections: listeners.connections.clone(),
+            store: store.clone(),
+            ip: listeners.port.address().ip(),
+        };
+        let background = tasks.start(parts).await?;
+        let threads = vec![log, core, loops];
+        Ok(Self { listeners, store, raft, tls, directory, removed, threads, background })
+    }
+
+    /// Runs the manager until `until` resolves or the raft group removes this manager. Then stops its parts.
+    pub(super) async fn serve(
+        self,
+        parts: &NodeContext,
+        until: impl Future<Output = ManagerExit>,
+    ) -> Result<ManagerExit> {
+        let NodeContext { credentials, issuers, sources, dispatcher_handle, .. } = parts;
+        let own = parts.identity()?.subject().clone();
+        let (stop, stopped) = oneshot::channel::<()>();
+        let stopped: service::ShutdownSignal = stopped.map(drop).boxed().shared();
+        let services = self.services(parts, own.node_id.clone(), stopped.clone());
+        let [at_socket, at_port] = self.api_layers(parts, &own, &stopped);
+        issuers.set_local(services.certificates.clone(), self.directory.clone());
+        let Services { leadership, .. } = &services;
+        let clients = ControlClients::default();
+        let source = metrics::Manager::new(
+            leadership.store.clone(),
+            leadership.status.clone(),
+            dispatcher_handle.clone(),
+            clients.clone(),
+        );
+        sources.manager.store(Some(Arc::new(source)));
+        let Self {
+            listeners: ManagerListeners { socket, port, connections },
+            directory,
+            mut removed,
+            threads,
+            background,
+            ..
+        } = self;
+        let (on_socket, on_port) = (services.socket_routes(), services.remote_routes());
+        let tls = credentials.control_config()?;
+        let on_socket =
+            service::serve_socket(socket, tls, clients, at_socket, on_socket, stopped.clone());
+        let tls = credentials.remote_config()?;
+        let on_port = service::serve_port(port, tls, connections, at_port, on_port, stopped);
+        let until = async {
+            let end = tokio::select! {
+                biased;
+                end = until => end,
+                Some(()) = removed.recv() => ManagerExit::Removed,
+            };
+            drop(stop);
+            end
+        };
+        let (end, on_socket, on_port) = tokio::join!(until, on_socket, on_port);
+        let is_background_stopped = stop_all(background, STOP_TIMEOUT).await;
+        record_other_managers(&parts.remotes, &directory, &own.node_id);
+        issuers.clear_local();
+        sources.manager.store(None);
+        if !stop_all(threads, STOP_TIMEOUT).await || !is_background_stopped {
+            match end {
+                ManagerExit::Shutdown | ManagerExit::Failed(_) => {
+                    tracing::error!("manager did not stop in time, exiting");
+                }
+                // The threads may still write to files that the next manager on this node would use.
+                ManagerExit::RoleChanged | ManagerExit::Removed => {
+                    bail!("manager did not stop in time")
+                }
+            }
+        }
+        on_socket.context("cannot serve control socket")?;
+        on_port.context("cannot serve remote API")?;
+        Ok(end)
+    }
+
+    /// Returns the layers that check calls and forward them to the leader: for the control socket
+    /// and for the remote API.
+    fn api_layers(
+        &self,
+        parts: &NodeContext,
+        own: &Subject,
+        end: &service::ShutdownSignal,
+    ) -> [ApiLayer; 2] {
+        let connections = LeaderConnections::with_tls(self.tls.clone());
+        let proxy = Proxy::new(
+            self.directory.clone(),
+            connections,
+            parts.pace.leader_wait_timeout(),
+            end.clone(),
+        );
+        [ApiListener::Socket, ApiListener::Network].map(|listener| {
+            let (store, clock) = (self.store.clone(), parts.given.environment.clock.clone());
+            let view = Arc::new(move || store.view());
+            ApiLayer::new(Access { listener, own: own.clone(), view, clock }, Some(proxy.clone()))
+        })
+    }
+
+    /// Creates the services of this manager.
+    fn services(
+        &self,
+        parts: &NodeContext,
+        node_id: NodeId,
+        end: service::ShutdownSignal,
+    ) -> Services {
+        let (given, handle) = (&parts.given, parts.dispatcher_handle.clone());
+        let (store, raft) = (&self.store, &self.raft);
+        let clock = given.environment.clock.clone();
+        let leadership = service::RaftReader {
+            store: store.clone(),
+            reads: raft.recipient(),
+            status: raft.recipient(),
+        };
+        Services {
+            control: Control::new(leadership.clone(), clock.clone()),
+            advisor: Advisor::new(leadership.clone(), clock),
+            watch: Watch::new(store.clone(), raft.recipient(), end.clone()),
+            certificates: CaService::new(leadership.clone(), node_id.clone(), end.clone()),
+            diagnostics: Diagnostics::new(given.census.clone()),
+            raft: service::Raft::new(self.directory.clone(), raft.recipient()),
+            membership: Membership::new(
+                store.clone(),
+                self.directory.clone(),
+                self.tls.clone(),
+                raft.recipient(),
+                raft.recipient(),
+            ),
+            log_broker: service::LogBroker::new(handle.log_broker().clone(), end.clone()),
+            ingress: service::IngressService::new(handle.route_broker().clone(), end.clone()),
+            networks: service::NetworkService::new(handle.network_broker().clone(), end.clone()),
+            exec: service::ExecService::new(handle.exec_broker().clone(), end.clone()),
+            dispatcher: service::Dispatcher::new(handle, node_id, self.directory.clone(), end),
+            leadership,
+        }
+    }
+}
+
+/// Binds the control socket and the remote API, and records their addresses.
+async fn bind_listeners(parts: &NodeContext) -> Result<(ControlSocket, RemoteListener)> {
+    let NodeContext { configuration, state, .. } = parts;
+    let socket = ControlSocket::bind(&configuration.listen_control_api).await?;
+    let listens = configuration.listen_remote_api;
+    let port = RemoteListener::bind(listens).await;
+    let port = port.with_context(|| format!("cannot listen for remote nodes on {listens}"))?;
+    let addresses = ListenAddresses {
+        remote_api: Some(port.address()),
+        control_api: path::absolute(&configuration.listen_control_api).ok(),
+        metrics: parts.metrics,
+    };
+    addresses.write(state.path())?;
+    Ok((socket, port))
+}
+
+/// Returns the identity with which a new log begins.
+fn member(identity: &Identity) -> log::LogIdentity {
+    log::LogIdentity {
+        raft_id: OsRng.gen_range(1..=u64::MAX),
+        node_id: identity.node_id().to_string(),
+        cluster_id: identity.cluster_id().to_string(),
+    }
+}
+
+/// Whether a folder contains a log. A log whose creation was interrupted by a crash does not count,
+/// because its raft ID is unknown.
+fn has_log(folder: &Path) -> Result<bool> {
+    let names = FileDisk::new(folder).list().context("cannot read raft directory")?;
+    Ok(!log::is_uninitialized(names))
+}
+
+/// Serves the leader, which connects to a joining manager, until `joining` resolves.
+async fn serve_while_joining<T>(
+    port: RemoteListener,
+    credentials: &Arc<Credentials>,
+    joining: impl Future<Output = T>,
+) -> Result<(RemoteListener, T)> {
+    let (port, again) = port.share().context("the port for other nodes cannot be shared")?;
+    let (stop, stopped) = oneshot::channel::<()>();
+    let tls = credentials.remote_config()?;
+    let serving = service::serve_joining(port, tls, stopped.map(drop).boxed().shared());
+    let done = async {
+        let done = joining.await;
+        drop(stop);
+        done
+    };
+    let (served, done) = tokio::join!(serving, done);
+    served.context("cannot serve remote API")?;
+    Ok((again, done))
+}
+
+async fn start_log(
+    given: &DaemonContext,
+    folder: &Path,
+    identity: &Identity,
+) -> Result<(ActorThread, Address<log::Writer>)> {
+    let (disk, cipher) = (FileDisk::new(folder), LogCipher::new(identity.data_key()?));
+    let (census, on_lost) = (given.census.clone(), on_lost(given));
+    let started = ActorThread::start("log", async move || {
+        let tree = Tree::root("log", tree::LOG, census, on_lost);
+        let LogTree { writer } = LogTree::start(&tree, disk, cipher, log::Options::default());
+        (tree, writer)
+    });
+    started.await.context("cannot start raft log thread")
+}
+
+/// Dependencies of raft, except the store and the control loops.
+struct RaftWiring {
+    writer: Address<log::Writer>,
+    transport: Arc<RaftTransport>,
+    group: RaftGroup,
+    /// Receives a message when the raft group has removed this manager.
+    on_removed: mpsc::Sender<()>,
+}
+
+/// Starts raft and the store on one thread, and the control loops on another. Each needs a handle
+/// to the other before it starts.
+async fn start_core(
+    node: &NodeContext,
+    config: raft::Config,
+    wiring: RaftWiring,
+    identity: Identity,
+) -> Result<((Store, Address<RaftNode>), ActorThread, ActorThread)> {
+    let given = &node.given;
+    let bound = roles::RaftClient::default();
+    let parts = LeaderDependencies {
+        node_id: identity.node_id().clone(),
+        environment: given.environment.clone(),
+        dispatcher_handle: node.dispatcher_handle.clone(),
+        signer: Arc::new(RootSigner),
+        raft: bound.clone(),
+        csi: csi::controllers(&node.configuration.csi_plugin),
+    };
+    let (give_store, store) = oneshot::channel::<Store>();
+    let (give_leadership, leadership) = oneshot::channel::<Address<Leadership>>();
+    let (environment, census) = (given.environment.clone(), given.census.clone());
+    let (core_lost, on_fatal) = (on_lost(given), on_fatal(given, wiring.on_removed.clone()));
+    let core = ActorThread::start("core", async move || {
+        let tree = Tree::root("manager", tree::CORE, census, core_lost);
+        let core =
+            CoreTree::start(&tree, &environment, config, async |store, memory, published| {
+                give_store.send(store.clone()).ok();
+                let leadership = leadership.await.expect("the loops are being started");
+                let RaftWiring { writer, transport, group, .. } = wiring;
+                RaftDependencies {
+                    log: writer,
+                    store: memory,
+                    published,
+                    group,
+                    transport,
+                    leadership: leadership.recipient(),
+                    ended: leadership.recipient(),
+                }
+            });
+        let CoreTree { store, raft, .. } = core.await;
+        bound.bind(raft.recipient(), raft.recipient());
+        (tree, (store, raft))
+    });
+    let (census, loops_lost) = (given.census.clone(), on_lost(given));
+    let loops = async move {
+        let store = store.await.map_err(io::Error::other)?;
+        let loops = ActorThread::start("loops", async move || {
+            let tree = Tree::root("loops", tree::LOOPS, census, loops_lost);
+            let bootstrap = Box::new(IdentityBootstrap(identity));
+            let LoopsTree { leadership } =
+                LoopsTree::start(&tree, store, parts, bootstrap, on_fatal);
+            (tree, leadership)
+        });
+        let (loops, leadership) = loops.await?;
+        give_leadership.send(leadership).ok();
+        Ok(loops)
+    };
+    let ((core, linked), loops) =
+        tokio::try_join!(core, loops).context("a manager's threads cannot be started")?;
+    Ok((linked, core, loops))
+}
+
+/// Returns the handler for fatal errors. A manager that was removed from the raft group continues
+/// as a worker; all other errors stop the process.
+fn on_fatal(given: &DaemonContext, on_removed: mpsc::Sender<()>) -> OnFatal {
+    let fatal_errors = given.fatal_errors.clone();
+    Arc::new(move |fatal| match fatal {
+        FatalError::Raft(raft::Error::Removed(_)) => drop(on_removed.try_send(())),
+        FatalError::Raft(_) | FatalError::Cluster(_) | FatalError::TooLarge { .. } => {
+            drop(fatal_errors.try_send(fatal.into()));
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn log_without_its_first_segment_does_not_count() {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        assert!(!has_log(folder.path()).expect("it can be read"));
+        // A crash can leave the first segment under its temporary name.
+        let disk = FileDisk::new(folder.path());
+        disk.create("0000000000000001.log.new", 4096).expect("created");
+        assert!(!has_log(folder.path()).expect("it can be read"), "it has to join");
+        disk.rename("0000000000000001.log.new", "0000000000000001.log").expect("renamed");
+        assert!(has_log(folder.path()).expect("it can be read"));
+        disk.rename("0000000000000001.log", "wal").expect("renamed");
+        assert!(has_log(folder.path()).expect("it can be read"), "a log of another kind");
+    }
+}

@@ -1,0 +1,413 @@
+//! Composes a node from its parts; only this module knows all of them. The agent runs as long as
+//! the process, the manager as long as the certificate has the manager role.
+
+mod address_announcer;
+mod agent;
+mod issuer_selector;
+mod manager;
+mod peer_tasks;
+mod removal;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    fs, io,
+    net::SocketAddr,
+    path::Path,
+    pin::Pin,
+    rc::Rc,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
+
+use actors_manager::tree;
+use actors_runtime::{
+    environment::{Clock, Entropy, Environment},
+    supervision::{ActorRegistry, Address, Tree, TreeFailed},
+};
+use actors_sessions::dispatcher::DispatcherHandle;
+use actors_state::raft::RaftGroup;
+use anyhow::{Context, Result};
+use arc_swap::ArcSwapOption;
+use node_api::metrics;
+use node_os::{
+    background::supervise,
+    clock::SystemClock,
+    thread::{ActorThread, stop_all},
+};
+use node_transport::{
+    identity::{Credentials, Identity, Renew, RenewalPorts, Renewer},
+    join::{self, JoinConfig},
+    listen_addresses::ListenAddresses,
+    remote::{PersistentRemotes, Removal},
+};
+use protocol::wire::NodeRole;
+use rand::{
+    Rng, SeedableRng,
+    rngs::{OsRng, StdRng},
+};
+use tokio::{
+    sync::{mpsc, watch},
+    time::{sleep, timeout},
+};
+
+pub use self::removal::Rejected;
+use self::{
+    agent::{check_local_addresses, start_agent},
+    issuer_selector::IssuerSelector,
+    manager::{ManagerExit, ManagerRuntime},
+    removal::ObservedIssuer,
+};
+use crate::{
+    configuration::{Configuration, RaftTiming},
+    state_directory::{CERTIFICATES, RAFT, RAFT_GONE, StateDirectory},
+};
+
+/// How long the parts may take to stop. A disk write can take seconds. If it is interrupted, it was
+/// not acknowledged, as in a power failure.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Capacity of the channel for fatal errors. The process ends with the first one.
+const FATAL_ERRORS_MAX: usize = 8;
+
+/// Delay after a manager failed to start.
+const START_RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// How long a manager that was removed from the raft group waits for a worker certificate, before
+/// and after it requests one.
+const DEMOTION_TIMEOUT: Duration = Duration::from_secs(16);
+
+/// A running node.
+pub struct Daemon {
+    parts: NodeContext,
+    manager: Option<ManagerRuntime>,
+    renewer: Address<Renewer>,
+    /// The threads of the proxy, of the agent, and of the metrics server if it is enabled.
+    threads: Vec<ActorThread>,
+    fatal_errors: mpsc::Receiver<anyhow::Error>,
+    role: watch::Receiver<NodeRole>,
+}
+
+/// Dependencies of all parts.
+#[derive(Clone)]
+struct DaemonContext {
+    environment: Environment,
+    census: ActorRegistry,
+    fatal_errors: mpsc::Sender<anyhow::Error>,
+}
+
+/// What stays when this node becomes a manager or a worker.
+struct NodeContext {
+    given: DaemonContext,
+    configuration: Configuration,
+    pace: RaftTiming,
+    credentials: Arc<Credentials>,
+    issuers: Arc<IssuerSelector>,
+    /// The managers to which this node connects while it is a worker.
+    remotes: PersistentRemotes,
+    /// Whether the cluster has removed this node.
+    removal: Removal,
+    dispatcher_handle: DispatcherHandle,
+    sources: metrics::MetricSources,
+    metrics: Option<SocketAddr>,
+    /// Whether the next start of a manager forces a new cluster. That start resets it.
+    force_new_cluster: AtomicBool,
+    /// Locked until the daemon ends.
+    state: StateDirectory,
+}
+
+impl Daemon {
+    /// Starts every part. When it returns, the sockets of a manager are bound, but the raft group
+    /// may have no leader yet.
+    pub async fn start(configuration: &Configuration) -> Result<Self> {
+        let pace = configuration.raft_timing()?;
+        check_local_addresses(configuration)?;
+        let state = StateDirectory::open(&configuration.state_dir)?;
+        ListenAddresses::clear(state.path())?;
+        remove_old_raft_state(state.path())?;
+        removal::prepare(state.path(), configuration)?;
+        let metrics = match configuration.listen_metrics {
+            Some(address) => Some(metrics::Server::bind(address).await?),
+            None => None,
+        };
+        let environment = environment();
+        let folder = state.folder(CERTIFICATES)?;
+        let identity = identity(&folder, configuration, environment.clock.as_ref()).await?;
+        removal::unmark(state.path())?;
+        let credentials = identity.credentials()?;
+        let (error_sender, mut fatal_errors) = mpsc::channel(FATAL_ERRORS_MAX);
+        let census = ActorRegistry::default();
+        let given = DaemonContext { environment, census, fatal_errors: error_sender };
+        let (role_sender, role) = watch::channel(identity.subject().role);
+        let remotes = PersistentRemotes::open(state.path(), configuration.join_addr.clone());
+        let remotes = remotes.context("cannot read state.json in the state directory")?;
+        let issuers = Arc::new(IssuerSelector::new(
+            remotes.clone(),
+            credentials.client_config()?,
+            given.environment.clock.clone(),
+        ));
+        let removal = Removal::new(identity.node_id());
+        let dispatcher_handle = DispatcherHandle::new(RaftGroup::default());
+        let renewal = RenewalPorts {
+            folder,
+            credentials: credentials.clone(),
+            issuer: Arc::new(ObservedIssuer { issuer: issuers.clone(), removal: removal.clone() }),
+            role: role_sender,
+            environment: given.environment.clone(),
+        };
+        let sources = metrics::MetricSources {
+            node_id: identity.node_id().clone(),
+            cluster_id: identity.cluster_id().clone(),
+            census: given.census.clone(),
+            manager: Arc::new(ArcSwapOption::empty()),
+        };
+        let node_id = identity.node_id().clone();
+        let parts = NodeContext {
+            given,
+            configuration: configuration.clone(),
+            pace,
+            credentials,
+            issuers,
+            remotes,
+            removal,
+            dispatcher_handle,
+            sources,
+            metrics: metrics.as_ref().map(metrics::Server::address),
+            force_new_cluster: configuration.force_new_cluster.into(),
+            state,
+        };
+        // Joining the raft group can take long. The agent starts first, so that its tasks do not wait.
+        let early = match ManagerRuntime::needs_join(&parts, &identity)? {
+            true => Some(start_agent(&parts, node_id.clone(), renewal.clone()).await?),
+            false => None,
+        };
+        let manager = parts.begin_first(identity, &mut fatal_errors).await?;
+        let (mut threads, renewer) = match early {
+            Some(agent) => agent,
+            None => start_agent(&parts, node_id, renewal).await?,
+        };
+        threads.extend(parts.start_metrics(metrics).await?);
+        Ok(Self { parts, manager, renewer, threads, fatal_errors, role })
+    }
+
+    /// Runs the node until `shutdown` resolves or a part fails. Tasks keep running afterwards.
+    pub async fn run(self, shutdown: impl Future<Output = ()> + Send) -> Result<()> {
+        let Self { parts, mut manager, renewer, threads, mut fatal_errors, mut role } = self;
+        let mut shutdown = std::pin::pin!(shutdown);
+        let run = async {
+            tracing::info!("node is ready");
+            loop {
+                let is_manager = manager.is_some();
+                let ended =
+                    wait_for_exit(shutdown.as_mut(), &mut fatal_errors, &mut role, is_manager);
+                let end = match manager.take() {
+                    Some(manager) => Box::pin(parts.serve(manager, ended)).await?,
+                    None => ended.await,
+                };
+                let is_removed = match end {
+                    ManagerExit::Shutdown => return Ok(()),
+                    ManagerExit::Failed(error) => return Err(error),
+                    ManagerExit::RoleChanged => false,
+                    ManagerExit::Removed => true,
+                };
+                let new_role = role.clone();
+                let begun = async {
+                    if is_removed {
+                        wait_for_demotion(&renewer, new_role).await;
+                    }
+                    parts.retry_start_manager().await
+                };
+                let is_manager = *role.borrow() == NodeRole::Manager;
+                let ended =
+                    wait_for_exit(shutdown.as_mut(), &mut fatal_errors, &mut role, is_manager);
+                manager = tokio::select! {
+                    biased;
+                    begun = begun => begun,
+                    end = ended => match end {
+                        ManagerExit::Shutdown => return Ok(()),
+                        ManagerExit::Failed(error) => return Err(error),
+                        ManagerExit::RoleChanged | ManagerExit::Removed => None,
+                    },
+                };
+            }
+        };
+        let outcome = run.await;
+        if !stop_all(threads, STOP_TIMEOUT).await {
+            tracing::error!("agent did not stop in time, exiting");
+        }
+        outcome
+    }
+}
+
+/// Waits until the process has to stop or the role of this node changes.
+async fn wait_for_exit(
+    shutdown: Pin<&mut (impl Future<Output = ()> + Send)>,
+    fatal_errors: &mut mpsc::Receiver<anyhow::Error>,
+    role: &mut watch::Receiver<NodeRole>,
+    is_manager: bool,
+) -> ManagerExit {
+    let other = if is_manager { NodeRole::Worker } else { NodeRole::Manager };
+    tokio::select! {
+        biased;
+        () = shutdown => ManagerExit::Shutdown,
+        Some(error) = fatal_errors.recv() => ManagerExit::Failed(error),
+        Ok(_) = role.wait_for(|role| *role == other) => ManagerExit::RoleChanged,
+    }
+}
+
+/// Waits until a manager that was removed from the raft group has a worker certificate. Requests
+/// one if none arrives.
+async fn wait_for_demotion(renewer: &Address<Renewer>, mut role: watch::Receiver<NodeRole>) {
+    let mut demoted = async || {
+        let demoted = role.wait_for(|role| *role == NodeRole::Worker);
+        timeout(DEMOTION_TIMEOUT, demoted).await.is_ok()
+    };
+    if !demoted().await {
+        renewer.send(Renew).await.ok();
+        demoted().await;
+    }
+}
+
+impl NodeContext {
+    /// Reads the current identity of this node.
+    fn identity(&self) -> Result<Identity> {
+        let now = self.given.environment.clock.now();
+        let identity = Identity::existing(&self.state.folder(CERTIFICATES)?, &now)?;
+        identity.context("node identity files missing: restore certificates/ from a backup")
+    }
+
+    /// Starts the thread that serves metrics, if they are enabled.
+    async fn start_metrics(&self, server: Option<metrics::Server>) -> Result<Option<ActorThread>> {
+        let Some(server) = server else { return Ok(None) };
+        let (sources, lost) = (self.sources.clone(), on_lost(&self.given));
+        let started = ActorThread::start_detaching("metrics", async move || {
+            let tree = Tree::root("metrics", tree::AGENT, sources.census.clone(), lost);
+            let server = Rc::new(server);
+            supervise(&tree, "server", move || {
+                let (server, sources) = (server.clone(), sources.clone());
+                async move { server.serve(sources).await }
+            });
+            (tree, ())
+        });
+        Ok(Some(started.await.context("cannot start metrics thread")?.0))
+    }
+
+    /// Starts the manager if the certificate has that role. Otherwise deletes the raft state.
+    async fn start_manager(&self, identity: Identity) -> Result<Option<ManagerRuntime>> {
+        let role = identity.subject().role;
+        if role == NodeRole::Worker {
+            self.remove_raft_state()?;
+            let metrics = self.metrics;
+            ListenAddresses { metrics, ..ListenAddresses::default() }.write(self.state.path())?;
+            return Ok(None);
+        }
+        Box::pin(ManagerRuntime::start(self, identity)).await.map(Some)
+    }
+
+    /// Calls `start_manager` while the agent may already run. Fails if the agent reports that the
+    /// cluster has removed this node.
+    async fn begin_first(
+        &self,
+        identity: Identity,
+        fatal_errors: &mut mpsc::Receiver<anyhow::Error>,
+    ) -> Result<Option<ManagerRuntime>> {
+        tokio::select! {
+            biased;
+            Some(error) = fatal_errors.recv() => Err(error),
+            begun = Box::pin(self.start_manager(identity)) => match begun {
+                // The agent reports the removal after it has stopped the tasks.
+                Err(error) if self.removal.is_known() => {
+                    Err(fatal_errors.recv().await.unwrap_or(error))
+                }
+                begun => begun,
+            },
+        }
+    }
+
+    /// Calls `start_manager` until it succeeds. It can fail for a long time, for example without a
+    /// leader or while a port is in use. Tasks keep running meanwhile.
+    async fn retry_start_manager(&self) -> Option<ManagerRuntime> {
+        loop {
+            let begun = async { Box::pin(self.start_manager(self.identity()?)).await };
+            match begun.await {
+                Ok(manager) => return manager,
+                Err(error) => {
+                    let error = format!("{error:#}");
+                    tracing::error!(error, "manager start failed, retrying");
+                }
+            }
+            sleep(START_RETRY_DELAY).await;
+        }
+    }
+
+    /// Runs the manager until `until` resolves, and stops its parts. Deletes the raft state if this
+    /// node is no longer a manager.
+    async fn serve(
+        &self,
+        manager: ManagerRuntime,
+        until: impl Future<Output = ManagerExit>,
+    ) -> Result<ManagerExit> {
+        let end = manager.serve(self, until).await?;
+        match end {
+            ManagerExit::Shutdown | ManagerExit::Failed(_) => {}
+            ManagerExit::RoleChanged | ManagerExit::Removed => self.remove_raft_state()?,
+        }
+        Ok(end)
+    }
+
+    /// Deletes the raft state. With it, a removed member would be refused forever.
+    fn remove_raft_state(&self) -> Result<()> {
+        let folder = self.state.path().join(RAFT);
+        if folder.exists() {
+            tracing::info!("node is no longer a manager, removing raft state");
+            // Renamed first: a partly deleted log would count as damaged.
+            let renamed = fs::rename(&folder, self.state.path().join(RAFT_GONE));
+            renamed.context("cannot remove old raft state")?;
+        }
+        remove_old_raft_state(self.state.path())
+    }
+}
+
+/// Returns the clock and the random numbers of this machine.
+fn environment() -> Environment {
+    let entropy = Entropy::new(OsRng.r#gen()).with_keys_from(StdRng::from_entropy);
+    Environment { clock: Arc::new(SystemClock), entropy }
+}
+
+/// Deletes a raft folder that has been renamed for deletion.
+fn remove_old_raft_state(state: &Path) -> Result<()> {
+    match fs::remove_dir_all(state.join(RAFT_GONE)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(error).context("cannot remove old raft state")
+        }
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+/// Returns the identity of this node: from its files, from the cluster that it joins, or as the
+/// first manager of a new cluster.
+async fn identity(
+    folder: &Path,
+    configuration: &Configuration,
+    clock: &dyn Clock,
+) -> Result<Identity> {
+    if let Some(identity) = Identity::existing(folder, &clock.now())? {
+        return Ok(identity);
+    }
+    let Some(address) = configuration.join_addr.clone() else {
+        return Ok(Identity::open(folder, &clock.now())?);
+    };
+    let token = configuration.join_token.clone().context(
+        "--join-addr requires --join-token; `swarmctl cluster inspect default` \
+         shows it on a manager",
+    )?;
+    let config = JoinConfig { address, token, availability: 0 };
+    Ok(join::join(folder, &config, clock).await?)
+}
+
+/// Returns the handler for a failed supervision tree. It stops the process, which would otherwise
+/// seem to run without that part.
+fn on_lost(given: &DaemonContext) -> impl FnOnce(TreeFailed) + Send + use<> {
+    let fatal_errors = given.fatal_errors.clone();
+    move |lost| drop(fatal_errors.try_send(lost.into()))
+}

@@ -1,0 +1,69 @@
+//! The background tasks of a manager that concern other nodes, and their threads.
+
+use std::{net::IpAddr, rc::Rc};
+
+use actors_manager::tree;
+use actors_runtime::supervision::{Recipient, Tree};
+use actors_state::{raft::DeliveryReport, store::Store};
+use anyhow::{Context, Result};
+use node_os::{background::supervise, thread::ActorThread};
+use node_transport::{
+    managers::known_managers::record_managers,
+    remote::{PeerConnections, TransportWorker, relay_gossip},
+};
+use tokio::sync::Mutex;
+
+use super::{NodeContext, address_announcer::AddressAnnouncer, on_lost};
+
+/// What the tasks need.
+pub(super) struct PeerTasks {
+    pub(super) transport: TransportWorker,
+    pub(super) raft: Recipient<DeliveryReport>,
+    pub(super) announcer: AddressAnnouncer,
+    pub(super) connections: PeerConnections,
+    pub(super) store: Store,
+    /// The IP address of the remote API.
+    pub(super) ip: IpAddr,
+}
+
+impl PeerTasks {
+    /// Starts the threads `transport` and `peers`. The tasks of the second one read all nodes or
+    /// connections, which must not delay raft messages.
+    pub(super) async fn start(self, parts: &NodeContext) -> Result<Vec<ActorThread>> {
+        let Self { transport, raft, announcer, connections, store, ip } = self;
+        let given = &parts.given;
+        let (registry, lost) = (given.census.clone(), on_lost(given));
+        let transport = ActorThread::start_detaching("transport", async move || {
+            let tree = Tree::root("transport", tree::CORE, registry, lost);
+            // The queues from raft outlive an incarnation.
+            let worker = Rc::new(Mutex::new(transport));
+            supervise(&tree, "sender", move || {
+                let (worker, raft) = (worker.clone(), raft.clone());
+                async move { worker.lock().await.run(raft).await }
+            });
+            (tree, ())
+        });
+        let (transport, ()) = transport.await.context("cannot start transport thread")?;
+        let (registry, lost) = (given.census.clone(), on_lost(given));
+        let (clock, remotes) = (given.environment.clock.clone(), parts.remotes.clone());
+        let peers = ActorThread::start_detaching("peers", async move || {
+            let tree = Tree::root("peers", tree::CORE, registry, lost);
+            let directory = announcer.directory.clone();
+            supervise(&tree, "announcer", move || announcer.clone().run());
+            supervise(&tree, "gossip-relay", {
+                let (store, clock) = (store.clone(), clock.clone());
+                move || relay_gossip(ip, store.clone(), clock.clone())
+            });
+            supervise(&tree, "certificate-checker", {
+                let directory = directory.clone();
+                move || connections.clone().watch(store.clone(), directory.clone(), clock.clone())
+            });
+            supervise(&tree, "manager-recorder", move || {
+                record_managers(remotes.clone(), directory.clone())
+            });
+            (tree, ())
+        });
+        let (peers, ()) = peers.await.context("cannot start peers thread")?;
+        Ok(vec![transport, peers])
+    }
+}

@@ -1,0 +1,7 @@
+//! Composes a node from its configuration and its state directory.
+
+pub mod cipher;
+pub mod configuration;
+pub mod daemon;
+pub mod disk;
+pub mod state_directory;

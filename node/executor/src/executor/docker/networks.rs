@@ -1,0 +1,201 @@
+//! Creates the networks of containers, and removes them when no container needs them.
+
+use std::{fs::File, sync::Arc};
+
+use actors_agent::agent::port::ExecutorError;
+use bollard::{
+    Docker,
+    models::{ConfigReference, Ipam, IpamConfig, Network, NetworkCreateRequest},
+    query_parameters::ListContainersOptions,
+};
+use network::NodeNetwork;
+use serde_json::Value;
+use tokio::sync::{OwnedRwLockReadGuard, RwLock};
+
+use super::{
+    CALL_TIMEOUT,
+    answers::{self, accepted, items, pairs},
+    engine::{Engine, EngineError},
+    network_step::{NetworkStep, id_in_cluster, is_created_by, network_step},
+    read,
+};
+
+/// How many steps may lead to one network before its task reports that it waits.
+const STEPS_MAX: usize = 5;
+
+/// Keeps the networks of a container while the container is created or started.
+pub(super) type NetworkGuard = (OwnedRwLockReadGuard<()>, Option<File>);
+
+/// The networks of this node.
+#[derive(Debug)]
+pub(super) struct EngineNetworks {
+    /// Shared by containers while they are created, and held exclusively to create and remove
+    /// networks. Engines before version 25 create a second network of the same name on request.
+    lock: Arc<RwLock<()>>,
+    /// Has the same kind of lock for all nodes of the machine.
+    machine: Option<NodeNetwork>,
+}
+
+impl EngineNetworks {
+    pub(super) fn new(machine: Option<NodeNetwork>) -> Self {
+        Self { lock: Arc::default(), machine }
+    }
+
+    async fn lock_machine(&self, is_exclusive: bool) -> Option<File> {
+        self.machine.as_ref()?.lock_engine(is_exclusive).await
+    }
+
+    /// Creates those networks that do not exist. Fails if a network of a user or of another cluster
+    /// has the name of one.
+    pub(super) async fn ensure(
+        &self,
+        engine: &Engine,
+        node_id: &str,
+        wanted: &[NetworkCreateRequest],
+    ) -> Result<Option<NetworkGuard>, ExecutorError> {
+        if wanted.is_empty() {
+            return Ok(None);
+        }
+        let shared = (self.lock.clone().read_owned().await, self.lock_machine(false).await);
+        let present = list(engine).await?;
+        if wanted.iter().all(|one| network_step(one, &present, node_id) == NetworkStep::Join) {
+            return Ok(Some(shared));
+        }
+        drop(shared);
+        let exclusive = self.lock.clone().write_owned().await;
+        let machine = self.lock_machine(true).await;
+        for network in wanted {
+            provide(engine, node_id, network).await?;
+        }
+        // This replaces the exclusive lock.
+        let machine = machine.filter(|file| file.try_lock_shared().is_ok());
+        Ok(Some((exclusive.downgrade(), machine)))
+    }
+
+    /// Removes the networks of a node that no container uses, not even one that has yet to start.
+    /// Those that have one of the IDs `attached_ids` in the cluster may also be of another node, which
+    /// shares the engine and could not remove them.
+    pub(super) async fn remove_unused(
+        &self,
+        engine: &Engine,
+        node_id: &str,
+        attached_ids: &[&str],
+    ) -> Result<(), EngineError> {
+        if unused(engine, node_id, attached_ids).await?.is_empty() {
+            return Ok(());
+        }
+        let _exclusive = (self.lock.write().await, self.lock_machine(true).await);
+        for id in unused(engine, node_id, attached_ids).await? {
+            // If the engine refuses, the next removal of a container tries again.
+            remove(engine, &id).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Makes sure that the wanted network is the only one with its name.
+async fn provide(
+    engine: &Engine,
+    node_id: &str,
+    wanted: &NetworkCreateRequest,
+) -> Result<(), ExecutorError> {
+    let (name, mut refusal) = (&wanted.name, None);
+    for _ in 0..STEPS_MAX {
+        match network_step(wanted, &list(engine).await?, node_id) {
+            NetworkStep::Join => return Ok(()),
+            NetworkStep::Create => {
+                refusal.map_or(Ok(()), Err)?;
+                let create = |docker: Docker| async move {
+                    accepted(docker.create_network(wanted.clone()).await)
+                };
+                // Another daemon on this machine may have been faster.
+                refusal = engine.call(CALL_TIMEOUT, create).await.err();
+            }
+            NetworkStep::RemoveOne(ids) => {
+                if !remove_one(engine, &ids).await? {
+                    break;
+                }
+            }
+            NetworkStep::Refuse => {
+                return Err(ExecutorError::Failed(format!(
+                    "the engine has another network named {name}: remove it with \
+                     `docker network rm`, or give the network of the cluster another name"
+                )));
+            }
+        }
+    }
+    let text = format!("an earlier network named {name} is still in use on the engine");
+    Err(ExecutorError::Temporary(text))
+}
+
+/// Removes the first network that the engine gives up. Returns whether there was one.
+async fn remove_one(engine: &Engine, ids: &[String]) -> Result<bool, EngineError> {
+    for id in ids {
+        if remove(engine, id).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns whether the network is gone. The engine keeps one in which containers run.
+async fn remove(engine: &Engine, id: &str) -> Result<bool, EngineError> {
+    let remove = |docker: Docker| async move { docker.remove_network(id).await };
+    match engine.call(CALL_TIMEOUT, remove).await {
+        Err(error) if error.is_not_found() => Ok(true),
+        Err(EngineError::Refused { message, .. }) => {
+            tracing::debug!(network = id, error = message, "network not removed");
+            Ok(false)
+        }
+        removed => removed.map(|()| true),
+    }
+}
+
+/// Returns the IDs of the networks that `remove_unused` removes.
+async fn unused(
+    engine: &Engine,
+    node_id: &str,
+    attached_ids: &[&str],
+) -> Result<Vec<String>, EngineError> {
+    let is_ours = |network: &Network| {
+        is_created_by(network, node_id)
+            || id_in_cluster(network).is_some_and(|id| attached_ids.contains(&id))
+    };
+    let mut unused = Vec::new();
+    for network in list(engine).await?.into_iter().filter(is_ours) {
+        // A container that has yet to start only knows the name.
+        let filters = [("network".to_owned(), network.name.into_iter().collect())];
+        let options = ListContainersOptions {
+            all: true,
+            limit: Some(1),
+            filters: Some(filters.into()),
+            ..ListContainersOptions::default()
+        };
+        if read(engine, |docker| answers::list_containers(docker, options)).await?.is_empty() {
+            unused.extend(network.id);
+        }
+    }
+    Ok(unused)
+}
+
+async fn list(engine: &Engine) -> Result<Vec<Network>, EngineError> {
+    let listed = read(engine, |docker| answers::list(docker, "/networks")).await?;
+    Ok(listed.iter().map(network).collect())
+}
+
+/// Returns what decisions need to know of a listed network.
+fn network(listed: &Value) -> Network {
+    let text = |value: &Value| value.as_str().map(str::to_owned);
+    let subnets = items(&listed["IPAM"]["Config"])
+        .map(|config| IpamConfig { subnet: text(&config["Subnet"]), ..IpamConfig::default() });
+    Network {
+        id: text(&listed["Id"]),
+        name: text(&listed["Name"]),
+        driver: text(&listed["Driver"]),
+        labels: Some(pairs(&listed["Labels"])),
+        options: Some(pairs(&listed["Options"])),
+        ipam: Some(Ipam { config: Some(subnets.collect()), ..Ipam::default() }),
+        config_from: Some(ConfigReference { network: text(&listed["ConfigFrom"]["Network"]) }),
+        ..Network::default()
+    }
+}

@@ -1,0 +1,55 @@
+//! Remembers which tasks may have something on the engine, also when the machine restarts. All
+//! others end without the engine.
+
+use std::{fs, io, path::PathBuf};
+
+use actors_agent::agent::port::ExecutorError;
+
+/// A folder with a file for each task that may have a container or a network. The file is empty, or the
+/// `resolv.conf` of the container.
+#[derive(Debug)]
+pub(super) struct ContainerRecords(pub(super) PathBuf);
+
+impl ContainerRecords {
+    pub(super) fn path(&self, task_id: &str) -> PathBuf {
+        self.0.join(task_id)
+    }
+
+    /// Whether the task may have a container.
+    pub(super) fn contains(&self, task_id: &str) -> bool {
+        self.path(task_id).try_exists().unwrap_or(true)
+    }
+
+    /// Records a task before the engine creates anything for it. The disk may write that later: a
+    /// power failure ends all containers.
+    pub(super) fn insert(&self, task_id: &str) -> Result<(), ExecutorError> {
+        let create = || fs::File::options().create(true).append(true).open(self.path(task_id));
+        fs::create_dir_all(&self.0)
+            .and_then(|()| create())
+            .map(drop)
+            .map_err(|error| self.failed(&error))
+    }
+
+    /// Forgets a task when nothing of it is left on the engine.
+    pub(super) fn remove(&self, task_id: &str) -> Result<(), ExecutorError> {
+        match fs::remove_file(self.path(task_id)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.failed(&error)),
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Returns the IDs of all recorded tasks.
+    pub(super) fn tasks(&self) -> Result<Vec<String>, ExecutorError> {
+        let entries = match fs::read_dir(&self.0) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries.map_err(|error| self.failed(&error))?,
+        };
+        let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+        names.collect::<io::Result<_>>().map_err(|error| self.failed(&error))
+    }
+
+    fn failed(&self, error: &io::Error) -> ExecutorError {
+        let folder = self.0.display();
+        ExecutorError::Temporary(format!("cannot record containers in {folder}: {error}"))
+    }
+}

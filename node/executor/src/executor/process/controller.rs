@@ -1,0 +1,118 @@
+//! The agent's handle on one task.
+
+use std::rc::Rc;
+
+use actors_agent::agent::port::{Controller, ExecStreams, ExecutorError, LogLine, LogOptions};
+use futures_util::{future::LocalBoxFuture, stream::LocalBoxStream};
+use protocol::{swarm::ExecStart, wire};
+
+use super::{
+    exec::TaskExec, forwarding::TaskForwarding, logs::TaskLogs, task_process::TaskProcess,
+};
+
+type ProcessOperation = LocalBoxFuture<'static, Result<(), ExecutorError>>;
+
+/// Forwards each operation to the process, which continues if the operation is cancelled.
+pub(super) struct ProcessController {
+    process: Rc<TaskProcess>,
+    ports: Option<wire::PortStatus>,
+    forwarding: Option<Rc<TaskForwarding>>,
+    logs: TaskLogs,
+    exec: TaskExec,
+}
+
+impl ProcessController {
+    pub(super) fn new(
+        process: TaskProcess,
+        ports: Option<wire::PortStatus>,
+        forwarding: Option<TaskForwarding>,
+        logs: TaskLogs,
+        exec: TaskExec,
+    ) -> Self {
+        Self { process: Rc::new(process), ports, forwarding: forwarding.map(Rc::new), logs, exec }
+    }
+
+    /// Runs an operation while the task takes connections.
+    fn while_open(&self, operation: ProcessOperation) -> ProcessOperation {
+        let Some(forwarding) = self.forwarding.clone() else { return operation };
+        Box::pin(async move { forwarding.while_open(operation).await })
+    }
+
+    /// Runs an operation whose success means that the task has ended.
+    fn then_close(&self, operation: ProcessOperation) -> ProcessOperation {
+        let Some(forwarding) = self.forwarding.clone() else { return operation };
+        Box::pin(async move { operation.await.inspect(|()| forwarding.close()) })
+    }
+
+    /// Runs an operation that stops the task, after its connections have ended.
+    fn after_drain(&self, operation: ProcessOperation) -> ProcessOperation {
+        let Some(forwarding) = self.forwarding.clone() else { return operation };
+        Box::pin(async move {
+            forwarding.drain().await;
+            let result = operation.await;
+            forwarding.close();
+            result
+        })
+    }
+}
+
+impl Controller for ProcessController {
+    fn update(&self, _: &wire::Task) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        // A task's spec never changes, and its other fields do not affect a process.
+        Box::pin(async { Ok(()) })
+    }
+
+    fn prepare(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let process = self.process.clone();
+        self.while_open(self.logs.wake_after(async move { process.prepare().await }))
+    }
+
+    fn start(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let process = self.process.clone();
+        self.while_open(
+            self.logs.wake_after(async move { process.end_failed(process.start().await).await }),
+        )
+    }
+
+    fn wait(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let process = self.process.clone();
+        let waiting =
+            self.logs.wake_after(async move { process.end_failed(process.wait().await).await });
+        self.then_close(self.while_open(waiting))
+    }
+
+    fn shutdown(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let process = self.process.clone();
+        self.after_drain(self.logs.wake_after(async move { process.shutdown().await }))
+    }
+
+    fn remove(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let process = self.process.clone();
+        self.after_drain(self.logs.wake_after(async move { process.remove().await }))
+    }
+
+    fn container_status(&self) -> Option<wire::ContainerStatus> {
+        Some(self.process.status())
+    }
+
+    fn port_status(&self) -> Option<wire::PortStatus> {
+        match self.forwarding.as_ref().and_then(|forwarding| forwarding.relay()) {
+            Some(relay) => {
+                Some(wire::PortStatus { relay, ..self.ports.clone().unwrap_or_default() })
+            }
+            None => self.ports.clone(),
+        }
+    }
+
+    fn logs(&self, options: LogOptions) -> LocalBoxStream<'static, Result<LogLine, ExecutorError>> {
+        self.logs.read(options)
+    }
+
+    fn exec(
+        &self,
+        start: ExecStart,
+        streams: ExecStreams,
+    ) -> LocalBoxFuture<'static, Result<i32, ExecutorError>> {
+        Box::pin(self.exec.clone().run(start, streams))
+    }
+}

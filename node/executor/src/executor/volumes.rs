@@ -1,0 +1,127 @@
+//! The volumes of this node: those of the cluster, and the local ones of both executors.
+
+use std::{collections::BTreeMap, rc::Rc};
+
+use actors_agent::agent::port::{NodeStorage, StorageError, StorageFuture};
+use actors_runtime::csi::PluginError;
+use futures_util::future::LocalBoxFuture;
+use protocol::{
+    swarm::{LocalVolume, RemoveLocalVolumeRequest},
+    wire::VolumeAssignment,
+};
+
+use super::{
+    ClusterVolumes, ExecutorKind, ProcessExecutor,
+    docker::{DockerExecutor, EngineVolumes},
+    process::ProcessVolumes,
+};
+
+/// The names of the executors in requests and responses.
+const PROCESS: &str = "process";
+const DOCKER: &str = "docker";
+
+/// The adapter for the agent's `NodeStorage`. Clones share it.
+#[derive(Clone)]
+pub struct NodeVolumes {
+    pub(super) cluster: Rc<ClusterVolumes>,
+    processes: ProcessVolumes,
+    /// `None` on a node that runs no containers.
+    containers: Option<EngineVolumes>,
+}
+
+impl NodeVolumes {
+    /// Combines the cluster volumes with the local ones of the executors.
+    pub fn new(
+        kind: ExecutorKind,
+        cluster: ClusterVolumes,
+        processes: &ProcessExecutor,
+        containers: &DockerExecutor,
+    ) -> Self {
+        let containers = (kind != ExecutorKind::Process).then(|| containers.volumes(kind));
+        Self { cluster: Rc::new(cluster), processes: processes.volumes(), containers }
+    }
+
+    /// Lists the volumes of one executor, or of both if `executor` is empty.
+    async fn list(&self, executor: &str) -> (Vec<LocalVolume>, Result<(), StorageError>) {
+        let mut lists = Vec::new();
+        if executor != DOCKER {
+            lists.push((PROCESS, self.processes.list()));
+        }
+        if let Some(containers) = self.containers.as_ref().filter(|_| executor != PROCESS) {
+            lists.push((DOCKER, containers.list().await));
+        }
+        let (mut volumes, mut result) = (Vec::new(), Ok(()));
+        for (executor, list) in lists {
+            let named = |volume| LocalVolume { executor: executor.to_owned(), ..volume };
+            result = result.and(list.map(|list| volumes.extend(list.into_iter().map(named))));
+        }
+        (volumes, result)
+    }
+
+    async fn remove(&self, request: RemoveLocalVolumeRequest) -> Result<(), StorageError> {
+        let RemoveLocalVolumeRequest { name, executor, node_id } = request;
+        if !["", PROCESS, DOCKER].contains(&&*executor) {
+            let text = format!("unknown executor {executor}: must be {PROCESS} or {DOCKER}");
+            return Err(StorageError(text));
+        }
+        let (mut volumes, listed) = self.list(&executor).await;
+        listed?;
+        volumes.retain(|volume| volume.name == name);
+        let removed = match (&volumes[..], &self.containers) {
+            ([], _) => Err(StorageError(format!("volume {name} not found"))),
+            ([volume], _) if !volume.task_ids.is_empty() => {
+                Err(StorageError::in_use(&name, &volume.task_ids))
+            }
+            ([volume], _) if !volume.containers.is_empty() => Err(StorageError(format!(
+                "volume {name} is in use by container {}: remove it first, or its service if it \
+                 belongs to an ended task",
+                volume.containers[0]
+            ))),
+            ([volume], Some(containers)) if volume.executor == DOCKER => {
+                containers.remove(name.clone()).await
+            }
+            ([_], _) => self.processes.remove(&name).await,
+            _ => Err(StorageError(format!(
+                "processes and containers each have a volume {name}: select one with --executor"
+            ))),
+        };
+        removed.inspect(|()| {
+            let executor = &volumes[0].executor;
+            tracing::info!(node_id, volume = name, executor, "local volume deleted");
+        })
+    }
+}
+
+impl NodeStorage for NodeVolumes {
+    fn recorded(&self) -> Result<Vec<VolumeAssignment>, StorageError> {
+        self.cluster.recorded()
+    }
+
+    fn publish(
+        &self,
+        volume: VolumeAssignment,
+        secrets: BTreeMap<String, String>,
+    ) -> StorageFuture<(), PluginError> {
+        let cluster = self.cluster.clone();
+        Box::pin(async move { cluster.publish(volume, secrets).await })
+    }
+
+    fn unpublish(&self, volume: VolumeAssignment) -> StorageFuture<(), PluginError> {
+        let cluster = self.cluster.clone();
+        Box::pin(async move { cluster.unpublish(volume).await })
+    }
+
+    fn path(&self, volume: &VolumeAssignment) -> String {
+        self.cluster.folder_of(&volume.id).unwrap_or_default().display().to_string()
+    }
+
+    fn list_local(&self) -> LocalBoxFuture<'static, (Vec<LocalVolume>, Result<(), StorageError>)> {
+        let volumes = self.clone();
+        Box::pin(async move { volumes.list("").await })
+    }
+
+    fn remove_local(&self, request: RemoveLocalVolumeRequest) -> StorageFuture<()> {
+        let volumes = self.clone();
+        Box::pin(async move { volumes.remove(request).await })
+    }
+}

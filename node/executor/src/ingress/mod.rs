@@ -1,0 +1,170 @@
+//! The proxy for the published ports of processes (`docs/design/ingress.md`). It listens on them,
+//! and forwards each connection to a task: directly, or through the relay of the task's node.
+
+mod client;
+mod copy;
+mod limits;
+mod proxy;
+mod relay;
+mod sockets;
+mod state;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::BTreeMap,
+    fmt, io,
+    net::{Ipv4Addr, SocketAddr},
+    ops::RangeInclusive,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use actors_agent::published_ports::{
+    table::RouteTable,
+    task_ports::{TaskListener, TaskPort},
+};
+use actors_runtime::supervision::{Address, Tree};
+use protocol::id::TaskId;
+use rand::{Rng, rngs::OsRng};
+use tokio::{
+    net::TcpSocket,
+    sync::watch,
+    time::{Instant, timeout_at},
+};
+
+pub use self::state::Config;
+use self::{
+    proxy::{IngressProxy, UpdateListeners},
+    state::{IngressState, LocalTask},
+};
+
+/// The own ports of tasks. Linux takes the ports of outgoing connections from below them.
+const OWN_PORTS: RangeInclusive<u16> = 61_000..=u16::MAX;
+
+/// The longest drain. A SwarmKit leader waits only a minute for a task that stops.
+const DRAIN_TIMEOUT_MAX: Duration = Duration::from_secs(30);
+
+/// The executor's handle on the proxy. Clones share it, and any thread may use it.
+#[derive(Clone)]
+pub struct Ingress {
+    state: Arc<IngressState>,
+    proxy: Address<IngressProxy>,
+    /// Counts through the own ports. It starts at random, because daemons may share a machine.
+    next_port: Arc<AtomicUsize>,
+}
+
+impl fmt::Debug for Ingress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Ingress").finish_non_exhaustive()
+    }
+}
+
+impl Ingress {
+    /// Starts the proxy in `tree`. It opens no socket before it has a route or a task.
+    pub fn start(tree: &Tree, config: Config) -> Self {
+        let state = Arc::new(IngressState::new(config));
+        let shared = state.clone();
+        let proxy = tree.child("proxy", move |_| IngressProxy::new(shared.clone()));
+        let next_port = Arc::new(AtomicUsize::new(OsRng.gen_range(0..OWN_PORTS.len())));
+        Self { state, proxy, next_port }
+    }
+
+    /// Returns the routes, which the agent writes.
+    pub fn routes(&self) -> watch::Sender<RouteTable> {
+        self.state.routes.clone()
+    }
+
+    /// Returns the published ports that cannot be opened, each with the reason.
+    pub fn closed_ports(&self) -> watch::Receiver<BTreeMap<u16, String>> {
+        self.state.closed_ports.subscribe()
+    }
+
+    /// Returns the address of the relay. The first call opens it: on the preferred port, or on any
+    /// if that is taken.
+    pub fn relay(&self) -> io::Result<SocketAddr> {
+        if let Some(relay) = self.state.relay.get() {
+            return relay.local_addr();
+        }
+        let Config { ip, relay_port, .. } = self.state.config;
+        let listener = sockets::listen((ip, relay_port).into())
+            .or_else(|_| sockets::listen((ip, 0).into()))?
+            .into_std()?;
+        let addr = self.state.relay.get_or_init(|| listener).local_addr()?;
+        tracing::info!(%addr, "relay for published ports opened");
+        Ok(addr)
+    }
+
+    /// Returns a port that nothing on this machine uses, and that no task of this node has got.
+    pub fn free_port(&self) -> Option<u16> {
+        let is_free = |port: &u16| {
+            let is_needed = |task: &LocalTask| task.ports.iter().any(|known| known.needs(*port));
+            let bind = |socket: TcpSocket| socket.bind((Ipv4Addr::UNSPECIFIED, *port).into());
+            let is_published = self.state.routes.borrow().contains_key(port);
+            !is_published
+                && TcpSocket::new_v4().and_then(bind).is_ok()
+                && !self.state.tasks.borrow().values().any(is_needed)
+        };
+        let next = |_: u16| {
+            let position = self.next_port.fetch_add(1, Ordering::Relaxed) % OWN_PORTS.len();
+            u16::try_from(position).ok().map(|position| OWN_PORTS.start() + position)
+        };
+        OWN_PORTS.filter_map(next).find(is_free)
+    }
+
+    /// Admits connections to a task. Returns when the proxy has closed the ports that it may need.
+    /// A repeated call changes nothing.
+    pub async fn open(&self, task: &TaskId, ports: &[TaskPort]) {
+        self.state.tasks.send_modify(|tasks| {
+            tasks.entry(task.clone()).or_insert_with(|| LocalTask {
+                ports: ports.to_vec(),
+                drain_end: None,
+                connections: watch::Sender::default(),
+            });
+        });
+        // If the proxy fails, it closes all ports.
+        self.proxy.send(UpdateListeners).await.ok();
+    }
+
+    /// Records where a task listens for a published port.
+    pub fn set_listener(&self, task: &TaskId, published: u16, listener: TaskListener) {
+        self.state.usage.send_modify(|usage| usage.record_listener(published, listener));
+        self.state.tasks.send_modify(|tasks| {
+            let ports = tasks.get_mut(task).into_iter().flat_map(|task| &mut task.ports);
+            for port in ports.filter(|port| port.published == published) {
+                port.listener = listener;
+            }
+        });
+    }
+
+    /// Admits no more connections to a task, and waits for the end of the open ones, at most for
+    /// `limit` from the first call.
+    pub async fn drain(&self, task: &TaskId, limit: Duration) {
+        let mut draining = None;
+        self.state.tasks.send_modify(|tasks| {
+            draining = tasks.get_mut(task).map(|task| {
+                let end = Instant::now() + limit.min(DRAIN_TIMEOUT_MAX);
+                (*task.drain_end.get_or_insert(end), task.connections.clone())
+            });
+        });
+        let Some((end, connections)) = draining else { return };
+        if timeout_at(end, connections.closed()).await.is_err() {
+            let connections = connections.receiver_count();
+            tracing::info!(task_id = %task, connections, "task stops with open connections");
+        }
+    }
+
+    /// Forgets a task that has ended. One that never listened may have needed the published port, so the
+    /// next one gets it.
+    pub fn close(&self, task: &TaskId) {
+        if let Some(failed) =
+            self.state.tasks.borrow().get(task).filter(|it| it.drain_end.is_none())
+        {
+            self.state.usage.send_modify(|usage| usage.record_failure(&failed.ports));
+        }
+        self.state.tasks.send_if_modified(|tasks| tasks.remove(task).is_some());
+    }
+}

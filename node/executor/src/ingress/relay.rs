@@ -1,0 +1,136 @@
+//! The relay: connects other nodes to the tasks of this one, and counts the connections of each task.
+//!
+//! A caller sends `MAGIC`, the published port as two bytes, the length of a task's ID as one byte,
+//! and the ID. The relay answers `OWN_PORT` or `FIXED_PORT` when it is connected to the task, or closes
+//! the connection. Until then no byte of the client is passed on, so the caller can try another task.
+
+use std::{
+    io,
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
+
+use actors_agent::published_ports::task_ports::TaskListener;
+use protocol::id::TaskId;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt, Interest},
+    net::TcpStream,
+    sync::{OwnedSemaphorePermit, Semaphore, watch},
+    time::timeout,
+};
+
+use super::{
+    copy::{copy_both_ways, reset_on_close},
+    state::IngressState,
+};
+
+const MAGIC: [u8; 4] = *b"SWI1";
+const OWN_PORT: u8 = 1;
+const FIXED_PORT: u8 = 2;
+
+/// How long a caller may take to name a task, and how long the task may take to accept.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A connection that leads to a task.
+pub(super) struct TaskConnection {
+    stream: TcpStream,
+    /// Whether the task uses the port in its variable.
+    pub(super) is_own_port: bool,
+    /// For a task of this node: its drain waits until this is dropped.
+    open: Option<watch::Receiver<()>>,
+}
+
+impl TaskConnection {
+    /// Serves a client, whose socket is reset on close, to the end of its connection.
+    pub(super) async fn serve(self, client: TcpStream) {
+        let Self { stream, open, .. } = self;
+        copy_both_ways(client, stream).await;
+        drop(open);
+    }
+}
+
+/// Connects to a task of this node. `None` if it is unknown, is being drained, or does not listen.
+pub(super) async fn connect_local(
+    state: &IngressState,
+    task: &TaskId,
+    published: u16,
+) -> Option<TaskConnection> {
+    let (addresses, is_own_port, open) = {
+        // A drain begins under the same lock, so it misses no connection.
+        let tasks = state.tasks.borrow();
+        let task = tasks.get(task).filter(|task| task.drain_end.is_none())?;
+        let port = task.ports.iter().find(|port| port.published == published)?;
+        let addresses: Vec<SocketAddr> = match port.listener {
+            TaskListener::Fixed(address) => vec![address],
+            TaskListener::Unknown | TaskListener::OwnPort => {
+                vec![
+                    (Ipv4Addr::LOCALHOST, port.own?).into(),
+                    (Ipv6Addr::LOCALHOST, port.own?).into(),
+                ]
+            }
+        };
+        (addresses, !matches!(port.listener, TaskListener::Fixed(_)), task.connections.subscribe())
+    };
+    let stream = TcpStream::connect(&addresses[..]).await.ok()?;
+    reset_on_close(&stream);
+    Some(TaskConnection { stream, is_own_port, open: Some(open) })
+}
+
+/// Connects to a task through the relay of its node. `None` if the relay refuses.
+pub(super) async fn connect_remote(
+    relay: SocketAddr,
+    task: &TaskId,
+    published: u16,
+) -> io::Result<Option<TaskConnection>> {
+    let id = task.as_str().as_bytes();
+    let Ok(length) = u8::try_from(id.len()) else { return Ok(None) };
+    let request = [&MAGIC[..], &published.to_be_bytes(), &[length], id].concat();
+    let mut stream = TcpStream::connect(relay).await?;
+    reset_on_close(&stream);
+    stream.write_all(&request).await?;
+    let Ok(answer @ (OWN_PORT | FIXED_PORT)) = stream.read_u8().await else { return Ok(None) };
+    Ok(Some(TaskConnection { stream, is_own_port: answer == OWN_PORT, open: None }))
+}
+
+/// Waits until there is room for another request. Returns the future that serves the caller.
+pub(super) async fn admit(
+    state: &Arc<IngressState>,
+    requests: &Arc<Semaphore>,
+    caller: TcpStream,
+) -> impl Future<Output = ()> + use<> {
+    let reading = requests.clone().acquire_owned().await;
+    serve(state.clone(), caller, reading.expect("the semaphore is never closed"))
+}
+
+/// Serves a connection from another node. It holds `reading` until it knows the port.
+async fn serve(state: Arc<IngressState>, mut caller: TcpStream, reading: OwnedSemaphorePermit) {
+    let request = timeout(ADMISSION_TIMEOUT, read_request(&mut caller)).await;
+    drop(reading);
+    let Ok(Some((task, port))) = request else { return };
+    // The caller of a port at its limit tries other tasks.
+    let Some(_permit) = state.relayed.try_acquire(port) else { return };
+    let connection = tokio::select! {
+        biased;
+        connection = timeout(ADMISSION_TIMEOUT, connect_local(&state, &task, port)) => connection,
+        _ = caller.ready(Interest::ERROR) => return,
+    };
+    let Ok(Some(connection)) = connection else { return };
+    reset_on_close(&caller);
+    if caller.write_u8(if connection.is_own_port { OWN_PORT } else { FIXED_PORT }).await.is_ok() {
+        connection.serve(caller).await;
+    }
+}
+
+/// Reads the task and the published port that a caller names.
+async fn read_request(caller: &mut TcpStream) -> Option<(TaskId, u16)> {
+    let mut head = [0; 7];
+    caller.read_exact(&mut head).await.ok()?;
+    let [magic @ .., high, low, length] = head;
+    if magic != MAGIC {
+        return None;
+    }
+    let mut id = vec![0; length.into()];
+    caller.read_exact(&mut id).await.ok()?;
+    Some((TaskId::from(String::from_utf8(id).ok()?), u16::from_be_bytes([high, low])))
+}

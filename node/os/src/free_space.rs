@@ -1,0 +1,36 @@
+//! Checks that a disk has the space to start a task.
+
+use std::{
+    io::{self, ErrorKind},
+    path::Path,
+};
+
+use nix::{
+    fcntl::posix_fallocate,
+    sys::statvfs::{FsFlags, statvfs},
+};
+
+/// The space below which a disk counts as full. The records of a task need some tens of kibibytes.
+const FREE_BYTES_MIN: u32 = 256 << 10;
+
+/// The same for inodes. The directory of a task needs about ten.
+const FREE_FILES_MIN: u32 = 16;
+
+/// Fails if the file system of `folder` is full or read-only. It is not written while it has room.
+pub fn check(folder: &Path) -> io::Result<()> {
+    let Ok(found) = statvfs(folder) else { return Ok(()) };
+    // File systems without a limit have a total of 0.
+    if found.files() > 0 && found.files_free() < FREE_FILES_MIN.into() {
+        return Err(io::Error::new(ErrorKind::StorageFull, "No space left on device: no inodes"));
+    }
+    let bytes = u128::from(found.blocks_available()) * u128::from(found.fragment_size());
+    let is_low = found.blocks() > 0 && bytes < FREE_BYTES_MIN.into();
+    if !is_low && !found.flags().contains(FsFlags::ST_RDONLY) {
+        return Ok(());
+    }
+    // Only an attempt shows whether this user has reserved blocks left.
+    let allocated = tempfile::tempfile_in(folder)
+        .and_then(|file| Ok(posix_fallocate(&file, 0, FREE_BYTES_MIN.into())?));
+    let kinds = [ErrorKind::StorageFull, ErrorKind::QuotaExceeded, ErrorKind::ReadOnlyFilesystem];
+    allocated.or_else(|error| if kinds.contains(&error.kind()) { Err(error) } else { Ok(()) })
+}

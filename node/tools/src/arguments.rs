@@ -1,0 +1,99 @@
+//! The command line of `swarmd`: the flags of a node, and the subcommands.
+
+use clap::{Parser, Subcommand};
+use node_daemon::configuration::Configuration;
+
+use crate::{
+    bench,
+    dev::{self, sample},
+};
+
+/// Run a cluster node
+#[derive(Debug, Parser)]
+#[command(name = "swarmd")]
+pub struct Arguments {
+    /// The flags.
+    #[command(flatten)]
+    pub configuration: Configuration,
+    /// The subcommand. Without one, `swarmd` runs a node.
+    #[command(subcommand)]
+    pub command: Option<Command>,
+}
+
+/// Subcommands of `swarmd`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum Command {
+    /// Run a temporary local cluster with a sample service
+    Dev(dev::Options),
+    /// Load-test a cluster with simulated agents
+    Bench(Box<bench::Options>),
+    /// Run a node of a temporary cluster until standard input is closed
+    #[command(hide = true)]
+    DevNode,
+    /// Run a task of the sample service
+    #[command(hide = true)]
+    SampleHttp(sample::Options),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use node_transport::join::arguments::*;
+
+    const SECRET: &str = "0x7kezvh0ec8jq2r5afy6q6nm";
+
+    fn token() -> String {
+        format!("SWMTKN-1-23ftax99mvumktjqhj9l1nmglkgokpknat7eklpbkv8nw6m8ge-{SECRET}")
+    }
+
+    fn parse(words: &[&str]) -> Result<Arguments, String> {
+        let parsed = Arguments::try_parse_from(["swarmd"].iter().chain(words));
+        parsed.map_err(|error| without_tokens(&error.to_string()))
+    }
+
+    #[test]
+    fn token_is_trimmed() {
+        let token = token();
+        for text in [format!(" {token}"), format!("{token}\r\n"), format!("\u{feff}{token}\u{a0}")]
+        {
+            let parsed = parse(&["--join-token", &text]).unwrap().configuration.join_token;
+            assert_eq!(parsed.unwrap().to_string(), token);
+            parse(&["bench", "--worker-token", &text]).unwrap();
+        }
+    }
+
+    #[test]
+    fn no_error_contains_a_token() {
+        let token = token();
+        let (cut, joined) = (&token[10..], format!("--join-token {token}"));
+        for (words, expected) in [
+            (&["--join-token", cut][..], "--join-token: invalid join token; `swarmctl cluster"),
+            (&["bench", "--worker-token", cut], "--worker-token: invalid join token"),
+            (&["--join-addr", &token], "not a join token"),
+            (&["--log-level", &token], "invalid value '<join token>' for"),
+            (&[&token], "'<join token>'"),
+            (&[&joined], "<join token>"),
+        ] {
+            let error = parse(words).unwrap_err();
+            assert!(error.contains(expected) && !error.contains(SECRET), "{error}");
+        }
+    }
+
+    #[test]
+    fn address_without_a_port_gets_the_default_one() {
+        let address = |text| parse(&["--join-addr", text]).map(|it| it.configuration.join_addr);
+        for (text, expected) in [
+            ("10.0.0.1", "10.0.0.1:4242"),
+            (" manager-1.example\n", "manager-1.example:4242"),
+            ("fd00::1", "[fd00::1]:4242"),
+            ("[fd00::1]", "[fd00::1]:4242"),
+            ("[fd00::1]:2377", "[fd00::1]:2377"),
+            ("manager:2377", "manager:2377"),
+        ] {
+            assert_eq!(address(text), Ok(Some(expected.to_owned())));
+        }
+        for text in ["", "4242", ":4242", "manager:", "manager:0", "tcp://manager:1", "a:1,b:1"] {
+            assert!(address(text).unwrap_err().contains("expected HOST or HOST:PORT"), "{text}");
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! `swarmd dev`: a temporary cluster on one machine, with sample services and a live view. Each
+//! node is a process of its own, as in a real cluster.
+
+mod containers;
+mod node;
+pub mod sample;
+mod services;
+mod stack;
+mod swarm;
+mod view;
+
+use std::{
+    fmt::Write as _,
+    io::Write,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result, anyhow, ensure};
+use clap::{ArgAction, Args, value_parser};
+use node_daemon::{configuration::Configuration, state_directory::TASKS};
+
+pub(crate) use self::swarm::connect;
+use self::{
+    containers::ContainerSample, node::DevNode, sample::SamplePorts, services::SampleServices,
+    swarm::Swarm,
+};
+pub use self::{node::wait_for_parent, view::stderr};
+
+/// The maximum size of a list, the same as that of responses on the control socket.
+const LISTING_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// Larger raft groups only make writes slower.
+const MANAGERS_MAX: i64 = 7;
+/// `swarmd bench` simulates larger clusters.
+const WORKERS_MAX: i64 = 50;
+
+/// Options of `swarmd dev`.
+#[derive(Clone, Debug, Args)]
+pub struct Options {
+    /// How many managers there are, which run tasks, too
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..=MANAGERS_MAX))]
+    managers: u16,
+    /// How many more nodes there are that run tasks
+    #[arg(long, default_value_t = 0, value_parser = value_parser!(u16).range(0..=WORKERS_MAX))]
+    workers: u16,
+    /// How many tasks the sample service has
+    #[arg(long, default_value_t = 2)]
+    replicas: u64,
+    /// Whether there is a sample service, and another one in a container if the Docker engine has a
+    /// suitable image
+    #[arg(long, default_value_t = true, action = ArgAction::Set)]
+    sample: bool,
+    /// Compose file to deploy as the stack `dev`, instead of the sample services; a later one overrides
+    /// an earlier one
+    #[arg(short, long, value_name = "FILE", conflicts_with_all = ["sample", "replicas"])]
+    compose_file: Vec<PathBuf>,
+}
+
+/// Runs a temporary cluster until `shutdown`. Nothing of it remains, unless `at_once` resolves
+/// before everything has been removed.
+pub async fn run(
+    configuration: Configuration,
+    mut options: Options,
+    shutdown: impl Future<Output = ()> + Send,
+    at_once: impl Future<Output = ()> + Send,
+) -> Result<()> {
+    ensure!(
+        configuration.join_addr.is_none() && configuration.join_token.is_none(),
+        "swarmd dev cannot join a cluster: remove --join-addr and --join-token"
+    );
+    ensure!(
+        configuration.csi_plugin.is_empty(),
+        "swarmd dev cannot use CSI plugins: remove --csi-plugin"
+    );
+    options.sample &= options.compose_file.is_empty();
+    let folder = tempfile::Builder::new()
+        .prefix("swarmd-dev-")
+        .tempdir()
+        .context("no folder can be made for the swarm")?;
+    let result = tokio::select! {
+        biased;
+        () = at_once => Err(anyhow!("ended before everything was taken down, as asked")),
+        result = Box::pin(live(&configuration, &options, folder.path(), shutdown)) => result,
+    };
+    let Err(error) = result else {
+        tracing::info!("temporary cluster stopped with all its tasks");
+        return Ok(());
+    };
+    if let Some(command) = containers::removal_command(folder.path()) {
+        writeln!(stderr(), "Containers may be left. This removes them:\n\n  {command}\n").ok();
+    }
+    if !states(folder.path()).any(|state| has_entries(&state.join(TASKS))) {
+        return Err(error);
+    }
+    // Only this folder identifies tasks that still run.
+    let kept = folder.keep();
+    let why = format!("tasks may still run; their folder {} is kept", kept.display());
+    Err(error.context(why))
+}
+
+/// Returns the state directories of all nodes.
+fn states(folder: &Path) -> impl Iterator<Item = PathBuf> {
+    let entries = folder.read_dir().into_iter().flatten().filter_map(Result::ok);
+    entries.map(|entry| entry.path())
+}
+
+/// Whether a folder of a node, which has an entry for each task, has any.
+fn has_entries(folder: &Path) -> bool {
+    folder.read_dir().is_ok_and(|mut entries| entries.next().is_some())
+}
+
+/// Runs the nodes and the sample services until `shutdown`, then stops the nodes.
+async fn live(
+    configuration: &Configuration,
+    options: &Options,
+    folder: &Path,
+    shutdown: impl Future<Output = ()> + Send,
+) -> Result<()> {
+    let (ports, container) = match options.sample {
+        true => {
+            let ports = SamplePorts::reserve(options.replicas).await?;
+            (Some(ports), Box::pin(ContainerSample::find(configuration)).await)
+        }
+        false => (None, None),
+    };
+    tokio::pin!(shutdown);
+    let started = Box::pin(Swarm::start(configuration, options, folder));
+    let mut swarm = tokio::select! {
+        biased;
+        // No service runs yet.
+        () = &mut shutdown => return Ok(()),
+        swarm = started => swarm?,
+    };
+    let tried = match try_out(&mut swarm, options, ports, container, shutdown).await {
+        Ok(()) => containers::await_removal(folder).await,
+        failed => failed,
+    };
+    swarm.end().await;
+    tried
+}
+
+/// Creates the sample services, shows the live view until `shutdown`, and removes all services.
+async fn try_out(
+    swarm: &mut Swarm,
+    options: &Options,
+    ports: Option<SamplePorts>,
+    container: Option<ContainerSample>,
+    shutdown: impl Future<Output = ()>,
+) -> Result<()> {
+    let channel = swarm.channel().await?;
+    let mut services = SampleServices::new(channel.clone());
+    let sample = ports.as_ref().map(|ports| sample::spec(ports, options.replicas)).transpose()?;
+    let welcome = welcome(swarm.nodes(), options, container.as_ref());
+    // A closed standard output is not a reason to stop.
+    std::io::stdout().write_all(welcome.as_bytes()).ok();
+    let watched = async {
+        let base = ports.as_ref().map(SamplePorts::base);
+        match Box::pin(view::follow(channel, base)).await {}
+    };
+    tokio::pin!(watched);
+    let socket = swarm.nodes()[0].socket().to_owned();
+    let mut deployed = Ok(());
+    let running = async {
+        // Completed even after a request to stop: a service that appears after the others have been
+        // listed would not be removed.
+        for spec in sample.into_iter().chain(container.map(|container| container.spec())) {
+            Box::pin(services.create(spec)).await?;
+        }
+        tokio::pin!(shutdown);
+        if !options.compose_file.is_empty() {
+            services.await_cluster().await?;
+            deployed = tokio::select! {
+                biased;
+                () = &mut shutdown => return Ok(()),
+                outcome = Box::pin(stack::deploy(&socket, &options.compose_file)) => outcome,
+            };
+        }
+        // After a failure, the services that were deployed are removed at once.
+        if deployed.is_ok() {
+            shutdown.await;
+        }
+        Ok(())
+    };
+    shown(swarm, &mut watched, running).await?;
+    swarm.complete()?;
+    shown(swarm, &mut watched, services.remove_all()).await?;
+    deployed
+}
+
+/// Waits for `what` while the live view is shown.
+async fn shown(
+    swarm: &mut Swarm,
+    watched: impl Future<Output = ()>,
+    what: impl Future<Output = Result<()>>,
+) -> Result<()> {
+    tokio::select! {
+        biased;
+        error = swarm.watch() => Err(error),
+        done = what => done,
+        () = watched => Ok(()),
+    }
+}
+
+fn welcome(nodes: &[DevNode], options: &Options, container: Option<&ContainerSample>) -> String {
+    let name = sample::NAME;
+    let mut what = String::new();
+    if options.sample {
+        write!(what, ", with a service `{name}` that answers over HTTP").ok();
+    }
+    if !options.compose_file.is_empty() {
+        write!(what, ", with the stack `{}`", stack::NAME).ok();
+    }
+    if let Some(container) = container {
+        write!(what, ", and `{}` in a container", container.name).ok();
+    }
+    let (size, who) = match nodes {
+        [_] => ("one machine".to_owned(), String::new()),
+        _ => (format!("{} nodes on one machine", nodes.len()), listed(nodes)),
+    };
+    let tries = tries(nodes, options, container).join("\n  ");
+    format!(
+        "A swarm of {size}{what}.\n{who}Try in another terminal:\n\n  {tries}\n\n\
+         Ctrl-C ends it; nothing is kept.\n\n"
+    )
+}
+
+/// Commands that the user can try.
+fn tries(nodes: &[DevNode], options: &Options, container: Option<&ContainerSample>) -> Vec<String> {
+    let name = sample::NAME;
+    let first = nodes.first();
+    let socket = first.map(|node| format!("export SWARM_SOCKET={}", node.socket().display()));
+    let mut tries = Vec::from_iter(socket);
+    tries.push("swarmctl node ls".to_owned());
+    if options.sample {
+        tries.push(format!("swarmctl service inspect {name}"));
+        tries.push(format!("swarmctl service update {name} --replicas 5"));
+    }
+    if !options.compose_file.is_empty() {
+        tries
+            .extend(["ps", "logs -f"].map(|verb| format!("swarmctl stack {verb} {}", stack::NAME)));
+    }
+    let scale = |sample: &ContainerSample| format!("swarmctl service scale {}=3", sample.name);
+    tries.extend(container.map(scale));
+    let nap = "swarmctl service create --name nap --image host --command sleep --args 1000";
+    tries.push(nap.to_owned());
+    if options.managers > 1 {
+        tries.extend(first.and_then(DevNode::pid).map(|pid| format!("kill -9 {pid}")));
+    }
+    tries
+}
+
+/// Returns a line for each node: its name, its PID, and the control socket of a manager.
+fn listed(nodes: &[DevNode]) -> String {
+    let mut lines = String::from("\n");
+    for node in nodes {
+        let pid = node.pid().map(|pid| pid.to_string()).unwrap_or_default();
+        let socket = node.socket();
+        let socket = if socket.exists() { socket.display().to_string() } else { String::new() };
+        let line = format!("  {:<12} process {pid:<8} {socket}", node.name());
+        writeln!(lines, "{}", line.trim_end()).ok();
+    }
+    lines + "\n"
+}

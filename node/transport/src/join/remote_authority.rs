@@ -1,0 +1,281 @@
+//! Certificate requests to the CA over the network.
+
+use std::{sync::Arc, time::Duration};
+
+use actors_runtime::environment::Clock;
+use bytes::Bytes;
+use futures_util::{FutureExt, future::BoxFuture};
+use node_os::error_chain::error_chain;
+use prost_types::Timestamp;
+use protocol::wire::{
+    IssueNodeCertificateRequest, NodeCertificateStatusRequest, issuance_status::State,
+    node_ca_client::NodeCaClient,
+};
+use rustls::ClientConfig;
+use tokio::time::{sleep, timeout};
+use tonic::{Status, transport::Channel};
+
+use super::{Error, clock_skew::ClockSkew};
+use crate::{
+    identity::Issuer,
+    remote::{ExpectedPeer, dial},
+};
+
+/// How long a manager may take to accept a request. SwarmKit's managers wait up to 20 seconds for a
+/// leader, and create another node for each request that is repeated meanwhile.
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// How long a manager may take to report the status of a request.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long the whole request may take, and the interval between status calls.
+const ISSUANCE_TIMEOUT: Duration = Duration::from_secs(60);
+const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A certificate request and its progress.
+pub(super) struct CertificateRequest {
+    /// The signing request, in PEM.
+    pub(super) csr: String,
+    /// The join token; empty for a renewal.
+    pub(super) token: String,
+    /// Initial availability of a new node.
+    pub(super) availability: i32,
+    /// The local time, with which the clock skew is determined.
+    pub(super) now: Timestamp,
+    /// The node of the certificate, once a manager has accepted the request. The request is then
+    /// not sent again, since SwarmKit's managers would create another node for it.
+    pub(super) node_id: Option<String>,
+}
+
+/// Requests a certificate and waits until it is issued. After a failure the same `wanted` can be
+/// used again, with any manager.
+pub(super) async fn request_certificate(
+    address: &str,
+    channel: Channel,
+    wanted: &mut CertificateRequest,
+) -> Result<Bytes, Error> {
+    let waited = timeout(ISSUANCE_TIMEOUT, wait_for_certificate(address, channel, wanted)).await;
+    waited.unwrap_or_else(|_| Err(Error::Timeout { address: address.to_owned() }))
+}
+
+async fn wait_for_certificate(
+    address: &str,
+    channel: Channel,
+    wanted: &mut CertificateRequest,
+) -> Result<Bytes, Error> {
+    let mut authority = NodeCaClient::new(channel);
+    let node_id = match wanted.node_id.clone() {
+        Some(node_id) => node_id,
+        None => accepted(address, &mut authority, wanted).await?,
+    };
+    wanted.node_id = Some(node_id.clone());
+    loop {
+        let request = NodeCertificateStatusRequest { node_id: node_id.clone() };
+        let answer = authority.node_certificate_status(request);
+        match timeout(RESPONSE_TIMEOUT, answer).await {
+            Ok(Ok(answer)) => {
+                let skew = ClockSkew::of(answer.metadata(), &wanted.now);
+                let answer = answer.into_inner();
+                let status = answer.status.unwrap_or_default();
+                let issued = answer.certificate.filter(|issued| issued.csr == wanted.csr);
+                match (status.state(), issued) {
+                    (State::Issued | State::Rotate, Some(issued)) => return Ok(issued.certificate),
+                    (State::Failed, Some(_)) => {
+                        let (address, answer) = (address.to_owned(), status.err);
+                        let refused = Error::Refused { address, answer, code: None };
+                        return Err(refused.with(skew));
+                    }
+                    // The request is pending, or the status is that of another request of this node.
+                    (State::Issued | State::Rotate | State::Failed, None)
+                    | (State::Unknown | State::Renew | State::Pending, _) => {}
+                }
+            }
+            Ok(Err(status)) => {
+                let error = refused(address, &status, wanted);
+                if !error.is_retryable() {
+                    return Err(error);
+                }
+            }
+            Err(_) => {}
+        }
+        sleep(REQUEST_INTERVAL).await;
+    }
+}
+
+/// Sends the request. Returns the ID of the node that the certificate is for.
+async fn accepted(
+    address: &str,
+    authority: &mut NodeCaClient<Channel>,
+    wanted: &CertificateRequest,
+) -> Result<String, Error> {
+    let request = IssueNodeCertificateRequest {
+        csr: wanted.csr.clone().into(),
+        token: wanted.token.clone(),
+        availability: wanted.availability,
+        ..Default::default()
+    };
+    let asked = timeout(ACCEPT_TIMEOUT, authority.issue_node_certificate(request)).await;
+    let late = |_| Error::Timeout { address: address.to_owned() };
+    let asked = asked.map_err(late)?.map_err(|status| refused(address, &status, wanted))?;
+    if let Some(skew) = ClockSkew::of(asked.metadata(), &wanted.now) {
+        tracing::warn!(%skew, "clock skew detected");
+    }
+    Ok(asked.into_inner().node_id)
+}
+
+fn refused(address: &str, status: &Status, wanted: &CertificateRequest) -> Error {
+    Error::refused(address, status).with(ClockSkew::of(status.metadata(), &wanted.now))
+}
+
+/// Returns the addresses of known managers, best first.
+pub type ManagerAddressesFn = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
+
+/// Renews certificates through other managers.
+#[derive(Clone)]
+pub struct RemoteAuthority {
+    managers: ManagerAddressesFn,
+    tls: Arc<ClientConfig>,
+    clock: Arc<dyn Clock>,
+}
+
+impl RemoteAuthority {
+    /// Sends requests to `managers`, with the certificate of this node in `tls`.
+    pub fn new(
+        managers: ManagerAddressesFn,
+        tls: Arc<ClientConfig>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        Self { managers, tls, clock }
+    }
+
+    /// Returns the addresses of the managers that are known now, best first.
+    pub fn managers(&self) -> Vec<String> {
+        (self.managers)()
+    }
+
+    async fn ask(&self, csr: String) -> Result<Bytes, Error> {
+        let now = self.clock.now();
+        let mut wanted =
+            CertificateRequest { csr, token: String::new(), availability: 0, now, node_id: None };
+        let mut last = Error::NoManager;
+        for address in (self.managers)() {
+            let asked = match dial(&address, ExpectedPeer::Authority, self.tls.clone()).await {
+                Ok(connection) => {
+                    request_certificate(&address, connection.channel, &mut wanted).await
+                }
+                Err(error) => Err(error.into()),
+            };
+            match asked {
+                Ok(certificate) => return Ok(certificate),
+                // The next manager may succeed. An error that a manager returned is kept if others
+                // cannot be reached, because it says more.
+                Err(Error::Dial(_)) if matches!(last, Error::Refused { .. }) => {}
+                Err(error) => last = error,
+            }
+        }
+        Err(last)
+    }
+}
+
+impl Issuer for RemoteAuthority {
+    fn issue(&self, csr: String) -> BoxFuture<'static, Result<Bytes, String>> {
+        let authority = self.clone();
+        async move { authority.ask(csr).await.map_err(|error| error_chain(&error)) }.boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+    use protocol::wire::{
+        Certificate, IssuanceStatus, IssueNodeCertificateResponse, NodeCertificateStatusResponse,
+        node_ca_server::{NodeCa, NodeCaServer},
+    };
+    use tokio::net::TcpListener;
+    use tokio_stream::wrappers::TcpListenerStream;
+    use tonic::{
+        Code, Request, Response,
+        transport::{Endpoint, Server},
+    };
+
+    use super::*;
+    use node_os::clock::SystemClock;
+
+    const CSR: &str = "csr";
+
+    /// SwarmKit's managers while they lose their quorum. They create a node for each accepted request.
+    #[derive(Clone, Default)]
+    struct Managers {
+        nodes: Arc<AtomicUsize>,
+        asked: Arc<AtomicUsize>,
+    }
+
+    #[tonic::async_trait]
+    impl NodeCa for Managers {
+        async fn issue_node_certificate(
+            &self,
+            _: Request<IssueNodeCertificateRequest>,
+        ) -> Result<Response<IssueNodeCertificateResponse>, Status> {
+            let node_id = format!("node{}", self.nodes.fetch_add(1, Relaxed));
+            Ok(Response::new(IssueNodeCertificateResponse { node_id, ..Default::default() }))
+        }
+
+        async fn node_certificate_status(
+            &self,
+            request: Request<NodeCertificateStatusRequest>,
+        ) -> Result<Response<NodeCertificateStatusResponse>, Status> {
+            assert_eq!(request.into_inner().node_id, "node0");
+            match self.asked.fetch_add(1, Relaxed) {
+                0 => Err(Status::new(Code::Unknown, "The swarm does not have a leader.")),
+                1 => Err(Status::new(Code::Internal, "anything else")),
+                _ => {
+                    let status =
+                        IssuanceStatus { state: State::Issued.into(), ..Default::default() };
+                    let certificate = Certificate {
+                        csr: CSR.into(),
+                        certificate: "it".into(),
+                        ..Default::default()
+                    };
+                    let (status, certificate) = (Some(status), Some(certificate));
+                    Ok(Response::new(NodeCertificateStatusResponse { status, certificate }))
+                }
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn accepted_request_is_not_repeated() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let address = listener.local_addr().expect("an address").to_string();
+        let managers = Managers::default();
+        let serving = Server::builder()
+            .add_service(NodeCaServer::new(managers.clone()))
+            .serve_with_incoming(TcpListenerStream::new(listener));
+        let asked = async {
+            let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("an address");
+            let channel = endpoint.connect().await.expect("it listens");
+            let (token, now) = (String::new(), SystemClock.now());
+            let mut wanted = CertificateRequest {
+                csr: CSR.to_owned(),
+                token,
+                availability: 0,
+                now,
+                node_id: None,
+            };
+            let error = request_certificate(&address, channel.clone(), &mut wanted)
+                .await
+                .expect_err("refused");
+            assert!(error.to_string().contains("anything else"), "{error}");
+            let certificate =
+                request_certificate(&address, channel, &mut wanted).await.expect("issued");
+            assert_eq!(certificate, "it");
+            assert_eq!(managers.nodes.load(Relaxed), 1, "nodes were made of one request");
+        };
+        tokio::select! {
+            biased;
+            () = asked => {}
+            _ = serving => panic!("it serves"),
+        }
+    }
+}

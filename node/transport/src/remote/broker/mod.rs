@@ -1,0 +1,155 @@
+//! The connection broker of this node's agent. It selects the manager in this process while that is the
+//! leader, and otherwise a remote manager at random by weight. Managers that are not the leader forward the
+//! calls.
+
+mod connection;
+mod dedicated_thread;
+mod removal;
+mod task_lists;
+#[cfg(test)]
+mod tests;
+
+use std::{cell::RefCell, rc::Rc, sync::Arc};
+
+use actors_agent::agent::port::{
+    self, HeartbeatJob, Manager, ManagerError, ManagerFuture, SessionUpdate,
+};
+use actors_runtime::environment::Environment;
+use actors_sessions::dispatcher::LocalBroker;
+use bytes::Bytes;
+use futures_util::future::{LocalBoxFuture, ready};
+use protocol::{
+    id::NodeId,
+    wire::{NodeRole, issuance_status},
+};
+use rand::{Rng, rngs::StdRng};
+use rustls::ClientConfig;
+
+use self::connection::RemoteDispatcherConnection;
+pub use self::{dedicated_thread::DedicatedThread, removal::Removal};
+use crate::managers::persistent_remotes::ObservedAttempt;
+pub use crate::managers::persistent_remotes::PersistentRemotes;
+
+/// Receives what managers report about this node. The agent calls it on its own thread, so it must not block.
+pub trait NodeUpdateHandler: 'static {
+    /// The node object has changed: its current role, not the desired one, and the state of its certificate.
+    fn on_node_changed(&self, role: NodeRole, certificate: issuance_status::State);
+
+    /// A manager has sent the trusted root certificates, in PEM. They may be unchanged.
+    fn on_root_changed(&self, pem: Bytes);
+
+    /// The cluster has removed this node, and all its tasks are removed.
+    fn on_removed(&self);
+
+    /// Another machine uses the identity of this node. The leader's `error` names both machines.
+    fn on_duplicate(&self, error: String);
+}
+
+/// Ignores all reports.
+impl NodeUpdateHandler for () {
+    fn on_node_changed(&self, _: NodeRole, _: issuance_status::State) {}
+
+    fn on_root_changed(&self, _: Bytes) {}
+
+    fn on_removed(&self) {}
+
+    fn on_duplicate(&self, _: String) {}
+}
+
+/// The dependencies of a [`WeightedBroker`].
+pub struct BrokerConfig {
+    /// This node. The broker never selects it as a remote manager.
+    pub own: NodeId,
+    /// The dispatcher in this process, if this node is a manager.
+    pub local: Option<LocalBroker>,
+    /// The TLS configuration with this node's certificate.
+    pub tls: Arc<ClientConfig>,
+    /// The thread that sends heartbeats.
+    pub heartbeat_thread: DedicatedThread,
+    /// The known managers and their weights.
+    pub remotes: PersistentRemotes,
+    /// Whether the cluster has removed this node.
+    pub removal: Removal,
+    /// The source of randomness.
+    pub environment: Environment,
+    /// Receives what managers report about this node.
+    pub listener: Rc<dyn NodeUpdateHandler>,
+}
+
+/// Selects among the known managers by weight.
+pub struct WeightedBroker {
+    own: NodeId,
+    local: Option<LocalBroker>,
+    tls: Arc<ClientConfig>,
+    heartbeat_thread: DedicatedThread,
+    remotes: PersistentRemotes,
+    removal: Removal,
+    random: RefCell<StdRng>,
+    listener: Rc<dyn NodeUpdateHandler>,
+}
+
+impl WeightedBroker {
+    /// Creates a broker from its dependencies.
+    pub fn new(config: BrokerConfig) -> Self {
+        let BrokerConfig {
+            own,
+            local,
+            tls,
+            heartbeat_thread,
+            remotes,
+            removal,
+            environment,
+            listener,
+        } = config;
+        let random = RefCell::new(environment.entropy.fork("remote/managers", 0));
+        Self { own, local, tls, heartbeat_thread, remotes, removal, random, listener }
+    }
+}
+
+impl port::ConnectionBroker for WeightedBroker {
+    fn select(&self) -> ManagerFuture<Arc<dyn Manager>> {
+        if let Some(local) = self.local.as_ref().and_then(LocalBroker::leading) {
+            return Box::pin(ready(Ok(local)));
+        }
+        if self.removal.is_known() {
+            let refusal = "the certificate of a removed node is not renewed".to_owned();
+            return Box::pin(ready(Err(ManagerError::Removed(refusal))));
+        }
+        let draw = self.random.borrow_mut().r#gen();
+        let Some(remote) = self.remotes.select(&self.own, draw) else {
+            let error = ManagerError::Failed("no remote hosts provided".to_owned());
+            return Box::pin(ready(Err(error)));
+        };
+        // If the agent cancels a slow connection attempt, that also counts as a failure of the manager.
+        let attempt = ObservedAttempt::new(self.remotes.clone(), remote);
+        let (tls, thread, removal) =
+            (self.tls.clone(), self.heartbeat_thread.clone(), self.removal.clone());
+        let connected = RemoteDispatcherConnection::connect(attempt, tls, thread, removal);
+        Box::pin(async move { Ok(Arc::new(connected.await?) as Arc<dyn Manager>) })
+    }
+
+    fn apply_update(&self, update: SessionUpdate) {
+        match update {
+            SessionUpdate::Managers(managers) => self.remotes.update(&managers),
+            SessionUpdate::Node(node) => {
+                let certificate = node.certificate.as_ref();
+                let state = certificate.and_then(|certificate| certificate.status.as_ref());
+                let state = state.map_or(issuance_status::State::Unknown, |status| status.state());
+                self.listener.on_node_changed(node.role(), state);
+            }
+            SessionUpdate::Root(pem) => self.listener.on_root_changed(pem),
+            // Nothing on this node encrypts networks yet.
+            SessionUpdate::Keys(_) => {}
+            SessionUpdate::Removed => self.listener.on_removed(),
+            SessionUpdate::Duplicate(error) => self.listener.on_duplicate(error),
+        }
+    }
+
+    fn run_heartbeats(&self, heartbeats: HeartbeatJob) -> LocalBoxFuture<'static, ManagerError> {
+        let ended = self.heartbeat_thread.run(heartbeats);
+        Box::pin(async move {
+            let gone = || ManagerError::Failed("the heartbeats' thread is gone".to_owned());
+            ended.await.unwrap_or_else(gone)
+        })
+    }
+}

@@ -1,0 +1,66 @@
+//! Whether the cluster has removed this node.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
+use protocol::id::NodeId;
+
+/// Detects from the errors of managers that this node was removed. Clones share the result.
+///
+/// SwarmKit's managers report the removal only in the error text, so this compares the text. It must contain
+/// the ID of this node, because the removed node can also be a manager that forwards the call. Only errors
+/// from managers whose certificate was verified may be observed.
+#[derive(Clone, Debug)]
+pub struct Removal {
+    sentence: Arc<str>,
+    is_known: Arc<AtomicBool>,
+}
+
+impl Removal {
+    /// Creates the state of a node that is not known to be removed.
+    pub fn new(node_id: &NodeId) -> Self {
+        let sentence = format!("node {node_id} was removed from swarm").into();
+        Self { sentence, is_known: Arc::default() }
+    }
+
+    /// Returns whether the text of an error says that this node was removed. That is final, because IDs are
+    /// never reused.
+    pub fn observe(&self, refusal: &str) -> bool {
+        let is_removed = refusal.contains(&*self.sentence);
+        self.is_known.fetch_or(is_removed, Ordering::Relaxed);
+        is_removed
+    }
+
+    /// Returns whether a manager has reported the removal.
+    pub fn is_known(&self) -> bool {
+        self.is_known.load(Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use actors_security::access::logic::{AccessDenied, CertificateRejected};
+
+    use super::*;
+
+    #[test]
+    fn only_a_refusal_that_names_this_node_as_removed_counts() {
+        let denied = |unfit: CertificateRejected| AccessDenied::Peer(unfit).to_string();
+        for (refusal, expected) in [
+            (denied(CertificateRejected::Removed("n1".into())), true),
+            (denied(CertificateRejected::Removed("n2".into())), false),
+            (denied(CertificateRejected::Removed("n11".into())), false),
+            (denied(CertificateRejected::Unknown("n1".into())), false),
+            (AccessDenied::Expired("n1".into()).to_string(), false),
+            ("node not found".to_owned(), false),
+            ("nothing listens on 10.0.0.1:4242".to_owned(), false),
+        ] {
+            let removal = Removal::new(&"n1".into());
+            assert_eq!(removal.observe(&refusal), expected, "{refusal}");
+            removal.observe("a later connection failure");
+            assert_eq!(removal.is_known(), expected, "{refusal}");
+        }
+    }
+}

@@ -1,0 +1,437 @@
+//! Sends raft messages to one member: connects, sends one message after the other, and reports their delivery
+//! to raft.
+
+use std::{
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use actors_runtime::supervision::{ExponentialBackoff, Recipient};
+use actors_state::raft::{DeliveryReport, DeliveryStatus, MemberRemoved};
+use futures_util::{
+    future::{BoxFuture, OptionFuture},
+    stream,
+};
+use protocol::{
+    error_code::ErrorCode,
+    raftpb::{self, MessageType},
+    wire::{ProcessRaftMessageRequest, ResolveAddressRequest, raft_client::RaftClient},
+};
+use rand::{Rng, rngs::OsRng};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep, timeout},
+};
+use tonic::{Code, Request, Status, metadata::AsciiMetadataValue, transport::Channel};
+
+use super::{ADDRESS, TransportConfig, chunks::chunks, coalesce::coalesce};
+use crate::remote::{DialError, ExpectedPeer, ManagerConnection, dial, error_chain};
+
+/// The time limit for sending one chunk.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a member may take to process a snapshot after its last chunk.
+const SNAPSHOT_READ_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The delay before connecting to an unreachable member again.
+const RECONNECT_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff { first: Duration::from_millis(100), max: Duration::from_secs(1) };
+
+/// Consecutive failures after which a member counts as unreachable.
+const UNREACHABLE_FAILURES_MIN: u32 = 3;
+
+/// How often to connect to the leader again after its machine has refused a connection, in milliseconds. A
+/// machine refuses connections at once.
+const REFUSED_REPORT_INTERVAL_MS: std::ops::Range<u64> = 60..90;
+
+/// How often, and with which delay, to connect again to a leader whose machine accepts connections and drops
+/// them. A process that exits may close its connections before its port.
+const DROPPED_MAX: u32 = 5;
+const DROPPED_RETRY_DELAY: Duration = Duration::from_millis(5);
+
+/// How long a connection may be idle before it is closed.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+
+/// Sends messages to one member.
+pub(super) struct PeerSender {
+    to: u64,
+    way: TransportConfig,
+    /// The advertised address of this manager; `None` if it is not valid as metadata.
+    address: Option<AsciiMetadataValue>,
+    raft: Recipient<DeliveryReport>,
+    waiting: mpsc::Receiver<raftpb::Message>,
+    /// Consecutive failures to connect to the member.
+    failures: u32,
+    /// Whether the log says that the member is unreachable.
+    is_reported_unreachable: bool,
+}
+
+/// Why a connection is no longer used.
+enum DisconnectReason {
+    /// The other end closed the connection, or it failed. The current message is lost.
+    Closed,
+    /// The member has a new address, or this node a new certificate: connect again.
+    Again,
+    /// No messages arrive.
+    Idle,
+}
+
+/// The result of sending one message.
+type SendResult = Result<(), Status>;
+
+/// A message that is being sent.
+type SendFuture = BoxFuture<'static, (raftpb::Message, SendResult)>;
+
+impl PeerSender {
+    pub(super) fn new(
+        to: u64,
+        way: TransportConfig,
+        raft: Recipient<DeliveryReport>,
+        waiting: mpsc::Receiver<raftpb::Message>,
+    ) -> Self {
+        let address = AsciiMetadataValue::try_from(&way.address).ok();
+        Self { to, way, address, raft, waiting, failures: 0, is_reported_unreachable: false }
+    }
+
+    /// Sends messages until none arrive for [`IDLE_MAX`]. Returns the raft ID of the member.
+    pub(super) async fn run(mut self) -> u64 {
+        while let Ok(Some(first)) = timeout(IDLE_MAX, self.waiting.recv()).await {
+            match self.connect().await {
+                Ok((address, connection)) => {
+                    self.on_reachable();
+                    match self.send_until_disconnect(&address, connection, Some(first)).await {
+                        DisconnectReason::Closed => self.report_refused_leader().await,
+                        DisconnectReason::Again => {}
+                        DisconnectReason::Idle => break,
+                    }
+                }
+                Err(error) => {
+                    self.on_unreachable(&error);
+                    self.report_lost(&first).await;
+                    if self.is_reported_unreachable {
+                        let found = self.resolve().await;
+                        self.way.directory.report_wrong_address(self.to, found);
+                    }
+                    self.back_off().await;
+                }
+            }
+        }
+        self.close().await;
+        self.to
+    }
+
+    /// Closes the queue and reports the messages that are still in it as lost.
+    async fn close(&mut self) {
+        self.waiting.close();
+        while let Some(message) = self.waiting.recv().await {
+            self.report_lost(&message).await;
+        }
+    }
+
+    /// Sends `first` and the queued messages until the connection ends, and then reports what was lost.
+    /// Without that report, raft would wait for a lost snapshot and send the member nothing else.
+    async fn send_until_disconnect(
+        &mut self,
+        address: &str,
+        connection: ManagerConnection,
+        mut first: Option<raftpb::Message>,
+    ) -> DisconnectReason {
+        let mut snapshot = None;
+        let end = self.send_messages(address, connection, &mut first, &mut snapshot).await;
+        if snapshot.is_some() {
+            self.report(DeliveryStatus::SnapshotFailed).await;
+        }
+        if let Some(unsent) = first {
+            self.report_lost(&unsent).await;
+        }
+        end
+    }
+
+    /// Sends one message after the other, merged where possible. A snapshot is sent in parallel. When the
+    /// connection ends, `snapshot` contains the snapshot that was not delivered, and `first` the next
+    /// message.
+    async fn send_messages(
+        &mut self,
+        address: &str,
+        connection: ManagerConnection,
+        first: &mut Option<raftpb::Message>,
+        snapshot: &mut Option<SendFuture>,
+    ) -> DisconnectReason {
+        let ManagerConnection { channel, mut ended, shown, .. } = connection;
+        loop {
+            let arrived: OptionFuture<_> = snapshot.as_mut().into();
+            let waiting = async {
+                match first.take() {
+                    Some(first) => Some(first),
+                    None => timeout(IDLE_MAX, self.waiting.recv()).await.unwrap_or_default(),
+                }
+            };
+            let message = tokio::select! {
+                biased;
+                _ = &mut ended => return DisconnectReason::Closed,
+                Some((message, outcome)) = arrived => {
+                    *snapshot = None;
+                    if !self.report_result(&message, outcome).await {
+                        return DisconnectReason::Closed;
+                    }
+                    continue;
+                }
+                message = waiting => message,
+            };
+            let Some(message) = message else { return DisconnectReason::Idle };
+            let has_moved = self.way.directory.address(self.to).is_some_and(|now| now != address);
+            // The member uses the certificate with which the connection was made.
+            if has_moved || snapshot.is_none() && shown.is_outdated() {
+                self.report_lost(&message).await;
+                return DisconnectReason::Again;
+            }
+            if message.r#type() == MessageType::MsgSnap {
+                if snapshot.is_some() {
+                    self.report(DeliveryStatus::SnapshotFailed).await;
+                } else {
+                    *snapshot = Some(Box::pin(send_message(
+                        channel.clone(),
+                        message,
+                        self.address.clone(),
+                    )));
+                }
+                continue;
+            }
+            let (message, next) = coalesce(message, || self.waiting.try_recv().ok());
+            *first = next;
+            let address = self.address.clone();
+            let (message, outcome) = send_message(channel.clone(), message, address).await;
+            if !self.report_result(&message, outcome).await {
+                return DisconnectReason::Closed;
+            }
+        }
+    }
+
+    /// Reports the delivery of a message to raft. Returns whether the connection is still usable.
+    async fn report_result(&mut self, message: &raftpb::Message, outcome: SendResult) -> bool {
+        match outcome {
+            Ok(()) => {
+                if message.r#type() == MessageType::MsgSnap {
+                    self.report(DeliveryStatus::SnapshotDelivered).await;
+                }
+                true
+            }
+            Err(status) if is_removal(&status) => {
+                self.report(DeliveryStatus::MemberRemoved).await;
+                true
+            }
+            Err(status) => {
+                tracing::debug!(
+                    raft_id = self.to,
+                    error = status.message(),
+                    "raft message not delivered"
+                );
+                self.report_lost(message).await;
+                false
+            }
+        }
+    }
+
+    async fn report_lost(&self, message: &raftpb::Message) {
+        report_lost(&self.raft, message).await;
+    }
+
+    async fn report(&self, delivery: DeliveryStatus) {
+        self.raft.send(DeliveryReport { to: self.to, delivery }).await.ok();
+    }
+
+    /// Logs that an unreachable member is reachable again.
+    fn on_reachable(&mut self) {
+        self.failures = 0;
+        if std::mem::take(&mut self.is_reported_unreachable) {
+            tracing::info!(raft_id = self.to, "raft peer reachable again");
+        }
+    }
+
+    /// Logs that a member is unreachable. The first failures are no warning, because the member may be
+    /// starting.
+    fn on_unreachable(&mut self, error: &DialError) {
+        self.failures = self.failures.saturating_add(1);
+        let (raft_id, error) = (self.to, error_chain(error));
+        if self.failures == UNREACHABLE_FAILURES_MIN {
+            self.is_reported_unreachable = true;
+            tracing::warn!(raft_id, error, "raft peer unreachable");
+        } else {
+            tracing::debug!(raft_id, error, "raft peer unreachable");
+        }
+    }
+
+    /// Waits before the next connection attempt. Messages that arrive meanwhile would be outdated and are
+    /// dropped.
+    async fn back_off(&mut self) {
+        let until = Instant::now() + RECONNECT_BACKOFF.delay(self.failures);
+        let mut waited = pin!(tokio::time::sleep_until(until));
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut waited => return,
+                message = self.waiting.recv() => match message {
+                    Some(message) => self.report_lost(&message).await,
+                    None => return,
+                },
+            }
+        }
+    }
+
+    /// Reports to raft that the machine of the leader refuses connections, until another member leads. Raft
+    /// can then elect a new leader without waiting for the election timeout. The report is repeated, because
+    /// a delayed message of the old leader can make raft follow it again.
+    async fn report_refused_leader(&self) {
+        let leads = |leader| leader == self.to;
+        if !self.leader().is_some_and(leads) {
+            return;
+        }
+        let mut dropped = 0;
+        while self.leader().is_none_or(leads) {
+            match self.connect().await {
+                Err(DialError::Refused { .. }) => {
+                    self.report(DeliveryStatus::ConnectionRefused).await;
+                    sleep(Duration::from_millis(OsRng.gen_range(REFUSED_REPORT_INTERVAL_MS))).await;
+                }
+                Err(DialError::Handshake { .. }) if dropped < DROPPED_MAX => {
+                    dropped += 1;
+                    sleep(DROPPED_RETRY_DELAY * dropped).await;
+                }
+                Ok(_) | Err(_) => return,
+            }
+        }
+    }
+
+    fn leader(&self) -> Option<u64> {
+        self.way.directory.group().status().leader
+    }
+
+    async fn connect(&self) -> Result<(String, ManagerConnection), DialError> {
+        let address = match self.way.directory.address(self.to) {
+            Some(address) => address,
+            None => self.resolve().await.unwrap_or_default(),
+        };
+        let connection = dial(&address, ExpectedPeer::Manager, self.way.tls.clone()).await?;
+        let expected = self.way.directory.node_id(self.to);
+        if connection.node_id.is_none() || connection.node_id != expected {
+            return Err(DialError::WrongNode { address });
+        }
+        Ok((address, connection))
+    }
+
+    /// Asks other managers for the address of the member. One of the known managers may be the member itself.
+    async fn resolve(&self) -> Option<String> {
+        let wanted = self.way.directory.node_id(self.to);
+        let known = self.way.directory.other_addresses();
+        let remembered = self.way.remotes.addresses().into_iter();
+        let remembered: Vec<_> = remembered.filter(|other| !known.contains(other)).collect();
+        for other in known.into_iter().chain(remembered) {
+            let Ok(connection) = dial(&other, ExpectedPeer::Manager, self.way.tls.clone()).await
+            else {
+                continue;
+            };
+            // The member itself may only know its former address.
+            if connection.node_id.is_some() && connection.node_id == wanted {
+                return Some(other);
+            }
+            let asked = ResolveAddressRequest { raft_id: self.to };
+            let mut other = RaftClient::new(connection.channel);
+            if let Ok(Ok(found)) = timeout(CHUNK_TIMEOUT, other.resolve_address(asked)).await {
+                return Some(found.into_inner().addr);
+            }
+        }
+        None
+    }
+}
+
+/// Reports to raft that a message was not delivered.
+pub(super) async fn report_lost(raft: &Recipient<DeliveryReport>, message: &raftpb::Message) {
+    let to = message.to.unwrap_or_default();
+    if message.r#type() == MessageType::MsgSnap {
+        raft.send(DeliveryReport { to, delivery: DeliveryStatus::SnapshotFailed }).await.ok();
+    }
+    raft.send(DeliveryReport { to, delivery: DeliveryStatus::Unreachable }).await.ok();
+}
+
+fn is_removal(status: &Status) -> bool {
+    let is_text = |text: &str| status.code() == Code::NotFound && text == MemberRemoved.to_string();
+    ErrorCode::MemberRemoved.matches(status, is_text)
+}
+
+/// Sends one message and waits until the member has accepted it.
+async fn send_message(
+    channel: Channel,
+    message: raftpb::Message,
+    address: Option<AsciiMetadataValue>,
+) -> (raftpb::Message, SendResult) {
+    let outcome = match send_stream(channel.clone(), message.clone(), address).await {
+        Err(status) if status.code() == Code::Unimplemented => send_unary(channel, &message).await,
+        outcome => outcome,
+    };
+    (message, outcome)
+}
+
+/// Sends one message in as many chunks as it needs. It fails only when no chunk was sent within the time
+/// limit.
+async fn send_stream(
+    channel: Channel,
+    message: raftpb::Message,
+    address: Option<AsciiMetadataValue>,
+) -> SendResult {
+    let (is_snapshot, parts) = (message.r#type() == MessageType::MsgSnap, chunks(message));
+    let (all, gone) = (parts.len(), Arc::new(AtomicUsize::new(0)));
+    let counter = gone.clone();
+    let parts = stream::iter(parts.inspect(move |_| {
+        counter.fetch_add(1, Ordering::Relaxed);
+    }));
+    let mut member = RaftClient::new(channel);
+    let mut request = Request::new(parts);
+    if let Some(address) = address {
+        request.metadata_mut().insert(ADDRESS, address);
+    }
+    let mut call = pin!(member.stream_raft_message(request));
+    loop {
+        let before = gone.load(Ordering::Relaxed);
+        let within =
+            if is_snapshot && before == all { SNAPSHOT_READ_TIMEOUT } else { CHUNK_TIMEOUT };
+        match timeout(within, &mut call).await {
+            Ok(answered) => return answered.map(drop),
+            Err(_) if gone.load(Ordering::Relaxed) == before => return Err(timeout_status()),
+            Err(_) => {}
+        }
+    }
+}
+
+/// Sends one message to a member that does not support streams.
+async fn send_unary(channel: Channel, message: &raftpb::Message) -> SendResult {
+    let mut member = RaftClient::new(channel);
+    let request = ProcessRaftMessageRequest { message: Some(message.clone()) };
+    let answered = timeout(CHUNK_TIMEOUT, member.process_raft_message(request)).await;
+    answered.map_err(|_| timeout_status()).and_then(|answered| answered.map(drop))
+}
+
+fn timeout_status() -> Status {
+    Status::deadline_exceeded("it took too long")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn code_of_an_error_decides_before_its_text() {
+        let removed = MemberRemoved.to_string();
+        for (status, expected) in [
+            (Status::not_found(&removed), true),
+            (ErrorCode::MemberRemoved.add_to(Status::not_found("another text")), true),
+            (ErrorCode::NotLeader.add_to(Status::not_found(&removed)), false),
+            (Status::not_found("another text"), false),
+        ] {
+            assert_eq!(is_removal(&status), expected, "{status:?}");
+        }
+    }
+}
