@@ -96,7 +96,7 @@ pub(crate) fn command() -> clap::Command {
         _ => verb,
     };
     Arguments::command()
-        .version(env!("CARGO_PKG_VERSION"))
+        .version(env!("SWARM_VERSION"))
         .disable_version_flag(true)
         .arg(version.action(ArgAction::Version).help("Print the version"))
         .mut_subcommands(|group| group.mut_subcommands(with_docker_forms))
@@ -158,7 +158,7 @@ mod tests {
             assert!(matches.is_ok(), "{line}");
         }
         let version = command().try_get_matches_from([NAME, "--version"]).unwrap_err();
-        assert_eq!(version.to_string(), concat!("swarmctl ", env!("CARGO_PKG_VERSION"), "\n"));
+        assert_eq!(version.to_string(), concat!("swarmctl ", env!("SWARM_VERSION"), "\n"));
     }
 
     fn warned(line: &str, value: &str) -> Vec<String> {

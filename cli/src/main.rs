@@ -69,7 +69,7 @@ fn main() -> ExitCode {
 async fn run(arguments: Arguments) -> Result<(), Error> {
     let connection = &arguments.connection;
     match arguments.command {
-        Command::Version => text::print_line(concat!("swarmctl ", env!("CARGO_PKG_VERSION"))),
+        Command::Version => text::print_line(concat!("swarmctl ", env!("SWARM_VERSION"))),
         Command::Cluster(command) => Box::pin(cluster::run(command, connection)).await,
         Command::Completion { shell } => {
             text::print(&text::Page::of_document(arguments::completion(shell)))

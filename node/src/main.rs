@@ -83,7 +83,7 @@ fn wrong_usage(error: &clap::Error) -> String {
 
 fn run(Arguments { configuration, command }: Arguments) -> Result<()> {
     if configuration.version {
-        writeln!(io::stdout(), "swarmd {}", env!("CARGO_PKG_VERSION")).ok();
+        writeln!(io::stdout(), "swarmd {}", env!("SWARM_VERSION")).ok();
         return Ok(());
     }
     begin_log(&configuration);
