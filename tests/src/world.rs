@@ -1,4 +1,4 @@
-//! The vocabulary of scenarios: a simulated cluster with clients and all checkers. `docs/simulation.md` has
+//! The vocabulary of scenarios: a simulated cluster with clients and all checkers. `docs/internals/simulation.md` has
 //! an example.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};

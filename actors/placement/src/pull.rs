@@ -1,6 +1,6 @@
 //! Replacements that only pull their image, while the task that they replace still runs. The updater
 //! creates them, the scheduler may give them the room of that task, and the agent reports the image
-//! (`docs/design/updater.md`).
+//! (`docs/internals/design/updater.md`).
 
 use std::sync::Arc;
 

@@ -42,7 +42,7 @@ pub fn free_bytes(service: &Service) -> usize {
 }
 
 /// Whether a task is outdated and must be replaced. The rules are in
-/// `docs/compatibility/orchestration.md`, section Updates.
+/// `docs/internals/compatibility/orchestration.md`, section Updates.
 pub fn is_dirty(task: &Task, service: &Service, node: Option<&Arc<Node>>) -> bool {
     if task.spec_version.is_some() && task.spec_version == service.spec_version {
         return false;

@@ -2,7 +2,7 @@
 //!
 //! `yaml` parses a file into a tree whose nodes know their positions. `load` interpolates variables,
 //! expands short forms, and merges several files into one tree. `convert` turns that into specs.
-//! `docs/compose.md` describes every key.
+//! `docs/reference/compose.md` describes every key.
 
 mod context;
 mod convert;

@@ -1,4 +1,4 @@
-//! The flags of `swarmd` and their defaults: `docs/compatibility/swarmctl.md`.
+//! The flags of `swarmd` and their defaults: `docs/internals/compatibility/swarmctl.md`.
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},

@@ -1,4 +1,4 @@
-//! The container network of a node (`docs/design/overlay.md`). Each overlay network has a router on the
+//! The container network of a node (`docs/internals/design/overlay.md`). Each overlay network has a router on the
 //! machine: a network namespace that containers join through `macvlan`. The kernel forwards their packets,
 //! and this crate only programs it.
 //!

@@ -1,4 +1,4 @@
-//! Long-lived futures as children of a supervision tree (`docs/design/supervision.md`).
+//! Long-lived futures as children of a supervision tree (`docs/internals/design/supervision.md`).
 
 use std::{cell::Cell, fmt, future::pending, rc::Rc};
 

@@ -176,7 +176,7 @@ fn concurrent_writes_are_grouped_while_commits_are_slow() {
     });
 }
 
-/// The example of `docs/simulation.md`.
+/// The example of `docs/internals/simulation.md`.
 #[test]
 fn a_leader_that_only_hears_gives_way() {
     simulate(async || {
@@ -196,7 +196,7 @@ fn a_leader_that_only_hears_gives_way() {
 /// Every example in the documentation must be one of these tests.
 #[test]
 fn examples_in_the_documentation_are_tests() {
-    let page = include_str!("../../../docs/simulation.md");
+    let page = include_str!("../../../docs/internals/simulation.md");
     let tests = include_str!("main.rs");
     let lines = |text: &str| {
         let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());

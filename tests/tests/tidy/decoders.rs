@@ -1,4 +1,4 @@
-//! `docs/design/decoders.md` names every source file that decodes data, with its tests.
+//! `docs/internals/design/decoders.md` names every source file that decodes data, with its tests.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -67,7 +67,7 @@ fn namesake_in_another_module_does_not_count() {
 
 #[test]
 fn every_decoder_has_its_test() {
-    let page = fs::read_to_string(root().join("docs/design/decoders.md")).expect("it exists");
+    let page = fs::read_to_string(root().join("docs/internals/design/decoders.md")).expect("it exists");
     let sources = sources();
     let rows: Vec<Vec<&str>> = page
         .lines()

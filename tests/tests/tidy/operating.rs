@@ -1,4 +1,4 @@
-//! `docs/operating.md` lists every error that ends a daemon, with its exact text, and no text that the daemon
+//! `docs/reference/messages.md` lists every error that ends a daemon, with its exact text, and no text that the daemon
 //! does not print.
 
 use std::fs;
@@ -63,7 +63,7 @@ fn constant(text: &str) -> impl Iterator<Item = &str> {
 #[test]
 fn every_error_of_a_daemon_is_explained() {
     let read = |path: &str| fs::read_to_string(root().join(path)).expect("a file of the project");
-    let page = read("docs/operating.md");
+    let page = read("docs/reference/messages.md");
     let page = page.split_whitespace().collect::<Vec<_>>().join(" ");
     let mut complaints = Vec::new();
     for file in FILES {
@@ -75,7 +75,7 @@ fn every_error_of_a_daemon_is_explained() {
             }
         }
     }
-    assert_none("errors that docs/operating.md does not explain", &complaints);
+    assert_none("errors that docs/reference/messages.md does not explain", &complaints);
 }
 
 /// Returns the texts in the first column of all tables in a section.
@@ -88,7 +88,7 @@ fn quoted<'p>(page: &'p str, heading: &str) -> Vec<&'p str> {
 
 #[test]
 fn every_explained_text_is_printed() {
-    let page = fs::read_to_string(root().join("docs/operating.md")).expect("it exists");
+    let page = fs::read_to_string(root().join("docs/reference/messages.md")).expect("it exists");
     let said: String = sources()
         .iter()
         .filter(|source| !source.path.starts_with("tests/"))

@@ -174,9 +174,9 @@ fn subsystems_have_logic_tests_and_a_design_page() {
             }
         }
         let names: Vec<_> = folder.split('/').skip(3).collect();
-        let page = |name: &&str| format!("docs/design/{}.md", name.replace('_', "-"));
+        let page = |name: &&str| format!("docs/internals/design/{}.md", name.replace('_', "-"));
         if !names.iter().any(|name| exists(page(name))) {
-            missing.push(format!("{folder}: no page in docs/design/"));
+            missing.push(format!("{folder}: no page in docs/internals/design/"));
         }
     }
     assert_none("rooms", &missing);

@@ -1,6 +1,6 @@
 //! The certificate authority: who gets a certificate, what it contains and when it is renewed, and the actor
 //! that signs the requests of nodes. The `node` crate makes keys and signatures, behind a port. The rules are
-//! in `docs/compatibility/security.md`.
+//! in `docs/internals/compatibility/security.md`.
 
 pub mod logic;
 pub mod port;

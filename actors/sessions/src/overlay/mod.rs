@@ -1,4 +1,4 @@
-//! Overlay networks of containers (`docs/design/overlay.md`). The network broker tells each agent the
+//! Overlay networks of containers (`docs/internals/design/overlay.md`). The network broker tells each agent the
 //! networks of its machine, and runs while this manager leads.
 
 mod handle;

@@ -1,7 +1,7 @@
 //! The write-ahead log: makes entries, hard states and snapshots durable before raft acknowledges them.
 //!
 //! The log treats their content as bytes. The file format and the rules of recovery are in
-//! `docs/design/log.md`.
+//! `docs/internals/design/log.md`.
 
 use std::{cell::OnceCell, collections::VecDeque, mem, rc::Rc, time::Duration};
 

@@ -1,5 +1,5 @@
 //! The work queue and the transactions of a control loop. One transaction is in flight at a time;
-//! keys that arrive meanwhile go into the next one. `docs/design/reconciler.md` contains a complete
+//! keys that arrive meanwhile go into the next one. `docs/internals/design/reconciler.md` contains a complete
 //! control loop. `pipeline.rs` is for loops that decide before the transaction.
 
 mod capacity;

@@ -149,7 +149,7 @@ fn profiles_select_services() {
 
 #[test]
 fn reference_names_every_key_of_a_service() {
-    let page = include_str!("../../../../docs/compose.md");
+    let page = include_str!("../../../../docs/reference/compose.md");
     let sources = [
         include_str!("../convert/container.rs"),
         include_str!("../convert/deploy.rs"),

@@ -1,4 +1,4 @@
-//! The client of CSI plugins (`docs/design/volumes.md`). Each operation has a connection of its own
+//! The client of CSI plugins (`docs/internals/design/volumes.md`). Each operation has a connection of its own
 //! and asks for the plugin's capabilities, so a plugin may start late, end, or be replaced.
 
 mod controller;

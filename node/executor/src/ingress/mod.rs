@@ -1,4 +1,4 @@
-//! The proxy for the published ports of processes (`docs/design/ingress.md`). It listens on them,
+//! The proxy for the published ports of processes (`docs/internals/design/ingress.md`). It listens on them,
 //! and forwards each connection to a task: directly, or through the relay of the task's node.
 
 mod client;

@@ -1,6 +1,6 @@
 //! Joining a cluster: a node verifies the root certificate with its token and requests a
 //! certificate. A manager then joins the raft group. The rules are in
-//! `docs/compatibility/security.md` and `docs/compatibility/raft.md`.
+//! `docs/internals/compatibility/security.md` and `docs/internals/compatibility/raft.md`.
 
 pub mod arguments;
 mod clock_skew;

@@ -1,5 +1,5 @@
 //! The state machine of a node's sessions, of which one exists at a time
-//! (`docs/compatibility/dispatcher.md`).
+//! (`docs/internals/compatibility/dispatcher.md`).
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! One pass: evaluates nodes and tasks until its budget is used up. The rules are in
-//! `docs/compatibility/scheduling.md`.
+//! `docs/internals/compatibility/scheduling.md`.
 
 use std::{sync::Arc, time::Instant};
 

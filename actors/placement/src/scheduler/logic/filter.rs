@@ -1,5 +1,5 @@
 //! The filters, which decide whether a node can run a task, and their texts. Both are documented in
-//! `docs/compatibility/scheduling.md`.
+//! `docs/internals/compatibility/scheduling.md`.
 
 use protocol::{
     image::is_host,

@@ -1,5 +1,5 @@
-//! Rules of `docs/compatibility/scheduling.md` that no other test covers, and intended differences
-//! from SwarmKit, which `docs/design/scheduler.md` lists.
+//! Rules of `docs/internals/compatibility/scheduling.md` that no other test covers, and intended differences
+//! from SwarmKit, which `docs/internals/design/scheduler.md` lists.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -1,4 +1,4 @@
-//! The calls of the gRPC services `CA` and `NodeCA`: see `docs/compatibility/security.md`.
+//! The calls of the gRPC services `CA` and `NodeCA`: see `docs/internals/compatibility/security.md`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The example of `docs/design/reconciler.md`: a complete control loop.
+//! The example of `docs/internals/design/reconciler.md`: a complete control loop.
 
 use std::collections::BTreeSet;
 
@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn design_page_shows_this_control_loop() {
-        let page = include_str!("../../../../../docs/design/reconciler.md");
+        let page = include_str!("../../../../../docs/internals/design/reconciler.md");
         let example = page.split("```rust\n").nth(1).and_then(|rest| rest.split("```").next());
         let example = example.expect("the page has an example");
         let source = include_str!("example.rs").split("\nmod tests {").next();

@@ -1,4 +1,4 @@
-//! Runs tasks as containers of a Docker engine on this machine (`docs/design/docker-executor.md`).
+//! Runs tasks as containers of a Docker engine on this machine (`docs/internals/design/docker-executor.md`).
 
 mod answers;
 mod cleanup;

@@ -1,5 +1,5 @@
 //! Translates the spec of a task into a process, without access to the machine.
-//! `docs/compatibility/executor.md` lists the effect of each field.
+//! `docs/internals/compatibility/executor.md` lists the effect of each field.
 
 use protocol::{
     template::{Context, expand_container},

@@ -1,5 +1,5 @@
 //! Selects the next operation of a task, and derives the task's status from the result
-//! (`docs/compatibility/executor.md`). Runs nothing.
+//! (`docs/internals/compatibility/executor.md`). Runs nothing.
 
 use prost_types::Timestamp;
 use protocol::wire::{self, TaskState};

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// One row of the table of kinds in `docs/compatibility/store.md`.
+/// One row of the table of kinds in `docs/internals/compatibility/store.md`.
 struct Row {
     kind: Kind,
     /// The field of a `StoreSnapshot`.

@@ -1,5 +1,5 @@
-//! The rules of `docs/compatibility/store.md`. A test whose name starts with `differs` covers an
-//! intended difference from SwarmKit, which `docs/design/store.md` explains.
+//! The rules of `docs/internals/compatibility/store.md`. A test whose name starts with `differs` covers an
+//! intended difference from SwarmKit, which `docs/internals/design/store.md` explains.
 
 mod events;
 mod kinds;
