@@ -72,7 +72,11 @@ fn all_invariants_hold() {
     assert!(recorded.len() >= 8, "some seeds have a recorded trace");
     for (seed, trace) in recorded {
         let report = reports.iter().find(|report| report.seed == seed).expect("one of the seeds");
-        assert_eq!(format!("{:016x}", report.hash), trace, "seed {seed}; see docs/internals/simulation.md");
+        assert_eq!(
+            format!("{:016x}", report.hash),
+            trace,
+            "seed {seed}; see docs/internals/simulation.md"
+        );
     }
 }
 

@@ -1,5 +1,5 @@
 //! A Docker Engine for one test, with its own folders and socket. Needs root, and Debian's
-//! `docker.io` and `busybox-static`. `docs/guides/containers.md` describes how to test with another engine.
+//! `docker.io` and `busybox-static`. `docs/internals/docker-tests.md` describes how to test with another engine.
 
 use std::{
     env, fs, io,

@@ -67,7 +67,8 @@ fn namesake_in_another_module_does_not_count() {
 
 #[test]
 fn every_decoder_has_its_test() {
-    let page = fs::read_to_string(root().join("docs/internals/design/decoders.md")).expect("it exists");
+    let page =
+        fs::read_to_string(root().join("docs/internals/design/decoders.md")).expect("it exists");
     let sources = sources();
     let rows: Vec<Vec<&str>> = page
         .lines()

@@ -27,7 +27,7 @@ pub(in crate::executor::docker) enum UnsupportedContainer {
     OldEngine { target: String, option: &'static str, release: u8, needed: String, found: String },
     #[error(
         "a plain container cannot have a credential spec: \
-         use Docker Engines as workers for this service (docs/guides/containers.md)"
+         use Docker Engines as workers for this service (docs/guides/docker-swarm.md)"
     )]
     CredentialSpec,
     #[error(transparent)]
