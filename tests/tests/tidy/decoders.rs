@@ -49,16 +49,16 @@ fn tests_of(file: &str, path: &str) -> bool {
 
 #[test]
 fn namesake_in_another_module_does_not_count() {
-    let file = "actors/src/log/logic/frame.rs";
+    let file = "actors/state/src/log/logic/frame.rs";
     for (path, expected) in [
         (file, true),
-        ("actors/src/log/logic/frame/tests.rs", true),
-        ("actors/src/log/logic/tests.rs", true),
-        ("actors/src/log/tests/mod.rs", true),
-        ("actors/src/log/tests/random.rs", true),
-        ("actors/src/log/logic/record.rs", false),
-        ("actors/src/store/tests/mod.rs", false),
-        ("actors/src/tests.rs", false),
+        ("actors/state/src/log/logic/frame/tests.rs", true),
+        ("actors/state/src/log/logic/tests.rs", true),
+        ("actors/state/src/log/tests/mod.rs", true),
+        ("actors/state/src/log/tests/random.rs", true),
+        ("actors/state/src/log/logic/record.rs", false),
+        ("actors/state/src/store/tests/mod.rs", false),
+        ("actors/loops/src/tests.rs", false),
         ("actors/tests/log.rs", false),
     ] {
         assert_eq!(tests_of(file, path), expected, "{path}");

@@ -7,21 +7,21 @@ use crate::{assert_none, root, sources::sources};
 
 /// The files that define these errors.
 const FILES: &[&str] = &[
-    "node/src/listen_addresses.rs",
-    "node/src/configuration.rs",
-    "node/src/metrics/server.rs",
-    "node/src/state_directory.rs",
-    "node/src/identity/error.rs",
-    "node/src/identity/authority.rs",
-    "node/src/identity/certificate.rs",
-    "node/src/identity/key_file.rs",
-    "node/src/socket/mod.rs",
-    "node/src/task_database.rs",
-    "actors/src/log/error.rs",
-    "actors/src/raft/error.rs",
-    "actors/src/raft/membership/requests.rs",
-    "actors/src/leadership/bootstrap.rs",
-    "actors/src/supervision/tree.rs",
+    "node/transport/src/listen_addresses.rs",
+    "node/daemon/src/configuration.rs",
+    "node/api/src/metrics/server.rs",
+    "node/daemon/src/state_directory.rs",
+    "node/transport/src/identity/error.rs",
+    "node/transport/src/identity/authority.rs",
+    "node/transport/src/identity/certificate.rs",
+    "node/transport/src/identity/key_file.rs",
+    "node/transport/src/socket/mod.rs",
+    "node/executor/src/task_database.rs",
+    "actors/state/src/log/error.rs",
+    "actors/state/src/raft/error.rs",
+    "actors/state/src/raft/membership/requests.rs",
+    "actors/security/src/bootstrap.rs",
+    "actors/runtime/src/supervision/tree.rs",
 ];
 
 /// Errors in these files that are returned to a caller and never end a daemon.

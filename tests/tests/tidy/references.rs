@@ -93,8 +93,8 @@ fn anchors_are_those_of_github() {
 
 #[test]
 fn paths_are_found_in_texts() {
-    let text = "See `docs/a.md#b`, actors/src/log/. Then `logic/frame.rs` (../c.md).";
-    let expected = ["docs/a.md#b", "actors/src/log/", "logic/frame.rs", "../c.md"];
+    let text = "See `docs/a.md#b`, actors/state/src/log/. Then `logic/frame.rs` (../c.md).";
+    let expected = ["docs/a.md#b", "actors/state/src/log/", "logic/frame.rs", "../c.md"];
     assert_eq!(paths(text).collect::<Vec<_>>(), expected);
     let text = "A `.rs` file, `docs/<page>.md`, `tests/*.rs`, `raft/` in /var/lib, and/or 1.5.";
     assert_eq!(paths(text).next(), None);

@@ -185,7 +185,7 @@ fn subsystems_have_logic_tests_and_a_design_page() {
 #[test]
 fn architecture_names_every_child_of_the_tree() {
     let read = |path: &str| fs::read_to_string(root().join(path)).expect("a file of the project");
-    let tree = read("actors/src/tree.rs") + &read("actors/src/leadership/loops.rs");
+    let tree = read("actors/manager/src/tree.rs") + &read("actors/manager/src/leadership/loops.rs");
     let map = read("ARCHITECTURE.md");
     let children: Vec<_> = tree
         .lines()

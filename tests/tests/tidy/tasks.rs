@@ -7,19 +7,27 @@ use crate::{
 
 /// The files that start tasks or threads outside the tree: how many, and why none can fail unnoticed.
 const UNSUPERVISED: &[(&str, usize, &str)] = &[
-    ("actors/src/supervision/tree.rs", 3, "the tree itself"),
+    ("actors/runtime/src/supervision/tree.rs", 3, "the tree itself"),
     ("node/network/src/resolver/control.rs", 1, "only waits for a process"),
     ("node/network/src/resolver/server.rs", 4, "another process, which replaces ended listeners"),
-    ("node/src/executor/docker/exec.rs", 1, "one call of the engine"),
-    ("node/src/executor/docker/images.rs", 1, "one pull, which is repeated after a panic"),
-    ("node/src/executor/docker/stop_guard.rs", 1, "logs a panic and begins again"),
-    ("node/src/executor/process/exec.rs", 1, "only waits for a process"),
-    ("node/src/executor/process/logs/writes.rs", 1, "the next reader replaces it if it has ended"),
-    ("node/src/incoming/mod.rs", 1, "one handshake"),
-    ("node/src/ingress/proxy.rs", 1, "one connection"),
-    ("node/src/remote/broker/dedicated_thread.rs", 1, "its jobs report a panic to their actor"),
-    ("node/src/remote/gossip_relay.rs", 1, "one connection"),
-    ("node/src/thread.rs", 1, "the thread of a tree"),
+    ("node/executor/src/executor/docker/exec.rs", 1, "one call of the engine"),
+    ("node/executor/src/executor/docker/images.rs", 1, "one pull, which is repeated after a panic"),
+    ("node/executor/src/executor/docker/stop_guard.rs", 1, "logs a panic and begins again"),
+    ("node/executor/src/executor/process/exec.rs", 1, "only waits for a process"),
+    (
+        "node/executor/src/executor/process/logs/writes.rs",
+        1,
+        "the next reader replaces it if it has ended",
+    ),
+    ("node/transport/src/incoming/mod.rs", 1, "one handshake"),
+    ("node/executor/src/ingress/proxy.rs", 1, "one connection"),
+    (
+        "node/transport/src/remote/broker/dedicated_thread.rs",
+        1,
+        "its jobs report a panic to their actor",
+    ),
+    ("node/transport/src/remote/gossip_relay.rs", 1, "one connection"),
+    ("node/os/src/thread.rs", 1, "the thread of a tree"),
 ];
 
 /// Calls that start a process, or something that belongs to an actor or to the caller.
@@ -43,7 +51,7 @@ fn count_spawns(text: &str) -> usize {
 }
 
 fn is_of_a_daemon(source: &Source) -> bool {
-    let others = ["tests", "testing", "node/src/bench/", "node/src/dev/"];
+    let others = ["tests", "testing", "node/tools/src/bench/", "node/tools/src/dev/"];
     ["node/", "actors/"].iter().any(|folder| source.path.starts_with(folder))
         && !others.iter().any(|part| source.path.contains(part))
 }
