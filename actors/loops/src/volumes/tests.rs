@@ -1,5 +1,7 @@
 //! Tests of the volume manager: its decisions as tables, then the actor with a plugin.
 
+use std::time::Duration;
+
 use std::sync::Arc;
 
 use actors_manager::control::logic::{explain, volume::remove};

@@ -17,6 +17,7 @@ use actors_runtime::{
         testing::{PanicPoint, schedule_panic},
     },
 };
+use actors_security::bootstrap::BootstrapConfig;
 use actors_security::{bootstrap::testing::founding, ca::port::testing::signer};
 use actors_sessions::dispatcher::{DispatcherHandle, LocalBroker};
 use actors_state::store::{View, testing};

@@ -32,6 +32,12 @@ pub struct TransactionCapacity {
     full: bool,
 }
 
+impl Default for TransactionCapacity {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl TransactionCapacity {
     /// The capacity of an empty transaction.
     pub fn new() -> Self {

@@ -155,6 +155,11 @@ impl<K: Ord> WorkQueue<K> {
     pub fn len(&self) -> usize {
         self.pending.len()
     }
+
+    /// Whether no key is pending.
+    pub fn is_empty(&self) -> bool {
+        self.pending.is_empty()
+    }
 }
 
 /// Returns the keys of the next `count` tasks after an ID.
