@@ -37,6 +37,10 @@ sim-check:
 sim-record:
     cargo run --quiet -p tests --bin sim -- --record 1 2 3 5 8 13 21 34 > tests/data/traces.tsv
 
+# The long runs: 200 fixed seeds of each setup, then a busy worker and many kills.
+soak: && busy (churn '20')
+    for setup in '' --loops --swarm --networks; do cargo run --release --quiet -p tests --bin sim -- --seeds 200 $setup || exit; done
+
 # A throw-away swarm on this machine, with a sample service.
 dev:
     cargo run --bin swarmd -- dev

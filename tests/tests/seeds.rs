@@ -13,11 +13,12 @@ use tests::{
     run::{ClusterSetup, Report, RunPlan, run},
 };
 
-const SEEDS: u64 = 200;
+/// The number of seeds of members. The first ones have recorded traces.
+const SEEDS: u64 = 34;
 /// The number of seeds with control loops over an agent.
-const SEEDS_WITH_LOOPS: u64 = 40;
+const SEEDS_WITH_LOOPS: u64 = 12;
 /// The number of seeds whose machines have certificates, too.
-const SEEDS_OF_SWARMS: u64 = 40;
+const SEEDS_OF_SWARMS: u64 = 12;
 /// The number of seeds with containers in overlay networks.
 const SEEDS_WITH_NETWORKS: u64 = 7;
 /// The number of further such seeds in which nodes are DOWN. Under other faults, few leaders lead that long.
