@@ -37,7 +37,10 @@ pub(crate) fn binary(name: &str) -> &'static Path {
     let binaries = BINARIES.get_or_init(|| {
         let output = tests::cargo::command()
             .args(["build", "--workspace", "--bins", "--locked", "--message-format=json"])
-            // With other features, cargo would compile this crate again.
+            // With other features, cargo would compile many crates again. A test among the targets turns on
+            // those of the dev-dependencies.
+            .args(["--test", "tidy"])
+            .args(cfg!(feature = "injected-bugs").then_some("--features=tests/injected-bugs"))
             .args(cfg!(feature = "engine").then_some("--features=tests/engine"))
             .current_dir(env!("CARGO_MANIFEST_DIR"))
             .stderr(Stdio::inherit())
