@@ -74,7 +74,7 @@ impl Handler<StoreEvent> for TaskReaper {
         }
         if everything || self.queue.len() > TARGETS_MAX {
             process_queue(self, ctx);
-        } else if !self.gathering && self.queue.len() > 0 {
+        } else if !self.gathering && !self.queue.is_empty() {
             self.gathering = true;
             ctx.run_later(BATCHING_DELAY, |reaper, ctx| {
                 reaper.gathering = false;
