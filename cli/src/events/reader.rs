@@ -202,7 +202,7 @@ mod tests {
         oldest: u64,
         newest: u64,
         /// How many versions it applies between two calls.
-        pace: u64,
+        timing: u64,
         /// How long each response takes.
         delay: Duration,
         /// It says neither of its versions.
@@ -222,7 +222,7 @@ mod tests {
         ) -> Result<(FakeChanges, Option<u64>), Status> {
             sleep(self.delay).await;
             self.calls += 1;
-            self.newest += self.pace;
+            self.newest += self.timing;
             let after = after.unwrap_or(self.newest);
             if after > self.newest {
                 let coded = ErrorCode::VersionInFuture.add_to(Status::unknown("another text"));
@@ -283,7 +283,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn restarted_manager_may_first_read_its_log() {
-        let mut manager = FakeManager { newest: 1, pace: 5, ..FakeManager::default() };
+        let mut manager = FakeManager { newest: 1, timing: 5, ..FakeManager::default() };
         assert_eq!(versions(&mut manager, 9, None).await, [10]);
         let mut manager = FakeManager { newest: 1, ..FakeManager::default() };
         let mut reader = ChangeReader::new(9, None);

@@ -168,7 +168,7 @@ fn a_plan_says_how_an_update_proceeds_and_where_it_is_held_up() {
     let plan = PlanResponse { tasks, ..PlanResponse::default() };
     let delay = Some(prost_types::Duration { seconds: 90, nanos: 0 });
     let order = UpdateOrder::StartFirst.into();
-    for (parallelism, pace, held_up) in [
+    for (parallelism, timing, held_up) in [
         (0, "all tasks at once, start-first", ""),
         (1, "1 task at a time, start-first, delay 1m30s", "Held up at slot 1: no suitable node\n"),
         (2, "2 tasks at a time, start-first, delay 1m30s", "Held up at slot 3: port in use\n"),
@@ -176,7 +176,7 @@ fn a_plan_says_how_an_update_proceeds_and_where_it_is_held_up() {
     ] {
         let settings = UpdateConfig { parallelism, delay, order, ..UpdateConfig::default() };
         let shown = page::plan(&[], &plan, Some(&settings), &NodeNames::default());
-        let start = format!("Changes:\nTasks that stay: 0\nUpdate: {pace}\n{held_up}\nSlot ");
+        let start = format!("Changes:\nTasks that stay: 0\nUpdate: {timing}\n{held_up}\nSlot ");
         assert!(shown.starts_with(&start), "{shown}");
     }
 }

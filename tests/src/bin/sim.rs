@@ -149,7 +149,7 @@ fn replay(options: &Options, seed: u64) -> Result<()> {
             total.add(&report.counts);
             print!("{total}");
             let Report { hash, events, lasted, took, .. } = report;
-            println!("seed {seed}: trace {hash:016x}, {events} events, {}", pace(lasted, took));
+            println!("seed {seed}: trace {hash:016x}, {events} events, {}", timing(lasted, took));
             ensure!(
                 !options.shrink,
                 "seed {seed} keeps every promise: there is nothing to shorten"
@@ -212,14 +212,14 @@ fn run_seeds(options: &Options, hunt: &Hunt) -> Catch {
     if catch.failed.is_empty() || !hunt.stops_at_failure {
         print!("{}", catch.total);
         let per_minute = catch.runs as f64 / (began.elapsed().as_secs_f64() / 60.0);
-        let pace = pace(catch.lasted, catch.took);
-        println!("{} seeds, {per_minute:.0} a minute, {pace}", catch.runs);
+        let timing = timing(catch.lasted, catch.took);
+        println!("{} seeds, {per_minute:.0} a minute, {timing}", catch.runs);
     }
     catch
 }
 
 /// The speed of virtual time.
-fn pace(lasted: Duration, took: Duration) -> String {
+fn timing(lasted: Duration, took: Duration) -> String {
     let ratio = lasted.as_secs_f64() / took.as_secs_f64().max(1e-9);
     format!("{ratio:.0} virtual seconds per second of a processor")
 }

@@ -1,4 +1,4 @@
-//! End-to-end tests with the real binaries: the commands of the README, and failures of processes, disks and
+//! End-to-end tests with the real binaries: the commands of the tutorial, and failures of processes, disks and
 //! networks.
 
 mod anonymous_clients;
@@ -33,7 +33,6 @@ mod open_files;
 mod overlay;
 mod partition;
 mod payloads;
-mod readme;
 mod refusals;
 mod released;
 mod renewal;
@@ -46,6 +45,7 @@ mod stacks;
 mod suspected_partition;
 mod swarm;
 mod tasks;
+mod tutorial;
 mod unreachable_workers;
 mod updates;
 mod volumes;

@@ -1,4 +1,4 @@
-//! What the README says about one machine. `readme.rs` runs its commands.
+//! What the tutorial says about one machine. `tutorial.rs` runs its commands.
 
 use std::time::Duration;
 

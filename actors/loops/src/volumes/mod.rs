@@ -280,11 +280,12 @@ impl Reconciler for VolumeManager {
             .map(|id| (id.clone(), self.results.get(id).cloned().unwrap_or_default()))
             .collect();
         Box::new(move |tx: &mut Transaction| {
-            TransactionCapacity::fill(ids, |id, room| {
+            TransactionCapacity::fill(ids, |id, capacity| {
                 let Some((volume, results)) = tx.volume(id).cloned().zip(results.get(id)) else {
-                    return drain::reject(tx, id, now, room);
+                    return drain::reject(tx, id, now, capacity);
                 };
-                Ok(drain::reject(tx, id, now, room)? && changes::write(tx, &volume, results, room)?)
+                Ok(drain::reject(tx, id, now, capacity)?
+                    && changes::write(tx, &volume, results, capacity)?)
             })
         })
     }

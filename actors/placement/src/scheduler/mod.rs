@@ -108,7 +108,7 @@ impl Scheduler {
     }
 
     /// The number of tasks of usual size about which the scheduler may still decide.
-    fn room(&self) -> usize {
+    fn capacity(&self) -> usize {
         let writes = (2 * WRITES_MAX).saturating_sub(self.pipeline.writes + self.ready.len());
         let tasks = writes.min(WRITES_MAX) * CHANGES_PER_TRANSACTION;
         tasks.min(BYTES_MAX.saturating_sub(self.bytes) / USUAL_BYTES)
@@ -169,11 +169,11 @@ impl Scheduler {
     /// Requests to unpublish volumes, as many as fit into one transaction. The others are requeued
     /// for the next pass.
     fn release_volumes(&mut self, ctx: &mut Context<Self>, mut unused: Vec<UnusedVolume>) {
-        let (view, mut room) = (self.store.view(), TransactionCapacity::new());
+        let (view, mut capacity) = (self.store.view(), TransactionCapacity::new());
         let fitting = unused.iter().take_while(|unused| {
             let volume = view.volume(&unused.volume);
             let bytes = volume.map_or(0, |volume| wire::Volume::from(&**volume).encoded_len());
-            room.reserve_bytes(bytes)
+            capacity.reserve_bytes(bytes)
         });
         let left = unused.split_off(fitting.count());
         self.state.requeue_volumes(left);
@@ -229,15 +229,15 @@ impl PipelinedLoop for Scheduler {
     }
 
     fn can_decide(&self) -> bool {
-        self.room() > 0 && !self.state.is_idle()
+        self.capacity() > 0 && !self.state.is_idle()
     }
 
     fn run_pass(&mut self, ctx: &mut Context<Self>) {
-        let decisions = self.state.decide(now(), STEPS_PER_PASS, self.room());
+        let decisions = self.state.decide(now(), STEPS_PER_PASS, self.capacity());
         let transactions =
-            fill_transactions(decisions, |room, decision| room.reserve([&*decision.task]));
-        for (decisions, room) in transactions {
-            self.prepare(decisions, room.taken_bytes());
+            fill_transactions(decisions, |capacity, decision| capacity.reserve([&*decision.task]));
+        for (decisions, capacity) in transactions {
+            self.prepare(decisions, capacity.taken_bytes());
         }
         let unused = self.state.take_unused(CHANGES_PER_TRANSACTION);
         self.release_volumes(ctx, unused);

@@ -127,7 +127,7 @@ impl ManagerRuntime {
             config.initial_members.clear();
         }
         config.force_new_cluster = parts.force_new_cluster.swap(false, Ordering::Relaxed);
-        let config = parts.pace.clone().apply_to(config);
+        let config = parts.timing.clone().apply_to(config);
         let (transport, transport_worker) = RaftTransport::new(TransportConfig {
             directory: directory.clone(),
             remotes: parts.remotes.clone(),
@@ -240,7 +240,7 @@ impl ManagerRuntime {
         let proxy = Proxy::new(
             self.directory.clone(),
             connections,
-            parts.pace.leader_wait_timeout(),
+            parts.timing.leader_wait_timeout(),
             end.clone(),
         );
         [ApiListener::Socket, ApiListener::Network].map(|listener| {

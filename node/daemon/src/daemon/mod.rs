@@ -100,7 +100,7 @@ struct DaemonContext {
 struct NodeContext {
     given: DaemonContext,
     configuration: Configuration,
-    pace: RaftTiming,
+    timing: RaftTiming,
     credentials: Arc<Credentials>,
     issuers: Arc<IssuerSelector>,
     /// The managers to which this node connects while it is a worker.
@@ -120,7 +120,7 @@ impl Daemon {
     /// Starts every part. When it returns, the sockets of a manager are bound, but the raft group
     /// may have no leader yet.
     pub async fn start(configuration: &Configuration) -> Result<Self> {
-        let pace = configuration.raft_timing()?;
+        let timing = configuration.raft_timing()?;
         check_local_addresses(configuration)?;
         let state = StateDirectory::open(&configuration.state_dir)?;
         ListenAddresses::clear(state.path())?;
@@ -165,7 +165,7 @@ impl Daemon {
         let parts = NodeContext {
             given,
             configuration: configuration.clone(),
-            pace,
+            timing,
             credentials,
             issuers,
             remotes,

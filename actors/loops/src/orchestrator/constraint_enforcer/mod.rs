@@ -145,8 +145,8 @@ impl Reconciler for ConstraintEnforcer {
         let lacking = nodes.iter().filter(|node| self.has_lasting_shortage(node));
         let lacking: BTreeSet<_> = lacking.cloned().collect();
         Box::new(move |tx: &mut Transaction| {
-            TransactionCapacity::fill(nodes, |node, room| {
-                logic::reject(tx, node, lacking.contains(node), now, room)
+            TransactionCapacity::fill(nodes, |node, capacity| {
+                logic::reject(tx, node, lacking.contains(node), now, capacity)
             })
         })
     }

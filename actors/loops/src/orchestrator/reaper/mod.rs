@@ -111,7 +111,9 @@ impl Reconciler for TaskReaper {
 
     fn reconcile(&mut self, places: BTreeSet<ReapTarget>) -> ReconcileFn<ReapTarget> {
         Box::new(move |tx: &mut Transaction| {
-            TransactionCapacity::fill(places, |place, room| logic::delete_tasks(tx, place, room))
+            TransactionCapacity::fill(places, |place, capacity| {
+                logic::delete_tasks(tx, place, capacity)
+            })
         })
     }
 }

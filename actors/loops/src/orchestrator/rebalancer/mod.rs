@@ -149,8 +149,8 @@ impl Reconciler for Rebalancer {
     fn reconcile(&mut self, services: BTreeSet<ServiceId>) -> ReconcileFn<ServiceId> {
         let planned = self.planned.clone();
         Box::new(move |tx: &mut Transaction| {
-            TransactionCapacity::fill(services, |id, room| match planned.get(id) {
-                Some(tasks) => logic::mark(tx, tasks, room),
+            TransactionCapacity::fill(services, |id, capacity| match planned.get(id) {
+                Some(tasks) => logic::mark(tx, tasks, capacity),
                 None => Ok(true),
             })
         })

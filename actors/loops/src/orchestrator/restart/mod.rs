@@ -253,10 +253,10 @@ impl Reconciler for RestartSupervisor {
         });
         let delayed: BTreeMap<_, _> = delayed.collect();
         Box::new(move |tx: &mut Transaction| {
-            TransactionCapacity::fill(tasks, |id, room| {
-                let mut has_room = logic::apply(tx, id, room, now, &mut random)?;
+            TransactionCapacity::fill(tasks, |id, capacity| {
+                let mut has_room = logic::apply(tx, id, capacity, now, &mut random)?;
                 if let Some((delay, waited)) = delayed.get(id) {
-                    has_room &= logic::start(tx, id, *delay, *waited, room)?;
+                    has_room &= logic::start(tx, id, *delay, *waited, capacity)?;
                 }
                 Ok(has_room)
             })

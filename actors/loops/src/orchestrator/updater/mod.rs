@@ -290,8 +290,8 @@ impl Reconciler for Updater {
         // instances are examined again.
         self.queue.enqueue(services.iter().cloned());
         Box::new(move |tx: &mut Transaction| {
-            TransactionCapacity::fill(services, |id, room| match steps.get(id) {
-                Some(planned) => apply(tx, id, planned, room, now, &mut random),
+            TransactionCapacity::fill(services, |id, capacity| match steps.get(id) {
+                Some(planned) => apply(tx, id, planned, capacity, now, &mut random),
                 None => Ok(true),
             })
         })

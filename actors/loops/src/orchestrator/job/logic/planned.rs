@@ -99,7 +99,7 @@ pub(crate) fn apply(
     random: &mut impl RngCore,
 ) -> Result<BTreeSet<PlannedInstance>, Error> {
     let mut templates = BTreeMap::new();
-    TransactionCapacity::fill(planned, |one, room| {
+    TransactionCapacity::fill(planned, |one, capacity| {
         // The orchestrator of replicated services removes the tasks of deleted services.
         let service = tx.service(&one.service).filter(|service| !service.pending_delete);
         let Some(service) = service.cloned() else { return Ok(true) };
@@ -107,7 +107,7 @@ pub(crate) fn apply(
         // The tasks of one instance may exceed the size of a transaction. The next transaction then
         // writes the others, and the last one creates the new task.
         for task in stopped {
-            if !room.reserve([task.as_ref()]) {
+            if !capacity.reserve([task.as_ref()]) {
                 return Ok(false);
             }
             tx.update(task)?;
@@ -119,7 +119,7 @@ pub(crate) fn apply(
             TaskTemplate::new(tx, &service, tx.tasks_of_service(&service.id).next())
         });
         let new = template.task(TaskId::random(random), &one.instance, desired, now);
-        if !room.reserve([&new]) {
+        if !capacity.reserve([&new]) {
             return Ok(false);
         }
         tx.create(new)?;

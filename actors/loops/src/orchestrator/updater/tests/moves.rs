@@ -134,8 +134,8 @@ fn one_old_task_stays_until_the_new_one_runs() {
         let step = UpdateStep::Move(vec![Instance::Slot(1)]);
         let planned = PlannedStep { basis: UpdateBasis::of(&service), step };
         let view = commit(&served(&service, tasks), 200, |tx| {
-            let (mut room, mut random) = (TransactionCapacity::new(), StdRng::seed_from_u64(1));
-            assert!(apply(tx, &"s".into(), &planned, &mut room, at(200), &mut random).unwrap());
+            let (mut capacity, mut random) = (TransactionCapacity::new(), StdRng::seed_from_u64(1));
+            assert!(apply(tx, &"s".into(), &planned, &mut capacity, at(200), &mut random).unwrap());
         });
         let wanted = view.tasks().filter(|task| task.desired_state <= TaskState::RUNNING);
         let name = |id: &str| if id.len() == 2 { id.to_owned() } else { "new".to_owned() };

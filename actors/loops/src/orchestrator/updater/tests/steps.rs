@@ -27,8 +27,8 @@ use crate::orchestrator::{
 fn applied(service: &Service, tasks: &str, step: UpdateStep) -> View {
     let planned = PlannedStep { basis: UpdateBasis::of(service), step };
     commit(&served(service, tasks), 200, |tx| {
-        let (mut room, mut random) = (TransactionCapacity::new(), StdRng::seed_from_u64(1));
-        assert!(apply(tx, &"s".into(), &planned, &mut room, at(200), &mut random).unwrap());
+        let (mut capacity, mut random) = (TransactionCapacity::new(), StdRng::seed_from_u64(1));
+        assert!(apply(tx, &"s".into(), &planned, &mut capacity, at(200), &mut random).unwrap());
     })
 }
 

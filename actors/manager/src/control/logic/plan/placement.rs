@@ -93,7 +93,7 @@ struct PlacementPlan<'c> {
     /// What the scheduler knows.
     view: View,
     /// The changes since then.
-    head: Transaction,
+    tx: Transaction,
     scheduler: SchedulerState,
     passes_left: usize,
     /// Has what the scheduler reads: the spec and the ports, which the allocator would add.
@@ -128,7 +128,7 @@ impl<'c> PlacementPlan<'c> {
         };
         Self {
             view: view.clone(),
-            head: Transaction::begin(view),
+            tx: Transaction::begin(view),
             scheduler,
             passes_left: PASSES_MAX,
             template,
@@ -149,7 +149,7 @@ impl<'c> PlacementPlan<'c> {
             Instance::Node(node_id) => (0, node_id.clone()),
         };
         let id = TaskId::random(random);
-        self.head.create(Task { id: id.clone(), slot, node_id, ..self.template.clone() })?;
+        self.tx.create(Task { id: id.clone(), slot, node_id, ..self.template.clone() })?;
         self.new.insert(id.clone(), instance);
         Ok(id)
     }
@@ -160,12 +160,12 @@ impl<'c> PlacementPlan<'c> {
         instance: &Instance,
         is_meant: impl Fn(&Task) -> bool,
     ) -> Result<(), Error> {
-        let old = instance.tasks(&self.head, &self.template.service_id).into_iter();
+        let old = instance.tasks(&self.tx, &self.template.service_id).into_iter();
         let old = old.filter(|task| task.status.state <= TaskState::RUNNING && is_meant(task));
         let old: Vec<_> = old.filter(|task| !self.new.contains_key(&task.id)).cloned().collect();
         for old in old {
             let status = TaskStatus { state: TaskState::SHUTDOWN, ..old.status.clone() };
-            self.head.update(Task {
+            self.tx.update(Task {
                 desired_state: TaskState::SHUTDOWN,
                 status,
                 ..Task::clone(&old)
@@ -177,10 +177,10 @@ impl<'c> PlacementPlan<'c> {
     /// Lets the scheduler decide, and stops the old tasks beside the new ones that get a node.
     /// Returns whether any does.
     fn schedule(&mut self, now: PlanTime) -> Result<bool, Error> {
-        let head = std::mem::replace(&mut self.head, Transaction::begin(&self.view));
-        let sealed = head.seal(self.view.index() + 1, now.wall);
+        let tx = std::mem::replace(&mut self.tx, Transaction::begin(&self.view));
+        let sealed = tx.seal(self.view.index() + 1, now.wall);
         self.scheduler.apply_changes(sealed.view.clone(), &sealed.changes, now.instant);
-        self.head = Transaction::begin(&sealed.view);
+        self.tx = Transaction::begin(&sealed.view);
         self.view = sealed.view;
         let mut has_placed = false;
         while self.passes_left > 0 && !self.scheduler.is_idle() {
@@ -190,7 +190,7 @@ impl<'c> PlacementPlan<'c> {
                 let place = match &decision.outcome {
                     SchedulingOutcome::Assigned { node, .. } => {
                         has_placed = true;
-                        self.head.update(decision.result(now.wall))?;
+                        self.tx.update(decision.result(now.wall))?;
                         self.in_transition.remove(&decision.task.id);
                         self.stop_old(instance, |_| true)?;
                         let is_first = self.stopped_first.contains(instance);
@@ -221,7 +221,7 @@ impl<'c> PlacementPlan<'c> {
         }
         if crowded.is_empty() {
             let mut stuck = std::mem::take(&mut self.in_transition).into_keys();
-            return stuck.try_for_each(|id| self.head.remove(Kind::Task, id.as_id()));
+            return stuck.try_for_each(|id| self.tx.remove(Kind::Task, id.as_id()));
         }
         for instance in crowded {
             self.stop_old(instance, |_| true)?;

@@ -16,10 +16,10 @@ use crate::{
 /// Returns the commands behind `$ `, without the blocks that need an image of a registry.
 fn commands() -> Vec<String> {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/start/tutorial.md");
-    let readme = fs::read_to_string(path).expect("the README").replace("\\\n", "");
+    let tutorial = fs::read_to_string(path).expect("the tutorial").replace("\\\n", "");
     let needs_registry =
         |block: &&str| block.split("--image ").skip(1).any(|rest| !rest.starts_with("host "));
-    let blocks = readme.split("```").skip(1).step_by(2).filter(|block| !needs_registry(block));
+    let blocks = tutorial.split("```").skip(1).step_by(2).filter(|block| !needs_registry(block));
     let commands = blocks.flat_map(str::lines).filter_map(|line| line.strip_prefix("$ "));
     // `curl` belongs to `swarmd dev`, which has its own tests.
     commands.filter(|command| !command.starts_with("curl ")).map(str::to_owned).collect()
@@ -29,7 +29,7 @@ fn commands() -> Vec<String> {
 #[derive(Default)]
 struct Terminals {
     daemons: Vec<Daemon>,
-    /// The texts of the README that stand for something else here.
+    /// The texts of the tutorial that stand for something else here.
     replaced: Vec<(String, String)>,
     /// The `export` commands so far.
     exports: String,
@@ -111,7 +111,7 @@ fn get(port: u16, path: &str) -> Result<String, String> {
 }
 
 #[test]
-fn commands_of_the_readme_work_in_their_order() {
+fn commands_of_the_tutorial_work_in_their_order() {
     let mut terminals = Terminals::default();
     let mut port = 0;
     for command in commands() {
