@@ -8,7 +8,8 @@ fn git(arguments: &[&str]) -> Option<String> {
 }
 
 fn main() {
-    let commit = git(&["rev-parse", "--short=7", "HEAD"]);
+    // Git would also find a repository in which a source archive was unpacked.
+    let commit = git(&["rev-parse", "--short=7", "HEAD"]).filter(|_| Path::new("../.git").exists());
     let commit = commit.map(|commit| format!(" ({commit})")).unwrap_or_default();
     println!("cargo::rustc-env=SWARM_VERSION={}{commit}", env!("CARGO_PKG_VERSION"));
     println!("cargo::rerun-if-changed=Cargo.toml");
