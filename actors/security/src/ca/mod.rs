@@ -1,5 +1,5 @@
 //! The certificate authority: who gets a certificate, what it contains and when it is renewed, and the actor
-//! that signs the requests of nodes. The `node` crate makes keys and signatures, behind a port. The rules are
+//! that signs the requests of nodes. `node-transport` makes keys and signatures, behind a port. The rules are
 //! in `docs/internals/compatibility/security.md`.
 
 pub mod logic;
