@@ -154,7 +154,7 @@ fn selects_are_biased() {
 fn subsystems(sources: &[Source]) -> Vec<&str> {
     sources
         .iter()
-        .filter(|source| source.path.starts_with("actors/"))
+        .filter(|source| source.path.starts_with("actors/") && !source.path.contains("/tests/"))
         .filter(|source| source.code().any(|(_, line)| line.contains("impl Actor for ")))
         .filter_map(|source| source.path.strip_suffix("/mod.rs"))
         .collect()

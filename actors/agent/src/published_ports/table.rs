@@ -92,3 +92,25 @@ pub fn apply_update(table: &mut RouteTable, update: RouteUpdate) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn update_gets_the_ip_of_the_leader_and_loses_invalid_parts() {
+        let tasks = [("a", "0.0.0.0:1"), ("b", "nowhere")];
+        let tasks = tasks.map(|(id, relay)| (id.to_owned(), relay.to_owned())).into();
+        let change = RouteChange { tasks, ..RouteChange::default() };
+        let update = RouteUpdate {
+            complete: true,
+            routes: [0, 80, 70_000].map(|port| (port, change.clone())).into(),
+            leader_ip: "10.0.0.9".to_owned(),
+            ..RouteUpdate::default()
+        };
+        let mut table = RouteTable::from([(81, Route::default())]);
+        apply_update(&mut table, update);
+        let tasks = [("a".into(), "10.0.0.9:1".parse().unwrap())].into();
+        assert_eq!(table, [(80, Route { is_contested: false, tasks })].into());
+    }
+}

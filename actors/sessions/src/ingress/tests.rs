@@ -140,22 +140,6 @@ fn tasks_take_turns_and_unreachable_ones_come_last() {
     assert_eq!(turns(&["a", "b", "c"], 0), "");
 }
 
-#[test]
-fn update_gets_the_ip_of_the_leader_and_loses_invalid_parts() {
-    let tasks = [("a", "0.0.0.0:1"), ("b", "nowhere")];
-    let tasks = tasks.map(|(id, relay)| (id.to_owned(), relay.to_owned())).into();
-    let change = RouteChange { tasks, ..RouteChange::default() };
-    let update = RouteUpdate {
-        complete: true,
-        routes: [0, 80, 70_000].map(|port| (port, change.clone())).into(),
-        leader_ip: "10.0.0.9".to_owned(),
-        ..RouteUpdate::default()
-    };
-    let mut table = RouteTable::from([(81, Route::default())]);
-    apply_update(&mut table, update);
-    assert_eq!(table, [(80, route(false, &[("a", "10.0.0.9:1")]))].into());
-}
-
 fn any_table() -> impl Strategy<Value = RouteTable> {
     let id = "[a-c]".prop_map(TaskId::from);
     let relay = (1..3_u16).prop_map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
