@@ -33,7 +33,7 @@ shrink seed *arguments:
 sim-check:
     cargo run --quiet --release -p tests --bin sim -- --check tests/data/traces.tsv
 
-# Record the traces anew, after a change that alters what happens when.
+# Record the traces again, after a change that alters what happens when.
 sim-record:
     cargo run --quiet -p tests --bin sim -- --record 1 2 3 5 8 13 21 34 > tests/data/traces.tsv
 
