@@ -7,25 +7,20 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, fut::wrap_future};
 use actors_runtime::csi::{CALLING_VOLUMES_MAX, PLUGIN_BACKOFF};
-use actors_runtime::{
-    environment::Environment,
-    supervised,
-    supervision::{Address, Incarnation},
-};
 use actors_state::{
     reconciler::{
-        KeyPage, ReconcileFn, ReconcilePlan, Reconciler, TransactionCapacity, WorkQueue, key_page,
-        process_queue, schedule_resync,
+        ExternalCall, FinishCall, KeyPage, ReconcileContext, ReconcileFn, ReconcilePlan,
+        Reconciler, TransactionCapacity, WorkQueue, key_page,
     },
-    store::{Store, StoreEvent, Transaction, View},
+    store::{Changes, Transaction, View},
 };
 use futures_util::future::{LocalBoxFuture, ready};
 use protocol::{
     id::{Id, VolumeId},
     objects::{Kind, Volume},
 };
+use tokio::time::Instant;
 
 use self::{
     logic::{
@@ -44,12 +39,9 @@ const CALLS_MAX: usize = 32;
 
 /// The volume manager. A volume has one call in flight at most, and no further call until the
 /// results of the last ones are committed.
+#[derive(Default)]
 pub struct VolumeManager {
-    store: Store,
-    environment: Environment,
     plugins: CsiControllers,
-    own: Address<Self>,
-    queue: WorkQueue<VolumeId>,
     /// The volumes that wait for their turn to call.
     due: BTreeSet<VolumeId>,
     /// The same in the order of their arrival, so that those of a hung plugin starve no others.
@@ -59,70 +51,15 @@ pub struct VolumeManager {
     results: BTreeMap<VolumeId, Vec<CallResult>>,
     /// How often in a row calls of a volume have failed.
     failures: BTreeMap<VolumeId, u32>,
-    /// The volumes that wait for their back-off.
-    delayed: BTreeSet<VolumeId>,
+    /// The volumes that wait for their back-off, with its end.
+    delayed: BTreeMap<VolumeId, Instant>,
     refused: RefusedCalls,
 }
 
-// The store sends one event at a time, and one `StartCalls` is enough.
-supervised!(VolumeManager, mailbox = 4);
-
-/// Volumes have become due.
-#[derive(Message)]
-#[rtype(result = "()")]
-struct StartCalls;
-
 impl VolumeManager {
-    /// Creates the volume manager; for `Tree::child_with_address`.
-    pub fn new(
-        store: Store,
-        environment: Environment,
-        plugins: CsiControllers,
-        _: Incarnation,
-        own: &Address<Self>,
-    ) -> Self {
-        Self {
-            store,
-            environment,
-            plugins,
-            own: own.clone(),
-            queue: WorkQueue::default(),
-            due: BTreeSet::new(),
-            turns: VecDeque::new(),
-            calling: BTreeSet::new(),
-            results: BTreeMap::new(),
-            failures: BTreeMap::new(),
-            delayed: BTreeSet::new(),
-            refused: RefusedCalls::default(),
-        }
-    }
-
-    /// Processes the queue, and starts the calls of due volumes as the committed view needs them.
-    fn proceed(&mut self, ctx: &mut Context<Self>) {
-        process_queue(self, ctx);
-        let view = self.store.view();
-        while self.calling.len() < CALLING_VOLUMES_MAX
-            && let Some(id) = self.turns.pop_front()
-        {
-            self.due.remove(&id);
-            let Some(volume) = view.volume(&id) else { continue };
-            let calls = self.refused.allowed_calls(&view, &id).into_iter().take(CALLS_MAX);
-            let calls: Vec<_> = calls.map(|call| (self.call(&view, volume, &call), call)).collect();
-            let called = async move {
-                let mut results = Vec::new();
-                for (response, call) in calls {
-                    results.push((call, response.await));
-                }
-                results
-            };
-            self.calling.insert(id.clone());
-            let volume = volume.clone();
-            let called = wrap_future::<_, Self>(called);
-            ctx.spawn(
-                called
-                    .map(move |results, manager, ctx| manager.finish_calls(&volume, results, ctx)),
-            );
-        }
+    /// Creates the volume manager; for `ControlLoop::start`.
+    pub fn new(plugins: CsiControllers) -> Self {
+        Self { plugins, ..Self::default() }
     }
 
     /// Returns a call, which begins when it is polled.
@@ -140,7 +77,7 @@ impl VolumeManager {
     }
 
     /// `volume` is the one from which the calls were made. Its spec may have changed since.
-    fn finish_calls(&mut self, volume: &Volume, results: Vec<CallResult>, ctx: &mut Context<Self>) {
+    fn finish_calls(&mut self, volume: &Volume, results: Vec<CallResult>) {
         let id = volume.id.clone();
         self.calling.remove(&id);
         let mut temporary = None;
@@ -160,76 +97,31 @@ impl VolumeManager {
             if *failures == 1 {
                 tracing::warn!(volume_id = %id, %error, "CSI controller call failed, retrying");
             }
-            self.delayed.insert(id.clone());
-            let again = id.clone();
-            ctx.run_later(PLUGIN_BACKOFF.delay(*failures), |manager, ctx| {
-                manager.delayed.remove(&again);
-                manager.queue.enqueue([again]);
-                manager.proceed(ctx);
-            });
+            self.delayed.insert(id.clone(), Instant::now() + PLUGIN_BACKOFF.delay(*failures));
         } else {
             self.failures.remove(&id);
         }
-        self.results.insert(id.clone(), results);
-        self.queue.enqueue([id]);
-        self.proceed(ctx);
-    }
-}
-
-impl Actor for VolumeManager {
-    type Context = Context<Self>;
-
-    fn started(&mut self, ctx: &mut Self::Context) {
-        self.store.subscribe("volumes", self.own.recipient());
-        schedule_resync(ctx);
-    }
-}
-
-impl Handler<StoreEvent> for VolumeManager {
-    type Result = ();
-
-    fn handle(&mut self, event: StoreEvent, ctx: &mut Self::Context) {
-        match &event {
-            StoreEvent::Committed { view, changes } => {
-                self.queue.enqueue(logic::affected_volumes(view, changes));
-            }
-            StoreEvent::Resync { .. } => {
-                // The scan does not find volumes that were removed.
-                self.queue.enqueue(self.results.keys().cloned());
-                self.queue.enqueue(drain::missing_volumes(&self.store.view()));
-                self.queue.enqueue_all();
-            }
-        }
-        self.proceed(ctx);
-    }
-}
-
-impl Handler<StartCalls> for VolumeManager {
-    type Result = ();
-
-    fn handle(&mut self, _: StartCalls, ctx: &mut Self::Context) {
-        self.proceed(ctx);
+        self.results.insert(id, results);
     }
 }
 
 impl Reconciler for VolumeManager {
     type Key = VolumeId;
 
-    fn queue(&mut self) -> &mut WorkQueue<VolumeId> {
-        &mut self.queue
+    const NAME: &'static str = "volumes";
+
+    fn on_changes(&mut self, view: &View, changes: &Changes, queue: &mut WorkQueue<VolumeId>) {
+        queue.enqueue(logic::affected_volumes(view, changes));
     }
 
-    fn store(&self) -> &Store {
-        &self.store
+    fn on_resync(&mut self, view: &View, queue: &mut WorkQueue<VolumeId>) {
+        // The scan does not find volumes that were removed.
+        queue.enqueue(self.results.keys().cloned());
+        queue.enqueue(drain::missing_volumes(view));
+        queue.enqueue_all();
     }
 
-    fn next(
-        &mut self,
-        view: &View,
-        after: Option<&Id>,
-        count: usize,
-        _: &mut Context<Self>,
-    ) -> KeyPage<VolumeId> {
+    fn scan(&mut self, view: &View, after: Option<&Id>, count: usize) -> KeyPage<VolumeId> {
         let after = after.map(|id| VolumeId::from(id.clone()));
         let volumes = view.volumes_after(after.as_ref());
         key_page(volumes, count, |volume| volume.id.as_id(), |volume| [volume.id.clone()])
@@ -263,18 +155,21 @@ impl Reconciler for VolumeManager {
         self.results.remove(&id);
         if self.refused.allowed_calls(view, &id).is_empty() {
             self.failures.remove(&id);
-        } else if !self.calling.contains(&id) && !self.delayed.contains(&id) {
-            if self.due.insert(id.clone()) {
-                self.turns.push_back(id);
-            }
-            // Any message in a full mailbox starts the calls as well.
-            self.own.try_send(StartCalls).ok();
+        } else if !self.calling.contains(&id)
+            && !self.delayed.contains_key(&id)
+            && self.due.insert(id.clone())
+        {
+            self.turns.push_back(id);
         }
         ReconcilePlan { keys: Vec::new(), remaining: None }
     }
 
-    fn reconcile(&mut self, ids: BTreeSet<VolumeId>) -> ReconcileFn<VolumeId> {
-        let now = self.environment.clock.now();
+    fn reconcile(
+        &mut self,
+        ids: BTreeSet<VolumeId>,
+        context: ReconcileContext<'_, VolumeId>,
+    ) -> ReconcileFn<VolumeId> {
+        let now = context.now;
         let idle = ids.iter().filter(|id| !self.calling.contains(*id));
         let results: BTreeMap<_, _> = idle
             .map(|id| (id.clone(), self.results.get(id).cloned().unwrap_or_default()))
@@ -288,5 +183,40 @@ impl Reconciler for VolumeManager {
                     && changes::write(tx, &volume, results, capacity)?)
             })
         })
+    }
+
+    fn wake_at(&self) -> Option<Instant> {
+        self.delayed.values().min().copied()
+    }
+
+    fn on_timer(&mut self, _: &View, queue: &mut WorkQueue<VolumeId>) {
+        let now = Instant::now();
+        queue.enqueue(self.delayed.extract_if(.., |_, end| *end <= now).map(|(id, _)| id));
+    }
+
+    /// Starts the calls of due volumes as the committed view needs them.
+    fn start_calls(&mut self, view: &View) -> Vec<ExternalCall<Self>> {
+        let mut started = Vec::<ExternalCall<Self>>::new();
+        while self.calling.len() < CALLING_VOLUMES_MAX
+            && let Some(id) = self.turns.pop_front()
+        {
+            self.due.remove(&id);
+            let Some(volume) = view.volume(&id).cloned() else { continue };
+            let calls = self.refused.allowed_calls(view, &id).into_iter().take(CALLS_MAX);
+            let calls: Vec<_> = calls.map(|call| (self.call(view, &volume, &call), call)).collect();
+            self.calling.insert(id.clone());
+            started.push(Box::pin(async move {
+                let mut results = Vec::new();
+                for (response, call) in calls {
+                    results.push((call, response.await));
+                }
+                let finish: FinishCall<Self> = Box::new(move |manager, queue| {
+                    manager.finish_calls(&volume, results);
+                    queue.enqueue([id]);
+                });
+                finish
+            }));
+        }
+        started
     }
 }

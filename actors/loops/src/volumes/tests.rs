@@ -9,6 +9,7 @@ use actors_runtime::{
     environment::testing::environment,
     supervision::{ActorRegistry, RestartBudget, Tree},
 };
+use actors_state::reconciler::ControlLoop;
 use actors_state::store::testing;
 use prost_types::Timestamp;
 use protocol::{
@@ -288,8 +289,8 @@ fn run(view: View, test: impl AsyncFnOnce(&Store, &FlakyPlugin)) {
         let (of, plugin) = (store.clone(), FlakyPlugin::default());
         let shared: Arc<dyn CsiController> = Arc::new(plugin.clone());
         let plugins = CsiControllers::from([("disks".to_owned(), shared)]);
-        tree.child_with_address("volumes", move |incarnation, own| {
-            VolumeManager::new(of.clone(), environment(), plugins.clone(), incarnation, own)
+        ControlLoop::start(tree, &store, &environment(), move |_| {
+            VolumeManager::new(plugins.clone())
         });
         test(&store, &plugin).await;
         tree.stop().await;

@@ -25,7 +25,7 @@ use actors_sessions::{
     log_broker::LogBroker,
     overlay::NetworkBroker,
 };
-use actors_state::store::Store;
+use actors_state::{reconciler::ControlLoop, store::Store};
 use protocol::id::NodeId;
 
 /// The leadership actor, and the tree with the control loops of a leader.
@@ -68,25 +68,25 @@ pub struct LeaderLoops {
     /// Assigns tasks to nodes.
     pub scheduler: Address<Scheduler>,
     /// Creates and removes the tasks of replicated services.
-    pub replicated: Address<ReplicatedOrchestrator>,
+    pub replicated: Address<ControlLoop<ReplicatedOrchestrator>>,
     /// Creates and removes the tasks of global services and global jobs.
-    pub global: Address<GlobalOrchestrator>,
+    pub global: Address<ControlLoop<GlobalOrchestrator>>,
     /// Creates and removes the tasks of replicated jobs.
-    pub job: Address<JobOrchestrator>,
+    pub job: Address<ControlLoop<JobOrchestrator>>,
     /// Replaces the outdated tasks of services, a few at a time.
-    pub updater: Address<Updater>,
+    pub updater: Address<ControlLoop<Updater>>,
     /// Replaces tasks that ended.
-    pub restart: Address<RestartSupervisor>,
+    pub restart: Address<ControlLoop<RestartSupervisor>>,
     /// Rejects tasks whose node no longer satisfies their constraints and reservations.
-    pub constraint_enforcer: Address<ConstraintEnforcer>,
+    pub constraint_enforcer: Address<ControlLoop<ConstraintEnforcer>>,
     /// Deletes tasks that nothing needs.
-    pub reaper: Address<TaskReaper>,
+    pub reaper: Address<ControlLoop<TaskReaper>>,
     /// Moves running tasks to emptier nodes.
-    pub rebalancer: Address<Rebalancer>,
+    pub rebalancer: Address<ControlLoop<Rebalancer>>,
     /// Has CSI plugins create, publish and delete cluster volumes.
-    pub volumes: Address<VolumeManager>,
+    pub volumes: Address<ControlLoop<VolumeManager>>,
     /// Signs node certificates.
-    pub ca: Address<ca::Server>,
+    pub ca: Address<ControlLoop<ca::Server>>,
     /// Promotes and demotes nodes.
     pub roles: Address<RoleManager>,
     /// Serves the agents of all nodes.
@@ -103,10 +103,10 @@ pub struct LeaderLoops {
 
 impl LeaderLoops {
     /// Starts the loops in field order, in one tree with one restart budget.
-    pub fn start(parent: &Tree, store: &Store, parts: &LeaderDependencies) -> Self {
+    pub fn start(parent: &Tree, store: &Store, dependencies: &LeaderDependencies) -> Self {
         let tree = parent.subtree("leader", LOOPS);
         let LeaderDependencies { node_id, environment, dispatcher_handle, signer, raft, csi } =
-            parts;
+            dependencies;
         macro_rules! child {
             ($name:literal, $actor:ty $(, $more:expr)*) => {{
                 let (store, environment) = (store.clone(), environment.clone());
@@ -124,18 +124,24 @@ impl LeaderLoops {
         let leader = node_id.clone();
         let allocator = child!("allocator", Allocator);
         let scheduler = child!("scheduler", Scheduler);
-        let replicated = child!("replicated", ReplicatedOrchestrator);
-        let global = child!("global", GlobalOrchestrator);
-        let job = child!("job", JobOrchestrator);
-        let updater = child!("updater", Updater);
-        let restart = child!("restart", RestartSupervisor);
-        let constraint_enforcer = child!("constraint-enforcer", ConstraintEnforcer);
-        let reaper = store_child!("reaper", TaskReaper);
-        let rebalancer = child!("rebalancer", Rebalancer);
+        let replicated =
+            ControlLoop::start(&tree, store, environment, |_| ReplicatedOrchestrator::default());
+        let global =
+            ControlLoop::start(&tree, store, environment, |_| GlobalOrchestrator::default());
+        let job = ControlLoop::start(&tree, store, environment, |_| JobOrchestrator::default());
+        let updater = ControlLoop::start(&tree, store, environment, Updater::new);
+        let restart = ControlLoop::start(&tree, store, environment, RestartSupervisor::new);
+        let constraint_enforcer =
+            ControlLoop::start(&tree, store, environment, |_| ConstraintEnforcer::default());
+        let reaper = ControlLoop::start(&tree, store, environment, |_| TaskReaper::default());
+        let rebalancer = ControlLoop::start(&tree, store, environment, Rebalancer::new);
         let plugins = csi.clone();
-        let volumes = child!("volumes", VolumeManager, plugins.clone());
-        let for_ca = signer.clone();
-        let ca = child!("ca", ca::Server, for_ca.clone());
+        let volumes = ControlLoop::start(&tree, store, environment, move |_| {
+            VolumeManager::new(plugins.clone())
+        });
+        let signer = signer.clone();
+        let ca =
+            ControlLoop::start(&tree, store, environment, move |_| ca::Server::new(signer.clone()));
         let (for_roles, raft) = (store.clone(), raft.clone());
         let roles = tree.child_with_address("roles", move |_, own| {
             RoleManager::new(for_roles.clone(), raft.clone(), own)

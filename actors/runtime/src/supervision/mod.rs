@@ -40,17 +40,18 @@ pub trait Supervised:
 pub const AGENT: RestartBudget =
     RestartBudget { restarts: 5, window: std::time::Duration::from_secs(60) };
 
-/// Implements `Supervised` for an actor: `supervised!(Scheduler, mailbox = 1024);`
+/// Implements `Supervised` for an actor: `supervised!(Scheduler, mailbox = 1024);`, or for a generic one
+/// `supervised!(ControlLoop<R> where R: Reconciler, mailbox = 4);`
 #[macro_export]
 macro_rules! supervised {
-    ($actor:ty, mailbox = $capacity:expr) => {
-        impl ::actix::Supervised for $actor {
+    ($actor:ty $(where $parameter:ident: $bound:path)?, mailbox = $capacity:expr) => {
+        impl$(<$parameter: $bound>)? ::actix::Supervised for $actor {
             fn restarting(&mut self, _: &mut ::actix::Context<Self>) {
                 $crate::supervision::take_next_incarnation(self);
             }
         }
 
-        impl ::actix::Handler<$crate::supervision::MailboxMessage<Self>> for $actor {
+        impl$(<$parameter: $bound>)? ::actix::Handler<$crate::supervision::MailboxMessage<Self>> for $actor {
             type Result = ();
 
             fn handle(
@@ -62,7 +63,7 @@ macro_rules! supervised {
             }
         }
 
-        impl $crate::supervision::Supervised for $actor {
+        impl$(<$parameter: $bound>)? $crate::supervision::Supervised for $actor {
             const MAILBOX: usize = $capacity;
         }
     };

@@ -9,23 +9,17 @@ mod tests;
 
 use std::{collections::BTreeSet, time::Duration};
 
-use actix::{Actor, AsyncContext, Context, Handler};
-use actors_runtime::{
-    environment::Environment,
-    supervised,
-    supervision::{Address, Incarnation, Recipient},
-};
 use actors_state::{
-    reconciler::{
-        KeyPage, ReconcileFn, Reconciler, WorkQueue, node_keys, process_queue, schedule_resync,
-    },
-    store::{Store, StoreEvent, Transaction, View},
+    reconciler::{KeyPage, ReconcileContext, ReconcileFn, Reconciler, WorkQueue, node_keys},
+    store::{Changes, Transaction, View},
 };
+use prost_types::Timestamp;
 use protocol::{
     id::{Id, NodeId},
     objects::Node,
     wire::NodeRole,
 };
+use tokio::time::Instant;
 
 pub use self::port::Signer;
 use self::{
@@ -43,34 +37,23 @@ const SIGNATURES_PER_PASS_MAX: usize = 32;
 /// The time between two attempts while the signer is unavailable.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The actor that signs certificate requests. It runs on the leader.
+/// The control loop that signs certificate requests. It runs on the leader.
 pub struct Server {
-    store: Store,
-    environment: Environment,
     signer: SharedSigner,
-    changes: Recipient<StoreEvent>,
-    queue: WorkQueue<NodeId>,
-    /// The signer cannot sign anything at the moment.
-    is_signer_unavailable: bool,
+    /// When to try again, while the signer cannot sign anything.
+    retry_at: Option<Instant>,
 }
 
 impl Server {
-    /// Creates the actor, for `Tree::child_with_address`.
-    pub fn new(
-        store: Store,
-        environment: Environment,
-        signer: SharedSigner,
-        _: Incarnation,
-        own: &Address<Self>,
-    ) -> Self {
-        let (changes, queue) = (own.recipient(), WorkQueue::default());
-        Self { store, environment, signer, changes, queue, is_signer_unavailable: false }
+    /// Creates the loop; for `ControlLoop::start`.
+    pub fn new(signer: SharedSigner) -> Self {
+        Self { signer, retry_at: None }
     }
 
     /// Signs the request of a node. `None` if nothing can be signed at the moment.
-    fn sign_request(&mut self, view: &View, node: &Node) -> Option<IssuanceResult> {
+    fn sign_request(&mut self, view: &View, node: &Node, now: Timestamp) -> Option<IssuanceResult> {
         let Some(cluster) = view.default_cluster() else {
-            self.is_signer_unavailable = true;
+            self.retry_at = Some(Instant::now() + RETRY_INTERVAL);
             return None;
         };
         // Not the role in the request: the role manager may have changed the node since.
@@ -82,7 +65,7 @@ impl Server {
             csr: &node.certificate.csr,
             subject: &subject,
             expiry: node_expiry(expiry),
-            now: self.environment.clock.now(),
+            now,
         });
         let outcome = match signed {
             Ok(certificate) => Ok(certificate),
@@ -96,7 +79,7 @@ impl Server {
                     reason,
                     "certificate signer unavailable, retrying"
                 );
-                self.is_signer_unavailable = true;
+                self.retry_at = Some(Instant::now() + RETRY_INTERVAL);
                 return None;
             }
         };
@@ -105,76 +88,40 @@ impl Server {
     }
 }
 
-impl Actor for Server {
-    type Context = Context<Self>;
-
-    fn started(&mut self, ctx: &mut Self::Context) {
-        self.store.subscribe("ca", self.changes.clone());
-        schedule_resync(ctx);
-        ctx.run_interval(RETRY_INTERVAL, |server, ctx| {
-            if std::mem::take(&mut server.is_signer_unavailable) {
-                server.queue.enqueue_all();
-                process_queue(server, ctx);
-            }
-        });
-    }
-}
-
-// The store sends one change at a time.
-supervised!(Server, mailbox = 4);
-
-impl Handler<StoreEvent> for Server {
-    type Result = ();
-
-    fn handle(&mut self, change: StoreEvent, ctx: &mut Self::Context) {
-        match &change {
-            StoreEvent::Committed { changes, .. } => {
-                self.queue.enqueue(changes.nodes.keys().cloned());
-                // The cluster may contain the root key now.
-                if !changes.clusters.is_empty() && std::mem::take(&mut self.is_signer_unavailable) {
-                    self.queue.enqueue_all();
-                }
-            }
-            StoreEvent::Resync { .. } => self.queue.enqueue_all(),
-        }
-        process_queue(self, ctx);
-    }
-}
-
 impl Reconciler for Server {
     type Key = NodeId;
 
-    fn queue(&mut self) -> &mut WorkQueue<NodeId> {
-        &mut self.queue
+    const NAME: &'static str = "ca";
+
+    fn on_changes(&mut self, view: &View, changes: &Changes, queue: &mut WorkQueue<NodeId>) {
+        queue.enqueue(changes.nodes.keys().cloned());
+        // The cluster may contain the root key now.
+        if !changes.clusters.is_empty() && self.retry_at.is_some() {
+            self.on_timer(view, queue);
+        }
     }
 
-    fn store(&self) -> &Store {
-        &self.store
-    }
-
-    fn next(
-        &mut self,
-        view: &View,
-        after: Option<&Id>,
-        count: usize,
-        _: &mut Context<Self>,
-    ) -> KeyPage<NodeId> {
+    fn scan(&mut self, view: &View, after: Option<&Id>, count: usize) -> KeyPage<NodeId> {
         node_keys(view, after, count, |id| [id.clone()])
     }
 
     fn is_needed(&self, view: &View, node: &NodeId) -> bool {
-        !self.is_signer_unavailable && view.node(node).is_some_and(|node| is_due(node))
+        self.retry_at.is_none() && view.node(node).is_some_and(|node| is_due(node))
     }
 
-    fn reconcile(&mut self, mut nodes: BTreeSet<NodeId>) -> ReconcileFn<NodeId> {
-        let view = self.store.view();
+    fn reconcile(
+        &mut self,
+        mut nodes: BTreeSet<NodeId>,
+        context: ReconcileContext<'_, NodeId>,
+    ) -> ReconcileFn<NodeId> {
+        let ReconcileContext { view, now, .. } = context;
         let mut answers = Vec::new();
         while answers.len() < SIGNATURES_PER_PASS_MAX
             && let Some(id) = nodes.pop_first()
         {
             let node = view.node(&id).filter(|node| is_due(node));
-            answers.extend(node.and_then(|node| self.sign_request(&view, node)));
-            if self.is_signer_unavailable {
+            answers.extend(node.and_then(|node| self.sign_request(view, node, now)));
+            if self.retry_at.is_some() {
                 nodes.clear();
             }
         }
@@ -182,5 +129,14 @@ impl Reconciler for Server {
             answers.into_iter().try_for_each(|answer| write(tx, answer))?;
             Ok(nodes)
         })
+    }
+
+    fn wake_at(&self) -> Option<Instant> {
+        self.retry_at
+    }
+
+    fn on_timer(&mut self, _: &View, queue: &mut WorkQueue<NodeId>) {
+        self.retry_at = None;
+        queue.enqueue_all();
     }
 }

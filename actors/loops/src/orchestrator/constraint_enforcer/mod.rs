@@ -11,20 +11,15 @@ use std::{
     time::Duration,
 };
 
-use actix::{Actor, AsyncContext, Context, Handler};
-use actors_runtime::{
-    environment::Environment,
-    supervised,
-    supervision::{Address, Incarnation, Recipient},
-};
 use actors_state::{
     reconciler::{
-        KeyPage, ReconcileFn, ReconcilePlan, Reconciler, TransactionCapacity, WorkQueue, node_keys,
-        process_queue, schedule_resync,
+        KeyPage, ReconcileContext, ReconcileFn, ReconcilePlan, Reconciler, TransactionCapacity,
+        WorkQueue, node_keys,
     },
-    store::{Store, StoreEvent, Transaction, View},
+    store::{Changes, Transaction, View},
 };
 use protocol::id::{Id, NodeId};
+use tokio::time::Instant;
 
 use self::logic::MisplacedTasks;
 
@@ -36,95 +31,32 @@ const SHORTAGE_MAX: Duration = Duration::from_secs(60);
 const SHORTAGE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The constraint enforcer. It runs only on the leader.
+#[derive(Default)]
 pub struct ConstraintEnforcer {
-    store: Store,
-    environment: Environment,
-    changes: Recipient<StoreEvent>,
-    queue: WorkQueue<NodeId>,
-    /// How long each node has lacked resources, rounded up to whole intervals.
-    shortages: BTreeMap<NodeId, Duration>,
+    /// Since when each node lacks resources.
+    shortages: BTreeMap<NodeId, Instant>,
+    /// When these nodes are examined again.
+    next_check: Option<Instant>,
 }
 
 impl ConstraintEnforcer {
-    /// Creates the constraint enforcer; for `Tree::child_with_address`.
-    pub fn new(
-        store: Store,
-        environment: Environment,
-        _: Incarnation,
-        own: &Address<Self>,
-    ) -> Self {
-        let (changes, queue) = (own.recipient(), WorkQueue::default());
-        Self { store, environment, changes, queue, shortages: BTreeMap::new() }
-    }
-
     /// Whether a node has lacked resources for too long.
     fn has_lasting_shortage(&self, node: &NodeId) -> bool {
-        self.shortages.get(node).is_some_and(|lasted| *lasted > SHORTAGE_MAX)
-    }
-
-    fn examine_shortages(&mut self, ctx: &mut Context<Self>) {
-        if self.shortages.is_empty() {
-            return;
-        }
-        for lasted in self.shortages.values_mut() {
-            *lasted = lasted.saturating_add(SHORTAGE_CHECK_INTERVAL);
-        }
-        self.queue.enqueue(self.shortages.keys().cloned());
-        process_queue(self, ctx);
-    }
-}
-
-impl Actor for ConstraintEnforcer {
-    type Context = Context<Self>;
-
-    fn started(&mut self, ctx: &mut Self::Context) {
-        self.store.subscribe("constraint-enforcer", self.changes.clone());
-        schedule_resync(ctx);
-        ctx.run_interval(SHORTAGE_CHECK_INTERVAL, Self::examine_shortages);
-    }
-}
-
-// The store sends one event at a time.
-supervised!(ConstraintEnforcer, mailbox = 4);
-
-impl Handler<StoreEvent> for ConstraintEnforcer {
-    type Result = ();
-
-    fn handle(&mut self, change: StoreEvent, ctx: &mut Self::Context) {
-        match &change {
-            StoreEvent::Committed { view, changes } => {
-                self.queue.enqueue(logic::affected_nodes(view, changes));
-            }
-            StoreEvent::Resync { .. } => self.queue.enqueue_all(),
-        }
-        process_queue(self, ctx);
+        self.shortages.get(node).is_some_and(|since| since.elapsed() >= SHORTAGE_MAX)
     }
 }
 
 impl Reconciler for ConstraintEnforcer {
     type Key = NodeId;
 
-    fn queue(&mut self) -> &mut WorkQueue<NodeId> {
-        &mut self.queue
+    const NAME: &'static str = "constraint-enforcer";
+
+    fn on_changes(&mut self, view: &View, changes: &Changes, queue: &mut WorkQueue<NodeId>) {
+        queue.enqueue(logic::affected_nodes(view, changes));
     }
 
-    fn store(&self) -> &Store {
-        &self.store
-    }
-
-    fn next(
-        &mut self,
-        view: &View,
-        after: Option<&Id>,
-        count: usize,
-        _: &mut Context<Self>,
-    ) -> KeyPage<NodeId> {
+    fn scan(&mut self, view: &View, after: Option<&Id>, count: usize) -> KeyPage<NodeId> {
         node_keys(view, after, count, |id| [id.clone()])
-    }
-
-    /// Always true: `plan` decides, and the transaction checks it on the speculative state.
-    fn is_needed(&self, _: &View, _: &NodeId) -> bool {
-        true
     }
 
     /// Records whether the node lacks resources. Every task on it counts as read.
@@ -134,14 +66,19 @@ impl Reconciler for ConstraintEnforcer {
         if crowded_out.is_empty() {
             self.shortages.remove(&node);
         } else {
-            self.shortages.entry(node.clone()).or_default();
+            self.shortages.entry(node.clone()).or_insert_with(Instant::now);
+            self.next_check.get_or_insert_with(|| Instant::now() + SHORTAGE_CHECK_INTERVAL);
         }
         let is_needed = !disallowed.is_empty() || self.has_lasting_shortage(&node);
         ReconcilePlan { keys: is_needed.then_some(node).into_iter().collect(), remaining: None }
     }
 
-    fn reconcile(&mut self, nodes: BTreeSet<NodeId>) -> ReconcileFn<NodeId> {
-        let now = self.environment.clock.now();
+    fn reconcile(
+        &mut self,
+        nodes: BTreeSet<NodeId>,
+        context: ReconcileContext<'_, NodeId>,
+    ) -> ReconcileFn<NodeId> {
+        let now = context.now;
         let lacking = nodes.iter().filter(|node| self.has_lasting_shortage(node));
         let lacking: BTreeSet<_> = lacking.cloned().collect();
         Box::new(move |tx: &mut Transaction| {
@@ -149,5 +86,14 @@ impl Reconciler for ConstraintEnforcer {
                 logic::reject(tx, node, lacking.contains(node), now, capacity)
             })
         })
+    }
+
+    fn wake_at(&self) -> Option<Instant> {
+        self.next_check
+    }
+
+    fn on_timer(&mut self, _: &View, queue: &mut WorkQueue<NodeId>) {
+        self.next_check = None;
+        queue.enqueue(self.shortages.keys().cloned());
     }
 }

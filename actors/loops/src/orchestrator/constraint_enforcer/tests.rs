@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use actors_runtime::{environment::testing::environment, supervision::Tree};
+use actors_state::reconciler::ControlLoop;
 use actors_state::store::testing;
 use protocol::{
     generic::GenericResources,
@@ -180,10 +181,7 @@ fn constraint_that_is_undone_within_one_event_is_examined() {
 /// Starts the actor.
 fn start(tree: &Tree, view: View) -> Store {
     let store = testing::start(tree, view);
-    let subject = store.clone();
-    tree.child_with_address("constraint-enforcer", move |incarnation, own| {
-        ConstraintEnforcer::new(subject.clone(), environment(), incarnation, own)
-    });
+    ControlLoop::start(tree, &store, &environment(), |_| ConstraintEnforcer::default());
     store
 }
 

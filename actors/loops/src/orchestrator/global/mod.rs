@@ -8,109 +8,44 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use actix::{Actor, Context, Handler};
-use actors_runtime::{
-    environment::Environment,
-    supervised,
-    supervision::{Address, Incarnation, Recipient},
-};
 use actors_state::{
     reconciler::{
-        KeyPage, ReconcileFn, ReconcilePlan, Reconciler, WorkQueue, node_keys, process_queue,
-        schedule_resync,
+        KeyPage, ReconcileContext, ReconcileFn, ReconcilePlan, Reconciler, WorkQueue, node_keys,
     },
-    store::{Store, StoreEvent, Transaction, View},
+    store::{Changes, Transaction, View},
 };
 use protocol::id::Id;
-use rand::{SeedableRng, rngs::StdRng};
 
 pub use self::logic::decide;
 use self::logic::{GlobalKey, GlobalServices};
 use super::{instance::Instance, job::logic::planned::apply};
 
 /// The orchestrator of global services and global jobs. It runs only on the leader.
+#[derive(Default)]
 pub struct GlobalOrchestrator {
-    store: Store,
-    environment: Environment,
-    random: StdRng,
-    changes: Recipient<StoreEvent>,
-    queue: WorkQueue<GlobalKey>,
     services: GlobalServices,
-}
-
-impl GlobalOrchestrator {
-    /// Creates the orchestrator; for `Tree::child_with_address`.
-    pub fn new(
-        store: Store,
-        environment: Environment,
-        incarnation: Incarnation,
-        own: &Address<Self>,
-    ) -> Self {
-        let random = environment.entropy.fork("global", incarnation.0);
-        let (changes, queue) = (own.recipient(), WorkQueue::default());
-        Self { store, environment, random, changes, queue, services: GlobalServices::default() }
-    }
-}
-
-impl Actor for GlobalOrchestrator {
-    type Context = Context<Self>;
-
-    fn started(&mut self, ctx: &mut Self::Context) {
-        self.store.subscribe("global", self.changes.clone());
-        schedule_resync(ctx);
-    }
-}
-
-// The store sends one event at a time.
-supervised!(GlobalOrchestrator, mailbox = 4);
-
-impl Handler<StoreEvent> for GlobalOrchestrator {
-    type Result = ();
-
-    fn handle(&mut self, change: StoreEvent, ctx: &mut Self::Context) {
-        match &change {
-            StoreEvent::Committed { view, changes } => {
-                changes.services.keys().for_each(|id| self.services.update(view, id));
-                let nodes = logic::affected_nodes(view, changes);
-                self.queue.enqueue(nodes.into_iter().map(GlobalKey::Node));
-                if logic::affects_all_nodes(changes) {
-                    self.queue.enqueue_all();
-                }
-            }
-            StoreEvent::Resync { .. } => {
-                self.services = GlobalServices::default();
-                self.queue.enqueue_all();
-            }
-        }
-        process_queue(self, ctx);
-    }
 }
 
 impl Reconciler for GlobalOrchestrator {
     type Key = GlobalKey;
 
-    fn queue(&mut self) -> &mut WorkQueue<GlobalKey> {
-        &mut self.queue
+    const NAME: &'static str = "global";
+
+    fn on_changes(&mut self, view: &View, changes: &Changes, queue: &mut WorkQueue<GlobalKey>) {
+        changes.services.keys().for_each(|id| self.services.update(view, id));
+        queue.enqueue(logic::affected_nodes(view, changes).into_iter().map(GlobalKey::Node));
+        if logic::affects_all_nodes(changes) {
+            queue.enqueue_all();
+        }
     }
 
-    fn store(&self) -> &Store {
-        &self.store
+    fn on_resync(&mut self, _: &View, queue: &mut WorkQueue<GlobalKey>) {
+        self.services = GlobalServices::default();
+        queue.enqueue_all();
     }
 
-    fn next(
-        &mut self,
-        view: &View,
-        after: Option<&Id>,
-        count: usize,
-        _: &mut Context<Self>,
-    ) -> KeyPage<GlobalKey> {
+    fn scan(&mut self, view: &View, after: Option<&Id>, count: usize) -> KeyPage<GlobalKey> {
         node_keys(view, after, count, |id| [GlobalKey::Node(id.clone())])
-    }
-
-    /// Always true: nodes are planned as changes, and each change is checked on the speculative
-    /// state.
-    fn is_needed(&self, _: &View, _: &GlobalKey) -> bool {
-        true
     }
 
     /// Planned changes have their own order.
@@ -147,9 +82,12 @@ impl Reconciler for GlobalOrchestrator {
         ReconcilePlan { keys: planned.map(GlobalKey::Planned).collect(), remaining: None }
     }
 
-    fn reconcile(&mut self, keys: BTreeSet<GlobalKey>) -> ReconcileFn<GlobalKey> {
-        let now = self.environment.clock.now();
-        let mut random = StdRng::from_rng(&mut self.random).expect("a generator never fails");
+    fn reconcile(
+        &mut self,
+        keys: BTreeSet<GlobalKey>,
+        context: ReconcileContext<'_, GlobalKey>,
+    ) -> ReconcileFn<GlobalKey> {
+        let ReconcileContext { now, mut random, .. } = context;
         let planned = keys.into_iter().filter_map(|key| match key {
             GlobalKey::Planned(planned) => Some(planned),
             // Nodes are planned as changes and never get here.

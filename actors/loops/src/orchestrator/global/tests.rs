@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use actors_runtime::{environment::testing::environment, supervision::Tree};
+use actors_state::reconciler::ControlLoop;
 use actors_state::store::{CHANGES_PER_TRANSACTION, Changes, testing};
 use protocol::{
     objects::{Kind, Node, Service, TaskState},
@@ -238,10 +239,7 @@ fn called(id: &str, mode: Mode) -> Service {
 /// Starts the actor on a store whose commits take `commits_after`.
 fn start(tree: &Tree, view: View, commits_after: Duration) -> Store {
     let store = testing::start_slow(tree, view, commits_after);
-    let subject = store.clone();
-    tree.child_with_address("global", move |incarnation, own| {
-        GlobalOrchestrator::new(subject.clone(), environment(), incarnation, own)
-    });
+    ControlLoop::start(tree, &store, &environment(), |_| GlobalOrchestrator::default());
     store
 }
 

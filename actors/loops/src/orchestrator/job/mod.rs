@@ -7,21 +7,13 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actix::{Actor, Context, Handler};
-use actors_runtime::{
-    environment::Environment,
-    supervised,
-    supervision::{Address, Incarnation, Recipient},
-};
 use actors_state::{
     reconciler::{
-        KeyPage, ReconcileFn, ReconcilePlan, Reconciler, WorkQueue, process_queue, schedule_resync,
-        service_keys,
+        KeyPage, ReconcileContext, ReconcileFn, ReconcilePlan, Reconciler, WorkQueue, service_keys,
     },
-    store::{Store, StoreEvent, Transaction, View},
+    store::{Changes, Transaction, View},
 };
 use protocol::id::{Id, ServiceId};
-use rand::{SeedableRng, rngs::StdRng};
 
 use self::logic::{
     JobKey,
@@ -31,29 +23,13 @@ use self::logic::{
 use super::instance::Instance;
 
 /// The orchestrator of replicated jobs. It runs only on the leader.
+#[derive(Default)]
 pub struct JobOrchestrator {
-    store: Store,
-    environment: Environment,
-    random: StdRng,
-    changes: Recipient<StoreEvent>,
-    queue: WorkQueue<JobKey>,
     /// The slots of each job.
     slots: BTreeMap<ServiceId, JobSlots>,
 }
 
 impl JobOrchestrator {
-    /// Creates the orchestrator; for `Tree::child_with_address`.
-    pub fn new(
-        store: Store,
-        environment: Environment,
-        incarnation: Incarnation,
-        own: &Address<Self>,
-    ) -> Self {
-        let random = environment.entropy.fork("job", incarnation.0);
-        let (changes, queue) = (own.recipient(), WorkQueue::default());
-        Self { store, environment, random, changes, queue, slots: BTreeMap::new() }
-    }
-
     /// Records how a slot is used after its tasks have changed. The job may then need other tasks.
     fn plan_slot(&mut self, view: &View, id: ServiceId, slot: u64) -> ReconcilePlan<JobKey> {
         let Some(job) = logic::replicated_job(view, &id) else {
@@ -88,61 +64,24 @@ impl JobOrchestrator {
     }
 }
 
-impl Actor for JobOrchestrator {
-    type Context = Context<Self>;
-
-    fn started(&mut self, ctx: &mut Self::Context) {
-        self.store.subscribe("job", self.changes.clone());
-        schedule_resync(ctx);
-    }
-}
-
-// The store sends one event at a time.
-supervised!(JobOrchestrator, mailbox = 4);
-
-impl Handler<StoreEvent> for JobOrchestrator {
-    type Result = ();
-
-    fn handle(&mut self, change: StoreEvent, ctx: &mut Self::Context) {
-        match &change {
-            StoreEvent::Committed { view, changes } => {
-                self.queue.enqueue(logic::affected_keys(view, changes));
-            }
-            StoreEvent::Resync { .. } => {
-                self.slots.clear();
-                self.queue.enqueue_all();
-            }
-        }
-        process_queue(self, ctx);
-    }
-}
-
 impl Reconciler for JobOrchestrator {
     type Key = JobKey;
 
-    fn queue(&mut self) -> &mut WorkQueue<JobKey> {
-        &mut self.queue
+    const NAME: &'static str = "job";
+
+    fn on_changes(&mut self, view: &View, changes: &Changes, queue: &mut WorkQueue<JobKey>) {
+        queue.enqueue(logic::affected_keys(view, changes));
     }
 
-    fn store(&self) -> &Store {
-        &self.store
+    fn on_resync(&mut self, _: &View, queue: &mut WorkQueue<JobKey>) {
+        self.slots.clear();
+        queue.enqueue_all();
     }
 
-    fn next(
-        &mut self,
-        view: &View,
-        after: Option<&Id>,
-        count: usize,
-        _: &mut Context<Self>,
-    ) -> KeyPage<JobKey> {
+    fn scan(&mut self, view: &View, after: Option<&Id>, count: usize) -> KeyPage<JobKey> {
         service_keys(view, after, count, |id| {
             logic::replicated_job(view, id).map(|job| JobKey::Reread(job.id.clone()))
         })
-    }
-
-    /// Always true: jobs are planned as slots, and each slot is checked on the speculative state.
-    fn is_needed(&self, _: &View, _: &JobKey) -> bool {
-        true
     }
 
     /// Planned slots have their own order.
@@ -165,9 +104,12 @@ impl Reconciler for JobOrchestrator {
         }
     }
 
-    fn reconcile(&mut self, keys: BTreeSet<JobKey>) -> ReconcileFn<JobKey> {
-        let now = self.environment.clock.now();
-        let mut random = StdRng::from_rng(&mut self.random).expect("a generator never fails");
+    fn reconcile(
+        &mut self,
+        keys: BTreeSet<JobKey>,
+        context: ReconcileContext<'_, JobKey>,
+    ) -> ReconcileFn<JobKey> {
+        let ReconcileContext { now, mut random, .. } = context;
         let planned = keys.into_iter().filter_map(|key| match key {
             JobKey::Planned(planned) => Some(planned),
             // These keys are planned as slots and never get here.

@@ -3,6 +3,7 @@
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
 use actors_runtime::{environment::testing::environment, supervision::Tree};
+use actors_state::reconciler::ControlLoop;
 use actors_state::store::{CHANGES_PER_TRANSACTION, Changes, testing};
 use protocol::{
     objects::{Kind, Service, TaskState},
@@ -168,10 +169,7 @@ fn start(tree: &Tree, view: View, commits_after: Duration) -> Store {
 
 fn start_in(environment: Environment, tree: &Tree, view: View, commits_after: Duration) -> Store {
     let store = testing::start_slow(tree, view, commits_after);
-    let subject = store.clone();
-    tree.child_with_address("job", move |incarnation, own| {
-        JobOrchestrator::new(subject.clone(), environment.clone(), incarnation, own)
-    });
+    ControlLoop::start(tree, &store, &environment, |_| JobOrchestrator::default());
     store
 }
 
@@ -223,10 +221,7 @@ fn a_job_completes_each_slot_once_despite_failures_and_new_leaders() {
             let environment = environment_of(round);
             let commits_after = Duration::from_millis(20);
             let store = start_in(environment.clone(), tree, view.clone(), commits_after);
-            let subject = store.clone();
-            tree.child_with_address("restart", move |incarnation, own| {
-                RestartSupervisor::new(subject.clone(), environment.clone(), incarnation, own)
-            });
+            ControlLoop::start(tree, &store, &environment, RestartSupervisor::new);
             for part in 0..2 {
                 sleep(Duration::from_secs(6)).await;
                 assert!(active(&store.view()).len() <= 7);
@@ -305,10 +300,8 @@ fn a_job_continues_although_a_task_is_created_and_lost_within_one_store_event() 
     run(async |tree| {
         let store = testing::start_slow(tree, served(&job(1, 9, ANY), ""), moment / 2);
         testing::wait_for_leader(&store).await;
-        let subject = store.clone();
-        let orchestrator = tree.child_with_address("job", move |incarnation, own| {
-            JobOrchestrator::new(subject.clone(), environment(), incarnation, own)
-        });
+        let orchestrator =
+            ControlLoop::start(tree, &store, &environment(), |_| JobOrchestrator::default());
         sleep(moment / 4).await;
         assert_eq!(active(&store.view()), [""; 0], "its first task is not committed yet");
         let missed = Rc::<RefCell<Changes>>::default();

@@ -5,21 +5,17 @@ mod logic;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, mem, time::Duration};
 
-use actix::{Actor, AsyncContext, Context, Handler};
-use actors_runtime::{
-    supervised,
-    supervision::{Address, Recipient},
-};
 use actors_state::{
     reconciler::{
-        KeyPage, ReconcileFn, Reconciler, TransactionCapacity, WorkQueue, process_queue,
-        schedule_resync, task_keys,
+        KeyPage, ReconcileContext, ReconcileFn, Reconciler, TransactionCapacity, WorkQueue,
+        task_keys,
     },
-    store::{Store, StoreEvent, Transaction, View},
+    store::{Changes, Transaction, View},
 };
 use protocol::id::Id;
+use tokio::time::Instant;
 
 use self::logic::ReapTarget;
 pub(super) use self::logic::retained_count;
@@ -32,88 +28,59 @@ const BATCHING_DELAY: Duration = Duration::from_millis(250);
 const TARGETS_MAX: usize = 1_000;
 
 /// The task reaper. It runs only on the leader.
+#[derive(Default)]
 pub struct TaskReaper {
-    store: Store,
-    changes: Recipient<StoreEvent>,
-    queue: WorkQueue<ReapTarget>,
-    gathering: bool,
-}
-
-impl TaskReaper {
-    /// Creates the reaper; for `Tree::child_with_address`.
-    pub fn new(store: Store, own: &Address<Self>) -> Self {
-        Self { store, changes: own.recipient(), queue: WorkQueue::default(), gathering: false }
-    }
-}
-
-impl Actor for TaskReaper {
-    type Context = Context<Self>;
-
-    fn started(&mut self, ctx: &mut Self::Context) {
-        self.store.subscribe("reaper", self.changes.clone());
-        schedule_resync(ctx);
-    }
-}
-
-// The store sends one event at a time.
-supervised!(TaskReaper, mailbox = 4);
-
-impl Handler<StoreEvent> for TaskReaper {
-    type Result = ();
-
-    fn handle(&mut self, change: StoreEvent, ctx: &mut Self::Context) {
-        let everything = match &change {
-            StoreEvent::Committed { view, changes } => {
-                self.queue.enqueue(logic::affected_targets(view, changes));
-                logic::affects_all(view, changes)
-            }
-            StoreEvent::Resync { .. } => true,
-        };
-        if everything {
-            self.queue.enqueue_all();
-        }
-        if everything || self.queue.len() > TARGETS_MAX {
-            process_queue(self, ctx);
-        } else if !self.gathering && !self.queue.is_empty() {
-            self.gathering = true;
-            ctx.run_later(BATCHING_DELAY, |reaper, ctx| {
-                reaper.gathering = false;
-                process_queue(reaper, ctx);
-            });
-        }
-    }
+    /// The targets of the next batch.
+    gathered: BTreeSet<ReapTarget>,
+    batch_end: Option<Instant>,
 }
 
 impl Reconciler for TaskReaper {
     type Key = ReapTarget;
 
-    fn queue(&mut self) -> &mut WorkQueue<ReapTarget> {
-        &mut self.queue
+    const NAME: &'static str = "reaper";
+
+    fn on_changes(&mut self, view: &View, changes: &Changes, queue: &mut WorkQueue<ReapTarget>) {
+        self.gathered.extend(logic::affected_targets(view, changes));
+        if logic::affects_all(view, changes) {
+            queue.enqueue_all();
+        }
+        if self.gathered.len() > TARGETS_MAX {
+            self.on_timer(view, queue);
+        } else if !self.gathered.is_empty() {
+            self.batch_end.get_or_insert_with(|| Instant::now() + BATCHING_DELAY);
+        }
     }
 
-    fn store(&self) -> &Store {
-        &self.store
+    /// Leaves out the targets that wait for their batch, so that a resync does not warn of them.
+    fn scan(&mut self, view: &View, after: Option<&Id>, count: usize) -> KeyPage<ReapTarget> {
+        let mut page = task_keys(view, after, count, |task| logic::targets(view, task));
+        page.keys.retain(|target| !self.gathered.contains(target));
+        page
     }
 
-    fn next(
+    fn is_needed(&self, view: &View, target: &ReapTarget) -> bool {
+        !logic::reap(view, target).is_empty()
+    }
+
+    fn reconcile(
         &mut self,
-        view: &View,
-        after: Option<&Id>,
-        count: usize,
-        _: &mut Context<Self>,
-    ) -> KeyPage<ReapTarget> {
-        task_keys(view, after, count, |task| logic::targets(view, task))
-    }
-
-    fn is_needed(&self, view: &View, place: &ReapTarget) -> bool {
-        !logic::reap(view, place).is_empty()
-    }
-
-    fn reconcile(&mut self, places: BTreeSet<ReapTarget>) -> ReconcileFn<ReapTarget> {
+        targets: BTreeSet<ReapTarget>,
+        _: ReconcileContext<'_, ReapTarget>,
+    ) -> ReconcileFn<ReapTarget> {
         Box::new(move |tx: &mut Transaction| {
-            TransactionCapacity::fill(places, |place, capacity| {
-                logic::delete_tasks(tx, place, capacity)
+            TransactionCapacity::fill(targets, |target, capacity| {
+                logic::delete_tasks(tx, target, capacity)
             })
         })
+    }
+
+    fn wake_at(&self) -> Option<Instant> {
+        self.batch_end
+    }
+
+    fn on_timer(&mut self, _: &View, queue: &mut WorkQueue<ReapTarget>) {
+        self.batch_end = None;
+        queue.enqueue(mem::take(&mut self.gathered));
     }
 }

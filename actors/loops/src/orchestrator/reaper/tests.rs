@@ -1,5 +1,6 @@
 //! Which tasks the reaper deletes, as tables, and the actor on a paused clock.
 
+use actors_state::reconciler::ControlLoop;
 use actors_state::store::{CHANGES_PER_TRANSACTION, TRANSACTION_BYTES_MAX, testing};
 use protocol::{
     id::TaskId,
@@ -206,8 +207,7 @@ fn a_changed_history_limit_affects_every_slot() {
         let ended = "1:failed>shutdown 1:failed>shutdown 1:failed>shutdown 1:running";
         let store = with_limit(&served(&service(1, &TaskSpec::default()), ended), 5);
         let store = testing::start(tree, store);
-        let subject = store.clone();
-        tree.child_with_address("reaper", move |_, own| TaskReaper::new(subject.clone(), own));
+        ControlLoop::start(tree, &store, &environment(), |_| TaskReaper::default());
         sleep(Duration::from_secs(1)).await;
         assert_eq!(store.view().tasks().count(), 4);
         let limited = store.transact(|tx| {
@@ -270,8 +270,7 @@ fn a_task_marked_remove_is_deleted_when_its_node_reports_the_stop() {
     run(async |tree| {
         let view = served(&service(9, &TaskSpec::default()), "1:running>remove@n1 2:new>remove");
         let store = testing::start(tree, view);
-        let subject = store.clone();
-        tree.child_with_address("reaper", move |_, own| TaskReaper::new(subject.clone(), own));
+        ControlLoop::start(tree, &store, &environment(), |_| TaskReaper::default());
         sleep(Duration::from_secs(1)).await;
         let left = |store: &Store| store.view().tasks().count();
         assert_eq!(left(&store), 1);
@@ -331,8 +330,7 @@ fn the_next_iteration_of_a_global_job_deletes_its_tasks_on_deleted_nodes() {
     run(async |tree| {
         let job = service_in(GLOBAL_JOB, &TaskSpec::default());
         let store = testing::start(tree, served(&job, "0:complete@gone"));
-        let subject = store.clone();
-        tree.child_with_address("reaper", move |_, own| TaskReaper::new(subject.clone(), own));
+        ControlLoop::start(tree, &store, &environment(), |_| TaskReaper::default());
         let left = || store.view().tasks().count();
         sleep(Duration::from_secs(1)).await;
         assert_eq!(left(), 1);
@@ -410,8 +408,7 @@ fn more_than_a_thousand_targets_are_processed_immediately() {
         let words: Vec<_> = (1..=count).map(|slot| format!("{slot}:running>remove@n1")).collect();
         let store =
             testing::start(tree, served(&service(1, &TaskSpec::default()), &words.join(" ")));
-        let subject = store.clone();
-        tree.child_with_address("reaper", move |_, own| TaskReaper::new(subject.clone(), own));
+        ControlLoop::start(tree, &store, &environment(), |_| TaskReaper::default());
         sleep(Duration::from_secs(1)).await;
         let stopped = store.transact(move |tx| {
             for number in 1..=count {

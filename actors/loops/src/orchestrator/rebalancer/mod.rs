@@ -8,22 +8,18 @@ mod tests;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
-use actix::{Actor, AsyncContext, Context};
 use actors_placement::scheduler::SchedulerState;
-use actors_runtime::{
-    environment::{Environment, PlanTime},
-    supervised,
-    supervision::{Address, Incarnation},
-};
+use actors_runtime::environment::{Clock, Environment, PlanTime};
 use actors_state::{
     reconciler::{
-        KeyPage, ReconcileFn, ReconcilePlan, Reconciler, TransactionCapacity, WorkQueue,
-        process_queue, service_keys,
+        KeyPage, ReconcileContext, ReconcileFn, ReconcilePlan, Reconciler, TransactionCapacity,
+        WorkQueue, service_keys,
     },
-    store::{Store, Transaction, View},
+    store::{Changes, Transaction, View},
 };
 use protocol::id::{Id, ServiceId, TaskId};
 use tokio::time::Instant;
@@ -35,9 +31,8 @@ const INTERVAL: Duration = Duration::from_secs(60);
 
 /// The rebalancer. It runs only on the leader, and does nothing unless the cluster says so.
 pub struct Rebalancer {
-    store: Store,
-    environment: Environment,
-    queue: WorkQueue<ServiceId>,
+    clock: Arc<dyn Clock>,
+    next_interval: Instant,
     /// The nodes and their tasks at the beginning of the interval, with the planned moves.
     scheduler: SchedulerState,
     /// How many tasks may still move in this interval.
@@ -47,27 +42,14 @@ pub struct Rebalancer {
 }
 
 impl Rebalancer {
-    /// Creates the rebalancer; for `Tree::child_with_address`.
-    pub fn new(store: Store, environment: Environment, _: Incarnation, _: &Address<Self>) -> Self {
+    /// Creates the rebalancer; for `ControlLoop::start`.
+    pub fn new(environment: &Environment) -> Self {
         Self {
-            store,
-            environment,
-            queue: WorkQueue::default(),
+            clock: environment.clock.clone(),
+            next_interval: Instant::now() + INTERVAL,
             scheduler: SchedulerState::default(),
             budget: 0,
             planned: BTreeMap::new(),
-        }
-    }
-
-    fn begin_interval(&mut self, ctx: &mut Context<Self>) {
-        let view = self.store.view();
-        self.budget = logic::moves_per_minute(&view);
-        self.planned.clear();
-        self.scheduler = SchedulerState::default();
-        if self.budget > 0 {
-            self.scheduler.resync(view);
-            self.queue.enqueue_all();
-            process_queue(self, ctx);
         }
     }
 
@@ -83,7 +65,7 @@ impl Rebalancer {
             return true;
         }
         let instant = Instant::now().into_std();
-        let now = PlanTime { wall: self.environment.clock.now(), instant };
+        let now = PlanTime { wall: self.clock.now(), instant };
         let count_max = self.budget.min(logic::MOVES_MAX);
         let moves = logic::plan_moves(&mut self.scheduler, id, count_max, now, reads_left);
         self.budget -= moves.len();
@@ -95,41 +77,16 @@ impl Rebalancer {
     }
 }
 
-impl Actor for Rebalancer {
-    type Context = Context<Self>;
-
-    fn started(&mut self, ctx: &mut Self::Context) {
-        ctx.run_interval(INTERVAL, Self::begin_interval);
-    }
-}
-
-// It receives no messages.
-supervised!(Rebalancer, mailbox = 1);
-
 impl Reconciler for Rebalancer {
     type Key = ServiceId;
 
-    fn queue(&mut self) -> &mut WorkQueue<ServiceId> {
-        &mut self.queue
-    }
+    const NAME: &'static str = "rebalancer";
+    const FOLLOWS_STORE: bool = false;
 
-    fn store(&self) -> &Store {
-        &self.store
-    }
+    fn on_changes(&mut self, _: &View, _: &Changes, _: &mut WorkQueue<ServiceId>) {}
 
-    fn next(
-        &mut self,
-        view: &View,
-        after: Option<&Id>,
-        count: usize,
-        _: &mut Context<Self>,
-    ) -> KeyPage<ServiceId> {
+    fn scan(&mut self, view: &View, after: Option<&Id>, count: usize) -> KeyPage<ServiceId> {
         service_keys(view, after, count, |id| [id.clone()])
-    }
-
-    /// Always true: `plan` decides, and the transaction checks it on the speculative state.
-    fn is_needed(&self, _: &View, _: &ServiceId) -> bool {
-        true
     }
 
     fn plan(
@@ -146,7 +103,11 @@ impl Reconciler for Rebalancer {
         ReconcilePlan { keys: moves.into_iter().collect(), remaining: None }
     }
 
-    fn reconcile(&mut self, services: BTreeSet<ServiceId>) -> ReconcileFn<ServiceId> {
+    fn reconcile(
+        &mut self,
+        services: BTreeSet<ServiceId>,
+        _: ReconcileContext<'_, ServiceId>,
+    ) -> ReconcileFn<ServiceId> {
         let planned = self.planned.clone();
         Box::new(move |tx: &mut Transaction| {
             TransactionCapacity::fill(services, |id, capacity| match planned.get(id) {
@@ -154,5 +115,20 @@ impl Reconciler for Rebalancer {
                 None => Ok(true),
             })
         })
+    }
+
+    fn wake_at(&self) -> Option<Instant> {
+        Some(self.next_interval)
+    }
+
+    fn on_timer(&mut self, view: &View, queue: &mut WorkQueue<ServiceId>) {
+        self.next_interval = Instant::now() + INTERVAL;
+        self.budget = logic::moves_per_minute(view);
+        self.planned.clear();
+        self.scheduler = SchedulerState::default();
+        if self.budget > 0 {
+            self.scheduler.resync(view.clone());
+            queue.enqueue_all();
+        }
     }
 }

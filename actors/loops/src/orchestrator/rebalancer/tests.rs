@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use actors_runtime::environment::testing::environment;
+use actors_state::reconciler::ControlLoop;
 use actors_state::store::testing;
 use protocol::{
     objects::{Object, Service, Task},
@@ -153,10 +154,7 @@ fn moved_by_minute(tasks: usize, per_minute: u32) -> [usize; 2] {
     let view = view(tasks.chain([service.into(), cluster.into()]));
     run(async |tree| {
         let store = testing::start(tree, view);
-        let subject = store.clone();
-        tree.child_with_address("rebalancer", move |incarnation, own| {
-            Rebalancer::new(subject.clone(), environment(), incarnation, own)
-        });
+        ControlLoop::start(tree, &store, &environment(), Rebalancer::new);
         let mut counts = [0; 2];
         for count in &mut counts {
             sleep(INTERVAL + Duration::from_secs(1)).await;

@@ -8,21 +8,13 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actix::{Actor, Context, Handler};
-use actors_runtime::{
-    environment::Environment,
-    supervised,
-    supervision::{Address, Incarnation, Recipient},
-};
 use actors_state::{
     reconciler::{
-        KeyPage, ReconcileFn, ReconcilePlan, Reconciler, WorkQueue, process_queue, schedule_resync,
-        service_keys,
+        KeyPage, ReconcileContext, ReconcileFn, ReconcilePlan, Reconciler, WorkQueue, service_keys,
     },
-    store::{Store, StoreEvent, Transaction, View},
+    store::{Changes, Transaction, View},
 };
 use protocol::id::{Id, ServiceId};
-use rand::{SeedableRng, rngs::StdRng};
 
 pub use self::logic::REPLICAS_MAX;
 pub use self::logic::{
@@ -35,12 +27,8 @@ use self::logic::{
 };
 
 /// The orchestrator of replicated services. It runs only on the leader.
+#[derive(Default)]
 pub struct ReplicatedOrchestrator {
-    store: Store,
-    environment: Environment,
-    random: StdRng,
-    changes: Recipient<StoreEvent>,
-    queue: WorkQueue<ReplicatedKey>,
     /// The incomplete plans of services that need more than one transaction or pass.
     plans: BTreeMap<ServiceId, Plan>,
     unsettled: UnsettledServices,
@@ -48,82 +36,22 @@ pub struct ReplicatedOrchestrator {
     turn: u64,
 }
 
-impl ReplicatedOrchestrator {
-    /// Creates the orchestrator; for `Tree::child_with_address`.
-    pub fn new(
-        store: Store,
-        environment: Environment,
-        incarnation: Incarnation,
-        own: &Address<Self>,
-    ) -> Self {
-        let random = environment.entropy.fork("replicated", incarnation.0);
-        Self {
-            store,
-            environment,
-            random,
-            changes: own.recipient(),
-            queue: WorkQueue::default(),
-            plans: BTreeMap::new(),
-            unsettled: UnsettledServices::default(),
-            turn: 0,
-        }
-    }
-}
-
-impl Actor for ReplicatedOrchestrator {
-    type Context = Context<Self>;
-
-    fn started(&mut self, ctx: &mut Self::Context) {
-        self.store.subscribe("replicated", self.changes.clone());
-        schedule_resync(ctx);
-    }
-}
-
-// The store sends one event at a time.
-supervised!(ReplicatedOrchestrator, mailbox = 4);
-
-impl Handler<StoreEvent> for ReplicatedOrchestrator {
-    type Result = ();
-
-    fn handle(&mut self, change: StoreEvent, ctx: &mut Self::Context) {
-        match &change {
-            StoreEvent::Committed { view, changes } if !injected_bug!(SlotsOfCommitted) => {
-                self.queue.enqueue(
-                    self.unsettled.follow(view, changes).into_iter().map(ReplicatedKey::Service),
-                );
-            }
-            StoreEvent::Committed { .. } | StoreEvent::Resync { .. } => self.queue.enqueue_all(),
-        }
-        process_queue(self, ctx);
-    }
-}
-
 impl Reconciler for ReplicatedOrchestrator {
     type Key = ReplicatedKey;
 
-    fn queue(&mut self) -> &mut WorkQueue<ReplicatedKey> {
-        &mut self.queue
+    const NAME: &'static str = "replicated";
+
+    fn on_changes(&mut self, view: &View, changes: &Changes, queue: &mut WorkQueue<ReplicatedKey>) {
+        if injected_bug!(SlotsOfCommitted) {
+            return queue.enqueue_all();
+        }
+        queue.enqueue(self.unsettled.follow(view, changes).into_iter().map(ReplicatedKey::Service));
     }
 
-    fn store(&self) -> &Store {
-        &self.store
-    }
-
-    fn next(
-        &mut self,
-        view: &View,
-        after: Option<&Id>,
-        count: usize,
-        _: &mut Context<Self>,
-    ) -> KeyPage<ReplicatedKey> {
+    fn scan(&mut self, view: &View, after: Option<&Id>, count: usize) -> KeyPage<ReplicatedKey> {
         let KeyPage { keys, last } = service_keys(view, after, count, |id| [id.clone()]);
         keys.iter().for_each(|id| self.unsettled.insert(view, id));
         KeyPage { keys: keys.into_iter().map(ReplicatedKey::Service).collect(), last }
-    }
-
-    /// Always true: services are planned as changes, and each change is checked on the speculative state.
-    fn is_needed(&self, _: &View, _: &ReplicatedKey) -> bool {
-        true
     }
 
     /// Planned changes have their own order.
@@ -169,9 +97,12 @@ impl Reconciler for ReplicatedOrchestrator {
         ReconcilePlan { keys, remaining: Some(ReplicatedKey::InProgress(id)) }
     }
 
-    fn reconcile(&mut self, due: BTreeSet<ReplicatedKey>) -> ReconcileFn<ReplicatedKey> {
-        let now = self.environment.clock.now();
-        let mut random = StdRng::from_rng(&mut self.random).expect("a generator never fails");
+    fn reconcile(
+        &mut self,
+        due: BTreeSet<ReplicatedKey>,
+        context: ReconcileContext<'_, ReplicatedKey>,
+    ) -> ReconcileFn<ReplicatedKey> {
+        let ReconcileContext { now, mut random, .. } = context;
         let steps = due.into_iter().filter_map(|due| match due {
             ReplicatedKey::Step(step) => Some(step),
             // These keys are planned as changes and never get here.

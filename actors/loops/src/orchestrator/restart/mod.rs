@@ -11,25 +11,20 @@ mod tests;
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Bound,
+    sync::Arc,
     time::Duration,
 };
 
-use actix::{Actor, AsyncContext, Context, Handler, SpawnHandle};
 use actors_placement::pull::predecessor;
-use actors_runtime::{
-    environment::Environment,
-    supervised,
-    supervision::{Address, Incarnation, Recipient},
-};
+use actors_runtime::environment::{Clock, Environment};
 use actors_state::{
     reconciler::{
-        KeyPage, ReconcileFn, Reconciler, TransactionCapacity, WorkQueue, process_queue,
-        schedule_resync, task_keys,
+        KeyPage, ReconcileContext, ReconcileFn, Reconciler, TransactionCapacity, WorkQueue,
+        task_keys,
     },
-    store::{Store, StoreEvent, Transaction, View},
+    store::{Changes, Transaction, View},
 };
 use protocol::id::{Id, NodeId, TaskId};
-use rand::{SeedableRng, rngs::StdRng};
 use tokio::time::Instant;
 
 use self::logic::RestartDecision;
@@ -37,18 +32,13 @@ use super::time;
 
 /// The restart supervisor. It runs only on the leader.
 pub struct RestartSupervisor {
-    store: Store,
-    environment: Environment,
-    random: StdRng,
-    changes: Recipient<StoreEvent>,
-    queue: WorkQueue<TaskId>,
+    clock: Arc<dyn Clock>,
     /// The tasks that wait for their start.
     delayed: BTreeMap<TaskId, DelayedStart>,
     /// When to examine the delayed tasks again.
     start_times: BTreeSet<(Instant, TaskId)>,
     /// When the tasks that are left on a drained node must stop.
     drain_deadlines: BTreeMap<NodeId, Instant>,
-    timer: Option<SpawnHandle>,
 }
 
 /// A task that waits for its start. Its delay depends on the previous task, which may be deleted meanwhile,
@@ -74,40 +64,28 @@ impl DelayedStart {
 }
 
 impl RestartSupervisor {
-    /// Creates the restart supervisor; for `Tree::child_with_address`.
-    pub fn new(
-        store: Store,
-        environment: Environment,
-        incarnation: Incarnation,
-        own: &Address<Self>,
-    ) -> Self {
+    /// Creates the restart supervisor; for `ControlLoop::start`.
+    pub fn new(environment: &Environment) -> Self {
         Self {
-            random: environment.entropy.fork("restart", incarnation.0),
-            changes: own.recipient(),
-            store,
-            environment,
-            queue: WorkQueue::default(),
+            clock: environment.clock.clone(),
             delayed: BTreeMap::new(),
             start_times: BTreeSet::new(),
             drain_deadlines: BTreeMap::new(),
-            timer: None,
         }
     }
 
-    /// Enqueues tasks, and sets the timer for those that must wait.
-    fn check_tasks(&mut self, view: &View, tasks: BTreeSet<TaskId>, ctx: &mut Context<Self>) {
+    /// Enqueues tasks, and records when to examine those that must wait.
+    fn check_tasks(&mut self, view: &View, tasks: BTreeSet<TaskId>, queue: &mut WorkQueue<TaskId>) {
         for id in &tasks {
             self.add_drain_deadline(view, id);
             self.add_delayed_start(view, id);
         }
-        self.queue.enqueue(tasks);
-        self.schedule_timer(ctx);
-        process_queue(self, ctx);
+        queue.enqueue(tasks);
     }
 
     fn add_drain_deadline(&mut self, view: &View, id: &TaskId) {
         let Some(task) = view.task(id) else { return };
-        let left = logic::time_to_leave(view, task, &self.environment.clock.now());
+        let left = logic::time_to_leave(view, task, &self.clock.now());
         // A deadline that has passed needs no timer.
         let left = left.filter(|left| !left.is_zero());
         let at = left.and_then(|left| Instant::now().checked_add(left));
@@ -121,7 +99,7 @@ impl RestartSupervisor {
         };
         let has_predecessor = predecessor(view, task).is_some();
         let delayed = self.delayed.entry(id.clone()).or_insert_with(|| {
-            let now = self.environment.clock.now();
+            let now = self.clock.now();
             let waited = time::elapsed(&task.meta.created_at.unwrap_or(now), &now);
             let delay = logic::delay(view, task).saturating_sub(waited);
             DelayedStart { delay, seen: Instant::now(), has_predecessor }
@@ -137,86 +115,18 @@ impl RestartSupervisor {
             self.start_times.extend(at.map(|at| (at, id.clone())));
         }
     }
-
-    fn schedule_timer(&mut self, ctx: &mut Context<Self>) {
-        if let Some(timer) = self.timer.take() {
-            ctx.cancel_future(timer);
-        }
-        let start = self.start_times.first().map(|(at, _)| at);
-        self.timer =
-            start.into_iter().chain(self.drain_deadlines.values()).min().map(|at| {
-                ctx.run_later(at.saturating_duration_since(Instant::now()), Self::on_timer)
-            });
-    }
-
-    fn on_timer(&mut self, ctx: &mut Context<Self>) {
-        self.timer = None;
-        let mut due = BTreeSet::new();
-        while let Some((at, id)) = self.start_times.pop_first() {
-            if at > Instant::now() {
-                self.start_times.insert((at, id));
-                break;
-            }
-            due.insert(id);
-        }
-        let view = self.store.view();
-        self.drain_deadlines.retain(|node, at| {
-            let is_left = *at > Instant::now();
-            if !is_left {
-                due.extend(view.tasks_on_node(node).map(|task| task.id.clone()));
-            }
-            is_left
-        });
-        self.check_tasks(&view, due, ctx);
-    }
-}
-
-impl Actor for RestartSupervisor {
-    type Context = Context<Self>;
-
-    fn started(&mut self, ctx: &mut Self::Context) {
-        self.store.subscribe("restart", self.changes.clone());
-        schedule_resync(ctx);
-    }
-}
-
-// The store sends one event at a time.
-supervised!(RestartSupervisor, mailbox = 4);
-
-impl Handler<StoreEvent> for RestartSupervisor {
-    type Result = ();
-
-    fn handle(&mut self, change: StoreEvent, ctx: &mut Self::Context) {
-        match &change {
-            StoreEvent::Committed { view, changes } => {
-                self.check_tasks(view, logic::affected_tasks(view, changes), ctx);
-            }
-            StoreEvent::Resync { .. } => {
-                self.queue.enqueue_all();
-                process_queue(self, ctx);
-            }
-        }
-    }
 }
 
 impl Reconciler for RestartSupervisor {
     type Key = TaskId;
 
-    fn queue(&mut self) -> &mut WorkQueue<TaskId> {
-        &mut self.queue
+    const NAME: &'static str = "restart";
+
+    fn on_changes(&mut self, view: &View, changes: &Changes, queue: &mut WorkQueue<TaskId>) {
+        self.check_tasks(view, logic::affected_tasks(view, changes), queue);
     }
 
-    fn store(&self) -> &Store {
-        &self.store
-    }
-
-    fn next(
-        &mut self,
-        view: &View,
-        after: Option<&Id>,
-        count: usize,
-        ctx: &mut Context<Self>,
-    ) -> KeyPage<TaskId> {
+    fn scan(&mut self, view: &View, after: Option<&Id>, count: usize) -> KeyPage<TaskId> {
         let KeyPage { mut keys, last } = task_keys(view, after, count, |task| [task.id.clone()]);
         // Deleted tasks are included, so that their delays are removed.
         let task = |id: &Id| TaskId::from(id.clone());
@@ -227,12 +137,11 @@ impl Reconciler for RestartSupervisor {
             self.add_drain_deadline(view, id);
             self.add_delayed_start(view, id);
         }
-        self.schedule_timer(ctx);
         KeyPage { keys, last }
     }
 
     fn is_needed(&self, view: &View, id: &TaskId) -> bool {
-        match logic::decide_restart(view, id, &self.environment.clock.now()) {
+        match logic::decide_restart(view, id, &self.clock.now()) {
             RestartDecision::Replace | RestartDecision::Finish => true,
             RestartDecision::Ignore(_) => self.delayed.get(id).is_some_and(|delayed| {
                 view.task(id).is_some_and(|task| {
@@ -244,9 +153,12 @@ impl Reconciler for RestartSupervisor {
         }
     }
 
-    fn reconcile(&mut self, tasks: BTreeSet<TaskId>) -> ReconcileFn<TaskId> {
-        let now = self.environment.clock.now();
-        let mut random = StdRng::from_rng(&mut self.random).expect("a generator never fails");
+    fn reconcile(
+        &mut self,
+        tasks: BTreeSet<TaskId>,
+        context: ReconcileContext<'_, TaskId>,
+    ) -> ReconcileFn<TaskId> {
+        let ReconcileContext { now, mut random, .. } = context;
         let delayed = tasks.iter().filter_map(|id| {
             let delayed = self.delayed.get(id)?;
             Some((id.clone(), (delayed.delay, delayed.waited())))
@@ -261,5 +173,21 @@ impl Reconciler for RestartSupervisor {
                 Ok(has_room)
             })
         })
+    }
+
+    fn wake_at(&self) -> Option<Instant> {
+        let start = self.start_times.first().map(|(at, _)| at);
+        start.into_iter().chain(self.drain_deadlines.values()).min().copied()
+    }
+
+    fn on_timer(&mut self, view: &View, queue: &mut WorkQueue<TaskId>) {
+        let (now, mut due) = (Instant::now(), BTreeSet::new());
+        while self.start_times.first().is_some_and(|(at, _)| *at <= now) {
+            due.extend(self.start_times.pop_first().map(|(_, id)| id));
+        }
+        for (node, _) in self.drain_deadlines.extract_if(.., |_, at| *at <= now) {
+            due.extend(view.tasks_on_node(&node).map(|task| task.id.clone()));
+        }
+        self.check_tasks(view, due, queue);
     }
 }

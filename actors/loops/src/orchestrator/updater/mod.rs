@@ -11,29 +11,22 @@ mod tests;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
-use actix::{
-    Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, SpawnHandle, WrapFuture,
-};
-use actors_runtime::{
-    environment::Environment,
-    supervised,
-    supervision::{Address, Incarnation, Recipient},
-};
+use actors_runtime::environment::{Clock, Environment};
 use actors_state::{
     reconciler::{
-        KeyPage, ReconcileFn, ReconcilePlan, Reconciler, TransactionCapacity, WorkQueue,
-        process_queue, schedule_resync, wait_until_committed,
+        KeyPage, ReconcileContext, ReconcileFn, ReconcilePlan, Reconciler, TransactionCapacity,
+        WorkQueue,
     },
-    store::{Changes, Store, StoreEvent, Transaction, View},
+    store::{Changes, Transaction, View},
 };
 use protocol::{
     id::{Id, ServiceId},
     objects::unix_nanos,
 };
-use rand::{SeedableRng, rngs::StdRng};
 use tokio::time::Instant;
 
 use self::logic::{
@@ -53,12 +46,7 @@ use super::instance::Instance;
 
 /// The updater. It runs only on the leader.
 pub struct Updater {
-    store: Store,
-    environment: Environment,
-    random: StdRng,
-    changes: Recipient<StoreEvent>,
-    timer_requests: Recipient<ScheduleTimer>,
-    queue: WorkQueue<ServiceId>,
+    clock: Arc<dyn Clock>,
     /// The services with outdated or moving tasks, or with an update in progress.
     updates: BTreeMap<ServiceId, ServiceUpdate>,
     /// The steps for the next transaction.
@@ -66,168 +54,59 @@ pub struct Updater {
     started: Instant,
     /// When to examine services again, as uptime.
     waits: BTreeSet<(i64, ServiceId)>,
-    timer: Option<SpawnHandle>,
-    is_timer_requested: bool,
-    /// Whether everything that earlier incarnations have written is committed.
-    has_passed_barrier: bool,
 }
 
-/// Sets the timer for the next wait. The reconciler plans without a context, so the updater sends
-/// this to itself.
-#[derive(Message)]
-#[rtype(result = "()")]
-struct ScheduleTimer;
-
 impl Updater {
-    /// Creates the updater; for `Tree::child_with_address`.
-    pub fn new(
-        store: Store,
-        environment: Environment,
-        incarnation: Incarnation,
-        own: &Address<Self>,
-    ) -> Self {
+    /// Creates the updater; for `ControlLoop::start`.
+    pub fn new(environment: &Environment) -> Self {
         Self {
-            random: environment.entropy.fork("updater", incarnation.0),
-            changes: own.recipient(),
-            timer_requests: own.recipient(),
-            store,
-            environment,
-            queue: WorkQueue::default(),
+            clock: environment.clock.clone(),
             updates: BTreeMap::new(),
             steps: BTreeMap::new(),
             started: Instant::now(),
             waits: BTreeSet::new(),
-            timer: None,
-            is_timer_requested: false,
-            has_passed_barrier: false,
         }
     }
 
     fn now(&self) -> ClockReading {
         let uptime = i64::try_from(self.started.elapsed().as_nanos()).unwrap_or(i64::MAX);
-        ClockReading { wall: unix_nanos(&self.environment.clock.now()), uptime }
-    }
-
-    /// Enqueues the services that a change may affect.
-    fn follow(&mut self, view: &View, changes: &Changes) {
-        for (id, change) in &changes.services {
-            if self.updates.contains_key(id) || starts_update(change) {
-                self.queue.enqueue([id.clone()]);
-            }
-        }
-        for task in affected_tasks(view, changes) {
-            let id = &task.service_id;
-            if let Some(update) = self.updates.get_mut(id) {
-                update.touch([Instance::in_view(view, task)]);
-                self.queue.enqueue([id.clone()]);
-            } else if needs_update(view, task) {
-                self.queue.enqueue([id.clone()]);
-            }
-        }
-    }
-
-    /// Examines a service again at an uptime.
-    fn wait(&mut self, until: i64, id: ServiceId) {
-        let is_first = self.waits.first().is_none_or(|(first, _)| until < *first);
-        self.waits.insert((until, id));
-        if is_first && !self.is_timer_requested {
-            self.is_timer_requested = self.timer_requests.try_send(ScheduleTimer).is_ok();
-        }
-    }
-
-    fn schedule_timer(&mut self, ctx: &mut Context<Self>) {
-        if let Some(timer) = self.timer.take() {
-            ctx.cancel_future(timer);
-        }
-        let uptime = self.now().uptime;
-        self.timer = self.waits.first().map(|(until, _)| {
-            let nanos = until.saturating_sub(uptime).max(0);
-            ctx.run_later(Duration::from_nanos(nanos.unsigned_abs()), Self::on_timer)
-        });
-    }
-
-    fn on_timer(&mut self, ctx: &mut Context<Self>) {
-        self.timer = None;
-        let uptime = self.now().uptime;
-        while let Some((until, id)) = self.waits.pop_first() {
-            if until > uptime {
-                self.waits.insert((until, id));
-                break;
-            }
-            // The update may have ended meanwhile.
-            self.queue.enqueue(Some(id).filter(|id| self.updates.contains_key(id)));
-        }
-        self.schedule_timer(ctx);
-        process_queue(self, ctx);
-    }
-}
-
-impl Actor for Updater {
-    type Context = Context<Self>;
-
-    /// Waits until everything written so far is committed. An earlier incarnation may have replaced
-    /// instances that the committed view does not show yet, and they count towards the parallelism.
-    fn started(&mut self, ctx: &mut Self::Context) {
-        let store = self.store.clone();
-        let committed = async move { wait_until_committed(&store).await };
-        ctx.spawn(committed.into_actor(self).map(|(), updater, ctx| {
-            updater.has_passed_barrier = true;
-            updater.store.subscribe("updater", updater.changes.clone());
-            schedule_resync(ctx);
-        }));
-    }
-}
-
-// The store sends one event at a time, and the updater one request for its timer.
-supervised!(Updater, mailbox = 4);
-
-impl Handler<ScheduleTimer> for Updater {
-    type Result = ();
-
-    fn handle(&mut self, _: ScheduleTimer, ctx: &mut Self::Context) {
-        self.is_timer_requested = false;
-        self.schedule_timer(ctx);
-    }
-}
-
-impl Handler<StoreEvent> for Updater {
-    type Result = ();
-
-    fn handle(&mut self, change: StoreEvent, ctx: &mut Self::Context) {
-        if !self.has_passed_barrier {
-            // The event was for an earlier incarnation.
-            return;
-        }
-        match &change {
-            StoreEvent::Committed { view, changes } => self.follow(view, changes),
-            StoreEvent::Resync { .. } => {
-                // A scan in progress starts over only at its end, and steps follow before that.
-                self.updates.values_mut().for_each(ServiceUpdate::rescan);
-                self.queue.enqueue_all();
-            }
-        }
-        process_queue(self, ctx);
+        ClockReading { wall: unix_nanos(&self.clock.now()), uptime }
     }
 }
 
 impl Reconciler for Updater {
     type Key = ServiceId;
 
-    fn queue(&mut self) -> &mut WorkQueue<ServiceId> {
-        &mut self.queue
+    const NAME: &'static str = "updater";
+
+    /// An earlier incarnation may have replaced instances that the committed view does not show yet, and
+    /// they count towards the parallelism.
+    const NEEDS_BARRIER: bool = true;
+
+    fn on_changes(&mut self, view: &View, changes: &Changes, queue: &mut WorkQueue<ServiceId>) {
+        for (id, change) in &changes.services {
+            if self.updates.contains_key(id) || starts_update(change) {
+                queue.enqueue([id.clone()]);
+            }
+        }
+        for task in affected_tasks(view, changes) {
+            let id = &task.service_id;
+            if let Some(update) = self.updates.get_mut(id) {
+                update.touch([Instance::in_view(view, task)]);
+                queue.enqueue([id.clone()]);
+            } else if needs_update(view, task) {
+                queue.enqueue([id.clone()]);
+            }
+        }
     }
 
-    fn store(&self) -> &Store {
-        &self.store
+    fn on_resync(&mut self, _: &View, queue: &mut WorkQueue<ServiceId>) {
+        // A scan in progress starts over only at its end, and steps follow before that.
+        self.updates.values_mut().for_each(ServiceUpdate::rescan);
+        queue.enqueue_all();
     }
 
-    fn next(
-        &mut self,
-        view: &View,
-        after: Option<&Id>,
-        count: usize,
-        _: &mut Context<Self>,
-    ) -> KeyPage<ServiceId> {
+    fn scan(&mut self, view: &View, after: Option<&Id>, count: usize) -> KeyPage<ServiceId> {
         let mut page = services_to_update(view, after, count);
         if after.is_none() {
             // A resync also covers what the updater knows.
@@ -235,11 +114,6 @@ impl Reconciler for Updater {
             page.keys.extend(self.updates.keys().cloned());
         }
         page
-    }
-
-    /// Always true: `plan` decides, and the transaction checks it on the speculative state.
-    fn is_needed(&self, _: &View, _: &ServiceId) -> bool {
-        true
     }
 
     fn plan(
@@ -265,7 +139,7 @@ impl Reconciler for Updater {
                 self.updates.remove(&id);
             }
             UpdateDecision::Wait(until) => {
-                until.into_iter().for_each(|until| self.wait(until, id.clone()));
+                self.waits.extend(until.map(|until| (until, id)));
             }
             UpdateDecision::Write(step) => {
                 self.steps.insert(id.clone(), step);
@@ -275,9 +149,12 @@ impl Reconciler for Updater {
         nothing
     }
 
-    fn reconcile(&mut self, services: BTreeSet<ServiceId>) -> ReconcileFn<ServiceId> {
-        let now = self.environment.clock.now();
-        let mut random = StdRng::from_rng(&mut self.random).expect("a generator never fails");
+    fn reconcile(
+        &mut self,
+        services: BTreeSet<ServiceId>,
+        context: ReconcileContext<'_, ServiceId>,
+    ) -> ReconcileFn<ServiceId> {
+        let ReconcileContext { now, mut random, queue, .. } = context;
         let mut steps = BTreeMap::new();
         for id in &services {
             let Some(planned) = self.steps.remove(id) else { continue };
@@ -288,12 +165,26 @@ impl Reconciler for Updater {
         }
         // The next step follows at once. By then the view contains this one, and the changed
         // instances are examined again.
-        self.queue.enqueue(services.iter().cloned());
+        queue.enqueue(services.iter().cloned());
         Box::new(move |tx: &mut Transaction| {
             TransactionCapacity::fill(services, |id, capacity| match steps.get(id) {
                 Some(planned) => apply(tx, id, planned, capacity, now, &mut random),
                 None => Ok(true),
             })
         })
+    }
+
+    fn wake_at(&self) -> Option<Instant> {
+        let (until, _) = self.waits.first()?;
+        self.started.checked_add(Duration::from_nanos((*until).max(0).unsigned_abs()))
+    }
+
+    fn on_timer(&mut self, _: &View, queue: &mut WorkQueue<ServiceId>) {
+        let uptime = self.now().uptime;
+        while self.waits.first().is_some_and(|(until, _)| *until <= uptime) {
+            let id = self.waits.pop_first().map(|(_, id)| id);
+            // The update may have ended meanwhile.
+            queue.enqueue(id.filter(|id| self.updates.contains_key(id)));
+        }
     }
 }

@@ -12,6 +12,7 @@ use actors_runtime::{
     environment::testing::environment,
     supervision::{ActorRegistry, RestartBudget, Tree},
 };
+use actors_state::reconciler::ControlLoop;
 use actors_state::store::{Store, Transaction, testing};
 use bytes::Bytes;
 use protocol::{
@@ -55,9 +56,7 @@ fn run(commits_after: Duration, test: impl AsyncFnOnce(&Store, &Hand)) {
         let store = testing::start_slow(&tree, view(), commits_after);
         let (hand, for_server) = (Arc::new(Hand::default()), store.clone());
         let signs = hand.clone();
-        tree.child_with_address("ca", move |incarnation, own| {
-            Server::new(for_server.clone(), environment(), signs.clone(), incarnation, own)
-        });
+        ControlLoop::start(tree, &store, &environment(), move |_| Server::new(signs.clone()));
         sleep(Duration::from_millis(10)).await;
         test(&store, &hand).await;
         tree.stop().await;

@@ -2,68 +2,28 @@
 
 use std::collections::BTreeSet;
 
-use actix::{Actor, Context, Handler};
-use actors_runtime::{supervised, supervision::Recipient};
 use protocol::{
     id::{Id, TaskId},
     objects::{Kind, TaskState},
 };
 
 use crate::{
-    reconciler::{
-        KeyPage, ReconcileFn, Reconciler, WorkQueue, process_queue, schedule_resync, task_keys,
-    },
-    store::{
-        CHANGES_PER_TRANSACTION, Store,
-        StoreEvent::{self, Committed, Resync},
-        View,
-    },
+    reconciler::{KeyPage, ReconcileContext, ReconcileFn, Reconciler, WorkQueue, task_keys},
+    store::{CHANGES_PER_TRANSACTION, Changes, View},
 };
 
-struct EndedTaskRemover {
-    store: Store,
-    changes: Recipient<StoreEvent>,
-    queue: WorkQueue<TaskId>,
-}
-
-supervised!(EndedTaskRemover, mailbox = 4);
-
-impl Actor for EndedTaskRemover {
-    type Context = Context<Self>;
-    fn started(&mut self, ctx: &mut Self::Context) {
-        self.store.subscribe("ended-tasks", self.changes.clone());
-        schedule_resync(ctx);
-    }
-}
-
-impl Handler<StoreEvent> for EndedTaskRemover {
-    type Result = ();
-    fn handle(&mut self, event: StoreEvent, ctx: &mut Self::Context) {
-        match event {
-            Committed { changes, .. } => self.queue.enqueue(changes.tasks.keys().cloned()),
-            Resync { .. } => self.queue.enqueue_all(),
-        }
-        process_queue(self, ctx);
-    }
-}
+struct EndedTaskRemover;
 
 impl Reconciler for EndedTaskRemover {
     type Key = TaskId;
-    fn queue(&mut self) -> &mut WorkQueue<TaskId> {
-        &mut self.queue
+
+    const NAME: &'static str = "ended-tasks";
+
+    fn on_changes(&mut self, _: &View, changes: &Changes, queue: &mut WorkQueue<TaskId>) {
+        queue.enqueue(changes.tasks.keys().cloned());
     }
 
-    fn store(&self) -> &Store {
-        &self.store
-    }
-
-    fn next(
-        &mut self,
-        view: &View,
-        after: Option<&Id>,
-        count: usize,
-        _: &mut Context<Self>,
-    ) -> KeyPage<TaskId> {
+    fn scan(&mut self, view: &View, after: Option<&Id>, count: usize) -> KeyPage<TaskId> {
         task_keys(view, after, count, |task| [task.id.clone()])
     }
 
@@ -71,7 +31,11 @@ impl Reconciler for EndedTaskRemover {
         view.task(id).is_some_and(|task| task.status.state > TaskState::RUNNING)
     }
 
-    fn reconcile(&mut self, ids: BTreeSet<TaskId>) -> ReconcileFn<TaskId> {
+    fn reconcile(
+        &mut self,
+        ids: BTreeSet<TaskId>,
+        _: ReconcileContext<'_, TaskId>,
+    ) -> ReconcileFn<TaskId> {
         Box::new(move |tx| {
             let first = ids.iter().take(CHANGES_PER_TRANSACTION);
             let existing: Vec<_> = first.filter(|id| tx.task(id).is_some()).collect();
@@ -84,15 +48,15 @@ impl Reconciler for EndedTaskRemover {
 mod tests {
     use std::time::Duration;
 
+    use actors_runtime::environment::testing::environment;
     use protocol::objects::{Task, TaskStatus};
     use tokio::time::sleep;
 
     use super::*;
     use crate::{
-        reconciler::tests::run,
+        reconciler::{ControlLoop, tests::run},
         store::{Transaction, testing},
     };
-    use actors_runtime::supervision::Address;
 
     const SECOND: Duration = Duration::from_secs(1);
 
@@ -111,13 +75,7 @@ mod tests {
         let view = transaction.seal(1, Default::default()).view;
         run(async |tree| {
             let store = testing::start(tree, view);
-            let of_loop = store.clone();
-            let create = move |_, own: &Address<EndedTaskRemover>| EndedTaskRemover {
-                store: of_loop.clone(),
-                changes: own.recipient(),
-                queue: WorkQueue::default(),
-            };
-            tree.child_with_address("example", create);
+            ControlLoop::start(tree, &store, &environment(), |_| EndedTaskRemover);
             sleep(SECOND).await;
             let tasks: Vec<_> = store.view().tasks().map(|task| task.id.clone()).collect();
             assert_eq!(tasks, [TaskId::from("t0")], "after the resync");
@@ -138,6 +96,6 @@ mod tests {
         let example = example.expect("the page has an example");
         let source = include_str!("example.rs").split("\nmod tests {").next();
         assert!(source.is_some_and(|source| source.ends_with(example)), "it differs:\n{example}");
-        assert!(example.lines().count() <= 60, "it is short enough to copy");
+        assert!(example.lines().count() <= 40, "it is short enough to copy");
     }
 }

@@ -6,9 +6,8 @@ mod warning;
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
-use actix::Actor;
 use actors_runtime::{
-    supervised,
+    environment::testing::environment,
     supervision::{ActorRegistry, RestartBudget, Tree},
 };
 use protocol::{objects::Secret, wire};
@@ -18,9 +17,10 @@ use super::*;
 
 /// A reconciler that needs every key from `first_needed` on and reads none of them from the store.
 /// It behaves as if the store contained `objects` objects.
+#[derive(Clone)]
 struct Counter {
-    store: Store,
-    queue: WorkQueue<usize>,
+    /// Fills the queue at the start.
+    begin: Rc<BeginFn>,
     objects: usize,
     first_needed: usize,
     /// The key whose result exceeds the size limit of a transaction.
@@ -43,47 +43,37 @@ struct Counts {
     handed_over: Vec<usize>,
     /// The keys that fit into each transaction.
     written: Vec<BTreeSet<usize>>,
-    /// The keys that each pass evaluated. Every pass first requests the store.
+    /// The keys that each pass evaluated. After every pass, the actor asks for the timer.
     looked_at: Vec<Vec<usize>>,
 }
 
-supervised!(Counter, mailbox = 4);
+type BeginFn = dyn Fn(&mut WorkQueue<usize>);
 
 impl Counter {
-    fn new(store: Store, queue: WorkQueue<usize>, counts: Rc<RefCell<Counts>>) -> Self {
+    fn new(begin: impl Fn(&mut WorkQueue<usize>) + 'static) -> Self {
         let (objects, first_needed, heavy, endless, room) = (0, 0, None, 0, KEYS_MAX);
-        Self { store, queue, objects, first_needed, heavy, endless, room, counts }
-    }
-}
-
-impl Actor for Counter {
-    type Context = Context<Self>;
-
-    fn started(&mut self, ctx: &mut Self::Context) {
-        schedule_resync(ctx);
-        process_queue(self, ctx);
+        let (begin, counts) = (Rc::new(begin), Rc::default());
+        Self { begin, objects, first_needed, heavy, endless, room, counts }
     }
 }
 
 impl Reconciler for Counter {
     type Key = usize;
 
-    fn queue(&mut self) -> &mut WorkQueue<usize> {
-        &mut self.queue
+    const NAME: &'static str = "counter";
+
+    fn on_changes(&mut self, _: &View, _: &Changes, _: &mut WorkQueue<usize>) {}
+
+    fn on_resync(&mut self, _: &View, queue: &mut WorkQueue<usize>) {
+        (self.begin)(queue);
     }
 
-    fn store(&self) -> &Store {
+    fn wake_at(&self) -> Option<Instant> {
         self.counts.borrow_mut().looked_at.push(Vec::new());
-        &self.store
+        None
     }
 
-    fn next(
-        &mut self,
-        _: &View,
-        after: Option<&Id>,
-        count: usize,
-        _: &mut Context<Self>,
-    ) -> KeyPage<usize> {
+    fn scan(&mut self, _: &View, after: Option<&Id>, count: usize) -> KeyPage<usize> {
         assert!(count <= KEYS_PER_PASS_MAX);
         let first = after.map_or(0, |id| id.as_str().parse::<usize>().expect("a number") + 1);
         let keys: BTreeSet<_> = (first..self.objects).take(count).collect();
@@ -97,13 +87,17 @@ impl Reconciler for Counter {
         *key >= self.first_needed
     }
 
-    fn reconcile(&mut self, mut keys: BTreeSet<usize>) -> ReconcileFn<usize> {
+    fn reconcile(
+        &mut self,
+        mut keys: BTreeSet<usize>,
+        context: ReconcileContext<'_, usize>,
+    ) -> ReconcileFn<usize> {
         self.counts.borrow_mut().handed_over.push(keys.len());
         let is_heavy = self.heavy.is_some_and(|heavy| keys.contains(&heavy));
         let is_over = self.counts.borrow().handed_over.len() > AGAIN_MAX;
         let endless = if is_over { 0 } else { self.endless };
         let left = keys.iter().nth(self.room).copied().map(|first| keys.split_off(&first));
-        self.queue.enqueue(keys.iter().filter(|key| **key < endless).copied());
+        context.queue.enqueue(keys.iter().filter(|key| **key < endless).copied());
         self.counts.borrow_mut().written.push(keys);
         Box::new(move |tx| {
             if is_heavy {
@@ -126,26 +120,16 @@ fn counts(
     begin: impl Fn(&mut WorkQueue<usize>) + 'static,
     during: Duration,
 ) -> Counts {
-    let counter = move |store, counts| {
-        let mut queue = WorkQueue::default();
-        begin(&mut queue);
-        Counter { objects, first_needed, ..Counter::new(store, queue, counts) }
-    };
-    counts_of(counter, during)
+    counts_of(&Counter { objects, first_needed, ..Counter::new(begin) }, during)
 }
 
-fn counts_of(
-    counter: impl Fn(Store, Rc<RefCell<Counts>>) -> Counter + 'static,
-    during: Duration,
-) -> Counts {
-    let counts = Rc::<RefCell<Counts>>::default();
-    let counted = counts.clone();
+fn counts_of(counter: &Counter, during: Duration) -> Counts {
     run(async |tree| {
-        let store = store::testing::start(tree, View::default());
-        tree.child("counter", move |_| counter(store.clone(), counted.clone()));
+        let (store, counter) = (store::testing::start(tree, View::default()), counter.clone());
+        ControlLoop::start(tree, &store, &environment(), move |_| counter.clone());
         sleep(during).await;
     });
-    counts.take()
+    counter.counts.take()
 }
 
 /// Runs a test on a paused clock.
@@ -180,12 +164,13 @@ fn needed_keys_are_found_after_any_number_of_others() {
 
 #[test]
 fn oversized_key_is_dropped_and_delays_no_others() {
-    let counter = |store, counts| {
-        let mut queue = WorkQueue::default();
-        queue.enqueue(0..8);
-        Counter { heavy: Some(5), ..Counter::new(store, queue, counts) }
+    let counter = Counter {
+        heavy: Some(5),
+        ..Counter::new(move |queue| {
+            queue.enqueue(0..8);
+        })
     };
-    let counts = counts_of(counter, Duration::from_secs(1));
+    let counts = counts_of(&counter, Duration::from_secs(1));
     assert_eq!(counts.handed_over, [8, 4, 4, 2, 1, 3, 1, 1, 1]);
 }
 
@@ -221,13 +206,15 @@ fn changes_of_a_pass_are_written_before_the_scan_continues() {
 #[test]
 fn continuously_enqueued_keys_do_not_block_a_scan() {
     let (endless, objects) = (3 * KEYS_MAX, 20 * KEYS_MAX);
-    let counter = move |store, counts| {
-        let mut queue = WorkQueue::default();
-        queue.enqueue(0..endless);
-        queue.enqueue_all();
-        Counter { objects, endless, ..Counter::new(store, queue, counts) }
+    let counter = Counter {
+        objects,
+        endless,
+        ..Counter::new(move |queue| {
+            queue.enqueue(0..endless);
+            queue.enqueue_all();
+        })
     };
-    let counts = counts_of(counter, Duration::from_secs(1));
+    let counts = counts_of(&counter, Duration::from_secs(1));
     let meanwhile = counts.looked_at.iter().take(2 * AGAIN_MAX).flatten();
     assert_eq!(meanwhile.collect::<BTreeSet<_>>().len(), objects, "every object was evaluated");
     let most = counts.looked_at.iter().map(Vec::len).max();
@@ -241,12 +228,14 @@ fn continuously_enqueued_keys_do_not_block_a_scan() {
 fn continuously_enqueued_keys_do_not_starve_others() {
     for (endless, room) in [(3 * KEYS_MAX, KEYS_MAX), (3 * KEYS_MAX, 100), (KEYS_MAX, 150)] {
         let due = endless + 1;
-        let counter = move |store, counts| {
-            let mut queue = WorkQueue::default();
-            queue.enqueue(0..due);
-            Counter { endless, room, ..Counter::new(store, queue, counts) }
+        let counter = Counter {
+            endless,
+            room,
+            ..Counter::new(move |queue| {
+                queue.enqueue(0..due);
+            })
         };
-        let counts = counts_of(counter, Duration::from_secs(1));
+        let counts = counts_of(&counter, Duration::from_secs(1));
         let round = counts.written.iter().take(due.div_ceil(room)).flatten();
         let round: BTreeSet<_> = round.copied().collect();
         assert_eq!(round.len(), due, "{due} keys, {room} per transaction");

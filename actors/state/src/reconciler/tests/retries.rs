@@ -3,7 +3,7 @@
 
 use std::{cell::RefCell, collections::VecDeque, rc::Rc};
 
-use actix::{Actor, Handler};
+use actix::{Actor, AsyncContext, Context, Handler, WrapFuture};
 use actors_runtime::{
     environment::testing::environment,
     supervised,
@@ -87,44 +87,31 @@ fn create(tx: &mut Transaction, number: usize) -> Result<(), store::Error> {
 
 /// Creates the next secret according to the committed view.
 struct QueuedWriter {
-    store: Store,
-    queue: WorkQueue<()>,
     /// The number of each secret that it has tried to create.
     tried: Rc<RefCell<Vec<usize>>>,
-}
-
-supervised!(QueuedWriter, mailbox = 4);
-
-impl Actor for QueuedWriter {
-    type Context = Context<Self>;
-
-    fn started(&mut self, ctx: &mut Self::Context) {
-        self.queue.enqueue([()]);
-        process_queue(self, ctx);
-    }
 }
 
 impl Reconciler for QueuedWriter {
     type Key = ();
 
-    fn queue(&mut self) -> &mut WorkQueue<()> {
-        &mut self.queue
-    }
+    const NAME: &'static str = "loop";
 
-    fn store(&self) -> &Store {
-        &self.store
-    }
+    fn on_changes(&mut self, _: &View, _: &Changes, _: &mut WorkQueue<()>) {}
 
-    fn next(&mut self, _: &View, _: Option<&Id>, _: usize, _: &mut Context<Self>) -> KeyPage<()> {
-        KeyPage { keys: BTreeSet::new(), last: None }
+    fn scan(&mut self, _: &View, _: Option<&Id>, _: usize) -> KeyPage<()> {
+        KeyPage { keys: [()].into(), last: None }
     }
 
     fn is_needed(&self, view: &View, (): &()) -> bool {
         view.secrets().count() < SECRETS
     }
 
-    fn reconcile(&mut self, keys: BTreeSet<()>) -> ReconcileFn<()> {
-        let number = self.store.view().secrets().count();
+    fn reconcile(
+        &mut self,
+        keys: BTreeSet<()>,
+        context: ReconcileContext<'_, ()>,
+    ) -> ReconcileFn<()> {
+        let number = context.view.secrets().count();
         self.tried.borrow_mut().push(number);
         Box::new(move |tx| create(tx, number).map(|()| keys))
     }
@@ -181,9 +168,7 @@ impl PipelinedLoop for PipelinedWriter {
 }
 
 fn start_queued(tree: &Tree, store: Store, tried: Rc<RefCell<Vec<usize>>>) {
-    tree.child("loop", move |_| QueuedWriter {
-        store: store.clone(),
-        queue: WorkQueue::default(),
+    ControlLoop::start(tree, &store, &environment(), move |_| QueuedWriter {
         tried: tried.clone(),
     });
 }

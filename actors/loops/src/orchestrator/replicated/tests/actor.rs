@@ -5,6 +5,7 @@ use std::time::Duration;
 use actix::{Handler, Message};
 use actors_placement::{allocator::Allocator, scheduler::Scheduler};
 use actors_runtime::environment::testing::environment;
+use actors_state::reconciler::ControlLoop;
 use actors_state::store::{CHANGES_PER_TRANSACTION, View, testing};
 use protocol::{
     objects::Service,
@@ -23,11 +24,11 @@ use crate::orchestrator::testing::{run, runnable, served, service, spec, view};
 #[rtype(result = "bool")]
 struct IsUnsettled;
 
-impl Handler<IsUnsettled> for ReplicatedOrchestrator {
+impl Handler<IsUnsettled> for ControlLoop<ReplicatedOrchestrator> {
     type Result = bool;
 
     fn handle(&mut self, _: IsUnsettled, _: &mut Self::Context) -> bool {
-        self.unsettled != UnsettledServices::default()
+        self.reconciler.unsettled != UnsettledServices::default()
     }
 }
 
@@ -36,10 +37,8 @@ fn a_service_that_takes_several_passes_converges() {
     run(async |tree| {
         let store = testing::start(tree, full(3_000, 3_000));
         testing::wait_for_leader(&store).await;
-        let subject = store.clone();
-        let orchestrator = tree.child_with_address("replicated", move |incarnation, own| {
-            ReplicatedOrchestrator::new(subject.clone(), environment(), incarnation, own)
-        });
+        let orchestrator =
+            ControlLoop::start(tree, &store, &environment(), |_| ReplicatedOrchestrator::default());
         for replicas in [2_500, 4_000, 10, 0] {
             // The service changes again during the scan.
             for replicas in [replicas + 7, replicas] {
@@ -64,10 +63,7 @@ fn a_service_that_changes_continuously_does_not_starve_others() {
     run(async |tree| {
         let store = testing::start_slow(tree, full(1_000, 1_000), Duration::from_millis(100));
         testing::wait_for_leader(&store).await;
-        let subject = store.clone();
-        tree.child_with_address("replicated", move |incarnation, own| {
-            ReplicatedOrchestrator::new(subject.clone(), environment(), incarnation, own)
-        });
+        ControlLoop::start(tree, &store, &environment(), |_| ReplicatedOrchestrator::default());
         for round in 0..30 {
             let written = store.transact(move |tx| {
                 let meta = tx.service(&"s".into()).unwrap().meta;
@@ -94,10 +90,7 @@ fn created_beside_a_small_one(replicas: u64, bytes: usize) -> usize {
         tree.child_with_address("scheduler", move |incarnation, own| {
             Scheduler::new(of.clone(), environment(), incarnation, own)
         });
-        let of = store.clone();
-        tree.child_with_address("replicated", move |incarnation, own| {
-            ReplicatedOrchestrator::new(of.clone(), environment(), incarnation, own)
-        });
+        ControlLoop::start(tree, &store, &environment(), |_| ReplicatedOrchestrator::default());
         let mut large = called("a", replicas);
         let mut spec = large.spec.as_ref().clone();
         let container = ContainerSpec { dir: "x".repeat(bytes), ..Default::default() };
@@ -135,10 +128,7 @@ fn slow_commits_create_each_task_once() {
     run(async |tree| {
         let view = served(&service(0, &spec(RestartCondition::Any, 0)), "");
         let store = testing::start_slow(tree, view, Duration::from_millis(500));
-        let subject = store.clone();
-        tree.child_with_address("replicated", move |incarnation, own| {
-            ReplicatedOrchestrator::new(subject.clone(), environment(), incarnation, own)
-        });
+        ControlLoop::start(tree, &store, &environment(), |_| ReplicatedOrchestrator::default());
         sleep(Duration::from_secs(1)).await;
         // At each update, some tasks of the previous one are created but not yet committed.
         for replicas in [6, 300, 301, 250] {
@@ -162,10 +152,7 @@ fn a_new_leader_creates_only_the_missing_tasks() {
     run(async |tree| {
         let view = served(&service(3, &spec(RestartCondition::Any, 0)), "2:running@n1");
         let store = testing::start(tree, view);
-        let subject = store.clone();
-        tree.child_with_address("replicated", move |incarnation, own| {
-            ReplicatedOrchestrator::new(subject.clone(), environment(), incarnation, own)
-        });
+        ControlLoop::start(tree, &store, &environment(), |_| ReplicatedOrchestrator::default());
         sleep(Duration::from_secs(1)).await;
         assert_eq!(runnable(&store.view()), 3);
     });

@@ -4,6 +4,7 @@ mod drains;
 mod rows;
 
 use actors_runtime::{environment::testing::environment, supervision::Tree};
+use actors_state::reconciler::ControlLoop;
 use actors_state::store::testing;
 use prost_types::Duration as Stored;
 use protocol::{
@@ -272,10 +273,7 @@ fn nothing_waits_for_the_tasks_of_a_deleted_service() {
 /// Starts the actor on a store whose commits take `commits_after`.
 fn start(tree: &Tree, view: View, commits_after: Duration) -> Store {
     let store = testing::start_slow(tree, view, commits_after);
-    let subject = store.clone();
-    tree.child_with_address("restart", move |incarnation, own| {
-        RestartSupervisor::new(subject.clone(), environment(), incarnation, own)
-    });
+    ControlLoop::start(tree, &store, &environment(), RestartSupervisor::new);
     store
 }
 

@@ -9,6 +9,7 @@ use actors_runtime::{
         testing::{PanicPoint, schedule_panic, take_panic_counts},
     },
 };
+use actors_state::reconciler::ControlLoop;
 use actors_state::store::StoreEvent;
 use prost_types::Timestamp;
 use protocol::{
@@ -238,9 +239,8 @@ fn no_decision_after_a_resync_ignores_what_has_changed_before() {
         let updater = cluster.lead(tree, cluster.environment.clone());
         let first_runs: Fate = |task| if task.slot == 1 { "running" } else { "preparing" };
         cluster.act(1, first_runs).await;
-        let parts = (cluster.store.clone(), cluster.environment.clone());
-        let another = tree.child_with_address("constraint-enforcer", move |incarnation, own| {
-            ConstraintEnforcer::new(parts.0.clone(), parts.1.clone(), incarnation, own)
+        let another = ControlLoop::start(tree, &cluster.store, &cluster.environment, |_| {
+            ConstraintEnforcer::default()
         });
         // The store has one subscriber of each name.
         cluster.store.subscribe("updater", another.recipient());

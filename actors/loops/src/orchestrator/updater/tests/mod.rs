@@ -22,6 +22,7 @@ use actors_runtime::{
     environment::{Environment, testing::environment},
     supervision::{Address, Tree},
 };
+use actors_state::reconciler::ControlLoop;
 use actors_state::store::{Store, Transaction, View, testing};
 use prost_types::{Duration as Stored, Timestamp};
 use protocol::{
@@ -99,19 +100,13 @@ impl Cluster {
         let environment = environment();
         let store = testing::start_in(environment.clone(), tree, view, commits_after);
         testing::wait_for_leader(&store).await;
-        let parts = (store.clone(), environment.clone());
-        tree.child_with_address("restart", move |incarnation, own| {
-            RestartSupervisor::new(parts.0.clone(), parts.1.clone(), incarnation, own)
-        });
+        ControlLoop::start(tree, &store, &environment, RestartSupervisor::new);
         Self { store, environment }
     }
 
     /// Starts an updater.
-    fn lead(&self, tree: &Tree, environment: Environment) -> Address<Updater> {
-        let store = self.store.clone();
-        tree.child_with_address("updater", move |incarnation, own| {
-            Updater::new(store.clone(), environment.clone(), incarnation, own)
-        })
+    fn lead(&self, tree: &Tree, environment: Environment) -> Address<ControlLoop<Updater>> {
+        ControlLoop::start(tree, &self.store, &environment, Updater::new)
     }
 
     /// Starts the allocator and the scheduler, which assign new tasks to nodes.

@@ -8,6 +8,7 @@ use actors_manager::control::logic::{
 };
 use actors_placement::pull::only_pulls;
 use actors_runtime::supervision::Tree;
+use actors_state::reconciler::ControlLoop;
 use actors_state::store::Transaction;
 use protocol::{
     objects::{Node, Service, Task, TaskState},
@@ -62,9 +63,8 @@ async fn start(tree: &Tree, service: &Service, tasks: &str) -> Cluster {
     let offers = |tx: &mut _| offers.for_each(|id| change_node(tx, id, |n| offer(n, cpus(2))));
     cluster.write(offers).await;
     cluster.schedule(tree);
-    let (store, environment) = (cluster.store.clone(), cluster.environment.clone());
-    tree.child_with_address("enforcer", move |incarnation, own| {
-        ConstraintEnforcer::new(store.clone(), environment.clone(), incarnation, own)
+    ControlLoop::start(tree, &cluster.store, &cluster.environment, |_| {
+        ConstraintEnforcer::default()
     });
     cluster.lead(tree, cluster.environment.clone());
     cluster
