@@ -7,5 +7,8 @@ pub mod dispatcher;
 pub mod exec;
 pub mod gossip;
 pub mod ingress;
+mod leader_handle;
 pub mod log_broker;
 pub mod overlay;
+
+pub use leader_handle::LeaderHandle;

@@ -11,7 +11,7 @@ use protocol::id::{NodeId, SessionId};
 
 use super::{CountSessions, Dispatcher, Error, now, session_table::SessionTable};
 use crate::{
-    exec::ExecBrokerHandle, ingress::RouteBrokerHandle, log_broker::LogBrokerHandle,
+    LeaderHandle, exec::ExecBrokerHandle, ingress::RouteBrokerHandle, log_broker::LogBrokerHandle,
     overlay::NetworkBrokerHandle,
 };
 
@@ -19,7 +19,7 @@ use crate::{
 /// state.
 #[derive(Clone, Default)]
 pub struct DispatcherHandle {
-    dispatcher: Arc<ArcSwapOption<Address<Dispatcher>>>,
+    dispatcher: LeaderHandle<Dispatcher>,
     raft_group: RaftGroup,
     partition: Arc<ArcSwapOption<PartitionStatus>>,
     pub(super) sessions: SessionTable,
@@ -75,12 +75,12 @@ impl DispatcherHandle {
 
     /// Makes a dispatcher available that has started.
     pub fn attach(&self, dispatcher: Address<Dispatcher>) {
-        self.dispatcher.store(Some(Arc::new(dispatcher)));
+        self.dispatcher.attach(dispatcher);
     }
 
     /// Removes the dispatcher, which is about to stop, and closes all sessions.
     pub fn detach(&self) {
-        self.dispatcher.store(None);
+        self.dispatcher.detach();
         self.partition.store(None);
         self.sessions.close();
     }
@@ -96,7 +96,7 @@ impl DispatcherHandle {
 
     /// Returns the dispatcher while this manager leads.
     pub fn dispatcher(&self) -> Option<Address<Dispatcher>> {
-        self.dispatcher.load_full().map(|dispatcher| Address::clone(&dispatcher))
+        self.dispatcher.address().map(|dispatcher| Address::clone(&dispatcher))
     }
 
     /// Records a heartbeat. Returns the time until the next one.
@@ -104,7 +104,7 @@ impl DispatcherHandle {
     /// Any thread may call this. It never waits for the dispatcher, which collects the recorded heartbeats
     /// before it checks deadlines.
     pub fn heartbeat(&self, node: &NodeId, session: &SessionId) -> Result<Duration, Error> {
-        if self.dispatcher.load().is_none() {
+        if self.dispatcher.address().is_none() {
             return Err(Error::Stopped);
         }
         self.sessions.record_heartbeat(node, session, now())

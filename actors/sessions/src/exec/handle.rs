@@ -2,9 +2,6 @@
 
 use std::sync::Arc;
 
-use actix::{Handler, Message};
-use actors_runtime::supervision::Address;
-use arc_swap::ArcSwapOption;
 use futures_util::{
     StreamExt,
     stream::{self, BoxStream},
@@ -17,33 +14,22 @@ use protocol::{
 use tokio::sync::Semaphore;
 
 use super::{AttachAgent, Error, ExecBroker, ListenForExecs, OpenExec};
+use crate::LeaderHandle;
 
-/// Connects this process to its exec broker, which runs only while this manager leads. Clones share
-/// one state. Any thread may call it.
+/// Connects this process to its exec broker.
+pub type ExecBrokerHandle = LeaderHandle<ExecBroker, QuestionPermits>;
+
+/// One permit for each open question to a node. Further ones wait for their turn.
 #[derive(Clone)]
-pub struct ExecBrokerHandle {
-    broker: Arc<ArcSwapOption<Address<ExecBroker>>>,
-    /// One permit for each open question to a node. Further ones wait for their turn.
-    pub(super) questions: Arc<Semaphore>,
-}
+pub struct QuestionPermits(pub(super) Arc<Semaphore>);
 
-impl Default for ExecBrokerHandle {
+impl Default for QuestionPermits {
     fn default() -> Self {
-        Self { broker: Arc::default(), questions: Arc::new(Semaphore::new(QUESTIONS_MAX)) }
+        Self(Arc::new(Semaphore::new(QUESTIONS_MAX)))
     }
 }
 
 impl ExecBrokerHandle {
-    /// Makes an exec broker available that has started.
-    pub fn attach(&self, broker: Address<ExecBroker>) {
-        self.broker.store(Some(Arc::new(broker)));
-    }
-
-    /// Removes the exec broker, which is about to stop.
-    pub fn detach(&self) {
-        self.broker.store(None);
-    }
-
     /// Runs the command that the first of `inputs` names. The returned stream ends with the result
     /// of the command, or with an error. Dropping it kills the command.
     pub async fn run(
@@ -54,7 +40,11 @@ impl ExecBrokerHandle {
         let Some(Input::Start(start)) = inputs.next().await.and_then(|first| first.input) else {
             return Err(Error::NoCommand);
         };
-        Ok(self.ask(OpenExec { caller, start, inputs }).await?.into_stream())
+        Ok(self
+            .send(OpenExec { caller, start, inputs })
+            .await
+            .ok_or(Error::Stopped)??
+            .into_stream())
     }
 
     /// Tells the agent of `node` which sessions wait for it. The stream ends with an error when the
@@ -63,7 +53,7 @@ impl ExecBrokerHandle {
         &self,
         node: NodeId,
     ) -> Result<BoxStream<'static, Result<ExecOffer, Error>>, Error> {
-        let mut offers = self.ask(ListenForExecs(node)).await?;
+        let mut offers = self.send(ListenForExecs(node)).await.ok_or(Error::Stopped)??;
         let offers = stream::poll_fn(move |context| offers.poll_recv(context));
         Ok(offers.map(Ok).chain(stream::iter([Err(Error::Stopped)])).boxed())
     }
@@ -79,16 +69,8 @@ impl ExecBrokerHandle {
         else {
             return Err(Error::UnknownSession);
         };
-        self.ask(AttachAgent { node, session_id: Id::from(id.as_str()), outputs }).await
-    }
-
-    pub(super) async fn ask<M, T>(&self, message: M) -> Result<T, Error>
-    where
-        ExecBroker: Handler<M>,
-        M: Message<Result = Result<T, Error>> + Send + 'static,
-        T: Send + 'static,
-    {
-        let broker = self.broker.load_full().ok_or(Error::Stopped)?;
-        broker.send(message).await.unwrap_or(Err(Error::Stopped))
+        self.send(AttachAgent { node, session_id: Id::from(id.as_str()), outputs })
+            .await
+            .ok_or(Error::Stopped)?
     }
 }

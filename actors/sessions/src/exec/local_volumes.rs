@@ -121,8 +121,9 @@ impl ExecBrokerHandle {
         let refused = |reason: String| LocalVolumeError::Node(name(view, node), reason);
         let failed = |error: Error| reason(&error).map_or(LocalVolumeError::Broker(error), refused);
         check_node(view, node).map_err(failed)?;
-        let _turn = self.questions.acquire().await;
-        let client = self.ask(AskNode { node: node.clone(), question }).await.map_err(failed)?;
+        let _turn = self.shared.0.acquire().await;
+        let client = self.send(AskNode { node: node.clone(), question }).await;
+        let client = client.unwrap_or(Err(Error::Stopped)).map_err(failed)?;
         let mut outputs = client.into_stream();
         while let Some(message) = outputs.try_next().await.map_err(failed)? {
             match message.output {

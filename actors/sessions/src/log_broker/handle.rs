@@ -1,10 +1,7 @@
 //! Access to the log broker of this process: for the services of a manager, and for its own agent.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{pin::pin, time::Duration};
 
-use actix::{Handler, Message};
-use actors_runtime::supervision::Address;
-use arc_swap::ArcSwapOption;
 use futures_util::{
     Stream, StreamExt,
     stream::{self, BoxStream},
@@ -16,30 +13,19 @@ use super::{
     Error, FinishPublishing, ListenForRequests, LogBroker, LogRequests, OpenPublisher,
     SubscribeLogs,
 };
+use crate::LeaderHandle;
 
-/// Connects this process to its log broker, which runs only while this manager leads. Clones share
-/// one state. Any thread may call it.
-#[derive(Clone, Default)]
-pub struct LogBrokerHandle(Arc<ArcSwapOption<Address<LogBroker>>>);
+/// Connects this process to its log broker.
+pub type LogBrokerHandle = LeaderHandle<LogBroker>;
 
 impl LogBrokerHandle {
-    /// Makes a log broker available that has started.
-    pub fn attach(&self, broker: Address<LogBroker>) {
-        self.0.store(Some(Arc::new(broker)));
-    }
-
-    /// Removes the log broker, which is about to stop.
-    pub fn detach(&self) {
-        self.0.store(None);
-    }
-
     /// Returns the log lines that a client selects. The stream of a client that follows ends only
     /// with an error.
     pub async fn subscribe(
         &self,
         request: wire::SubscribeLogsRequest,
     ) -> Result<BoxStream<'static, Result<wire::SubscribeLogsMessage, Error>>, Error> {
-        Ok(self.ask(SubscribeLogs(request)).await?.into_stream())
+        Ok(self.send(SubscribeLogs(request)).await.ok_or(Error::Stopped)??.into_stream())
     }
 
     /// Tells the agent of `node` which logs are asked for: all open subscriptions at first, then
@@ -49,7 +35,7 @@ impl LogBrokerHandle {
         &self,
         node: NodeId,
     ) -> Result<BoxStream<'static, Result<wire::SubscriptionMessage, Error>>, Error> {
-        let requests = self.ask(ListenForRequests(node)).await?;
+        let requests = self.send(ListenForRequests(node)).await.ok_or(Error::Stopped)??;
         let next = |mut requests: LogRequests| async move {
             requests.recv().await.map(|request| (Ok(request), requests))
         };
@@ -74,7 +60,7 @@ impl LogBrokerHandle {
         // which looks like the end of the stream. SwarmKit's agents may only end the stream.
         let needs_close = first.messages.is_empty();
         let call = OpenPublisher { node: node.clone(), subscription_id: subscription_id.clone() };
-        let mut publisher = self.ask(call).await?;
+        let mut publisher = self.send(call).await.ok_or(Error::Stopped)??;
         let (mut next, mut waited) = (Some(first), Duration::ZERO);
         while let Some(message) = next {
             let is_last = message.close;
@@ -90,17 +76,7 @@ impl LogBrokerHandle {
             waited = begun.elapsed();
         }
         // The client may have left meanwhile, which is no error of the agent.
-        self.ask(FinishPublishing { node, subscription_id }).await.ok();
+        self.send(FinishPublishing { node, subscription_id }).await;
         Ok(())
-    }
-
-    async fn ask<M, T>(&self, message: M) -> Result<T, Error>
-    where
-        LogBroker: Handler<M>,
-        M: Message<Result = Result<T, Error>> + Send + 'static,
-        T: Send + 'static,
-    {
-        let broker = self.0.load_full().ok_or(Error::Stopped)?;
-        broker.send(message).await.unwrap_or(Err(Error::Stopped))
     }
 }
