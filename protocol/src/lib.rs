@@ -4,6 +4,7 @@
 pub mod address;
 pub mod constraint;
 pub mod csi;
+pub mod defaults;
 pub mod disk;
 pub mod duration;
 pub mod error_code;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use actors_state::store::{self, Transaction};
 use bytes::Bytes;
+use protocol::defaults;
 use protocol::{
     id::{ClusterId, NetworkId, NodeId},
     objects::{Cluster, Kind, Network, Node},
@@ -30,9 +31,6 @@ const PREDEFINED: [&str; 2] = ["bridge", "host"];
 
 /// Marks networks that no user has created and no user can remove.
 pub const PREDEFINED_LABEL: &str = "com.docker.swarm.predefined";
-
-const TASK_HISTORY_LIMIT: i64 = 5;
-const HEARTBEAT_PERIOD: Duration = Duration::from_secs(5);
 
 /// The raft settings of SwarmKit. Its ticks last a second and are shorter here, but the numbers are
 /// the same, so that the object has the same meaning for SwarmKit's managers.
@@ -136,11 +134,13 @@ fn cluster(founding: &BootstrapConfig) -> wire::Cluster {
         spec: Some(ClusterSpec {
             annotations: Some(named(CLUSTER_NAME)),
             orchestration: Some(OrchestrationConfig {
-                task_history_retention_limit: TASK_HISTORY_LIMIT,
+                task_history_retention_limit: defaults::TASK_HISTORY_LIMIT,
                 ..Default::default()
             }),
             raft: Some(RAFT),
-            dispatcher: Some(DispatcherConfig { heartbeat_period: Some(proto(HEARTBEAT_PERIOD)) }),
+            dispatcher: Some(DispatcherConfig {
+                heartbeat_period: Some(proto(defaults::HEARTBEAT_PERIOD)),
+            }),
             ca_config: Some(CaConfig {
                 node_cert_expiry: Some(proto(NODE_EXPIRY_DEFAULT)),
                 ..Default::default()

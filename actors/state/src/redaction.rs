@@ -1,13 +1,10 @@
 //! Clusters and secrets as responses and watches show them.
 
+use protocol::defaults;
 use protocol::{
     objects::{Cluster, Secret},
     wire::{self, RootCa},
 };
-
-const DEFAULT_POOL: &str = "10.0.0.0/8";
-const DEFAULT_SUBNET_SIZE: u32 = 24;
-const DEFAULT_DATA_PATH_PORT: u32 = 4789;
 
 /// Returns the cluster for a response: without keys, and with defaults for unset fields.
 pub fn cluster(cluster: &Cluster) -> wire::Cluster {
@@ -31,12 +28,12 @@ pub fn cluster(cluster: &Cluster) -> wire::Cluster {
         root_ca: Some(root_ca),
         blacklisted_certificates: whole.blacklisted_certificates,
         default_address_pool: match unset {
-            true => vec![DEFAULT_POOL.to_owned()],
+            true => vec![defaults::ADDRESS_POOL.to_owned()],
             false => whole.default_address_pool,
         },
-        subnet_size: if unset { DEFAULT_SUBNET_SIZE } else { whole.subnet_size },
+        subnet_size: if unset { defaults::SUBNET_SIZE.into() } else { whole.subnet_size },
         vxlanudp_port: match whole.vxlanudp_port {
-            0 => DEFAULT_DATA_PATH_PORT,
+            0 => defaults::DATA_PATH_PORT,
             port => port,
         },
         ..wire::Cluster::default()

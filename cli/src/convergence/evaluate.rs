@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use protocol::defaults;
 use protocol::wire::{
     Service, Task, TaskState, restart_policy::RestartCondition, service_spec::Mode,
 };
@@ -13,14 +14,11 @@ use protocol::wire::{
 use super::task_exits::{InstanceExits, TaskExits};
 use crate::object::{
     mode::{is_global, is_job, mode},
-    task::{Instance, RESTART_DELAY, container, created, is_running, is_wanted, state},
+    task::{Instance, container, created, is_running, is_wanted, state},
 };
 
 /// How long a blocker may last before the wait fails.
 pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The default stop grace period.
-pub(super) const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// The number of tasks of one instance that end during a wait until the wait fails.
 pub(super) const ENDS_MAX: usize = 3;
@@ -279,7 +277,7 @@ fn leaving(seen: &ServiceSnapshot) -> Option<Verdict> {
 fn stop_patience(task: &Task) -> Duration {
     let container = task.spec.as_ref().and_then(container);
     let given = container.and_then(|container| container.stop_grace_period);
-    WAIT_TIMEOUT.saturating_add(given.map_or(STOP_GRACE_PERIOD, duration))
+    WAIT_TIMEOUT.saturating_add(given.map_or(defaults::STOP_GRACE_PERIOD, duration))
 }
 
 /// Returns the blocker, if there is one: a task that waits for a node and has an error, or an
@@ -319,13 +317,15 @@ fn stuck(seen: &ServiceSnapshot, instances: &Instances<'_>, ends: &TaskExits) ->
 /// policy, ended tasks are replaced.
 fn restart_delay(service: &Service, task: &Task) -> Option<Duration> {
     let spec = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
-    let Some(restart) = spec.and_then(|spec| spec.restart) else { return Some(RESTART_DELAY) };
+    let Some(restart) = spec.and_then(|spec| spec.restart) else {
+        return Some(defaults::RESTART_DELAY);
+    };
     match restart.condition() {
         RestartCondition::None => return None,
         RestartCondition::OnFailure if state(task) == TaskState::Complete => return None,
         RestartCondition::OnFailure | RestartCondition::Any => {}
     }
-    Some(restart.delay.map_or(RESTART_DELAY, duration))
+    Some(restart.delay.map_or(defaults::RESTART_DELAY, duration))
 }
 
 /// Converts a duration. Invalid and negative durations become zero.

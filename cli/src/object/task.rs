@@ -8,9 +8,6 @@ use protocol::wire::{
 
 pub(crate) use super::instance::Instance;
 
-/// The delay before an ended task is replaced, unless the restart policy sets another.
-pub(crate) const RESTART_DELAY: Duration = Duration::from_secs(5);
-
 /// Returns the desired states for which `fits` is true, as filters need them.
 pub(crate) fn states(fits: impl Fn(TaskState) -> bool) -> Vec<i32> {
     let every =

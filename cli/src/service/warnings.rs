@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use protocol::defaults;
 use protocol::{
     image::is_host,
     wire::{
@@ -12,10 +13,7 @@ use protocol::{
 };
 
 use super::flags::ServiceChanges;
-use crate::{
-    object::task::{self, RESTART_DELAY},
-    text::human,
-};
+use crate::{object::task, text::human};
 
 /// The flags that only containers obey.
 const FOR_CONTAINERS: &[&str] = &[
@@ -164,7 +162,7 @@ fn endless_restarts(policy: &RestartPolicy) -> Option<String> {
     let RestartPolicy { max_attempts, .. } = policy;
     let nanos = |duration: prost_types::Duration| Duration::try_from(duration).ok();
     let window = policy.window.and_then(nanos).filter(|window| !window.is_zero())?;
-    let delay = policy.delay.and_then(nanos).unwrap_or(RESTART_DELAY);
+    let delay = policy.delay.and_then(nanos).unwrap_or(defaults::RESTART_DELAY);
     let needed = delay.as_nanos().saturating_mul(u128::from(*max_attempts));
     let is_reached = *max_attempts == 0 || window.as_nanos() > needed;
     if is_reached || policy.condition() == RestartCondition::None {

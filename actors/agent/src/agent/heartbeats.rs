@@ -3,6 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use protocol::defaults;
 use protocol::wire;
 use tokio::time::{sleep, timeout};
 
@@ -10,8 +11,6 @@ use super::port::{Manager, ManagerError};
 
 /// The timeout for the registration of a node and for each heartbeat.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The heartbeat period if the manager does not specify one.
-const PERIOD: Duration = Duration::from_secs(5);
 /// The minimum heartbeat period, even if the manager specifies a shorter one: without a pause,
 /// heartbeats would occupy a processor. It is half of the shortest period that a cluster can
 /// configure, because managers vary periods by up to half.
@@ -28,6 +27,6 @@ pub(super) async fn send_heartbeats(manager: Arc<dyn Manager>, session_id: Strin
             Err(_) => return ManagerError::Failed("heartbeat timed out".to_owned()),
         };
         let period = answer.period.and_then(|period| Duration::try_from(period).ok());
-        sleep(period.unwrap_or(PERIOD).max(PERIOD_MIN)).await;
+        sleep(period.unwrap_or(defaults::HEARTBEAT_PERIOD).max(PERIOD_MIN)).await;
     }
 }

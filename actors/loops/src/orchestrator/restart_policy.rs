@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use protocol::defaults;
 use protocol::{
     objects::{Task, TaskState},
     wire::{TaskSpec, restart_policy::RestartCondition, task_spec::Runtime},
@@ -13,13 +14,10 @@ use super::{
     time,
 };
 
-const DELAY_DEFAULT: Duration = Duration::from_secs(5);
-const STOP_GRACE_PERIOD_DEFAULT: Duration = Duration::from_secs(10);
-
 /// The delay before the replacement of a task starts.
 pub(super) fn restart_delay(spec: &TaskSpec) -> Duration {
     let delay = spec.restart.as_ref().and_then(|restart| restart.delay.as_ref());
-    time::duration(delay).unwrap_or(DELAY_DEFAULT)
+    time::duration(delay).unwrap_or(defaults::RESTART_DELAY)
 }
 
 /// How long a task may take to stop before its node kills it.
@@ -28,7 +26,7 @@ pub(super) fn stop_grace_period(spec: &TaskSpec) -> Duration {
         Some(Runtime::Container(container)) => container.stop_grace_period.as_ref(),
         Some(Runtime::Attachment(_) | Runtime::Generic(_)) | None => None,
     };
-    time::duration(configured).unwrap_or(STOP_GRACE_PERIOD_DEFAULT)
+    time::duration(configured).unwrap_or(defaults::STOP_GRACE_PERIOD)
 }
 
 /// Whether a task that has ended is replaced. `instance` contains all tasks of its instance, including

@@ -39,6 +39,7 @@ use actors_state::{
 };
 use node_connection::{NodeConnection, SendState, SessionData};
 use prost_types::Timestamp;
+use protocol::defaults;
 use protocol::{
     id::{NodeId, SessionId, TaskId},
     objects::TaskStatus,
@@ -60,8 +61,6 @@ use logic::{
 };
 use status_writer::{WriterState, node_update};
 
-/// The heartbeat period if the cluster's spec contains none.
-const HEARTBEAT_PERIOD: Duration = Duration::from_secs(5);
 /// The shortest heartbeat period, whatever the cluster's spec says: a shorter one would keep a processor
 /// busy with heartbeats alone.
 const HEARTBEAT_PERIOD_MIN: Duration = Duration::from_millis(100);
@@ -302,7 +301,7 @@ fn period(view: &View) -> Duration {
     let cluster = view.default_cluster();
     let stored = cluster.and_then(|cluster| cluster.spec.dispatcher?.heartbeat_period);
     let stored = stored.and_then(|stored| Duration::try_from(stored).ok());
-    let period = stored.filter(|period| !period.is_zero()).unwrap_or(HEARTBEAT_PERIOD);
+    let period = stored.filter(|period| !period.is_zero()).unwrap_or(defaults::HEARTBEAT_PERIOD);
     period.max(HEARTBEAT_PERIOD_MIN)
 }
 

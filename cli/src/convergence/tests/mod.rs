@@ -9,13 +9,14 @@ mod waits;
 
 use std::time::Duration;
 
+use protocol::defaults;
 use protocol::wire::{
     ContainerSpec, Meta, RestartPolicy, Service, ServiceSpec, Task, TaskSpec, TaskState,
     TaskStatus, restart_policy::RestartCondition, task_spec::Runtime,
 };
 
 use super::{
-    evaluate::{Blocker, STOP_GRACE_PERIOD, ServiceSnapshot, Slot, Verdict, WAIT_TIMEOUT, slots},
+    evaluate::{Blocker, ServiceSnapshot, Slot, Verdict, WAIT_TIMEOUT, slots},
     task_exits::TaskExits,
 };
 
@@ -96,7 +97,7 @@ fn service_has_not_converged_while_a_task_has_to_stop() {
     let stuck = Verdict::Stuck {
         obstacle: Blocker::Stopping("c".to_owned()),
         why,
-        patience: WAIT_TIMEOUT + STOP_GRACE_PERIOD,
+        patience: WAIT_TIMEOUT + defaults::STOP_GRACE_PERIOD,
     };
     let mut seen = seen(vec![running("a", 1), running("b", 2), leaving]);
     assert_eq!(judge(&seen), stuck);

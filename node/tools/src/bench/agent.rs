@@ -7,6 +7,7 @@ use actors_agent::agent::session_delay_limit;
 use actors_runtime::environment::Clock;
 use node_os::{clock::SystemClock, error_chain::error_chain};
 use node_transport::remote::{DialError, ExpectedPeer, dial};
+use protocol::defaults;
 use protocol::wire::{
     AssignmentsMessage, AssignmentsRequest, HeartbeatRequest, NodeDescription, SessionMessage,
     SessionRequest, TaskStatus, UpdateTaskStatusRequest, dispatcher_client::DispatcherClient,
@@ -25,9 +26,6 @@ use super::{
 
 /// How long opening a session and the response to a heartbeat may take.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The heartbeat period if a manager has not set one.
-const PERIOD: Duration = Duration::from_secs(5);
 
 /// The maximum size of a message, which can contain all tasks of a node.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
@@ -146,7 +144,7 @@ impl Session {
             let now = Instant::now();
             self.events.tell(Event::Heartbeat { after: now - due }).await;
             let period = period.and_then(|period| Duration::try_from(period).ok());
-            due = now + period.unwrap_or(PERIOD);
+            due = now + period.unwrap_or(defaults::HEARTBEAT_PERIOD);
         }
     }
 

@@ -6,6 +6,7 @@ use actors_state::{
     reconciler::TransactionCapacity,
     store::{Changes, Error, ObjectChange, Transaction, View},
 };
+use protocol::defaults;
 use protocol::{
     id::{ServiceId, TaskId},
     objects::{Cluster, Kind, Service, Task, TaskState},
@@ -17,9 +18,6 @@ use super::super::{
     task::{creation_order, is_current, is_evicted, is_global, is_job, is_wanted},
     updater::is_in_progress,
 };
-
-/// How many tasks of an instance are kept if the cluster has no setting.
-const HISTORY_LIMIT_DEFAULT: i64 = 5;
 
 /// What the reaper examines.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -105,13 +103,14 @@ fn is_removable(task: &Task) -> bool {
 
 fn history_limit(cluster: &Cluster) -> i64 {
     let orchestration = cluster.spec.orchestration.as_ref();
-    orchestration.map_or(HISTORY_LIMIT_DEFAULT, |settings| settings.task_history_retention_limit)
+    orchestration
+        .map_or(defaults::TASK_HISTORY_LIMIT, |settings| settings.task_history_retention_limit)
 }
 
 /// How many tasks each instance keeps. A negative limit keeps all.
 pub(crate) fn retained_count(view: &View) -> usize {
     let limit = view.default_cluster().map(|cluster| history_limit(cluster));
-    usize::try_from(limit.unwrap_or(HISTORY_LIMIT_DEFAULT)).unwrap_or(usize::MAX)
+    usize::try_from(limit.unwrap_or(defaults::TASK_HISTORY_LIMIT)).unwrap_or(usize::MAX)
 }
 
 /// The tasks of a target that must be deleted.

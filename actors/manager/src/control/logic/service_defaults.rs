@@ -1,6 +1,7 @@
 //! The defaults of a service spec, for `GetService` with `insert_defaults`.
 
 use prost_types::Duration;
+use protocol::defaults;
 use protocol::wire::{
     ContainerSpec, Placement, ResourceRequirements, RestartPolicy, ServiceSpec, TaskSpec,
     UpdateConfig,
@@ -10,12 +11,8 @@ use protocol::wire::{
     update_config::{FailureAction, UpdateOrder},
 };
 
-const STOP_GRACE_PERIOD: Duration = seconds(10);
-const RESTART_DELAY: Duration = seconds(5);
-const MONITOR: Duration = seconds(5);
-
-const fn seconds(seconds: i64) -> Duration {
-    Duration { seconds, nanos: 0 }
+fn stored(default: std::time::Duration) -> Duration {
+    default.try_into().expect("a few seconds")
 }
 
 /// Returns the spec with defaults for all unset parts.
@@ -35,12 +32,12 @@ fn fill_task(task: &mut TaskSpec) {
         condition: RestartCondition::Any.into(),
         ..RestartPolicy::default()
     });
-    restart.delay.get_or_insert(RESTART_DELAY);
+    restart.delay.get_or_insert(stored(defaults::RESTART_DELAY));
     task.placement.get_or_insert_with(Placement::default);
 }
 
 fn fill_container(container: &mut ContainerSpec) {
-    container.stop_grace_period.get_or_insert(STOP_GRACE_PERIOD);
+    container.stop_grace_period.get_or_insert(stored(defaults::STOP_GRACE_PERIOD));
     container.pull_options.get_or_insert_with(PullOptions::default);
     container.dns_config.get_or_insert_with(DnsConfig::default);
 }
@@ -52,6 +49,6 @@ fn filled_update(update: Option<UpdateConfig>) -> UpdateConfig {
         parallelism: 1,
         ..UpdateConfig::default()
     });
-    update.monitor.get_or_insert(MONITOR);
+    update.monitor.get_or_insert(stored(defaults::UPDATE_MONITOR));
     update
 }

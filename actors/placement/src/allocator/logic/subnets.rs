@@ -8,11 +8,9 @@ use std::{
 
 use actors_state::store::View;
 use ipnet::IpNet;
+use protocol::defaults;
 
 use super::numbers::RangeSet;
-
-const DEFAULT_POOL: &str = "10.0.0.0/8";
-const DEFAULT_PREFIX: u8 = 24;
 
 /// An address as a number. IPv4 and IPv6 addresses have distinct numbers.
 pub(crate) fn number(address: IpAddr) -> u128 {
@@ -63,10 +61,11 @@ impl AddressPool {
 pub(crate) fn pools(view: &View) -> Vec<AddressPool> {
     let settings = view.default_cluster().map(|cluster| &cluster.rest);
     let prefix = settings.map_or(0, |settings| settings.subnet_size);
-    let prefix = u8::try_from(prefix).ok().filter(|prefix| *prefix > 0).unwrap_or(DEFAULT_PREFIX);
+    let prefix =
+        u8::try_from(prefix).ok().filter(|prefix| *prefix > 0).unwrap_or(defaults::SUBNET_SIZE);
     let named = settings.map_or(&[][..], |settings| &settings.default_address_pool);
     let ranges = match named {
-        [] => vec![DEFAULT_POOL],
+        [] => vec![defaults::ADDRESS_POOL],
         named => named.iter().map(String::as_str).collect(),
     };
     let ranges = ranges.into_iter().filter_map(|range| range.parse().ok());

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use actors_placement::allocator::{networks_of_service, vxlan_ids};
 use actors_state::store::View;
 use ipnet::Ipv4Net;
+use protocol::defaults;
 use protocol::{
     image::is_host,
     objects::{Network, Node, Service, Task, TaskState},
@@ -16,9 +17,6 @@ use protocol::{
     template::{Context, expand_hostname},
     wire::{self, node_status, port_config::PublishMode, task_spec::Runtime},
 };
-
-/// The UDP port of tunnels, unless the cluster has another one.
-const TUNNEL_PORT: u32 = 4789;
 
 /// The limits of the MTU under a network: the smallest one of IPv4 with room for the tunnel, and that of
 /// jumbo frames.
@@ -64,7 +62,7 @@ impl CommonSettings {
         let nodes = nodes.filter(|node| node.can_route);
         let port = view.default_cluster().map(|cluster| cluster.rest.vxlanudp_port);
         Self {
-            port: port.filter(|port| *port != 0).unwrap_or(TUNNEL_PORT),
+            port: port.filter(|port| *port != 0).unwrap_or(defaults::DATA_PATH_PORT),
             link_mtu: nodes.clone().map(|node| node.mtu).min().unwrap_or(1500),
             hosts: Vec::from_iter(BTreeSet::from_iter(nodes.map(|node| node.host))),
         }

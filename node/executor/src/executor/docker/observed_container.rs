@@ -8,6 +8,7 @@ use bollard::{
     models::{ContainerUpdateBody, RestartPolicy, RestartPolicyNameEnum},
     query_parameters::{RemoveContainerOptionsBuilder, StopContainerOptionsBuilder},
 };
+use protocol::defaults;
 use protocol::wire::{
     self,
     port_config::{Protocol, PublishMode},
@@ -31,9 +32,6 @@ const REMOVE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// How long a call that stops a container counts as beginning. The engine then only waits.
 const STOP_BEGINNING: Duration = Duration::from_secs(1);
-
-/// The grace period of containers that have none of their own.
-const GRACE_PERIOD_SECONDS: u64 = 10;
 
 /// After how many failed health checks a container without a number of its own is unhealthy.
 const CHECK_FAILURES_MAX: i64 = 3;
@@ -147,7 +145,8 @@ impl ObservedContainer {
         let failures = config["Healthcheck"]["Retries"].as_i64();
         let failures = failures.filter(|failures| *failures > 0).unwrap_or(CHECK_FAILURES_MAX);
         let grace_period = config["StopTimeout"].as_i64();
-        let grace_period = grace_period.map_or(GRACE_PERIOD_SECONDS, i64::unsigned_abs);
+        let grace_period =
+            grace_period.map_or(defaults::STOP_GRACE_PERIOD.as_secs(), i64::unsigned_abs);
         let number =
             |name: &str| state[name].as_i64().and_then(|number| i32::try_from(number).ok());
         let ingress = config["Labels"][INGRESS_LABEL].as_str().map(str::to_owned);

@@ -1,6 +1,7 @@
 //! Translates the spec of a task into a process, without access to the machine.
 //! `docs/internals/compatibility/executor.md` lists the effect of each field.
 
+use protocol::defaults;
 use protocol::{
     template::{Context, expand_container},
     wire,
@@ -22,7 +23,7 @@ use super::{
 use crate::shim::ProcessSpec;
 
 /// The default stop grace period in milliseconds.
-pub(in crate::executor) const GRACE_PERIOD_MS: u64 = 10_000;
+pub(in crate::executor) const GRACE_PERIOD_MS: u64 = defaults::STOP_GRACE_PERIOD.as_secs() * 1_000;
 
 /// Returns how to run a task on the described node.
 pub(super) fn process_spec(

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use protocol::defaults;
 use protocol::{
     objects::Service,
     wire::{
@@ -13,8 +14,6 @@ use protocol::{
 };
 
 use crate::orchestrator::time;
-
-const MONITOR_DEFAULT: Duration = Duration::from_secs(5);
 
 /// How the outdated tasks of a service are replaced.
 #[derive(Clone, Copy, Debug)]
@@ -56,7 +55,9 @@ impl UpdatePolicy {
                 parallelism => usize::try_from(parallelism).unwrap_or(usize::MAX),
             },
             delay: if config.parallelism > 0 { delay } else { Duration::ZERO },
-            monitor: time::duration(config.monitor.as_ref()).unwrap_or(MONITOR_DEFAULT).max(delay),
+            monitor: time::duration(config.monitor.as_ref())
+                .unwrap_or(defaults::UPDATE_MONITOR)
+                .max(delay),
             order: config.order(),
             failure_action: config.failure_action(),
             max_failure_ratio: config.max_failure_ratio,
