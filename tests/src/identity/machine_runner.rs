@@ -10,8 +10,7 @@ use actors::{
     control,
     environment::Clock,
     injected_bug,
-    raft::{AddMember, GetStatus, MemberRemoval, MembershipError, RemoveMember},
-    roles,
+    roles::{Admission, Candidate},
     store::{TransactError, Transaction},
 };
 use protocol::{
@@ -219,32 +218,21 @@ impl MachineRunner {
         }
     }
 
-    /// Joins the raft group with an empty log, under the conditions of the service `RaftMembership`.
+    /// Joins the raft group with an empty log.
     async fn join(&mut self, identity: &Identity) {
         let Ok(admitted) = self.call(JOIN, Some(identity)).await else { return };
-        let AuthorizedCall { caller, store, peer, .. } = admitted;
-        let node_id = caller.node().expect("strangers may not");
-        let may_join = || roles::may_join(&store.view(), node_id);
-        if !may_join() {
-            return;
-        }
-        let Some(status) = peer.send(GetStatus).await.ok().flatten() else { return };
-        if let Some(raft_id) = roles::former_member(&status.members, node_id) {
-            let removed = timeout(RESPONSE_TIMEOUT, peer.send(RemoveMember { raft_id })).await;
-            let is_gone = matches!(
-                removed,
-                Ok(Ok(Ok(MemberRemoval::Removed) | Err(MembershipError::UnknownMember)))
-            );
-            if !is_gone {
-                return;
-            }
-        }
-        if !may_join() {
-            return;
-        }
-        let (node_id, address) = (node_id.to_string(), address(self.id));
-        let asked = peer.send(AddMember { node_id, address, as_learner: true });
-        if let Ok(Ok(Ok(joined))) = timeout(RESPONSE_TIMEOUT, asked).await {
+        let AuthorizedCall { caller, machine, store, peer, .. } = admitted;
+        let Some(group) = self.cluster.member(machine).borrow().raft_group() else { return };
+        let admission = Admission { store, group, add: peer.recipient(), remove: peer.recipient() };
+        let candidate = Candidate {
+            node_id: caller.node().expect("anonymous clients cannot join").clone(),
+            address: address(self.id),
+            source: None,
+            has_empty_log: true,
+            can_learn: true,
+        };
+        let admitted = admission.admit(candidate, |_| async { Ok(()) });
+        if let Ok(Ok(joined)) = timeout(2 * RESPONSE_TIMEOUT, admitted).await {
             membership::enroll(&self.cluster, self.id, joined.raft_id).await;
         }
     }

@@ -1,6 +1,7 @@
 //! The role manager: promotes and demotes nodes as their specs request. A manager leaves the raft group
 //! before it becomes a worker. Members whose node was deleted leave the group as well.
 
+mod admission;
 mod logic;
 mod raft;
 #[cfg(test)]
@@ -24,11 +25,12 @@ use actors_state::{
 };
 use protocol::{id::NodeId, wire::NodeRole};
 
-use self::{logic::RoleChanges, raft::RemovalError};
 pub use self::{
+    admission::{Admission, AdmissionError, Candidate},
     logic::{former_member, may_join},
     raft::RaftClient,
 };
+use self::{logic::RoleChanges, raft::RemovalError};
 
 /// The interval at which the members are read without a store event. Each time, failed removals are retried,
 /// and members that joined while their node was being demoted are found.
