@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, str::FromStr};
 
+use actors_state::managers::announcement::has_moved;
 use actors_state::raft::{GroupMember, RaftGroup};
 use protocol::{address::Address, id::NodeId};
 use tokio::sync::watch;
@@ -191,15 +192,6 @@ impl MemberAddresses {
     }
 }
 
-/// Returns whether the address `now` of a manager differs from the `known` one. If it listens on all its
-/// addresses, only the port is compared: only the leader can see whether its source IP has changed.
-pub fn has_moved(known: &str, now: &str) -> bool {
-    match (Address::from_str(known), Address::from_str(now)) {
-        (Ok(known), Ok(now)) if now.is_unspecified() => known.port() != now.port(),
-        _ => known != now,
-    }
-}
-
 /// Replaces an unspecified IP by the source IP of the member. Returns `None` if that is unknown.
 fn reachable(address: &str, seen: Option<IpAddr>) -> Option<String> {
     let address = Address::from_str(address).ok()?;
@@ -241,23 +233,6 @@ mod tests {
         let expected = ["10.0.0.1:4242", "10.0.0.2:4242", "host:1", "[fd00::1]:7"];
         assert_eq!(found[..4], expected.map(|address| Some(address.to_owned())));
         assert_eq!(found[4], None);
-    }
-
-    #[test]
-    fn only_a_changed_address_counts_as_moved() {
-        for (known, now, expected) in [
-            ("10.0.0.1:4242", "10.0.0.1:4242", false),
-            ("10.0.0.1:4242", "10.0.0.2:4242", true),
-            ("10.0.0.1:4242", "10.0.0.1:4243", true),
-            ("10.0.0.1:4242", "0.0.0.0:4242", false),
-            ("10.0.0.1:4242", "0.0.0.0:4243", true),
-            ("0.0.0.0:4242", "0.0.0.0:4242", false),
-            ("0.0.0.0:4242", "10.0.0.1:4242", true),
-            ("host:4242", "10.0.0.1:4242", true),
-            ("host:4242", "host:4242", false),
-        ] {
-            assert_eq!(has_moved(known, now), expected, "{known} {now}");
-        }
     }
 
     #[test]
