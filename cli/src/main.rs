@@ -10,6 +10,7 @@ mod arguments;
 mod cluster;
 mod connect;
 mod convergence;
+mod drain_plan;
 mod error;
 mod events;
 mod explain;

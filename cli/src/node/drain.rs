@@ -21,6 +21,7 @@ use crate::{
     convergence::{
         CHANGE_TIMEOUT, ChangeSignal, POLL_TIMEOUT, Unreachable, unreachable, watch, within,
     },
+    drain_plan::{is_held, services},
     error::Error,
     object::{
         mode::{is_global, is_job},
@@ -130,92 +131,17 @@ fn is_drained(node: &Node) -> bool {
 
 /// Shows what a drain does to each task.
 async fn plan(client: &mut Client, node: &Node, options: DrainOptions) -> Result<(), Error> {
-    let is_immediate = options.deadline == Some(Duration::ZERO);
-    let desired_states = states(|state| state <= TaskState::Complete);
-    let node_ids = vec![node.id.clone()];
-    let filters = list_tasks_request::Filters { node_ids, desired_states, ..Default::default() };
-    let mut tasks = client.tasks(filters).await?;
-    tasks.retain(|task| state(task) <= TaskState::Running);
-    tasks.sort_by_key(|task| (service_name(task).to_owned(), task.slot));
-    let services = services(client, &tasks).await?;
-    let effects = tasks.iter().filter_map(|task| {
-        let (action, reason) = effect(task, services.get(&task.service_id)?, is_immediate);
-        Some((task, action, reason))
-    });
+    let tasks = client.plan_drain(&node.id, options.deadline == Some(Duration::ZERO)).await?;
     if options.format == Format::Json {
-        let effects = effects.map(|(task, action, reason)| {
-            json!({
-                "task_id": task.id,
-                "service": service_name(task),
-                "slot": task.slot,
-                "action": action,
-                "reason": reason,
-            })
-        });
-        return json::print(&effects.collect::<Value>());
+        let tasks = tasks.iter().map(|task| json::ours("DrainedTask", task));
+        return json::print(&tasks.collect::<Value>());
     }
     let mut table = Table::new(&["Task ID", "Service", "Slot", "Action", "Reason"]);
-    for (task, action, reason) in effects {
-        table.row(&[&task.id, service_name(task), &task.slot.to_string(), action, reason]);
+    for task in &tasks {
+        let (slot, action) = (task.slot.to_string(), task.action().as_str_name());
+        table.row(&[&task.task_id, &task.service, &slot, action, &task.reason]);
     }
     text::print(&table.align(Layout::LIST))
-}
-
-/// Returns the services of some tasks by ID.
-async fn services(client: &mut Client, tasks: &[Task]) -> Result<BTreeMap<String, Service>, Error> {
-    let ids: BTreeSet<_> = tasks.iter().map(|task| task.service_id.clone()).collect();
-    let id_prefixes: Vec<_> = ids.into_iter().filter(|id| !id.is_empty()).collect();
-    // Without an ID, the filter would match every service.
-    if id_prefixes.is_empty() {
-        return Ok(BTreeMap::new());
-    }
-    let filters = Some(list_services_request::Filters { id_prefixes, ..Default::default() });
-    let found = client.control.list_services(ListServicesRequest { filters }).await?.into_inner();
-    Ok(found.services.into_iter().map(|service| (service.id.clone(), service)).collect())
-}
-
-/// What a drain does to a task, and why. An immediate one waits for no other task. Managers have no
-/// call that predicts a drain, so this repeats their decision: `tests/tests/e2e/drains.rs` compares
-/// the two.
-pub(super) fn effect(
-    task: &Task,
-    service: &Service,
-    is_immediate: bool,
-) -> (&'static str, &'static str) {
-    let update = service.spec.as_ref().and_then(|spec| spec.update);
-    let has_pace = update.is_some_and(|update| update.parallelism > 0);
-    let may_stay = is_running(task) && !is_job(service) && !is_immediate;
-    let restart = task.spec.as_ref().and_then(|spec| spec.restart);
-    let is_final = restart.is_some_and(|restart| restart.condition() == RestartCondition::None);
-    if is_global(service) {
-        ("STOP", "the service runs only on nodes that accept tasks")
-    } else if starts_first(service) && may_stay {
-        match is_held(task, service) {
-            true => ("KEEP", "the update of the service is paused"),
-            false => ("MOVE", "the task stops when another one runs elsewhere"),
-        }
-    } else if is_final {
-        ("STOP", "the restart condition is none")
-    } else if has_pace && may_stay {
-        (
-            "REPLACE",
-            "the task stops in its turn, and another one starts elsewhere if a node has room",
-        )
-    } else {
-        ("REPLACE", "the task stops at once, and another one starts elsewhere if a node has room")
-    }
-}
-
-fn starts_first(service: &Service) -> bool {
-    let update = service.spec.as_ref().and_then(|spec| spec.update);
-    update.is_some_and(|update| update.order() == UpdateOrder::StartFirst)
-}
-
-/// Whether a task stays until the paused update of its service continues.
-fn is_held(task: &Task, service: &Service) -> bool {
-    let state = service.update_status.as_ref().map(|status| status.state());
-    let is_paused = matches!(state, Some(UpdateState::Paused | UpdateState::RollbackPaused));
-    starts_first(service) && is_paused && task.spec_version != service.spec_version
 }
 
 /// Waits until no task runs on a drained node. Fails at the timeout and on Ctrl+C.

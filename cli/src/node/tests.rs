@@ -1,7 +1,8 @@
-//! Tests of changes of nodes, of the errors for changes without effect, and of drains.
+//! Tests of changes of nodes, of the errors for changes without and of drains.
 
 use std::{future::pending, time::Duration};
 
+use crate::drain_plan::effect;
 use clap::Parser;
 use prost_types::Timestamp;
 use protocol::wire::{
@@ -15,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{
     Command,
     change::{Change, NodeUpdate},
-    drain::{DrainOptions, effect, follow, why_it_stays},
+    drain::{DrainOptions, follow, why_it_stays},
 };
 use crate::{convergence::ChangeSignal, error::Error};
 
@@ -212,11 +213,15 @@ fn a_dry_run_tells_what_happens_to_each_task() {
         (&running, service(Mode::Global(GlobalService {}), first, completed), "STOP"),
         (&running, service(job, first, completed), "REPLACE"),
     ] {
-        assert_eq!(effect(task, &service, false).0, expected, "{task:?} of {service:?}");
+        assert_eq!(
+            effect(task, &service, false).0.as_str_name(),
+            expected,
+            "{task:?} of {service:?}"
+        );
     }
     let moved = service(replicated, first, completed);
-    assert_eq!(effect(&running, &moved, true).0, "REPLACE", "the deadline is 0");
-    assert_eq!(effect(&once, &moved, true).0, "STOP");
+    assert_eq!(effect(&running, &moved, true).0.as_str_name(), "REPLACE", "the deadline is 0");
+    assert_eq!(effect(&once, &moved, true).0.as_str_name(), "STOP");
     let mut paced = service(replicated, last, paused);
     let stops = |service: &Service, is_immediate| effect(&outdated, service, is_immediate).1;
     assert!(stops(&paced, false).contains("at once"), "the parallelism is 0");

@@ -1,4 +1,4 @@
-//! Drains of nodes. `swarmctl` predicts what the managers do to each task, and both must agree.
+//! Drains of nodes. The control loops must do to each task what the dry run has predicted.
 
 use serde_json::Value;
 

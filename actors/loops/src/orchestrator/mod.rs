@@ -3,6 +3,7 @@
 
 pub mod attempts;
 pub mod constraint_enforcer;
+pub mod drain;
 pub mod global;
 pub mod instance;
 pub mod job;

@@ -1,4 +1,4 @@
-//! `swarm.v1.Advisor`: explains why tasks do not run, and plans what a service spec would change.
+//! `swarm.v1.Advisor`: explains why tasks do not run, and plans what a service spec or a drain would change.
 //! It reads a committed view and does not involve the control loops.
 
 use std::sync::Arc;
@@ -8,7 +8,10 @@ use actors_manager::control::{
     logic::{explain, plan},
 };
 use actors_runtime::environment::Clock;
-use protocol::swarm::{ExplainRequest, ExplainResponse, PlanRequest, PlanResponse, advisor_server};
+use protocol::swarm::{
+    ExplainRequest, ExplainResponse, PlanDrainRequest, PlanDrainResponse, PlanRequest,
+    PlanResponse, advisor_server,
+};
 use rand::rngs::OsRng;
 use tonic::{Request, Response, Status};
 
@@ -56,5 +59,14 @@ impl advisor_server::Advisor for Advisor {
         let instant = tokio::time::Instant::now().into_std();
         let now = plan::PlanTime { wall: self.clock.now(), instant };
         run_blocking(move || plan::answer(&view, request.into_inner(), now, &mut OsRng)).await
+    }
+
+    async fn plan_drain(
+        &self,
+        request: Request<PlanDrainRequest>,
+    ) -> Result<Response<PlanDrainResponse>, Status> {
+        let view = self.leadership.linearizable_view().await.map_err(not_leader)?;
+        let now = self.clock.now();
+        run_blocking(move || plan::drain::answer(&view, request.get_ref(), now)).await
     }
 }

@@ -36,7 +36,7 @@ pub(super) const UNTIL_STOPPED: Duration = Duration::MAX;
 
 /// The decision on a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RestartDecision {
+pub(crate) enum RestartDecision {
     /// The task stays as it is.
     Ignore(IgnoreReason),
     /// The task is over and gets a replacement.
@@ -48,7 +48,7 @@ pub(super) enum RestartDecision {
 
 /// Why a task stays as it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum IgnoreReason {
+pub(crate) enum IgnoreReason {
     /// The task or its service does not exist, the service is being deleted, or the task belongs to an
     /// earlier iteration of a job. Other loops delete the task.
     Gone,
@@ -66,7 +66,7 @@ pub(super) enum IgnoreReason {
 }
 
 /// Decides whether a task has ended or lost its node, and whether it is replaced.
-pub(super) fn decide_restart(view: &View, id: &TaskId, now: &Timestamp) -> RestartDecision {
+pub(crate) fn decide_restart(view: &View, id: &TaskId, now: &Timestamp) -> RestartDecision {
     let Some(task) = view.task(id) else { return RestartDecision::Ignore(IgnoreReason::Gone) };
     if !is_wanted(task) {
         return RestartDecision::Ignore(IgnoreReason::Stopping);

@@ -27,7 +27,7 @@ use actors_state::{
 use protocol::id::{Id, NodeId, TaskId};
 use tokio::time::Instant;
 
-use self::logic::RestartDecision;
+pub(super) use self::logic::{IgnoreReason, RestartDecision, decide_restart};
 use super::time;
 
 /// The restart supervisor. It runs only on the leader.
@@ -141,7 +141,7 @@ impl Reconciler for RestartSupervisor {
     }
 
     fn is_needed(&self, view: &View, id: &TaskId) -> bool {
-        match logic::decide_restart(view, id, &self.clock.now()) {
+        match decide_restart(view, id, &self.clock.now()) {
             RestartDecision::Replace | RestartDecision::Finish => true,
             RestartDecision::Ignore(_) => self.delayed.get(id).is_some_and(|delayed| {
                 view.task(id).is_some_and(|task| {

@@ -29,6 +29,7 @@ use protocol::{
 };
 use tokio::time::Instant;
 
+pub(super) use self::logic::policy::is_paused;
 use self::logic::{
     apply::apply,
     events::{affected_tasks, needs_update, services_to_update, starts_update},

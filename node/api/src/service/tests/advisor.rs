@@ -2,7 +2,10 @@
 
 use actors_state::store::View;
 use protocol::{
-    swarm::{ExplainRequest, PlanRequest, advisor_client::AdvisorClient, planned_task::Action},
+    swarm::{
+        ExplainRequest, PlanDrainRequest, PlanRequest, advisor_client::AdvisorClient,
+        planned_task::Action,
+    },
     wire::{CreateServiceRequest, ListServicesRequest},
 };
 use tonic::Code;
@@ -22,6 +25,15 @@ fn plan_writes_nothing() {
         assert!(services.expect("answered").into_inner().services.is_empty());
         let none = advisor.plan(PlanRequest::default()).await;
         check(none, Code::InvalidArgument, "invalid argument");
+    });
+}
+
+#[test]
+fn drain_of_an_unknown_node_has_no_plan() {
+    run(&View::default(), async |world| {
+        let request = PlanDrainRequest { node_id: "gone".to_owned(), immediate: false };
+        let plan = AdvisorClient::new(world.channel.clone()).plan_drain(request).await;
+        check(plan, Code::NotFound, "node gone not found");
     });
 }
 

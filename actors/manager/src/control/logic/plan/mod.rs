@@ -2,6 +2,7 @@
 //! and finds a node for every new task with the scheduler. Writes nothing.
 
 mod changes;
+pub mod drain;
 mod placement;
 
 use std::collections::BTreeMap;
