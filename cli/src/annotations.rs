@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use protocol::wire::{Annotations, Meta};
+use swarm_client::Error;
 
 use crate::{
-    error::Error,
     text::{self, Page, human},
     value::{self, List},
 };

@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgAction, ArgMatches, CommandFactory, Parser, Subcommand, ValueEnum};
+use swarm_client::Error;
 
 use crate::{
-    cluster, connect::Connection, error::Error, events, extension, network, node, payload,
-    resource, service, stack, task, value::List, volume,
+    cluster, connection::Connection, events, extension, network, node, payload, resource, service,
+    stack, task, value::List, volume,
 };
 
 const NAME: &str = "swarmctl";

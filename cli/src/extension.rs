@@ -6,14 +6,17 @@ use protocol::{
     wire::{CreateExtensionRequest, Extension, GetExtensionRequest, RemoveExtensionRequest},
 };
 use serde_json::json;
+use swarm_client::{
+    Client, Error,
+    connect::ANSWER_BYTES_MAX,
+    resolve::{by_id, only},
+};
 use tonic::{Code, Status};
 
 use crate::{
     annotations::{self, NewLabels},
-    connect::{ANSWER_BYTES_MAX, Client, Connection},
-    error::Error,
+    connection::Connection,
     output::{FORMAT_HELP, Format, docker, json},
-    resolve::{by_id, only},
     several::{for_each, show_each},
     text::{
         self, Page,
@@ -61,7 +64,7 @@ pub(crate) enum Command {
 
 /// Runs a command. Invalid flags are rejected before the client connects.
 pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(), Error> {
-    let client = Client::open(connection);
+    let client = connection.open();
     match command {
         Command::Create { name, description, labels } => {
             let annotations = Some(labels.named(name)?);

@@ -7,8 +7,7 @@ use std::{
     io::{self, Read},
     path::Path,
 };
-
-use crate::error::{self, Error};
+use swarm_client::{Error, error};
 
 /// How much of the data of a secret, config or resource is read at most.
 pub(crate) const READ_BYTES_MAX: u64 = 1_024_000;

@@ -8,24 +8,17 @@
 mod annotations;
 mod arguments;
 mod cluster;
-mod connect;
-mod convergence;
-mod drain_plan;
-mod error;
+mod connection;
 mod events;
 mod explain;
 mod extension;
 mod input;
-mod listing;
 mod logs;
 mod network;
 mod node;
-mod object;
 mod output;
 mod payload;
-mod resolve;
 mod resource;
-mod retry;
 mod service;
 mod several;
 mod stack;
@@ -34,15 +27,14 @@ mod text;
 mod usage_error;
 mod value;
 mod volume;
+mod wait;
 
 use std::process::ExitCode;
 
 use clap::FromArgMatches;
+use swarm_client::Error;
 
-use crate::{
-    arguments::{Arguments, Command},
-    error::Error,
-};
+use crate::arguments::{Arguments, Command};
 
 const FAILED: u8 = 255;
 

@@ -12,15 +12,17 @@ use protocol::wire::{
     Resource, UpdateResourceRequest, list_resources_request::Filters,
 };
 use serde_json::json;
+use swarm_client::{
+    Client, Error,
+    resolve::{by_id, only},
+    retry::retry_on_conflict,
+};
 
 use crate::{
     annotations::{self, LabelEdits, NewLabels},
-    connect::{Client, Connection},
-    error::Error,
+    connection::Connection,
     input::{self, READ_BYTES_MAX},
     output::{self, FORMAT_HELP, Format, Listing, docker, json},
-    resolve::{by_id, only},
-    retry::retry_on_conflict,
     several::{for_each, show_each},
     text::{
         self, Page,
@@ -110,7 +112,7 @@ fn read_whole(file: &Path) -> Result<Vec<u8>, Error> {
 
 /// Runs a command. Invalid flags are rejected before the client connects.
 pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(), Error> {
-    let client = Client::open(connection);
+    let client = connection.open();
     match command {
         Command::Create { name, kind, labels, payload } => {
             let (annotations, payload) = (Some(labels.named(name)?), payload.read()?(None));

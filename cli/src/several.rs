@@ -1,6 +1,7 @@
 //! Commands for several objects: one that fails does not stop the others.
 
-use crate::{error::Error, output::Format, text};
+use crate::{output::Format, text};
+use swarm_client::Error;
 
 /// Runs `act` for each item, then returns all errors as one.
 pub(crate) async fn for_each<T>(

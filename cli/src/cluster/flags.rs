@@ -8,9 +8,9 @@ use protocol::{
     swarm::PlacementStrategy,
     wire::{ClusterSpec, Driver, ExternalCa, KeyRotation, UpdateClusterRequest, Version},
 };
+use swarm_client::Error;
 
 use crate::{
-    error::Error,
     service::strategy,
     value::{self, Authority, List},
 };

@@ -2,8 +2,9 @@
 
 use clap::{Args, ValueEnum};
 use protocol::wire::{Cluster, KeyRotation, ListClustersRequest, UpdateClusterRequest};
+use swarm_client::{Client, Error, resolve::only, retry::retry_on_conflict};
 
-use crate::{connect::Client, error::Error, resolve::only, retry::retry_on_conflict, text};
+use crate::text;
 
 /// The arguments of `cluster join-token`.
 #[derive(Args)]

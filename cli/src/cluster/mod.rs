@@ -12,15 +12,14 @@ use protocol::{
     unlock_key::UnlockKey,
     wire::{GetUnlockKeyRequest, ListClustersRequest, list_clusters_request::Filters},
 };
+use swarm_client::{Client, Error, retry::retry_on_conflict};
 
 use serde_json::json;
 
 use self::flags::{ClusterChanges, UpdateCluster};
 use crate::{
-    connect::{Client, Connection},
-    error::Error,
+    connection::Connection,
     output::{self, CommonFilters, FORMAT_HELP, Format, Listing, docker, json},
-    retry::retry_on_conflict,
     text,
 };
 
@@ -50,7 +49,7 @@ pub(crate) enum Command {
 
 /// Runs a command. Invalid flags are rejected before the client connects.
 pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(), Error> {
-    let client = Client::open(connection);
+    let client = connection.open();
     match command {
         Command::Ls(listing) => {
             let (template, Listing { quiet, output }) = (listing.template(), listing);

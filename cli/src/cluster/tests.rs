@@ -6,9 +6,9 @@ use protocol::{
     swarm::{GetDoubtResponse, PlacementStrategy},
     wire::{Annotations, Cluster, ClusterSpec, JoinTokens, KeyRotation, RootCa, Version},
 };
+use swarm_client::Error;
 
 use super::{Command, flags::ClusterChanges, page};
-use crate::error::Error;
 
 #[derive(Parser)]
 struct Typed {

@@ -1,11 +1,8 @@
 //! `swarmctl events`: one line for each change of a node, service or task, and for each election of
 //! a leader.
 
-mod describe;
-mod reader;
 #[cfg(test)]
 mod tests;
-mod window;
 
 use std::fmt::Write;
 
@@ -13,17 +10,15 @@ use clap::Args;
 use prost_types::Timestamp;
 use protocol::wire::WatchMessage;
 use serde_json::json;
-
-use self::{
-    describe::{ClusterEvent, EventDetector},
-    reader::{ChangeReader, ReadChanges},
-    window::EventWindow,
-};
-use crate::{
-    connect::{Client, Connection},
-    error::Error,
-    output::{self, EventFilters, Format, Output},
+use swarm_client::{
+    Client, Error,
+    events::{self, ChangeReader, ClusterEvent, EventDetector, EventWindow, ReadChanges},
     resolve::NodeNames,
+};
+
+use crate::{
+    connection::Connection,
+    output::{self, EventFilters, Format, Output},
     text::{self, Page, human},
     value::{self, Invalid},
 };
@@ -70,7 +65,7 @@ fn since(given: &str) -> Result<Since, Invalid> {
 pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(), Error> {
     let Command { follow, since, output } = command;
     let mut filters = output::events(&output.filter)?;
-    let mut client = Client::open(connection).await?;
+    let mut client = connection.open().await?;
     for name in filters.nodes.clone() {
         match client.node(&name).await {
             Ok(node) => filters.nodes.push(node.id),
@@ -79,7 +74,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             Err(error) => return Err(error),
         }
     }
-    let newest = reader::newest(&mut client).await?;
+    let newest = events::newest(&mut client).await?;
     let (position, begin) = match since {
         Some(Since::Version(version)) if version > newest => {
             let text = format!("version {version} is in the future: the newest one is {newest}");

@@ -1,6 +1,5 @@
 //! Shows why tasks do not run, and what an update would change. The manager computes both.
 
-pub(crate) mod diff;
 mod page;
 #[cfg(test)]
 mod tests;
@@ -10,12 +9,11 @@ use protocol::{
     wire::{ServiceSpec, UpdateConfig},
 };
 use serde_json::json;
+use swarm_client::diff;
+use swarm_client::{Client, Error, resolve::NodeNames};
 
 use crate::{
-    connect::Client,
-    error::Error,
     output::{Format, json},
-    resolve::NodeNames,
     text::{self, Page},
 };
 

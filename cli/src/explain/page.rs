@@ -10,14 +10,12 @@ use protocol::{
     },
     wire::{Service, UpdateConfig, list_service_statuses_response::ServiceStatus},
 };
+use swarm_client::diff::FieldDiff;
+use swarm_client::resolve::NodeNames;
 
-use super::diff::FieldDiff;
-use crate::{
-    resolve::NodeNames,
-    text::{
-        self, Page, human,
-        table::{Layout, Table},
-    },
+use crate::text::{
+    self, Page, human,
+    table::{Layout, Table},
 };
 
 /// How many failures the page of a service shows.
@@ -27,7 +25,7 @@ const FAILURES_MAX: usize = 5;
 pub(super) fn service(service: &Service, status: &ServiceStatus, waits: &[String]) -> Page {
     let mut page = Page::default();
     page.field("ID", &service.id);
-    page.field("Name", crate::object::service::name(service));
+    page.field("Name", swarm_client::object::service::name(service));
     page.field("Running", format!("{} of {}", status.running_tasks, status.desired_tasks));
     if let Some(update) = &service.update_status {
         page.field("Update", format!("{}, {}", update.state().as_str_name(), update.message));

@@ -11,9 +11,10 @@ use protocol::{
     },
 };
 use serde_json::{Value, json};
+use swarm_client::diff::diff;
+use swarm_client::resolve::NodeNames;
 
-use super::{diff::diff, page};
-use crate::resolve::NodeNames;
+use super::page;
 
 #[track_caller]
 fn check(before: &Value, after: &Value, expected: &[(&str, Value, Value)]) {

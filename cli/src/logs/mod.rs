@@ -2,9 +2,6 @@
 
 mod names;
 mod printer;
-mod progress;
-mod reader;
-mod subject;
 #[cfg(test)]
 mod tests;
 
@@ -13,12 +10,14 @@ use std::{num::ParseIntError, time::Duration};
 use clap::Args;
 use prost_types::Timestamp;
 use protocol::wire::{GetTaskRequest, LogSelector, LogSubscriptionOptions};
+use swarm_client::{
+    Client, Error,
+    logs::{LogReader, subject},
+};
 use tokio::time::sleep;
 
-use self::{names::OriginNames, printer::LinePrinter, reader::LogReader};
+use self::{names::OriginNames, printer::LinePrinter};
 use crate::{
-    connect::Client,
-    error::Error,
     text,
     value::{self, Invalid},
 };
@@ -137,6 +136,7 @@ async fn print(client: &mut Client, selector: LogSelector, flags: &LogFlags) -> 
                 continue;
             }
         };
+        text::warn(&reader.take_warnings());
         let Some(lines) = lines else { return printer::write(printer.finish()).map(drop) };
         for line in lines {
             let origin = match flags.raw {

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use protocol::wire::{GetTaskRequest, LogMessage};
-
-use crate::{connect::Client, object::task::service_name, resolve::NodeNames};
+use swarm_client::{Client, object::task::service_name, resolve::NodeNames};
 
 /// The maximum number of tasks whose names are remembered. Following a service may never end.
 const TASKS_MAX: usize = 10_000;

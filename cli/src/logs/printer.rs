@@ -2,11 +2,9 @@
 
 use prost_types::Timestamp;
 use protocol::wire::{LogMessage, LogStream};
+use swarm_client::Error;
 
-use crate::{
-    error::Error,
-    text::{escaped, human, raw},
-};
+use crate::text::{escaped, human, raw};
 
 /// The length of every part of a line but the last is a multiple of this. Docker engines and earlier
 /// releases send parts of this size, and `swarmd` divides lines of more than 1 MiB.

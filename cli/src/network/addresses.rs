@@ -6,16 +6,15 @@ use protocol::wire::{
     ListServicesRequest, Network, Service, Task, TaskState, list_tasks_request::Filters,
 };
 use serde::Serialize;
-
-use crate::{
-    connect::Client,
-    error::Error,
+use swarm_client::{
+    Client, Error,
     object::{service, task},
     resolve::NodeNames,
-    text::{
-        Page,
-        table::{Layout, Table},
-    },
+};
+
+use crate::text::{
+    Page,
+    table::{Layout, Table},
 };
 
 /// One address in use.

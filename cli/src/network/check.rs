@@ -1,10 +1,9 @@
 //! `network check`: the leader has every machine send packets to every other one.
 
 use protocol::swarm::{CheckNetworkRequest, CheckNetworkResponse};
+use swarm_client::{Client, Error};
 
 use crate::{
-    connect::Client,
-    error::Error,
     output::{Format, json},
     text::{self, Page},
 };

@@ -7,11 +7,9 @@ use ipnet::IpNet;
 use protocol::wire::{
     Annotations, Driver, IpamConfig, IpamOptions, NetworkSpec, ipam_config::AddressFamily,
 };
+use swarm_client::Error;
 
-use crate::{
-    error::Error,
-    value::{self, List},
-};
+use crate::value::{self, List};
 
 /// `network create`.
 #[derive(Args)]

@@ -13,11 +13,11 @@ use protocol::wire::{
     CreateNetworkRequest, ListNetworksRequest, RemoveNetworkRequest, list_networks_request::Filters,
 };
 use serde_json::json;
+use swarm_client::Error;
 
 use self::create::CreateNetwork;
 use crate::{
-    connect::{Client, Connection},
-    error::Error,
+    connection::Connection,
     output::{self, CommonFilters, FORMAT_HELP, Format, Listing, docker, json},
     several::{for_each, show_each},
     text,
@@ -57,7 +57,7 @@ pub(crate) enum Command {
 
 /// Runs a command. Invalid flags are rejected before the client connects.
 pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(), Error> {
-    let client = Client::open(connection);
+    let client = connection.open();
     match command {
         Command::Check { network, format } => {
             check::run(&mut client.await?, &network, format).await

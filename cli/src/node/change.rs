@@ -5,11 +5,9 @@ use std::collections::BTreeMap;
 use clap::Args;
 use prost_types::Timestamp;
 use protocol::wire::{NodeRole, NodeSpec, node_spec::Availability};
+use swarm_client::Error;
 
-use crate::{
-    error::Error,
-    value::{self, Invalid, List},
-};
+use crate::value::{self, Invalid, List};
 
 /// One change of a node's spec.
 #[derive(Clone, Debug, PartialEq, Eq)]

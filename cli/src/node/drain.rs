@@ -1,35 +1,30 @@
 //! `node drain`: what happens to the tasks of a node, and the wait until none runs there.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::time::Duration;
 
 use clap::Args;
 use prost_types::Timestamp;
 use protocol::wire::{
-    ListServicesRequest, Node, Service, Task, TaskState, list_services_request, list_tasks_request,
-    node_spec::Availability, restart_policy::RestartCondition, select_by::By,
-    update_config::UpdateOrder, update_status::UpdateState,
+    Node, Service, Task, TaskState, list_tasks_request, node_spec::Availability, select_by::By,
 };
-use serde_json::{Value, json};
+use serde_json::Value;
+use swarm_client::{
+    Client, Error,
+    convergence::{
+        CHANGE_TIMEOUT, ChangeSignal, POLL_TIMEOUT, Unreachable, unreachable, watch, within,
+    },
+    drain::{is_held, services},
+    object::{
+        node::{is_down, name},
+        task::{created, failure, is_wanted, service_name, state},
+    },
+    retry::retry_on_conflict,
+};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{change::Change, update};
 use crate::{
-    connect::Client,
-    convergence::{
-        CHANGE_TIMEOUT, ChangeSignal, POLL_TIMEOUT, Unreachable, unreachable, watch, within,
-    },
-    drain_plan::{is_held, services},
-    error::Error,
-    object::{
-        mode::{is_global, is_job},
-        node::{is_down, name},
-        task::{created, failure, is_running, is_wanted, service_name, state, states},
-    },
     output::{Format, json},
-    retry::retry_on_conflict,
     text::{
         self,
         table::{Layout, Table},

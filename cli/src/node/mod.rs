@@ -12,17 +12,15 @@ use protocol::{
     wire::{ListNodesRequest, RemoveNodeRequest, UpdateNodeRequest},
 };
 use serde_json::Map;
+use swarm_client::{Client, Error, object::task::is_wanted, retry::retry_on_conflict};
 
 use self::{
     change::{Change, NodeUpdate, UpdateNode},
     drain::DrainOptions,
 };
 use crate::{
-    connect::{Client, Connection},
-    error::Error,
-    object::task::is_wanted,
+    connection::Connection,
     output::{self, Format, Listing, Output, docker, json},
-    retry::retry_on_conflict,
     several::{for_each, show_each},
     task::{self, ps::PsOptions},
     text::{
@@ -107,7 +105,7 @@ pub(crate) enum Command {
 
 /// Runs a command. Invalid flags are rejected before the client connects.
 pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(), Error> {
-    let client = Client::open(connection);
+    let client = connection.open();
     let (nodes, change) = match command {
         Command::Activate { node } => (vec![node], Change::Activate),
         Command::Demote { nodes } => (nodes, Change::Demote),

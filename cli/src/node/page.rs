@@ -1,9 +1,9 @@
 //! The output of `node ls` and `node inspect`.
 
 use protocol::wire::{Node, NodeRole, Resources};
+use swarm_client::object::node::{hostname, name};
 
 use crate::{
-    object::node::{hostname, name},
     service::page::generic_lines,
     text::{
         Page, human,

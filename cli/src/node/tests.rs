@@ -2,7 +2,6 @@
 
 use std::{future::pending, time::Duration};
 
-use crate::drain_plan::effect;
 use clap::Parser;
 use prost_types::Timestamp;
 use protocol::wire::{
@@ -11,6 +10,7 @@ use protocol::wire::{
     Version, node_spec::Availability, restart_policy::RestartCondition, service_spec::Mode,
     update_config::UpdateOrder, update_status::UpdateState,
 };
+use swarm_client::{Error, convergence::ChangeSignal, drain::effect};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
@@ -18,7 +18,6 @@ use super::{
     change::{Change, NodeUpdate},
     drain::{DrainOptions, follow, why_it_stays},
 };
-use crate::{convergence::ChangeSignal, error::Error};
 
 #[derive(Parser)]
 struct Typed {

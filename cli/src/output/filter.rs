@@ -7,8 +7,9 @@ use protocol::wire::{
     NodeRole, TaskState, list_nodes_request, list_resources_request, list_services_request,
     list_tasks_request, node_spec::Membership,
 };
+use swarm_client::{Client, Error, object::mode};
 
-use crate::{connect::Client, error::Error, object::mode, value::Invalid};
+use crate::value::Invalid;
 
 /// One filter.
 #[derive(Clone, Debug, PartialEq, Eq)]

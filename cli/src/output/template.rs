@@ -2,9 +2,9 @@
 
 use protocol::template;
 use serde_json::Value;
+use swarm_client::Error;
 
 use crate::{
-    error::Error,
     text::{
         self, Page,
         table::{Layout, Table},

@@ -4,14 +4,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use protocol::wire::{Driver, SecretSpec};
+use swarm_client::Error;
 
 use super::{PayloadKind, versions};
-use crate::{
-    annotations::NewLabels,
-    connect::{Client, Connection},
-    error::Error,
-    input, text,
-};
+use crate::{annotations::NewLabels, connection::Connection, input, text};
 
 /// The flags of a new secret or config.
 #[derive(Args)]
@@ -48,7 +44,7 @@ pub(super) async fn create(
         // Managers accept less than is read, so they refuse an input that was cut.
         (file, _) => input::read(file.as_deref())?,
     };
-    let mut client = Client::open(connection).await?;
+    let mut client = connection.open().await?;
     let found = client.payloads(kind, versions::filters(&annotations.name)).await?;
     if flags.replace {
         versions::name_next(&mut annotations, &found);

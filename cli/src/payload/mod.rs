@@ -1,26 +1,26 @@
 //! `swarmctl secret` and `swarmctl config`: data that tasks get as files.
 
-mod calls;
 mod create;
 mod page;
 #[cfg(test)]
 mod tests;
-pub(crate) mod versions;
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use clap::Subcommand;
 use protocol::wire::{Secret, list_secrets_request::Filters};
 use serde_json::json;
+use swarm_client::{
+    Client, Error,
+    payload::{PayloadKind, versions},
+    retry::retry_on_conflict,
+};
 
-pub(crate) use self::calls::PayloadKind;
 use self::create::CreatePayload;
 use crate::{
     annotations::LabelEdits,
-    connect::{Client, Connection},
-    error::Error,
+    connection::Connection,
     output::{self, CommonFilters, FORMAT_HELP, Format, Listing, docker, json},
-    retry::retry_on_conflict,
     several::{for_each, show_each},
     text,
 };
@@ -108,7 +108,7 @@ pub(crate) async fn run_config(
 
 /// Runs a command. Invalid flags are rejected before the client connects.
 async fn run(kind: PayloadKind, command: Command, connection: &Connection) -> Result<(), Error> {
-    let client = Client::open(connection);
+    let client = connection.open();
     match command {
         Command::Inspect { names, format } => {
             let mut client = client.await?;

@@ -5,13 +5,12 @@ use std::{io::IsTerminal, time::Duration};
 use clap::Args;
 use protocol::wire::Version;
 use serde_json::json;
+use swarm_client::{Client, Error};
 
 use crate::{
-    connect::Client,
-    convergence::{self, Wait},
-    error::Error,
     output::{Format, json},
     text, value,
+    wait::{self, Wait},
 };
 
 /// The flags that say how a change is applied.
@@ -94,7 +93,7 @@ impl ApplyOptions {
         if let Some(limit) = self.wait_here() {
             let written = written.map(|version| version.index);
             let wait = Wait { id, name, written, limit, is_quiet: self.quiet };
-            outcome = Box::pin(convergence::wait(client, wait)).await;
+            outcome = Box::pin(wait::wait(client, wait)).await;
         }
         text::warn(&client.network_warnings(id).await);
         outcome

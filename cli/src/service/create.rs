@@ -4,6 +4,7 @@ use protocol::{
     swarm::PlanRequest,
     wire::{CreateServiceRequest, ServiceSpec},
 };
+use swarm_client::{Client, Error};
 
 use super::{
     change::ApplyOptions,
@@ -11,7 +12,7 @@ use super::{
     node_failures,
     warnings::warnings,
 };
-use crate::{connect::Client, error::Error, explain, text};
+use crate::{explain, text};
 
 pub(super) async fn create(
     client: &mut Client,

@@ -5,12 +5,13 @@ use std::iter;
 use prost_types::Timestamp;
 use protocol::{swarm::EarlierSpec, wire::Service};
 use serde_json::{Value, json};
+use swarm_client::{
+    Client, Error,
+    diff::{FieldDiff, diff},
+};
 
 use super::updates;
 use crate::{
-    connect::Client,
-    error::Error,
-    explain::diff::{FieldDiff, diff},
     output::{Format, json},
     text::{self, Page, human},
 };

@@ -21,20 +21,22 @@ use protocol::wire::{
     Service, Task, list_service_statuses_response::ServiceStatus, list_tasks_request,
 };
 use serde_json::json;
-use tonic::Code;
-
-pub(crate) use self::{change::ApplyOptions, flags::strategy};
-use crate::{
-    connect::{Client, Connection},
-    error::Error,
-    explain,
-    logs::{self, LogFlags},
+use swarm_client::{
+    Client, Error,
     object::{
         mode,
         node::is_down,
         service::name,
         task::{image, is_running, is_wanted},
     },
+};
+use tonic::Code;
+
+pub(crate) use self::{change::ApplyOptions, flags::strategy};
+use crate::{
+    connection::Connection,
+    explain,
+    logs::{self, LogFlags},
     output::{self, Format, Listing, Output, ServiceFilters, docker, json},
     service::{
         flags::{CreateService, UpdateService},
@@ -152,7 +154,7 @@ pub(crate) enum Command {
 
 /// Runs a command. Invalid flags are rejected before the client connects.
 pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(), Error> {
-    let client = Client::open(connection);
+    let client = connection.open();
     match command {
         Command::Create(flags) => {
             let manner = flags.manner;

@@ -9,8 +9,7 @@ use protocol::{
         mount::Type, secret_reference, service_spec::Mode, update_config::UpdateOrder,
     },
 };
-
-use crate::{connect::Client, object::task};
+use swarm_client::{Client, object::task};
 
 /// The names of signals without `SIG`. Real-time signals begin with `RTMIN` or `RTMAX`.
 const SIGNALS: &str = "ABRT ALRM BUS CHLD CLD CONT FPE HUP ILL INT IO IOT KILL PIPE POLL PROF PWR \

@@ -7,9 +7,9 @@ use protocol::{
         UpdateStatus, generic_resource::Resource, mount,
     },
 };
+use swarm_client::object::{mode, task::container};
 
 use crate::{
-    object::{mode, task::container},
     task::container_page::{container_lines, reference_lines},
     text::{self, Page, human, table::Layout},
 };

@@ -1,13 +1,11 @@
 //! `service rebalance`: moves running tasks of a service to nodes with fewer of them.
 
 use protocol::swarm::{RebalanceRequest, RebalanceResponse};
+use swarm_client::{Client, Error, resolve::NodeNames};
 use tonic::{Code, Status};
 
 use crate::{
-    connect::Client,
-    error::Error,
     output::{Format, json},
-    resolve::NodeNames,
     text::{
         self, Page,
         table::{Layout, Table},

@@ -9,6 +9,7 @@ use protocol::{
         update_service_request::Rollback,
     },
 };
+use swarm_client::{Client, Error, object::mode::is_job, retry::retry_on_conflict};
 
 use super::{
     change::ApplyOptions,
@@ -16,10 +17,7 @@ use super::{
     node_failures, updates,
     warnings::warnings,
 };
-use crate::{
-    connect::Client, error::Error, explain, object::mode::is_job, retry::retry_on_conflict, text,
-    value::Invalid,
-};
+use crate::{explain, text, value::Invalid};
 
 /// A service and its new number of replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]

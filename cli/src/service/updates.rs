@@ -1,9 +1,10 @@
 //! `service pause-update`, `service resume-update`, and the earlier specs of a service.
 
 use protocol::swarm::{EarlierSpec, HistoryRequest, PauseRequest, ResumeRequest};
+use swarm_client::{Client, Error};
 use tonic::{Code, Status};
 
-use crate::{connect::Client, error::Error, text};
+use crate::text;
 
 /// Pauses the update of a service.
 pub(super) async fn pause(client: &mut Client, name: &str) -> Result<(), Error> {

@@ -11,9 +11,10 @@ use protocol::{
         restart_policy::RestartCondition,
     },
 };
+use swarm_client::object::task;
 
 use super::flags::ServiceChanges;
-use crate::{object::task, text::human};
+use crate::text::human;
 
 /// The flags that only containers obey.
 const FOR_CONTAINERS: &[&str] = &[

@@ -2,6 +2,12 @@
 
 use serde::Serialize;
 use serde_json::json;
+use swarm_client::{
+    Error,
+    diff::{FieldDiff, diff},
+    object::service::name,
+    payload::versions,
+};
 
 use super::{
     compare::canonical,
@@ -9,11 +15,7 @@ use super::{
 };
 use crate::{
     annotations,
-    error::Error,
-    explain::diff::{FieldDiff, diff},
-    object::service::name,
     output::{Format, json},
-    payload::versions,
     text::{self, Page},
 };
 

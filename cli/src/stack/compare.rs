@@ -3,13 +3,12 @@
 
 use compose::IMAGE_LABEL;
 use protocol::wire::{ContainerSpec, NetworkSpec, ServiceSpec, task_spec::Runtime};
-
-use crate::{
-    explain::diff::{FieldDiff, diff},
+use swarm_client::{
+    diff::{FieldDiff, diff},
     object::task::container,
-    output::json,
-    value::registry,
 };
+
+use crate::{output::json, value::registry};
 
 pub(super) fn container_mut(spec: &mut ServiceSpec) -> Option<&mut ContainerSpec> {
     match spec.task.as_mut()?.runtime.as_mut()? {

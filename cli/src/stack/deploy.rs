@@ -8,6 +8,13 @@ use protocol::wire::{
     CreateNetworkRequest, CreateServiceRequest, RemoveServiceRequest, Service, ServiceSpec,
     UpdateServiceRequest, container_spec::PullOptions, port_config::PublishMode,
 };
+use swarm_client::{
+    Client, Error,
+    convergence::{POLL_TIMEOUT, ServiceWaits, Stage},
+    object::{mode::is_job, service::name},
+    payload::versions,
+    retry::retry_on_conflict,
+};
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -20,15 +27,11 @@ use super::{
 };
 use crate::{
     annotations,
-    connect::{Client, Connection},
-    convergence::{POLL_TIMEOUT, ServiceWaits, Stage},
-    error::Error,
-    object::{mode::is_job, service::name},
+    connection::Connection,
     output::Format,
-    payload::versions,
-    retry::retry_on_conflict,
     service::{ApplyOptions, node_failures},
     text, value,
+    wait::ServiceBars,
 };
 
 /// The maximum number of warnings about networks and ports after a deployment.
@@ -72,7 +75,7 @@ pub(super) async fn deploy(flags: DeployStack, connection: &Connection) -> Resul
     if flags.with_registry_auth == Some(true) {
         add_credentials(&mut stack)?;
     }
-    let mut client = Client::open(connection).await?;
+    let mut client = connection.open().await?;
     let specs: Vec<_> = stack.services.iter().map(|service| &service.spec).collect();
     text::warn(&node_failures::of_stack(&mut client, &specs).await);
     let (prunes, keeps_digests) =
@@ -90,9 +93,16 @@ pub(super) async fn deploy(flags: DeployStack, connection: &Connection) -> Resul
         text::warn(&[text.to_owned()]);
     }
     let pending = std::mem::take(&mut plan.services);
-    let waits = ServiceWaits::new(manner.quiet);
-    let mut rollout =
-        Rollout { client, plan, pending, networked: Vec::new(), waits, format: manner.format };
+    let (waits, bars) = (ServiceWaits::default(), ServiceBars::new(manner.quiet));
+    let mut rollout = Rollout {
+        client,
+        plan,
+        pending,
+        networked: Vec::new(),
+        waits,
+        bars,
+        format: manner.format,
+    };
     Box::pin(rollout.prune_and_write_resources()).await?;
     let outcome = Box::pin(rollout.write_services(limit, manner.wait_here().is_some())).await;
     // Warnings that come later than this are left to `service explain`.
@@ -132,6 +142,7 @@ struct Rollout {
     /// The names and IDs of the others, if they have networks or ingress ports.
     networked: Vec<(String, String)>,
     waits: ServiceWaits,
+    bars: ServiceBars,
     format: Format,
 }
 
@@ -140,7 +151,7 @@ impl Rollout {
         if self.format == Format::Json {
             return Ok(());
         }
-        self.waits.erase();
+        self.bars.erase();
         text::print_line(line)
     }
 
@@ -268,7 +279,9 @@ impl Rollout {
             if self.pending.is_empty() && self.waits.status().is_none() {
                 return Ok(());
             }
-            self.waits.poll(&mut self.client).await?;
+            let polled = self.waits.poll(&mut self.client).await;
+            self.bars.draw(&self.waits);
+            polled?;
         }
     }
 

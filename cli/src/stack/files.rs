@@ -4,11 +4,9 @@ use std::{env, path::PathBuf};
 
 use clap::Args;
 use compose::{Diagnostic, Options, Project, Stack};
+use swarm_client::{Error, error};
 
-use crate::{
-    error::{self, Error},
-    text,
-};
+use crate::text;
 
 /// The files of a stack.
 #[derive(Args)]
@@ -22,12 +20,6 @@ pub(crate) struct ComposeFiles {
     /// Include the services of a profile [default: $COMPOSE_PROFILES]
     #[arg(long)]
     profile: Vec<String>,
-}
-
-impl From<Diagnostic> for Error {
-    fn from(diagnostic: Diagnostic) -> Self {
-        Self::Failed(diagnostic.to_string())
-    }
 }
 
 impl ComposeFiles {

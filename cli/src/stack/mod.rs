@@ -16,11 +16,11 @@ use std::collections::BTreeMap;
 use clap::{Subcommand, builder::NonEmptyStringValueParser};
 use compose::NAMESPACE_LABEL;
 use serde_json::json;
+use swarm_client::{Client, Error};
 
 use self::{deploy::DeployStack, files::ComposeFiles};
 use crate::{
-    connect::{Client, Connection},
-    error::Error,
+    connection::Connection,
     logs::{self, LogFlags},
     output::{self, FORMAT_HELP, Format, Listing, json},
     service,
@@ -83,7 +83,7 @@ pub(crate) enum Command {
 
 /// Runs a command. Invalid files and flags are rejected before the client connects.
 pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(), Error> {
-    let client = Client::open(connection);
+    let client = connection.open();
     match command {
         Command::Config(files) => files.print(),
         Command::Deploy(flags) => Box::pin(deploy::deploy(flags, connection)).await,

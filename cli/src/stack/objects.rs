@@ -7,8 +7,9 @@ use protocol::wire::{
     Annotations, ListNetworksRequest, ListServicesRequest, Network, Service, list_networks_request,
     list_services_request,
 };
+use swarm_client::{Client, Error, object::service::name};
 
-use crate::{annotations, connect::Client, error::Error, object::service::name};
+use crate::annotations;
 
 /// The maximum number of names in a message.
 const LISTED_MAX: usize = 10;

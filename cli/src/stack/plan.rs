@@ -11,6 +11,11 @@ use protocol::{
     swarm::PlanRequest,
     wire::{Network, NetworkSpec, Secret, SecretSpec, Service, ServiceSpec, list_secrets_request},
 };
+use swarm_client::{
+    Client, Error,
+    object::service::name,
+    payload::{PayloadKind, versions},
+};
 use tonic::Code;
 
 use super::{
@@ -18,14 +23,7 @@ use super::{
     objects::{self, is_of_stack},
     references::{self, PayloadVersion, StackReferences},
 };
-use crate::{
-    annotations,
-    connect::Client,
-    error::Error,
-    object::service::name,
-    payload::{PayloadKind, versions},
-    text,
-};
+use crate::{annotations, text};
 
 /// What a deployment writes, in this order.
 #[derive(Default)]

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use protocol::wire::{ServiceSpec, privileges::credential_spec::Source};
+use swarm_client::payload::PayloadKind;
 
 use super::compare::container_mut;
-use crate::payload::PayloadKind;
 
 /// The version of a secret or config that services get.
 #[derive(Clone, Debug)]

@@ -6,21 +6,19 @@ use protocol::wire::{
     ListServicesRequest, RemoveNetworkRequest, RemoveServiceRequest, Service, Task, TaskState,
     list_secrets_request, list_tasks_request,
 };
-use tokio::time::{Instant, sleep};
-use tonic::Code;
-
-use super::objects;
-use crate::{
-    connect::Client,
-    convergence,
-    error::Error,
+use swarm_client::{
+    Client, Error, convergence,
     object::{
         service::name,
         task::{container, state},
     },
     payload::{PayloadKind, versions},
-    text,
 };
+use tokio::time::{Instant, sleep};
+use tonic::Code;
+
+use super::objects;
+use crate::text;
 
 /// How long tasks may take to stop beyond their grace period. It covers the drain of their connections.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);

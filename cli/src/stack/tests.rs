@@ -7,6 +7,7 @@ use protocol::wire::{
     IpamConfig, IpamOptions, Network, Platform, Secret, Service, ServiceSpec,
     container_spec::PullOptions, privileges::credential_spec::Source,
 };
+use swarm_client::payload::{PayloadKind, versions};
 
 use super::{
     compare::{container_mut, updated},
@@ -14,7 +15,6 @@ use super::{
     plan,
     references::{PayloadVersion, StackReferences, remove_unresolved},
 };
-use crate::payload::{PayloadKind, versions};
 
 const KEYS: &str = "image: web, ports: ['80:80', '81:81'], healthcheck: {test: 'true'}, \
                     volumes: ['/b:/b', {type: bind, source: /a, target: /a, bind: {}, consistency: cached}], \

@@ -3,18 +3,17 @@
 use std::cmp::Reverse;
 
 use protocol::wire::{Task, TaskState, list_tasks_request, restart_policy::RestartCondition};
-
-use super::{ERROR, error, last_state};
-use crate::{
-    connect::Client,
-    error::Error,
+use swarm_client::{
+    Client, Error,
     listing::Objects,
     object::task::{created, service_name},
     resolve::NodeNames,
-    text::{
-        Page,
-        table::{Layout, Table},
-    },
+};
+
+use super::{ERROR, error, last_state};
+use crate::text::{
+    Page,
+    table::{Layout, Table},
 };
 
 /// One task of the list.
@@ -140,7 +139,7 @@ mod tests {
             task("d", "db", 7, 1, "exit (1)"),
             task("e", "db", 7, 2, "exit (2)"),
         ];
-        let objects = Objects::read("Task", &ListTasksResponse { tasks });
+        let objects = Objects::read("Task", &ListTasksResponse { tasks }).unwrap();
         let check = |has_whole_slots, last: &str| {
             let rows = rows(&objects, has_whole_slots).unwrap();
             let shown: Vec<_> = rows.iter().map(|row| (&*row.id, &*row.error)).collect();

@@ -3,7 +3,6 @@
 pub(crate) mod container_page;
 mod exec;
 mod listing;
-mod name;
 pub(crate) mod ps;
 
 use clap::Subcommand;
@@ -12,16 +11,19 @@ use protocol::wire::{
     list_tasks_request, task_status::RuntimeStatus,
 };
 use serde_json::json;
+use swarm_client::task_name;
+use swarm_client::{
+    Client, Error,
+    object::task::{Instance, container, created, image, is_wanted, service_name, states},
+    resolve::NodeNames,
+};
 
 use self::container_page::{container_lines, reference_lines};
 use crate::{
-    connect::{Client, Connection},
-    error::Error,
+    connection::Connection,
     explain,
     logs::{self, LogFlags},
-    object::task::{Instance, container, created, image, is_wanted, service_name, states},
     output::{self, Format, Listing, Output, docker, json},
-    resolve::NodeNames,
     several::{for_each, show_each},
     text::{
         self, Page, human,
@@ -85,7 +87,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
     if let Command::Exec(arguments) = &command {
         arguments.check()?;
     }
-    let mut client = Client::open(connection).await?;
+    let mut client = connection.open().await?;
     match command {
         Command::Ls { all, listing } => {
             let (template, Listing { quiet, output }) = (listing.template(), listing);
@@ -108,11 +110,11 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             text::print(&page)?;
         }
         Command::Exec(mut arguments) => {
-            arguments.task = name::resolve(&mut client, &arguments.task).await?;
+            arguments.task = task_name::resolve(&mut client, &arguments.task).await?;
             Box::pin(exec::run(client.channel, &arguments)).await?;
         }
         Command::Explain { task, format } => {
-            let task = name::resolve(&mut client, &task).await?;
+            let task = task_name::resolve(&mut client, &task).await?;
             explain::explain_task(&mut client, &task, format).await?;
         }
         Command::Inspect { tasks, output } => {
@@ -121,13 +123,13 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         }
         Command::Logs { mut tasks, flags } => {
             for task in &mut tasks {
-                *task = name::resolve(&mut client, task).await?;
+                *task = task_name::resolve(&mut client, task).await?;
             }
             Box::pin(logs::of_tasks(&mut client, tasks, &flags)).await?;
         }
         Command::Remove { tasks } => {
             for_each(tasks, async |task: String| {
-                let task_id = name::resolve(&mut client, &task).await?;
+                let task_id = task_name::resolve(&mut client, &task).await?;
                 let removed = task_id.clone();
                 client.control.remove_task(RemoveTaskRequest { task_id }).await?;
                 text::print_line(removed)
@@ -205,7 +207,7 @@ pub(crate) async fn print_below(
 }
 
 async fn inspect(client: &mut Client, id: &str, output: &Output) -> Result<(), Error> {
-    let task_id = name::resolve(client, id).await?;
+    let task_id = task_name::resolve(client, id).await?;
     let answer = client.control.get_task(GetTaskRequest { task_id }).await?;
     let Some(task) = answer.into_inner().task else {
         return Err(Error::usage(format!("task {id} not found")));

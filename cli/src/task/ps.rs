@@ -5,14 +5,15 @@ use std::collections::BTreeSet;
 use clap::Args;
 use protocol::wire::{Task, list_tasks_request};
 use serde_json::json;
+use swarm_client::{
+    Client, Error,
+    object::task::{Instance, created, failure, image, service_name},
+    resolve::NodeNames,
+};
 
 use super::{last_state, ports};
 use crate::{
-    connect::Client,
-    error::Error,
-    object::task::{Instance, created, failure, image, service_name},
     output::{self, Format, Listing, Template, json},
-    resolve::NodeNames,
     text::{
         self, Page,
         human::{self, capitalized},

@@ -9,15 +9,11 @@ pub(crate) mod table;
 mod tests;
 
 use std::fmt::Display;
+use swarm_client::Error;
+
+pub(crate) use swarm_client::time::now;
 
 pub(crate) use self::page::{Page, escaped};
-use crate::error::Error;
-
-/// The wall clock, for "3 minutes ago".
-#[expect(clippy::disallowed_methods, reason = "the one place where this program reads the clock")]
-pub(crate) fn now() -> prost_types::Timestamp {
-    std::time::SystemTime::now().into()
-}
 
 /// Writes a page to standard output. A reader that closes the pipe early is no error.
 pub(crate) fn print(page: &Page) -> Result<(), Error> {

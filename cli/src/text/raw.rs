@@ -2,8 +2,7 @@
 //! tidy test lists the files that may use it.
 
 use std::io::{self, BufWriter, StdoutLock, Write};
-
-use crate::error::Error;
+use swarm_client::Error;
 
 /// Writes results to standard output while they are produced. Returns false if the reader has closed the
 /// pipe, which is no error.

@@ -7,12 +7,10 @@ mod tests;
 use std::num::{IntErrorKind, ParseIntError};
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use swarm_client::Error;
 
 use self::suggestions::suggestions;
-use crate::{
-    error::Error,
-    text::{self, Page, escaped},
-};
+use crate::text::{self, Page, escaped};
 
 /// The messages for a missing argument: the top-level command, its subcommands, and the text.
 const MISSING: &[(&str, &[&str], &str)] = &[

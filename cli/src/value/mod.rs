@@ -1,6 +1,8 @@
 //! Parsers for the values of flags: lists, sizes, CPUs, durations, ports, labels, mounts and references.
 //! `docs/internals/compatibility/swarmctl.md` describes their syntax and errors.
 
+use swarm_client::Error;
+
 mod constraint;
 mod duration;
 mod env_file;
@@ -35,11 +37,3 @@ pub(crate) use registry::{registry, registry_auth};
 pub(crate) use removal::{dropped_warning, remove, remove_labels};
 pub(crate) use resource::{generic_resources, ulimit};
 pub(crate) use security::{add_security_option, credential_spec};
-
-use crate::error::Error;
-
-impl From<Invalid> for Error {
-    fn from(invalid: Invalid) -> Self {
-        Self::usage(invalid.to_string())
-    }
-}

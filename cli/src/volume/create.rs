@@ -7,11 +7,9 @@ use protocol::wire::{
     volume_access_mode::{AccessType, BlockVolume, MountVolume, Scope, Sharing},
     volume_spec::VolumeAvailability,
 };
+use swarm_client::Error;
 
-use crate::{
-    error::Error,
-    value::{self, List},
-};
+use crate::value::{self, List};
 
 /// `volume create`.
 #[derive(Args)]

@@ -1,6 +1,5 @@
 //! `swarmctl volume`: cluster volumes, and the local volumes of nodes.
 
-mod calls;
 mod create;
 mod page;
 #[cfg(test)]
@@ -17,14 +16,12 @@ use protocol::{
     },
 };
 use serde_json::{Value, json};
+use swarm_client::{Client, Error, payload::PayloadKind, retry::retry_on_conflict};
 
 use self::create::{AvailabilityFlag, CreateVolume, items};
 use crate::{
-    connect::{Client, Connection},
-    error::Error,
+    connection::Connection,
     output::{self, CommonFilters, FORMAT_HELP, Format, Listing, docker, json},
-    payload::PayloadKind,
-    retry::retry_on_conflict,
     several::{for_each, show_each},
     text::{self, Page},
     value::{self, List},
@@ -96,7 +93,7 @@ pub(crate) struct UpdateVolume {
 
 /// Runs a command. Invalid flags are rejected before the client connects.
 pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(), Error> {
-    let client = Client::open(connection);
+    let client = connection.open();
     match command {
         Command::Create(flags) => {
             let mut spec = flags.spec()?;
@@ -145,7 +142,7 @@ async fn ls(
     let (mut cluster, mut local) = (Vec::new(), Vec::new());
     // Local volumes have no ID.
     if wanted.id_prefixes.is_empty() && (node.is_some() || !listing.quiet) {
-        local = client.local_volumes(node).await?;
+        local = local_volumes(client, node).await?;
         local.retain(|volume| is_wanted(volume, &wanted));
     }
     if node.is_none() {
@@ -170,6 +167,13 @@ async fn ls(
             text::print(&page::listing(&cluster, &local, &names))
         }
     }
+}
+
+/// Returns the local volumes of one node or of all, and warns of nodes that did not answer.
+async fn local_volumes(client: &mut Client, node: Option<&str>) -> Result<Vec<LocalVolume>, Error> {
+    let listed = client.local_volumes(node).await?;
+    text::warn(&listed.warnings);
+    Ok(listed.volumes)
 }
 
 /// Whether a local volume has one of the names and all of the labels.
@@ -210,7 +214,7 @@ async fn inspect(
         return text::print(&page::cluster_page(&volume, &names));
     }
     if listed.is_none() {
-        *listed = Some(client.local_volumes(node).await?);
+        *listed = Some(local_volumes(client, node).await?);
     }
     let local: Vec<_> = listed.iter().flatten().filter(|one| one.name == name).cloned().collect();
     if local.is_empty() {

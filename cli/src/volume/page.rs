@@ -9,13 +9,11 @@ use protocol::{
         volume_publish_status::State,
     },
 };
+use swarm_client::resolve::NodeNames;
 
-use crate::{
-    resolve::NodeNames,
-    text::{
-        Page, human,
-        table::{Layout, Table},
-    },
+use crate::text::{
+    Page, human,
+    table::{Layout, Table},
 };
 
 /// Returns the name of a value of an enum as words.

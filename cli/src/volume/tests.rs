@@ -5,9 +5,9 @@ use protocol::wire::{
     VolumeInfo, VolumePublishStatus, VolumeSpec,
     volume_access_mode::{Scope, Sharing},
 };
+use swarm_client::resolve::NodeNames;
 
 use super::*;
-use crate::resolve::NodeNames;
 
 #[derive(Parser)]
 struct Line {

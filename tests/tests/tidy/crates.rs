@@ -81,7 +81,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("node-tools", &["actors-*", "node-*"]),
     ("swarmd", &["actors*", "network", "node-*"]),
     ("compose", &[]),
-    ("swarmctl", &["compose", "logins"]),
+    ("swarm-client", &["compose"]),
+    ("swarmctl", &["compose", "logins", "swarm-client"]),
     ("tests", &["actors", "network", "swarmd"]),
 ];
 

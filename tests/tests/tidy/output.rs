@@ -5,7 +5,7 @@ use crate::{assert_none, sources::sources};
 
 /// The files that may write output that is not escaped.
 const RAW_WRITERS: [(&str, &str); 6] = [
-    ("cli/src/convergence/progress_bars.rs", "moves the cursor"),
+    ("cli/src/wait/progress_bars.rs", "moves the cursor"),
     ("cli/src/events/mod.rs", "JSON"),
     ("cli/src/logs/printer.rs", "the output of tasks"),
     ("cli/src/output/json.rs", "JSON"),

@@ -2,6 +2,7 @@
 
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use protocol::wire::{ServiceSpec, service_spec::Mode};
+use swarm_client::Error;
 
 use super::{
     flag::{Flag, contains},
@@ -11,7 +12,7 @@ use super::{
     restart::{self, restart_policy},
     rollout, security, service, tasks,
 };
-use crate::{error::Error, input::FileCache};
+use crate::input::FileCache;
 
 /// The flags by their heading in the help. They are applied in this order.
 const GROUPS: &[(&str, &[Flag])] = &[

@@ -1,11 +1,9 @@
 //! How flags change lists and maps: they replace, add or remove items.
 
 use std::{collections::BTreeMap, fmt::Debug};
+use swarm_client::Error;
 
-use crate::{
-    error::Error,
-    value::{self, Invalid},
-};
+use crate::value::{self, Invalid};
 
 /// Parses the items of a map.
 type ReadMap = fn(&[String]) -> Result<BTreeMap<String, String>, Invalid>;

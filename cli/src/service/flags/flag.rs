@@ -3,10 +3,10 @@
 use clap::{Arg, ArgAction, ArgMatches, builder::ValueParser, value_parser};
 use prost_types::Duration;
 use protocol::wire::ServiceSpec;
+use swarm_client::Error;
 
 use super::edit::{Edit, ListKeys};
 use crate::{
-    error::Error,
     input::FileCache,
     value::{self, Invalid, List},
 };

@@ -1,12 +1,12 @@
 //! The flags for the health checks of tasks.
 
 use protocol::wire::{HealthConfig, ServiceSpec};
+use swarm_client::Error;
 
 use super::{
     flag::{Flag, Setter},
     parts::container,
 };
-use crate::error::Error;
 
 pub(super) const FLAGS: &[Flag] = &[
     Flag::new(

@@ -1,16 +1,14 @@
 //! The flags for how tasks resolve names.
 
 use protocol::wire::{ServiceSpec, container_spec::DnsConfig};
+use swarm_client::Error;
 
 use super::{
     edit::each,
     flag::{Flag, Setter},
     parts::{change_part, container},
 };
-use crate::{
-    error::Error,
-    value::{self, List},
-};
+use crate::value::{self, List};
 
 pub(super) const FLAGS: &[Flag] = &[
     Flag::new(

@@ -28,6 +28,7 @@ use clap::{Args, ValueEnum};
 use protocol::wire::{
     GlobalJob, GlobalService, ReplicatedJob, ReplicatedService, ServiceSpec, service_spec,
 };
+use swarm_client::Error;
 
 pub(crate) use self::placement::strategy;
 pub(super) use self::{changes::ServiceChanges, references::References, rollout::keep_lockstep};
@@ -36,7 +37,6 @@ use self::{
     references::{ChangedReferences, NewReferences},
 };
 use super::change::ApplyOptions;
-use crate::error::Error;
 
 /// The mode of a service.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]

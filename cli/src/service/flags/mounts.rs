@@ -1,16 +1,14 @@
 //! The flags for mounts. Those with a type in their name add mounts, unlike other lists.
 
 use protocol::wire::{Mount, ServiceSpec};
+use swarm_client::Error;
 
 use super::{
     edit::{Edit, ListKeys, each},
     flag::{Flag, Setter},
     parts::container,
 };
-use crate::{
-    error::Error,
-    value::{self, Invalid, List},
-};
+use crate::value::{self, Invalid, List};
 
 pub(super) const FLAGS: &[Flag] = &[
     Flag::new(

@@ -1,8 +1,7 @@
 //! The parts of a spec that several flags change.
 
 use protocol::wire::{ContainerSpec, ServiceSpec, TaskSpec, task_spec::Runtime};
-
-use crate::error::Error;
+use swarm_client::Error;
 
 pub(super) fn task(spec: &mut ServiceSpec) -> &mut TaskSpec {
     spec.task.get_or_insert_default()

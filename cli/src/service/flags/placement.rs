@@ -6,16 +6,14 @@ use protocol::{
         Placement, PlacementPreference, Platform, ServiceSpec, placement_preference::Preference,
     },
 };
+use swarm_client::Error;
 
 use super::{
     edit::each,
     flag::{Flag, Setter},
     parts::{change_part, task},
 };
-use crate::{
-    error::Error,
-    value::{self, Invalid, List},
-};
+use crate::value::{self, Invalid, List};
 
 pub(super) const FLAGS: &[Flag] = &[
     Flag::new(

@@ -7,6 +7,10 @@ use protocol::wire::{
     ConfigReference, NetworkAttachmentConfig, RuntimeTarget, SecretReference, ServiceSpec,
     config_reference, privileges::credential_spec::Source, secret_reference,
 };
+use swarm_client::{
+    Client, Error,
+    payload::{PayloadKind, versions},
+};
 
 use super::{
     changes::ServiceChanges,
@@ -14,12 +18,7 @@ use super::{
     parts::{container, task},
     security::set_credentials,
 };
-use crate::{
-    connect::Client,
-    error::Error,
-    payload::{PayloadKind, versions},
-    value::{self, Invalid, List, Reference},
-};
+use crate::value::{self, Invalid, List, Reference};
 
 /// The references of a new service.
 #[derive(Args)]

@@ -3,16 +3,14 @@
 use protocol::wire::{
     GenericResource, ResourceRequirements, Resources, ServiceSpec, generic_resource::Resource,
 };
+use swarm_client::Error;
 
 use super::{
     edit::each,
     flag::{Flag, Setter},
     parts::{change_part, container, task},
 };
-use crate::{
-    error::Error,
-    value::{self, Invalid, List},
-};
+use crate::value::{self, Invalid, List};
 
 pub(super) const FLAGS: &[Flag] = &[
     Flag::new(

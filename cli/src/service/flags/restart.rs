@@ -1,12 +1,12 @@
 //! The flags for when tasks are restarted.
 
 use protocol::wire::{RestartPolicy, ServiceSpec, restart_policy::RestartCondition};
+use swarm_client::Error;
 
 use super::{
     flag::{Flag, Setter},
     parts::task,
 };
-use crate::error::Error;
 
 pub(super) const FLAGS: &[Flag] = &[
     Flag::new(

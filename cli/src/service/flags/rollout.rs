@@ -6,12 +6,13 @@ use protocol::wire::{
     service_spec::Mode,
     update_config::{FailureAction, UpdateOrder},
 };
+use swarm_client::Error;
 
 use super::{
     flag::{Flag, Setter},
     service::only_in,
 };
-use crate::{error::Error, value::Invalid};
+use crate::value::Invalid;
 
 /// Defines the flags of an update or a rollback, whose names begin with `$prefix`. `$short` has the
 /// other names of the progress deadline.

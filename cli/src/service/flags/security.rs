@@ -6,17 +6,14 @@ use protocol::wire::{
     container_spec::Isolation,
     privileges::{CredentialSpec, credential_spec::Source},
 };
+use swarm_client::{Error, object::task};
 
 use super::{
     edit::{add, content},
     flag::{Flag, Setter},
     parts::{change_part, container},
 };
-use crate::{
-    error::Error,
-    object::task,
-    value::{self, List},
-};
+use crate::value::{self, List};
 
 pub(super) const FLAGS: &[Flag] = &[
     Flag::new(

@@ -4,16 +4,14 @@ use protocol::wire::{
     Annotations, PortConfig, ReplicatedJob, ServiceSpec, endpoint_spec::ResolutionMode,
     port_config::PublishMode, service_spec::Mode,
 };
+use swarm_client::Error;
 
 use super::{
     edit::each,
     flag::{Flag, Setter},
     parts::{change_part, task},
 };
-use crate::{
-    error::Error,
-    value::{self, Invalid, List},
-};
+use crate::value::{self, Invalid, List};
 
 pub(super) const FLAGS: &[Flag] = &[
     Flag::new("name", "Service name", Setter::Field(|spec| Ok(&mut annotations(spec).name))),

@@ -1,16 +1,14 @@
 //! The flags for what tasks run, and how they are stopped.
 
 use protocol::wire::{Driver, ServiceSpec, container_spec::PullOptions};
+use swarm_client::Error;
 
 use super::{
     edit::{Edit, ListKeys, each},
     flag::{Flag, Setter},
     parts::{change_part, container, task},
 };
-use crate::{
-    error::Error,
-    value::{self, List},
-};
+use crate::value::{self, List};
 
 pub(super) const FLAGS: &[Flag] = &[
     Flag::new(

@@ -18,6 +18,7 @@ use protocol::{
         exec_output::Output,
     },
 };
+use swarm_client::Error;
 use tokio::{
     sync::{Semaphore, mpsc},
     task::spawn_blocking,
@@ -29,7 +30,7 @@ use self::{
     signals::{CaughtSignal, Signals},
     terminal::RawMode,
 };
-use crate::{error::Error, text};
+use crate::text;
 
 /// The exit code of a process that SIGPIPE ends.
 const BROKEN_PIPE: i32 = 141;

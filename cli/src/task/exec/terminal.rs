@@ -4,8 +4,7 @@ use std::io::{stdin, stdout};
 
 use protocol::swarm::TerminalSize;
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
-
-use crate::error::Error;
+use swarm_client::Error;
 
 /// The size for a command whose client has no terminal, or one without a size.
 const DEFAULT_SIZE: TerminalSize = TerminalSize { rows: 24, columns: 80 };

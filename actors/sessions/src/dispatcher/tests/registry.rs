@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use protocol::defaults::HEARTBEAT_PERIOD;
 use protocol::{
     id::{NodeId, SessionId},
     objects::{Cluster, Object},
@@ -10,7 +11,7 @@ use protocol::{
 
 use super::{View, with};
 use crate::dispatcher::{
-    Error, HEARTBEAT_PERIOD, HEARTBEAT_PERIOD_MIN,
+    Error, HEARTBEAT_PERIOD_MIN,
     logic::registry::{
         HeartbeatRecord, NodeExpiry, NodeRegistry, NodeSession, Registration, add_jitter,
     },

@@ -1,0 +1,21 @@
+//! A client of one manager: it connects, finds objects by name, waits for services, and reads events and logs.
+//! It prints nothing and knows no flags. `swarmctl` is built on it.
+
+pub mod connect;
+pub mod convergence;
+pub mod diff;
+pub mod drain;
+pub mod error;
+pub mod events;
+pub mod json;
+pub mod listing;
+pub mod logs;
+pub mod object;
+pub mod payload;
+pub mod resolve;
+pub mod retry;
+pub mod task_name;
+pub mod time;
+mod volumes;
+
+pub use self::{connect::Client, error::Error};

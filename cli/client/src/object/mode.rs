@@ -1,0 +1,89 @@
+//! The modes of services.
+
+use protocol::wire::{Service, list_service_statuses_response::ServiceStatus, service_spec::Mode};
+
+/// The mode of a service; a service without one is replicated.
+pub fn mode(service: &Service) -> Option<&Mode> {
+    service.spec.as_ref()?.mode.as_ref()
+}
+
+/// Whether a service runs one task per node, once or for good.
+pub fn is_global(service: &Service) -> bool {
+    matches!(mode(service), Some(Mode::Global(_) | Mode::GlobalJob(_)))
+}
+
+/// Whether the tasks of a service run until they complete.
+pub fn is_job(service: &Service) -> bool {
+    matches!(mode(service), Some(Mode::ReplicatedJob(_) | Mode::GlobalJob(_)))
+}
+
+/// The names of the modes, as in flags and filters.
+pub const NAMES: [&str; 4] = ["replicated", "global", "replicated-job", "global-job"];
+
+/// The name of the mode of a service.
+pub fn name(service: &Service) -> &'static str {
+    let [replicated, global, replicated_job, global_job] = NAMES;
+    match mode(service) {
+        Some(Mode::Replicated(_)) | None => replicated,
+        Some(Mode::Global(_)) => global,
+        Some(Mode::ReplicatedJob(_)) => replicated_job,
+        Some(Mode::GlobalJob(_)) => global_job,
+    }
+}
+
+/// The mode as a page shows it; none for replicated services, whose number of replicas says it.
+pub fn shown(service: &Service) -> Option<&'static str> {
+    match mode(service)? {
+        Mode::Replicated(_) => None,
+        Mode::Global(_) => Some("global"),
+        Mode::ReplicatedJob(_) => Some("replicated job"),
+        Mode::GlobalJob(_) => Some("global job"),
+    }
+}
+
+/// How many tasks run, or for a job have completed, and how many should.
+pub fn replicas(service: &Service, status: &ServiceStatus) -> String {
+    let completed = status.completed_tasks;
+    match mode(service) {
+        Some(Mode::Replicated(mode)) => format!("{}/{}", status.running_tasks, mode.replicas),
+        Some(Mode::Global(_)) => {
+            format!("{}/{} global", status.running_tasks, status.desired_tasks)
+        }
+        Some(Mode::ReplicatedJob(job)) => {
+            format!("{completed}/{} completed", job.total_completions)
+        }
+        // Tasks that have completed are not desired any more.
+        Some(Mode::GlobalJob(_)) => {
+            format!("{completed}/{} completed", completed.saturating_add(status.desired_tasks))
+        }
+        None => String::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::wire::{GlobalJob, GlobalService, ReplicatedJob, ReplicatedService, ServiceSpec};
+
+    use super::*;
+
+    #[test]
+    fn jobs_show_their_completions_and_others_their_replicas() {
+        let status = ServiceStatus {
+            desired_tasks: 3,
+            running_tasks: 1,
+            completed_tasks: 2,
+            ..ServiceStatus::default()
+        };
+        let check = |mode, expected: (Option<&str>, &str)| {
+            let spec = ServiceSpec { mode: Some(mode), ..ServiceSpec::default() };
+            let service = Service { spec: Some(spec), ..Service::default() };
+            assert_eq!((shown(&service), &*replicas(&service, &status)), expected);
+            assert_eq!(name(&service).replace('-', " "), expected.0.unwrap_or("replicated"));
+        };
+        check(Mode::Replicated(ReplicatedService { replicas: 4 }), (None, "1/4"));
+        check(Mode::Global(GlobalService {}), (Some("global"), "1/3 global"));
+        let job = ReplicatedJob { max_concurrent: 3, total_completions: 7 };
+        check(Mode::ReplicatedJob(job), (Some("replicated job"), "2/7 completed"));
+        check(Mode::GlobalJob(GlobalJob {}), (Some("global job"), "2/5 completed"));
+    }
+}

@@ -1,0 +1,20 @@
+//! The names and the state of a node.
+
+use protocol::wire::{Node, node_status::State};
+
+/// The display name of a node: its own name, else its hostname.
+pub fn name(node: &Node) -> &str {
+    let annotations = node.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
+    match annotations.map_or("", |annotations| &annotations.name) {
+        "" => hostname(node),
+        name => name,
+    }
+}
+
+pub fn is_down(node: &Node) -> bool {
+    node.status.as_ref().is_some_and(|status| status.state() == State::Down)
+}
+
+pub fn hostname(node: &Node) -> &str {
+    node.description.as_ref().map_or("", |description| &description.hostname)
+}

@@ -1,0 +1,72 @@
+//! Retries of updates that conflict with another update of the same object, and of calls to a manager
+//! that cannot be reached.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::error::Error;
+
+/// The maximum number of attempts.
+const TRIES: u32 = 5;
+
+/// The delay before a retry: the other update may not be visible to reads yet.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The delay before a manager that cannot be reached is tried again, and how often that happens.
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+const RECONNECTS_MAX: u32 = 30;
+
+/// Waits before another call to a manager that cannot be reached, and counts it. Fails with `why` after
+/// the last one.
+pub async fn wait_for_manager(retries: &mut u32, why: &str) -> Result<(), Error> {
+    if *retries == RECONNECTS_MAX {
+        return Err(Error::Failed(format!("cluster not available: {why}")));
+    }
+    *retries += 1;
+    sleep(RECONNECT_DELAY).await;
+    Ok(())
+}
+
+/// Runs `change`, which reads an object and updates it. If another update came in between, `change` runs
+/// again on the new version. Managers also update nodes, for example their status, which does not conflict
+/// with a new label.
+pub async fn retry_on_conflict<T>(
+    mut change: impl AsyncFnMut() -> Result<T, Error>,
+) -> Result<T, Error> {
+    for _ in 1..TRIES {
+        match change().await {
+            Err(error) if error.is_conflict() => sleep(RETRY_DELAY).await,
+            done => return done,
+        }
+    }
+    change().await
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Status;
+
+    use super::*;
+
+    async fn tried(refusals: usize, text: &str) -> (usize, Result<usize, Error>) {
+        let mut tries = 0;
+        let done = retry_on_conflict(async || {
+            tries += 1;
+            if tries > refusals { Ok(tries) } else { Err(Status::unknown(text).into()) }
+        });
+        let done = done.await;
+        (tries, done)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn conflicting_updates_are_retried_up_to_the_maximum() {
+        let text = "update out of sequence";
+        for (refusals, tries) in [(0, 1), (2, 3), (4, 5), (5, 5)] {
+            let (count, done) = tried(refusals, text).await;
+            assert_eq!((count, done.is_ok()), (tries, refusals < 5), "{refusals}");
+        }
+        let (count, done) = tried(1, "another reason").await;
+        assert!(count == 1 && done.is_err(), "it would not help");
+    }
+}

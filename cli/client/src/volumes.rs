@@ -1,0 +1,74 @@
+//! Finds cluster volumes and local volumes.
+
+use protocol::{
+    swarm::{
+        ListLocalVolumesRequest, ListLocalVolumesResponse, LocalVolume, RemoveLocalVolumeRequest,
+        local_volumes_client::LocalVolumesClient,
+    },
+    wire::{ListVolumesRequest, Volume, list_volumes_request::Filters},
+};
+use tonic::{Code, Status, transport::Channel};
+
+use crate::{Client, Error, connect::ANSWER_BYTES_MAX, resolve::NodeNames};
+
+fn failed(status: Status) -> Error {
+    Error::of_call("local volumes", status)
+}
+
+impl Client {
+    pub async fn cluster_volumes(&mut self, filters: Filters) -> Result<Vec<Volume>, Error> {
+        let request = ListVolumesRequest { filters: Some(filters) };
+        Ok(self.control.list_volumes(request).await?.into_inner().volumes)
+    }
+
+    /// Finds a cluster volume by its ID, else by its name.
+    pub async fn cluster_volume(&mut self, name: &str) -> Result<Option<Volume>, Error> {
+        let request = protocol::wire::GetVolumeRequest { volume_id: name.to_owned() };
+        match self.control.get_volume(request).await {
+            Err(status) if status.code() == Code::NotFound => {}
+            found => return Ok(found?.into_inner().volume),
+        }
+        let filters = Filters { names: vec![name.to_owned()], ..Filters::default() };
+        Ok(self.cluster_volumes(filters).await?.pop())
+    }
+
+    /// Returns the local volumes of one node or of all, with a warning for each node that did not answer.
+    pub async fn local_volumes(
+        &mut self,
+        node: Option<&str>,
+    ) -> Result<ListLocalVolumesResponse, Error> {
+        let node_id = match node {
+            Some(node) => self.node(node).await?.id,
+            None => String::new(),
+        };
+        let mut client = self.local_volumes_client();
+        match client.list_local_volumes(ListLocalVolumesRequest { node_id }).await {
+            // SwarmKit's managers have cluster volumes only.
+            Err(status) if status.code() == Code::Unimplemented && node.is_none() => {
+                let warnings = vec![failed(status).to_string()];
+                Ok(ListLocalVolumesResponse { volumes: Vec::new(), warnings })
+            }
+            answer => Ok(answer.map_err(failed)?.into_inner()),
+        }
+    }
+
+    pub async fn remove_local_volume(
+        &self,
+        request: RemoveLocalVolumeRequest,
+    ) -> Result<(), Error> {
+        self.local_volumes_client().remove_local_volume(request).await.map(drop).map_err(failed)
+    }
+
+    fn local_volumes_client(&self) -> LocalVolumesClient<Channel> {
+        LocalVolumesClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    /// Returns the names of the nodes that have these volumes.
+    pub async fn volume_nodes(&mut self, cluster: &[Volume], local: &[LocalVolume]) -> NodeNames {
+        let statuses = cluster.iter().flat_map(|volume| &volume.publish_status);
+        let ids = statuses.map(|status| &*status.node_id);
+        let mut names = NodeNames::default();
+        names.request(self, ids.chain(local.iter().map(|volume| &*volume.node_id))).await;
+        names
+    }
+}
