@@ -233,10 +233,10 @@ impl Active {
                 let changed = cluster.member(*member).borrow().disk_changes();
                 self.power_cuts.insert(number, changed + changes);
             }
-            FaultKind::Partition { way: CutDirection::Both, .. } => {
+            FaultKind::Partition { direction: CutDirection::Both, .. } => {
                 cluster.counts.count("fault: partition")
             }
-            FaultKind::Partition { way: CutDirection::In | CutDirection::Out, .. } => {
+            FaultKind::Partition { direction: CutDirection::In | CutDirection::Out, .. } => {
                 cluster.counts.count("fault: partition in one direction");
             }
             FaultKind::SlowDisk { .. } => cluster.counts.count("fault: slow disk"),
@@ -283,7 +283,9 @@ impl Active {
         let mut disks = BTreeMap::new();
         for kind in self.kinds() {
             match kind {
-                FaultKind::Partition { members, way } => cut.extend(ways(members, &machines, *way)),
+                FaultKind::Partition { members, direction } => {
+                    cut.extend(ways(members, &machines, *direction))
+                }
                 FaultKind::Weather(of) => weather = (*of).into(),
                 FaultKind::SlowDisk { member, sync_millis } => {
                     let disk = disks.entry(*member).or_insert_with(good_disk);
@@ -359,9 +361,9 @@ impl Active {
 pub fn ways(
     members: &BTreeSet<u64>,
     machines: &BTreeSet<u64>,
-    way: CutDirection,
+    direction: CutDirection,
 ) -> BTreeSet<(u64, u64)> {
-    let between = |(from, to): (u64, u64)| match way {
+    let between = |(from, to): (u64, u64)| match direction {
         CutDirection::Both => vec![(from, to), (to, from)],
         CutDirection::In => vec![(to, from)],
         CutDirection::Out => vec![(from, to)],

@@ -6,11 +6,11 @@ use std::{rc::Rc, sync::Arc, time::Duration};
 use actors::{
     agent,
     agent::{
-        Ports,
+        AgentDependencies,
         simulated::{MemoryDatabase, SimulatedExecutor, no_certificate},
     },
-    ca::port::testing::signer,
-    dispatcher::{DispatcherHandle, LocalBroker},
+    ca::traits::testing::signer,
+    dispatcher::{DispatcherHandle, LocalSelector},
     environment::testing::environment,
     leadership::{
         BootstrapSource, FatalError,
@@ -98,13 +98,13 @@ impl Node {
         let core = CoreTree::start(&tree, &environment(), config, link).await;
         raft.bind(core.raft.recipient(), core.raft.recipient());
         let store = core.store;
-        let ports = Ports {
-            managers: Rc::new(LocalBroker::new(NODE.into(), dispatcher)),
+        let dependencies = AgentDependencies {
+            managers: Rc::new(LocalSelector::new(NODE.into(), dispatcher)),
             executor: Rc::new(machine.clone()),
             database: Rc::new(MemoryDatabase::default()),
             tls_info: no_certificate(),
         };
-        agent::start(&tree.subtree("agent", BUDGET), registry, ports, environment());
+        agent::start(&tree.subtree("agent", BUDGET), registry, dependencies, environment());
         Self { store, machine, tree }
     }
 

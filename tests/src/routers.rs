@@ -14,9 +14,9 @@ use std::{
 use actors::{
     agent::{
         follow_networks,
-        port::{Manager, NetworkChannels, WantedNetworks},
+        traits::{Manager, NetworkChannels, WantedNetworks},
     },
-    dispatcher::{DispatcherHandle, LocalBroker},
+    dispatcher::{DispatcherHandle, LocalSelector},
 };
 use futures_util::StreamExt;
 use protocol::{
@@ -192,7 +192,7 @@ fn endpoints<'n>(
 
 /// Exchanges networks and reports with the leader of a session, until the future is dropped.
 pub(crate) async fn follow(cluster: &Cluster, id: &NodeId, epoch: Epoch, of: &DispatcherHandle) {
-    let Some(manager) = LocalBroker::new(id.clone(), of.clone()).leading() else { return };
+    let Some(manager) = LocalSelector::new(id.clone(), of.clone()).leading() else { return };
     let listen = |reports| {
         let (cluster, id, mut open) = (cluster.clone(), id.clone(), None);
         let updates = Manager::listen_networks(&*manager, reports).inspect(move |update| {

@@ -5,11 +5,11 @@ use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use actors::{
     agent::{
-        self, Ports,
-        port::{ConnectionBroker, Manager, ManagerError, ManagerFuture, SessionUpdate},
+        self, AgentDependencies,
         simulated::{MemoryDatabase, SimulatedExecutor, no_certificate},
+        traits::{Manager, ManagerError, ManagerFuture, ManagerSelector, SessionUpdate},
     },
-    dispatcher::LocalBroker,
+    dispatcher::LocalSelector,
     environment::testing::environment,
     supervision::{ActorRegistry, RestartBudget, Tree},
 };
@@ -39,11 +39,11 @@ pub struct Worker {
 /// Selects the current leader.
 struct Leading(Cluster);
 
-impl ConnectionBroker for Leading {
+impl ManagerSelector for Leading {
     fn select(&self) -> ManagerFuture<Arc<dyn Manager>> {
         match self.0.leading().and_then(|leader| leader.borrow().dispatcher()) {
-            Some(dispatcher) => LocalBroker::new(WORKER.into(), dispatcher).select(),
-            None => Box::pin(async { Err(ManagerError::Failed("nobody leads".to_owned())) }),
+            Some(dispatcher) => LocalSelector::new(WORKER.into(), dispatcher).select(),
+            None => Box::pin(async { Err(ManagerError::Failed("no member leads".to_owned())) }),
         }
     }
 
@@ -60,14 +60,14 @@ impl Worker {
         cluster.add_background([spawn(end_tasks(cluster.clone(), machine.clone()))]);
         let registry = ActorRegistry::default();
         let tree = Tree::root(WORKER, BUDGET, registry.clone(), |lost| panic!("deaths: {lost}"));
-        let ports = Ports {
+        let dependencies = AgentDependencies {
             managers: Rc::new(Leading(cluster.clone())),
             executor: Rc::new(machine.clone()),
             database: Rc::new(MemoryDatabase::default()),
             tls_info: no_certificate(),
         };
         cluster.lead_with_loops(machine);
-        agent::start(&tree, registry, ports, environment());
+        agent::start(&tree, registry, dependencies, environment());
         Self { tree }
     }
 
@@ -108,7 +108,7 @@ fn spawn(future: impl Future<Output = ()> + 'static) -> JoinHandle<()> {
 #[cfg(test)]
 mod tests {
     use actors::{
-        agent::port::{Executor, Payloads},
+        agent::traits::{Executor, Payloads},
         store::Transaction,
     };
     use protocol::objects::Task;

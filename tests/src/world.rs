@@ -120,7 +120,7 @@ impl World {
     ) {
         let end = Instant::now() + WAIT_TIMEOUT;
         loop {
-            assert!(Instant::now() < end, "convergence: nobody takes a write");
+            assert!(Instant::now() < end, "convergence: no member accepts a write");
             let leader = self.leader().await;
             if self.store(leader).transact(change.clone()).await.is_ok() {
                 return;
@@ -216,7 +216,7 @@ impl World {
         let end = Instant::now() + WAIT_TIMEOUT;
         let mut written = 0;
         while written < count {
-            assert!(Instant::now() < end, "convergence: nobody takes writes");
+            assert!(Instant::now() < end, "convergence: no member accepts writes");
             let Some((store, _)) = self.cluster.leader() else {
                 self.watch(Duration::from_millis(50)).await;
                 continue;
@@ -255,8 +255,8 @@ impl World {
 
     /// Waits for a leader and returns its number.
     pub async fn leader(&mut self) -> u64 {
-        self.watch_until("nobody leads", |cluster| leader(cluster).is_some()).await;
-        leader(&self.cluster).expect("somebody leads")
+        self.watch_until("no member leads", |cluster| leader(cluster).is_some()).await;
+        leader(&self.cluster).expect("a member leads")
     }
 
     /// All members except the leader.
@@ -286,10 +286,10 @@ impl World {
     }
 
     /// Cuts a member off from all others, and ends every other partition.
-    pub fn cut_off(&self, member: u64, way: CutDirection) {
+    pub fn cut_off(&self, member: u64, direction: CutDirection) {
         let members = BTreeSet::from([member]);
         let machines = self.cluster.machines().map(|machine| machine.borrow().id).collect();
-        self.cluster.network.set_cut(faults::ways(&members, &machines, way));
+        self.cluster.network.set_cut(faults::ways(&members, &machines, direction));
     }
 
     /// Ends all faults of the network.

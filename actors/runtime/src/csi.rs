@@ -1,4 +1,4 @@
-//! The port of the volume manager: the controller services of CSI plugins.
+//! What the volume manager needs from outside: the controller services of CSI plugins.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

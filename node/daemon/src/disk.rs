@@ -1,6 +1,6 @@
 //! The [`Disk`] adapter of the log: a directory of the file system.
 //!
-//! All calls block, because the log writer has its own thread. The futures of the port complete in
+//! All calls block, because the log writer has its own thread. The futures of the trait complete in
 //! their first poll, which takes as long as the sync.
 
 use std::{

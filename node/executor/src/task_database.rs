@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use actors_agent::agent::port::{DatabaseChange, DatabaseError, StoredTask, TaskDatabase};
+use actors_agent::agent::traits::{DatabaseChange, DatabaseError, StoredTask, TaskDatabase};
 use futures_util::future::LocalBoxFuture;
 use node_os::free_space;
 use prost::Message;

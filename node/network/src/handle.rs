@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, io, net::Ipv4Addr, sync::Arc, time::Duration};
 
-use actors_agent::agent::port::{NetworkChannels, WantedNetworks};
+use actors_agent::agent::traits::{NetworkChannels, WantedNetworks};
 use actors_runtime::supervision::{Address, Tree};
 use protocol::{
     overlay::DataPath,

@@ -14,7 +14,7 @@ use std::{
 };
 
 use actix::{Actor, Context, Handler, Message, ResponseFuture};
-use actors_agent::agent::{AbortOnDrop, port::WantedNetworks};
+use actors_agent::agent::{AbortOnDrop, traits::WantedNetworks};
 use actors_runtime::supervised;
 use protocol::swarm::{NetworkCheckResult, NetworkProblem, NetworkReport, OverlayPort};
 use tokio::{

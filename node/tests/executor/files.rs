@@ -1,6 +1,6 @@
 //! Tests of what tasks use of the machine: open files of the daemon, and disk space.
 
-use actors::agent::port::ExecutorError;
+use actors::agent::traits::ExecutorError;
 use nix::sys::signal::Signal;
 use tokio::time::timeout;
 

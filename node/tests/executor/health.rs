@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::MetadataExt, path::Path, pin::pin, rc::Rc};
 
-use actors::agent::port::{Controller, ExecutorError};
+use actors::agent::traits::{Controller, ExecutorError};
 use node::shim::{Cgroup, Exit, ExitOutcome, ProcessSpec};
 use protocol::wire;
 use tokio::{select, time::timeout};

@@ -2,7 +2,7 @@
 
 use std::{fs, pin::pin};
 
-use actors::agent::port::ExecutorError;
+use actors::agent::traits::ExecutorError;
 use nix::sys::signal::Signal;
 use node::shim::{Cgroup, CgroupSetting, ProcessSpec};
 use tokio::{select, time::timeout};

@@ -3,7 +3,7 @@
 
 use std::{fs, path::Path};
 
-use actors::agent::port::{Executor, ExecutorError};
+use actors::agent::traits::{Executor, ExecutorError};
 use nix::unistd::geteuid;
 use node::shim::{Cgroup, ProcessSpec};
 use protocol::wire::{self, container_spec::Ulimit};

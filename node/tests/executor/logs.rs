@@ -1,6 +1,6 @@
 //! Tests of reading the output of tasks.
 
-use actors::agent::port::LogOptions;
+use actors::agent::traits::LogOptions;
 use futures_util::StreamExt;
 
 use super::*;

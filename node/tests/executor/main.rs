@@ -23,7 +23,7 @@ use std::{
     time::Duration,
 };
 
-use actors::agent::port::{Controller, Executor, ExecutorError, Payloads};
+use actors::agent::traits::{Controller, Executor, ExecutorError, Payloads};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::{Pid, geteuid},

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use actors::agent::port::{Executor, ExecutorError, Payloads};
+use actors::agent::traits::{Executor, ExecutorError, Payloads};
 use nix::unistd::{getgid, getuid};
 use protocol::wire::{self, assignment::Item, config_reference, secret_reference};
 

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, fs, path::Path, process::Command};
 
-use actors::agent::port::{Executor, ExecutorError};
+use actors::agent::traits::{Executor, ExecutorError};
 use nix::{
     sys::{
         signal::Signal,

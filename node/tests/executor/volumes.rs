@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-use actors::agent::port::ExecutorError;
+use actors::agent::traits::ExecutorError;
 use nix::sys::stat::{Mode, SFlag, makedev, mknod};
 use protocol::wire::{self, mount::Type};
 

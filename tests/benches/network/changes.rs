@@ -1,7 +1,7 @@
 //! How long a node takes to apply the change of one endpoint, in networks of two sizes.
 
 use actors::{
-    agent::port::WantedNetworks,
+    agent::traits::WantedNetworks,
     supervision::{ActorRegistry, Tree},
     tree::AGENT,
 };

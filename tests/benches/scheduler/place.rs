@@ -22,17 +22,17 @@ const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(120);
 const BUDGET: RestartBudget = RestartBudget { restarts: 0, window: Duration::from_secs(1) };
 
 /// A supervision tree that panics if an actor fails.
-pub(crate) fn tree(name: &str, census: &ActorRegistry) -> Tree {
-    Tree::root(name, BUDGET, census.clone(), |lost| panic!("{lost}"))
+pub(crate) fn tree(name: &str, registry: &ActorRegistry) -> Tree {
+    Tree::root(name, BUDGET, registry.clone(), |lost| panic!("{lost}"))
 }
 
 /// Starts the scheduler, and waits until all tasks have a node.
 pub(crate) fn run(shape: Shape) -> Figures {
     let view = shape.view();
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-    let census = ActorRegistry::default();
+    let registry = ActorRegistry::default();
     runtime.block_on(async {
-        let for_core = census.clone();
+        let for_core = registry.clone();
         let (core, store) = ActorThread::start("core", async move || {
             let tree = tree("core", &for_core);
             let store = testing::start(&tree, view);
@@ -41,7 +41,7 @@ pub(crate) fn run(shape: Shape) -> Figures {
         })
         .await
         .expect("a thread starts");
-        let (figures, loops) = until_placed(&store, &census).await;
+        let (figures, loops) = until_placed(&store, &registry).await;
         loops.stop().await;
         core.stop().await;
         figures
@@ -49,8 +49,11 @@ pub(crate) fn run(shape: Shape) -> Figures {
 }
 
 /// Starts the scheduler on its own thread, and waits until all tasks have a node.
-pub(crate) async fn until_placed(store: &Store, census: &ActorRegistry) -> (Figures, ActorThread) {
-    let (for_loops, for_scheduler) = (census.clone(), store.clone());
+pub(crate) async fn until_placed(
+    store: &Store,
+    registry: &ActorRegistry,
+) -> (Figures, ActorThread) {
+    let (for_loops, for_scheduler) = (registry.clone(), store.clone());
     let ids: Vec<_> = store.view().tasks().map(|task| task.id.clone()).collect();
     let (began, core, log) = (now(), busy("core"), busy("log"));
     let started = ActorThread::start("loops", async move || {
@@ -75,7 +78,7 @@ pub(crate) async fn until_placed(store: &Store, census: &ActorRegistry) -> (Figu
         ("f log busy", (busy("log") - log).as_secs_f64()),
         ("z peak MiB", peak()),
     ]);
-    for report in census.report() {
+    for report in registry.report() {
         for (ending, name) in [("/store", "b longest of store"), ("/scheduler", "c of scheduler")] {
             if report.path.ends_with(ending) {
                 figures.insert(name, report.longest_poll.as_secs_f64());

@@ -65,9 +65,9 @@ pub(crate) fn run(shape: Shape) -> Figures {
     let folder = tempfile::tempdir_in(beside.parent().expect("a folder")).expect("a folder");
     let disk = FileDisk::new(folder.path());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
-    let census = ActorRegistry::default();
+    let registry = ActorRegistry::default();
     runtime.expect("a runtime").block_on(async {
-        let for_log = census.clone();
+        let for_log = registry.clone();
         let (log_thread, writer) = ActorThread::start("log", async move || {
             let tree = tree("log", &for_log);
             let cipher = LogCipher::new(&DataKey::generate());
@@ -76,7 +76,7 @@ pub(crate) fn run(shape: Shape) -> Figures {
         })
         .await
         .expect("a thread starts");
-        let for_core = census.clone();
+        let for_core = registry.clone();
         let (core_thread, store) = ActorThread::start("core", async move || {
             let tree = tree("manager", &for_core);
             let listener = tree.child("listener", |_| Listener);
@@ -101,7 +101,7 @@ pub(crate) fn run(shape: Shape) -> Figures {
             sleep(Duration::from_millis(10)).await;
         }
         fill(&store, shape).await;
-        let (figures, loops) = until_placed(&store, &census).await;
+        let (figures, loops) = until_placed(&store, &registry).await;
         for thread in [loops, core_thread, log_thread] {
             thread.stop().await;
         }

@@ -78,7 +78,7 @@ pub fn unfit(cluster: &Cluster) -> Option<String> {
     if !cluster.has_identities() {
         return None;
     }
-    let Some((store, _)) = cluster.leader() else { return Some("nobody leads".to_owned()) };
+    let Some((store, _)) = cluster.leader() else { return Some("no member leads".to_owned()) };
     let view = store.view();
     cluster.machines().find_map(|machine| {
         let machine = machine.borrow();

@@ -134,7 +134,7 @@ impl Checkers {
     /// Checks the invariants that hold once the cluster has converged.
     pub async fn finish(&self, cluster: &Cluster, oracle: &Oracle) {
         for member in cluster.members() {
-            let store = member.borrow().store().expect("everybody lives");
+            let store = member.borrow().store().expect("every member runs");
             acknowledged::check(&store.view(), oracle, &cluster.counts);
             objects::check(member.borrow().id, &store.view());
         }

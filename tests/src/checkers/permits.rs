@@ -32,7 +32,7 @@ pub async fn finish(cluster: &Cluster) {
 
 /// The number of messages in each mailbox, and of transactions in flight.
 fn on_their_way(member: &SimulatedMachine) -> impl Iterator<Item = (String, usize)> + use<> {
-    let transactions = member.store().expect("everybody lives").transactions_in_flight();
+    let transactions = member.store().expect("every member runs").transactions_in_flight();
     let store = (format!("transactions of m{}", member.id), transactions);
     member.mailboxes().into_iter().chain([store])
 }

@@ -48,7 +48,7 @@ impl Removed {
 
     /// Checks that every removed machine knows of its removal, and that no other has ended.
     pub async fn finish(&self, cluster: &Cluster) {
-        let status = cluster.leader_status().await.expect("somebody leads");
+        let status = cluster.leader_status().await.expect("a member leads");
         for (raft_id, machine) in &self.ended {
             let is_removed = status.removed.contains(raft_id);
             assert!(is_removed, "removed: m{machine} has ended, and is a member");

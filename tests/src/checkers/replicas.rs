@@ -32,7 +32,7 @@ pub fn unfit(cluster: &Cluster) -> Option<String> {
 /// The same without some services, which may go on.
 pub fn unfit_except(cluster: &Cluster, excused: &BTreeSet<ServiceId>) -> Option<String> {
     cluster.worker()?;
-    let Some((store, _)) = cluster.leader() else { return Some("nobody leads".to_owned()) };
+    let Some((store, _)) = cluster.leader() else { return Some("no member leads".to_owned()) };
     compare(&store.view(), running(cluster), excused, now(cluster))
 }
 

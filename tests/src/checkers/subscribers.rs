@@ -26,7 +26,7 @@ pub async fn finish(cluster: &Cluster) {
     for member in cluster.members() {
         let (id, store, received) =
             (member.borrow().id, member.borrow().store(), member.borrow().received());
-        let (store, received) = store.zip(received).expect("everybody lives");
+        let (store, received) = store.zip(received).expect("every member runs");
         let end = Instant::now() + DELIVERY_TIMEOUT;
         loop {
             let compared = received.borrow().compare(&store.view());

@@ -20,7 +20,7 @@ fn lets_in(view: &View, token: &str) -> bool {
 /// Compares the outcome of a request with the validity that its token had before.
 pub fn check<T>(is_void: bool, outcome: &Option<Result<T, control::Error>>, counts: &Counts) {
     let is_in = matches!(outcome, Some(Ok(_)));
-    assert!(!(is_void && is_in), "tokens: a token that is void has let somebody in");
+    assert!(!(is_void && is_in), "tokens: a token that is void has admitted a node");
     if is_void && outcome.is_some() {
         counts.count("check: no join without a token");
     }
@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    #[should_panic(expected = "tokens: a token that is void has let somebody in")]
+    #[should_panic(expected = "tokens: a token that is void has admitted a node")]
     fn join_with_void_token_is_found() {
         let counts = Counts::default();
         check(false, &Some(Ok(())), &counts);

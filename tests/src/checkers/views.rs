@@ -92,7 +92,7 @@ impl Views {
     pub fn finish(&self, cluster: &Cluster, oracle: &Oracle) {
         for member in cluster.members() {
             let member = member.borrow();
-            let view = member.store().expect("everybody lives").view();
+            let view = member.store().expect("every member runs").view();
             for name in self.seen.iter().filter(|name| !oracle.is_leaving(name)) {
                 let found = view.service(&name.as_str().into()).is_some();
                 assert!(found, "views: {name} was seen, and {} does not have it", member.id);

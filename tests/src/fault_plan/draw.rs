@@ -103,7 +103,7 @@ impl Group {
                 } else {
                     PanicPoint::AfterHandling
                 };
-                let actor = targets.actors.choose(random).expect("somebody can die");
+                let actor = targets.actors.choose(random).expect("an actor can fail");
                 at.death(member, actor, when)
             }
             FaultCategory::Membership => {

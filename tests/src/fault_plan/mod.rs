@@ -45,7 +45,7 @@ pub enum FaultKind {
         /// The members on one side.
         members: BTreeSet<u64>,
         /// The direction that is cut off.
-        way: CutDirection,
+        direction: CutDirection,
     },
     /// Messages are delayed, lost or repeated.
     Weather(NetworkQuality),
@@ -259,8 +259,8 @@ impl FaultWindow {
     }
 
     /// See [`FaultKind::Partition`].
-    pub fn partition(self, members: impl Into<BTreeSet<u64>>, way: CutDirection) -> Fault {
-        self.of(FaultKind::Partition { members: members.into(), way })
+    pub fn partition(self, members: impl Into<BTreeSet<u64>>, direction: CutDirection) -> Fault {
+        self.of(FaultKind::Partition { members: members.into(), direction })
     }
 
     /// See [`FaultKind::Weather`].
@@ -312,8 +312,8 @@ impl fmt::Display for FaultKind {
             Self::PowerCut { member, changes } => {
                 write!(formatter, "power_cut({member}, {changes})")
             }
-            Self::Partition { members, way } => {
-                write!(formatter, "partition({:?}, CutDirection::{way:?})", list(members))
+            Self::Partition { members, direction } => {
+                write!(formatter, "partition({:?}, CutDirection::{direction:?})", list(members))
             }
             Self::Silence { agents } => write!(formatter, "silence({:?})", list(agents)),
             Self::Weather(weather) => write!(formatter, "weather({weather:?})"),

@@ -15,7 +15,7 @@ use actors::{
             NODE_EXPIRY_MIN, Subject, Validity, is_early, node_window, organizational_unit, role_of,
         },
         port,
-        port::SigningRequest,
+        traits::SigningRequest,
     },
 };
 use bytes::Bytes;
@@ -82,7 +82,7 @@ impl Identity {
 struct FakeSigner;
 
 impl Signer for FakeSigner {
-    fn sign(&self, request: &SigningRequest<'_>) -> Result<Bytes, port::Error> {
+    fn sign(&self, request: &SigningRequest<'_>) -> Result<Bytes, traits::Error> {
         let Subject { node_id, role, cluster_id } = request.subject;
         let Validity { not_before_seconds, not_after_seconds } =
             node_window(&request.now, request.expiry);
@@ -94,7 +94,7 @@ impl Signer for FakeSigner {
 }
 
 /// A signer whose certificates [`Identity::read`] can parse.
-pub fn signer() -> port::SharedSigner {
+pub fn signer() -> traits::SharedSigner {
     Arc::new(FakeSigner)
 }
 

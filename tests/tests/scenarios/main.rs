@@ -95,7 +95,7 @@ fn all_machines_lose_power_repeatedly() {
 fn the_leader_is_cut_off_with_writes_in_flight() {
     simulate(async || {
         let mut world = World::new(13).await;
-        for way in [
+        for direction in [
             CutDirection::Both,
             CutDirection::In,
             CutDirection::Out,
@@ -104,7 +104,7 @@ fn the_leader_is_cut_off_with_writes_in_flight() {
         ] {
             world.write(3).await;
             let leader = world.leader().await;
-            world.cut_off(leader, way);
+            world.cut_off(leader, direction);
             world.write(3).await;
             world.mend();
             world.watch(3 * SECOND).await;

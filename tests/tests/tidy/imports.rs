@@ -50,7 +50,7 @@ fn cyclic<'s>(mut imports: BTreeSet<(&'s str, &'s str)>) -> BTreeSet<(&'s str, &
 
 #[test]
 fn imports_are_found_in_texts() {
-    let text = "use crate::{log::{self, port::{Disk, File}}, store::View, supervised};\n\
+    let text = "use crate::{log::{self, traits::{Disk, File}}, store::View, supervised};\n\
                 use crate::{\n    roles,\n    watch::Watch,\n};\n\
                 let id = crate::ca::new(agent::ID);\n";
     let expected = ["ca", "log", "roles", "store", "supervised", "watch"];

@@ -22,7 +22,7 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("node/transport/src/incoming/mod.rs", 1, "one handshake"),
     ("node/executor/src/ingress/proxy.rs", 1, "one connection"),
     (
-        "node/transport/src/remote/broker/dedicated_thread.rs",
+        "node/transport/src/remote/selector/dedicated_thread.rs",
         1,
         "its jobs report a panic to their actor",
     ),

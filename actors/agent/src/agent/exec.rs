@@ -16,7 +16,7 @@ use tokio::{
 
 use super::{
     logs::TaskControllers,
-    port::{ExecControl, ExecStreams, ExecutorError, Manager, ManagerStream, NodeStorage},
+    traits::{ExecControl, ExecStreams, ExecutorError, Manager, ManagerStream, NodeStorage},
 };
 
 /// How many messages of standard input can wait for a command. The client sends no more, so that

@@ -7,7 +7,7 @@ use protocol::defaults;
 use protocol::wire;
 use tokio::time::{sleep, timeout};
 
-use super::port::{Manager, ManagerError};
+use super::traits::{Manager, ManagerError};
 
 /// The timeout for the registration of a node and for each heartbeat.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -18,7 +18,7 @@ use protocol::{
 
 use super::{
     Assignment,
-    port::{DatabaseChange, StoredTask},
+    traits::{DatabaseChange, StoredTask},
 };
 
 /// A command for the agent's actors.

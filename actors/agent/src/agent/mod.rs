@@ -12,7 +12,6 @@ mod heartbeats;
 mod logic;
 mod logs;
 mod networks;
-pub mod port;
 mod reporter;
 mod routes;
 mod saving;
@@ -20,6 +19,7 @@ mod session;
 #[cfg(any(test, feature = "testing"))]
 pub mod simulated;
 mod task;
+pub mod traits;
 mod volumes;
 
 #[cfg(test)]
@@ -48,11 +48,15 @@ pub use backoff::session_delay_limit;
 use logic::TaskTable;
 use logs::{TaskControllers, TaskLogPublisher};
 pub use networks::follow_networks;
-use port::{ConnectionBroker, Executor, Payloads, SessionUpdate, TaskDatabase};
 use reporter::{ReportStatuses, StatusReporter};
 use session::{ReopenSession, Session};
 use task::TaskRunner;
+use traits::{Executor, ManagerSelector, Payloads, SessionUpdate, TaskDatabase};
 use volumes::AssignedVolumes;
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::{AgentDependencies as Ports, traits as port};
 
 /// The delay before a failed cleanup of unknown tasks is retried.
 const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -60,11 +64,11 @@ const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// The delay before a task gets another actor, if the last one failed while ending the task.
 const RUNNER_RESTART_DELAY: Duration = Duration::from_secs(10);
 
-/// The ports of an agent.
+/// What an agent needs from outside.
 #[derive(Clone)]
-pub struct Ports {
+pub struct AgentDependencies {
     /// Connects the agent to managers.
-    pub managers: Rc<dyn ConnectionBroker>,
+    pub managers: Rc<dyn ManagerSelector>,
     /// Runs the tasks.
     pub executor: Rc<dyn Executor>,
     /// Stores the tasks and their statuses across restarts of the daemon.
@@ -73,10 +77,10 @@ pub struct Ports {
     pub tls_info: watch::Receiver<wire::NodeTlsInfo>,
 }
 
-/// What the agent's actors share: the ports, the secrets, configs and logs of this node, and each
+/// What the agent's actors share: its dependencies, the secrets, configs and logs of this node, and each
 /// other's addresses.
 struct AgentContext {
-    ports: Ports,
+    dependencies: AgentDependencies,
     payloads: Payloads,
     volumes: AssignedVolumes,
     controllers: TaskControllers,
@@ -103,15 +107,20 @@ impl AgentContext {
 
 /// Starts the agent's actors in `tree`. Each task gets a separate root tree, so that an actor that
 /// fails too often affects only its own task.
-pub fn start(tree: &Tree, census: ActorRegistry, ports: Ports, environment: Environment) {
+pub fn start(
+    tree: &Tree,
+    registry: ActorRegistry,
+    dependencies: AgentDependencies,
+    environment: Environment,
+) {
     let shared = Rc::new(AgentContext {
-        ports,
+        dependencies,
         payloads: Payloads::default(),
         volumes: AssignedVolumes::default(),
         controllers: TaskControllers::default(),
         disk_error: watch::Sender::default(),
         environment,
-        registry: census,
+        registry,
         peers: OnceCell::new(),
     });
     let for_reporter = shared.clone();
@@ -236,7 +245,7 @@ impl Actor for Agent {
         let mut failed = self.failed_runners.take().expect("an incarnation starts once");
         ctx.add_message_stream(poll_fn(move |context| failed.poll_recv(context)));
         ctx.run_interval(saving::DISK_CHECK_INTERVAL, Self::check_disk);
-        let loaded = self.shared.ports.database.load();
+        let loaded = self.shared.dependencies.database.load();
         // The agent handles no messages until this completes.
         ctx.wait(wrap_future::<_, Self>(loaded).map(|stored, agent, ctx| {
             let stored = stored.unwrap_or_else(|error| fail(&error));
@@ -379,10 +388,10 @@ impl Agent {
         let is_idle = self.saving.is_none() && self.cleanup.is_none() && self.task_table.is_empty();
         if self.is_removed && self.has_complete_set && is_idle {
             self.is_removed = false;
-            let executor = &self.shared.ports.executor;
+            let executor = &self.shared.dependencies.executor;
             let released = join(volumes::unpublish_all(executor.storage()), executor.leave());
             ctx.spawn(wrap_future::<_, Self>(released).map(|_, agent, _| {
-                agent.shared.ports.managers.apply_update(SessionUpdate::Removed);
+                agent.shared.dependencies.managers.apply_update(SessionUpdate::Removed);
             }));
         }
     }
@@ -394,7 +403,7 @@ impl Agent {
         if self.sweep_again {
             return;
         }
-        let swept = self.shared.ports.executor.retain(self.task_table.task_ids());
+        let swept = self.shared.dependencies.executor.retain(self.task_table.task_ids());
         self.cleanup = Some(AbortOnDrop::spawn(ctx, swept, |agent, result, ctx| {
             let Err(error) = result else { return agent.cleanup_finished(agent.sweep_again, ctx) };
             tracing::warn!(%error, "cleanup of unknown tasks failed, retrying");
@@ -426,11 +435,11 @@ impl Agent {
         );
         let (task, shared) = (id.clone(), self.shared.clone());
         let address = tree.child(id.as_str(), move |_| {
-            let AgentContext { ports, payloads, controllers, environment, .. } = &*shared;
+            let AgentContext { dependencies, payloads, controllers, environment, .. } = &*shared;
             TaskRunner::new(
                 task.clone(),
                 shared.peers().agent.clone(),
-                ports.executor.clone(),
+                dependencies.executor.clone(),
                 payloads.clone(),
                 shared.volumes.clone(),
                 controllers.clone(),

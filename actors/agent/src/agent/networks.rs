@@ -9,7 +9,7 @@ use futures_util::{
 use protocol::swarm::{NetworkReport, NetworkUpdate};
 use tokio::{sync::watch, time::sleep};
 
-use super::port::ManagerStream;
+use super::traits::ManagerStream;
 use crate::network_update::apply_update;
 
 /// The delay before a manager that has failed to send networks is asked again.

@@ -6,7 +6,7 @@ use futures_util::StreamExt;
 use protocol::swarm::RouteUpdate;
 use tokio::{sync::watch, time::sleep};
 
-use super::port::ManagerStream;
+use super::traits::ManagerStream;
 use crate::published_ports::table::{RouteTable, apply_update};
 
 /// The delay before a manager that has failed to send routes is asked again.

@@ -11,9 +11,9 @@ use protocol::{id::TaskId, wire};
 use super::{
     AbortOnDrop, Agent,
     logic::{Command, DatabaseBatch},
-    port::DatabaseError,
     reporter::ReportStatuses,
     task::AssignmentChanged,
+    traits::DatabaseError,
 };
 
 /// The interval at which the agent checks the disk and repeats failed writes.
@@ -50,7 +50,7 @@ impl Agent {
     }
 
     fn save(&mut self, batch: DatabaseBatch, ctx: &mut Context<Self>) {
-        let written = self.shared.ports.database.write(batch.changes.clone());
+        let written = self.shared.dependencies.database.write(batch.changes.clone());
         self.saving = Some(AbortOnDrop::spawn(ctx, written, move |agent, result, ctx| {
             agent.saving = None;
             let commands = match result {

@@ -17,7 +17,7 @@ use tokio::{
     time::sleep,
 };
 
-use super::port::{
+use super::traits::{
     Controller, DatabaseChange, DatabaseError, Executor, ExecutorError, LogLine, LogOptions,
     Payloads, StoredTask, TaskDatabase,
 };

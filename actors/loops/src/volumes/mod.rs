@@ -7,7 +7,9 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use actors_runtime::csi::{CALLING_VOLUMES_MAX, PLUGIN_BACKOFF};
+use actors_runtime::csi::{
+    CALLING_VOLUMES_MAX, ControllerResponse, CsiControllers, PLUGIN_BACKOFF, PluginError,
+};
 use actors_state::{
     reconciler::{
         ExternalCall, FinishCall, KeyPage, ReconcileContext, ReconcileFn, ReconcilePlan,
@@ -22,16 +24,14 @@ use protocol::{
 };
 use tokio::time::Instant;
 
-use self::{
-    logic::{
-        calls::{PluginCall, request},
-        changes::{self, CallResult},
-        drain,
-        refusals::RefusedCalls,
-    },
-    port::{ControllerResponse, CsiControllers, PluginError},
+use self::logic::{
+    calls::{PluginCall, request},
+    changes::{self, CallResult},
+    drain,
+    refusals::RefusedCalls,
 };
 
+#[doc(hidden)]
 pub use actors_runtime::csi as port;
 
 /// The most calls for one volume before their results are written.

@@ -25,7 +25,7 @@ use super::{
         calls::{CallTarget, next_calls},
         changes::VolumeChange,
     },
-    port::{ControllerRequest, CsiController},
+    traits::{ControllerRequest, CsiController},
     *,
 };
 

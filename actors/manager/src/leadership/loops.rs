@@ -41,7 +41,7 @@ pub struct LeaderDependencies {
     /// The handle through which the agent of this process finds the dispatcher.
     pub dispatcher_handle: DispatcherHandle,
     /// Signs certificates.
-    pub signer: ca::port::SharedSigner,
+    pub signer: ca::traits::SharedSigner,
     /// The client of the raft actor. The caller binds it after it has started raft.
     pub raft: roles::RaftClient,
     /// The CSI plugins of this manager.

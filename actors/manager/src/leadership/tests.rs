@@ -6,7 +6,7 @@ use std::{
 };
 
 use actors_agent::agent::{
-    self, Ports,
+    self, AgentDependencies,
     simulated::{MemoryDatabase, SimulatedExecutor, no_certificate},
 };
 use actors_loops::roles;
@@ -18,8 +18,8 @@ use actors_runtime::{
     },
 };
 use actors_security::bootstrap::BootstrapConfig;
-use actors_security::{bootstrap::testing::founding, ca::port::testing::signer};
-use actors_sessions::dispatcher::{DispatcherHandle, LocalBroker};
+use actors_security::{bootstrap::testing::founding, ca::traits::testing::signer};
+use actors_sessions::dispatcher::{DispatcherHandle, LocalSelector};
 use actors_state::store::{View, testing};
 use protocol::{
     objects::{Service, TaskState},
@@ -55,7 +55,7 @@ impl BootstrapSource for First {
 struct Rig {
     store: Store,
     leadership: Address<Leadership>,
-    census: ActorRegistry,
+    registry: ActorRegistry,
     machine: SimulatedExecutor,
     founded: Arc<AtomicU32>,
     fatal: mpsc::UnboundedReceiver<FatalError>,
@@ -69,8 +69,8 @@ fn run(
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     LocalSet::new().block_on(&runtime.expect("a runtime"), async {
-        let census = ActorRegistry::default();
-        let tree = Tree::root("test", BUDGET, census.clone(), |lost| panic!("{lost}"));
+        let registry = ActorRegistry::default();
+        let tree = Tree::root("test", BUDGET, registry.clone(), |lost| panic!("{lost}"));
         let store = testing::start_slow(&tree, View::default(), commits_after);
         let (handle, machine) = (DispatcherHandle::default(), SimulatedExecutor::default());
         let parts = LeaderDependencies {
@@ -87,16 +87,16 @@ fn run(
         let on_fatal: OnFatal = Arc::new(move |fatal| drop(sender.send(fatal)));
         let LoopsTree { leadership } =
             LoopsTree::start(&tree, store.clone(), parts, bootstrap, on_fatal);
-        let ports = Ports {
-            managers: Rc::new(LocalBroker::new("n".into(), handle)),
+        let dependencies = AgentDependencies {
+            managers: Rc::new(LocalSelector::new("n".into(), handle)),
             executor: Rc::new(machine.clone()),
             database: Rc::new(MemoryDatabase::default()),
             tls_info: no_certificate(),
         };
         let agent = tree.subtree("agent", BUDGET);
-        agent::start(&agent, census.clone(), ports, environment());
+        agent::start(&agent, registry.clone(), dependencies, environment());
         sleep(SECOND / 10).await;
-        test(&mut Rig { store, leadership, census, machine, founded, fatal }).await;
+        test(&mut Rig { store, leadership, registry, machine, founded, fatal }).await;
         tree.stop().await;
     });
 }
@@ -108,7 +108,7 @@ impl Rig {
 
     /// Returns the number of running control loops.
     fn loops(&self) -> usize {
-        let reports = self.census.report().into_iter();
+        let reports = self.registry.report().into_iter();
         reports.filter(|report| report.path.contains("/leader/")).count()
     }
 
@@ -271,7 +271,7 @@ fn each_term_generates_different_ids() {
             rig.ask_for(replicas).await;
             sleep(SECOND * 10).await;
             assert_eq!(rig.running() as u64, replicas);
-            let reports = rig.census.report().into_iter();
+            let reports = rig.registry.report().into_iter();
             let failures = reports.filter_map(|report| report.last_failure).collect::<Vec<_>>();
             assert_eq!(failures, Vec::<String>::new(), "in term {term}");
         }

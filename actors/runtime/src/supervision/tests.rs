@@ -113,24 +113,25 @@ fn simulate<T>(test: impl AsyncFnOnce() -> T) -> T {
 
 type LostTrees = Rc<RefCell<Vec<TreeFailed>>>;
 
-fn root(census: &ActorRegistry) -> (Tree, LostTrees) {
+fn root(registry: &ActorRegistry) -> (Tree, LostTrees) {
     let lost = LostTrees::default();
     let list = lost.clone();
-    let tree = Tree::root("root", BUDGET, census.clone(), move |tree| list.borrow_mut().push(tree));
+    let tree =
+        Tree::root("root", BUDGET, registry.clone(), move |tree| list.borrow_mut().push(tree));
     (tree, lost)
 }
 
 #[test]
 fn panicked_actor_restarts_behind_the_same_address() {
     simulate(async || {
-        let (shared, census) = (Shared::default(), ActorRegistry::default());
-        let probe = root(&census).0.child("probe", shared.factory());
+        let (shared, registry) = (Shared::default(), ActorRegistry::default());
+        let probe = root(&registry).0.child("probe", shared.factory());
         assert_eq!(probe.send(WhichLife).await, Ok(0));
         let (killed, queued) = (probe.send(Die), probe.send(WhichLife));
         let (killed, queued) = tokio::join!(killed, queued);
         assert_eq!(killed, Err(Closed), "the message that caused the panic has no reply");
         assert_eq!(queued, Ok(1), "the next incarnation handles queued messages");
-        let report = &census.report()[0];
+        let report = &registry.report()[0];
         assert_eq!((&*report.path, report.restarts), ("root/probe", 1));
         assert_eq!(report.last_failure.as_deref(), Some("told to die"));
         assert_eq!(report.state, ActorState::Running);
@@ -154,8 +155,8 @@ fn message_is_repeated_until_it_is_handled_or_the_actor_has_stopped() {
 #[test]
 fn unrequested_stop_counts_as_failure() {
     simulate(async || {
-        let (shared, census) = (Shared::default(), ActorRegistry::default());
-        let probe = root(&census).0.child("probe", shared.factory());
+        let (shared, registry) = (Shared::default(), ActorRegistry::default());
+        let probe = root(&registry).0.child("probe", shared.factory());
         probe.send(StopYourself).await.ok();
         assert_eq!(probe.send(WhichLife).await, Ok(1));
     });
@@ -164,9 +165,9 @@ fn unrequested_stop_counts_as_failure() {
 #[test]
 fn panicking_factory_is_retried() {
     simulate(async || {
-        let (shared, census) = (Shared::default(), ActorRegistry::default());
+        let (shared, registry) = (Shared::default(), ActorRegistry::default());
         shared.factory_fails.set(true);
-        let probe = root(&census).0.child("probe", shared.factory());
+        let probe = root(&registry).0.child("probe", shared.factory());
         let asked = probe.send(WhichLife);
         sleep(Duration::from_millis(15)).await;
         shared.factory_fails.set(false);
@@ -177,8 +178,8 @@ fn panicking_factory_is_retried() {
 #[test]
 fn timers_of_failed_incarnation_do_not_fire_in_the_next_one() {
     simulate(async || {
-        let (shared, census) = (Shared::default(), ActorRegistry::default());
-        let probe = root(&census).0.child("probe", shared.factory());
+        let (shared, registry) = (Shared::default(), ActorRegistry::default());
+        let probe = root(&registry).0.child("probe", shared.factory());
         probe.send(TickLater(Duration::from_secs(1))).await.unwrap();
         probe.send(Die).await.ok();
         sleep(Duration::from_secs(2)).await;
@@ -189,9 +190,9 @@ fn timers_of_failed_incarnation_do_not_fire_in_the_next_one() {
 #[test]
 fn exhausted_budget_restarts_the_whole_tree_in_order() {
     simulate(async || {
-        let (first, second, census) =
+        let (first, second, registry) =
             (Shared::default(), Shared::default(), ActorRegistry::default());
-        let (tree, lost) = root(&census);
+        let (tree, lost) = root(&registry);
         let quiet = tree.child("quiet", first.factory());
         let failing = tree.child("failing", second.factory());
         for _ in 0..=BUDGET.restarts {
@@ -206,9 +207,9 @@ fn exhausted_budget_restarts_the_whole_tree_in_order() {
 #[test]
 fn tree_that_keeps_failing_restarts_its_parent_until_the_root_fails() {
     simulate(async || {
-        let (outer, inner, census) =
+        let (outer, inner, registry) =
             (Shared::default(), Shared::default(), ActorRegistry::default());
-        let (tree, lost) = root(&census);
+        let (tree, lost) = root(&registry);
         let quiet = tree.child("quiet", outer.factory());
         let failing = tree.subtree("inner", BUDGET).child("failing", inner.factory());
         while lost.borrow().is_empty() {
@@ -226,8 +227,8 @@ fn tree_that_keeps_failing_restarts_its_parent_until_the_root_fails() {
 #[test]
 fn tree_with_one_child_fails_when_its_budget_is_exhausted() {
     simulate(async || {
-        let (shared, census) = (Shared::default(), ActorRegistry::default());
-        let (tree, lost) = root(&census);
+        let (shared, registry) = (Shared::default(), ActorRegistry::default());
+        let (tree, lost) = root(&registry);
         let failing = tree.child("failing", shared.factory());
         while lost.borrow().is_empty() {
             failing.send(Die).await.ok();
@@ -240,8 +241,8 @@ fn tree_with_one_child_fails_when_its_budget_is_exhausted() {
 #[test]
 fn stopped_tree_is_removed_from_its_parent() {
     simulate(async || {
-        let census = ActorRegistry::default();
-        let (tree, _) = root(&census);
+        let registry = ActorRegistry::default();
+        let (tree, _) = root(&registry);
         let inner = tree.subtree("inner", BUDGET);
         inner.child("quiet", Shared::default().factory());
         inner.stop().await;
@@ -252,9 +253,9 @@ fn stopped_tree_is_removed_from_its_parent() {
 #[test]
 fn children_of_one_for_all_tree_restart_together() {
     simulate(async || {
-        let (first, second, census) =
+        let (first, second, registry) =
             (Shared::default(), Shared::default(), ActorRegistry::default());
-        let (tree, lost) = root(&census);
+        let (tree, lost) = root(&registry);
         let unit = tree.one_for_all("unit", BUDGET);
         let quiet = unit.child("quiet", first.factory());
         let failing = unit.child("failing", second.factory());
@@ -268,48 +269,48 @@ fn children_of_one_for_all_tree_restart_together() {
 #[test]
 fn mailbox_capacity_covers_all_clones_and_permits_are_released() {
     simulate(async || {
-        let (shared, census) = (Shared::default(), ActorRegistry::default());
-        let (tree, _) = root(&census);
+        let (shared, registry) = (Shared::default(), ActorRegistry::default());
+        let (tree, _) = root(&registry);
         let probe = tree.child("probe", shared.factory());
         for round in 0..3 {
             for _ in 0..4 {
                 probe.clone().try_send(WhichLife).unwrap();
             }
             assert!(matches!(probe.clone().try_send(WhichLife), Err(TrySendError::Full(_))));
-            assert_eq!(census.report()[0].mailbox_depth, 4);
+            assert_eq!(registry.report()[0].mailbox_depth, 4);
             if round == 1 {
                 drop(probe.send(WhichLife));
             }
             assert!(probe.send(WhichLife).await.is_ok(), "a sender waits for a permit");
-            assert_eq!(census.report()[0].mailbox_depth, 0);
+            assert_eq!(registry.report()[0].mailbox_depth, 0);
         }
-        assert_eq!(census.report()[0].messages_handled, 15);
+        assert_eq!(registry.report()[0].messages_handled, 15);
         probe.try_send(Die).unwrap();
         probe.try_send(WhichLife).unwrap();
         assert!(probe.send(WhichLife).await.is_ok());
-        assert_eq!(census.report()[0].mailbox_depth, 0, "a failure releases its permit");
+        assert_eq!(registry.report()[0].mailbox_depth, 0, "a failure releases its permit");
     });
 }
 
 #[test]
 fn cancelled_stop_can_be_repeated() {
     simulate(async || {
-        let census = ActorRegistry::default();
-        let (tree, _) = root(&census);
+        let registry = ActorRegistry::default();
+        let (tree, _) = root(&registry);
         tree.child("first", Shared::default().factory());
         tree.subtree("inner", BUDGET).child("second", Shared::default().factory());
         sleep(Duration::from_millis(1)).await;
         assert!(tree.stop().now_or_never().is_none(), "a child takes time to stop");
         tree.stop().await;
-        assert!(census.report().is_empty() && tree.has_no_members());
+        assert!(registry.report().is_empty() && tree.has_no_members());
     });
 }
 
 #[test]
 fn stopped_tree_closes_pending_calls_and_leaves_the_registry() {
     simulate(async || {
-        let (shared, census) = (Shared::default(), ActorRegistry::default());
-        let (tree, lost) = root(&census);
+        let (shared, registry) = (Shared::default(), ActorRegistry::default());
+        let (tree, lost) = root(&registry);
         let probe = tree.child("probe", shared.factory());
         probe.send(WhichLife).await.unwrap();
         let waiting: Vec<_> = (0..9).map(|_| probe.send(WhichLife)).collect();
@@ -317,15 +318,15 @@ fn stopped_tree_closes_pending_calls_and_leaves_the_registry() {
         for answer in waiting {
             assert_eq!(answer.await, Err(Closed));
         }
-        assert!(census.report().is_empty() && lost.borrow().is_empty());
+        assert!(registry.report().is_empty() && lost.borrow().is_empty());
     });
 }
 
 #[test]
 fn aborted_tree_ends_immediately() {
     simulate(async || {
-        let (shared, census) = (Shared::default(), ActorRegistry::default());
-        let (tree, _) = root(&census);
+        let (shared, registry) = (Shared::default(), ActorRegistry::default());
+        let (tree, _) = root(&registry);
         let probe = tree.child("probe", shared.factory());
         probe.send(TickLater(Duration::from_secs(1))).await.unwrap();
         tree.abort();
@@ -337,8 +338,8 @@ fn aborted_tree_ends_immediately() {
 #[test]
 fn another_thread_may_send() {
     simulate(async || {
-        let (shared, census) = (Shared::default(), ActorRegistry::default());
-        let probe = root(&census).0.child("probe", shared.factory());
+        let (shared, registry) = (Shared::default(), ActorRegistry::default());
+        let probe = root(&registry).0.child("probe", shared.factory());
         let asked = std::thread::spawn(move || probe.send(WhichLife)).join().unwrap();
         assert_eq!(asked.await, Ok(0));
     });
@@ -396,10 +397,10 @@ fn scheduled_panic_occurs_before_or_after_the_handler() {
         PanicCounts, PanicPoint, cancel_panics, schedule_panic, take_panic_counts,
     };
     simulate(async || {
-        let (shared, census) = (Shared::default(), ActorRegistry::default());
-        let (tree, _) = root(&census);
+        let (shared, registry) = (Shared::default(), ActorRegistry::default());
+        let (tree, _) = root(&registry);
         let actor = tree.child("probe", shared.factory());
-        let path = census.report()[0].path.clone();
+        let path = registry.report()[0].path.clone();
         for (number, when) in [(0, PanicPoint::BeforeHandling), (1, PanicPoint::AfterHandling)] {
             assert_eq!(actor.send(WhichLife).await, Ok(number));
             schedule_panic(&path, when);

@@ -69,10 +69,10 @@ impl Tree {
     pub fn root(
         name: &str,
         budget: RestartBudget,
-        census: ActorRegistry,
+        registry: ActorRegistry,
         on_lost: impl FnOnce(TreeFailed) + 'static,
     ) -> Self {
-        Self::new(name.to_owned(), budget, budget, census, None, Some(Box::new(on_lost)))
+        Self::new(name.to_owned(), budget, budget, registry, None, Some(Box::new(on_lost)))
     }
 
     /// Creates a tree inside this one.
@@ -88,8 +88,8 @@ impl Tree {
 
     fn branch(&self, name: &str, failures: RestartBudget, restarts: RestartBudget) -> Self {
         let path = format!("{}/{name}", self.inner.path);
-        let (census, parent) = (self.inner.registry.clone(), Some(self.clone()));
-        let tree = Self::new(path, failures, restarts, census, parent, None);
+        let (registry, parent) = (self.inner.registry.clone(), Some(self.clone()));
+        let tree = Self::new(path, failures, restarts, registry, parent, None);
         self.inner.members.borrow_mut().push(TreeMember::Tree(tree.clone()));
         tree
     }
@@ -98,7 +98,7 @@ impl Tree {
         path: String,
         failures: RestartBudget,
         restarts: RestartBudget,
-        census: ActorRegistry,
+        registry: ActorRegistry,
         parent: Option<Self>,
         on_lost: Option<OnTreeFailed>,
     ) -> Self {
@@ -109,7 +109,7 @@ impl Tree {
             restarts: RefCell::new(FailureWindow::new(restarts)),
             parent,
             members: RefCell::default(),
-            registry: census,
+            registry,
             on_lost: RefCell::new(on_lost),
             over: Cell::new(false),
         };

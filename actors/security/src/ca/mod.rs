@@ -1,11 +1,11 @@
 //! The certificate authority: who gets a certificate, what it contains and when it is renewed, and the actor
-//! that signs the requests of nodes. `node-transport` makes keys and signatures, behind a port. The rules are
+//! that signs the requests of nodes. `node-transport` makes keys and signatures, behind a trait. The rules are
 //! in `docs/internals/compatibility/security.md`.
 
 pub mod logic;
-pub mod port;
 #[cfg(test)]
 mod tests;
+pub mod traits;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -21,15 +21,19 @@ use protocol::{
 };
 use tokio::time::Instant;
 
-pub use self::port::Signer;
+pub use self::traits::Signer;
 use self::{
     logic::{
         Subject, is_due,
         issuance::{IssuanceResult, write},
         node_expiry,
     },
-    port::{Error, SharedSigner, SigningRequest},
+    traits::{Error, SharedSigner, SigningRequest},
 };
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::traits as port;
 
 /// The most certificates that are signed before other actors run. Each takes a tenth of a millisecond.
 const SIGNATURES_PER_PASS_MAX: usize = 32;

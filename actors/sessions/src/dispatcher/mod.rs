@@ -5,7 +5,7 @@ mod deadlines;
 mod duplicate;
 mod error;
 mod handle;
-mod local_broker;
+mod local_selector;
 mod logic;
 mod network_keys;
 mod node_connection;
@@ -50,7 +50,7 @@ use tokio::sync::{mpsc, oneshot};
 
 pub use error::Error;
 pub use handle::{DispatcherHandle, PartitionStatus};
-pub use local_broker::LocalBroker;
+pub use local_selector::LocalSelector;
 pub use volume_status::UpdateVolumeStatus;
 
 use logic::{
@@ -60,6 +60,10 @@ use logic::{
     registry::{NodeRegistry, Registration},
 };
 use status_writer::{WriterState, node_update};
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::LocalSelector as LocalBroker;
 
 /// The shortest heartbeat period, whatever the cluster's spec says: a shorter one would keep a processor
 /// busy with heartbeats alone.

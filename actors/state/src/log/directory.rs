@@ -1,4 +1,4 @@
-//! The raft directory: wraps the `Disk` port and adds the operation and the file to every error.
+//! The raft directory: wraps the `Disk` trait and adds the operation and the file to every error.
 
 use std::{io, rc::Rc, sync::Arc};
 

@@ -16,7 +16,6 @@ use tokio::sync::oneshot;
 mod directory;
 mod error;
 mod logic;
-mod port;
 mod recover;
 mod requests;
 #[cfg(any(test, feature = "testing"))]
@@ -24,10 +23,11 @@ pub mod simulated;
 mod snapshots;
 #[cfg(test)]
 mod tests;
+mod traits;
 mod write_ahead_log;
 
 pub use error::{Action, Error};
-pub use port::{Cipher, Disk, File};
+pub use traits::{Cipher, Disk, File};
 
 /// Whether a directory with files of these names holds no log. It may hold incomplete files of an
 /// interrupted initialization, which recovery removes.

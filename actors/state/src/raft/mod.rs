@@ -93,7 +93,7 @@ impl Config {
     }
 }
 
-/// The actors and ports that the raft actor uses.
+/// The actors and adapters that the raft actor uses.
 #[derive(Clone)]
 pub struct RaftDependencies {
     /// Makes entries, hard state and snapshots durable.

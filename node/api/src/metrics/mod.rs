@@ -46,7 +46,7 @@ pub struct MetricSources {
     /// The id of the cluster.
     pub cluster_id: ClusterId,
     /// The actors of this process.
-    pub census: ActorRegistry,
+    pub registry: ActorRegistry,
     /// The sources of a manager; empty on a worker.
     pub manager: Arc<ArcSwapOption<Manager>>,
 }
@@ -93,7 +93,7 @@ impl MetricSources {
         };
         let process = spawn_blocking(ProcessMetrics::read).await.unwrap_or_default();
         let (node_id, cluster_id) = (self.node_id.clone(), self.cluster_id.clone());
-        let actors = self.census.report();
+        let actors = self.registry.report();
         exposition::text(&NodeMetrics { node_id, cluster_id, actors, process, manager })
     }
 }

@@ -261,9 +261,9 @@ fn with_manager(answers: bool, test: impl AsyncFnOnce(&Store, MetricSources)) {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
     LocalSet::new().block_on(&runtime.expect("a runtime"), async {
-        let census = ActorRegistry::default();
+        let registry = ActorRegistry::default();
         let budget = RestartBudget { restarts: 0, window: Duration::from_secs(60) };
-        let tree = Tree::root("test", budget, census.clone(), |lost| panic!("{lost}"));
+        let tree = Tree::root("test", budget, registry.clone(), |lost| panic!("{lost}"));
         let store = store::testing::start(&tree, View::default());
         store::testing::wait_for_leader(&store).await;
         let raft = tree.child("raft-status", move |_| Raft { answers });
@@ -275,7 +275,7 @@ fn with_manager(answers: bool, test: impl AsyncFnOnce(&Store, MetricSources)) {
         );
         let manager = Arc::new(ArcSwapOption::from_pointee(manager));
         let sources =
-            MetricSources { node_id: "n".into(), cluster_id: "c".into(), census, manager };
+            MetricSources { node_id: "n".into(), cluster_id: "c".into(), registry, manager };
         test(&store, sources).await;
         tree.stop().await;
     });
@@ -365,7 +365,7 @@ async fn serving() -> SocketAddr {
     let sources = MetricSources {
         node_id: "n".into(),
         cluster_id: "c".into(),
-        census: ActorRegistry::default(),
+        registry: ActorRegistry::default(),
         manager: Arc::default(),
     };
     #[expect(clippy::disallowed_methods, reason = "a test has no supervision tree")]

@@ -10,7 +10,7 @@ use std::{
 use actors_agent::agent;
 use actors_manager::tree;
 use actors_runtime::supervision::{Address, Tree};
-use actors_sessions::dispatcher::LocalBroker;
+use actors_sessions::dispatcher::LocalSelector;
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use network::{AddressSources, NodeNetwork};
@@ -29,7 +29,7 @@ use node_executor::{
 use node_os::{background::supervise, thread::ActorThread};
 use node_transport::{
     identity::{NodeUpdated, RenewalPorts, Renewer, UpdateRoots},
-    remote::{BrokerConfig, DedicatedThread, NodeUpdateHandler, WeightedBroker},
+    remote::{DedicatedThread, NodeUpdateHandler, SelectorConfig, WeightedSelector},
 };
 use protocol::{
     id::NodeId,
@@ -47,19 +47,18 @@ use crate::{
 };
 
 pub(super) async fn start_agent(
-    parts: &NodeContext,
+    node: &NodeContext,
     node_id: NodeId,
     renewal: RenewalPorts,
 ) -> Result<(Vec<ActorThread>, Address<Renewer>)> {
-    let NodeContext { given, configuration, state, dispatcher_handle, credentials, .. } = parts;
+    let NodeContext { context, configuration, state, dispatcher_handle, credentials, .. } = node;
     let worker = state.folder(WORKER)?;
     let tasks = state.folder(TASKS)?.canonicalize().context("cannot open task directory")?;
     let volumes = |name| state.folder(name)?.canonicalize().context("cannot open volume directory");
     let (plugins, csi_folder) = (configuration.csi_plugin.clone(), volumes(CLUSTER_VOLUMES)?);
     let open_files = executor::raise_open_files().context("cannot raise the open file limit")?;
     let payload_folder = payload_folder(&node_id);
-    let (proxy_thread, (ingress, network)) =
-        start_ingress(parts, &node_id, open_files.hard).await?;
+    let (proxy_thread, (ingress, network)) = start_ingress(node, &node_id, open_files.hard).await?;
     let processes = executor::Config {
         payload_folder: payload_folder.with_added_extension("processes"),
         hostname: configuration.hostname.clone(),
@@ -69,20 +68,20 @@ pub(super) async fn start_agent(
         volume_folder: volumes(LOCAL_VOLUMES)?,
         ..executor::Config::new(tasks)
     };
-    let containers = container_config(parts, &node_id, payload_folder)?;
+    let containers = container_config(node, &node_id, payload_folder)?;
     let kind = configuration.executor;
     let database = SledDatabase::open(&worker)?;
     let heartbeat_thread =
         DedicatedThread::start("heartbeats").context("cannot start heartbeat thread")?;
     let tls = credentials.client_config()?;
-    let local = LocalBroker::new(node_id.clone(), dispatcher_handle.clone());
+    let local = LocalSelector::new(node_id.clone(), dispatcher_handle.clone());
     let tls_info = credentials.tls_info();
-    let (remotes, removal) = (parts.remotes.clone(), parts.removal.clone());
-    let (last_words, folder) = (given.fatal_errors.clone(), state.path().to_owned());
-    let (environment, census) = (given.environment.clone(), given.census.clone());
-    let agent_lost = on_lost(given);
+    let (remotes, removal) = (node.remotes.clone(), node.removal.clone());
+    let (last_words, folder) = (context.fatal_errors.clone(), state.path().to_owned());
+    let (environment, registry) = (context.environment.clone(), context.registry.clone());
+    let agent_lost = on_lost(context);
     let started = ActorThread::start("agent", async move || {
-        let tree = Tree::root("agent", tree::AGENT, census.clone(), agent_lost);
+        let tree = Tree::root("agent", tree::AGENT, registry.clone(), agent_lost);
         let renewer = tree.child("renewer", Renewer::factory(renewal));
         let known = remotes.clone();
         supervise(&tree, "remotes-writer", move || known.clone().repeat_failed_writes());
@@ -93,7 +92,7 @@ pub(super) async fn start_agent(
             fatal_errors: last_words,
         };
         let cluster = ClusterVolumes::new(csi_folder, &plugins, node_id.to_string());
-        let config = BrokerConfig {
+        let config = SelectorConfig {
             own: node_id,
             local: Some(local),
             tls,
@@ -103,13 +102,13 @@ pub(super) async fn start_agent(
             environment: environment.clone(),
             listener: Rc::new(listener),
         };
-        let ports = agent::Ports {
-            managers: Rc::new(WeightedBroker::new(config)),
+        let dependencies = agent::AgentDependencies {
+            managers: Rc::new(WeightedSelector::new(config)),
             executor: Rc::new(node_executor(&tree, kind, processes, containers, cluster, network)),
             database: Rc::new(database),
             tls_info,
         };
-        agent::start(&tree, census, ports, environment);
+        agent::start(&tree, registry, dependencies, environment);
         (tree, renewer)
     });
     let (thread, renewer) = started.await.context("cannot start agent thread")?;
@@ -117,25 +116,25 @@ pub(super) async fn start_agent(
 }
 
 fn container_config(
-    parts: &NodeContext,
+    node: &NodeContext,
     node_id: &NodeId,
     payload_folder: PathBuf,
 ) -> Result<docker::Config> {
     Ok(docker::Config {
-        engine: parts.configuration.engine_addr.clone(),
+        engine: node.configuration.engine_addr.clone(),
         node_id: node_id.to_string(),
-        hostname: parts.configuration.hostname.clone(),
-        record_folder: parts.state.folder(CONTAINERS)?,
+        hostname: node.configuration.hostname.clone(),
+        record_folder: node.state.folder(CONTAINERS)?,
         payload_folder,
     })
 }
 
 async fn start_ingress(
-    parts: &NodeContext,
+    node: &NodeContext,
     node_id: &NodeId,
     open_files_max: u64,
 ) -> Result<(ActorThread, (Ingress, NodeNetwork))> {
-    let NodeContext { given, configuration, state, sources, .. } = parts;
+    let NodeContext { context, configuration, state, sources, .. } = node;
     let folder = state.folder(NETWORK)?.canonicalize().context("cannot open network directory")?;
     let (cluster_id, node_id) = (sources.cluster_id.to_string(), node_id.to_string());
     let publish_address = match configuration.ingress_addr.map(|ip| ip.to_canonical()) {
@@ -144,13 +143,13 @@ async fn start_ingress(
         Some(IpAddr::V6(ip)) => Some(Ipv4Addr::LOCALHOST).filter(|_| !ip.is_unspecified()),
         None => None,
     };
-    let address_sources = Box::new(address_sources(parts));
+    let address_sources = Box::new(address_sources(node));
     let ip = configuration.ingress_addr.unwrap_or(configuration.listen_remote_api.ip());
     let config =
         ingress::Config { ip, relay_port: configuration.ingress_relay_port, open_files_max };
-    let (census, lost) = (given.census.clone(), on_lost(given));
+    let (registry, lost) = (context.registry.clone(), on_lost(context));
     let started = ActorThread::start("ingress", async move || {
-        let tree = Tree::root("ingress", tree::AGENT, census, lost);
+        let tree = Tree::root("ingress", tree::AGENT, registry, lost);
         let ingress = Ingress::start(&tree, config);
         let (program, closed_ports) = ("/proc/self/exe".into(), ingress.closed_ports());
         let config = network::Config {
@@ -169,8 +168,8 @@ async fn start_ingress(
 }
 
 /// Returns the function that tells what the data path address depends on now.
-fn address_sources(parts: &NodeContext) -> impl Fn() -> AddressSources + use<> {
-    let (configuration, remotes) = (&parts.configuration, parts.remotes.clone());
+fn address_sources(node: &NodeContext) -> impl Fn() -> AddressSources + use<> {
+    let (configuration, remotes) = (&node.configuration, node.remotes.clone());
     let listens = configuration.listen_remote_api;
     let mut own = Vec::from_iter(ip_of(&configuration.advertised(listens)));
     own.push(listens.ip());

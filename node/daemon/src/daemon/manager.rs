@@ -88,18 +88,18 @@ struct ManagerListeners {
 
 impl ManagerRuntime {
     /// Whether this node is a manager that has not joined a raft group yet.
-    pub(super) fn needs_join(parts: &NodeContext, identity: &Identity) -> Result<bool> {
+    pub(super) fn needs_join(node: &NodeContext, identity: &Identity) -> Result<bool> {
         let is_manager = identity.subject().role == NodeRole::Manager;
         let founds = identity.root_key_pem.is_some();
-        Ok(is_manager && !founds && !has_log(&parts.state.folder(RAFT)?)?)
+        Ok(is_manager && !founds && !has_log(&node.state.folder(RAFT)?)?)
     }
 
     /// Starts every part. A manager without a log first joins the raft group, unless it creates a cluster.
-    pub(super) async fn start(parts: &NodeContext, identity: Identity) -> Result<Self> {
-        let NodeContext { given, configuration, credentials, state, .. } = parts;
-        let (socket, port) = bind_listeners(parts).await?;
+    pub(super) async fn start(node: &NodeContext, identity: Identity) -> Result<Self> {
+        let NodeContext { context, configuration, credentials, state, .. } = node;
+        let (socket, port) = bind_listeners(node).await?;
         let (folder, tls) = (state.folder(RAFT)?, credentials.client_config()?);
-        let directory = MemberAddresses::new(parts.dispatcher_handle.raft_group().clone());
+        let directory = MemberAddresses::new(node.dispatcher_handle.raft_group().clone());
         let address = configuration.advertised(port.address());
         let founds = identity.root_key_pem.is_some();
         let mut config =
@@ -112,7 +112,7 @@ impl ManagerRuntime {
             directory.add_members(&members);
             port
         } else {
-            let managers = parts.issuers.managers();
+            let managers = node.issuers.managers();
             let own = identity.node_id();
             let joining = join::join_raft_group(&managers, own, &address, tls.clone());
             let (port, joined) = Box::pin(serve_while_joining(port, credentials, joining)).await?;
@@ -126,25 +126,25 @@ impl ManagerRuntime {
         if !founds {
             config.initial_members.clear();
         }
-        config.force_new_cluster = parts.force_new_cluster.swap(false, Ordering::Relaxed);
-        let config = parts.timing.clone().apply_to(config);
+        config.force_new_cluster = node.force_new_cluster.swap(false, Ordering::Relaxed);
+        let config = node.timing.clone().apply_to(config);
         let (transport, transport_worker) = RaftTransport::new(TransportConfig {
             directory: directory.clone(),
-            remotes: parts.remotes.clone(),
+            remotes: node.remotes.clone(),
             tls: credentials.member_config()?,
             address: address.clone(),
         });
-        let (log, writer) = start_log(given, &folder, &identity).await?;
+        let (log, writer) = start_log(context, &folder, &identity).await?;
         let (on_removed, removed) = mpsc::channel(1);
         let group = directory.group().clone();
         let wiring = RaftWiring { writer, transport, group, on_removed };
         let node_id = identity.node_id().to_string();
-        let ((store, raft), core, loops) = start_core(parts, config, wiring, identity).await?;
+        let ((store, raft), core, loops) = start_core(node, config, wiring, identity).await?;
         let announcer = AddressAnnouncer {
             node_id,
             address,
             directory: directory.clone(),
-            issuers: parts.issuers.clone(),
+            issuers: node.issuers.clone(),
             tls: tls.clone(),
             join: raft.recipient(),
         };
@@ -157,7 +157,7 @@ impl ManagerRuntime {
             store: store.clone(),
             ip: listeners.port.address().ip(),
         };
-        let background = tasks.start(parts).await?;
+        let background = tasks.start(node).await?;
         let threads = vec![log, core, loops];
         Ok(Self { listeners, store, raft, tls, directory, removed, threads, background })
     }
@@ -165,15 +165,15 @@ impl ManagerRuntime {
     /// Runs the manager until `until` resolves or the raft group removes this manager. Then stops its parts.
     pub(super) async fn serve(
         self,
-        parts: &NodeContext,
+        node: &NodeContext,
         until: impl Future<Output = ManagerExit>,
     ) -> Result<ManagerExit> {
-        let NodeContext { credentials, issuers, sources, dispatcher_handle, .. } = parts;
-        let own = parts.identity()?.subject().clone();
+        let NodeContext { credentials, issuers, sources, dispatcher_handle, .. } = node;
+        let own = node.identity()?.subject().clone();
         let (stop, stopped) = oneshot::channel::<()>();
         let stopped: service::ShutdownSignal = stopped.map(drop).boxed().shared();
-        let services = self.services(parts, own.node_id.clone(), stopped.clone());
-        let [at_socket, at_port] = self.api_layers(parts, &own, &stopped);
+        let services = self.services(node, own.node_id.clone(), stopped.clone());
+        let [at_socket, at_port] = self.api_layers(node, &own, &stopped);
         issuers.set_local(services.certificates.clone(), self.directory.clone());
         let Services { leadership, .. } = &services;
         let clients = ControlClients::default();
@@ -209,7 +209,7 @@ impl ManagerRuntime {
         };
         let (end, on_socket, on_port) = tokio::join!(until, on_socket, on_port);
         let is_background_stopped = stop_all(background, STOP_TIMEOUT).await;
-        record_other_managers(&parts.remotes, &directory, &own.node_id);
+        record_other_managers(&node.remotes, &directory, &own.node_id);
         issuers.clear_local();
         sources.manager.store(None);
         if !stop_all(threads, STOP_TIMEOUT).await || !is_background_stopped {
@@ -232,7 +232,7 @@ impl ManagerRuntime {
     /// and for the remote API.
     fn api_layers(
         &self,
-        parts: &NodeContext,
+        node: &NodeContext,
         own: &Subject,
         end: &service::ShutdownSignal,
     ) -> [ApiLayer; 2] {
@@ -240,11 +240,11 @@ impl ManagerRuntime {
         let proxy = Proxy::new(
             self.directory.clone(),
             connections,
-            parts.timing.leader_wait_timeout(),
+            node.timing.leader_wait_timeout(),
             end.clone(),
         );
         [ApiListener::Socket, ApiListener::Network].map(|listener| {
-            let (store, clock) = (self.store.clone(), parts.given.environment.clock.clone());
+            let (store, clock) = (self.store.clone(), node.context.environment.clock.clone());
             let view = Arc::new(move || store.view());
             ApiLayer::new(Access { listener, own: own.clone(), view, clock }, Some(proxy.clone()))
         })
@@ -253,13 +253,13 @@ impl ManagerRuntime {
     /// Creates the services of this manager.
     fn services(
         &self,
-        parts: &NodeContext,
+        node: &NodeContext,
         node_id: NodeId,
         end: service::ShutdownSignal,
     ) -> Services {
-        let (given, handle) = (&parts.given, parts.dispatcher_handle.clone());
+        let (context, handle) = (&node.context, node.dispatcher_handle.clone());
         let (store, raft) = (&self.store, &self.raft);
-        let clock = given.environment.clock.clone();
+        let clock = context.environment.clock.clone();
         let leadership = service::RaftReader {
             store: store.clone(),
             reads: raft.recipient(),
@@ -270,7 +270,7 @@ impl ManagerRuntime {
             advisor: Advisor::new(leadership.clone(), clock),
             watch: Watch::new(store.clone(), raft.recipient(), end.clone()),
             certificates: CaService::new(leadership.clone(), node_id.clone(), end.clone()),
-            diagnostics: Diagnostics::new(given.census.clone()),
+            diagnostics: Diagnostics::new(context.registry.clone()),
             raft: service::Raft::new(self.directory.clone(), raft.recipient()),
             membership: Membership::new(
                 store.clone(),
@@ -290,8 +290,8 @@ impl ManagerRuntime {
 }
 
 /// Binds the control socket and the remote API, and records their addresses.
-async fn bind_listeners(parts: &NodeContext) -> Result<(ControlSocket, RemoteListener)> {
-    let NodeContext { configuration, state, .. } = parts;
+async fn bind_listeners(node: &NodeContext) -> Result<(ControlSocket, RemoteListener)> {
+    let NodeContext { configuration, state, .. } = node;
     let socket = ControlSocket::bind(&configuration.listen_control_api).await?;
     let listens = configuration.listen_remote_api;
     let port = RemoteListener::bind(listens).await;
@@ -299,7 +299,7 @@ async fn bind_listeners(parts: &NodeContext) -> Result<(ControlSocket, RemoteLis
     let addresses = ListenAddresses {
         remote_api: Some(port.address()),
         control_api: path::absolute(&configuration.listen_control_api).ok(),
-        metrics: parts.metrics,
+        metrics: node.metrics,
     };
     addresses.write(state.path())?;
     Ok((socket, port))
@@ -342,14 +342,14 @@ async fn serve_while_joining<T>(
 }
 
 async fn start_log(
-    given: &DaemonContext,
+    context: &DaemonContext,
     folder: &Path,
     identity: &Identity,
 ) -> Result<(ActorThread, Address<log::Writer>)> {
     let (disk, cipher) = (FileDisk::new(folder), LogCipher::new(identity.data_key()?));
-    let (census, on_lost) = (given.census.clone(), on_lost(given));
+    let (registry, on_lost) = (context.registry.clone(), on_lost(context));
     let started = ActorThread::start("log", async move || {
-        let tree = Tree::root("log", tree::LOG, census, on_lost);
+        let tree = Tree::root("log", tree::LOG, registry, on_lost);
         let LogTree { writer } = LogTree::start(&tree, disk, cipher, log::Options::default());
         (tree, writer)
     });
@@ -373,11 +373,11 @@ async fn start_core(
     wiring: RaftWiring,
     identity: Identity,
 ) -> Result<((Store, Address<RaftNode>), ActorThread, ActorThread)> {
-    let given = &node.given;
+    let context = &node.context;
     let bound = roles::RaftClient::default();
-    let parts = LeaderDependencies {
+    let node = LeaderDependencies {
         node_id: identity.node_id().clone(),
-        environment: given.environment.clone(),
+        environment: context.environment.clone(),
         dispatcher_handle: node.dispatcher_handle.clone(),
         signer: Arc::new(RootSigner),
         raft: bound.clone(),
@@ -385,10 +385,10 @@ async fn start_core(
     };
     let (give_store, store) = oneshot::channel::<Store>();
     let (give_leadership, leadership) = oneshot::channel::<Address<Leadership>>();
-    let (environment, census) = (given.environment.clone(), given.census.clone());
-    let (core_lost, on_fatal) = (on_lost(given), on_fatal(given, wiring.on_removed.clone()));
+    let (environment, registry) = (context.environment.clone(), context.registry.clone());
+    let (core_lost, on_fatal) = (on_lost(context), on_fatal(context, wiring.on_removed.clone()));
     let core = ActorThread::start("core", async move || {
-        let tree = Tree::root("manager", tree::CORE, census, core_lost);
+        let tree = Tree::root("manager", tree::CORE, registry, core_lost);
         let core =
             CoreTree::start(&tree, &environment, config, async |store, memory, published| {
                 give_store.send(store.clone()).ok();
@@ -408,14 +408,14 @@ async fn start_core(
         bound.bind(raft.recipient(), raft.recipient());
         (tree, (store, raft))
     });
-    let (census, loops_lost) = (given.census.clone(), on_lost(given));
+    let (registry, loops_lost) = (context.registry.clone(), on_lost(context));
     let loops = async move {
         let store = store.await.map_err(io::Error::other)?;
         let loops = ActorThread::start("loops", async move || {
-            let tree = Tree::root("loops", tree::LOOPS, census, loops_lost);
+            let tree = Tree::root("loops", tree::LOOPS, registry, loops_lost);
             let bootstrap = Box::new(IdentityBootstrap(identity));
             let LoopsTree { leadership } =
-                LoopsTree::start(&tree, store, parts, bootstrap, on_fatal);
+                LoopsTree::start(&tree, store, node, bootstrap, on_fatal);
             (tree, leadership)
         });
         let (loops, leadership) = loops.await?;
@@ -429,8 +429,8 @@ async fn start_core(
 
 /// Returns the handler for fatal errors. A manager that was removed from the raft group continues
 /// as a worker; all other errors stop the process.
-fn on_fatal(given: &DaemonContext, on_removed: mpsc::Sender<()>) -> OnFatal {
-    let fatal_errors = given.fatal_errors.clone();
+fn on_fatal(context: &DaemonContext, on_removed: mpsc::Sender<()>) -> OnFatal {
+    let fatal_errors = context.fatal_errors.clone();
     Arc::new(move |fatal| match fatal {
         FatalError::Raft(raft::Error::Removed(_)) => drop(on_removed.try_send(())),
         FatalError::Raft(_) | FatalError::Cluster(_) | FatalError::TooLarge { .. } => {

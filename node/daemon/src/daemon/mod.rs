@@ -79,7 +79,7 @@ const DEMOTION_TIMEOUT: Duration = Duration::from_secs(16);
 
 /// A running node.
 pub struct Daemon {
-    parts: NodeContext,
+    node: NodeContext,
     manager: Option<ManagerRuntime>,
     renewer: Address<Renewer>,
     /// The threads of the proxy, of the agent, and of the metrics server if it is enabled.
@@ -92,13 +92,13 @@ pub struct Daemon {
 #[derive(Clone)]
 struct DaemonContext {
     environment: Environment,
-    census: ActorRegistry,
+    registry: ActorRegistry,
     fatal_errors: mpsc::Sender<anyhow::Error>,
 }
 
 /// What stays when this node becomes a manager or a worker.
 struct NodeContext {
-    given: DaemonContext,
+    context: DaemonContext,
     configuration: Configuration,
     timing: RaftTiming,
     credentials: Arc<Credentials>,
@@ -136,15 +136,15 @@ impl Daemon {
         removal::unmark(state.path())?;
         let credentials = identity.credentials()?;
         let (error_sender, mut fatal_errors) = mpsc::channel(FATAL_ERRORS_MAX);
-        let census = ActorRegistry::default();
-        let given = DaemonContext { environment, census, fatal_errors: error_sender };
+        let registry = ActorRegistry::default();
+        let context = DaemonContext { environment, registry, fatal_errors: error_sender };
         let (role_sender, role) = watch::channel(identity.subject().role);
         let remotes = PersistentRemotes::open(state.path(), configuration.join_addr.clone());
         let remotes = remotes.context("cannot read state.json in the state directory")?;
         let issuers = Arc::new(IssuerSelector::new(
             remotes.clone(),
             credentials.client_config()?,
-            given.environment.clock.clone(),
+            context.environment.clock.clone(),
         ));
         let removal = Removal::new(identity.node_id());
         let dispatcher_handle = DispatcherHandle::new(RaftGroup::default());
@@ -153,17 +153,17 @@ impl Daemon {
             credentials: credentials.clone(),
             issuer: Arc::new(ObservedIssuer { issuer: issuers.clone(), removal: removal.clone() }),
             role: role_sender,
-            environment: given.environment.clone(),
+            environment: context.environment.clone(),
         };
         let sources = metrics::MetricSources {
             node_id: identity.node_id().clone(),
             cluster_id: identity.cluster_id().clone(),
-            census: given.census.clone(),
+            registry: context.registry.clone(),
             manager: Arc::new(ArcSwapOption::empty()),
         };
         let node_id = identity.node_id().clone();
-        let parts = NodeContext {
-            given,
+        let node = NodeContext {
+            context,
             configuration: configuration.clone(),
             timing,
             credentials,
@@ -177,22 +177,22 @@ impl Daemon {
             state,
         };
         // Joining the raft group can take long. The agent starts first, so that its tasks do not wait.
-        let early = match ManagerRuntime::needs_join(&parts, &identity)? {
-            true => Some(start_agent(&parts, node_id.clone(), renewal.clone()).await?),
+        let early = match ManagerRuntime::needs_join(&node, &identity)? {
+            true => Some(start_agent(&node, node_id.clone(), renewal.clone()).await?),
             false => None,
         };
-        let manager = parts.begin_first(identity, &mut fatal_errors).await?;
+        let manager = node.begin_first(identity, &mut fatal_errors).await?;
         let (mut threads, renewer) = match early {
             Some(agent) => agent,
-            None => start_agent(&parts, node_id, renewal).await?,
+            None => start_agent(&node, node_id, renewal).await?,
         };
-        threads.extend(parts.start_metrics(metrics).await?);
-        Ok(Self { parts, manager, renewer, threads, fatal_errors, role })
+        threads.extend(node.start_metrics(metrics).await?);
+        Ok(Self { node, manager, renewer, threads, fatal_errors, role })
     }
 
     /// Runs the node until `shutdown` resolves or a part fails. Tasks keep running afterwards.
     pub async fn run(self, shutdown: impl Future<Output = ()> + Send) -> Result<()> {
-        let Self { parts, mut manager, renewer, threads, mut fatal_errors, mut role } = self;
+        let Self { node, mut manager, renewer, threads, mut fatal_errors, mut role } = self;
         let mut shutdown = std::pin::pin!(shutdown);
         let run = async {
             tracing::info!("node is ready");
@@ -201,7 +201,7 @@ impl Daemon {
                 let ended =
                     wait_for_exit(shutdown.as_mut(), &mut fatal_errors, &mut role, is_manager);
                 let end = match manager.take() {
-                    Some(manager) => Box::pin(parts.serve(manager, ended)).await?,
+                    Some(manager) => Box::pin(node.serve(manager, ended)).await?,
                     None => ended.await,
                 };
                 let is_removed = match end {
@@ -215,7 +215,7 @@ impl Daemon {
                     if is_removed {
                         wait_for_demotion(&renewer, new_role).await;
                     }
-                    parts.retry_start_manager().await
+                    node.retry_start_manager().await
                 };
                 let is_manager = *role.borrow() == NodeRole::Manager;
                 let ended =
@@ -271,7 +271,7 @@ async fn wait_for_demotion(renewer: &Address<Renewer>, mut role: watch::Receiver
 impl NodeContext {
     /// Reads the current identity of this node.
     fn identity(&self) -> Result<Identity> {
-        let now = self.given.environment.clock.now();
+        let now = self.context.environment.clock.now();
         let identity = Identity::existing(&self.state.folder(CERTIFICATES)?, &now)?;
         identity.context("node identity files missing: restore certificates/ from a backup")
     }
@@ -279,9 +279,9 @@ impl NodeContext {
     /// Starts the thread that serves metrics, if they are enabled.
     async fn start_metrics(&self, server: Option<metrics::Server>) -> Result<Option<ActorThread>> {
         let Some(server) = server else { return Ok(None) };
-        let (sources, lost) = (self.sources.clone(), on_lost(&self.given));
+        let (sources, lost) = (self.sources.clone(), on_lost(&self.context));
         let started = ActorThread::start_detaching("metrics", async move || {
-            let tree = Tree::root("metrics", tree::AGENT, sources.census.clone(), lost);
+            let tree = Tree::root("metrics", tree::AGENT, sources.registry.clone(), lost);
             let server = Rc::new(server);
             supervise(&tree, "server", move || {
                 let (server, sources) = (server.clone(), sources.clone());
@@ -407,7 +407,7 @@ async fn identity(
 
 /// Returns the handler for a failed supervision tree. It stops the process, which would otherwise
 /// seem to run without that part.
-fn on_lost(given: &DaemonContext) -> impl FnOnce(TreeFailed) + Send + use<> {
-    let fatal_errors = given.fatal_errors.clone();
+fn on_lost(context: &DaemonContext) -> impl FnOnce(TreeFailed) + Send + use<> {
+    let fatal_errors = context.fatal_errors.clone();
     move |lost| drop(fatal_errors.try_send(lost.into()))
 }

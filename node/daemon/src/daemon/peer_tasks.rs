@@ -29,10 +29,10 @@ pub(super) struct PeerTasks {
 impl PeerTasks {
     /// Starts the threads `transport` and `peers`. The tasks of the second one read all nodes or
     /// connections, which must not delay raft messages.
-    pub(super) async fn start(self, parts: &NodeContext) -> Result<Vec<ActorThread>> {
+    pub(super) async fn start(self, node: &NodeContext) -> Result<Vec<ActorThread>> {
         let Self { transport, raft, announcer, connections, store, ip } = self;
-        let given = &parts.given;
-        let (registry, lost) = (given.census.clone(), on_lost(given));
+        let context = &node.context;
+        let (registry, lost) = (context.registry.clone(), on_lost(context));
         let transport = ActorThread::start_detaching("transport", async move || {
             let tree = Tree::root("transport", tree::CORE, registry, lost);
             // The queues from raft outlive an incarnation.
@@ -44,8 +44,8 @@ impl PeerTasks {
             (tree, ())
         });
         let (transport, ()) = transport.await.context("cannot start transport thread")?;
-        let (registry, lost) = (given.census.clone(), on_lost(given));
-        let (clock, remotes) = (given.environment.clock.clone(), parts.remotes.clone());
+        let (registry, lost) = (context.registry.clone(), on_lost(context));
+        let (clock, remotes) = (context.environment.clock.clone(), node.remotes.clone());
         let peers = ActorThread::start_detaching("peers", async move || {
             let tree = Tree::root("peers", tree::CORE, registry, lost);
             let directory = announcer.directory.clone();

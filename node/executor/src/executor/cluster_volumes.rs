@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use actors_agent::agent::port::StorageError;
+use actors_agent::agent::traits::StorageError;
 use actors_runtime::csi::PluginError;
 use futures_util::future::join_all;
 use node_os::atomic_file::{MODE_PRIVATE, sync_folder, write_durable};

@@ -13,7 +13,7 @@ mod volumes;
 use std::{collections::BTreeSet, rc::Rc};
 
 use actors_agent::{
-    agent::port::{Controller, Executor, ExecutorError, NetworkChannels, NodeStorage, Payloads},
+    agent::traits::{Controller, Executor, ExecutorError, NetworkChannels, NodeStorage, Payloads},
     published_ports::table::RouteTable,
 };
 use clap::ValueEnum;

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use actors_agent::agent::port::{ExecutorError, Payloads};
+use actors_agent::agent::traits::{ExecutorError, Payloads};
 use bytes::Bytes;
 use nix::{
     sys::statfs::{TMPFS_MAGIC, statfs},

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, rc::Rc};
 
-use actors_agent::agent::port::{NodeStorage, StorageError, StorageFuture};
+use actors_agent::agent::traits::{NodeStorage, StorageError, StorageFuture};
 use actors_runtime::csi::PluginError;
 use futures_util::future::LocalBoxFuture;
 use protocol::{

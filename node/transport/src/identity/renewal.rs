@@ -39,7 +39,7 @@ pub trait Issuer: Send + Sync + 'static {
 
 /// The dependencies of the renewer.
 #[derive(Clone)]
-pub struct RenewerPorts {
+pub struct RenewerDependencies {
     /// The folder with the identity's files.
     pub folder: PathBuf,
     /// Presents the new certificate.
@@ -78,7 +78,7 @@ pub struct UpdateRoots {
 
 /// Renews the certificate. It runs as long as the node.
 pub struct Renewer {
-    ports: RenewerPorts,
+    dependencies: RenewerDependencies,
     random: StdRng,
     /// When to renew the current certificate, in seconds since 1970.
     due_seconds: i64,
@@ -126,11 +126,11 @@ pub(super) enum RenewalError {
 
 impl Renewer {
     /// Returns the constructor for supervision. Each incarnation starts with the certificate on disk.
-    pub fn factory(ports: RenewerPorts) -> impl FnMut(Incarnation) -> Self {
+    pub fn factory(dependencies: RenewerDependencies) -> impl FnMut(Incarnation) -> Self {
         move |incarnation| {
-            let random = ports.environment.entropy.fork("renewer", incarnation.0);
+            let random = dependencies.environment.entropy.fork("renewer", incarnation.0);
             Self {
-                ports: ports.clone(),
+                dependencies: dependencies.clone(),
                 random,
                 due_seconds: 0,
                 window: Validity { not_before_seconds: 0, not_after_seconds: 0 },
@@ -146,7 +146,7 @@ impl Renewer {
 
     /// Loads the certificate on disk, which may be newer than the one in use.
     fn load(&mut self, ctx: &mut Context<Self>) {
-        let RenewerPorts { folder, credentials, environment, .. } = &self.ports;
+        let RenewerDependencies { folder, credentials, environment, .. } = &self.dependencies;
         let loaded = load(Files::new(folder), &environment.clock.now());
         let loaded = loaded.map_err(RenewalError::from).and_then(|identity| {
             credentials.replace(&identity.chain.certificates, &identity.key_file.key)?;
@@ -170,12 +170,12 @@ impl Renewer {
 
     /// Returns the remaining validity of the certificate; negative if it is not valid.
     fn valid_seconds(&self) -> i64 {
-        valid_seconds(self.window, &self.ports.environment.clock.now())
+        valid_seconds(self.window, &self.dependencies.environment.clock.now())
     }
 
     /// Returns the time until the certificate is due for renewal.
     fn until_due(&self) -> Duration {
-        let now = self.ports.environment.clock.now();
+        let now = self.dependencies.environment.clock.now();
         let seconds = match valid_seconds(self.window, &now) {
             0.. => self.due_seconds.saturating_sub(now.seconds),
             _ => 0,
@@ -207,7 +207,7 @@ impl Renewer {
 
     /// Publishes the role of this node.
     fn publish_role(&self, role: NodeRole) {
-        self.ports.role.send_if_modified(|current| std::mem::replace(current, role) != role);
+        self.dependencies.role.send_if_modified(|current| std::mem::replace(current, role) != role);
     }
 
     /// Waits until the certificate is due for renewal, and renews it.
@@ -222,7 +222,7 @@ impl Renewer {
         if std::mem::replace(&mut self.trying, true) {
             return;
         }
-        let renewed = renew_certificate(self.ports.clone()).into_actor(self);
+        let renewed = renew_certificate(self.dependencies.clone()).into_actor(self);
         ctx.spawn(renewed.map(|renewed, renewer, ctx| renewer.renewal_finished(ctx, renewed)));
     }
 
@@ -298,7 +298,7 @@ impl Renewer {
     /// Trusts the roots, or tries again later. A manager sends them only once, but a full disk may have space
     /// again, or a new certificate may verify against them.
     fn trust(&mut self, ctx: &mut Context<Self>, root_pem: Bytes) {
-        let trusted = install_roots(self.ports.clone(), root_pem.clone()).into_actor(self);
+        let trusted = install_roots(self.dependencies.clone(), root_pem.clone()).into_actor(self);
         // Concurrent updates could finish in any order.
         ctx.wait(trusted.map(|trusted, renewer, ctx| match trusted {
             Ok(true) => {
@@ -362,7 +362,7 @@ impl Handler<NodeUpdated> for Renewer {
     type Result = ();
 
     fn handle(&mut self, NodeUpdated { role, rotates }: NodeUpdated, ctx: &mut Context<Self>) {
-        let expected = Some(role).filter(|role| *role != *self.ports.role.borrow());
+        let expected = Some(role).filter(|role| *role != *self.dependencies.role.borrow());
         // A role that is already expected has a scheduled attempt.
         let is_news = expected.is_some() && expected != self.expected;
         self.expected = expected;
@@ -376,9 +376,9 @@ impl Handler<NodeUpdated> for Renewer {
 
 /// Requests a certificate for a new key, writes both to disk, and uses them for new connections.
 pub(super) async fn renew_certificate(
-    ports: RenewerPorts,
+    dependencies: RenewerDependencies,
 ) -> Result<(Validity, NodeRole), RenewalError> {
-    let RenewerPorts { folder, credentials, issuer, environment, .. } = ports;
+    let RenewerDependencies { folder, credentials, issuer, environment, .. } = dependencies;
     let key = authority::generate_key().map_err(Error::from)?;
     let csr = csr::signing_request(&key).map_err(Error::from)?;
     let issued = issuer.issue(csr).await.map_err(RenewalError::NotIssued)?;
@@ -425,8 +425,11 @@ fn untrusted(invalid: InvalidCertificate) -> RenewalError {
 
 /// Writes new roots to disk and trusts them for new connections. Returns whether they differ from the old
 /// ones.
-async fn install_roots(ports: RenewerPorts, root_pem: Bytes) -> Result<bool, RenewalError> {
-    let RenewerPorts { folder, credentials, environment, .. } = ports;
+async fn install_roots(
+    dependencies: RenewerDependencies,
+    root_pem: Bytes,
+) -> Result<bool, RenewalError> {
+    let RenewerDependencies { folder, credentials, environment, .. } = dependencies;
     let now = environment.clock.now();
     let written = tokio::task::spawn_blocking(move || {
         let files = Files::new(&folder);

@@ -2,7 +2,7 @@
 
 use actors_security::ca::{
     Signer,
-    port::{Error, SigningRequest},
+    traits::{Error, SigningRequest},
 };
 use bytes::Bytes;
 

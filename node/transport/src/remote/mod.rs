@@ -1,6 +1,5 @@
 //! Connections between nodes: the port for other nodes, and the clients for other managers.
 
-mod broker;
 mod connections;
 mod dial;
 mod gossip_relay;
@@ -10,12 +9,9 @@ pub mod peer;
 mod presented_certificate;
 mod raft_transport;
 mod rejections;
+mod selector;
 
 pub use self::{
-    broker::{
-        BrokerConfig, DedicatedThread, NodeUpdateHandler, PersistentRemotes, Removal,
-        WeightedBroker,
-    },
     connections::PeerConnections,
     dial::{Error as DialError, ExpectedPeer, ManagerConnection, dial},
     gossip_relay::relay_gossip,
@@ -24,9 +20,17 @@ pub use self::{
     peer::{ClientCertificate, Peer},
     presented_certificate::PresentedCertificate,
     raft_transport::{ChunkAssembler, ChunkError, RaftTransport, TransportConfig, TransportWorker},
+    selector::{
+        DedicatedThread, NodeUpdateHandler, PersistentRemotes, Removal, SelectorConfig,
+        WeightedSelector,
+    },
 };
 pub use crate::managers::addresses::MemberAddresses;
 pub use node_os::error_chain::error_chain;
 
 pub use self::dial::start_http2;
 pub use self::raft_transport::ADDRESS;
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::selector::{SelectorConfig as BrokerConfig, WeightedSelector as WeightedBroker};

@@ -2,7 +2,7 @@
 
 use protocol::wire::{LogContext, LogSelector, LogStream, LogSubscriptionOptions};
 
-use crate::agent::port::LogOptions;
+use crate::agent::traits::LogOptions;
 
 /// Whether a subscription selects a task.
 pub(super) fn is_selected(selector: &LogSelector, task: &LogContext) -> bool {

@@ -17,7 +17,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
-use super::port::{Manager, ManagerError};
+use super::traits::{Manager, ManagerError};
 
 use selected_logs::SelectedLogs;
 pub(super) use selected_logs::TaskControllers;

@@ -20,7 +20,7 @@ use super::{
     logic::{is_selected, log_options, skipped_lines},
     task_log::{self, LogItem, LogSource, SentLogs, WantedLines},
 };
-use crate::agent::port::{Controller, LogOptions};
+use crate::agent::traits::{Controller, LogOptions};
 
 /// Lines are sent together until they have this size.
 const BATCH_BYTES: usize = 64 << 10;

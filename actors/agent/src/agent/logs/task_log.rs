@@ -19,7 +19,7 @@ use protocol::{
 };
 use tokio::time::sleep;
 
-use crate::agent::port::{Controller, ExecutorError, LogLine, LogOptions};
+use crate::agent::traits::{Controller, ExecutorError, LogLine, LogOptions};
 
 /// The delay before a log is opened again that was interrupted.
 const REOPEN_DELAY: Duration = Duration::from_secs(1);

@@ -14,7 +14,7 @@ use super::{
     SelectedLogs, SentLogs, TaskControllers,
     logic::{is_selected, log_options, skipped_lines},
 };
-use crate::agent::port::{Controller, ExecutorError, LogLine, LogOptions};
+use crate::agent::traits::{Controller, ExecutorError, LogLine, LogOptions};
 
 #[test]
 fn tasks_are_selected_by_task_service_or_node() {

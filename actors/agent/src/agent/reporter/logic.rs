@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::Bound};
 use prost::Message;
 use protocol::{id::TaskId, wire::TaskStatus};
 
-use crate::agent::port::ManagerError;
+use crate::agent::traits::ManagerError;
 
 /// The largest number of statuses in one call.
 pub(super) const BATCH_STATUSES_MAX: usize = 1000;

@@ -17,8 +17,8 @@ use protocol::{
 use super::{
     AgentContext,
     abort_on_drop::AbortOnDrop,
-    port::ManagerError,
     session::{ReopenSession, SessionClosed, SessionFailed, SessionOpened},
+    traits::ManagerError,
 };
 
 use logic::{ReportDecision, StatusQueue, decide};

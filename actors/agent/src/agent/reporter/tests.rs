@@ -8,7 +8,7 @@ use protocol::{
 };
 
 use super::logic::{BATCH_BYTES, BATCH_STATUSES_MAX, ReportDecision, StatusQueue, decide};
-use crate::agent::port::ManagerError;
+use crate::agent::traits::ManagerError;
 
 fn at(state: TaskState) -> TaskStatus {
     TaskStatus { state: state.into(), ..TaskStatus::default() }

@@ -25,8 +25,8 @@ use super::{
     heartbeats::{RESPONSE_TIMEOUT, send_heartbeats},
     logs::follow_subscriptions,
     networks::follow_networks,
-    port::{Manager, ManagerError, ManagerStream, SessionUpdate},
     routes::follow_routes,
+    traits::{Manager, ManagerError, ManagerStream, SessionUpdate},
     volumes::VolumePublisher,
 };
 
@@ -82,7 +82,7 @@ struct ActiveSession {
 impl Session {
     pub(super) fn new(shared: Rc<AgentContext>, incarnation: Incarnation) -> Self {
         let random = shared.environment.entropy.fork("agent/session", incarnation.0);
-        let tls_info = shared.ports.tls_info.clone();
+        let tls_info = shared.dependencies.tls_info.clone();
         Self {
             tls_info,
             disk_error: shared.disk_error.subscribe(),
@@ -220,7 +220,7 @@ impl Session {
             }
             Command::FollowExecs => {
                 let tasks = self.shared.controllers.clone();
-                let storage = self.shared.ports.executor.storage();
+                let storage = self.shared.dependencies.executor.storage();
                 let followed = follow_execs(self.active().manager.clone(), tasks, storage);
                 let work = AbortOnDrop::spawn(ctx, followed, |_: &mut Self, (), _| {});
                 self.active().executing = Some(work);
@@ -246,7 +246,7 @@ impl Session {
                 ctx.spawn(wrap_future::<_, Self>(sent).map(|_, _, _| ()));
             }
             Command::ReportDuplicate(error) => {
-                self.shared.ports.managers.apply_update(SessionUpdate::Duplicate(error));
+                self.shared.dependencies.managers.apply_update(SessionUpdate::Duplicate(error));
             }
         }
     }
@@ -256,7 +256,7 @@ impl Session {
     }
 
     fn describe(&mut self) -> impl Future<Output = Option<Box<wire::NodeDescription>>> + use<> {
-        let executor = self.shared.ports.executor.clone();
+        let executor = self.shared.dependencies.executor.clone();
         let tls_info = Some(self.tls_info.borrow_and_update().clone());
         let disk_error = self.disk_error.borrow_and_update().clone();
         async move {
@@ -287,7 +287,7 @@ impl Session {
     }
 
     fn begin_open(&mut self, request: wire::SessionRequest, ctx: &mut Context<Self>) {
-        let chosen = self.shared.ports.managers.select();
+        let chosen = self.shared.dependencies.managers.select();
         let opened = async move {
             let opened = timeout(RESPONSE_TIMEOUT, async move {
                 let manager = chosen.await?;
@@ -366,7 +366,7 @@ impl Session {
     fn register(&mut self, id: String, ctx: &mut Context<Self>) {
         let session_number = self.session_number;
         let manager = self.active().manager.clone();
-        if let Some(storage) = self.shared.ports.executor.storage() {
+        if let Some(storage) = self.shared.dependencies.executor.storage() {
             let (shared, manager, session_id) = (self.shared.clone(), manager.clone(), id.clone());
             let published = VolumePublisher { shared, storage, manager, session_id }.run();
             let work = AbortOnDrop::spawn(ctx, published, |_: &mut Self, (), _| {});
@@ -392,7 +392,7 @@ impl Session {
     }
 
     fn start_heartbeats(&mut self, id: String, ctx: &mut Context<Self>) {
-        let managers = self.shared.ports.managers.clone();
+        let managers = self.shared.dependencies.managers.clone();
         let manager = self.active().manager.clone();
         let heartbeats =
             managers.run_heartbeats(Box::new(move || send_heartbeats(manager, id).boxed_local()));
@@ -402,25 +402,25 @@ impl Session {
         self.active().heartbeats = Some(work);
     }
 
-    /// Passes the updates of a session message to the connection broker, and returns the session
+    /// Passes the updates of a session message to the manager selector, and returns the session
     /// ID.
     fn handle_message(&mut self, message: wire::SessionMessage) -> String {
         let id = message.session_id.clone();
         for update in self.seen_updates.changed(message) {
-            self.shared.ports.managers.apply_update(update);
+            self.shared.dependencies.managers.apply_update(update);
         }
         id
     }
 
     fn read_routes(&mut self, ctx: &mut Context<Self>) {
-        let Some(table) = self.shared.ports.executor.routes() else { return };
+        let Some(table) = self.shared.dependencies.executor.routes() else { return };
         let manager = self.active().manager.clone();
         let followed = follow_routes(move || manager.listen_routes(), table);
         self.active().routing = Some(AbortOnDrop::spawn(ctx, followed, |_: &mut Self, (), _| {}));
     }
 
     fn read_networks(&mut self, ctx: &mut Context<Self>) {
-        let Some(channels) = self.shared.ports.executor.networks() else { return };
+        let Some(channels) = self.shared.dependencies.executor.networks() else { return };
         let manager = self.active().manager.clone();
         let followed = follow_networks(move |reports| manager.listen_networks(reports), channels);
         let work = AbortOnDrop::spawn(ctx, followed, |_: &mut Self, (), _| {});

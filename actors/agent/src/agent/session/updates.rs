@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use protocol::wire;
 
-use crate::agent::port::SessionUpdate;
+use crate::agent::traits::SessionUpdate;
 
 /// The last values that managers have sent, over all sessions.
 #[derive(Debug, Default)]

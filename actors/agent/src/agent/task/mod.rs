@@ -21,7 +21,7 @@ use super::{
     Agent, GetAssignment, TaskRemoved, TaskStatusChanged,
     abort_on_drop::AbortOnDrop,
     logs::TaskControllers,
-    port::{Controller, Executor, ExecutorError, Payloads},
+    traits::{Controller, Executor, ExecutorError, Payloads},
     volumes::AssignedVolumes,
 };
 

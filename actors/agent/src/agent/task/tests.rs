@@ -19,7 +19,7 @@ use super::logic::{
         Operation, RetryDecision, RuntimeStatus, apply_result, next_operation, operation,
     },
 };
-use crate::agent::{Assignment, port::ExecutorError};
+use crate::agent::{Assignment, traits::ExecutorError};
 
 const EVERY: [TaskState; 14] = [
     New, Pending, Assigned, Accepted, Preparing, Ready, Starting, Running, Complete, Shutdown,

@@ -11,8 +11,8 @@ use tokio::{task::LocalSet, time::sleep};
 
 use super::manager::{Node, task};
 use crate::agent::{
-    port::{ExecutorError, SessionUpdate},
     simulated::{MemoryDatabase, SimulatedExecutor},
+    traits::{ExecutorError, SessionUpdate},
 };
 
 /// Runs a test on one thread with the paused clock, as the agent runs on its own thread.
@@ -97,7 +97,7 @@ fn unassigned_task_is_removed_completely() {
         node.until("removed", |node| node.machine.present().is_empty()).await;
         node.until("forgotten", |node| node.database.stored(&a()).is_none()).await;
         let left = |node: &Node| {
-            node.census.report().iter().all(|actor| !actor.path.starts_with("agent/task"))
+            node.registry.report().iter().all(|actor| !actor.path.starts_with("agent/task"))
         };
         node.until("its actor has ended", left).await;
     });

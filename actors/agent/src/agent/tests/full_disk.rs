@@ -13,7 +13,7 @@ use super::{
     actors::simulate,
     manager::{Node, task},
 };
-use crate::agent::port::ExecutorError;
+use crate::agent::traits::ExecutorError;
 
 /// The error of the disk in the last description that the manager has received.
 fn disk_error(node: &Node) -> Option<String> {

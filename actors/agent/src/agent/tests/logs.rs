@@ -13,7 +13,7 @@ use super::{
     actors::simulate,
     manager::{Node, task},
 };
-use crate::agent::port::LogLine;
+use crate::agent::traits::LogLine;
 
 const SERVICE: &str = "web";
 

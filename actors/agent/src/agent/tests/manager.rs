@@ -26,10 +26,10 @@ use tokio::{
 };
 
 use crate::agent::{
-    Ports,
-    port::{ConnectionBroker, Manager, ManagerError, ManagerFuture, ManagerStream, SessionUpdate},
+    AgentDependencies,
     simulated::{MemoryDatabase, SimulatedExecutor},
     start,
+    traits::{Manager, ManagerError, ManagerFuture, ManagerSelector, ManagerStream, SessionUpdate},
 };
 
 /// A simulated manager. Clones share it.
@@ -188,7 +188,7 @@ impl Scripted {
     }
 }
 
-impl ConnectionBroker for Scripted {
+impl ManagerSelector for Scripted {
     fn select(&self) -> ManagerFuture<Arc<dyn Manager>> {
         let manager = self.clone();
         Box::pin(async move { manager.check().map(|()| Arc::new(manager) as Arc<dyn Manager>) })
@@ -301,22 +301,22 @@ pub(super) struct Node {
     pub(super) machine: SimulatedExecutor,
     pub(super) database: MemoryDatabase,
     pub(super) tls_info: watch::Sender<wire::NodeTlsInfo>,
-    pub(super) census: ActorRegistry,
+    pub(super) registry: ActorRegistry,
 }
 
 impl Node {
     /// Starts the agent of the daemon. Aborting the tree kills it.
     pub(super) fn boot(&self) -> Tree {
         let budget = RestartBudget { restarts: 5, window: Duration::from_secs(60) };
-        let tree = Tree::root("agent", budget, self.census.clone(), |lost| panic!("{lost}"));
-        let ports = Ports {
+        let tree = Tree::root("agent", budget, self.registry.clone(), |lost| panic!("{lost}"));
+        let dependencies = AgentDependencies {
             managers: Rc::new(self.manager.clone()),
             executor: Rc::new(self.machine.clone()),
             database: Rc::new(self.database.clone()),
             tls_info: self.tls_info.subscribe(),
         };
         let environment = Environment { clock: Arc::new(Fixed), entropy: Entropy::new(1) };
-        start(&tree, self.census.clone(), ports, environment);
+        start(&tree, self.registry.clone(), dependencies, environment);
         tree
     }
 

@@ -13,7 +13,7 @@ use super::{
     actors::simulate,
     manager::{Node, task},
 };
-use crate::agent::port::{ManagerError, Payloads};
+use crate::agent::traits::{ManagerError, Payloads};
 
 fn secret(id: &str, data: &'static str) -> Item {
     let spec = wire::SecretSpec { data: data.into(), ..Default::default() };

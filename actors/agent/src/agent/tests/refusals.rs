@@ -9,7 +9,7 @@ use super::{
     actors::simulate,
     manager::{Node, task},
 };
-use crate::agent::port::{ExecutorError, ManagerError, SessionUpdate};
+use crate::agent::traits::{ExecutorError, ManagerError, SessionUpdate};
 
 fn removed() -> ManagerError {
     ManagerError::Removed("node n was removed from swarm".to_owned())

@@ -9,7 +9,7 @@ use super::{
     actors::simulate,
     manager::{Node, task},
 };
-use crate::agent::port::{ExecutorError, ManagerError};
+use crate::agent::traits::{ExecutorError, ManagerError};
 
 /// A node without a daemon. Its tasks run, and the manager knows that.
 async fn stopped_node() -> (Node, Vec<TaskId>) {

@@ -13,7 +13,7 @@ use protocol::{
 
 use crate::agent::{
     logic::{Command, DatabaseBatch, TaskTable},
-    port::{DatabaseChange, StoredTask},
+    traits::{DatabaseChange, StoredTask},
 };
 
 fn id(task: &str) -> TaskId {

@@ -2,9 +2,9 @@
 //! tasks wait for them. A removed node unpublishes all.
 
 mod logic;
-pub(super) mod port;
 #[cfg(test)]
 mod tests;
+pub(super) mod traits;
 
 use std::{collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};
 
@@ -26,11 +26,11 @@ use tokio::{
 
 use self::{
     logic::{VolumeStep, VolumeTable},
-    port::NodeStorage,
+    traits::NodeStorage,
 };
 use super::{
     Agent, AgentContext,
-    port::{ExecutorError, Manager},
+    traits::{ExecutorError, Manager},
 };
 
 /// How long a task waits for its volumes before its status says so.

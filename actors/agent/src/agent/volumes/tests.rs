@@ -13,7 +13,7 @@ use protocol::wire::{
 };
 
 use super::{
-    port::{StorageError, StorageFuture},
+    traits::{StorageError, StorageFuture},
     *,
 };
 use crate::agent::Assignment;

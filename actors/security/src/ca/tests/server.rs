@@ -24,7 +24,7 @@ use tokio::{task::LocalSet, time::sleep};
 use super::calls::view;
 use crate::ca::{
     Server, Signer,
-    port::{Error, SigningRequest, testing::signer},
+    traits::{Error, SigningRequest, testing::signer},
 };
 
 /// A test signer that can be made unavailable.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use actors_agent::agent::port::ExecutorError;
+use actors_agent::agent::traits::ExecutorError;
 use bollard::query_parameters::ListContainersOptions;
 use futures_util::future::join_all;
 use protocol::id::TaskId;

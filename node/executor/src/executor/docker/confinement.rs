@@ -3,7 +3,7 @@
 
 use std::{fs, ops::Range};
 
-use actors_agent::agent::port::ExecutorError;
+use actors_agent::agent::traits::ExecutorError;
 use bollard::models::{ContainerCreateBody, Mount};
 use nix::unistd::geteuid;
 use serde_json::Value;

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use actors_agent::agent::port::{ExecStreams, ExecutorError, LogLine, LogOptions, Payloads};
+use actors_agent::agent::traits::{ExecStreams, ExecutorError, LogLine, LogOptions, Payloads};
 use bollard::{
     Docker, models::NetworkConnectRequest, query_parameters::CreateContainerOptionsBuilder,
 };

@@ -3,7 +3,7 @@
 
 use std::{os::unix::fs::FileTypeExt, time::Duration};
 
-use actors_agent::agent::port::ExecutorError;
+use actors_agent::agent::traits::ExecutorError;
 use bollard::models::{ContainerCreateBody, DeviceMapping};
 use protocol::wire::{self, mount::Type, task_spec::Runtime};
 use tokio::{fs, time::timeout};

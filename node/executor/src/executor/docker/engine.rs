@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use actors_agent::agent::port::ExecutorError;
+use actors_agent::agent::traits::ExecutorError;
 use bollard::{API_DEFAULT_VERSION, BollardRequest, ClientVersion, Docker, errors::Error};
 use http::{Uri, uri::PathAndQuery};
 use protocol::address::Address;

@@ -5,7 +5,7 @@
 
 use std::{fs, future::pending, io::ErrorKind, pin::Pin, rc::Rc, time::Duration};
 
-use actors_agent::agent::port::{ExecControl, ExecStreams, ExecutorError};
+use actors_agent::agent::traits::{ExecControl, ExecStreams, ExecutorError};
 use bollard::{
     Docker,
     container::LogOutput,

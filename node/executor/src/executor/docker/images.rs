@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use actors_agent::agent::port::ExecutorError;
+use actors_agent::agent::traits::ExecutorError;
 use actors_runtime::supervision::ExponentialBackoff;
 use bollard::{Docker, errors::Error, query_parameters::CreateImageOptionsBuilder};
 use futures_util::TryStreamExt;

@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, future::ready, mem, rc::Rc};
 
-use actors_agent::agent::port::{ExecutorError, LogLine, LogOptions};
+use actors_agent::agent::traits::{ExecutorError, LogLine, LogOptions};
 use bollard::errors::Error;
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::{

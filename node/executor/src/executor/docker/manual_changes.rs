@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use actors_agent::agent::port::ExecutorError;
+use actors_agent::agent::traits::ExecutorError;
 use protocol::wire::{self, task_spec::Runtime};
 use serde_json::Value;
 

@@ -36,7 +36,7 @@ use std::{
     time::Duration,
 };
 
-use actors_agent::agent::port::{
+use actors_agent::agent::traits::{
     Controller, ExecStreams, Executor, ExecutorError, LogLine, LogOptions, Payloads,
 };
 use bollard::{Docker, errors::Error};

@@ -2,7 +2,7 @@
 
 use std::{fs::File, sync::Arc};
 
-use actors_agent::agent::port::ExecutorError;
+use actors_agent::agent::traits::ExecutorError;
 use bollard::{
     Docker,
     models::{ConfigReference, Ipam, IpamConfig, Network, NetworkCreateRequest},

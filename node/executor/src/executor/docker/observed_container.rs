@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use actors_agent::agent::port::ExecutorError;
+use actors_agent::agent::traits::ExecutorError;
 use bollard::{
     Docker,
     models::{ContainerUpdateBody, RestartPolicy, RestartPolicyNameEnum},

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use actors_agent::agent::port::ExecutorError;
+use actors_agent::agent::traits::ExecutorError;
 use bollard::models::{Mount, MountType};
 use network::{ContainerSetup, NodeNetwork, NotRouted, resolv_conf};
 use protocol::wire::{self, container_spec::DnsConfig};

@@ -1,6 +1,6 @@
 //! Decides whether a pull that has failed may succeed later.
 
-use actors_agent::agent::port::ExecutorError;
+use actors_agent::agent::traits::ExecutorError;
 use http::StatusCode;
 
 use super::engine::EngineError;

@@ -3,7 +3,7 @@
 
 use std::{fs, io, path::PathBuf};
 
-use actors_agent::agent::port::ExecutorError;
+use actors_agent::agent::traits::ExecutorError;
 
 /// A folder with a file for each task that may have a container or a network. The file is empty, or the
 /// `resolv.conf` of the container.

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, rc::Rc};
 
-use actors_agent::agent::port::StorageError;
+use actors_agent::agent::traits::StorageError;
 use bollard::{
     Docker,
     query_parameters::{ListContainersOptions, RemoveVolumeOptions},

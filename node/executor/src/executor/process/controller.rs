@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use actors_agent::agent::port::{Controller, ExecStreams, ExecutorError, LogLine, LogOptions};
+use actors_agent::agent::traits::{Controller, ExecStreams, ExecutorError, LogLine, LogOptions};
 use futures_util::{future::LocalBoxFuture, stream::LocalBoxStream};
 use protocol::{swarm::ExecStart, wire};
 

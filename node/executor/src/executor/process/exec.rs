@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use actors_agent::agent::port::{ExecControl, ExecStreams, ExecutorError};
+use actors_agent::agent::traits::{ExecControl, ExecStreams, ExecutorError};
 use bytes::Bytes;
 use futures_util::{
     FutureExt, StreamExt,

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, convert::Infallible, future::pending, rc::Rc, time::Duration};
 
 use actors_agent::{
-    agent::port::ExecutorError,
+    agent::traits::ExecutorError,
     published_ports::task_ports::{TaskListener, TaskPort, task_ports},
 };
 use actors_runtime::supervision::ExponentialBackoff;

@@ -33,7 +33,7 @@ mod volumes;
 use std::{cell::OnceCell, collections::BTreeSet, fs, io, path::PathBuf, rc::Rc};
 
 use actors_agent::{
-    agent::port::{Controller, Executor, ExecutorError, Payloads},
+    agent::traits::{Controller, Executor, ExecutorError, Payloads},
     published_ports::table::RouteTable,
 };
 use futures_util::future::{LocalBoxFuture, join_all};

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use actors_agent::agent::port::{ExecutorError, Payloads};
+use actors_agent::agent::traits::{ExecutorError, Payloads};
 use node_os::trusted_path::{MissingPath, OpenPath};
 use protocol::wire::{self, task_spec::Runtime};
 use tokio::time::{sleep, timeout};

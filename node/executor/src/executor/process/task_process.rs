@@ -6,7 +6,7 @@
 
 use std::{cell::RefCell, io, rc::Rc, sync::Arc, time::Duration};
 
-use actors_agent::agent::port::{ExecutorError, Payloads};
+use actors_agent::agent::traits::{ExecutorError, Payloads};
 use nix::{
     sys::{
         signal::{Signal, kill},

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use actors_agent::agent::port::StorageError;
+use actors_agent::agent::traits::StorageError;
 use node_os::mount_table::{MOUNT_TABLE, mounts_below};
 use protocol::{id::Id, swarm::LocalVolume};
 use rand::rngs::OsRng;

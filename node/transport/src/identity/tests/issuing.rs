@@ -2,7 +2,7 @@
 
 use actors_security::ca::{
     Signer,
-    port::{Error as SignError, SigningRequest},
+    traits::{Error as SignError, SigningRequest},
 };
 use bytes::Bytes;
 use protocol::wire::RootCa;

@@ -72,7 +72,7 @@ struct Node {
     desk: Arc<Desk>,
     credentials: Arc<Credentials>,
     renewer: Address<Renewer>,
-    ports: RenewalPorts,
+    dependencies: RenewalPorts,
 }
 
 /// Runs a renewer for an identity that was created at [`NOW`].
@@ -95,7 +95,7 @@ fn renews(test: impl AsyncFnOnce(&Node)) {
         let registry = ActorRegistry::default();
         let budget = RestartBudget { restarts: 0, window: Duration::from_secs(60) };
         let tree = Tree::root("test", budget, registry, |lost| panic!("{lost}"));
-        let ports = RenewalPorts {
+        let dependencies = RenewalPorts {
             folder: world.folder.path().to_owned(),
             credentials: credentials.clone(),
             role: watch::channel(NodeRole::Manager).0,
@@ -104,8 +104,8 @@ fn renews(test: impl AsyncFnOnce(&Node)) {
         };
         // Certificates are valid for months, so the test runs with a paused clock.
         tokio::time::pause();
-        let renewer = tree.child("renewer", Renewer::factory(ports.clone()));
-        test(&Node { world, desk, credentials, renewer, ports }).await;
+        let renewer = tree.child("renewer", Renewer::factory(dependencies.clone()));
+        test(&Node { world, desk, credentials, renewer, dependencies }).await;
         tree.stop().await;
     });
 }
@@ -253,8 +253,8 @@ impl Node {
     }
 
     /// Returns why the certificate from the authority is rejected.
-    async fn failure(&self, ports: &RenewalPorts) -> String {
-        renew_certificate(ports.clone()).await.expect_err("it is not taken").to_string()
+    async fn failure(&self, dependencies: &RenewalPorts) -> String {
+        renew_certificate(dependencies.clone()).await.expect_err("it is not taken").to_string()
     }
 
     fn key_file(&self) -> KeyFile {
@@ -373,30 +373,30 @@ fn node_follows_a_root_rotation_to_its_end() {
 
 #[test]
 fn rejected_certificate_has_a_specific_error() {
-    renews(async |node @ Node { desk, ports, .. }| {
+    renews(async |node @ Node { desk, dependencies, .. }| {
         let own = desk.root.load_full();
         for root in [root_ca(&authority()), strange_root()] {
             desk.root.store(Arc::new(root));
             let expected = "the authority has another root than this node trusts: the node learns \
                             it from a manager's session, or has to join again";
-            assert_eq!(node.failure(ports).await, expected);
+            assert_eq!(node.failure(dependencies).await, expected);
         }
         desk.root.store(own);
         // By this clock, the current certificate is valid and the new one is not valid yet.
         let clock = Arc::new(Hands(AtomicI64::new(NOW.seconds)));
-        let behind = Environment { clock, ..ports.environment.clone() };
-        let behind = RenewalPorts { environment: behind, ..ports.clone() };
+        let behind = Environment { clock, ..dependencies.environment.clone() };
+        let behind = RenewalPorts { environment: behind, ..dependencies.clone() };
         desk.set_days(30);
         assert_eq!(node.failure(&behind).await, "what the authority issued is not valid here");
         desk.node.store(Arc::new(subject("other", NodeRole::Manager)));
         let expected = "issued certificate does not match this node and its new key";
-        assert_eq!(node.failure(ports).await, expected);
+        assert_eq!(node.failure(dependencies).await, expected);
     });
 }
 
 #[test]
 fn demotion_removes_the_data_key() {
-    renews(async |node @ Node { world, desk, ports, .. }| {
+    renews(async |node @ Node { world, desk, dependencies, .. }| {
         let mut key_file = node.key_file();
         let first = key_file.data_key.clone();
         for name in ["raft-dek-pending", "raft-dek-needs-rotation", "made-up"] {
@@ -406,13 +406,13 @@ fn demotion_removes_the_data_key() {
         let manager = desk.node.load_full();
         desk.node.store(Arc::new(Subject { role: NodeRole::Worker, ..(*manager).clone() }));
         node.named(NodeRole::Worker, false).await;
-        until("a worker", || *ports.role.borrow() == NodeRole::Worker).await;
+        until("a worker", || *dependencies.role.borrow() == NodeRole::Worker).await;
         let demoted = node.key_file();
         assert_eq!(demoted.data_key, None);
         assert_eq!(demoted.other.keys().collect::<Vec<_>>(), ["made-up"], "that is not the log's");
         desk.node.store(manager);
         node.named(NodeRole::Manager, false).await;
-        until("a manager again", || *ports.role.borrow() == NodeRole::Manager).await;
+        until("a manager again", || *dependencies.role.borrow() == NodeRole::Manager).await;
         let promoted = node.key_file().data_key;
         assert!(promoted.is_some() && promoted != first, "its log is another one");
     });

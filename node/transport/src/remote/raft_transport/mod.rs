@@ -45,7 +45,7 @@ pub struct TransportWorker {
     snapshots: mpsc::Receiver<raftpb::Message>,
     senders: BTreeMap<u64, mpsc::Sender<raftpb::Message>>,
     running: FuturesUnordered<BoxFuture<'static, u64>>,
-    way: TransportConfig,
+    config: TransportConfig,
 }
 
 /// How the transport connects to members.
@@ -63,12 +63,12 @@ pub struct TransportConfig {
 
 impl RaftTransport {
     /// Returns the transport and the worker that sends its messages.
-    pub fn new(way: TransportConfig) -> (Arc<Self>, TransportWorker) {
+    pub fn new(config: TransportConfig) -> (Arc<Self>, TransportWorker) {
         let (give, messages) = mpsc::channel(ON_THE_WAY_MAX);
         let (give_snapshot, snapshots) = mpsc::channel(SNAPSHOTS_ON_THE_WAY_MAX);
         let (senders, running) = (BTreeMap::new(), FuturesUnordered::new());
         let transport = Self { messages: give, snapshots: give_snapshot };
-        (Arc::new(transport), TransportWorker { messages, snapshots, senders, running, way })
+        (Arc::new(transport), TransportWorker { messages, snapshots, senders, running, config })
     }
 }
 
@@ -109,7 +109,7 @@ impl TransportWorker {
             let (sender, waiting) = mpsc::channel(WAITING_MAX);
             let reports = raft.clone();
             self.running
-                .push(Box::pin(PeerSender::new(to, self.way.clone(), reports, waiting).run()));
+                .push(Box::pin(PeerSender::new(to, self.config.clone(), reports, waiting).run()));
             sender
         });
         if let Err(TrySendError::Full(message) | TrySendError::Closed(message)) =

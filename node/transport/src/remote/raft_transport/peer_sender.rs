@@ -59,7 +59,7 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 /// Sends messages to one member.
 pub(super) struct PeerSender {
     to: u64,
-    way: TransportConfig,
+    config: TransportConfig,
     /// The advertised address of this manager; `None` if it is not valid as metadata.
     address: Option<AsciiMetadataValue>,
     raft: Recipient<DeliveryReport>,
@@ -89,12 +89,12 @@ type SendFuture = BoxFuture<'static, (raftpb::Message, SendResult)>;
 impl PeerSender {
     pub(super) fn new(
         to: u64,
-        way: TransportConfig,
+        config: TransportConfig,
         raft: Recipient<DeliveryReport>,
         waiting: mpsc::Receiver<raftpb::Message>,
     ) -> Self {
-        let address = AsciiMetadataValue::try_from(&way.address).ok();
-        Self { to, way, address, raft, waiting, failures: 0, is_reported_unreachable: false }
+        let address = AsciiMetadataValue::try_from(&config.address).ok();
+        Self { to, config, address, raft, waiting, failures: 0, is_reported_unreachable: false }
     }
 
     /// Sends messages until none arrive for [`IDLE_MAX`]. Returns the raft ID of the member.
@@ -114,7 +114,7 @@ impl PeerSender {
                     self.report_lost(&first).await;
                     if self.is_reported_unreachable {
                         let found = self.resolve().await;
-                        self.way.directory.report_wrong_address(self.to, found);
+                        self.config.directory.report_wrong_address(self.to, found);
                     }
                     self.back_off().await;
                 }
@@ -183,7 +183,8 @@ impl PeerSender {
                 message = waiting => message,
             };
             let Some(message) = message else { return DisconnectReason::Idle };
-            let has_moved = self.way.directory.address(self.to).is_some_and(|now| now != address);
+            let has_moved =
+                self.config.directory.address(self.to).is_some_and(|now| now != address);
             // The member uses the certificate with which the connection was made.
             if has_moved || snapshot.is_none() && shown.is_outdated() {
                 self.report_lost(&message).await;
@@ -307,16 +308,16 @@ impl PeerSender {
     }
 
     fn leader(&self) -> Option<u64> {
-        self.way.directory.group().status().leader
+        self.config.directory.group().status().leader
     }
 
     async fn connect(&self) -> Result<(String, ManagerConnection), DialError> {
-        let address = match self.way.directory.address(self.to) {
+        let address = match self.config.directory.address(self.to) {
             Some(address) => address,
             None => self.resolve().await.unwrap_or_default(),
         };
-        let connection = dial(&address, ExpectedPeer::Manager, self.way.tls.clone()).await?;
-        let expected = self.way.directory.node_id(self.to);
+        let connection = dial(&address, ExpectedPeer::Manager, self.config.tls.clone()).await?;
+        let expected = self.config.directory.node_id(self.to);
         if connection.node_id.is_none() || connection.node_id != expected {
             return Err(DialError::WrongNode { address });
         }
@@ -325,12 +326,12 @@ impl PeerSender {
 
     /// Asks other managers for the address of the member. One of the known managers may be the member itself.
     async fn resolve(&self) -> Option<String> {
-        let wanted = self.way.directory.node_id(self.to);
-        let known = self.way.directory.other_addresses();
-        let remembered = self.way.remotes.addresses().into_iter();
+        let wanted = self.config.directory.node_id(self.to);
+        let known = self.config.directory.other_addresses();
+        let remembered = self.config.remotes.addresses().into_iter();
         let remembered: Vec<_> = remembered.filter(|other| !known.contains(other)).collect();
         for other in known.into_iter().chain(remembered) {
-            let Ok(connection) = dial(&other, ExpectedPeer::Manager, self.way.tls.clone()).await
+            let Ok(connection) = dial(&other, ExpectedPeer::Manager, self.config.tls.clone()).await
             else {
                 continue;
             };

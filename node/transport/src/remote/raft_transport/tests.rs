@@ -165,7 +165,7 @@ async fn relay(
 }
 
 /// Returns the configuration of a manager that knows no other managers.
-fn way(folder: &Path, directory: MemberAddresses, tls: Arc<ClientConfig>) -> TransportConfig {
+fn config(folder: &Path, directory: MemberAddresses, tls: Arc<ClientConfig>) -> TransportConfig {
     let book = PersistentRemotes::open(folder, []).expect("a book");
     TransportConfig { directory, remotes: book, tls, address: "here:1".to_owned() }
 }
@@ -241,10 +241,10 @@ async fn called(log: Log, connections: usize, test: impl AsyncFnOnce(Broken)) {
     let tree = Tree::root("test", budget, ActorRegistry::default(), |lost| panic!("{lost}"));
     let raft = tree.child("raft", move |_| Told(tell.clone()));
     let tls = credentials.member_config().expect("a configuration");
-    let way = way(folder.path(), directory, tls);
+    let config = config(folder.path(), directory, tls);
     let peer = Some(Peer { node_id: identity.node_id().to_string(), addr: address });
-    way.remotes.update(&[WeightedPeer { peer, weight: 1 }]);
-    let (carrier, mut worker) = RaftTransport::new(way);
+    config.remotes.update(&[WeightedPeer { peer, weight: 1 }]);
+    let (carrier, mut worker) = RaftTransport::new(config);
     let tested = timeout(Duration::from_secs(60), test(Broken { carrier, told, cut, heard }));
     let relayed = async {
         relay(listener, connections, behind, cuts).await;
@@ -375,8 +375,8 @@ fn snapshot_is_queued_although_the_message_queue_is_full() {
         let tree = Tree::root("test", budget, ActorRegistry::default(), |lost| panic!("{lost}"));
         let raft = tree.child("raft", move |_| Told(tell.clone()));
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let way = way(folder.path(), MemberAddresses::default(), anonymous_tls());
-        let (carrier, mut worker) = RaftTransport::new(way);
+        let config = config(folder.path(), MemberAddresses::default(), anonymous_tls());
+        let (carrier, mut worker) = RaftTransport::new(config);
         for _ in 0..=ON_THE_WAY_MAX {
             carrier.send(to_member(Message::default()));
         }
@@ -400,8 +400,8 @@ fn restarted_worker_reports_the_snapshot_that_it_has_lost() {
         let tree = Tree::root("test", budget, ActorRegistry::default(), |lost| panic!("{lost}"));
         let raft = tree.child("raft", move |_| Told(tell.clone()));
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let way = way(folder.path(), MemberAddresses::default(), anonymous_tls());
-        let (transport, mut worker) = RaftTransport::new(way);
+        let config = config(folder.path(), MemberAddresses::default(), anonymous_tls());
+        let (transport, mut worker) = RaftTransport::new(config);
         worker.queue(to_member(snapshot(Bytes::new())), &raft.recipient()).await;
         drop(transport);
         worker.run(raft.recipient()).await;

@@ -6,7 +6,7 @@ pub(super) mod operations;
 use prost_types::Timestamp;
 use protocol::wire;
 
-use crate::agent::{Assignment, port::ExecutorError};
+use crate::agent::{Assignment, traits::ExecutorError};
 
 use operations::{
     Operation, RetryDecision, RuntimeStatus, apply_result, has_ended, next_operation,

@@ -4,7 +4,7 @@
 use prost_types::Timestamp;
 use protocol::wire::{self, TaskState};
 
-use crate::agent::port::ExecutorError;
+use crate::agent::traits::ExecutorError;
 use protocol::image::PULLED;
 
 /// The operations of a controller, and the steps that need no controller.

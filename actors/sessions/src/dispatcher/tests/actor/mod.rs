@@ -7,9 +7,9 @@ mod network_keys;
 use std::{rc::Rc, time::Duration};
 
 use actors_agent::agent::{
-    self, Ports,
-    port::ManagerError,
+    self, AgentDependencies,
     simulated::{MemoryDatabase, SimulatedExecutor, no_certificate},
+    traits::ManagerError,
 };
 use actors_runtime::{
     environment::testing::environment,
@@ -34,7 +34,7 @@ use tokio::{
 
 use super::*;
 use crate::dispatcher::{
-    CheckSession, ConfirmNodeLoss, Dispatcher, DispatcherHandle, Error, LocalBroker,
+    CheckSession, ConfirmNodeLoss, Dispatcher, DispatcherHandle, Error, LocalSelector,
     OpenAssignments, OpenSession, UpdateTaskStatus,
 };
 
@@ -335,7 +335,8 @@ fn local_agent_distinguishes_a_refused_status_from_an_invalid_session() {
     run(two_nodes(), async |rig| {
         rig.write(|tx| tx.create(task("b", "other", TaskState::ASSIGNED)).unwrap()).await;
         let (session, _messages) = rig.register("").await;
-        let manager = LocalBroker::new("n".into(), rig.handle.clone()).leading().expect("it leads");
+        let manager =
+            LocalSelector::new("n".into(), rig.handle.clone()).leading().expect("it leads");
         for (session_id, expected) in [
             (session.as_str(), ManagerError::Refused(Error::NotAssigned.to_string())),
             ("made up", ManagerError::Failed(Error::SessionInvalid.to_string())),
@@ -411,14 +412,14 @@ fn new_leader_orphans_tasks_of_nodes_that_were_removed_before() {
 fn agent_runs_assigned_tasks_and_reports_their_statuses() {
     run_unseated(two_nodes(), async |rig| {
         let (handle, machine) = (rig.handle.clone(), SimulatedExecutor::default());
-        let ports = Ports {
-            managers: Rc::new(LocalBroker::new("n".into(), handle.clone())),
+        let dependencies = AgentDependencies {
+            managers: Rc::new(LocalSelector::new("n".into(), handle.clone())),
             executor: Rc::new(machine.clone()),
             database: Rc::new(MemoryDatabase::default()),
             tls_info: no_certificate(),
         };
         let tree = rig.tree.subtree("agent", RestartBudget { restarts: 5, window: SECOND * 60 });
-        agent::start(&tree, ActorRegistry::default(), ports, environment());
+        agent::start(&tree, ActorRegistry::default(), dependencies, environment());
         sleep(SECOND * 5).await;
         assert_eq!(rig.state("n"), State::Unknown, "no manager leads yet");
         handle.attach(rig.dispatcher.clone());

@@ -7,7 +7,7 @@ mod writes;
 
 use std::{future::pending, io, rc::Rc, time::Duration};
 
-use actors_agent::agent::port::{ExecutorError, LogLine, LogOptions};
+use actors_agent::agent::traits::{ExecutorError, LogLine, LogOptions};
 use futures_util::{
     StreamExt, TryStreamExt,
     future::LocalBoxFuture,

@@ -7,7 +7,7 @@ use std::{
     path::Path,
 };
 
-use actors_agent::agent::port::{LogLine, LogOptions};
+use actors_agent::agent::traits::{LogLine, LogOptions};
 use prost_types::Timestamp;
 use protocol::wire::LogStream;
 use time::UtcDateTime;

@@ -1,4 +1,4 @@
-//! The ports of the log: one directory of files, and a cipher.
+//! What the log needs from outside: one directory of files, and a cipher.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! The connection broker of this node's agent. It selects the manager in this process while that is the
+//! The manager selector of this node's agent. It selects the manager in this process while that is the
 //! leader, and otherwise a remote manager at random by weight. Managers that are not the leader forward the
 //! calls.
 
@@ -11,11 +11,11 @@ mod tests;
 
 use std::{cell::RefCell, rc::Rc, sync::Arc};
 
-use actors_agent::agent::port::{
+use actors_agent::agent::traits::{
     self, HeartbeatJob, Manager, ManagerError, ManagerFuture, SessionUpdate,
 };
 use actors_runtime::environment::Environment;
-use actors_sessions::dispatcher::LocalBroker;
+use actors_sessions::dispatcher::LocalSelector;
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, ready};
 use protocol::{
@@ -56,12 +56,12 @@ impl NodeUpdateHandler for () {
     fn on_duplicate(&self, _: String) {}
 }
 
-/// The dependencies of a [`WeightedBroker`].
-pub struct BrokerConfig {
-    /// This node. The broker never selects it as a remote manager.
+/// The dependencies of a [`WeightedSelector`].
+pub struct SelectorConfig {
+    /// This node. The selector never selects it as a remote manager.
     pub own: NodeId,
     /// The dispatcher in this process, if this node is a manager.
-    pub local: Option<LocalBroker>,
+    pub local: Option<LocalSelector>,
     /// The TLS configuration with this node's certificate.
     pub tls: Arc<ClientConfig>,
     /// The thread that sends heartbeats.
@@ -77,9 +77,9 @@ pub struct BrokerConfig {
 }
 
 /// Selects among the known managers by weight.
-pub struct WeightedBroker {
+pub struct WeightedSelector {
     own: NodeId,
-    local: Option<LocalBroker>,
+    local: Option<LocalSelector>,
     tls: Arc<ClientConfig>,
     heartbeat_thread: DedicatedThread,
     remotes: PersistentRemotes,
@@ -88,10 +88,10 @@ pub struct WeightedBroker {
     listener: Rc<dyn NodeUpdateHandler>,
 }
 
-impl WeightedBroker {
-    /// Creates a broker from its dependencies.
-    pub fn new(config: BrokerConfig) -> Self {
-        let BrokerConfig {
+impl WeightedSelector {
+    /// Creates a selector from its dependencies.
+    pub fn new(config: SelectorConfig) -> Self {
+        let SelectorConfig {
             own,
             local,
             tls,
@@ -106,9 +106,9 @@ impl WeightedBroker {
     }
 }
 
-impl port::ConnectionBroker for WeightedBroker {
+impl traits::ManagerSelector for WeightedSelector {
     fn select(&self) -> ManagerFuture<Arc<dyn Manager>> {
-        if let Some(local) = self.local.as_ref().and_then(LocalBroker::leading) {
+        if let Some(local) = self.local.as_ref().and_then(LocalSelector::leading) {
             return Box::pin(ready(Ok(local)));
         }
         if self.removal.is_known() {

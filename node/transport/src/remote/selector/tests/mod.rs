@@ -11,16 +11,16 @@ use std::{
 };
 
 use actors_agent::agent::{
-    self, Ports,
-    port::{ConnectionBroker as _, Manager, ManagerError},
+    self, AgentDependencies,
     simulated::{MemoryDatabase, SimulatedExecutor, no_certificate},
+    traits::{Manager, ManagerError, ManagerSelector as _},
 };
 use actors_runtime::{
     environment::{Clock, testing::environment},
     supervision::{ActorRegistry, RestartBudget, Tree},
 };
 use actors_security::access::logic::{AccessDenied, CertificateRejected};
-use actors_sessions::dispatcher::{Dispatcher, DispatcherHandle, LocalBroker};
+use actors_sessions::dispatcher::{Dispatcher, DispatcherHandle, LocalSelector};
 use actors_state::store::{self, View};
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -41,7 +41,7 @@ use tokio::{
 use tonic::Status;
 
 use self::fake::Fake;
-use super::{BrokerConfig, DedicatedThread, NodeUpdateHandler, Removal, WeightedBroker};
+use super::{DedicatedThread, NodeUpdateHandler, Removal, SelectorConfig, WeightedSelector};
 use crate::identity::{Credentials, Identity};
 
 const BUDGET: RestartBudget = RestartBudget { restarts: 5, window: Duration::from_secs(60) };
@@ -93,11 +93,11 @@ impl World {
         self.folder.path().join("state.json")
     }
 
-    fn managers(&self, seeds: &[&Fake], local: Option<LocalBroker>) -> WeightedBroker {
+    fn managers(&self, seeds: &[&Fake], local: Option<LocalSelector>) -> WeightedSelector {
         let seeds = seeds.iter().map(|fake| fake.address.clone());
         let book = super::PersistentRemotes::open(self.folder.path(), seeds)
             .expect("the file can be read");
-        let config = BrokerConfig {
+        let config = SelectorConfig {
             own: self.own.clone(),
             local,
             tls: self.credentials.client_config().expect("a configuration"),
@@ -107,19 +107,19 @@ impl World {
             environment: environment(),
             listener: Rc::new(self.told.0.clone()),
         };
-        WeightedBroker::new(config)
+        WeightedSelector::new(config)
     }
 
     /// Starts an agent that knows these managers.
     fn start_agent(&self, seeds: &[&Fake]) {
-        let ports = Ports {
+        let dependencies = AgentDependencies {
             managers: Rc::new(self.managers(seeds, None)),
             executor: Rc::new(SimulatedExecutor::default()),
             database: Rc::new(MemoryDatabase::default()),
             tls_info: no_certificate(),
         };
         let tree = self.tree.subtree("agent", BUDGET);
-        agent::start(&tree, ActorRegistry::default(), ports, environment());
+        agent::start(&tree, ActorRegistry::default(), dependencies, environment());
     }
 }
 
@@ -307,7 +307,7 @@ fn connection_has_an_old_certificate_after_a_renewal() {
 }
 
 #[test]
-fn broker_without_managers_returns_an_error() {
+fn selector_without_managers_returns_an_error() {
     run(async |world| {
         let chosen = world.managers(&[], None).select().await;
         let expected = ManagerError::Failed("no remote hosts provided".to_owned());
@@ -321,7 +321,7 @@ fn local_manager_is_selected_while_it_leads() {
         let fake = Fake::start(&world.credentials);
         let (handle, store) =
             (DispatcherHandle::default(), store::testing::start(&world.tree, View::default()));
-        let local = LocalBroker::new(world.own.clone(), handle.clone());
+        let local = LocalSelector::new(world.own.clone(), handle.clone());
         let managers = world.managers(&[&fake], Some(local));
         let (at, own) = (handle.clone(), world.own.clone());
         let dispatcher =

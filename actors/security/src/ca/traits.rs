@@ -1,4 +1,4 @@
-//! The port through which certificates are signed.
+//! The trait through which certificates are signed.
 
 use std::{sync::Arc, time::Duration};
 

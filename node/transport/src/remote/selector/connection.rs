@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use actors_agent::agent::port::{Manager, ManagerError, ManagerFuture, ManagerStream};
+use actors_agent::agent::traits::{Manager, ManagerError, ManagerFuture, ManagerStream};
 use actors_sessions::dispatcher;
 use futures_util::{
     FutureExt, StreamExt, TryStreamExt,

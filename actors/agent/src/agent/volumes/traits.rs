@@ -1,4 +1,4 @@
-//! The port for the volumes of this node: its CSI plugins, and its local volumes.
+//! The trait for the volumes of this node: its CSI plugins, and its local volumes.
 
 use std::collections::BTreeMap;
 

@@ -2,8 +2,8 @@
 
 use std::{fmt::Display, net::Ipv4Addr, sync::Arc};
 
-use actors_agent::agent::port::{
-    ConnectionBroker, Manager, ManagerError, ManagerFuture, ManagerStream, SessionUpdate,
+use actors_agent::agent::traits::{
+    Manager, ManagerError, ManagerFuture, ManagerSelector, ManagerStream, SessionUpdate,
 };
 use actors_runtime::supervision::{Address, Closed};
 use futures_util::{
@@ -24,13 +24,13 @@ use super::{
 };
 
 /// Selects the manager in this process while it leads.
-pub struct LocalBroker {
+pub struct LocalSelector {
     node: NodeId,
     handle: DispatcherHandle,
 }
 
-impl LocalBroker {
-    /// Creates a broker for the agent of `node`.
+impl LocalSelector {
+    /// Creates a selector for the agent of `node`.
     pub fn new(node: NodeId, handle: DispatcherHandle) -> Self {
         Self { node, handle }
     }
@@ -43,7 +43,7 @@ impl LocalBroker {
     }
 }
 
-impl ConnectionBroker for LocalBroker {
+impl ManagerSelector for LocalSelector {
     fn select(&self) -> ManagerFuture<Arc<dyn Manager>> {
         let failed = || ManagerError::Failed("no manager leads".to_owned());
         let chosen = self.leading().ok_or_else(failed);

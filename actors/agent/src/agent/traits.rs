@@ -1,6 +1,6 @@
-//! The ports of the agent: managers, an executor for its tasks, and a small database.
+//! What the agent needs from outside: managers, an executor for its tasks, and a small database.
 //!
-//! Tasks cross these ports as protobuf messages, which managers send and the database stores.
+//! Tasks cross these traits as protobuf messages, which managers send and the database stores.
 
 use std::{
     cell::RefCell,
@@ -33,8 +33,12 @@ use crate::published_ports::table::RouteTable;
 
 pub use super::{
     networks::{NetworkChannels, WantedNetworks},
-    volumes::port::{NodeStorage, StorageError, StorageFuture},
+    volumes::traits::{NodeStorage, StorageError, StorageFuture},
 };
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::ManagerSelector as ConnectionBroker;
 
 /// The response of a manager to one request. Dropping it cancels the request.
 pub type ManagerFuture<T> = LocalBoxFuture<'static, Result<T, ManagerError>>;
@@ -63,7 +67,7 @@ pub enum ManagerError {
 }
 
 /// Selects the manager that the agent connects to.
-pub trait ConnectionBroker: 'static {
+pub trait ManagerSelector: 'static {
     /// Selects a manager and connects to it. The connection is dropped when its session ends.
     fn select(&self) -> ManagerFuture<Arc<dyn Manager>>;
 
