@@ -97,7 +97,10 @@ impl Cluster {
 
     /// From now on, the leader runs the control loops, and these determine what runs on `worker`.
     pub fn lead_with_loops(&self, worker: SimulatedExecutor) {
-        self.machines().for_each(|machine| machine.borrow_mut().has_loops = true);
+        for machine in self.machines() {
+            let mut machine = machine.borrow_mut();
+            (machine.has_loops, machine.storage) = (true, self.fleet.storage.clone());
+        }
         self.worker.replace(Some(worker));
     }
 

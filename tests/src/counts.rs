@@ -66,6 +66,7 @@ pub const EXPECTED: &[&str] = &[
     "check: a quiet cluster stays quiet",
     "check: a removed member changes nothing",
     "check: a removed member ends",
+    "check: a short history is kept",
     "check: a void certificate changes nothing",
     "check: agents know their tasks",
     "check: acknowledged writes survive",
@@ -102,6 +103,7 @@ pub const EXPECTED: &[&str] = &[
     "check: speculation stays inside",
     "check: states of tasks grow",
     "check: subscribers know what is committed",
+    "check: tasks have their volumes",
     "check: tasks stay on their nodes",
     "check: updates keep tasks running",
     "check: updates keep their parallelism",
@@ -124,6 +126,9 @@ pub const EXPECTED_WITH_NETWORKS: &[&str] = &[
     "check: withdrawn tasks get no connections",
 ];
 
+/// Events that are too rare for every set of runs. A scenario or a seed that needs one checks its count.
+const RARE: &[&str] = &["seen: new role received", "seen: removed manager forwarded a call"];
+
 /// Counters by name. Clones share them.
 #[derive(Clone, Default)]
 pub struct Counts(Rc<RefCell<BTreeMap<&'static str, u64>>>);
@@ -137,7 +142,7 @@ impl Counts {
     /// Adds to a counter.
     pub fn add(&self, what: &'static str, how_often: u64) {
         debug_assert!(
-            EXPECTED.contains(&what) || EXPECTED_WITH_NETWORKS.contains(&what),
+            [EXPECTED, EXPECTED_WITH_NETWORKS, RARE].iter().any(|events| events.contains(&what)),
             "{what} is not expected"
         );
         *self.0.borrow_mut().entry(what).or_default() += how_often;
@@ -185,7 +190,7 @@ impl Total {
 
 impl fmt::Display for Total {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for what in EXPECTED.iter().chain(EXPECTED_WITH_NETWORKS) {
+        for what in EXPECTED.iter().chain(EXPECTED_WITH_NETWORKS).chain(RARE) {
             writeln!(formatter, "{:>12}  {what}", self.0.get(what).copied().unwrap_or_default())?;
         }
         Ok(())

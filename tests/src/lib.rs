@@ -23,6 +23,7 @@ mod routers;
 pub mod run;
 pub mod services;
 pub mod shrink;
+mod storage;
 pub mod subscriber;
 pub mod trace;
 pub mod worker;

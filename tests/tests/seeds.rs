@@ -99,62 +99,11 @@ fn invariants_of_overlay_networks_hold() {
     assert_eq!(missing, Vec::<&str>::new(), "never fired, or never compared");
 }
 
-/// Found by this seed: a node was DOWN for less than two seconds while the cluster converged after all
-/// faults.
-#[test]
-fn short_loss_of_a_node_is_detected_while_the_cluster_converges() {
-    hold(ClusterSetup::Loops, 1_024_423_454_768);
-}
-
-/// Found by this seed: a removed manager forwarded the session of a manager that was still in the cluster.
+/// If the runs have shifted, `just sim SEED --swarm` shows whether another seed has the situation.
 #[test]
 fn node_whose_call_a_removed_manager_forwards_is_not_removed() {
-    hold(ClusterSetup::Swarm, 132_987_244_426);
-}
-
-/// Found by this seed: a machine waited for the worker role, was removed, joined as a manager and was
-/// demoted.
-#[test]
-fn machine_that_has_joined_again_follows_its_new_role() {
-    hold(ClusterSetup::Swarm, 850_904_906_591);
-}
-
-/// In this seed the store of a leader is ahead of its raft node, which has just restarted, when a member
-/// needs a snapshot.
-#[test]
-fn snapshot_contains_the_membership_at_its_index() {
-    hold(ClusterSetup::Members, 387_828_769_640);
-}
-
-/// Found by this seed: after a crash, only a learner knew that one of two voters was removed.
-#[test]
-fn learner_does_not_stop_a_removed_member_whose_vote_is_needed() {
-    hold(ClusterSetup::Swarm, 358_338_065_335);
-}
-
-/// Found by this seed: a service returned to constraints that the node of a task had ceased to satisfy.
-#[test]
-fn task_leaves_its_node_after_a_return_to_earlier_constraints() {
-    hold(ClusterSetup::Loops, 252_777_956_750);
-}
-
-/// Found by this seed: a drain was revoked just as the new task of a start-first move began to run.
-#[test]
-fn slot_keeps_one_task_after_a_revoked_drain() {
-    hold(ClusterSetup::Loops, 582_709_514_755);
-}
-
-/// Found by this seed: an agent was cut off with most others, 25 ms after a long silence of its own.
-#[test]
-fn node_that_was_silent_before_a_mass_outage_may_be_down() {
-    hold(ClusterSetup::Swarm, 904_901_265_112);
-}
-
-/// Found by this seed: the cluster converged before the worker had found the new leader, and a task of a
-/// global job completed there meanwhile.
-#[test]
-fn job_may_complete_on_a_node_without_a_session() {
-    hold(ClusterSetup::Swarm, 940_112_446_622);
+    let counts = hold(ClusterSetup::Swarm, 132_987_244_426).counts;
+    assert!(counts.contains_key("seen: removed manager forwarded a call"), "the situation is gone");
 }
 
 #[test]

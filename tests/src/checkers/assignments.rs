@@ -49,6 +49,7 @@ pub fn has_place(view: &View, task: &Task) -> bool {
     nodes.any(|node| {
         (task.node_id.is_empty() || task.node_id == node.id)
             && satisfies(Some(&task.spec), node)
+            && super::volumes::allows(view, task, node.id.as_str())
             && lacking(view, node, task).is_none()
     })
 }

@@ -10,6 +10,7 @@ pub mod availability;
 pub(crate) mod drains;
 pub mod failures;
 pub mod global_services;
+mod history;
 pub mod identities;
 pub mod jobs;
 pub mod leaders;
@@ -35,6 +36,7 @@ pub mod subscribers;
 pub mod tokens;
 pub mod updates;
 pub mod views;
+mod volumes;
 
 use std::time::Duration;
 
@@ -101,6 +103,7 @@ impl Checkers {
     fn look_at_tasks(&mut self, cluster: &Cluster) {
         self.loops.check(cluster);
         self.agents.check(cluster);
+        volumes::check(cluster);
         for transition in self.replay.advance(cluster) {
             self.agents.follow(&transition);
             self.drains.follow(&transition);

@@ -10,7 +10,7 @@ use protocol::{
     wire::{node_status::State, service_spec::Mode},
 };
 
-use super::{agents, assignments::has_place, global_services, jobs, updates};
+use super::{agents, assignments::has_place, global_services, history, jobs, updates, volumes};
 use crate::{
     cluster::Cluster,
     services::{
@@ -33,7 +33,9 @@ pub fn unfit(cluster: &Cluster) -> Option<String> {
 pub fn unfit_except(cluster: &Cluster, excused: &BTreeSet<ServiceId>) -> Option<String> {
     cluster.worker()?;
     let Some((store, _)) = cluster.leader() else { return Some("no member leads".to_owned()) };
-    compare(&store.view(), running(cluster), excused, now(cluster))
+    let view = store.view();
+    let unfit = compare(&view, running(cluster), excused, now(cluster));
+    unfit.or_else(|| volumes::unfit(cluster, &view).filter(|_| excused.is_empty()))
 }
 
 /// Checks that the tasks have converged.
@@ -43,6 +45,10 @@ pub fn finish(cluster: &Cluster) {
     assert_eq!(unfit, None, "replicas: a quiet cluster does not run what it should");
     assert!(!worker.overlapped(), "replicas: two operations of one task were at work at once");
     cluster.counts.add("check: every service has its tasks", running(cluster).len() as u64);
+    let limit = cluster.leader().and_then(|(store, _)| history::limit(&store.view()));
+    cluster
+        .counts
+        .add("check: a short history is kept", u64::from(limit.is_some_and(|limit| limit < 2)));
 }
 
 /// The services of which a task waits until a node has room for it, or may stay on a node that it
@@ -162,7 +168,10 @@ fn unfit_service(view: &View, service: &Service) -> Option<String> {
         Some(Mode::ReplicatedJob(job)) => jobs::unfit(view, service, job),
         None => None,
     };
-    unfit.or_else(|| updates::unfit(view, service)).or_else(|| misplaced(view, service))
+    unfit
+        .or_else(|| updates::unfit(view, service))
+        .or_else(|| misplaced(view, service))
+        .or_else(|| history::unfit(view, service))
 }
 
 /// A task that has to leave its node, or that runs on a healthy node which does not satisfy the

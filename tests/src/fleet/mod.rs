@@ -2,6 +2,7 @@
 //! leader as a real agent does, but its tasks are only states that advance by themselves.
 
 mod assigned;
+mod volumes;
 
 use std::{
     cell::{Cell, RefCell},
@@ -13,7 +14,10 @@ use std::{
 };
 
 use actors::{
-    dispatcher::{Dispatcher, DispatcherHandle, OpenAssignments, OpenSession, UpdateTaskStatus},
+    dispatcher::{
+        Dispatcher, DispatcherHandle, OpenAssignments, OpenSession, UpdateTaskStatus,
+        UpdateVolumeStatus,
+    },
     supervision::Address,
 };
 use protocol::{
@@ -21,7 +25,7 @@ use protocol::{
     objects::TaskState,
     wire::{
         self, TaskStatus, assignment::Item, assignment_change::AssignmentAction,
-        assignments_message::Type,
+        assignments_message::Type, update_volume_status_request::VolumeStatusUpdate,
     },
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
@@ -32,7 +36,14 @@ use tokio::{
 };
 
 pub use self::assigned::Assigned;
-use crate::{cluster::Cluster, ending::Ending, operator::resources, routers};
+use self::volumes::NodeVolumes;
+use crate::{
+    cluster::Cluster,
+    ending::Ending,
+    operator::resources,
+    routers,
+    storage::{DRIVER, Storage},
+};
 
 /// The number of simplified agents beside the real one, by default.
 pub const AGENTS: u64 = 5;
@@ -64,6 +75,10 @@ pub struct Fleet {
     agents: Rc<RefCell<BTreeMap<NodeId, Agent>>>,
     /// Whether the faults are over. Tasks that start afterwards do not fail.
     has_healed: Rc<Cell<bool>>,
+    /// The volumes that their nodes can have.
+    pub(crate) storage: Storage,
+    /// What each agent knows of them.
+    volumes: Rc<RefCell<BTreeMap<NodeId, NodeVolumes>>>,
 }
 
 /// The state of one agent.
@@ -109,6 +124,7 @@ impl Fleet {
     /// Ends the failures of tasks, also of those that have started before.
     pub fn heal(&self) {
         self.has_healed.set(true);
+        self.storage.heal();
         let mut agents = self.agents.borrow_mut();
         for task in agents.values_mut().flat_map(|agent| agent.tasks.values_mut()) {
             task.ending = task.ending.and_then(Ending::without_failure);
@@ -146,6 +162,19 @@ impl Fleet {
             running.map(|(task, _)| (task.clone(), id.clone()))
         });
         running.collect()
+    }
+
+    /// The volume and the node of every task that runs with one.
+    pub(crate) fn mounts(&self) -> BTreeSet<(String, NodeId)> {
+        let volumes = self.volumes.borrow();
+        let mount = |(task, node): (TaskId, NodeId)| {
+            Some((volumes.get(&node)?.of_task.get(&task)?.clone(), node))
+        };
+        self.running().into_iter().filter_map(mount).collect()
+    }
+
+    fn volumes<T>(&self, id: &NodeId, change: impl FnOnce(&mut NodeVolumes) -> T) -> T {
+        change(self.volumes.borrow_mut().entry(id.clone()).or_default())
     }
 
     fn change<T>(&self, id: &NodeId, change: impl FnOnce(&mut Agent) -> T) -> T {
@@ -232,6 +261,11 @@ impl AgentRunner {
             hostname: self.id.to_string(),
             resources: Some(resources(RESERVING_TASKS_MAX)),
             engine: self.cluster.routers.engine(&self.id),
+            csi_info: vec![wire::NodeCsiInfo {
+                plugin_name: DRIVER.to_owned(),
+                node_id: self.id.to_string(),
+                ..Default::default()
+            }],
             ..Default::default()
         }
     }
@@ -310,6 +344,7 @@ impl AgentRunner {
     fn follow(&self, message: wire::AssignmentsMessage) {
         let (is_complete, has_faults) =
             (message.r#type() == Type::Complete, self.fleet.has_faults());
+        self.fleet.volumes(&self.id, |volumes| volumes.follow(&message));
         self.fleet.change(&self.id, |agent| {
             let before =
                 if is_complete { std::mem::take(&mut agent.tasks) } else { BTreeMap::new() };
@@ -339,7 +374,11 @@ impl AgentRunner {
                     continue;
                 }
                 let ends = before.state == TaskState::RUNNING;
-                if ends && !routers::can_end(&self.cluster, &self.id, id, task.state) {
+                let lacks_volume = task.state == TaskState::RUNNING
+                    && !self.fleet.volumes(&self.id, |volumes| volumes.can_start(id));
+                if lacks_volume
+                    || ends && !routers::can_end(&self.cluster, &self.id, id, task.state)
+                {
                     *task = before;
                 } else {
                     changed.push((id.clone(), task.state));
@@ -348,7 +387,26 @@ impl AgentRunner {
             (changed, agent.tasks.values().any(Assigned::has_next))
         });
         self.report(session, changed).await?;
-        Ok(goes_on)
+        Ok(self.release_volumes(session).await? || goes_on)
+    }
+
+    /// Reports the leaving volumes that no task uses as unpublished. Returns whether others are left.
+    async fn release_volumes(&self, session: &Session) -> Result<bool, SessionEnded> {
+        let leaving = self.fleet.volumes(&self.id, |volumes| volumes.leaving.clone());
+        let mut is_used = false;
+        for id in leaving {
+            if self.fleet.mounts().contains(&(id.clone(), self.id.clone())) {
+                is_used = true;
+                continue;
+            }
+            let updates = vec![VolumeStatusUpdate { id: id.clone(), unpublished: true }];
+            let request =
+                wire::UpdateVolumeStatusRequest { session_id: session.id.to_string(), updates };
+            answer(session.dispatcher.send(UpdateVolumeStatus { node: self.id.clone(), request }))
+                .await?;
+            self.fleet.volumes(&self.id, |volumes| volumes.leaving.remove(&id));
+        }
+        Ok(is_used)
     }
 
     /// Sometimes repeats an old status report of a task.

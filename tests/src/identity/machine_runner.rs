@@ -147,10 +147,10 @@ impl MachineRunner {
                 let is_news = is_other && expected != self.expected;
                 self.expected = expected;
                 if is_news {
+                    self.cluster.counts.count("seen: new role received");
                     self.try_at = Some(Instant::now() + Duration::from_millis(500));
                 }
             }
-            // A leader can also reject the manager that forwards the call.
             Err(CallError::Denied(AccessDenied::Peer(CertificateRejected::Removed(removed))))
                 if removed == identity.subject.node_id =>
             {
@@ -158,6 +158,10 @@ impl MachineRunner {
                 let machine = &mut *self.cluster.member(self.id).borrow_mut();
                 machine.leave_group();
                 machine.show(None);
+            }
+            // A leader can also reject the manager that forwards the call.
+            Err(CallError::Denied(AccessDenied::Peer(CertificateRejected::Removed(_)))) => {
+                self.cluster.counts.count("seen: removed manager forwarded a call");
             }
             Err(CallError::Unreachable | CallError::NoLeader | CallError::Denied(_)) => {}
         }

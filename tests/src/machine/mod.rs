@@ -30,6 +30,7 @@ use crate::{
     identity::{self, Identity},
     network::Network,
     node::FirstManager,
+    storage::Storage,
     subscriber::{ReceivedChanges, Subscriber},
     trace::Trace,
 };
@@ -67,6 +68,8 @@ pub struct SimulatedMachine {
     pub role: MachineRole,
     /// Whether it runs the control loops while it is the leader.
     pub has_loops: bool,
+    /// What its CSI plugin controls.
+    pub(crate) storage: Storage,
     config: Config,
     /// The clock keeps running when the process ends.
     clock: WallClock,
@@ -141,6 +144,7 @@ impl SimulatedMachine {
             identity: None,
             role: if founds { MachineRole::Member } else { MachineRole::Outside },
             has_loops: false,
+            storage: Storage::default(),
             config,
             clock: WallClock::new(),
             disk: SimulatedDisk::new(seed.wrapping_add(id)),
@@ -261,7 +265,7 @@ impl SimulatedMachine {
                     dispatcher_handle: dispatcher.clone(),
                     signer: identity::signer(),
                     raft: raft.clone(),
-                    csi: Default::default(),
+                    csi: self.storage.controllers(),
                 };
                 let on_fatal = Arc::new(|fatal: FatalError| panic!("loops: {fatal}"));
                 let loops =

@@ -3,6 +3,7 @@
 
 mod containers;
 mod specs;
+mod volumes;
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
@@ -51,6 +52,9 @@ const ZONES: [&str; 2] = ["a", "b"];
 /// The drain deadlines in seconds. A drain usually takes about one second.
 const DRAIN_SECONDS: Range<i64> = 0..5;
 
+/// The history limits of tasks, by seed. `None` leaves the default.
+const HISTORY_LIMITS: [Option<i64>; 7] = [None, None, Some(2), None, Some(1), None, Some(0)];
+
 /// An operator with the services that it has created.
 struct ServiceOperator {
     cluster: Cluster,
@@ -60,6 +64,8 @@ struct ServiceOperator {
     created: usize,
     /// The number of changes, which distinguishes the specs of a service.
     revision: u64,
+    /// Whether replicated services mount cluster volumes.
+    has_volumes: bool,
 }
 
 /// Runs the operator until `end`.
@@ -67,7 +73,10 @@ pub async fn operate(cluster: Cluster, oracle: Oracle, seed: u64, end: Instant) 
     let random = StdRng::seed_from_u64(seed ^ 0x0b5e);
     // Few runs create a service of every shape.
     let (services, created, revision) = (Vec::new(), seed as usize % ServiceShape::ALL.len(), 0);
-    let mut operator = ServiceOperator { cluster, oracle, random, services, created, revision };
+    let has_volumes = seed % 3 == 1 && !cluster.routers.are_described();
+    let history_limit = HISTORY_LIMITS[seed as usize % HISTORY_LIMITS.len()];
+    let mut operator =
+        ServiceOperator { cluster, oracle, random, services, created, revision, has_volumes };
     let mut is_admitted = false;
     while Instant::now() < end {
         let pause = operator.random.gen_range(200..2_000);
@@ -80,7 +89,7 @@ pub async fn operate(cluster: Cluster, oracle: Oracle, seed: u64, end: Instant) 
         if is_admitted {
             operator.act(&store).await;
         } else {
-            is_admitted = admit(&operator.cluster, &operator.oracle, &store).await;
+            is_admitted = admit(&operator.cluster, &operator.oracle, &store, history_limit).await;
         }
     }
 }
@@ -152,6 +161,9 @@ impl ServiceOperator {
 
     fn draw(&mut self, shape: ServiceShape, name: &str) -> ServiceSpec {
         let mut spec = specs::draw(&mut self.random, shape, name, self.revision);
+        if self.has_volumes && [ServiceShape::Replicated, ServiceShape::Zoned].contains(&shape) {
+            volumes::mount(&mut spec, self.revision);
+        }
         if self.cluster.routers.are_described() {
             containers::draw(&mut self.random, &mut spec);
         }
@@ -328,9 +340,14 @@ async fn write(
     ask(cluster, oracle, what, outcome).await
 }
 
-/// Creates the nodes of the worker and of the simplified agents. Snapshots become as frequent as
-/// without control loops.
-async fn admit(cluster: &Cluster, oracle: &Oracle, store: &Store) -> bool {
+/// Creates the nodes of the worker and of the simplified agents, and the volumes. Snapshots become as
+/// frequent as without control loops.
+async fn admit(
+    cluster: &Cluster,
+    oracle: &Oracle,
+    store: &Store,
+    history_limit: Option<i64>,
+) -> bool {
     let (has_identities, agents) = (cluster.has_identities(), cluster.fleet().ids());
     let outcome = store.transact(move |tx: &mut Transaction| {
         if tx.node(&WORKER.into()).is_some() {
@@ -341,11 +358,15 @@ async fn admit(cluster: &Cluster, oracle: &Oracle, store: &Store) -> bool {
         let raft = spec.raft.get_or_insert_default();
         raft.snapshot_interval = SNAPSHOT_INTERVAL;
         raft.log_entries_for_slow_followers = ENTRIES_KEPT;
+        if let Some(limit) = history_limit {
+            spec.orchestration.get_or_insert_default().task_history_retention_limit = limit;
+        }
         if has_identities {
             let expiry = prost_types::Duration::try_from(EXPIRY).expect("minutes");
             spec.ca_config.get_or_insert_default().node_cert_expiry = Some(expiry);
         }
         tx.update(objects::Cluster { spec: Arc::new(spec), ..(*cluster).clone() })?;
+        volumes::create(tx).expect("the specs are valid");
         tx.create(worker_node(WORKER.into()))?;
         agents.into_iter().try_for_each(|agent| tx.create(worker_node(agent)))
     });

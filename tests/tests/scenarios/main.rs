@@ -5,6 +5,7 @@ mod elections;
 mod identities;
 mod loops;
 mod members;
+mod regressions;
 mod roles;
 mod updates;
 

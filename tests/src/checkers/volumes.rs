@@ -1,0 +1,51 @@
+//! A task runs only while its volume is attached to its node, and a volume for one node is never attached to
+//! two. In the end, a volume is attached exactly where tasks use it.
+
+use std::collections::BTreeSet;
+
+use actors::store::View;
+use protocol::{
+    objects::{Task, TaskState},
+    wire::task_spec::Runtime,
+};
+
+use crate::{
+    cluster::Cluster,
+    storage::{SHARED, SINGLE},
+};
+
+/// Compares the running tasks with the storage.
+pub(super) fn check(cluster: &Cluster) {
+    let fleet = cluster.fleet();
+    let nodes = fleet.storage.nodes(SINGLE);
+    assert!(nodes.len() <= 1, "volumes: {SINGLE} is attached to {nodes:?}");
+    for (volume, node) in fleet.mounts() {
+        let is_attached = fleet.storage.nodes(&volume).contains(node.as_str());
+        assert!(is_attached, "volumes: a task runs on {node}, which does not have {volume}");
+        cluster.counts.count("check: tasks have their volumes");
+    }
+}
+
+/// A volume that is attached to other nodes than those of its tasks. Services that may go on can change that.
+pub(super) fn unfit(cluster: &Cluster, view: &View) -> Option<String> {
+    [SINGLE, SHARED].into_iter().find_map(|volume| {
+        let users = view.tasks().filter(|task| {
+            (TaskState::ASSIGNED..=TaskState::RUNNING).contains(&task.status.state)
+                && mounts(task, volume)
+        });
+        let needed: BTreeSet<_> = users.map(|task| task.node_id.to_string()).collect();
+        let attached = cluster.fleet().storage.nodes(volume);
+        (attached != needed)
+            .then(|| format!("{volume} is attached to {attached:?}, not to {needed:?}"))
+    })
+}
+
+/// Whether the volume of a task allows a node: it is for all nodes, or no other one has it.
+pub(super) fn allows(view: &View, task: &Task, node: &str) -> bool {
+    let statuses = view.volume(&SINGLE.into()).map(|volume| &volume.body.publish_status);
+    !mounts(task, SINGLE) || statuses.into_iter().flatten().all(|status| status.node_id == node)
+}
+
+fn mounts(task: &Task, volume: &str) -> bool {
+    matches!(&task.spec.runtime, Some(Runtime::Container(container)) if container.mounts.iter().any(|mount| mount.source == volume))
+}
