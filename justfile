@@ -19,7 +19,7 @@ test:
 
 # The simulated world: `just sim 4711`, `just sim --seeds 1000 --faults partition,crash`.
 sim *arguments:
-    cargo run --quiet -p tests --bin sim -- {{arguments}}
+    cargo run --profile test --quiet -p tests --bin sim -- {{arguments}}
 
 # Random seeds of all families for some minutes; shows all failures by checker: `just hunt 30 --swarm`.
 hunt minutes='10' *arguments:
@@ -27,7 +27,7 @@ hunt minutes='10' *arguments:
 
 # Take faults away from a seed that fails, as long as it fails: `just shrink 4711`.
 shrink seed *arguments:
-    cargo run --quiet -p tests --bin sim -- {{seed}} --shrink {{arguments}}
+    cargo run --profile test --quiet -p tests --bin sim -- {{seed}} --shrink {{arguments}}
 
 # The recorded traces, by a release build: they must be those of a debug build.
 sim-check:

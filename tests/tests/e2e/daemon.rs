@@ -25,6 +25,9 @@ use tonic::transport::{Channel, Endpoint};
 /// The timeout of a wait, long enough for a slow, busy machine.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The shortest time between two attempts of a wait.
+const POLL_MIN: Duration = Duration::from_millis(50);
+
 /// The address of an engine that does not exist. Tests leave the engine of the machine alone.
 pub(crate) const NO_ENGINE: &str = "unix:///nowhere/docker.sock";
 
@@ -39,7 +42,7 @@ pub(crate) fn binary(name: &str) -> &'static Path {
             .args(["build", "--workspace", "--bins", "--locked", "--message-format=json"])
             // With other features, cargo would compile many crates again. A test among the targets turns on
             // those of the dev-dependencies.
-            .args(["--test", "tidy"])
+            .args(["--test", "tidy", "--profile", "test"])
             .args(cfg!(feature = "injected-bugs").then_some("--features=tests/injected-bugs"))
             .args(cfg!(feature = "engine").then_some("--features=tests/engine"))
             .current_dir(env!("CARGO_MANIFEST_DIR"))
@@ -71,12 +74,14 @@ pub(crate) fn eventually_after<T>(
     what: &str,
     mut seen: impl FnMut() -> Result<T, String>,
 ) -> T {
-    let end = now() + delay + WAIT_TIMEOUT;
+    let begun = now();
+    let end = begun + delay + WAIT_TIMEOUT;
     loop {
         match seen() {
             Ok(value) => return value,
             Err(last) if now() > end => panic!("{what} did not come true; last seen: {last}"),
-            Err(_) => thread::sleep(Duration::from_millis(50)),
+            // Most attempts start a process, so a long wait polls less often.
+            Err(_) => thread::sleep((now() - begun).div_f32(8.0).clamp(POLL_MIN, 5 * POLL_MIN)),
         }
     }
 }

@@ -55,17 +55,22 @@ fn await_ready(swarm: &Swarm) {
 }
 
 #[test]
-fn every_manager_gives_the_same_answer_to_every_command() {
+fn every_manager_accepts_every_write_and_gives_the_same_answers() {
     let swarm = Swarm::of(3);
     await_ready(&swarm);
+    check_writes(&swarm);
+    check_answers(&swarm);
+}
+
+fn check_answers(swarm: &Swarm) {
     let first = &swarm.managers[0];
     first.swarmctl(
         "service create --name web --image host --command sleep --args 100401 --replicas 3 --wait",
     );
-    let task = page(&swarm, "task ls -q").lines().next().expect("a task").to_owned();
-    let nodes = page(&swarm, "node ls -q");
+    let task = page(swarm, "task ls -q").lines().next().expect("a task").to_owned();
+    let nodes = page(swarm, "node ls -q");
     assert_eq!(nodes.lines().count(), 3, "{nodes}");
-    let listing = page(&swarm, "node ls");
+    let listing = page(swarm, "node ls");
     for name in ["m1", "m2", "m3"] {
         let line = listing.lines().find(|line| line.contains(name)).expect("each has a line");
         for word in ["ACCEPTED", "READY", "ACTIVE", "REACHABLE"] {
@@ -91,12 +96,12 @@ fn every_manager_gives_the_same_answer_to_every_command() {
         &format!("task inspect {task}"),
         &format!("task explain {task}"),
     ] {
-        page(&swarm, line);
+        page(swarm, line);
     }
     for node in nodes.lines() {
-        page(&swarm, &format!("node inspect {node}"));
-        page(&swarm, &format!("node inspect {node} --format json"));
-        let (code, _, error) = alike(&swarm, &format!("node promote {node}"));
+        page(swarm, &format!("node inspect {node}"));
+        page(swarm, &format!("node inspect {node} --format json"));
+        let (code, _, error) = alike(swarm, &format!("node promote {node}"));
         assert_eq!(code, Some(255), "{error}");
     }
     for line in [
@@ -108,19 +113,16 @@ fn every_manager_gives_the_same_answer_to_every_command() {
         "node rm m2",
         "cluster update default --certexpiry 1m",
     ] {
-        let (code, said, error) = alike(&swarm, line);
+        let (code, said, error) = alike(swarm, line);
         assert_eq!((code, said.as_str()), (Some(255), ""), "{line}");
         assert!(error.starts_with("Error: "), "{line}: {error}");
     }
 }
 
-#[test]
-fn every_manager_accepts_every_write() {
-    let swarm = Swarm::of(3);
-    await_ready(&swarm);
-    let nodes = page(&swarm, "node ls -q");
+fn check_writes(swarm: &Swarm) {
+    let nodes = page(swarm, "node ls -q");
     for (number, manager) in swarm.managers.iter().enumerate() {
-        let watches = Watches::begin(&swarm);
+        let watches = Watches::begin(swarm);
         let (name, history) = (format!("s{number}"), number + 7);
         let argument = 100_402 + number;
         manager.swarmctl(&format!(
@@ -130,29 +132,29 @@ fn every_manager_accepts_every_write() {
         watches.end(&name);
         manager.await_processes(&argument.to_string(), 2);
         manager.swarmctl(&format!("service update {name} --replicas 1 --wait"));
-        assert!(page(&swarm, "service ls").contains("1/1"));
+        assert!(page(swarm, "service ls").contains("1/1"));
         let task = manager.swarmctl("task ls -q").trim().to_owned();
         manager.swarmctl(&format!("task rm {task}"));
         manager.swarmctl(&format!("service remove {name}"));
         manager.await_processes(&argument.to_string(), 0);
-        assert_eq!(page(&swarm, "service ls -q"), "");
+        assert_eq!(page(swarm, "service ls -q"), "");
 
         let before = swarm::token(manager, "worker");
         manager.swarmctl(&format!("cluster update default --taskhistory {history}"));
         manager.swarmctl("cluster update default --rotate-join-token worker");
         assert_ne!(swarm::token(manager, "worker"), before);
-        let shown = page(&swarm, "cluster inspect default");
+        let shown = page(swarm, "cluster inspect default");
         assert!(shown.contains(&format!("Task history entries: {history}")), "{shown}");
 
         for node in nodes.lines() {
             manager.swarmctl(&format!("node update {node} --label by={number}"));
-            let shown = page(&swarm, &format!("node inspect {node}"));
+            let shown = page(swarm, &format!("node inspect {node}"));
             assert!(shown.contains(&format!("by={number}")), "{shown}");
             for (verb, availability) in
                 [("pause", "PAUSE"), ("drain", "DRAIN"), ("activate", "ACTIVE")]
             {
                 manager.swarmctl(&format!("node {verb} {node}"));
-                let listing = page(&swarm, "node ls");
+                let listing = page(swarm, "node ls");
                 let line = listing.lines().find(|line| line.starts_with(node)).expect("a node");
                 assert!(line.contains(availability), "{line}");
             }

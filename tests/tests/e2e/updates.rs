@@ -21,11 +21,16 @@ fn inspect(manager: &Daemon, service: &str) -> Result<Value, String> {
 /// Waits until the update of a service has this state, and returns the service.
 #[track_caller]
 pub(crate) fn await_update(manager: &Daemon, service: &str, state: &str) -> Value {
-    eventually(&format!("{service}: {state}"), || {
-        let service = inspect(manager, service)?;
-        let status = &service["update_status"];
-        if status["state"] == state { Ok(service) } else { Err(format!("{status}")) }
-    })
+    // The delays of the update may come on top.
+    crate::daemon::eventually_after(
+        std::time::Duration::from_secs(30),
+        &format!("{service}: {state}"),
+        || {
+            let service = inspect(manager, service)?;
+            let status = &service["update_status"];
+            if status["state"] == state { Ok(service) } else { Err(format!("{status}")) }
+        },
+    )
 }
 
 fn message(service: &Value) -> &str {
