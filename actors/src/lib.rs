@@ -5,7 +5,7 @@ pub use actors_agent::agent;
 pub use actors_loops::{orchestrator, roles, volumes};
 pub use actors_manager::{control, leadership, tree};
 pub use actors_placement::{allocator, scheduler};
-pub use actors_runtime::{environment, injected_bug, injected_bugs, supervised, supervision};
+pub use actors_runtime::{csi, environment, injected_bug, injected_bugs, supervised, supervision};
 pub use actors_security::{access, ca};
 pub use actors_sessions::{dispatcher, exec, gossip, ingress, log_broker, overlay};
 pub use actors_state::{log, managers, raft, store, watch};

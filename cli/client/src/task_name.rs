@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Returns the ID of the task with a name. A text without a dot is an ID already.
-pub(crate) async fn resolve(client: &mut Client, name: &str) -> Result<String, Error> {
+pub async fn resolve(client: &mut Client, name: &str) -> Result<String, Error> {
     let Some((service, rest)) = name.split_once('.') else { return Ok(name.to_owned()) };
     let not_found = |error| match error {
         Error::Usage(cause) => Error::usage(format!("task {name} not found: {cause}")),

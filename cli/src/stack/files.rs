@@ -3,7 +3,7 @@
 use std::{env, path::PathBuf};
 
 use clap::Args;
-use compose::{Diagnostic, Options, Project, Stack};
+use compose::{Options, Project, Stack};
 use swarm_client::{Error, error};
 
 use crate::text;

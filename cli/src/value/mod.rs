@@ -1,8 +1,6 @@
 //! Parsers for the values of flags: lists, sizes, CPUs, durations, ports, labels, mounts and references.
 //! `docs/internals/compatibility/swarmctl.md` describes their syntax and errors.
 
-use swarm_client::Error;
-
 mod constraint;
 mod duration;
 mod env_file;

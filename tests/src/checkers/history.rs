@@ -44,7 +44,10 @@ mod tests {
         let is_fit = |task_history_retention_limit| {
             let annotations =
                 Some(wire::Annotations { name: "default".to_owned(), ..Default::default() });
-            let orchestration = Some(wire::OrchestrationConfig { task_history_retention_limit });
+            let orchestration = Some(wire::OrchestrationConfig {
+                task_history_retention_limit,
+                ..Default::default()
+            });
             let spec = Some(wire::ClusterSpec { annotations, orchestration, ..Default::default() });
             let cluster =
                 Cluster::from(wire::Cluster { id: "c".to_owned(), spec, ..Default::default() });

@@ -14,7 +14,7 @@ use actors::{
         logic::{
             NODE_EXPIRY_MIN, Subject, Validity, is_early, node_window, organizational_unit, role_of,
         },
-        port,
+        traits,
         traits::SigningRequest,
     },
 };

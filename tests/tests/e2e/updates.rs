@@ -6,7 +6,7 @@ use prost_types::Timestamp;
 use serde_json::Value;
 
 use crate::{
-    daemon::{Daemon, Place, eventually},
+    daemon::{Daemon, Place, eventually, eventually_after},
     fleet::{self, await_exactly, processes},
     swarm::Swarm,
 };
@@ -22,15 +22,11 @@ fn inspect(manager: &Daemon, service: &str) -> Result<Value, String> {
 #[track_caller]
 pub(crate) fn await_update(manager: &Daemon, service: &str, state: &str) -> Value {
     // The delays of the update may come on top.
-    crate::daemon::eventually_after(
-        std::time::Duration::from_secs(30),
-        &format!("{service}: {state}"),
-        || {
-            let service = inspect(manager, service)?;
-            let status = &service["update_status"];
-            if status["state"] == state { Ok(service) } else { Err(format!("{status}")) }
-        },
-    )
+    eventually_after(Duration::from_secs(30), &format!("{service}: {state}"), || {
+        let service = inspect(manager, service)?;
+        let status = &service["update_status"];
+        if status["state"] == state { Ok(service) } else { Err(format!("{status}")) }
+    })
 }
 
 fn message(service: &Value) -> &str {

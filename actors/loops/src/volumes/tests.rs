@@ -5,11 +5,13 @@ use std::time::Duration;
 use std::sync::Arc;
 
 use actors_manager::control::logic::{explain, volume::remove};
+use actors_runtime::csi::{ControllerRequest, CsiController};
 use actors_runtime::{
     environment::testing::environment,
     supervision::{ActorRegistry, RestartBudget, Tree},
 };
 use actors_state::reconciler::ControlLoop;
+use actors_state::store::Store;
 use actors_state::store::testing;
 use prost_types::Timestamp;
 use protocol::{
@@ -25,7 +27,6 @@ use super::{
         calls::{CallTarget, next_calls},
         changes::VolumeChange,
     },
-    traits::{ControllerRequest, CsiController},
     *,
 };
 
@@ -289,7 +290,7 @@ fn run(view: View, test: impl AsyncFnOnce(&Store, &FlakyPlugin)) {
         let (of, plugin) = (store.clone(), FlakyPlugin::default());
         let shared: Arc<dyn CsiController> = Arc::new(plugin.clone());
         let plugins = CsiControllers::from([("disks".to_owned(), shared)]);
-        ControlLoop::start(tree, &store, &environment(), move |_| {
+        ControlLoop::start(&tree, &store, &environment(), move |_| {
             VolumeManager::new(plugins.clone())
         });
         test(&store, &plugin).await;

@@ -28,7 +28,7 @@ use node_executor::{
 };
 use node_os::{background::supervise, thread::ActorThread};
 use node_transport::{
-    identity::{NodeUpdated, RenewalPorts, Renewer, UpdateRoots},
+    identity::{NodeUpdated, Renewer, RenewerDependencies, UpdateRoots},
     remote::{DedicatedThread, NodeUpdateHandler, SelectorConfig, WeightedSelector},
 };
 use protocol::{
@@ -49,7 +49,7 @@ use crate::{
 pub(super) async fn start_agent(
     node: &NodeContext,
     node_id: NodeId,
-    renewal: RenewalPorts,
+    renewal: RenewerDependencies,
 ) -> Result<(Vec<ActorThread>, Address<Renewer>)> {
     let NodeContext { context, configuration, state, dispatcher_handle, credentials, .. } = node;
     let worker = state.folder(WORKER)?;

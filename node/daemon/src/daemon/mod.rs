@@ -36,7 +36,7 @@ use node_os::{
     thread::{ActorThread, stop_all},
 };
 use node_transport::{
-    identity::{Credentials, Identity, Renew, RenewalPorts, Renewer},
+    identity::{Credentials, Identity, Renew, Renewer, RenewerDependencies},
     join::{self, JoinConfig},
     listen_addresses::ListenAddresses,
     remote::{PersistentRemotes, Removal},
@@ -148,7 +148,7 @@ impl Daemon {
         ));
         let removal = Removal::new(identity.node_id());
         let dispatcher_handle = DispatcherHandle::new(RaftGroup::default());
-        let renewal = RenewalPorts {
+        let renewal = RenewerDependencies {
             folder,
             credentials: credentials.clone(),
             issuer: Arc::new(ObservedIssuer { issuer: issuers.clone(), removal: removal.clone() }),

@@ -113,7 +113,7 @@ async fn start(words: &[&str]) -> (Daemon, Reached) {
     let addresses: serde_json::Value = serde_json::from_slice(&addresses).expect("JSON");
     let reached = Reached {
         folder,
-        credentials: daemon.parts.credentials.clone(),
+        credentials: daemon.node.credentials.clone(),
         renewer: daemon.renewer.clone(),
         address: addresses["remote_api"].as_str().expect("a manager").to_owned(),
     };
@@ -264,7 +264,7 @@ fn keys_come_from_the_operating_system() {
 async fn node_applies_certificate_rotation_and_roots_from_its_session() {
     let (daemon, node) = start(&[]).await;
     let manager = daemon.manager.as_ref().expect("it founds a cluster");
-    let (store, id) = (manager.store.clone(), daemon.parts.sources.node_id.clone());
+    let (store, id) = (manager.store.clone(), daemon.node.sources.node_id.clone());
     let (stop, stopped) = oneshot::channel::<()>();
     let running = daemon.run(stopped.map(drop));
     let used = async {

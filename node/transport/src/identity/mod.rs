@@ -40,16 +40,14 @@ pub use self::{
     error::Error,
     key_file::{DataKey, KeyFile, KeyFileError},
     pending_identity::PendingIdentity,
-    renewal::{
-        Issuer, NodeUpdated, Renew, Renewer, RenewerDependencies as RenewalPorts, UpdateRoots,
-    },
+    renewal::{Issuer, NodeUpdated, Renew, Renewer, RenewerDependencies, UpdateRoots},
     signer::RootSigner,
     tls::{Credentials, anonymous_config},
 };
 
-// Names of earlier releases.
+// The name in earlier releases.
 #[doc(hidden)]
-pub use self::RenewerDependencies as RenewerPorts;
+pub use self::RenewerDependencies as RenewalPorts;
 
 /// The verified identity of a node: its key matches its certificate, which a trusted root has signed.
 pub struct Identity {

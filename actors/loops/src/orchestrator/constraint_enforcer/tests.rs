@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use actors_runtime::{environment::testing::environment, supervision::Tree};
 use actors_state::reconciler::ControlLoop;
+use actors_state::store::Store;
 use actors_state::store::testing;
 use protocol::{
     generic::GenericResources,

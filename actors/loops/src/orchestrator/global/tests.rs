@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use actors_runtime::{environment::testing::environment, supervision::Tree};
 use actors_state::reconciler::ControlLoop;
+use actors_state::store::Store;
 use actors_state::store::{CHANGES_PER_TRANSACTION, Changes, testing};
 use protocol::{
     objects::{Kind, Node, Service, TaskState},
@@ -12,6 +13,7 @@ use protocol::{
         restart_policy::RestartCondition, service_spec::Mode, task_spec::Runtime,
     },
 };
+use rand::{SeedableRng, rngs::StdRng};
 use tokio::time::sleep;
 
 use super::{

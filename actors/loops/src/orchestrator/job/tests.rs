@@ -2,13 +2,20 @@
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
+use actix::Actor;
+use actix::Context;
+use actix::Handler;
+use actors_runtime::environment::Environment;
 use actors_runtime::{environment::testing::environment, supervision::Tree};
 use actors_state::reconciler::ControlLoop;
+use actors_state::store::Store;
+use actors_state::store::StoreEvent;
 use actors_state::store::{CHANGES_PER_TRANSACTION, Changes, testing};
 use protocol::{
     objects::{Kind, Service, TaskState},
     wire::{ReplicatedJob, restart_policy::RestartCondition, service_spec::Mode},
 };
+use rand::{SeedableRng, rngs::StdRng};
 use tokio::time::sleep;
 
 use super::{

@@ -1,6 +1,8 @@
 //! Which tasks the reaper deletes, as tables, and the actor on a paused clock.
 
+use actors_runtime::environment::testing::environment;
 use actors_state::reconciler::ControlLoop;
+use actors_state::store::Store;
 use actors_state::store::{CHANGES_PER_TRANSACTION, TRANSACTION_BYTES_MAX, testing};
 use protocol::{
     id::TaskId,

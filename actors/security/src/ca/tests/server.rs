@@ -54,9 +54,9 @@ fn run(commits_after: Duration, test: impl AsyncFnOnce(&Store, &Hand)) {
         let budget = RestartBudget { restarts: 0, window: Duration::from_secs(60) };
         let tree = Tree::root("test", budget, ActorRegistry::default(), |lost| panic!("{lost}"));
         let store = testing::start_slow(&tree, view(), commits_after);
-        let (hand, for_server) = (Arc::new(Hand::default()), store.clone());
+        let hand = Arc::new(Hand::default());
         let signs = hand.clone();
-        ControlLoop::start(tree, &store, &environment(), move |_| Server::new(signs.clone()));
+        ControlLoop::start(&tree, &store, &environment(), move |_| Server::new(signs.clone()));
         sleep(Duration::from_millis(10)).await;
         test(&store, &hand).await;
         tree.stop().await;

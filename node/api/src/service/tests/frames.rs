@@ -10,7 +10,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{run, traits::BEGINNING};
+use super::{port::BEGINNING, run};
 use crate::service::{Health, HealthServer, for_nodes};
 
 const DATA: u8 = 0;

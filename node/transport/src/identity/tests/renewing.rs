@@ -19,8 +19,8 @@ use tokio::{sync::watch, task::LocalSet, time::sleep};
 
 use super::{
     super::{
-        Credentials, Issuer, NodeUpdated, RenewalPorts, Renewer, UpdateRoots, key_file::plain_pem,
-        renewal::renew_certificate,
+        Credentials, Issuer, NodeUpdated, Renewer, RenewerDependencies, UpdateRoots,
+        key_file::plain_pem, renewal::renew_certificate,
     },
     credentials::talks,
     issuing::{root_of, sign, subject},
@@ -72,7 +72,7 @@ struct Node {
     desk: Arc<Desk>,
     credentials: Arc<Credentials>,
     renewer: Address<Renewer>,
-    dependencies: RenewalPorts,
+    dependencies: RenewerDependencies,
 }
 
 /// Runs a renewer for an identity that was created at [`NOW`].
@@ -95,7 +95,7 @@ fn renews(test: impl AsyncFnOnce(&Node)) {
         let registry = ActorRegistry::default();
         let budget = RestartBudget { restarts: 0, window: Duration::from_secs(60) };
         let tree = Tree::root("test", budget, registry, |lost| panic!("{lost}"));
-        let dependencies = RenewalPorts {
+        let dependencies = RenewerDependencies {
             folder: world.folder.path().to_owned(),
             credentials: credentials.clone(),
             role: watch::channel(NodeRole::Manager).0,
@@ -253,7 +253,7 @@ impl Node {
     }
 
     /// Returns why the certificate from the authority is rejected.
-    async fn failure(&self, dependencies: &RenewalPorts) -> String {
+    async fn failure(&self, dependencies: &RenewerDependencies) -> String {
         renew_certificate(dependencies.clone()).await.expect_err("it is not taken").to_string()
     }
 
@@ -385,7 +385,7 @@ fn rejected_certificate_has_a_specific_error() {
         // By this clock, the current certificate is valid and the new one is not valid yet.
         let clock = Arc::new(Hands(AtomicI64::new(NOW.seconds)));
         let behind = Environment { clock, ..dependencies.environment.clone() };
-        let behind = RenewalPorts { environment: behind, ..dependencies.clone() };
+        let behind = RenewerDependencies { environment: behind, ..dependencies.clone() };
         desk.set_days(30);
         assert_eq!(node.failure(&behind).await, "what the authority issued is not valid here");
         desk.node.store(Arc::new(subject("other", NodeRole::Manager)));

@@ -5,6 +5,7 @@ mod rows;
 
 use actors_runtime::{environment::testing::environment, supervision::Tree};
 use actors_state::reconciler::ControlLoop;
+use actors_state::store::Store;
 use actors_state::store::testing;
 use prost_types::Duration as Stored;
 use protocol::{
@@ -15,6 +16,7 @@ use protocol::{
         restart_policy::RestartCondition, task_spec::Runtime,
     },
 };
+use rand::{SeedableRng, rngs::StdRng};
 use tokio::time::sleep;
 
 use super::{
