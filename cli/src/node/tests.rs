@@ -1,4 +1,4 @@
-//! Tests of changes of nodes, of the errors for changes without and of drains.
+//! Tests of changes of nodes, of the errors for changes without effect, and of drains.
 
 use std::{future::pending, time::Duration};
 

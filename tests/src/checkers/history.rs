@@ -1,9 +1,9 @@
-//! In the end, no instance of a service has more ended tasks than the history limit.
+//! In the end, no instance of a service has more tasks than the history limit.
 
 use std::collections::BTreeMap;
 
 use actors::store::View;
-use protocol::objects::{Service, TaskState};
+use protocol::objects::Service;
 
 use crate::services::{instance, is_job};
 
@@ -16,23 +16,21 @@ pub(super) fn limit(view: &View) -> Option<usize> {
     limit.try_into().ok()
 }
 
-/// An instance with too many ended tasks. Jobs keep those that have completed.
+/// An instance with too many tasks. Jobs keep those that have completed.
 pub(super) fn unfit(view: &View, service: &Service) -> Option<String> {
     let limit = limit(view).filter(|_| !is_job(service))?;
-    let mut ended = BTreeMap::<_, usize>::new();
-    for task in
-        view.tasks_of_service(&service.id).filter(|task| task.status.state > TaskState::RUNNING)
-    {
-        *ended.entry(instance(view, task)).or_default() += 1;
+    let mut counts = BTreeMap::<_, usize>::new();
+    for task in view.tasks_of_service(&service.id) {
+        *counts.entry(instance(view, task)).or_default() += 1;
     }
-    let (instance, count) = ended.into_iter().find(|(_, count)| *count > limit.max(KEPT_MIN))?;
-    Some(format!("{instance:?} has {count} ended tasks, and the history limit is {limit}"))
+    let (instance, count) = counts.into_iter().find(|(_, count)| *count > limit.max(KEPT_MIN))?;
+    Some(format!("{instance:?} has {count} tasks, and the history limit is {limit}"))
 }
 
 #[cfg(test)]
 mod tests {
     use protocol::{
-        objects::{Cluster, Object},
+        objects::{Cluster, Object, TaskState},
         wire::{self, ReplicatedService, service_spec::Mode},
     };
 

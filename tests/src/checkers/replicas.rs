@@ -46,9 +46,13 @@ pub fn finish(cluster: &Cluster) {
     assert!(!worker.overlapped(), "replicas: two operations of one task were at work at once");
     cluster.counts.add("check: every service has its tasks", running(cluster).len() as u64);
     let limit = cluster.leader().and_then(|(store, _)| history::limit(&store.view()));
-    cluster
-        .counts
-        .add("check: a short history is kept", u64::from(limit.is_some_and(|limit| limit < 2)));
+    cluster.counts.add(
+        "check: a short history is kept",
+        u64::from(
+            limit.is_some_and(|limit| limit <= 2)
+                && cluster.counts.of("seen: replacement started") > 2,
+        ),
+    );
 }
 
 /// The services of which a task waits until a node has room for it, or may stay on a node that it

@@ -233,9 +233,8 @@ impl MachineRunner {
             address: address(self.id),
             source: None,
             has_empty_log: true,
-            can_learn: true,
         };
-        let admitted = admission.admit(candidate, |_| async { Ok(()) });
+        let admitted = admission.admit(candidate, |_| async { Ok(()) }, || true);
         if let Ok(Ok(joined)) = timeout(2 * RESPONSE_TIMEOUT, admitted).await {
             membership::enroll(&self.cluster, self.id, joined.raft_id).await;
         }

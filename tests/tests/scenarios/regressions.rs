@@ -194,10 +194,11 @@ fn machine_that_has_joined_again_follows_its_new_role() {
             world.join_by_token(2, NodeRole::Manager).await;
             world.watch(10 * SECOND).await;
             let id = world.cluster.member(2).borrow().node_id();
+            let received = world.count("seen: new role received");
             want(&mut world, &id, NodeRole::Worker).await;
             if is_first {
                 let has_heard =
-                    |cluster: &Cluster| cluster.counts.of("seen: new role received") > 0;
+                    |cluster: &Cluster| cluster.counts.of("seen: new role received") > received;
                 world.watch_until("the machine does not learn its role", has_heard).await;
                 let remove = move |tx: &mut Transaction| {
                     node::remove(tx, &id, true, &Default::default(), Timestamp::default())

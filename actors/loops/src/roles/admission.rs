@@ -5,7 +5,10 @@ use std::{net::IpAddr, str::FromStr, time::Duration};
 
 use actors_runtime::supervision::{Closed, Recipient};
 use actors_state::{
-    raft::{AddMember, MemberAdded, MemberRemoval, MembershipError, RaftGroup, RemoveMember},
+    raft::{
+        AddMember, GroupMember, MemberAdded, MemberRemoval, MembershipError, RaftGroup,
+        RemoveMember,
+    },
     store::Store,
 };
 use protocol::{
@@ -43,8 +46,6 @@ pub struct Candidate {
     pub source: Option<IpAddr>,
     /// Whether it says that it has no log.
     pub has_empty_log: bool,
-    /// Whether it and all members support learners.
-    pub can_learn: bool,
 }
 
 /// Why a manager was not admitted. SwarmKit's clients rely on the texts.
@@ -73,19 +74,22 @@ pub enum AdmissionError {
 
 impl Admission {
     /// Adds a manager to the group, or updates its address. `probe` checks that it answers at an address.
+    /// `can_learn` says whether it and all members, as they are by then, support learners.
     pub async fn admit<P: Future<Output = Result<(), String>>>(
         &self,
         candidate: Candidate,
         probe: impl FnOnce(String) -> P,
+        can_learn: impl FnOnce() -> bool,
     ) -> Result<MemberAdded, AdmissionError> {
-        let Candidate { node_id, address, source, has_empty_log, can_learn } = candidate;
+        let Candidate { node_id, address, source, has_empty_log } = candidate;
         self.check_role(&node_id)?;
         let address = advertised(&address, source)?;
         if let Err(reason) = probe(address.clone()).await {
             return Err(AdmissionError::Unreachable { address, reason });
         }
-        let former = former_member(&self.group.status().members, &node_id);
-        if let Some(raft_id) = former.filter(|_| has_empty_log) {
+        if let Some(raft_id) =
+            member_to_remove(&self.group.status().members, &node_id, has_empty_log)
+        {
             tracing::info!(
                 %node_id,
                 raft_id,
@@ -101,7 +105,7 @@ impl Admission {
         let member = AddMember {
             node_id: node_id.to_string(),
             address: address.clone(),
-            as_learner: can_learn,
+            as_learner: can_learn(),
         };
         let added = within(self.add.send(member)).await?;
         tracing::info!(%node_id, addr = address, raft_id = added.raft_id, "manager joined raft group");
@@ -122,6 +126,12 @@ impl Admission {
         let is_allowed = may_join(&self.store.view(), node_id);
         is_allowed.then_some(()).ok_or_else(|| AdmissionError::NoManager(node_id.clone()))
     }
+}
+
+/// Returns the previous raft ID of a node that joins without a log. One that has its log only announces its
+/// address.
+fn member_to_remove(members: &[GroupMember], node_id: &NodeId, has_empty_log: bool) -> Option<u64> {
+    former_member(members, node_id).filter(|_| has_empty_log)
 }
 
 /// Returns the advertised address. An unspecified IP address is replaced by the one that the
@@ -152,6 +162,15 @@ async fn within<T>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_member_that_has_lost_its_log_is_removed_first() {
+        let members =
+            [GroupMember { raft_id: 2, node_id: "two".to_owned(), address: "host:1".to_owned() }];
+        assert_eq!(member_to_remove(&members, &"two".into(), true), Some(2));
+        assert_eq!(member_to_remove(&members, &"newcomer".into(), true), None);
+        assert_eq!(member_to_remove(&members, &"two".into(), false), None);
+    }
 
     #[test]
     fn unspecified_address_is_replaced_by_that_of_the_caller() {

@@ -287,7 +287,7 @@ fn run(view: View, test: impl AsyncFnOnce(&Store, &FlakyPlugin)) {
         let tree = Tree::root("test", budget, ActorRegistry::default(), |lost| panic!("{lost}"));
         let store = testing::start(&tree, view);
         testing::wait_for_leader(&store).await;
-        let (of, plugin) = (store.clone(), FlakyPlugin::default());
+        let plugin = FlakyPlugin::default();
         let shared: Arc<dyn CsiController> = Arc::new(plugin.clone());
         let plugins = CsiControllers::from([("disks".to_owned(), shared)]);
         ControlLoop::start(&tree, &store, &environment(), move |_| {

@@ -105,12 +105,13 @@ impl raft_membership_server::RaftMembership for Membership {
             address: request.get_ref().addr.clone(),
             source: calling_address(&request),
             has_empty_log: request.metadata().contains_key(EMPTY_LOG_KEY),
-            can_learn: joins_as_learner(request.metadata(), &self.directory),
         };
         let probe = |address: String| async move {
             check_reachable(&address, node_id, self.tls.clone()).await
         };
-        let joined = self.admission.admit(candidate, probe).await.map_err(admission_error)?;
+        let can_learn = || joins_as_learner(request.metadata(), &self.directory);
+        let joined =
+            self.admission.admit(candidate, probe, can_learn).await.map_err(admission_error)?;
         let members = joined.members.into_iter().map(member).collect();
         Ok(Response::new(JoinResponse { raft_id: joined.raft_id, members, ..Default::default() }))
     }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, str::FromStr};
 
-use actors_state::managers::announcement::has_moved;
+pub use actors_state::managers::announcement::has_moved;
 use actors_state::raft::{GroupMember, RaftGroup};
 use protocol::{address::Address, id::NodeId};
 use tokio::sync::watch;

@@ -1,19 +1,25 @@
 //! The states of instances as a table, and which of them an update replaces next.
 
-use actors_state::store::View;
+use actors_state::store::{Transaction, View};
 use protocol::{
     objects::{Service, TaskState, unix_nanos},
-    wire::{UpdateConfig, restart_policy::RestartCondition, update_config::UpdateOrder},
+    wire::{
+        UpdateConfig, node_spec::Availability, restart_policy::RestartCondition,
+        update_config::UpdateOrder,
+    },
 };
 
 use super::{one_by_one, restarted, updated};
 use crate::orchestrator::{
     instance::Instance,
     task::EVICTED,
-    testing::{GLOBAL, at, change, commit, served, service_in, spec},
+    testing::{
+        GLOBAL, at, change, change_node, commit, merged, served, service_in, set_availability, spec,
+    },
     updater::{
         logic::{
             OutdatedState, UpdatePhase, classify,
+            events::affected_tasks,
             policy::UpdatePolicy,
             progress::ClockReading,
             service_update::{ServiceUpdate, UpdateDecision},
@@ -168,4 +174,14 @@ fn outdated_instances_are_in_order() {
     let found: Vec<_> = outdated(&view, &"s".into()).collect();
     assert_eq!(found, [Instance::Node("n2".into())]);
     assert_eq!(outdated(&view, &"unknown".into()).count(), 0);
+}
+
+/// A transaction that ran between the two writes has decided on a state that the event does not contain.
+#[test]
+fn node_that_changes_back_within_one_event_is_examined() {
+    let before = served(&service_in(GLOBAL, &Default::default()), "0:running@n1");
+    let set =
+        |to| move |tx: &mut Transaction| change_node(tx, "n1", |node| set_availability(node, to));
+    let (after, changes) = merged(&before, set(Availability::Pause), set(Availability::Active));
+    assert_eq!(affected_tasks(&after, &changes).count(), 1);
 }
