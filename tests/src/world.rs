@@ -131,7 +131,10 @@ impl World {
 
     /// Gives a machine a certificate as a new node, with the join token of a role.
     pub async fn join_by_token(&mut self, machine: u64, role: NodeRole) {
-        let (end, mut random) = (Instant::now() + WAIT_TIMEOUT, StdRng::seed_from_u64(machine));
+        // The node ID is drawn from these numbers, and a machine that joins again needs another one.
+        let earlier = self.cluster.shown().iter().filter(|(id, _)| *id == machine).count() as u64;
+        let (end, mut random) =
+            (Instant::now() + WAIT_TIMEOUT, StdRng::seed_from_u64(machine | earlier << 8));
         loop {
             assert!(Instant::now() < end, "convergence: m{machine} is not let in");
             let leader = self.leader().await;

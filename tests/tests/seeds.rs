@@ -14,11 +14,11 @@ use tests::{
 };
 
 /// The number of seeds of members. The first ones have recorded traces.
-const SEEDS: u64 = 34;
+const SEEDS: u64 = 60;
 /// The number of seeds with control loops over an agent.
-const SEEDS_WITH_LOOPS: u64 = 12;
+const SEEDS_WITH_LOOPS: u64 = 30;
 /// The number of seeds whose machines have certificates, too.
-const SEEDS_OF_SWARMS: u64 = 12;
+const SEEDS_OF_SWARMS: u64 = 30;
 /// The number of seeds with containers in overlay networks.
 const SEEDS_WITH_NETWORKS: u64 = 7;
 /// The number of further such seeds in which nodes are DOWN. Under other faults, few leaders lead that long.
@@ -97,13 +97,6 @@ fn invariants_of_overlay_networks_hold() {
     println!("{total}");
     let missing = total.missing_of(EXPECTED_WITH_NETWORKS);
     assert_eq!(missing, Vec::<&str>::new(), "never fired, or never compared");
-}
-
-/// If the runs have shifted, `just sim SEED --swarm` shows whether another seed has the situation.
-#[test]
-fn node_whose_call_a_removed_manager_forwards_is_not_removed() {
-    let counts = hold(ClusterSetup::Swarm, 132_987_244_426).counts;
-    assert!(counts.contains_key("seen: removed manager forwarded a call"), "the situation is gone");
 }
 
 #[test]

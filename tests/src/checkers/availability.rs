@@ -7,12 +7,14 @@ use protocol::{
     wire::update_config::UpdateOrder,
 };
 
+use super::volumes::mounts;
 use crate::{
     counts::Counts,
     replay::Transition,
     services::{
         UpdateSettings, has_containers, is_job, is_outdated, is_wanted, may_run, only_pulls, others,
     },
+    storage::SINGLE,
 };
 
 /// The part of an update status that reports old tasks which stop first although the order is
@@ -44,7 +46,11 @@ pub fn check(Transition { before, after, changes }: &Transition, counts: &Counts
         let is_replaced = match UpdateSettings::of(service).order {
             _ if has_containers(service) && !is_running => {
                 counts.count("check: updates wait for images");
-                beside.iter().any(|other| before.task(&other.id).is_some_and(|it| has_pulled(it)))
+                beside.iter().any(|other| {
+                    before
+                        .task(&other.id)
+                        .is_some_and(|it| has_pulled(it) || needs_volume_of(it, task))
+                })
             }
             UpdateOrder::StartFirst => is_running || lacks_room && !beside.is_empty(),
             UpdateOrder::StopFirst => !beside.is_empty(),
@@ -55,6 +61,11 @@ pub fn check(Transition { before, after, changes }: &Transition, counts: &Counts
             counts.count("seen: no room beside an old task");
         }
     }
+}
+
+/// Whether a task has no node, and so cannot pull, until the old one has released its cluster volume.
+fn needs_volume_of(new: &Task, old: &Task) -> bool {
+    new.status.state == TaskState::PENDING && mounts(new, SINGLE) && mounts(old, SINGLE)
 }
 
 fn has_pulled(task: &Task) -> bool {

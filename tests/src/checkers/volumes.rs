@@ -46,6 +46,7 @@ pub(super) fn allows(view: &View, task: &Task, node: &str) -> bool {
     !mounts(task, SINGLE) || statuses.into_iter().flatten().all(|status| status.node_id == node)
 }
 
-fn mounts(task: &Task, volume: &str) -> bool {
+/// Whether a task mounts this volume.
+pub(super) fn mounts(task: &Task, volume: &str) -> bool {
     matches!(&task.spec.runtime, Some(Runtime::Container(container)) if container.mounts.iter().any(|mount| mount.source == volume))
 }

@@ -10,6 +10,7 @@ use actors::{
         },
         validate::ValidService,
     },
+    environment::Clock,
     store::{Error, Transaction, View},
 };
 use prost_types::Timestamp;
@@ -84,6 +85,18 @@ async fn change_node(
     world.transact(change).await;
 }
 
+/// Removes a node and revokes its certificate, whatever its role is.
+async fn remove_node(world: &mut World, id: &str) {
+    let (id, now) = (id.to_owned(), world.cluster.member(1).borrow().clock().now());
+    let remove = move |tx: &mut Transaction| {
+        let mut node = Node::clone(tx.node(&id.as_str().into()).ok_or(Error::NotExist)?);
+        Arc::make_mut(&mut node.spec).set_desired_role(NodeRole::Worker);
+        tx.update(node)?;
+        node::remove(tx, &id, true, &Default::default(), now).map_err(|_| Error::NotExist)
+    };
+    world.transact(remove).await;
+}
+
 #[test]
 fn node_that_is_down_for_a_moment_loses_its_task() {
     simulate(async || {
@@ -111,7 +124,9 @@ fn node_that_was_silent_before_a_mass_outage_may_be_down() {
         let mut world = World::with_agents(1, 7, 102).await;
         world.watch(40 * SECOND).await;
         world.cluster.fleet().silence(&[agent_id(1)].into());
-        world.watch(8 * SECOND).await;
+        let heard =
+            world.cluster.fleet().agents()[&agent_id(1)].last_response.expect("it has a session");
+        world.watch_until("no time passes", |_| heard.elapsed() >= 13 * SECOND).await;
         world.cluster.fleet().silence(&[].into());
         assert!(has_state(1, State::Ready)(&world.cluster), "it is in its grace period");
         world.cluster.fleet().silence(&(1..=6).map(agent_id).collect());
@@ -193,6 +208,7 @@ fn machine_that_has_joined_again_follows_its_new_role() {
         for is_first in [true, false] {
             world.join_by_token(2, NodeRole::Manager).await;
             world.watch(10 * SECOND).await;
+            assert_eq!(role(&world.cluster), Some(NodeRole::Manager), "{is_first}");
             let id = world.cluster.member(2).borrow().node_id();
             let received = world.count("seen: new role received");
             want(&mut world, &id, NodeRole::Worker).await;
@@ -200,11 +216,7 @@ fn machine_that_has_joined_again_follows_its_new_role() {
                 let has_heard =
                     |cluster: &Cluster| cluster.counts.of("seen: new role received") > received;
                 world.watch_until("the machine does not learn its role", has_heard).await;
-                let remove = move |tx: &mut Transaction| {
-                    node::remove(tx, &id, true, &Default::default(), Timestamp::default())
-                        .map_err(|_| Error::NotExist)
-                };
-                world.transact(remove).await;
+                remove_node(&mut world, &id).await;
                 assert_eq!(role(&world.cluster), Some(NodeRole::Manager), "it still waits");
                 world
                     .watch_until("a removed node runs on", |cluster| role(cluster).is_none())
@@ -213,6 +225,33 @@ fn machine_that_has_joined_again_follows_its_new_role() {
         }
         world.watch(10 * SECOND).await;
         assert_eq!(role(&world.cluster), Some(NodeRole::Worker));
+        world.end().await;
+    });
+}
+
+/// The leader rejects the manager that forwards the session of a worker, not the worker.
+#[test]
+fn node_whose_call_a_removed_manager_forwards_is_not_removed() {
+    simulate(async || {
+        let mut world = World::of_machines(3, 107).await;
+        let has_identity =
+            |cluster: &Cluster, machine| cluster.member(machine).borrow().identity().is_some();
+        for worker in 5..=7 {
+            world.join_by_token(worker, NodeRole::Worker).await;
+        }
+        // A manager learns of its removal within moments, so few calls meet it before.
+        for attempt in 0.. {
+            if world.count("seen: removed manager forwarded a call") > 0 {
+                break;
+            }
+            assert!(attempt < 100, "no removed manager forwards a call");
+            world.join_by_token(4, NodeRole::Manager).await;
+            world.watch(3 * SECOND).await;
+            let id = world.cluster.member(4).borrow().node_id();
+            remove_node(&mut world, &id).await;
+            world.watch_until("a removed node runs on", |cluster| !has_identity(cluster, 4)).await;
+        }
+        assert!((5..=7).all(|worker| has_identity(&world.cluster, worker)));
         world.end().await;
     });
 }
