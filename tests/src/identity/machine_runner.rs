@@ -160,7 +160,7 @@ impl MachineRunner {
                 machine.show(None);
             }
             // A leader can also reject the manager that forwards the call.
-            Err(CallError::Denied(AccessDenied::Peer(CertificateRejected::Removed(_)))) => {
+            Err(CallError::Denied(AccessDenied::Forwarder(CertificateRejected::Removed(_)))) => {
                 self.cluster.counts.count("seen: removed manager forwarded a call");
             }
             Err(CallError::Unreachable | CallError::NoLeader | CallError::Denied(_)) => {}
