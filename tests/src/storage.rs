@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{Arc, MutexGuard},
     time::Duration,
 };
 
@@ -30,7 +30,8 @@ const FAILURE_INTERVAL: u64 = 5;
 
 /// The storage. Clones share it.
 #[derive(Clone, Default)]
-pub(crate) struct Storage(Arc<Mutex<State>>);
+#[expect(clippy::disallowed_types, reason = "the trait needs `Sync`, but a run has one thread")]
+pub(crate) struct Storage(Arc<std::sync::Mutex<State>>);
 
 #[derive(Default)]
 struct State {

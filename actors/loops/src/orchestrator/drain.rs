@@ -62,7 +62,7 @@ pub fn predict(
 mod tests {
     use std::sync::Arc;
 
-    use protocol::wire::{UpdateConfig, update_status::UpdateState};
+    use protocol::wire::{UpdateConfig, UpdateStatus, update_status::UpdateState};
 
     use super::*;
     use crate::orchestrator::testing::{
@@ -86,13 +86,8 @@ mod tests {
         let any = spec(RestartCondition::Any, 0);
         let first = starting_first(service(1, &any));
         let mut paused = first.clone();
-        paused.update_status = Some(
-            protocol::wire::UpdateStatus {
-                state: UpdateState::Paused.into(),
-                ..Default::default()
-            }
-            .into(),
-        );
+        paused.update_status =
+            Some(UpdateStatus { state: UpdateState::Paused.into(), ..Default::default() });
         let mut in_turns = service(1, &any);
         Arc::make_mut(&mut in_turns.spec).update =
             Some(UpdateConfig { parallelism: 1, ..Default::default() });

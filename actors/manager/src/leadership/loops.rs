@@ -15,7 +15,7 @@ use actors_placement::{allocator::Allocator, scheduler::Scheduler};
 use actors_runtime::{
     csi::CsiControllers,
     environment::Environment,
-    supervision::{Address, RestartBudget, Tree},
+    supervision::{Address, RestartBudget, Supervised, Tree},
 };
 use actors_security::ca;
 use actors_sessions::{
@@ -115,33 +115,26 @@ impl LeaderLoops {
                 })
             }};
         }
-        macro_rules! store_child {
-            ($name:literal, $actor:ty) => {{
-                let store = store.clone();
-                tree.child_with_address($name, move |_, own| <$actor>::new(store.clone(), own))
-            }};
+        macro_rules! control_loop {
+            ($create:expr) => {
+                ControlLoop::start(&tree, store, environment, $create)
+            };
         }
         let leader = node_id.clone();
         let allocator = child!("allocator", Allocator);
         let scheduler = child!("scheduler", Scheduler);
-        let replicated =
-            ControlLoop::start(&tree, store, environment, |_| ReplicatedOrchestrator::default());
-        let global =
-            ControlLoop::start(&tree, store, environment, |_| GlobalOrchestrator::default());
-        let job = ControlLoop::start(&tree, store, environment, |_| JobOrchestrator::default());
-        let updater = ControlLoop::start(&tree, store, environment, Updater::new);
-        let restart = ControlLoop::start(&tree, store, environment, RestartSupervisor::new);
-        let constraint_enforcer =
-            ControlLoop::start(&tree, store, environment, |_| ConstraintEnforcer::default());
-        let reaper = ControlLoop::start(&tree, store, environment, |_| TaskReaper::default());
-        let rebalancer = ControlLoop::start(&tree, store, environment, Rebalancer::new);
+        let replicated = control_loop!(|_| ReplicatedOrchestrator::default());
+        let global = control_loop!(|_| GlobalOrchestrator::default());
+        let job = control_loop!(|_| JobOrchestrator::default());
+        let updater = control_loop!(Updater::new);
+        let restart = control_loop!(RestartSupervisor::new);
+        let constraint_enforcer = control_loop!(|_| ConstraintEnforcer::default());
+        let reaper = control_loop!(|_| TaskReaper::default());
+        let rebalancer = control_loop!(Rebalancer::new);
         let plugins = csi.clone();
-        let volumes = ControlLoop::start(&tree, store, environment, move |_| {
-            VolumeManager::new(plugins.clone())
-        });
+        let volumes = control_loop!(move |_| VolumeManager::new(plugins.clone()));
         let signer = signer.clone();
-        let ca =
-            ControlLoop::start(&tree, store, environment, move |_| ca::Server::new(signer.clone()));
+        let ca = control_loop!(move |_| ca::Server::new(signer.clone()));
         let (for_roles, raft) = (store.clone(), raft.clone());
         let roles = tree.child_with_address("roles", move |_, own| {
             RoleManager::new(for_roles.clone(), raft.clone(), own)
@@ -150,8 +143,8 @@ impl LeaderLoops {
         let dispatcher = child!("dispatcher", Dispatcher, leader.clone(), for_dispatcher.clone());
         let log_broker = child!("log-broker", LogBroker);
         let exec_broker = child!("exec-broker", ExecBroker);
-        let route_broker = store_child!("route-broker", RouteBroker);
-        let network_broker = store_child!("network-broker", NetworkBroker);
+        let route_broker = store_child(&tree, "route-broker", store, RouteBroker::new);
+        let network_broker = store_child(&tree, "network-broker", store, NetworkBroker::new);
         // An agent that reaches the dispatcher also finds the brokers.
         dispatcher_handle.network_broker().attach(network_broker.clone());
         dispatcher_handle.route_broker().attach(route_broker.clone());
@@ -192,4 +185,15 @@ impl LeaderLoops {
         self.dispatcher_handle.network_broker().detach();
         self.tree.stop().await;
     }
+}
+
+/// Starts an actor that needs only the store.
+fn store_child<A: Supervised>(
+    tree: &Tree,
+    name: &str,
+    store: &Store,
+    create: fn(Store, &Address<A>) -> A,
+) -> Address<A> {
+    let store = store.clone();
+    tree.child_with_address(name, move |_, own| create(store.clone(), own))
 }
