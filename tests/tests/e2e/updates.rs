@@ -6,7 +6,7 @@ use prost_types::Timestamp;
 use serde_json::Value;
 
 use crate::{
-    daemon::{Daemon, Place, eventually, eventually_after},
+    daemon::{Daemon, Place, eventually},
     fleet::{self, await_exactly, processes},
     swarm::Swarm,
 };
@@ -21,8 +21,7 @@ fn inspect(manager: &Daemon, service: &str) -> Result<Value, String> {
 /// Waits until the update of a service has this state, and returns the service.
 #[track_caller]
 pub(crate) fn await_update(manager: &Daemon, service: &str, state: &str) -> Value {
-    // The delays of the update may come on top.
-    eventually_after(Duration::from_secs(30), &format!("{service}: {state}"), || {
+    eventually(&format!("{service}: {state}"), || {
         let service = inspect(manager, service)?;
         let status = &service["update_status"];
         if status["state"] == state { Ok(service) } else { Err(format!("{status}")) }
