@@ -65,7 +65,8 @@ pub fn check(Transition { before, after, changes }: &Transition, counts: &Counts
 
 /// Whether a task has no node, and so cannot pull, until the old one has released its cluster volume.
 fn needs_volume_of(new: &Task, old: &Task) -> bool {
-    new.status.state == TaskState::PENDING && mounts(new, SINGLE) && mounts(old, SINGLE)
+    let is_unplaced = new.status.state == TaskState::PENDING && !new.status.err.is_empty();
+    is_unplaced && mounts(new, SINGLE) && mounts(old, SINGLE)
 }
 
 fn has_pulled(task: &Task) -> bool {
