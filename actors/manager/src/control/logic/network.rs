@@ -42,7 +42,11 @@ pub fn create(
 /// before the transaction of [`remove`].
 pub fn check_unused(view: &View, id: &str) -> Result<(), Error> {
     check_removable(view, id)?;
-    check_tasks(view.tasks(), id)
+    // `docker stack rm` does not wait until the tasks of its removed services are told to stop.
+    let is_wanted = |task: &&Arc<Task>| {
+        task.service_id.as_str().is_empty() || view.service(&task.service_id).is_some()
+    };
+    check_tasks(view.tasks().filter(is_wanted), id)
 }
 
 fn check_tasks<'a>(mut tasks: impl Iterator<Item = &'a Arc<Task>>, id: &str) -> Result<(), Error> {

@@ -58,6 +58,8 @@ fn cluster() -> View {
         let endpoint = Some(EndpointSpec { ports, ..EndpointSpec::default() });
         transaction.create(service("s3", spec(|spec| spec.endpoint = endpoint)))?;
         transaction.create(running("t1", "old", TaskState::RUNNING))?;
+        let orphan = running("t3", "left", TaskState::RUNNING);
+        transaction.create(Task { service_id: "removed".into(), ..orphan })?;
         transaction.create(running("t2", "left", TaskState::FAILED))
     })
     .unwrap()
