@@ -26,10 +26,12 @@ const FILES: &[&str] = &[
     "swarm/v1/exec.proto",
     "swarm/v1/extensions.proto",
     "swarm/v1/ingress.proto",
+    "swarm/v1/local_node.proto",
     "swarm/v1/networks.proto",
     "swarm/v1/options.proto",
     "swarm/v1/placement.proto",
     "swarm/v1/updates.proto",
+    "swarm/v1/viewer.proto",
     "swarm/v1/volumes.proto",
 ];
 
@@ -41,9 +43,11 @@ const OWN: &[&str] = &[
     "swarm/v1/exec.proto",
     "swarm/v1/extensions.proto",
     "swarm/v1/ingress.proto",
+    "swarm/v1/local_node.proto",
     "swarm/v1/networks.proto",
     "swarm/v1/placement.proto",
     "swarm/v1/updates.proto",
+    "swarm/v1/viewer.proto",
     "swarm/v1/volumes.proto",
 ];
 
@@ -68,7 +72,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         .extern_path(".swarm.v1", "crate::swarm")
         .compile_fds(all)?;
     // Compiled separately, so that these messages use the types of `docker.swarmkit.v1` from `crate::wire`.
-    let swarm = protox::compile(OWN, ["proto"])?;
+    let mut swarm = protox::compile(OWN, ["proto"])?;
+    // The services of imported files would be generated again, in place of their messages.
+    let imported = swarm.file.iter_mut().filter(|file| file.package() != "swarm.v1");
+    imported.for_each(|file| file.service.clear());
     configure().extern_path(".docker.swarmkit.v1", "crate::wire").compile_fds(swarm)?;
     Ok(())
 }

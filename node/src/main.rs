@@ -16,10 +16,11 @@ use node::{
     arguments::{Arguments, Command},
     bench,
     configuration::{Configuration, LogFormat},
-    daemon::{Daemon, Rejected},
+    daemon::Rejected,
     dev::{self, sample},
+    executor::docker::socket_keeper,
     join::arguments::without_tokens,
-    shim,
+    lifecycle, shim,
 };
 use tokio::{
     runtime::Builder,
@@ -55,6 +56,9 @@ fn main() -> ExitCode {
     }
     if network::resolver::requested() {
         network::resolver::main();
+    }
+    if socket_keeper::requested() {
+        socket_keeper::main();
     }
     let outcome = match Arguments::try_parse() {
         Ok(arguments) => run(arguments),
@@ -147,15 +151,9 @@ async fn run_node(
     configuration: &Configuration,
     asked: impl Future<Output = ()> + Send,
 ) -> Result<()> {
-    tokio::pin!(asked);
     // If SIGCHLD stayed ignored as inherited, the kernel would discard the exit codes of children.
     drop(signal(SignalKind::child()).context("signals cannot be received")?);
-    let daemon = tokio::select! {
-        biased;
-        () = &mut asked => return Ok(()),
-        daemon = Daemon::start(configuration) => daemon?,
-    };
-    daemon.run(asked).await
+    Box::pin(lifecycle::run(configuration, asked)).await
 }
 
 /// Returns a future that resolves at the first of these signals after this call.

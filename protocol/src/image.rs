@@ -11,3 +11,9 @@ pub const HOST: &str = "host";
 pub fn is_host(image: &str) -> bool {
     matches!(image, "" | HOST | "host:latest")
 }
+
+/// Whether an image, with or without a digest, names a tag.
+pub fn has_tag(image: &str) -> bool {
+    let name = image.split('@').next().unwrap_or_default();
+    name.rsplit('/').next().is_some_and(|last| last.contains(':'))
+}

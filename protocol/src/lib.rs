@@ -6,6 +6,7 @@ pub mod constraint;
 pub mod csi;
 pub mod defaults;
 pub mod disk;
+pub mod docker_api;
 pub mod duration;
 pub mod error_code;
 pub mod exec;

@@ -8,6 +8,7 @@ use prost::Message;
 use prost_types::Timestamp;
 use protocol::{
     constraint::Constraint,
+    docker_api::has_same_role,
     objects::{EarlierSpec, List, Node, Service, Task, TaskState},
     wire::{ServiceSpec, TaskSpec, task_spec::Runtime},
 };
@@ -46,6 +47,9 @@ pub fn free_bytes(service: &Service) -> usize {
 pub fn is_dirty(task: &Task, service: &Service, node: Option<&Arc<Node>>) -> bool {
     if task.spec_version.is_some() && task.spec_version == service.spec_version {
         return false;
+    }
+    if !has_same_role(Some(&task.service_annotations), service.spec.annotations.as_ref()) {
+        return true;
     }
     let nothing = TaskSpec::default();
     let asked = service.task_spec().unwrap_or(&nothing);

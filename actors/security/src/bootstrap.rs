@@ -68,6 +68,21 @@ pub struct BootstrapConfig {
     pub manager_token: JoinToken,
     /// The ID of the ingress network.
     pub ingress_id: NetworkId,
+    /// What the operator has chosen.
+    pub settings: InitialSettings,
+}
+
+/// The settings with which a cluster is created. Empty values are the defaults.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct InitialSettings {
+    /// The ranges from which networks get their subnets.
+    pub address_pools: Vec<String>,
+    /// The prefix length of these subnets.
+    pub subnet_size: u32,
+    /// The UDP port of overlay networks.
+    pub data_path_port: u32,
+    /// The availability of the first manager.
+    pub availability: node_spec::Availability,
 }
 
 /// Why the default objects cannot be written.
@@ -110,7 +125,8 @@ pub fn create_default_objects(
     let is_removed = removed.is_some_and(|ids| ids.contains_key(node_id.as_str()));
     // A removed manager may lead until raft has removed it too.
     if transaction.node(node_id).is_none() && !is_removed {
-        transaction.create(Node::from(first_manager(node_id)))?;
+        let availability = founding.map(|founding| founding.settings.availability);
+        transaction.create(Node::from(first_manager(node_id, availability.unwrap_or_default())))?;
     }
     Ok(())
 }
@@ -131,6 +147,9 @@ pub fn record_term(
 fn cluster(founding: &BootstrapConfig) -> wire::Cluster {
     wire::Cluster {
         id: founding.cluster_id.to_string(),
+        default_address_pool: founding.settings.address_pools.clone(),
+        subnet_size: founding.settings.subnet_size,
+        vxlanudp_port: founding.settings.data_path_port,
         spec: Some(ClusterSpec {
             annotations: Some(named(CLUSTER_NAME)),
             orchestration: Some(OrchestrationConfig {
@@ -189,13 +208,13 @@ fn predefined(id: &NetworkId, name: &str) -> wire::Network {
 }
 
 /// Returns the node object of the first manager, which did not join through another one.
-fn first_manager(node_id: &NodeId) -> wire::Node {
+fn first_manager(node_id: &NodeId, availability: node_spec::Availability) -> wire::Node {
     wire::Node {
         id: node_id.to_string(),
         spec: Some(NodeSpec {
             desired_role: NodeRole::Manager.into(),
             membership: node_spec::Membership::Accepted.into(),
-            availability: node_spec::Availability::Active.into(),
+            availability: availability.into(),
             ..Default::default()
         }),
         certificate: Some(Certificate {
@@ -240,6 +259,7 @@ pub mod testing {
             worker_token: JoinToken::generate(digest, &mut random),
             manager_token: JoinToken::generate(digest, &mut random),
             ingress_id: "network1".into(),
+            settings: Default::default(),
         }
     }
 }

@@ -53,6 +53,9 @@ pub struct Configuration {
     /// Path of the control API socket
     #[arg(long, default_value = "/var/run/swarmd.sock")]
     pub listen_control_api: PathBuf,
+    /// Path of a socket with Docker's API, for DOCKER_HOST; disabled if not set
+    #[arg(long, value_name = "PATH", value_parser = socket_path)]
+    pub listen_docker_api: Option<PathBuf>,
     /// Listen address for Prometheus metrics; disabled if not set
     #[arg(long, value_parser = listened)]
     pub listen_metrics: Option<SocketAddr>,
@@ -67,6 +70,9 @@ pub struct Configuration {
     /// [default: that of the remote API, or of the route to the managers]
     #[arg(long)]
     pub data_path_addr: Option<Ipv4Addr>,
+    /// Without a cluster, wait for `swarmctl cluster init` or `join`, or for `docker swarm init` or `join`
+    #[arg(long, conflicts_with_all = ["join_addr", "join_token"])]
+    pub idle: bool,
     /// Join the cluster of the manager at this address [default port: 4242]
     #[arg(long, value_parser = manager_address)]
     pub join_addr: Option<String>,
@@ -169,6 +175,16 @@ fn listened(text: &str) -> Result<SocketAddr, &'static str> {
     let text = trimmed(text);
     let host = if text.starts_with(':') { "0.0.0.0" } else { "" };
     format!("{host}{text}").parse().map_err(|_| "expected IP:PORT, [IPv6]:PORT or :PORT")
+}
+
+/// Parses the path of a socket, which may be written as in `DOCKER_HOST`.
+fn socket_path(text: &str) -> Result<PathBuf, &'static str> {
+    match text.strip_prefix("unix://").unwrap_or(text) {
+        path if path.is_empty() || path.contains("://") => {
+            Err("expected the path of a Unix socket")
+        }
+        path => Ok(path.into()),
+    }
 }
 
 /// Parses the listen address of the remote API, whose port is optional.

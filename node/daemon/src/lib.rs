@@ -4,4 +4,5 @@ pub mod cipher;
 pub mod configuration;
 pub mod daemon;
 pub mod disk;
+pub mod lifecycle;
 pub mod state_directory;

@@ -20,6 +20,9 @@ pub(crate) const WORKER: &str = "worker";
 pub const TASKS: &str = "worker/processes";
 pub const CONTAINERS: &str = "worker/containers";
 pub(crate) const NETWORK: &str = "worker/network";
+pub(crate) const SOCKETS: &str = "worker/sockets";
+/// The settings of `cluster init` or `cluster join`.
+pub(crate) const SETTINGS: &str = "cluster.json";
 /// The data of volumes is outside `WORKER`, which a removed node deletes.
 pub(crate) const LOCAL_VOLUMES: &str = "volumes";
 pub(crate) const CLUSTER_VOLUMES: &str = "csi";

@@ -25,6 +25,13 @@ pub struct AddressSources {
     pub managers: Vec<IpAddr>,
 }
 
+impl AddressSources {
+    /// Returns the address that follows from them now.
+    pub fn address(&self) -> Ipv4Addr {
+        select(self).0
+    }
+}
+
 /// Returns the data path address and the MTU of its link. Loopback addresses come last, so that the nodes of
 /// one machine agree.
 pub(crate) fn select(sources: &AddressSources) -> (Ipv4Addr, u32) {

@@ -49,6 +49,7 @@ use logic::TaskTable;
 use logs::{TaskControllers, TaskLogPublisher};
 pub use networks::follow_networks;
 use reporter::{ReportStatuses, StatusReporter};
+pub use session::AgentHandle;
 use session::{ReopenSession, Session};
 use task::TaskRunner;
 use traits::{Executor, ManagerSelector, Payloads, SessionUpdate, TaskDatabase};
@@ -112,7 +113,7 @@ pub fn start(
     registry: ActorRegistry,
     dependencies: AgentDependencies,
     environment: Environment,
-) {
+) -> AgentHandle {
     let shared = Rc::new(AgentContext {
         dependencies,
         payloads: Payloads::default(),
@@ -132,8 +133,10 @@ pub fn start(
         tree.child("session", move |incarnation| Session::new(for_session.clone(), incarnation));
     let controllers = shared.controllers.clone();
     let logs = tree.child("logs", move |_| TaskLogPublisher::new(controllers.clone()));
+    let handle = AgentHandle { agent: agent.clone(), session: session.clone() };
     let filled = shared.peers.set(AgentActors { agent, reporter, session, logs });
     assert!(filled.is_ok(), "the actors are started once");
+    handle
 }
 
 /// The actor that holds the tasks of this node.

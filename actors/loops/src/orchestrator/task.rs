@@ -7,6 +7,7 @@ use actors_placement::spec::satisfies_constraints;
 use actors_state::store::{ObjectChange, View};
 use prost_types::Timestamp;
 use protocol::{
+    docker_api::{DEFAULT_ROLE_LABEL, SocketRole},
     id::{NodeId, TaskId},
     objects::{Node, Service, Task, TaskState, TaskStatus},
     wire::{
@@ -31,8 +32,12 @@ impl TaskTemplate {
     /// Reuses the parts of an existing task that are equal, so that all tasks share them.
     pub(super) fn new(view: &View, service: &Arc<Service>, existing: Option<&Arc<Task>>) -> Self {
         let spec = service.spec.task.clone().unwrap_or_default();
-        let annotations = service.spec.annotations.clone().unwrap_or_default();
+        let mut annotations = service.spec.annotations.clone().unwrap_or_default();
         let cluster = view.default_cluster();
+        if cluster.is_some_and(|cluster| cluster.spec.task_docker_api == Some(false)) {
+            let role = SocketRole::Engine.name().to_owned();
+            annotations.labels.insert(DEFAULT_ROLE_LABEL.to_owned(), role);
+        }
         let defaults = cluster.and_then(|cluster| cluster.spec.task_defaults.as_ref());
         let default = defaults.and_then(|defaults| defaults.log_driver.as_ref());
         let log_driver = log_driver(spec.log_driver.as_ref(), default).map(Arc::new);

@@ -79,7 +79,15 @@ const TABLE: &[(&str, [&str; 6])] = &[
     ("worker, early manager's word", ["stranger",            "early",               "early",               "early",               "early",               "early"]),
 ];
 
-const KINDS: [&str; 6] = ["root", "open", "nodes", "managers", "managers here", "members"];
+const KINDS: [&str; 7] =
+    ["root", "open", "nodes", "managers", "managers here", "members", "viewers"];
+
+/// No node has a viewer, so these methods are like those for nodes, but only for the managers in the store.
+fn outcome_for_viewers(caller: &str, for_nodes: &'static str) -> &'static str {
+    let managers = ["manager", "manager, forwarded"];
+    let is_node = ["worker", "manager"].contains(&for_nodes);
+    if is_node && !managers.contains(&caller) { "no viewer" } else { for_nodes }
+}
 
 /// A certificate on a connection that is made now.
 fn certificate_of(subject: &Subject, window: Validity) -> PeerCertificate<'_> {
@@ -225,6 +233,7 @@ fn word(judged: &Result<Caller, AccessDenied>) -> &'static str {
         Err(AccessDenied::Peer(CertificateRejected::Organization(_))) => "organization",
         Err(AccessDenied::Peer(CertificateRejected::Role(_))) => "no role",
         Err(AccessDenied::Peer(CertificateRejected::Demoted(_))) => "demoted",
+        Err(AccessDenied::Peer(CertificateRejected::NoViewer(_))) => "no viewer",
         Err(AccessDenied::Forwarder(CertificateRejected::Removed(_))) => "forwarder removed",
         Err(AccessDenied::Forwarder(CertificateRejected::Demoted(_))) => "forwarder demoted",
         Err(AccessDenied::Forwarder(_)) => "forwarder",
@@ -256,7 +265,9 @@ fn every_method_handles_every_caller_as_in_the_table() {
         let kind = *kinds.get(rpc.path).expect("the table has every method");
         for (caller, outcomes) in TABLE {
             let found = word(&judged(rpc, ApiListener::Network, caller));
-            assert_eq!(found, outcomes[kind], "{caller} calls {}", rpc.path);
+            let expected = outcomes.get(kind).copied();
+            let expected = expected.unwrap_or_else(|| outcome_for_viewers(caller, outcomes[2]));
+            assert_eq!(found, expected, "{caller} calls {}", rpc.path);
         }
     }
 }

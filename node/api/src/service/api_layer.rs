@@ -2,6 +2,7 @@
 //! leader-only calls to the leader, and checks the access of all others.
 
 use std::{
+    convert::Infallible,
     sync::Arc,
     task::{Context, Poll},
 };
@@ -12,8 +13,8 @@ use http::{Request, Response};
 use http_body_util::BodyExt;
 use node_transport::socket::{ControlClient, OpenCall};
 use protocol::rpc;
-use tonic::body::Body;
-use tower::{Layer, Service, ServiceExt};
+use tonic::{body::Body, service::Routes};
+use tower::{Layer, Service, ServiceExt, util::BoxCloneSyncService};
 
 use super::{
     access::Access,
@@ -21,6 +22,9 @@ use super::{
     status::not_leader,
     status_limit::limit_status,
 };
+
+/// Something that answers gRPC calls.
+pub type GrpcCalls = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
 
 /// The layer around all services of one listener.
 #[derive(Clone)]
@@ -35,6 +39,11 @@ impl ApiLayer {
     /// Checks calls with `access`. Without a proxy this manager answers all calls, even if it does not lead.
     pub fn new(access: Access, proxy: Option<Proxy>) -> Self {
         Self(Arc::new(ApiState { access, proxy }))
+    }
+
+    /// Returns `routes` behind this layer, for a listener or for callers in this process.
+    pub fn around(&self, routes: Routes) -> GrpcCalls {
+        GrpcCalls::new(self.layer(routes.prepare()))
     }
 }
 

@@ -29,6 +29,7 @@ mod streams;
 #[cfg(test)]
 mod tests;
 mod updates;
+mod viewer;
 mod watch;
 
 use std::{sync::Arc, time::Duration};
@@ -47,7 +48,7 @@ use protocol::{
         doubt_server::DoubtServer, exec_broker_server::ExecBrokerServer, exec_server::ExecServer,
         extensions_server::ExtensionsServer, ingress_server::IngressServer,
         local_volumes_server::LocalVolumesServer, networks_server::NetworksServer,
-        updates_server::UpdatesServer,
+        updates_server::UpdatesServer, viewer_server::ViewerServer,
     },
     wire::{
         ca_server::CaServer, control_server::ControlServer, dispatcher_server::DispatcherServer,
@@ -66,12 +67,12 @@ use tonic::{
 
 use self::{
     abortable::abortable, attachments::ATTACHMENT_BYTES_MAX, exec::EXEC_BYTES_MAX,
-    local_volumes::LocalVolumeService,
+    local_volumes::LocalVolumeService, viewer::ViewerService,
 };
 pub use self::{
     access::{Access, CallerAddress},
     advisor::Advisor,
-    api_layer::ApiLayer,
+    api_layer::{ApiLayer, GrpcCalls},
     ca::CaService,
     control::Control,
     diagnostics::Diagnostics,
@@ -186,7 +187,13 @@ impl Services {
             control: self.control.clone(),
             broker: self.exec.handle.clone(),
         });
+        let viewer = ViewerServer::new(ViewerService {
+            control: self.control.clone(),
+            watch: self.watch.clone(),
+            leadership: self.leadership.clone(),
+        });
         Routes::new(limited!(control).max_encoding_message_size(ANSWER_BYTES_MAX))
+            .add_service(limited!(viewer).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(updates))
             .add_service(limited!(ExtensionsServer::new(self.control.clone())))
             .add_service(
@@ -229,14 +236,23 @@ pub async fn serve_socket(
     routes: Routes,
     end: ShutdownSignal,
 ) -> Result<(), Error> {
+    serve_socket_with(socket, tls, clients, front.around(routes), end).await
+}
+
+/// The same with any services, which check the access themselves.
+pub async fn serve_socket_with(
+    socket: ControlSocket,
+    tls: Arc<ServerConfig>,
+    clients: ControlClients,
+    services: GrpcCalls,
+    end: ShutdownSignal,
+) -> Result<(), Error> {
     let server = Server::builder()
         .max_concurrent_streams(CALLS_PER_CONNECTION_MAX)
         .http2_max_pending_accept_reset_streams(Some(CANCELLED_CALLS_MAX));
     let ((stop, stopped), (cut, is_cut)) = (drop_signal(), drop_signal());
-    let serving = server
-        .layer(front)
-        .add_routes(routes)
-        .serve_with_incoming_shutdown(abortable(socket.incoming(tls, clients), is_cut), stopped);
+    let incoming = abortable(socket.incoming(tls, clients), is_cut);
+    let serving = server.serve_with_incoming_shutdown(services, incoming, stopped);
     serve_and_drain("control socket", serving, end, [stop, cut]).await
 }
 

@@ -35,7 +35,7 @@ use protocol::{
     id::NodeId,
     wire::{NodeRole, issuance_status::State},
 };
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use super::{
     NodeContext, on_lost,
@@ -43,14 +43,22 @@ use super::{
 };
 use crate::{
     configuration::Configuration,
-    state_directory::{CLUSTER_VOLUMES, CONTAINERS, LOCAL_VOLUMES, NETWORK, TASKS, WORKER},
+    state_directory::{
+        CLUSTER_VOLUMES, CONTAINERS, LOCAL_VOLUMES, NETWORK, SOCKETS, TASKS, WORKER,
+    },
 };
+
+/// The actors of the agent's thread that the daemon talks to.
+pub(super) struct AgentHandles {
+    pub(super) renewer: Address<Renewer>,
+    pub(super) agent: agent::AgentHandle,
+}
 
 pub(super) async fn start_agent(
     node: &NodeContext,
     node_id: NodeId,
     renewal: RenewerDependencies,
-) -> Result<(Vec<ActorThread>, Address<Renewer>)> {
+) -> Result<(Vec<ActorThread>, AgentHandles)> {
     let NodeContext { context, configuration, state, dispatcher_handle, credentials, .. } = node;
     let worker = state.folder(WORKER)?;
     let tasks = state.folder(TASKS)?.canonicalize().context("cannot open task directory")?;
@@ -79,7 +87,7 @@ pub(super) async fn start_agent(
     let (remotes, removal) = (node.remotes.clone(), node.removal.clone());
     let (last_words, folder) = (context.fatal_errors.clone(), state.path().to_owned());
     let (environment, registry) = (context.environment.clone(), context.registry.clone());
-    let agent_lost = on_lost(context);
+    let (agent_lost, is_registered) = (on_lost(context), node.links.is_registered.clone());
     let started = ActorThread::start("agent", async move || {
         let tree = Tree::root("agent", tree::AGENT, registry.clone(), agent_lost);
         let renewer = tree.child("renewer", Renewer::factory(renewal));
@@ -90,6 +98,7 @@ pub(super) async fn start_agent(
             node_id: node_id.clone(),
             state: folder,
             fatal_errors: last_words,
+            is_registered,
         };
         let cluster = ClusterVolumes::new(csi_folder, &plugins, node_id.to_string());
         let config = SelectorConfig {
@@ -108,11 +117,11 @@ pub(super) async fn start_agent(
             database: Rc::new(database),
             tls_info,
         };
-        agent::start(&tree, registry, dependencies, environment);
-        (tree, renewer)
+        let agent = agent::start(&tree, registry, dependencies, environment);
+        (tree, AgentHandles { renewer, agent })
     });
-    let (thread, renewer) = started.await.context("cannot start agent thread")?;
-    Ok((vec![proxy_thread, thread], renewer))
+    let (thread, handles) = started.await.context("cannot start agent thread")?;
+    Ok((vec![proxy_thread, thread], handles))
 }
 
 fn container_config(
@@ -126,6 +135,8 @@ fn container_config(
         hostname: node.configuration.hostname.clone(),
         record_folder: node.state.folder(CONTAINERS)?,
         payload_folder,
+        socket_folder: Some(node.state.folder(SOCKETS)?.canonicalize()?),
+        api: node.links.executor.clone(),
     })
 }
 
@@ -168,7 +179,7 @@ async fn start_ingress(
 }
 
 /// Returns the function that tells what the data path address depends on now.
-fn address_sources(node: &NodeContext) -> impl Fn() -> AddressSources + use<> {
+pub(super) fn address_sources(node: &NodeContext) -> impl Fn() -> AddressSources + use<> {
     let (configuration, remotes) = (&node.configuration, node.remotes.clone());
     let listens = configuration.listen_remote_api;
     let mut own = Vec::from_iter(ip_of(&configuration.advertised(listens)));
@@ -183,13 +194,13 @@ fn address_sources(node: &NodeContext) -> impl Fn() -> AddressSources + use<> {
 }
 
 /// Returns the IP of an address with a port. Host names are not resolved.
-fn ip_of(address: &str) -> Option<IpAddr> {
+pub(super) fn ip_of(address: &str) -> Option<IpAddr> {
     address.parse::<SocketAddr>().ok().map(|address| address.ip())
 }
 
 /// Checks that the addresses for published ports and tunnels are those of this machine. They are used much
 /// later.
-pub(super) fn check_local_addresses(configuration: &Configuration) -> Result<()> {
+pub(crate) fn check_local_addresses(configuration: &Configuration) -> Result<()> {
     let data_path = configuration.data_path_addr.map(IpAddr::from);
     for (flag, ip) in
         [("--ingress-addr", configuration.ingress_addr), ("--data-path-addr", data_path)]
@@ -243,10 +254,12 @@ struct RenewerNotifier {
     node_id: NodeId,
     state: PathBuf,
     fatal_errors: mpsc::Sender<anyhow::Error>,
+    is_registered: watch::Sender<bool>,
 }
 
 impl NodeUpdateHandler for RenewerNotifier {
     fn on_node_changed(&self, role: NodeRole, certificate: State) {
+        self.is_registered.send_replace(true);
         // A full mailbox already contains such an update.
         self.renewer.try_send(NodeUpdated { role, rotates: certificate == State::Rotate }).ok();
     }

@@ -19,7 +19,7 @@ use actors_state::{
     store::Store,
 };
 use anyhow::{Context, Result, bail};
-use futures_util::FutureExt;
+use futures_util::{FutureExt, future::OptionFuture};
 use node_api::{
     metrics,
     service::{
@@ -27,6 +27,7 @@ use node_api::{
         Services, Watch,
     },
 };
+use node_docker_api::{ImageService, NodeState};
 use node_executor::csi;
 use node_os::thread::{ActorThread, stop_all};
 use node_transport::{
@@ -38,9 +39,9 @@ use node_transport::{
         LeaderConnections, MemberAddresses, PeerConnections, RaftTransport, RemoteListener,
         TransportConfig,
     },
-    socket::{ControlClients, ControlSocket},
+    socket::ControlSocket,
 };
-use protocol::{id::NodeId, wire::NodeRole};
+use protocol::{id::NodeId, swarm::images_server::ImagesServer, wire::NodeRole};
 use rand::{Rng, rngs::OsRng};
 use rustls::ClientConfig;
 use tokio::sync::{mpsc, oneshot};
@@ -80,7 +81,8 @@ pub(super) struct ManagerRuntime {
 
 /// The listeners of a manager.
 struct ManagerListeners {
-    socket: ControlSocket,
+    /// `None` if the process serves it.
+    socket: Option<ControlSocket>,
     port: RemoteListener,
     /// The open connections to `port`.
     connections: PeerConnections,
@@ -176,7 +178,7 @@ impl ManagerRuntime {
         let [at_socket, at_port] = self.api_layers(node, &own, &stopped);
         issuers.set_local(services.certificates.clone(), self.directory.clone());
         let Services { leadership, .. } = &services;
-        let clients = ControlClients::default();
+        let clients = node.links.control.as_ref().map(|it| it.clients.clone()).unwrap_or_default();
         let source = metrics::Manager::new(
             leadership.store.clone(),
             leadership.status.clone(),
@@ -192,10 +194,13 @@ impl ManagerRuntime {
             background,
             ..
         } = self;
-        let (on_socket, on_port) = (services.socket_routes(), services.remote_routes());
-        let tls = credentials.control_config()?;
-        let on_socket =
-            service::serve_socket(socket, tls, clients, at_socket, on_socket, stopped.clone());
+        let images = ImagesServer::new(ImageService::new(node.configuration.engine_addr.clone()));
+        let calls = at_socket.around(services.socket_routes().add_service(images));
+        node.publish_manager(calls.clone());
+        let (tls, on_port) = (credentials.control_config()?, services.remote_routes());
+        let on_socket = OptionFuture::from(
+            socket.map(|it| service::serve_socket_with(it, tls, clients, calls, stopped.clone())),
+        );
         let tls = credentials.remote_config()?;
         let on_port = service::serve_port(port, tls, connections, at_port, on_port, stopped);
         let until = async {
@@ -204,6 +209,7 @@ impl ManagerRuntime {
                 end = until => end,
                 Some(()) = removed.recv() => ManagerExit::Removed,
             };
+            node.links.node_state.send_replace(NodeState::Changing);
             drop(stop);
             end
         };
@@ -214,16 +220,19 @@ impl ManagerRuntime {
         sources.manager.store(None);
         if !stop_all(threads, STOP_TIMEOUT).await || !is_background_stopped {
             match end {
-                ManagerExit::Shutdown | ManagerExit::Failed(_) => {
+                ManagerExit::Shutdown | ManagerExit::Failed(_) if !node.configuration.idle => {
                     tracing::error!("manager did not stop in time, exiting");
                 }
                 // The threads may still write to files that the next manager on this node would use.
-                ManagerExit::RoleChanged | ManagerExit::Removed => {
+                ManagerExit::Shutdown
+                | ManagerExit::Failed(_)
+                | ManagerExit::RoleChanged
+                | ManagerExit::Removed => {
                     bail!("manager did not stop in time")
                 }
             }
         }
-        on_socket.context("cannot serve control socket")?;
+        on_socket.transpose().context("cannot serve control socket")?;
         on_port.context("cannot serve remote API")?;
         Ok(end)
     }
@@ -290,9 +299,12 @@ impl ManagerRuntime {
 }
 
 /// Binds the control socket and the remote API, and records their addresses.
-async fn bind_listeners(node: &NodeContext) -> Result<(ControlSocket, RemoteListener)> {
+async fn bind_listeners(node: &NodeContext) -> Result<(Option<ControlSocket>, RemoteListener)> {
     let NodeContext { configuration, state, .. } = node;
-    let socket = ControlSocket::bind(&configuration.listen_control_api).await?;
+    let socket = match node.links.control {
+        Some(_) => None,
+        None => Some(ControlSocket::bind(&configuration.listen_control_api).await?),
+    };
     let listens = configuration.listen_remote_api;
     let port = RemoteListener::bind(listens).await;
     let port = port.with_context(|| format!("cannot listen for remote nodes on {listens}"))?;
@@ -373,7 +385,7 @@ async fn start_core(
     wiring: RaftWiring,
     identity: Identity,
 ) -> Result<((Store, Address<RaftNode>), ActorThread, ActorThread)> {
-    let context = &node.context;
+    let (context, initial_settings) = (&node.context, node.initial_settings.clone());
     let bound = roles::RaftClient::default();
     let node = LeaderDependencies {
         node_id: identity.node_id().clone(),
@@ -413,7 +425,7 @@ async fn start_core(
         let store = store.await.map_err(io::Error::other)?;
         let loops = ActorThread::start("loops", async move || {
             let tree = Tree::root("loops", tree::LOOPS, registry, loops_lost);
-            let bootstrap = Box::new(IdentityBootstrap(identity));
+            let bootstrap = Box::new(IdentityBootstrap(identity, initial_settings));
             let LoopsTree { leadership } =
                 LoopsTree::start(&tree, store, node, bootstrap, on_fatal);
             (tree, leadership)

@@ -4,11 +4,13 @@
 mod address_announcer;
 mod agent;
 mod issuer_selector;
+mod links;
 mod manager;
 mod peer_tasks;
-mod removal;
+pub(crate) mod removal;
 #[cfg(test)]
 mod tests;
+mod worker_calls;
 
 use std::{
     fs, io,
@@ -20,16 +22,19 @@ use std::{
     time::Duration,
 };
 
+use actors_agent::agent::AgentHandle;
 use actors_manager::tree;
 use actors_runtime::{
     environment::{Clock, Entropy, Environment},
     supervision::{ActorRegistry, Address, Tree, TreeFailed},
 };
+use actors_security::bootstrap::InitialSettings;
 use actors_sessions::dispatcher::DispatcherHandle;
 use actors_state::raft::RaftGroup;
 use anyhow::{Context, Result};
 use arc_swap::ArcSwapOption;
 use node_api::metrics;
+use node_docker_api::NodeState;
 use node_os::{
     background::supervise,
     clock::SystemClock,
@@ -52,8 +57,12 @@ use tokio::{
 };
 
 pub use self::removal::Rejected;
+pub(crate) use self::{
+    agent::check_local_addresses,
+    links::{ProcessLinks, SharedControl},
+};
 use self::{
-    agent::{check_local_addresses, start_agent},
+    agent::{AgentHandles, start_agent},
     issuer_selector::IssuerSelector,
     manager::{ManagerExit, ManagerRuntime},
     removal::ObservedIssuer,
@@ -82,6 +91,7 @@ pub struct Daemon {
     node: NodeContext,
     manager: Option<ManagerRuntime>,
     renewer: Address<Renewer>,
+    pub(crate) agent: AgentHandle,
     /// The threads of the proxy, of the agent, and of the metrics server if it is enabled.
     threads: Vec<ActorThread>,
     fatal_errors: mpsc::Receiver<anyhow::Error>,
@@ -112,17 +122,27 @@ struct NodeContext {
     metrics: Option<SocketAddr>,
     /// Whether the next start of a manager forces a new cluster. That start resets it.
     force_new_cluster: AtomicBool,
-    /// Locked until the daemon ends.
-    state: StateDirectory,
+    /// The settings of the cluster, if this node creates one.
+    initial_settings: InitialSettings,
+    state: Arc<StateDirectory>,
+    links: ProcessLinks,
 }
 
 impl Daemon {
     /// Starts every part. When it returns, the sockets of a manager are bound, but the raft group
     /// may have no leader yet.
     pub async fn start(configuration: &Configuration) -> Result<Self> {
-        let timing = configuration.raft_timing()?;
-        check_local_addresses(configuration)?;
-        let state = StateDirectory::open(&configuration.state_dir)?;
+        let links = ProcessLinks::open(configuration)?;
+        Box::pin(Self::start_with(configuration, links, InitialSettings::default())).await
+    }
+
+    /// The same in a process that outlasts the membership of its node.
+    pub(crate) async fn start_with(
+        configuration: &Configuration,
+        links: ProcessLinks,
+        initial_settings: InitialSettings,
+    ) -> Result<Self> {
+        let (timing, state) = (configuration.raft_timing()?, links.state.clone());
         ListenAddresses::clear(state.path())?;
         remove_old_raft_state(state.path())?;
         removal::prepare(state.path(), configuration)?;
@@ -135,8 +155,9 @@ impl Daemon {
         let identity = identity(&folder, configuration, environment.clock.as_ref()).await?;
         removal::unmark(state.path())?;
         let credentials = identity.credentials()?;
-        let (error_sender, mut fatal_errors) = mpsc::channel(FATAL_ERRORS_MAX);
-        let registry = ActorRegistry::default();
+        let (error_sender, fatal_errors) = mpsc::channel(FATAL_ERRORS_MAX);
+        let registry = links.registry.clone();
+        links.adopt(&identity)?;
         let context = DaemonContext { environment, registry, fatal_errors: error_sender };
         let (role_sender, role) = watch::channel(identity.subject().role);
         let remotes = PersistentRemotes::open(state.path(), configuration.join_addr.clone());
@@ -161,7 +182,6 @@ impl Daemon {
             registry: context.registry.clone(),
             manager: Arc::new(ArcSwapOption::empty()),
         };
-        let node_id = identity.node_id().clone();
         let node = NodeContext {
             context,
             configuration: configuration.clone(),
@@ -174,25 +194,56 @@ impl Daemon {
             sources,
             metrics: metrics.as_ref().map(metrics::Server::address),
             force_new_cluster: configuration.force_new_cluster.into(),
+            initial_settings,
             state,
+            links,
         };
+        Box::pin(Self::start_parts(node, identity, renewal, metrics, fatal_errors, role)).await
+    }
+
+    async fn start_parts(
+        node: NodeContext,
+        identity: Identity,
+        renewal: RenewerDependencies,
+        metrics: Option<metrics::Server>,
+        mut fatal_errors: mpsc::Receiver<anyhow::Error>,
+        role: watch::Receiver<NodeRole>,
+    ) -> Result<Self> {
+        let (node_id, is_leaving) =
+            (identity.node_id().clone(), removal::is_leaving(node.state.path()));
         // Joining the raft group can take long. The agent starts first, so that its tasks do not wait.
-        let early = match ManagerRuntime::needs_join(&node, &identity)? {
+        let early = match is_leaving || ManagerRuntime::needs_join(&node, &identity)? {
             true => Some(start_agent(&node, node_id.clone(), renewal.clone()).await?),
             false => None,
         };
-        let manager = node.begin_first(identity, &mut fatal_errors).await?;
-        let (mut threads, renewer) = match early {
-            Some(agent) => agent,
-            None => start_agent(&node, node_id, renewal).await?,
+        let manager = match early.as_ref().filter(|_| is_leaving) {
+            Some((_, handles)) => tokio::select! {
+                biased;
+                Some(error) = fatal_errors.recv() => Err(error),
+                never = removal::leave(&handles.agent) => match never {},
+            },
+            None => node.begin_first(identity, &mut fatal_errors).await,
+        };
+        let (manager, (mut threads, AgentHandles { renewer, agent })) = match (manager, early) {
+            (Ok(manager), Some(agent)) => (manager, agent),
+            (Ok(manager), None) => (manager, start_agent(&node, node_id, renewal).await?),
+            (Err(error), early) => {
+                node.stop_agent(early.map(|(threads, _)| threads).unwrap_or_default()).await?;
+                return Err(error);
+            }
         };
         threads.extend(node.start_metrics(metrics).await?);
-        Ok(Self { node, manager, renewer, threads, fatal_errors, role })
+        Ok(Self { node, manager, renewer, agent, threads, fatal_errors, role })
+    }
+
+    /// Returns the ID and the role of this node.
+    pub(crate) fn subject(&self) -> (String, watch::Receiver<NodeRole>) {
+        (self.node.sources.node_id.to_string(), self.role.clone())
     }
 
     /// Runs the node until `shutdown` resolves or a part fails. Tasks keep running afterwards.
     pub async fn run(self, shutdown: impl Future<Output = ()> + Send) -> Result<()> {
-        let Self { node, mut manager, renewer, threads, mut fatal_errors, mut role } = self;
+        let Self { node, mut manager, renewer, threads, mut fatal_errors, mut role, .. } = self;
         let mut shutdown = std::pin::pin!(shutdown);
         let run = async {
             tracing::info!("node is ready");
@@ -202,7 +253,10 @@ impl Daemon {
                     wait_for_exit(shutdown.as_mut(), &mut fatal_errors, &mut role, is_manager);
                 let end = match manager.take() {
                     Some(manager) => Box::pin(node.serve(manager, ended)).await?,
-                    None => ended.await,
+                    None => {
+                        node.publish_worker()?;
+                        ended.await
+                    }
                 };
                 let is_removed = match end {
                     ManagerExit::Shutdown => return Ok(()),
@@ -232,10 +286,8 @@ impl Daemon {
             }
         };
         let outcome = run.await;
-        if !stop_all(threads, STOP_TIMEOUT).await {
-            tracing::error!("agent did not stop in time, exiting");
-        }
-        outcome
+        node.links.node_state.send_replace(NodeState::Changing);
+        node.stop_agent(threads).await.and(outcome)
     }
 }
 
@@ -269,6 +321,15 @@ async fn wait_for_demotion(renewer: &Address<Renewer>, mut role: watch::Receiver
 }
 
 impl NodeContext {
+    async fn stop_agent(&self, threads: Vec<ActorThread>) -> Result<()> {
+        if !stop_all(threads, STOP_TIMEOUT).await {
+            // Such a process might go on, and delete the files that the threads still write.
+            anyhow::ensure!(!self.configuration.idle, "agent did not stop in time");
+            tracing::error!("agent did not stop in time, exiting");
+        }
+        Ok(())
+    }
+
     /// Reads the current identity of this node.
     fn identity(&self) -> Result<Identity> {
         let now = self.context.environment.clock.now();
@@ -298,7 +359,8 @@ impl NodeContext {
         if role == NodeRole::Worker {
             self.remove_raft_state()?;
             let metrics = self.metrics;
-            ListenAddresses { metrics, ..ListenAddresses::default() }.write(self.state.path())?;
+            let control_api = self.links.control.as_ref().map(|control| control.path.clone());
+            ListenAddresses { metrics, control_api, remote_api: None }.write(self.state.path())?;
             return Ok(None);
         }
         Box::pin(ManagerRuntime::start(self, identity)).await.map(Some)

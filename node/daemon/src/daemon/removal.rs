@@ -1,7 +1,8 @@
 //! Nodes that their cluster has removed. They can only join again as new nodes, with a token.
 
-use std::{fs, io, path::Path, sync::Arc};
+use std::{convert::Infallible, fs, io, path::Path, sync::Arc, time::Duration};
 
+use actors_agent::agent::AgentHandle;
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use futures_util::{FutureExt, TryFutureExt, future::BoxFuture};
@@ -11,14 +12,21 @@ use node_transport::{
     remote::{PersistentRemotes, Removal},
 };
 use protocol::id::NodeId;
+use tokio::time::sleep;
 
 use crate::{
     configuration::Configuration,
-    state_directory::{CERTIFICATES, RAFT, RAFT_GONE, WORKER},
+    state_directory::{CERTIFICATES, RAFT, RAFT_GONE, SETTINGS, WORKER},
 };
 
 /// The marker file, which contains the ID of the removed node.
 const REMOVED: &str = "removed";
+
+/// The marker file of a node that leaves, and whose tasks may still run.
+const LEAVING: &str = "leaving";
+
+/// How often a node that leaves repeats that to its agent, whose actors may restart.
+const LEAVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Why the cluster rejects this node.
 #[derive(Debug, thiserror::Error)]
@@ -39,28 +47,58 @@ pub(super) fn mark(state: &Path, node_id: &NodeId) -> io::Result<()> {
     write_durable(state, REMOVED, node_id.as_str().as_bytes(), MODE_PRIVATE)
 }
 
-/// Deletes the state of a removed node that is configured to join again. Fails if it is not: the
+/// Records that this node leaves, so that its next start continues with that.
+pub(crate) fn mark_leaving(state: &Path) -> Result<()> {
+    write_durable(state, LEAVING, b"", MODE_PRIVATE).context("cannot write the state directory")
+}
+
+pub(crate) fn is_leaving(state: &Path) -> bool {
+    state.join(LEAVING).exists()
+}
+
+/// Has the agent remove all tasks. It then reports the removal of the node, which ends the daemon.
+pub(crate) async fn leave(agent: &AgentHandle) -> Infallible {
+    tracing::info!("leaving the cluster, stopping all tasks");
+    loop {
+        agent.leave().await;
+        sleep(LEAVE_INTERVAL).await;
+    }
+}
+
+/// Deletes the state of a removed node that is configured to join again or to wait. Fails if it is not: the
 /// node would become the first manager of a new cluster.
-pub(super) fn prepare(state: &Path, configuration: &Configuration) -> Result<()> {
+pub(crate) fn prepare(state: &Path, configuration: &Configuration) -> Result<()> {
     let removed = match fs::read_to_string(state.join(REMOVED)) {
         Ok(removed) => removed,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(error).context(UNREADABLE),
     };
-    let certificate = fs::read(state.join(CERTIFICATES).join("swarm-node.crt"));
-    let present = certificate.ok().and_then(|pem| CertificateChain::parse(&pem).ok());
-    if present.is_some_and(|chain| chain.subject.node_id.as_str() != removed) {
+    if node_id(state).is_some_and(|present| present.as_str() != removed) {
         // The node has joined again, and was killed before it deleted the marker file.
         return Ok(());
     }
-    if configuration.join_addr.is_none() || configuration.join_token.is_none() {
+    let joins = configuration.join_addr.is_some() && configuration.join_token.is_some();
+    if !joins && !configuration.idle {
         return Err(Rejected::Removed(removed).into());
     }
     tracing::info!(node_id = removed, "deleting the state of the removed node");
     for folder in [CERTIFICATES, RAFT, RAFT_GONE, WORKER] {
         absent(fs::remove_dir_all(state.join(folder))).context(UNREADABLE)?;
     }
-    absent(fs::remove_file(state.join(PersistentRemotes::FILE))).context(UNREADABLE)
+    for file in [PersistentRemotes::FILE, SETTINGS, LEAVING] {
+        absent(fs::remove_file(state.join(file))).context(UNREADABLE)?;
+    }
+    if configuration.idle { unmark(state) } else { Ok(()) }
+}
+
+/// Marks a node as removed that has failed to create or to join a cluster.
+pub(crate) fn abandon(state: &Path) -> Result<()> {
+    mark(state, &node_id(state).unwrap_or_default()).context(UNREADABLE)
+}
+
+fn node_id(state: &Path) -> Option<NodeId> {
+    let certificate = fs::read(state.join(CERTIFICATES).join("swarm-node.crt")).ok()?;
+    Some(CertificateChain::parse(&certificate).ok()?.subject.node_id)
 }
 
 /// Deletes the marker file, because the node belongs to a cluster.

@@ -169,10 +169,11 @@ impl Executor for NodeExecutor {
     }
 }
 
-/// Whether a task has an image other than that of the host.
+/// Whether a task has an image other than that of the host, or stands for a container.
 fn is_container(task: &wire::Task) -> bool {
     match task.spec.as_ref().and_then(|spec| spec.runtime.as_ref()) {
         Some(Runtime::Container(container)) => !is_host(&container.image),
-        Some(Runtime::Attachment(_) | Runtime::Generic(_)) | None => false,
+        Some(Runtime::Attachment(_)) => true,
+        Some(Runtime::Generic(_)) | None => false,
     }
 }

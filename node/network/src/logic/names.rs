@@ -6,6 +6,7 @@ use std::{
 };
 
 use ipnet::Ipv4Net;
+use protocol::docker_api::CONTAINER_PREFIX;
 use protocol::swarm::{NetworkUpdate, Overlay, overlay_endpoint::State};
 
 use super::router::gateways;
@@ -132,6 +133,8 @@ impl Names {
             };
             all.networks.insert(settings.vxlan_id, names);
             for (id, endpoint) in network.endpoints.iter().filter(|(_, it)| it.host == state.host) {
+                let is_attachment = endpoint.service_id.starts_with(CONTAINER_PREFIX);
+                let id = if is_attachment { &endpoint.service_id } else { id };
                 all.clients.insert((settings.vxlan_id, endpoint.address.into()), id.clone());
                 let task = all.tasks.entry(id.clone()).or_default();
                 task.networks.push(settings.vxlan_id);

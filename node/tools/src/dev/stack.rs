@@ -20,7 +20,14 @@ pub(super) async fn deploy(socket: &Path, files: &[PathBuf]) -> Result<()> {
     let sibling = env::current_exe().ok().map(|own| own.with_file_name("swarmctl"));
     let mut command =
         Command::new(sibling.filter(|path| path.exists()).unwrap_or("swarmctl".into()));
-    command.arg("--socket").arg(socket).args(["stack", "deploy", "--quiet", NAME]);
+    // All nodes have one engine, whose images may be in no registry.
+    command.arg("--socket").arg(socket).args([
+        "stack",
+        "deploy",
+        "--quiet",
+        "--resolve-image=never",
+        NAME,
+    ]);
     for file in files {
         command.arg("--compose-file").arg(file);
     }

@@ -1,15 +1,15 @@
 //! Provides the identity of the first manager to the first leader of a cluster.
 
-use actors_security::bootstrap::{BootstrapConfig, BootstrapSource};
+use actors_security::bootstrap::{BootstrapConfig, BootstrapSource, InitialSettings};
 
 use crate::identity::Identity;
 
 /// Provides the secrets of a new cluster. Removes the root's private key when the cluster object contains it.
-pub struct IdentityBootstrap(pub Identity);
+pub struct IdentityBootstrap(pub Identity, pub InitialSettings);
 
 impl BootstrapSource for IdentityBootstrap {
     fn bootstrap_config(&self) -> Option<BootstrapConfig> {
-        self.0.bootstrap_config()
+        Some(BootstrapConfig { settings: self.1.clone(), ..self.0.bootstrap_config()? })
     }
 
     fn bootstrap_finished(&mut self) {

@@ -14,7 +14,7 @@ const ROOT_KEY: &str = "swarm-root-ca.key";
 const CERTIFICATE: &str = "swarm-node.crt";
 /// A certificate whose key may not have been written yet.
 const PENDING_CERTIFICATE: &str = ".swarm-node.crt";
-const KEY: &str = "swarm-node.key";
+pub(super) const KEY: &str = "swarm-node.key";
 
 /// The largest file that is read. Identity files are far smaller, including headers and bundles.
 const FILE_BYTES_MAX: u64 = 1 << 20;

@@ -63,6 +63,11 @@ pub struct Identity {
 }
 
 impl Identity {
+    /// Whether a folder has the key of a node, or cannot be read.
+    pub fn may_exist(folder: &Path) -> bool {
+        folder.join(files::KEY).try_exists().unwrap_or(true)
+    }
+
     /// Reads the identity in a folder. If the folder is empty, the node becomes the first manager of a new
     /// cluster: this creates a root, a node certificate and a data key, and writes them.
     ///
@@ -126,6 +131,7 @@ impl Identity {
             worker_token: JoinToken::generate(root_digest, &mut OsRng),
             manager_token: JoinToken::generate(root_digest, &mut OsRng),
             ingress_id: NetworkId::random(&mut OsRng),
+            settings: Default::default(),
         })
     }
 

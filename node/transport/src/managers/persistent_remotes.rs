@@ -69,6 +69,13 @@ impl PersistentRemotes {
         self.0.remotes.load().known().map(|remote| remote.addr.clone()).collect()
     }
 
+    /// Returns all known managers.
+    pub fn peers(&self) -> Vec<wire::Peer> {
+        let peer =
+            |it: &Remote| wire::Peer { node_id: it.node_id.to_string(), addr: it.addr.clone() };
+        self.0.remotes.load().known().map(peer).collect()
+    }
+
     /// Selects a manager other than this node, at random by weight. `draw` is uniform in [0, 1).
     pub(crate) fn select(&self, own: &NodeId, draw: f64) -> Option<Remote> {
         self.0.remotes.load().select(own, draw).cloned()

@@ -89,6 +89,11 @@ impl ControlSocket {
         Ok(Self { _file: file, listener })
     }
 
+    /// The listener, for a protocol other than gRPC.
+    pub fn listener(&self) -> &UnixListener {
+        &self.listener
+    }
+
     /// Accepts connections until the stream is dropped.
     pub fn incoming(
         self,

@@ -26,6 +26,8 @@ pub(super) enum SessionEvent {
     Failed,
     /// The cluster has removed this node.
     Removed,
+    /// The node leaves its cluster.
+    Left,
     /// The leader reports that another machine uses the identity of this node.
     Duplicate(String),
 }
@@ -131,7 +133,7 @@ impl SessionMachine {
                 self.failures = self.failures.saturating_add(1);
                 vec![Command::Close, Command::BeginAfter(session_delay_limit(self.failures))]
             }
-            (SessionEvent::Removed, SessionPhase::Opening) => {
+            (SessionEvent::Removed, SessionPhase::Opening) | (SessionEvent::Left, _) => {
                 self.phase = SessionPhase::Removed;
                 vec![Command::Close, Command::RemoveTasks]
             }

@@ -1,6 +1,7 @@
 //! The session: registers this node with a manager, keeps the session valid, and opens a new one
 //! when any part of it fails. `logic.rs` decides when to do what.
 
+mod handle;
 mod logic;
 #[cfg(test)]
 mod tests;
@@ -30,6 +31,7 @@ use super::{
     volumes::VolumePublisher,
 };
 
+pub use handle::AgentHandle;
 use logic::{Command, SessionEvent, SessionMachine};
 use updates::SeenUpdates;
 

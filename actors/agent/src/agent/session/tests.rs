@@ -172,3 +172,11 @@ fn events_of_an_ended_session_are_ignored() {
         assert_eq!(sessions.step(late.clone()), [], "{late:?}");
     }
 }
+
+#[test]
+fn node_that_leaves_removes_its_tasks_and_opens_no_session() {
+    for mut sessions in [SessionMachine::new(), registered()] {
+        assert_eq!(sessions.step(SessionEvent::Left), [Command::Close, Command::RemoveTasks]);
+        assert_eq!(sessions.step(SessionEvent::Begin), []);
+    }
+}

@@ -12,6 +12,7 @@ use actors_state::{
     store::{Changes, Error, ObjectChange, Transaction, View},
 };
 use prost_types::Timestamp;
+use protocol::docker_api::has_same_role;
 use protocol::{
     id::TaskId,
     objects::{Service, Task, TaskState},
@@ -152,7 +153,9 @@ fn is_restart(view: &View, task: &Task) -> bool {
 fn is_update(before: &Task, task: &Task) -> bool {
     let endpoint = |task: &Task| task.endpoint.as_ref().map(|endpoint| endpoint.spec.clone());
     let has_other_spec = before.spec_version != task.spec_version
-        && (before.spec != task.spec || endpoint(before) != endpoint(task));
+        && (before.spec != task.spec
+            || endpoint(before) != endpoint(task)
+            || !has_same_role(Some(&before.service_annotations), Some(&task.service_annotations)));
     has_other_spec || before.job_iteration != task.job_iteration
 }
 

@@ -27,11 +27,11 @@ pub fn create(
     request: AttachNetworkRequest,
     now: Timestamp,
 ) -> Result<(), Error> {
-    let NetworkAttachmentConfig { target, addresses, .. } =
-        request.config.ok_or_else(Error::incomplete)?;
-    let named = || transaction.network(&transaction.named(Kind::Network, &target)?.clone().into());
+    let config = request.config.ok_or_else(Error::incomplete)?;
+    let target = &config.target;
+    let named = || transaction.network(&transaction.named(Kind::Network, target)?.clone().into());
     let network = transaction.network(&NetworkId::from(target.as_str())).or_else(named);
-    let network = network.ok_or_else(|| Error::not_found("network", &target))?;
+    let network = network.ok_or_else(|| Error::not_found("network", target))?;
     if !network.body.spec.as_ref().is_some_and(|spec| spec.attachable) {
         return Err(Error::PermissionDenied(format!("network {target} not manually attachable")));
     }
@@ -40,7 +40,7 @@ pub fn create(
     let container_id = request.container_id;
     let spec = TaskSpec {
         runtime: Some(Runtime::Attachment(NetworkAttachmentSpec { container_id })),
-        networks: vec![NetworkAttachmentConfig { target, addresses, ..Default::default() }],
+        networks: vec![NetworkAttachmentConfig { target, ..config }],
         ..TaskSpec::default()
     };
     let status = TaskStatus {

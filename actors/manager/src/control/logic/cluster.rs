@@ -53,8 +53,9 @@ pub fn update(
         config.signing_ca_cert = before.signing_ca_cert.clone();
         config.signing_ca_key = before.signing_ca_key.clone();
     }
-    // A client that does not know the setting must not switch exec on.
+    // A client that does not know these settings must not switch them on.
     spec.exec = spec.exec.or(stored.spec.exec);
+    spec.task_docker_api = spec.task_docker_api.or(stored.spec.task_docker_api);
     let mut tokens = stored.root_ca.join_tokens.clone().unwrap_or_default();
     if rotation.worker_join_token {
         tokens.worker = rotated(&tokens.worker, random)?;

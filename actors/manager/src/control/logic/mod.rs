@@ -19,6 +19,7 @@ pub mod service_status;
 pub mod task;
 pub mod task_payloads;
 pub mod updates;
+pub mod viewer;
 pub mod volume;
 
 use actors_state::store::{self, Transaction};

@@ -4,7 +4,11 @@ use std::sync::Arc;
 
 use actors_loops::orchestrator::replicated::REPLICAS_MAX;
 use actors_placement::spec::{SPEC_BYTES_MAX, spec_bytes};
-use protocol::wire::{ServiceSpec, UpdateConfig, service_spec::Mode};
+use protocol::{
+    docker_api::{DEFAULT_ROLE_LABEL, ROLE_LABEL, SocketRole},
+    image::is_host,
+    wire::{ServiceSpec, UpdateConfig, service_spec::Mode, task_spec::Runtime},
+};
 
 use super::{
     annotations::check_name, duration::check_not_negative, endpoint::check_endpoint,
@@ -42,8 +46,39 @@ impl TryFrom<Option<ServiceSpec>> for ValidService {
         }
         check_mode(&spec)?;
         check_endpoint(spec.endpoint.as_ref())?;
+        check_socket_role(&spec)?;
         check_size(&spec)?;
         Ok(Self(Arc::new(spec)))
+    }
+}
+
+fn check_socket_role(spec: &ServiceSpec) -> Result<(), Error> {
+    let label = |name| spec.annotations.as_ref()?.labels.get(name);
+    let container = match spec.task.as_ref().and_then(|task| task.runtime.as_ref()) {
+        Some(Runtime::Container(container)) => Some(container),
+        Some(Runtime::Attachment(_) | Runtime::Generic(_)) | None => None,
+    };
+    let misplaced = container.and_then(|container| container.labels.get(ROLE_LABEL));
+    if misplaced.is_some() && misplaced != label(ROLE_LABEL) {
+        return Err(Error::invalid(format!(
+            "{ROLE_LABEL} has no effect as a label of the container: give it to the service, in a compose file under deploy.labels"
+        )));
+    }
+    if label(DEFAULT_ROLE_LABEL).is_some() {
+        return Err(Error::invalid(format!(
+            "the label {DEFAULT_ROLE_LABEL} is reserved: use {ROLE_LABEL}"
+        )));
+    }
+    let Some(name) = label(ROLE_LABEL) else { return Ok(()) };
+    let is_process = container.is_some_and(|container| is_host(&container.image));
+    match SocketRole::named(name) {
+        None => Err(Error::invalid(format!(
+            "the label {ROLE_LABEL} must be viewer, full or engine, not {name:?}"
+        ))),
+        Some(SocketRole::Viewer | SocketRole::Full) if is_process => Err(Error::invalid(format!(
+            "{ROLE_LABEL}={name} needs a container: a process sees the socket of the engine itself"
+        ))),
+        Some(_) => Ok(()),
     }
 }
 

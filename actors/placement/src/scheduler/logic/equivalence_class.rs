@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use protocol::{
     constraint::{Constraint, Label},
+    docker_api::SocketRole,
     id::ServiceId,
     image,
     objects::Task,
@@ -78,6 +79,8 @@ pub(crate) struct EquivalenceClass {
     pub(crate) version: Option<u64>,
     pub(crate) requirements: Arc<Requirements>,
     pub(crate) ports: Vec<HostPort>,
+    /// Whether its node must enforce the role `viewer`.
+    pub(crate) is_viewer: bool,
     /// The drivers of the networks. Networks without a driver are left out.
     pub(crate) network_drivers: Vec<String>,
     /// The overlay networks of a container.
@@ -175,6 +178,10 @@ fn label(preference: &wire::PlacementPreference) -> Option<Label> {
     }
 }
 
+fn is_viewer(task: &Task) -> bool {
+    SocketRole::of(Some(&task.service_annotations)) == SocketRole::Viewer
+}
+
 /// The host ports that a task uses.
 pub(crate) fn host_ports(task: &Task) -> Vec<HostPort> {
     let ports = task.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
@@ -214,6 +221,7 @@ impl EquivalenceClass {
             version: task.spec_version,
             requirements: Arc::new(Requirements::of(&task.spec)),
             ports: host_ports(task),
+            is_viewer: is_viewer(task),
             network_drivers: network_drivers(task).map(str::to_owned).collect(),
             overlays: class_networks(task),
             side_keys: side_keys(task),
@@ -242,6 +250,7 @@ impl EquivalenceClasses {
         if let Some(known) = self.known.get(&key)
             && is_same(&known.spec, &task.spec)
             && known.has_endpoint_of(task)
+            && known.kind.is_viewer == is_viewer(task)
             && side_keys(task) == known.kind.side_keys
             && network_drivers(task).eq(known.kind.network_drivers.iter().map(String::as_str))
         {

@@ -2,6 +2,7 @@
 //! `docs/internals/compatibility/scheduling.md`.
 
 use protocol::{
+    docker_api::VIEWER_PLUGIN,
     image::is_host,
     objects::Node,
     wire::{PluginDescription, node_spec::Availability, node_status::State},
@@ -193,11 +194,15 @@ fn runtimes(plugins: &[PluginDescription]) -> impl Iterator<Item = &PluginDescri
 }
 
 /// The type and name of the first required plugin that a node lacks. A node without an engine
-/// description passes.
+/// description passes, except for a viewer.
 pub(crate) fn missing_plugin<'k>(
     kind: &'k EquivalenceClass,
     node: &Node,
 ) -> Option<(&'static str, &'k str)> {
+    let is_for_viewers = |plugin| is_plugin(plugin, VIEWER_PLUGIN.0, VIEWER_PLUGIN.1);
+    if kind.is_viewer && !plugins(node).unwrap_or_default().iter().any(is_for_viewers) {
+        return Some(VIEWER_PLUGIN);
+    }
     let plugins = plugins(node)?;
     // The plugins belong to the engine of the node, which processes do not use.
     let plugins: &[_] = if is_host(&kind.requirements.image) { &[] } else { plugins };

@@ -379,3 +379,14 @@ fn the_most_frequent_reason_comes_first_then_the_earlier_filter() {
     assert_eq!(reasons, [format!("no suitable node ({one_each})")], "in filter order");
     assert_eq!(outcome([super::task("t").into()]), ["no suitable node"], "without nodes");
 }
+
+#[test]
+fn viewer_needs_a_node_that_enforces_the_role() {
+    let viewer = contained(|task, _| {
+        let labels = [("swarm.docker-api".to_owned(), "viewer".to_owned())].into();
+        task.service_annotations = wire::Annotations { labels, ..Default::default() }.into();
+    });
+    check("an engine", |id| with_plugins(id, &[("Network", "overlay")]), &viewer, UNPLUGGED);
+    check("no description", |id| node(id, |node| node.description = None), &viewer, UNPLUGGED);
+    assert!(fits(with_plugins("a", &[("DockerAPI", "viewer")]), &viewer));
+}

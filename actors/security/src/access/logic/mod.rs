@@ -1,6 +1,7 @@
 //! Identifies the caller of every RPC and authorizes the call, for every method and every listener.
 
 mod revocation;
+mod viewer;
 
 use actors_state::store::View;
 use prost_types::Timestamp;
@@ -11,8 +12,8 @@ use protocol::{
 };
 use thiserror::Error;
 
-pub use self::revocation::may_stay_connected;
 use self::revocation::{is_demoted, is_manager, is_outdated, is_removed};
+pub use self::{revocation::may_stay_connected, viewer::may_view};
 use crate::ca::logic::{Subject, Validity, has_expired, organizational_unit, role_of};
 pub use actors_state::api::Caller;
 
@@ -155,6 +156,9 @@ pub enum CertificateRejected {
     /// The certificate is a manager's, but its node is no longer a manager.
     #[error("Permission denied: node {0} is no longer a manager")]
     Demoted(NodeId),
+    /// The call is for viewers, and the node is no manager and has no such task.
+    #[error("Permission denied: node {0} has no task with the role viewer")]
+    NoViewer(NodeId),
 }
 
 /// The required roles, formatted as in certificates and in the order of SwarmKit.
@@ -333,6 +337,9 @@ fn check_certificate(
     let of_managers = !roles.contains(&NodeRole::Worker);
     if of_managers && has_been_demoted(rpc, shown, cluster.view) {
         return Err(CertificateRejected::Demoted(subject.node_id.clone()));
+    }
+    if rpc.path.starts_with(viewer::SERVICE) && !may_view(&subject.node_id, cluster.view) {
+        return Err(CertificateRejected::NoViewer(subject.node_id.clone()));
     }
     Ok(())
 }

@@ -7,6 +7,7 @@ use actors_state::store::View;
 use ipnet::Ipv4Net;
 use protocol::defaults;
 use protocol::{
+    docker_api::{CONTAINER_PREFIX, NAME_SERVERS_OPTION},
     image::is_host,
     objects::{Network, Node, Service, Task, TaskState},
     overlay::{DataPath, MTU_OPTION, TUNNEL_BYTES, ipv4, is_data_path_address},
@@ -136,7 +137,10 @@ pub(super) fn endpoints(
     node: RoutingNode,
     state: State,
 ) -> BTreeMap<String, OverlayEndpoint> {
-    let Some(container) = container(&task.spec) else { return BTreeMap::new() };
+    let container = container(&task.spec);
+    if container.is_none() && !matches!(task.spec.runtime, Some(Runtime::Attachment(_))) {
+        return BTreeMap::new();
+    }
     let is_running = task.status.state == TaskState::RUNNING;
     let has_ports = if is_running { has_joined_ingress(task) } else { node.can_route };
     let endpoint = |attachment: &wire::NetworkAttachment| {
@@ -152,10 +156,16 @@ pub(super) fn endpoints(
             // A leader of Docker drops the field that says so, and the router must outlast that.
             let without_ports = || node.can_route.then(Vec::new);
             endpoint.ports = has_ports.then(|| ports(view, task)).or_else(without_ports)?;
-        } else {
+        } else if let Some(container) = container {
             endpoint.names = names(view, task, container);
             let servers = container.dns_config.iter().flat_map(|config| &config.nameservers);
             endpoint.name_servers = servers.cloned().collect();
+        } else if let Some(Runtime::Attachment(spec)) = &task.spec.runtime {
+            endpoint.service_id = format!("{CONTAINER_PREFIX}{}", spec.container_id);
+            endpoint.names.clone_from(&attachment.aliases);
+            let servers = attachment.driver_attachment_opts.get(NAME_SERVERS_OPTION);
+            let servers = servers.iter().flat_map(|servers| servers.split_whitespace());
+            endpoint.name_servers = servers.map(str::to_owned).collect();
         }
         Some((network.id.clone(), endpoint))
     };

@@ -53,7 +53,9 @@ pub(super) async fn remove_unknown(
     let is_known =
         |task: &str| known.contains(&TaskId::from(task)) || node.tasks.borrow().contains(task);
     let files = payload_files::remove_unknown(&node.config.payload_folder, is_known);
-    remove_unknown_containers(node, is_known).await.and(files)
+    let sockets = node.config.socket_folder.as_ref();
+    let sockets = sockets.map_or(Ok(()), |folder| payload_files::remove_unknown(folder, is_known));
+    remove_unknown_containers(node, is_known).await.and(files).and(sockets)
 }
 
 /// Without any records, it needs no engine.

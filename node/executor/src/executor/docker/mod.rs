@@ -1,6 +1,8 @@
 //! Runs tasks as containers of a Docker engine on this machine (`docs/internals/design/docker-executor.md`).
 
 mod answers;
+mod api_socket;
+mod attachment;
 mod cleanup;
 mod confinement;
 mod container;
@@ -20,6 +22,7 @@ mod overlay;
 mod plan;
 mod pull_error;
 mod records;
+pub mod socket_keeper;
 mod stop_guard;
 #[cfg(test)]
 mod tests;
@@ -28,7 +31,7 @@ mod volumes;
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     ffi::OsStr,
     future::Future,
     path::{Path, PathBuf},
@@ -46,10 +49,18 @@ use futures_util::{
     stream::LocalBoxStream,
 };
 use network::NodeNetwork;
-use protocol::{id::TaskId, swarm::ExecStart, wire};
-use tokio::time::{Instant, sleep, timeout};
+use protocol::{
+    id::TaskId,
+    swarm::ExecStart,
+    wire::{self, task_spec::Runtime},
+};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
 
 use self::{
+    attachment::{AttachedContainers, AttachmentController},
     container::TaskContainer,
     engine::{Engine, EngineError},
     events::ContainerEvents,
@@ -58,7 +69,12 @@ use self::{
     records::ContainerRecords,
 };
 
-pub use engine::{EngineAddress, InvalidEngineAddress};
+pub use self::{
+    api_socket::TaskSocket,
+    attachment::{AttachedNetwork, AttachmentState},
+    engine::{EngineAddress, InvalidEngineAddress},
+    plan::{NETWORK_LABEL, OWNER, OWNER_LABEL, ROUTER_LABEL, tmpfs_flags},
+};
 pub(super) use volumes::EngineVolumes;
 
 /// How long the engine may take to describe the machine. The agent waits for five seconds.
@@ -87,6 +103,19 @@ pub struct Config {
     pub record_folder: PathBuf,
     /// The folder for the secrets and configs of tasks. It must be on a tmpfs.
     pub payload_folder: PathBuf,
+    /// The folder for the sockets that tasks get in place of the engine's. Without one, they get the engine's.
+    pub socket_folder: Option<PathBuf>,
+    /// The connection to the Docker API of this node.
+    pub api: ApiChannels,
+}
+
+/// What the executor shares with the Docker API of its node, by the ID of a task.
+#[derive(Clone, Debug, Default)]
+pub struct ApiChannels {
+    /// The sockets that the API has to serve.
+    pub sockets: watch::Sender<BTreeMap<String, TaskSocket>>,
+    /// The network attachments of containers that are no tasks.
+    pub attachments: watch::Sender<BTreeMap<String, AttachmentState>>,
 }
 
 /// The engine's answer, for which several operations can wait.
@@ -102,6 +131,7 @@ struct NodeEngine {
     networks: EngineNetworks,
     network: Option<NodeNetwork>,
     records: ContainerRecords,
+    attached: AttachedContainers,
     /// The tasks that have a controller and are not being removed.
     tasks: RefCell<BTreeSet<String>>,
     /// The question for a description that the engine has yet to answer.
@@ -134,6 +164,7 @@ impl DockerExecutor {
             network,
             records: ContainerRecords(config.record_folder.clone()),
             config,
+            attached: AttachedContainers::default(),
             tasks: RefCell::default(),
             asked: RefCell::default(),
             described: RefCell::default(),
@@ -176,6 +207,12 @@ impl Executor for DockerExecutor {
             return Err(ExecutorError::Failed(format!("invalid task ID {:?}", task.id)));
         }
         self.node.tasks.borrow_mut().insert(task.id.clone());
+        if matches!(
+            task.spec.as_ref().and_then(|it| it.runtime.as_ref()),
+            Some(Runtime::Attachment(_))
+        ) {
+            return Ok(Rc::new(AttachmentController::new(self.node.clone(), task.clone())));
+        }
         let container = TaskContainer::new(self.node.clone(), task.clone(), payloads.clone());
         Ok(Rc::new(DockerController(Rc::new(container))))
     }
@@ -328,6 +365,7 @@ impl NodeEngine {
         if let Some(hostname) = &self.config.hostname {
             description.hostname.clone_from(hostname);
         }
+        description.engine.get_or_insert_default().plugins.extend(api_socket::plugin(&self.config));
         *self.described.borrow_mut() = Some((Instant::now(), description.clone()));
         Ok(description)
     }

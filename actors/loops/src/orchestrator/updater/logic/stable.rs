@@ -7,6 +7,7 @@ use std::sync::Arc;
 use actors_placement::spec::free_bytes;
 use actors_state::store::View;
 use prost::Message;
+use protocol::docker_api::has_same_role;
 use protocol::{
     objects::{Service, Task},
     swarm::StableSpec,
@@ -102,7 +103,9 @@ fn spec_of_version(service: &Service, version: u64) -> Option<&ServiceSpec> {
 }
 
 fn has_same_tasks(one: &ServiceSpec, other: &ServiceSpec) -> bool {
-    one.task == other.task && one.endpoint == other.endpoint
+    one.task == other.task
+        && one.endpoint == other.endpoint
+        && has_same_role(one.annotations.as_ref(), other.annotations.as_ref())
 }
 
 /// Whether no task needs an update: there is none, or only placement or credentials have changed.

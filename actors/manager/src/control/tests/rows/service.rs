@@ -397,3 +397,29 @@ fn an_update_is_checked_row_by_row() {
         })
     });
 }
+
+#[test]
+fn role_for_the_docker_api_must_be_known_and_have_a_container() {
+    for (role, image, error) in [
+        ("viewer", "redis", None),
+        ("engine", "host", None),
+        ("Viewer", "redis", Some("must be viewer, full or engine")),
+        ("viewer", "host", Some("needs a container")),
+    ] {
+        let mut asked = right();
+        container(&mut asked).image = image.to_owned();
+        let labels = &mut asked.spec.annotations.get_or_insert_default().labels;
+        labels.insert("swarm.docker-api".to_owned(), role.to_owned());
+        let found = ValidService::try_from(Some(asked.spec)).err().map(|it| it.to_string());
+        assert_eq!(found.is_some(), error.is_some(), "{role} {image}: {found:?}");
+        assert!(found.unwrap_or_default().contains(error.unwrap_or_default()), "{role} {image}");
+    }
+}
+
+#[test]
+fn role_on_the_container_alone_is_refused() {
+    let mut asked = right();
+    container(&mut asked).labels.insert("swarm.docker-api".to_owned(), "viewer".to_owned());
+    let refused = ValidService::try_from(Some(asked.spec)).err().unwrap();
+    assert!(refused.to_string().contains("deploy.labels"));
+}

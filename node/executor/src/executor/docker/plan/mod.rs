@@ -36,14 +36,14 @@ use self::{
     api_version::check_mounts,
     health_check::health_check,
     mounts::{mounts, volumes},
-    networks::container_networks,
     payloads::payloads,
     ports::port_bindings,
     security::security_options,
 };
+pub use self::{mounts::tmpfs_flags, overlays::ROUTER_LABEL};
 pub(super) use self::{
-    networks::{Routers, has_overlays, joins_host, network_names},
-    overlays::{INGRESS_LABEL, ROUTER_LABEL},
+    networks::{Routers, container_networks, has_overlays, joins_host, network_names},
+    overlays::INGRESS_LABEL,
     payloads::payload_mounts,
     resources::resources,
     unsupported_container::UnsupportedContainer,
@@ -60,11 +60,12 @@ pub(super) const TASK_LABEL: &str = "com.docker.swarm.task.id";
 /// The label with the name with which a container was created.
 pub(super) const NAME_LABEL: &str = "com.docker.swarm.task.name";
 /// The label with the ID that a network has in its cluster.
-pub(super) const NETWORK_LABEL: &str = "swarm.network.id";
+pub const NETWORK_LABEL: &str = "swarm.network.id";
 /// The label that tells the containers and networks of this executor from those of the engine's own
 /// swarm mode. Its value is [`OWNER`].
-pub(super) const OWNER_LABEL: &str = "swarm.executor";
-pub(super) const OWNER: &str = "swarmd";
+pub const OWNER_LABEL: &str = "swarm.executor";
+/// The value of that label.
+pub const OWNER: &str = "swarmd";
 
 /// What the engine needs for the container of a task.
 #[derive(Clone, Debug, PartialEq)]

@@ -95,7 +95,7 @@ fn tmpfs_options(options: &TmpfsOptions) -> MountTmpfsOptions {
 
 /// Parses the other options of a tmpfs, each of which is a word or a word and its value. `swarmctl`
 /// writes `noexec,…`, and Docker's managers write the JSON of the Engine API.
-fn tmpfs_flags(text: &str) -> Vec<Vec<String>> {
+pub fn tmpfs_flags(text: &str) -> Vec<Vec<String>> {
     match serde_json::from_str::<Option<Vec<Vec<String>>>>(text) {
         Ok(flags) => flags.unwrap_or_default(),
         Err(_) => {

@@ -23,9 +23,9 @@ pub(in crate::executor::docker) type Routers = BTreeMap<String, RouterLink>;
 
 /// The networks of a container.
 #[derive(Default)]
-pub(super) struct ContainerNetworks {
+pub(in crate::executor::docker) struct ContainerNetworks {
     /// The networks that must exist on the engine.
-    pub(super) created: Vec<NetworkCreateRequest>,
+    pub(in crate::executor::docker) created: Vec<NetworkCreateRequest>,
     /// The first network; `None` leaves the container in the engine's default one.
     pub(super) mode: Option<String>,
     /// The settings in each network, by its name.
@@ -74,7 +74,7 @@ fn name(network: &wire::Network) -> &String {
 }
 
 /// Returns the networks of a task. Without a router for the ingress network, that one is left out.
-pub(super) fn container_networks(
+pub(in crate::executor::docker) fn container_networks(
     task: &wire::Task,
     routers: &Routers,
 ) -> Result<ContainerNetworks, UnsupportedContainer> {

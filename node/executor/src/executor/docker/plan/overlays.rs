@@ -9,7 +9,7 @@ use protocol::overlay::{MTU_OPTION, TUNNEL_BYTES};
 use super::{NETWORK_LABEL, NODE_LABEL, OWNER, OWNER_LABEL, map, text};
 
 /// The label with the identity of the link through which a network reaches its router.
-pub(in crate::executor::docker) const ROUTER_LABEL: &str = "swarm.network.router";
+pub const ROUTER_LABEL: &str = "swarm.network.router";
 
 /// The label with the address of a container in the ingress network.
 pub(in crate::executor::docker) const INGRESS_LABEL: &str = "swarm.ingress.addr";

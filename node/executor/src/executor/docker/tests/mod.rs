@@ -37,6 +37,8 @@ fn run_node(test: impl AsyncFnOnce(DockerNode)) {
             hostname: None,
             record_folder: folder.path().join("containers"),
             payload_folder: folder.path().join("payloads"),
+            socket_folder: None,
+            api: Default::default(),
         };
         let executor = DockerExecutor::new(config.clone());
         let payloads = Payloads::default();

@@ -1,6 +1,8 @@
 //! The steps of one task's container. The engine keeps all state: each step first looks at what
 //! exists, so it can be repeated after any interruption.
 
+mod creation;
+
 use std::{
     cell::{Cell, RefCell},
     pin::pin,
@@ -9,10 +11,9 @@ use std::{
 };
 
 use actors_agent::agent::traits::{ExecStreams, ExecutorError, LogLine, LogOptions, Payloads};
-use bollard::{
-    Docker, models::NetworkConnectRequest, query_parameters::CreateContainerOptionsBuilder,
-};
+use bollard::Docker;
 use futures_util::{
+    FutureExt,
     future::{Either, select},
     stream::LocalBoxStream,
 };
@@ -23,6 +24,7 @@ use tokio::{sync::watch, time::timeout};
 use super::{
     NodeEngine,
     answers::accepted,
+    api_socket::SocketMount,
     cleanup::{containers_of_task, remove_container},
     confinement::Confinement,
     devices::pass_block_volumes,
@@ -31,7 +33,6 @@ use super::{
     images::is_present,
     logs::read_logs,
     manual_changes::PAUSED,
-    networks::NetworkGuard,
     observed_container::{ContainerPhase, ObservedContainer},
     overlay::{RESOLV_CONF, TaskOverlays, write_resolv_conf},
     plan::{ContainerPlan, Routers, container_plan, payload_mounts},
@@ -63,6 +64,7 @@ pub(super) struct TaskContainer {
     shown: RefCell<Option<String>>,
     /// Keeps the container stopped before the start of the task and after its end.
     guard: RefCell<Option<StopGuard>>,
+    api_socket: SocketMount,
 }
 
 impl TaskContainer {
@@ -70,6 +72,7 @@ impl TaskContainer {
         let (observed, has_started, unfinished, is_drained, is_pulled, confinement, shown, guard) =
             Default::default();
         Self {
+            api_socket: SocketMount::new(&node.config, &task),
             node,
             task,
             payloads,
@@ -251,6 +254,7 @@ impl TaskContainer {
         tasks.borrow_mut().remove(&self.task.id);
         // First, because the engine may need long. A container that still runs keeps its mounts.
         let files = payload_files::remove(&config.payload_folder, &self.task.id);
+        self.api_socket.remove();
         if records.contains(&self.task.id) {
             let attached = self.task.networks.iter().filter_map(|one| one.network.as_ref());
             let attached_ids: Vec<_> =
@@ -297,6 +301,7 @@ impl TaskContainer {
         let plan = container_plan(&self.task, &node, self.node.engine.version().await?, routers);
         let mut plan = plan.map_err(|error| ExecutorError::Failed(error.to_string()))?;
         pass_block_volumes(&self.task, &mut plan.body, self.confinement()).await?;
+        self.api_socket.substitute(&mut plan.body)?;
         Ok(plan)
     }
 
@@ -312,6 +317,7 @@ impl TaskContainer {
     }
 
     async fn write_files(&self, plan: &ContainerPlan) -> Result<(), ExecutorError> {
+        self.api_socket.provide(&plan.body).await?;
         if plan.payloads.is_empty() {
             return Ok(());
         }
@@ -329,6 +335,7 @@ impl TaskContainer {
         let id = self.container_status().map(|status| status.container_id);
         self.guard
             .replace(id.map(|id| StopGuard::new(self.node.clone(), task_id.clone(), Some(id))));
+        self.api_socket.remove();
         if let Err(error) = payload_files::remove(&self.node.config.payload_folder, task_id) {
             tracing::warn!(task_id, %error, "deletion of secrets and configs failed");
         }
@@ -380,7 +387,9 @@ impl TaskContainer {
             let changed =
                 pin!(timeout(LOOK_INTERVAL, events.get_or_insert_with(subscribe).changed()));
             let overlays = self.overlays();
-            if let Either::Right((error, _)) = select(changed, pin!(overlays.disconnection(&container))).await
+            let lost = (pin!(overlays.disconnection(&container)), pin!(self.api_socket.loss()));
+            let lost = select(lost.0, lost.1).map(|lost| lost.factor_first().0);
+            if let Either::Right((error, _)) = select(changed, lost).await
                 // An engine also removes the interfaces of a container that has ended.
                 && self.look().await?.is_some_and(|now| now.status.pid != 0)
             {
@@ -421,57 +430,6 @@ impl TaskContainer {
     ) -> Result<(), ExecutorError> {
         self.overlays().withdraw(container).await;
         self.stop().await.and(Err(error))
-    }
-
-    /// Connects a container that has yet to start to the networks after its first one. It has not
-    /// used any before, so they may have been removed or replaced. Repetitions change nothing.
-    async fn join_networks(
-        &self,
-        id: &str,
-        plan: &ContainerPlan,
-    ) -> Result<Option<NetworkGuard>, ExecutorError> {
-        let NodeEngine { config, engine, networks, .. } = &*self.node;
-        let guard = networks.ensure(engine, &config.node_id, &plan.networks).await?;
-        for (network, endpoint) in &plan.further_endpoints {
-            let endpoint_config = Some(endpoint.clone());
-            let request = NetworkConnectRequest { container: id.to_owned(), endpoint_config };
-            let connect =
-                |docker: Docker| async move { docker.connect_network(network, request).await };
-            engine.call(CHANGE_TIMEOUT, connect).await?;
-        }
-        Ok(guard)
-    }
-
-    async fn create(
-        &self,
-        plan: &ContainerPlan,
-        networks: Option<NetworkGuard>,
-    ) -> Result<(), EngineError> {
-        let body = Box::new(plan.body.clone());
-        let options = CreateContainerOptionsBuilder::new().name(&plan.name).build();
-        let create = move |docker: Docker| async move {
-            let created = docker.create_container(Some(options), *body).await;
-            drop(networks);
-            accepted(created)
-        };
-        self.unfinished.send(&self.node.engine, create).await
-    }
-
-    /// Decides what it means that a container has the name already.
-    async fn explain_conflict(
-        &self,
-        name: &str,
-        conflict: &EngineError,
-    ) -> Result<(), ExecutorError> {
-        if self.look().await?.is_some() {
-            return Err(ExecutorError::AlreadyPrepared);
-        }
-        match ObservedContainer::look(&self.node.engine, name).await? {
-            // It is not ours. `remove` leaves it alone, too.
-            Some(_) => Err(ExecutorError::Failed(conflict.to_string())),
-            // The engine is still creating it for an earlier daemon, or deleting it.
-            None => Err(ExecutorError::Temporary(conflict.to_string())),
-        }
     }
 }
 

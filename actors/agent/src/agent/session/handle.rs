@@ -1,0 +1,36 @@
+//! What the daemon asks of its agent.
+
+use actix::{Handler, Message};
+use actors_runtime::supervision::Address;
+
+use super::{Session, logic::SessionEvent};
+use crate::agent::{Agent, AwaitRestored};
+
+/// The daemon's handle on its agent.
+#[derive(Clone)]
+pub struct AgentHandle {
+    pub(in crate::agent) agent: Address<Agent>,
+    pub(in crate::agent) session: Address<Session>,
+}
+
+impl AgentHandle {
+    /// Ends the session and removes all tasks, as after the removal of the node. The manager selector
+    /// then gets `SessionUpdate::Removed`. A repetition does no harm.
+    pub async fn leave(&self) {
+        if self.agent.send(AwaitRestored).await.is_ok() {
+            self.session.send(LeaveCluster).await.ok();
+        }
+    }
+}
+
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+struct LeaveCluster;
+
+impl Handler<LeaveCluster> for Session {
+    type Result = ();
+
+    fn handle(&mut self, _: LeaveCluster, ctx: &mut Self::Context) {
+        self.step(SessionEvent::Left, ctx);
+    }
+}

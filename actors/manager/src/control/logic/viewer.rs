@@ -1,0 +1,253 @@
+//! Removes from the objects of a response what a task with the role `viewer` must not read.
+
+use std::collections::BTreeMap;
+
+use prost::bytes::Bytes;
+use protocol::wire::{self, object::Object, task_spec::Runtime, volume_access_mode::AccessType};
+
+/// A message that may contain confidential values.
+pub trait Redact {
+    /// Removes them. The names of variables and options stay.
+    fn redact(&mut self);
+}
+
+/// Implements [`Redact`] for messages whose confidential values are all in the named fields.
+macro_rules! redact_fields {
+    ($($message:ident: $($field:ident),*;)*) => {$(
+        impl Redact for wire::$message {
+            fn redact(&mut self) {
+                $(self.$field.redact();)*
+            }
+        }
+    )*};
+}
+
+redact_fields! {
+    GetConfigResponse: config;
+    GetNetworkResponse: ;
+    GetNodeResponse: node;
+    GetSecretResponse: secret;
+    GetServiceResponse: service;
+    GetTaskResponse: task;
+    GetVolumeResponse: volume;
+    ListClustersResponse: clusters;
+    ListConfigsResponse: configs;
+    ListNetworksResponse: ;
+    ListNodesResponse: nodes;
+    ListSecretsResponse: secrets;
+    ListServiceStatusesResponse: ;
+    ListServicesResponse: services;
+    ListTasksResponse: tasks;
+    ListVolumesResponse: volumes;
+    Config: spec;
+    ConfigSpec: data;
+    Driver: options;
+    ExternalCa: options;
+    Mount: volume_options;
+    Secret: spec;
+    SecretSpec: data, driver;
+    Service: spec, previous_spec;
+    ServiceSpec: task;
+    Task: spec, log_driver, status;
+    TaskDefaults: log_driver;
+    Volume: spec, publish_status, volume_info;
+    VolumeInfo: volume_context;
+    VolumePublishStatus: publish_context;
+    VolumeSpec: driver, access_mode;
+}
+
+impl<T: Redact> Redact for Option<T> {
+    fn redact(&mut self) {
+        self.iter_mut().for_each(T::redact);
+    }
+}
+
+impl<T: Redact> Redact for Vec<T> {
+    fn redact(&mut self) {
+        self.iter_mut().for_each(T::redact);
+    }
+}
+
+impl Redact for Bytes {
+    fn redact(&mut self) {
+        self.clear();
+    }
+}
+
+/// Options of drivers often contain passwords.
+impl Redact for BTreeMap<String, String> {
+    fn redact(&mut self) {
+        self.values_mut().for_each(String::clear);
+    }
+}
+
+impl Redact for wire::mount::VolumeOptions {
+    fn redact(&mut self) {
+        self.driver_config.redact();
+    }
+}
+
+/// Cuts each `NAME=value` after its name.
+fn clear_values(settings: &mut [String]) {
+    for setting in settings {
+        setting.truncate(setting.find('=').map_or(setting.len(), |sign| sign + 1));
+    }
+}
+
+impl Redact for wire::VolumeAccessMode {
+    fn redact(&mut self) {
+        if let Some(AccessType::Mount(mount)) = &mut self.access_type {
+            clear_values(&mut mount.mount_flags);
+        }
+    }
+}
+
+/// The cause of an error can quote a health check, a variable or the options of a mount.
+impl Redact for wire::TaskStatus {
+    fn redact(&mut self) {
+        let prefix = ["task: ", "dockerexec: "].into_iter().find(|it| self.err.starts_with(it));
+        let start = prefix.map_or(0, str::len);
+        let end = self.err[start..].find([':', '"']).map_or(self.err.len(), |end| start + end);
+        self.err.truncate(end);
+    }
+}
+
+impl Redact for wire::Node {
+    fn redact(&mut self) {
+        self.certificate = None;
+    }
+}
+
+impl Redact for wire::TaskSpec {
+    fn redact(&mut self) {
+        self.log_driver.redact();
+        match &mut self.runtime {
+            Some(Runtime::Container(container)) => {
+                container.pull_options = None;
+                container.mounts.redact();
+                clear_values(&mut container.env);
+            }
+            Some(Runtime::Generic(generic)) => generic.payload = None,
+            Some(Runtime::Attachment(_)) | None => {}
+        }
+    }
+}
+
+impl Redact for wire::Cluster {
+    #[expect(deprecated, reason = "old clusters have hashed secrets in it")]
+    fn redact(&mut self) {
+        let ca_cert = self.root_ca.take().unwrap_or_default().ca_cert;
+        self.root_ca = Some(wire::RootCa { ca_cert, ..Default::default() });
+        let Some(spec) = &mut self.spec else { return };
+        spec.acceptance_policy = None;
+        spec.task_defaults.redact();
+        spec.ca_config.iter_mut().for_each(|config| config.external_cas.redact());
+    }
+}
+
+/// Only the kinds of Docker's events stay, and only their stored form has the earlier specs of a service.
+impl Redact for wire::WatchMessage {
+    fn redact(&mut self) {
+        let objects = self.events.iter_mut().flat_map(|it| [&mut it.object, &mut it.old_object]);
+        for object in objects.flatten() {
+            match &mut object.object {
+                Some(Object::Service(service)) => {
+                    (service.history, service.stable) = (None, None);
+                    service.redact();
+                }
+                Some(Object::Node(node)) => node.redact(),
+                Some(Object::Config(config)) => config.redact(),
+                Some(Object::Secret(secret)) => secret.redact(),
+                Some(Object::Network(_)) => {}
+                Some(_) | None => object.object = None,
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+    use protocol::wire::{container_spec::PullOptions, mount::VolumeOptions, watch_message::Event};
+
+    use super::*;
+
+    const SECRET: &str = "hunter2";
+
+    fn driver() -> wire::Driver {
+        wire::Driver { name: "d".into(), options: [("o".into(), SECRET.into())].into() }
+    }
+
+    fn task_spec() -> wire::TaskSpec {
+        let volume_options =
+            Some(VolumeOptions { driver_config: Some(driver()), ..Default::default() });
+        let container = wire::ContainerSpec {
+            env: vec![format!("PASSWORD={SECRET}=="), "PLAIN".into()],
+            pull_options: Some(PullOptions { registry_auth: SECRET.into() }),
+            mounts: vec![wire::Mount { volume_options, ..Default::default() }],
+            ..Default::default()
+        };
+        let runtime = Some(Runtime::Container(container));
+        wire::TaskSpec { runtime, log_driver: Some(driver()), ..Default::default() }
+    }
+
+    #[track_caller]
+    fn redacted(mut message: impl Message + Redact) -> String {
+        assert!(
+            format!("{:?}", String::from_utf8_lossy(&message.encode_to_vec())).contains(SECRET)
+        );
+        message.redact();
+        let text = String::from_utf8_lossy(&message.encode_to_vec()).into_owned();
+        assert!(!text.contains(SECRET), "{text}");
+        text
+    }
+
+    #[test]
+    fn viewer_reads_no_confidential_value() {
+        let err = format!("dockerexec: unhealthy container: {SECRET}");
+        let status = Some(wire::TaskStatus { err, ..Default::default() });
+        let task = wire::Task {
+            status,
+            spec: Some(task_spec()),
+            log_driver: Some(driver()),
+            ..Default::default()
+        };
+        let text = redacted(wire::ListTasksResponse { tasks: vec![task.clone()] });
+        assert!(
+            ["PASSWORD=", "PLAIN", "unhealthy container"].iter().all(|it| text.contains(it)),
+            "{text}"
+        );
+
+        let spec = Some(wire::ServiceSpec { task: Some(task_spec()), ..Default::default() });
+        let stable = Some(protocol::swarm::StableSpec { spec: spec.clone(), version: 1 }.into());
+        let service =
+            wire::Service { previous_spec: spec.clone(), spec, stable, ..Default::default() };
+        let spec = Some(wire::ConfigSpec { data: SECRET.into(), ..Default::default() });
+        let config = wire::Config { spec, ..Default::default() };
+        let join_tokens = Some(wire::JoinTokens { worker: SECRET.into(), manager: SECRET.into() });
+        let root_ca = Some(wire::RootCa { join_tokens, ..Default::default() });
+        let cluster = wire::Cluster { root_ca, ..Default::default() };
+        redacted(wire::ListClustersResponse { clusters: vec![cluster.clone()] });
+        let mount_flags = vec![format!("password={SECRET}")];
+        let mount = wire::volume_access_mode::MountVolume { mount_flags, ..Default::default() };
+        let access_mode = Some(wire::VolumeAccessMode {
+            access_type: Some(AccessType::Mount(mount)),
+            ..Default::default()
+        });
+        let spec =
+            Some(wire::VolumeSpec { access_mode, driver: Some(driver()), ..Default::default() });
+        redacted(wire::Volume { spec, ..Default::default() });
+
+        let objects = [
+            Object::Service(service),
+            Object::Config(config),
+            Object::Cluster(cluster),
+            Object::Task(task),
+        ];
+        let events = objects.map(|object| {
+            let object = Some(wire::Object { object: Some(object) });
+            Event { action: 2, old_object: object.clone(), object }
+        });
+        redacted(wire::WatchMessage { events: events.into(), version: None });
+    }
+}

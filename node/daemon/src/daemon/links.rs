@@ -1,0 +1,97 @@
+//! What outlasts the membership of a node in its process, and what the node tells those parts.
+
+use std::{path::PathBuf, sync::Arc};
+
+use actors_runtime::supervision::ActorRegistry;
+use anyhow::Result;
+use node_api::service::GrpcCalls;
+use node_docker_api::{ClusterMember, NodeState};
+use node_executor::executor::docker::ApiChannels;
+use node_transport::{
+    identity::{Credentials, Identity},
+    socket::ControlClients,
+};
+use tokio::sync::watch;
+
+use super::{
+    NodeContext,
+    agent::{address_sources, check_local_addresses, ip_of},
+    worker_calls::worker_calls,
+};
+use crate::{configuration::Configuration, state_directory::StateDirectory};
+
+/// Clones share everything.
+#[derive(Clone)]
+pub(crate) struct ProcessLinks {
+    /// Locked until the process ends.
+    pub(crate) state: Arc<StateDirectory>,
+    pub(crate) registry: ActorRegistry,
+    pub(crate) node_state: watch::Sender<NodeState>,
+    /// Whether a leader has registered the node since its start.
+    pub(crate) is_registered: watch::Sender<bool>,
+    pub(crate) executor: ApiChannels,
+    /// The control socket, if the process serves it in every role. Otherwise a manager does.
+    pub(crate) control: Option<SharedControl>,
+}
+
+#[derive(Clone)]
+pub(crate) struct SharedControl {
+    pub(crate) path: PathBuf,
+    pub(crate) clients: ControlClients,
+    /// Clients read only the ID of the node from the certificate.
+    pub(crate) credentials: Arc<Credentials>,
+}
+
+impl ProcessLinks {
+    /// Checks the flags, and then locks the state directory.
+    pub(crate) fn open(configuration: &Configuration) -> Result<Self> {
+        configuration.raft_timing()?;
+        check_local_addresses(configuration)?;
+        Ok(Self {
+            state: StateDirectory::open(&configuration.state_dir)?.into(),
+            registry: ActorRegistry::default(),
+            node_state: watch::Sender::default(),
+            is_registered: watch::Sender::default(),
+            executor: ApiChannels::default(),
+            control: None,
+        })
+    }
+
+    /// Prepares for a node that starts.
+    pub(super) fn adopt(&self, identity: &Identity) -> Result<()> {
+        self.is_registered.send_replace(false);
+        if let Some(control) = &self.control {
+            control.credentials.replace(&identity.chain.certificates, &identity.key_file.key)?;
+        }
+        Ok(())
+    }
+}
+
+impl NodeContext {
+    /// Makes the services of a manager available in this process.
+    pub(super) fn publish_manager(&self, calls: GrpcCalls) {
+        self.publish(true, calls);
+    }
+
+    /// The same for the services that a worker can call.
+    pub(super) fn publish_worker(&self) -> Result<()> {
+        self.publish(false, worker_calls(self.remotes.clone(), self.credentials.client_config()?));
+        Ok(())
+    }
+
+    fn publish(&self, is_manager: bool, calls: GrpcCalls) {
+        let (remotes, sources) = (self.remotes.clone(), address_sources(self));
+        let advertised = self.configuration.advertised(self.configuration.listen_remote_api);
+        let own = ip_of(&advertised).filter(|ip| !ip.is_unspecified());
+        self.links.node_state.send_replace(NodeState::Member(Arc::new(ClusterMember {
+            node_id: self.sources.node_id.to_string(),
+            is_manager,
+            calls,
+            address: Box::new(move || {
+                own.unwrap_or_else(|| sources().address().into()).to_string()
+            }),
+            managers: Box::new(move || remotes.peers()),
+            tls_info: self.credentials.tls_info(),
+        })));
+    }
+}

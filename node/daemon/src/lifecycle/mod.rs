@@ -1,0 +1,292 @@
+//! The process of `swarmd`: its node, and the sockets that also answer while that has no cluster. With
+//! `--idle`, requests create, join and leave a cluster.
+
+mod service;
+mod settings;
+mod sockets;
+
+use std::{fs, future::pending, io, pin::pin, time::Duration};
+
+use anyhow::{Context, Result, anyhow};
+use node_docker_api::NodeState;
+use node_os::clock::SystemClock;
+use node_transport::{
+    identity::Identity,
+    join::{self, JoinConfig, arguments::without_tokens},
+    listen_addresses::ListenAddresses,
+};
+use protocol::wire::NodeRole;
+use tokio::{sync::mpsc, time::timeout};
+use tonic::Status;
+
+use self::{
+    service::{ClusterChange, ClusterRequest, Reply},
+    settings::ClusterSettings,
+    sockets::ProcessSockets,
+};
+use crate::{
+    configuration::Configuration,
+    daemon::{Daemon, ProcessLinks, Rejected, check_local_addresses, removal},
+    state_directory::{CERTIFICATES, RAFT},
+};
+
+/// How long the answer to `init` or `join` waits until the node is ready in its cluster.
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(20);
+
+const HAS_CLUSTER: &str = "this node is already part of a cluster: run `swarmctl cluster leave` before it joins another one";
+const IS_MANAGER: &str = "You are attempting to leave the swarm on a node that is participating as a \
+    manager. The last manager deletes the cluster by leaving, and any other one keeps its vote, which may \
+    cost the quorum. Demote the node first, or use `--force` to ignore this message.";
+
+/// Runs the process until `shutdown` resolves or a part fails. Tasks keep running afterwards.
+pub async fn run(
+    configuration: &Configuration,
+    shutdown: impl Future<Output = ()> + Send,
+) -> Result<()> {
+    let mut links = ProcessLinks::open(configuration)?;
+    let (sender, requests) = mpsc::channel(1);
+    let local_node = service::local_node(configuration.idle.then_some(sender));
+    let mut sockets = ProcessSockets::open(configuration, &mut links, local_node).await?;
+    let mut node = NodeLifecycle { flags: configuration.clone(), links, requests, left: None };
+    let mut failure = Ok(());
+    let until = async {
+        tokio::select! {
+            biased;
+            () = shutdown => {}
+            error = sockets.failure() => failure = Err(error),
+        }
+    };
+    let outcome = Box::pin(node.run(until)).await;
+    sockets.close().await;
+    outcome.and(failure)
+}
+
+struct NodeLifecycle {
+    flags: Configuration,
+    links: ProcessLinks,
+    requests: mpsc::Receiver<ClusterRequest>,
+    /// The client that waits until the node has left.
+    left: Option<Reply>,
+}
+
+fn refusal(error: &anyhow::Error) -> String {
+    without_tokens(&format!("{error:#}"))
+}
+
+impl NodeLifecycle {
+    async fn run(&mut self, shutdown: impl Future<Output = ()> + Send) -> Result<()> {
+        let (mut shutdown, mut restart) = (pin!(shutdown), None);
+        loop {
+            let started = tokio::select! {
+                biased;
+                () = &mut shutdown => return Ok(()),
+                started = Box::pin(self.start(restart.take())) => started,
+            };
+            let (daemon, reply) = match started {
+                Ok(started) => started,
+                Err(error) => {
+                    self.continue_if_removed(error)?;
+                    continue;
+                }
+            };
+            self.flags.force_new_cluster = false;
+            let served = self.serve(&daemon, reply);
+            let until = async {
+                tokio::select! {
+                    biased;
+                    () = &mut shutdown => {}
+                    request = served => restart = Some(request),
+                }
+            };
+            match Box::pin(daemon.run(until)).await {
+                Ok(()) if restart.is_some() => {}
+                Ok(()) => return Ok(()),
+                Err(error) => self.continue_if_removed(error)?,
+            }
+        }
+    }
+
+    /// Only a node that can wait for its next cluster survives the end of its membership.
+    fn continue_if_removed(&self, error: anyhow::Error) -> Result<()> {
+        match self.flags.idle && matches!(error.downcast_ref(), Some(Rejected::Removed(_))) {
+            true => removal::abandon(self.links.state.path()),
+            false => Err(error),
+        }
+    }
+
+    /// Whether a folder of the state directory has content. What cannot be read may have some.
+    fn has_files(&self, folder: &str) -> bool {
+        match fs::read_dir(self.links.state.path().join(folder)) {
+            Ok(mut files) => files.next().is_some(),
+            Err(error) => error.kind() != io::ErrorKind::NotFound,
+        }
+    }
+
+    /// Starts the node in the cluster that it has, or waits until it gets one.
+    async fn start(
+        &mut self,
+        mut request: Option<ClusterRequest>,
+    ) -> Result<(Daemon, Option<Reply>)> {
+        let state = self.links.state.clone();
+        loop {
+            removal::prepare(state.path(), &self.flags)?;
+            let has_cluster =
+                Identity::may_exist(&state.path().join(CERTIFICATES)) || self.has_files(RAFT);
+            let saved = if has_cluster { ClusterSettings::load(state.path())? } else { None };
+            let saved = saved.unwrap_or_default();
+            if request.is_none() && (has_cluster || !self.flags.idle) {
+                return Ok((self.start_daemon(&saved, saved.apply(&self.flags)).await?, None));
+            }
+            let ClusterRequest { change, reply } = match request.take() {
+                Some(request) => request,
+                None => self.wait_idle().await?,
+            };
+            let is_join = matches!(change, ClusterChange::Join(_));
+            match Box::pin(self.enter(change, saved.clone())).await {
+                Ok(daemon) => return Ok((daemon, Some(reply))),
+                Err(status) => {
+                    tracing::warn!(
+                        error = status.message(),
+                        "node did not create or join a cluster"
+                    );
+                    // The other managers count the vote of one that they have accepted.
+                    let is_accepted = is_join && self.has_files(RAFT);
+                    if has_cluster {
+                        saved.save(state.path())?;
+                    } else if !is_accepted && !removal::is_leaving(state.path()) {
+                        removal::abandon(state.path())?;
+                    }
+                    reply.send(Err(status)).ok();
+                }
+            }
+        }
+    }
+
+    async fn start_daemon(
+        &self,
+        settings: &ClusterSettings,
+        configuration: Configuration,
+    ) -> Result<Daemon> {
+        check_local_addresses(&configuration)?;
+        Box::pin(Daemon::start_with(
+            &configuration,
+            self.links.clone(),
+            settings.initial_settings(),
+        ))
+        .await
+    }
+
+    /// Returns the next request for a node without a cluster.
+    async fn wait_idle(&mut self) -> Result<ClusterRequest> {
+        let ProcessLinks { state, control, executor, node_state, .. } = &self.links;
+        let control_api = control.as_ref().map(|control| control.path.clone());
+        ListenAddresses { control_api, ..ListenAddresses::default() }.write(state.path())?;
+        executor.sockets.send_replace(Default::default());
+        executor.attachments.send_replace(Default::default());
+        node_state.send_replace(NodeState::Idle);
+        tracing::info!("node has no cluster, waiting for init or join");
+        if let Some(reply) = self.left.take() {
+            reply.send(Ok(Default::default())).ok();
+        }
+        let request = self.requests.recv().await.context("the service of the node has ended")?;
+        node_state.send_replace(NodeState::Changing);
+        Ok(request)
+    }
+
+    /// Creates or joins a cluster. The settings are saved first, because the next start continues.
+    async fn enter(&self, change: ClusterChange, saved: ClusterSettings) -> Result<Daemon, Status> {
+        let state = &self.links.state;
+        let failed = |error: anyhow::Error| Status::unknown(refusal(&error));
+        let is_join = matches!(change, ClusterChange::Join(_));
+        let (settings, is_forced) = match change {
+            ClusterChange::Leave { .. } => {
+                return Err(Status::unavailable("this node is not part of a cluster"));
+            }
+            ClusterChange::Init(request) => {
+                let settings = ClusterSettings::of_init(&request, &self.flags, saved)?;
+                settings.save(state.path()).map_err(failed)?;
+                (settings, request.force_new_cluster && self.has_files(RAFT))
+            }
+            ClusterChange::Join(request) => {
+                let (settings, managers, token) = ClusterSettings::of_join(&request, &self.flags)?;
+                let mut joined = Err(anyhow!("no address of a manager is given"));
+                for address in managers {
+                    let config = JoinConfig {
+                        address,
+                        token: token.clone(),
+                        availability: request.availability,
+                    };
+                    joined = Box::pin(self.join(settings.clone(), config)).await;
+                    if joined.is_ok() {
+                        break;
+                    }
+                }
+                (joined.map_err(failed)?, false)
+            }
+        };
+        let configuration =
+            Configuration { force_new_cluster: is_forced, ..settings.apply(&self.flags) };
+        let started = self.start_daemon(&settings, configuration).await;
+        // The agent of a manager runs tasks before the raft group has answered.
+        if started.is_err() && is_join && !self.has_files(RAFT) {
+            removal::mark_leaving(state.path()).map_err(failed)?;
+        }
+        started.map_err(failed)
+    }
+
+    /// Gets a certificate from one manager.
+    async fn join(
+        &self,
+        mut settings: ClusterSettings,
+        config: JoinConfig,
+    ) -> Result<ClusterSettings> {
+        settings.manager = Some(config.address.clone());
+        settings.save(self.links.state.path())?;
+        join::join(&self.links.state.folder(CERTIFICATES)?, &config, &SystemClock).await?;
+        Ok(settings)
+    }
+
+    /// Answers the requests for a node that has a cluster. Returns one for which it has to start again.
+    fn serve<'s>(
+        &'s mut self,
+        daemon: &Daemon,
+        reply: Option<Reply>,
+    ) -> impl Future<Output = ClusterRequest> + Send + use<'s> {
+        let ((node_id, role), agent) = (daemon.subject(), daemon.agent.clone());
+        async move {
+            if let Some(reply) = reply {
+                let mut is_registered = self.links.is_registered.subscribe();
+                timeout(REGISTRATION_TIMEOUT, is_registered.wait_for(|is_so| *is_so)).await.ok();
+                reply.send(Ok((node_id, *role.borrow()))).ok();
+            }
+            while let Some(request) = self.requests.recv().await {
+                let is_manager = *role.borrow() == NodeRole::Manager;
+                let refusal = match &request.change {
+                    ClusterChange::Init(init) if init.force_new_cluster && is_manager => {
+                        match ClusterSettings::check_forced(init, &self.flags) {
+                            Ok(()) => return request,
+                            Err(status) => status,
+                        }
+                    }
+                    ClusterChange::Init(_) | ClusterChange::Join(_) => {
+                        Status::unavailable(HAS_CLUSTER)
+                    }
+                    ClusterChange::Leave { force: false } if is_manager => {
+                        Status::unavailable(IS_MANAGER)
+                    }
+                    ClusterChange::Leave { .. } => {
+                        match removal::mark_leaving(self.links.state.path()) {
+                            Ok(()) => {
+                                self.left = Some(request.reply);
+                                match removal::leave(&agent).await {}
+                            }
+                            Err(error) => Status::unknown(format!("{error:#}")),
+                        }
+                    }
+                };
+                request.reply.send(Err(refusal)).ok();
+            }
+            pending().await
+        }
+    }
+}

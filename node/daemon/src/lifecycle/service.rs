@@ -1,0 +1,101 @@
+//! `swarm.v1.LocalNode`: passes requests to the lifecycle of the node, one at a time.
+
+use std::time::Duration;
+
+use node_api::service::GrpcCalls;
+use protocol::{
+    swarm::{
+        InitClusterRequest, InitClusterResponse, JoinClusterRequest, JoinClusterResponse,
+        LeaveClusterRequest, LeaveClusterResponse,
+        local_node_server::{LocalNode, LocalNodeServer},
+    },
+    wire::NodeRole,
+};
+use tokio::{
+    sync::{
+        Mutex, mpsc,
+        oneshot::{self, error::TryRecvError},
+    },
+    time::timeout,
+};
+use tonic::{Request, Response, Status};
+
+/// How long a client waits. The change continues afterwards.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(180);
+
+const NOT_IDLE: &str = "this swarmd keeps the cluster that it has started with: restart it with --idle to \
+                        create, join and leave clusters";
+
+/// The ID and the role of the node.
+type ChangeResult = Result<(String, NodeRole), Status>;
+
+pub(super) type Reply = oneshot::Sender<ChangeResult>;
+
+pub(super) enum ClusterChange {
+    Init(InitClusterRequest),
+    Join(JoinClusterRequest),
+    Leave { force: bool },
+}
+
+pub(super) struct ClusterRequest {
+    pub(super) change: ClusterChange,
+    pub(super) reply: Reply,
+}
+
+struct LocalNodeService {
+    requests: Option<mpsc::Sender<ClusterRequest>>,
+    /// The answer to the last request, if its client has not waited for it.
+    last: Mutex<Option<oneshot::Receiver<ChangeResult>>>,
+}
+
+/// Without `requests`, it refuses every call.
+pub(super) fn local_node(requests: Option<mpsc::Sender<ClusterRequest>>) -> GrpcCalls {
+    GrpcCalls::new(LocalNodeServer::new(LocalNodeService { requests, last: Mutex::default() }))
+}
+
+impl LocalNodeService {
+    async fn change(&self, change: ClusterChange) -> ChangeResult {
+        let requests = self.requests.as_ref().ok_or_else(|| Status::unimplemented(NOT_IDLE))?;
+        // A request that waited for its turn could take effect long after its client has given up.
+        let busy = || {
+            Status::unavailable(
+                "this node is still creating, joining or leaving a cluster: try again",
+            )
+        };
+        let mut last = self.last.try_lock().map_err(|_| busy())?;
+        if last.as_mut().is_some_and(|last| matches!(last.try_recv(), Err(TryRecvError::Empty))) {
+            return Err(busy());
+        }
+        let (reply, answer) = oneshot::channel();
+        requests.try_send(ClusterRequest { change, reply }).map_err(|_| busy())?;
+        let answer = timeout(CHANGE_TIMEOUT, last.insert(answer)).await.map_err(|_| busy())?;
+        answer.map_err(|_| Status::unavailable("swarmd is stopping: its log says why"))?
+    }
+}
+
+#[tonic::async_trait]
+impl LocalNode for LocalNodeService {
+    async fn init_cluster(
+        &self,
+        request: Request<InitClusterRequest>,
+    ) -> Result<Response<InitClusterResponse>, Status> {
+        let (node_id, _) = self.change(ClusterChange::Init(request.into_inner())).await?;
+        Ok(Response::new(InitClusterResponse { node_id }))
+    }
+
+    async fn join_cluster(
+        &self,
+        request: Request<JoinClusterRequest>,
+    ) -> Result<Response<JoinClusterResponse>, Status> {
+        let (node_id, role) = self.change(ClusterChange::Join(request.into_inner())).await?;
+        Ok(Response::new(JoinClusterResponse { node_id, role: role.into() }))
+    }
+
+    async fn leave_cluster(
+        &self,
+        request: Request<LeaveClusterRequest>,
+    ) -> Result<Response<LeaveClusterResponse>, Status> {
+        self.change(ClusterChange::Leave { force: request.get_ref().force }).await?;
+        Ok(Response::new(LeaveClusterResponse {}))
+    }
+}

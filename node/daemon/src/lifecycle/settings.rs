@@ -1,0 +1,331 @@
+//! The settings of `init` and `join`, which take the place of flags until the node leaves.
+
+use std::{
+    fs, io,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    ops::RangeInclusive,
+    path::Path,
+};
+
+use actors_security::bootstrap::InitialSettings;
+use anyhow::{Context, Result};
+use ipnet::Ipv4Net;
+use network::AddressSources;
+use nix::ifaddrs::getifaddrs;
+use node_os::atomic_file::{MODE_PRIVATE, write_durable};
+use node_transport::join::arguments::{DEFAULT_PORT, manager_address, trimmed};
+use protocol::{
+    address::Address,
+    defaults,
+    swarm::{InitClusterRequest, JoinClusterRequest, NodeAddresses},
+    token::JoinToken,
+};
+use serde::{Deserialize, Serialize};
+use tonic::Status;
+
+use crate::{
+    configuration::Configuration, daemon::check_local_addresses, state_directory::SETTINGS,
+};
+
+/// The ports that Docker allows for the data path.
+const DATA_PATH_PORTS: RangeInclusive<u32> = 1024..=49151;
+
+/// The longest prefix of a subnet that has room for a gateway, a service and a task.
+const SUBNET_SIZE_MAX: u32 = 29;
+
+/// The most address pools, and the most managers of one request.
+const ITEMS_MAX: usize = 64;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct ClusterSettings {
+    listen_remote_api: Option<SocketAddr>,
+    advertise_remote_api: Option<String>,
+    data_path_addr: Option<Ipv4Addr>,
+    /// The manager through which the node has joined.
+    pub(super) manager: Option<String>,
+    /// Whether `init` has started the node.
+    is_founder: bool,
+    // These count only until the cluster is created.
+    address_pools: Vec<String>,
+    subnet_size: u32,
+    data_path_port: u32,
+    availability: i32,
+}
+
+/// Returns the address of a network interface, IPv4 first.
+fn interface_address(name: &str) -> Option<IpAddr> {
+    let addresses = getifaddrs().ok()?.filter(|it| it.interface_name == name).filter_map(|it| {
+        let address = it.address?;
+        let ipv6 =
+            || address.as_sockaddr_in6().map(|it| it.ip()).filter(|ip| !ip.is_unicast_link_local());
+        address.as_sockaddr_in().map(|it| it.ip().into()).or_else(|| ipv6().map(IpAddr::from))
+    });
+    addresses.min_by_key(IpAddr::is_ipv6)
+}
+
+/// Parses an IP address or the name of an interface, with or without a port.
+fn host_and_port(text: &str) -> Option<(IpAddr, Option<u16>)> {
+    let host = |text: &str| match text {
+        "" => Some(Ipv4Addr::UNSPECIFIED.into()),
+        text => text.trim_matches(['[', ']']).parse().ok().or_else(|| interface_address(text)),
+    };
+    let with_port = || {
+        let (name, port) = text.rsplit_once(':')?;
+        Some((host(name)?, Some(port.parse().ok()?)))
+    };
+    host(text).map(|ip| (ip, None)).or_else(with_port)
+}
+
+/// Parses a text of a request unless it is empty.
+fn parsed<T>(
+    what: &str,
+    text: &str,
+    parse: impl Fn(&str) -> Option<T>,
+) -> Result<Option<T>, Status> {
+    let invalid = || {
+        let text = format!(
+            "invalid {what} {text:?}: expected an IP address or an interface of this machine"
+        );
+        Status::invalid_argument(text)
+    };
+    Some(trimmed(text))
+        .filter(|it| !it.is_empty())
+        .map(|it| parse(it).ok_or_else(invalid))
+        .transpose()
+}
+
+impl ClusterSettings {
+    fn with_addresses(
+        mut self,
+        addresses: &NodeAddresses,
+        flags: &Configuration,
+    ) -> Result<Self, Status> {
+        let listen = parsed("listen address", &addresses.listen, host_and_port)?;
+        let listen =
+            listen.map(|(ip, port)| (ip, port.unwrap_or(flags.listen_remote_api.port())).into());
+        let advertise =
+            parsed("advertise address", &addresses.advertise, |text| match host_and_port(text) {
+                Some((ip, _)) if ip.is_unspecified() => None,
+                Some((ip, Some(port))) => Some(SocketAddr::new(ip, port).to_string()),
+                Some((IpAddr::V4(ip), None)) => Some(ip.to_string()),
+                Some((IpAddr::V6(ip), None)) => Some(format!("[{ip}]")),
+                None => text.parse::<Address>().ok().map(|name| name.to_string()),
+            })?;
+        let data_path =
+            parsed("data path address", &addresses.data_path, |text| match host_and_port(text)? {
+                (IpAddr::V4(ip), None) => Some(ip),
+                _ => None,
+            })?;
+        self.listen_remote_api = listen.or(self.listen_remote_api);
+        self.advertise_remote_api = advertise.or(self.advertise_remote_api);
+        self.data_path_addr = data_path.or(self.data_path_addr);
+        let checked = check_local_addresses(&self.apply(flags));
+        checked.map(|()| self).map_err(|error| Status::invalid_argument(format!("{error:#}")))
+    }
+
+    /// `saved` are the settings of a manager that keeps its data.
+    pub(super) fn of_init(
+        request: &InitClusterRequest,
+        flags: &Configuration,
+        saved: Self,
+    ) -> Result<Self, Status> {
+        let settings =
+            saved.with_addresses(&request.addresses.clone().unwrap_or_default(), flags)?;
+        let InitClusterRequest { data_path_port, subnet_size, availability, .. } = *request;
+        if data_path_port != 0 && !DATA_PATH_PORTS.contains(&data_path_port) {
+            return Err(Status::invalid_argument("the data path port must be from 1024 to 49151"));
+        }
+        let subnet_size = if subnet_size == 0 { defaults::SUBNET_SIZE.into() } else { subnet_size };
+        let mut address_pools = request.address_pools.clone();
+        if address_pools.is_empty() {
+            address_pools.push(defaults::ADDRESS_POOL.to_owned());
+        }
+        check_pools(&address_pools, subnet_size).map_err(Status::invalid_argument)?;
+        Ok(Self {
+            address_pools,
+            subnet_size,
+            data_path_port,
+            availability,
+            is_founder: true,
+            ..settings
+        })
+    }
+
+    /// Checks a request that keeps the data of a manager, before that stops.
+    pub(super) fn check_forced(
+        request: &InitClusterRequest,
+        flags: &Configuration,
+    ) -> Result<(), Status> {
+        let is_default_size = [0, defaults::SUBNET_SIZE.into()].contains(&request.subnet_size);
+        if !is_default_size
+            || !request.address_pools.is_empty()
+            || request.data_path_port != 0
+            || request.availability != 0
+        {
+            return Err(Status::invalid_argument(
+                "--force-new-cluster keeps the address pools, the data path port and the availability: leave them out",
+            ));
+        }
+        Self::of_init(request, flags, Self::default()).map(drop)
+    }
+
+    /// Also returns the addresses of the managers. One without a port has that of this node.
+    pub(super) fn of_join(
+        request: &JoinClusterRequest,
+        flags: &Configuration,
+    ) -> Result<(Self, Vec<String>, JoinToken), Status> {
+        let settings = Self::default()
+            .with_addresses(&request.addresses.clone().unwrap_or_default(), flags)?;
+        if !(1..=ITEMS_MAX).contains(&request.managers.len()) {
+            let text = format!("a node joins through 1 to {ITEMS_MAX} addresses of managers");
+            return Err(Status::invalid_argument(text));
+        }
+        let token = trimmed(&request.token).parse();
+        let token = token.map_err(|error| Status::invalid_argument(format!("{error}")))?;
+        let port = Some(settings.apply(flags).listen_remote_api.port()).filter(|port| *port != 0);
+        let address = |text: &String| {
+            let address = manager_address(text).map_err(Status::invalid_argument)?;
+            let host = address
+                .strip_suffix(&format!(":{DEFAULT_PORT}"))
+                .filter(|_| address != trimmed(text));
+            Ok(host.zip(port).map_or(address.clone(), |(host, port)| format!("{host}:{port}")))
+        };
+        Ok((settings, request.managers.iter().map(address).collect::<Result<_, Status>>()?, token))
+    }
+
+    pub(super) fn apply(&self, flags: &Configuration) -> Configuration {
+        let flags = flags.clone();
+        let listen_remote_api = self.listen_remote_api.unwrap_or(flags.listen_remote_api);
+        // The command that others join with needs an address.
+        let needs_address = self.is_founder && listen_remote_api.ip().is_unspecified();
+        let current = || needs_address.then(|| AddressSources::default().address().to_string());
+        Configuration {
+            listen_remote_api,
+            advertise_remote_api: self
+                .advertise_remote_api
+                .clone()
+                .or(flags.advertise_remote_api)
+                .or_else(current),
+            data_path_addr: self.data_path_addr.or(flags.data_path_addr),
+            join_addr: flags.join_addr.or(self.manager.clone()),
+            ..flags
+        }
+    }
+
+    pub(super) fn initial_settings(&self) -> InitialSettings {
+        InitialSettings {
+            address_pools: self.address_pools.clone(),
+            subnet_size: self.subnet_size,
+            data_path_port: self.data_path_port,
+            availability: self.availability.try_into().unwrap_or_default(),
+        }
+    }
+
+    pub(super) fn load(state: &Path) -> Result<Option<Self>> {
+        let path = state.join(SETTINGS);
+        let settings = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            text => text.and_then(|text| Ok(serde_json::from_slice(&text)?)),
+        };
+        settings.with_context(|| {
+            format!("cannot read the saved settings {}: correct or remove the file", path.display())
+        })
+    }
+
+    pub(super) fn save(&self, state: &Path) -> Result<()> {
+        let text = serde_json::to_vec_pretty(self)?;
+        write_durable(state, SETTINGS, &text, MODE_PRIVATE)
+            .context("cannot write the state directory")
+    }
+}
+
+fn check_pools(pools: &[String], subnet_size: u32) -> Result<(), String> {
+    if pools.len() > ITEMS_MAX || !(1..=SUBNET_SIZE_MAX).contains(&subnet_size) {
+        return Err(format!(
+            "a cluster has at most {ITEMS_MAX} address pools, and a subnet size from 1 to {SUBNET_SIZE_MAX}"
+        ));
+    }
+    pools.iter().try_for_each(|text| match text.parse::<Ipv4Net>() {
+        Ok(pool) if u32::from(pool.prefix_len()) <= subnet_size => Ok(()),
+        Ok(_) => {
+            Err(format!("the address pool {text} is smaller than one subnet of size {subnet_size}"))
+        }
+        Err(_) => {
+            Err(format!("invalid address pool {text:?}: expected a range such as 10.20.0.0/16"))
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    fn flags() -> Configuration {
+        Configuration::parse_from(["swarmd", "--idle"])
+    }
+
+    fn addresses([listen, advertise, data_path]: [&str; 3]) -> NodeAddresses {
+        NodeAddresses {
+            listen: listen.into(),
+            advertise: advertise.into(),
+            data_path: data_path.into(),
+        }
+    }
+
+    #[test]
+    fn addresses_of_a_request_replace_the_flags() {
+        for (given, expected) in [
+            (["0.0.0.0:2377", "lo", ""], Ok("0.0.0.0:2377 127.0.0.1:2377")),
+            (["lo", "[fd00::1]:7", "lo"], Ok("127.0.0.1:4242 [fd00::1]:7")),
+            ([":9", "m1.example:8", ""], Ok("0.0.0.0:9 m1.example:8")),
+            (["nolink0", "", ""], Err("invalid listen address")),
+            (["", "0.0.0.0", ""], Err("invalid advertise address")),
+            (["", "lo", "203.0.113.7"], Err("is not an address of this machine")),
+        ] {
+            let request =
+                InitClusterRequest { addresses: Some(addresses(given)), ..Default::default() };
+            let node = ClusterSettings::of_init(&request, &flags(), Default::default())
+                .map(|it| it.apply(&flags()));
+            let found = node.map(|it| {
+                format!("{} {}", it.listen_remote_api, it.advertised(it.listen_remote_api))
+            });
+            match (found, expected) {
+                (Ok(found), Ok(expected)) => assert_eq!(found, expected),
+                (Err(status), Err(expected)) => {
+                    assert!(status.message().contains(expected), "{status}")
+                }
+                (found, _) => panic!("{given:?}: {found:?}"),
+            }
+        }
+    }
+
+    #[test]
+    fn address_that_nobody_has_named_is_not_saved() {
+        let settings =
+            ClusterSettings::of_init(&Default::default(), &flags(), Default::default()).unwrap();
+        assert!(settings.apply(&flags()).advertise_remote_api.is_some());
+        let moved = Configuration::parse_from(["swarmd", "--advertise-remote-api", "m1:4242"]);
+        assert_eq!(settings.apply(&moved).advertise_remote_api, moved.advertise_remote_api);
+    }
+
+    #[test]
+    fn pools_must_have_room_for_a_subnet() {
+        let check = |pool: &str, size| check_pools(&[pool.to_owned()], size).is_ok();
+        assert!(check("10.20.0.0/24", 24));
+        assert!(!check("10.20.0.0/25", 24) && !check("10.20.0.0/16", 30) && !check("fd00::/8", 24));
+    }
+
+    #[test]
+    fn manager_without_a_port_has_that_of_the_joining_node() {
+        let request = JoinClusterRequest {
+            addresses: Some(addresses(["0.0.0.0:2377", "", ""])),
+            managers: vec!["m1".into(), "m2:4242".into()],
+            token: "SWMTKN-1-5y8v5ewc94x6l0plk4mc7ye8zwjmxjadsx0bbjnn5i3p0lhx7a-5v2ilk0egmmnkxcbhl0lqhv29".into(),
+            availability: 0,
+        };
+        assert_eq!(ClusterSettings::of_join(&request, &flags()).unwrap().1, ["m1:2377", "m2:4242"]);
+    }
+}

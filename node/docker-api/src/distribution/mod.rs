@@ -1,0 +1,86 @@
+//! Resolves the tag of an image to its digest and its platforms.
+//!
+//! The engine does that if the node has one, because only it knows its mirrors, proxies and insecure
+//! registries.
+
+mod registry;
+
+use std::{sync::Arc, time::Duration};
+
+use http::{HeaderValue, Method};
+use node_executor::executor::docker::EngineAddress;
+use protocol::{
+    swarm::{GetDistributionRequest, GetDistributionResponse, images_server::Images},
+    wire::Platform,
+};
+use serde_json::Value;
+use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
+use tonic::{Request, Response, Status};
+
+use crate::{
+    engine::{self, EngineProxy},
+    error::{Error, Result},
+};
+
+/// How long a look-up may take, with all its requests.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The look-ups without an engine, each of which blocks a thread.
+static LOOKUPS: Semaphore = Semaphore::const_new(16);
+
+/// Returns the answer of `/distribution`. `auth` has the credentials in Docker's encoding.
+pub(crate) async fn inspect(engine: &EngineProxy, image: &str, auth: &str) -> Result<Value> {
+    let lookup = async {
+        if engine.ping().await.is_err() {
+            let turn = LOOKUPS.acquire().await;
+            let (image, auth) = (image.to_owned(), auth.to_owned());
+            let found = spawn_blocking(move || (registry::inspect(&image, &auth), turn).0);
+            return found.await.expect("a look-up does not panic");
+        }
+        let name = Vec::from_iter(image.split('/').map(engine::escaped)).join("/");
+        let mut request =
+            engine::request(Method::GET, &format!("/distribution/{name}/json"), None)?;
+        if let Some(auth) = HeaderValue::from_str(auth).ok().filter(|auth| !auth.is_empty()) {
+            request.headers_mut().insert("x-registry-auth", auth);
+        }
+        let answer = engine::read(engine::checked(engine.send(request).await?).await?).await?;
+        serde_json::from_slice(&answer).map_err(|error| Error::unavailable(error.to_string()))
+    };
+    let late =
+        |_| Error::unavailable(format!("no answer from the registry within {LOOKUP_TIMEOUT:?}"));
+    timeout(LOOKUP_TIMEOUT, Box::pin(lookup)).await.map_err(late)?
+}
+
+/// `swarm.v1.Images`.
+#[derive(Clone)]
+pub struct ImageService(Arc<EngineProxy>);
+
+impl ImageService {
+    /// Asks this engine, or the registries if it does not answer.
+    pub fn new(engine: EngineAddress) -> Self {
+        Self(EngineProxy::new(engine).into())
+    }
+}
+
+#[tonic::async_trait]
+impl Images for ImageService {
+    async fn get_distribution(
+        &self,
+        request: Request<GetDistributionRequest>,
+    ) -> Result<Response<GetDistributionResponse>, Status> {
+        let GetDistributionRequest { image, registry_auth } = request.into_inner();
+        let found = inspect(&self.0, &image, &registry_auth).await;
+        let found = found.map_err(|error| Status::unknown(error.message))?;
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let platforms = found["Platforms"].as_array().into_iter().flatten();
+        let platforms = platforms
+            .map(|it| Platform { architecture: text(&it["architecture"]), os: text(&it["os"]) });
+        let descriptor = &found["Descriptor"];
+        Ok(Response::new(GetDistributionResponse {
+            digest: text(&descriptor["digest"]),
+            media_type: text(&descriptor["mediaType"]),
+            size: descriptor["size"].as_u64().unwrap_or_default(),
+            platforms: platforms.collect(),
+        }))
+    }
+}

@@ -1,0 +1,59 @@
+//! Keeps in an update what Docker's JSON cannot express. A client reads a spec, changes one setting and sends
+//! all of it back: that must neither drop the settings of `swarmctl` nor replace tasks.
+
+use protocol::wire::{NodeSpec, ServiceSpec, TaskSpec, task_spec::Runtime};
+
+/// Returns the spec that replaces `stored` if a client sends `sent`.
+pub(crate) fn updated_service(stored: &ServiceSpec, mut sent: ServiceSpec) -> ServiceSpec {
+    let stored = stored.clone();
+    let seen: ServiceSpec = super::read(&super::to_value(stored.clone())).unwrap_or_default();
+    if sent.task == seen.task {
+        sent.task = stored.task;
+    } else if let Some((sent, stored)) = sent.task.as_mut().zip(stored.task) {
+        keep_hidden(sent, stored);
+    }
+    #[expect(deprecated, reason = "the networks of old clients")]
+    if sent.networks == seen.networks {
+        sent.networks = stored.networks;
+    }
+    for (sent, seen, stored) in [
+        (&mut sent.update, seen.update, stored.update),
+        (&mut sent.rollback, seen.rollback, stored.rollback),
+    ] {
+        if *sent == seen {
+            *sent = stored;
+        } else if let Some((sent, stored)) = sent.as_mut().zip(stored) {
+            sent.progress_deadline = stored.progress_deadline;
+        }
+    }
+    if let Some((sent, stored)) = sent.annotations.as_mut().zip(stored.annotations) {
+        sent.indices = stored.indices;
+        if sent.name.is_empty() {
+            sent.name = stored.name;
+        }
+    }
+    sent
+}
+
+fn keep_hidden(sent: &mut TaskSpec, stored: TaskSpec) {
+    sent.resource_references = stored.resource_references;
+    if let Some(placement) = stored.placement.filter(|placement| placement.strategy != 0) {
+        sent.placement.get_or_insert_default().strategy = placement.strategy;
+    }
+    for network in &mut sent.networks {
+        let before = stored.networks.iter().find(|before| before.target == network.target);
+        network.addresses = before.map(|before| before.addresses.clone()).unwrap_or_default();
+    }
+    if let (Some(Runtime::Container(sent)), Some(Runtime::Container(stored))) =
+        (&mut sent.runtime, stored.runtime)
+    {
+        sent.pull_options = stored.pull_options;
+    }
+}
+
+/// Returns the spec that replaces that of a node. Managers keep the settings of a drain themselves.
+pub(crate) fn updated_node(stored: NodeSpec, mut sent: NodeSpec) -> NodeSpec {
+    sent.annotations.get_or_insert_default().indices =
+        stored.annotations.unwrap_or_default().indices;
+    NodeSpec { membership: stored.membership, ..sent }
+}

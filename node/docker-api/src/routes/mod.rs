@@ -1,0 +1,171 @@
+//! Selects the handler of a request by its socket, its version and its path.
+
+mod containers;
+mod events;
+mod logs;
+mod network_prune;
+mod network_users;
+mod networks;
+mod nodes;
+mod payloads;
+mod services;
+mod swarm;
+mod system;
+mod tasks;
+mod viewer;
+mod volumes;
+
+use std::sync::{Arc, LazyLock};
+
+use axum::{
+    Router,
+    extract::Request,
+    response::{IntoResponse, Response},
+    routing::{delete, get, post, put},
+};
+use http::{HeaderValue, Method, header::SERVER};
+use protocol::wire::{Config, Secret};
+use tower::ServiceExt;
+
+use crate::{
+    call::{ApiSocket, Call, CallOrigin, VERSION_MAX, VERSION_MIN},
+    engine::minor_version,
+    error::{Error, Result},
+};
+
+/// The first parts of the paths that never go to the engine, whose own swarm mode would answer.
+const SWARM_PATHS: [&str; 6] = ["configs", "nodes", "secrets", "services", "swarm", "tasks"];
+
+/// The endpoints of viewers and of all others that only read.
+fn reading() -> Router {
+    Router::new()
+        .route("/_ping", get(system::ping))
+        .route("/version", get(system::version))
+        .route("/info", get(system::info))
+        .route("/events", get(events::stream))
+        .route("/swarm", get(swarm::inspect))
+        .route("/nodes", get(nodes::list))
+        .route("/nodes/{id}", get(nodes::inspect))
+        .route("/services", get(services::list))
+        .route("/services/{id}", get(services::inspect))
+        .route("/tasks", get(tasks::list))
+        .route("/tasks/{id}", get(tasks::inspect))
+        .route("/secrets", get(payloads::list::<Secret>))
+        .route("/secrets/{id}", get(payloads::inspect::<Secret>))
+        .route("/configs", get(payloads::list::<Config>))
+        .route("/configs/{id}", get(payloads::inspect::<Config>))
+        .route("/networks", get(networks::list))
+        .route("/networks/", get(networks::list))
+        .route("/networks/{id}", get(networks::inspect))
+        .route("/volumes", get(volumes::list))
+        .route("/volumes/{id}", get(volumes::inspect))
+}
+
+static FOR_VIEWERS: LazyLock<Router> = LazyLock::new(|| {
+    reading()
+        .route("/containers/json", get(viewer::read))
+        .route("/containers/{id}/json", get(viewer::read))
+        .route("/containers/{id}/stats", get(viewer::stats))
+        .route("/images/json", get(viewer::read))
+        .method_not_allowed_fallback(viewer::refuse)
+        .fallback(viewer::refuse)
+});
+
+static FOR_OTHERS: LazyLock<Router> = LazyLock::new(|| {
+    reading()
+        .route("/swarm/init", post(swarm::init))
+        .route("/swarm/join", post(swarm::join))
+        .route("/swarm/leave", post(swarm::leave))
+        .route("/swarm/update", post(swarm::update))
+        .route("/swarm/unlockkey", get(swarm::unlock_key))
+        .route("/swarm/unlock", post(swarm::unlock))
+        .route("/nodes/{id}", delete(nodes::remove))
+        .route("/nodes/{id}/update", post(nodes::update))
+        // A route of its own for `create` would hide the object with that name.
+        .route("/services/{id}", post(services::create).delete(services::remove))
+        .route("/services/{id}/update", post(services::update))
+        .route("/services/{id}/logs", get(logs::of_service))
+        .route("/tasks/{id}/logs", get(logs::of_task))
+        .route("/secrets/{id}", post(payloads::create::<Secret>).delete(payloads::remove::<Secret>))
+        .route("/secrets/{id}/update", post(payloads::update::<Secret>))
+        .route("/configs/{id}", post(payloads::create::<Config>).delete(payloads::remove::<Config>))
+        .route("/configs/{id}/update", post(payloads::update::<Config>))
+        .route("/networks/{id}", post(network_prune::create_or_prune).delete(networks::remove))
+        .route("/networks/{id}/connect", post(containers::connect))
+        .route("/networks/{id}/disconnect", post(containers::disconnect))
+        .route("/volumes/{id}", post(volumes::create_or_prune).delete(volumes::remove))
+        .route("/volumes/{id}", put(volumes::update))
+        .route("/containers/create", post(containers::create))
+        .route("/distribution/{*name}", get(system::distribution))
+        .method_not_allowed_fallback(forward)
+        .fallback(forward)
+});
+
+/// Answers one request.
+pub(crate) async fn answer(socket: Arc<ApiSocket>, mut request: Request) -> Response {
+    let mut response = match take_version(&mut request) {
+        Ok(version) => {
+            let router = if socket.is_viewer { &FOR_VIEWERS } else { &FOR_OTHERS };
+            request.extensions_mut().insert(CallOrigin { socket, version });
+            Router::clone(router).oneshot(request).await.into_response()
+        }
+        Err(error) => error.into_response(),
+    };
+    let headers = response.headers_mut();
+    let version = HeaderValue::try_from(format!("1.{VERSION_MAX}")).expect("digits");
+    headers.insert("api-version", version);
+    headers.entry("docker-experimental").or_insert(HeaderValue::from_static("false"));
+    headers.entry("ostype").or_insert(HeaderValue::from_static("linux"));
+    let server = concat!("Docker/", env!("CARGO_PKG_VERSION"), " (linux) swarmd");
+    headers.entry(SERVER).or_insert(HeaderValue::from_static(server));
+    response
+}
+
+/// Removes the version from the path of a request, and returns its minor number.
+fn take_version(request: &mut Request) -> Result<u32> {
+    let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
+    let split = target.strip_prefix("/v").and_then(|rest| Some(rest.split_at(rest.find('/')?)));
+    let Some((version, text, rest)) =
+        split.and_then(|(text, rest)| Some((minor_version(text)?, text, rest)))
+    else {
+        return Ok(VERSION_MAX);
+    };
+    if version > VERSION_MAX {
+        return Err(Error::invalid(format!(
+            "client version {text} is too new. Maximum supported API version is 1.{VERSION_MAX}"
+        )));
+    }
+    if version < VERSION_MIN {
+        return Err(Error::invalid(format!(
+            "client version {text} is too old. Minimum supported API version is 1.{VERSION_MIN}, \
+             please upgrade your client to a newer version"
+        )));
+    }
+    *request.uri_mut() = rest.try_into().map_err(|_| no_page())?;
+    Ok(version)
+}
+
+fn no_page() -> Error {
+    Error::not_found("page not found")
+}
+
+/// Fails unless the last part of the path is `create`.
+fn check_is_create(call: &Call) -> Result<()> {
+    if call.id == "create" { Ok(()) } else { Err(no_page()) }
+}
+
+/// Passes a request to the engine.
+async fn forward(call: Call, request: Request) -> Result<Response> {
+    let parts = Vec::from_iter(call.uri.path().split('/').filter(|part| !part.is_empty()));
+    if parts.first().is_none_or(|first| SWARM_PATHS.contains(first)) {
+        return Err(no_page());
+    }
+    // `docker inspect` tries the kinds of objects in turn, and goes on only after a 404.
+    let is_lookup = request.method() == Method::GET && matches!(parts[..], [_, _, .., "json"]);
+    call.engine().check_not_down().await?;
+    match call.engine().ping().await {
+        Err(error) if is_lookup => Err(Error::not_found(error.message)),
+        Err(error) => Err(error),
+        Ok(_) => call.engine().forward(call.version, request).await,
+    }
+}

@@ -1,0 +1,81 @@
+//! What a viewer gets of the engine. The manager redacts the objects of the cluster.
+
+use axum::response::Response;
+use futures_util::stream;
+use http::{Method, StatusCode};
+use serde_json::Value;
+
+use crate::{
+    call::Call,
+    error::{Error, Result},
+    response::{self, JSON},
+};
+
+/// Checks that the engine reads a path as this API has.
+fn target(call: &Call) -> Result<&str> {
+    let is_name = |one: char| one.is_ascii_alphanumeric() || "-_.".contains(one);
+    let is_plain = call.id.chars().all(is_name) && !call.id.starts_with('.');
+    if is_plain { Ok(call.target()) } else { Err(Error::not_found("no such container")) }
+}
+
+/// Answers with a list or with one container.
+pub(super) async fn read(call: Call) -> Result<Response> {
+    let _turn = call.socket.lists.turn().await;
+    let mut answer = call.engine().get(call.version, target(&call)?).await?;
+    redact_container(&mut answer);
+    let text = answer.to_string();
+    let memory = call.socket.lists.reserve(text.len())?;
+    Ok(response::streamed(JSON, stream::iter([text.into()]), memory))
+}
+
+pub(super) async fn stats(call: Call) -> Result<Response> {
+    call.engine().ask(call.version, Method::GET, target(&call)?, None).await
+}
+
+pub(super) async fn refuse(call: Call, method: Method) -> Error {
+    let text = format!(
+        "{method} {:.200} is not permitted: this task has the role viewer (label swarm.docker-api)",
+        call.uri.path()
+    );
+    Error::new(StatusCode::FORBIDDEN, text)
+}
+
+fn items<'v>(value: &'v mut Value, pointer: &str) -> impl Iterator<Item = &'v mut Value> + use<'v> {
+    value.pointer_mut(pointer).and_then(Value::as_array_mut).into_iter().flatten()
+}
+
+fn clear_values(value: &mut Value, pointer: &str) {
+    let options = value.pointer_mut(pointer).and_then(Value::as_object_mut);
+    options.into_iter().flatten().for_each(|(_, value)| *value = "".into());
+}
+
+fn redact_container(container: &mut Value) {
+    for variable in items(container, "/Config/Env") {
+        let text = variable.as_str().unwrap_or_default();
+        *variable = text.split_inclusive('=').next().unwrap_or_default().into();
+    }
+    clear_values(container, "/HostConfig/LogConfig/Config");
+    for mount in items(container, "/HostConfig/Mounts") {
+        clear_values(mount, "/VolumeOptions/DriverConfig/Options");
+    }
+    // It is the output of commands in the container, like a log.
+    if let Some(log) = container.pointer_mut("/State/Health/Log") {
+        *log = Value::Array(Vec::new());
+    }
+}
+
+pub(super) fn redact_volume(volume: &mut Value) {
+    clear_values(volume, "/Options");
+    clear_values(volume, "/Status");
+}
+
+/// Removes the command from actions such as `exec_start: sh -c …`.
+pub(super) fn redact_event(event: &mut Value) {
+    for key in ["Action", "status"] {
+        if let Some(Value::String(action)) = event.get_mut(key)
+            && action.starts_with("exec_")
+        {
+            action.truncate(action.find(':').unwrap_or(action.len()));
+        }
+    }
+}

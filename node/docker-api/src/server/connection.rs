@@ -1,0 +1,162 @@
+//! The connections of one socket: how many there may be, and how long they may stall.
+
+use std::{
+    convert::Infallible,
+    io,
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use axum::{body::Body, response::IntoResponse};
+use hyper::{server::conn::http1, service::service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use node_os::io_delegate::delegate_async_read;
+use tokio::{
+    io::AsyncWrite,
+    net::{UnixListener, UnixStream},
+    runtime::Handle,
+    sync::{OwnedSemaphorePermit, Semaphore},
+    task::JoinSet,
+    time::{Sleep, sleep, timeout},
+};
+
+use crate::{call::ApiSocket, engine::FromEngine, error::Error, routes};
+
+/// The open connections of one socket. Tools that collect logs have one for each container.
+pub(crate) const CONNECTIONS_MAX: usize = 1_024;
+
+/// How many further connections get an error at once, and how long each may take to ask. Others are closed.
+const REFUSALS_MAX: usize = 32;
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a connection may stay without a complete request.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// How long a client may read nothing of a response of this API.
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The size of the request line and the headers, and of a response that waits for its client.
+const BUFFER_BYTES_MAX: usize = 256 << 10;
+
+/// The delay after a failed accept, which usually means that no descriptors are left.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// Serves a socket. Dropping the future closes its connections.
+pub(crate) async fn accept(
+    listener: Arc<std::os::unix::net::UnixListener>,
+    socket: ApiSocket,
+    pool: Handle,
+) {
+    let listener = loop {
+        let clone = listener.set_nonblocking(true).and_then(|()| listener.try_clone());
+        match clone.and_then(UnixListener::from_std) {
+            Ok(listener) => break listener,
+            Err(error) => retry_later(&error).await,
+        }
+    };
+    let [places, refusals] = [CONNECTIONS_MAX, REFUSALS_MAX].map(|it| Arc::new(Semaphore::new(it)));
+    let (socket, mut connections) = (Arc::new(socket), JoinSet::new());
+    loop {
+        let stream = tokio::select! {
+            biased;
+            Some(_) = connections.join_next() => continue,
+            accepted = listener.accept() => accepted.and_then(|(stream, _)| stream.into_std()),
+        };
+        let stream = match stream {
+            Ok(stream) => stream,
+            Err(error) => {
+                retry_later(&error).await;
+                continue;
+            }
+        };
+        let place = places.clone().try_acquire_owned().map(|place| (place, Some(socket.clone())));
+        let place = place.or_else(|_| refusals.clone().try_acquire_owned().map(|it| (it, None)));
+        if let Ok((place, socket)) = place {
+            connections.spawn_on(serve(stream, place, socket), &pool);
+        }
+    }
+}
+
+async fn retry_later(error: &io::Error) {
+    tracing::warn!(%error, "Docker API accept failed, retrying");
+    sleep(ACCEPT_RETRY_DELAY).await;
+}
+
+/// Answers the requests of a connection. Without a socket, it refuses the first one.
+async fn serve(
+    stream: std::os::unix::net::UnixStream,
+    place: OwnedSemaphorePermit,
+    socket: Option<Arc<ApiSocket>>,
+) {
+    let Ok(stream) = UnixStream::from_std(stream) else { return };
+    let (may_stall, is_refused) = (Arc::new(AtomicBool::new(false)), socket.is_none());
+    let stream =
+        ClientStream { stream, may_stall: may_stall.clone(), stalled: None, _place: place };
+    let service = service_fn(move |request: http::Request<_>| {
+        let (socket, may_stall) = (socket.clone(), may_stall.clone());
+        async move {
+            let response = match socket {
+                Some(socket) => routes::answer(socket, request.map(Body::new)).await,
+                None => {
+                    let text = format!("this socket has {CONNECTIONS_MAX} connections, the limit");
+                    Error::unavailable(text).into_response()
+                }
+            };
+            may_stall.store(response.extensions().get::<FromEngine>().is_some(), Ordering::Relaxed);
+            Ok::<_, Infallible>(response)
+        }
+    });
+    let served = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(IDLE_TIMEOUT)
+        .max_buf_size(BUFFER_BYTES_MAX)
+        .title_case_headers(true)
+        .keep_alive(!is_refused)
+        .serve_connection(TokioIo::new(stream), service)
+        .with_upgrades();
+    let limit = if is_refused { REFUSAL_TIMEOUT } else { Duration::MAX };
+    if let Ok(Err(error)) = timeout(limit, served).await {
+        tracing::debug!(%error, "Docker API connection failed");
+    }
+}
+
+/// A connection whose writes fail when its client stops reading.
+struct ClientStream {
+    stream: UnixStream,
+    /// Whether the current response is the engine's, which waits for its client as long as it likes.
+    may_stall: Arc<AtomicBool>,
+    stalled: Option<Pin<Box<Sleep>>>,
+    /// Also counts a connection that has switched to another protocol.
+    _place: OwnedSemaphorePermit,
+}
+
+delegate_async_read!([] ClientStream, stream);
+
+impl AsyncWrite for ClientStream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write(context, bytes);
+        if written.is_ready() || self.may_stall.load(Ordering::Relaxed) {
+            self.stalled = None;
+            return written;
+        }
+        let stalled = self.stalled.get_or_insert_with(|| Box::pin(sleep(STALL_TIMEOUT)));
+        stalled.as_mut().poll(context).map(|()| Err(io::ErrorKind::TimedOut.into()))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
