@@ -7,6 +7,7 @@ pub mod diff;
 pub mod drain;
 pub mod error;
 pub mod events;
+pub mod image;
 pub mod json;
 pub mod listing;
 pub mod logs;

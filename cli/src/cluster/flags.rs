@@ -61,6 +61,9 @@ pub(crate) struct UpdateCluster {
     /// Default placement strategy: spread (fewest tasks) or binpack (most tasks)
     #[arg(long, value_parser = strategy)]
     strategy: Option<PlacementStrategy>,
+    /// Give new tasks that mount docker.sock the Docker API of their node instead [default: true]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    task_docker_api: Option<bool>,
     /// Task history limit per slot
     #[arg(long, visible_alias = "task-history-limit", allow_hyphen_values = true)]
     taskhistory: Option<i64>,
@@ -80,6 +83,7 @@ pub(crate) struct ClusterChanges {
     rebalance_per_minute: Option<u32>,
     service_history: Option<u32>,
     strategy: Option<PlacementStrategy>,
+    task_docker_api: Option<bool>,
     task_history: Option<i64>,
     pub(super) replace_silent: bool,
 }
@@ -112,6 +116,7 @@ impl UpdateCluster {
             rebalance_per_minute: self.rebalance_per_minute,
             service_history: self.service_history,
             strategy: self.strategy,
+            task_docker_api: self.task_docker_api,
             task_history: self.taskhistory,
             replace_silent: self.replace_silent,
         };
@@ -191,6 +196,7 @@ impl ClusterChanges {
             defaults.log_driver.get_or_insert_default().options.clone_from(options);
         }
         spec.exec = self.exec.or(spec.exec);
+        spec.task_docker_api = self.task_docker_api.or(spec.task_docker_api);
         if let Some(lock) = self.autolock {
             spec.encryption_config.get_or_insert_default().auto_lock_managers = lock;
         }

@@ -2,6 +2,7 @@
 
 mod flags;
 mod join_token;
+mod membership;
 mod page;
 #[cfg(test)]
 mod tests;
@@ -27,6 +28,8 @@ use crate::{
 #[derive(Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "one value, read once from the command line")]
 pub(crate) enum Command {
+    /// Create a cluster on a node that waits (swarmd --idle)
+    Init(membership::InitCluster),
     /// Inspect a cluster
     Inspect {
         /// Cluster ID or name
@@ -34,8 +37,16 @@ pub(crate) enum Command {
         #[arg(long, value_parser = Format::parse, default_value = "table", help = FORMAT_HELP)]
         format: Format,
     },
+    /// Join a cluster with a node that waits (swarmd --idle)
+    Join(membership::JoinCluster),
     /// Print the command with which a worker or a manager joins
     JoinToken(join_token::JoinTokenArguments),
+    /// Stop the tasks of this node and leave the cluster; local volumes stay (swarmd --idle)
+    Leave {
+        /// Also leave as a manager
+        #[arg(short, long)]
+        force: bool,
+    },
     /// List clusters
     Ls(Listing),
     /// Print the unlock key of the managers
@@ -84,6 +95,9 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
                 Format::Table => text::print(&page::page(&cluster, partition)),
             }
         }
+        Command::Init(flags) => membership::init(client.await?, flags).await,
+        Command::Join(flags) => membership::join(client.await?, flags).await,
+        Command::Leave { force } => membership::leave(client.await?, force).await,
         Command::JoinToken(arguments) => join_token::print(&mut client.await?, arguments).await,
         // A manager serves one cluster, so the argument is ignored.
         Command::UnlockKey { .. } => text::print_line(unlock_key(&mut client.await?).await?),
@@ -94,8 +108,16 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
     }
 }
 
-const EXEC_NOT_STORED: &str = "the leader does not know the setting --exec and has stored only the \
-                               others: upgrade all managers, then repeat the command";
+/// Fails if a leader has dropped a setting that turns something off.
+fn check_stored(flag: &str, wanted: Option<bool>, stored: Option<bool>) -> Result<(), Error> {
+    if wanted == Some(false) && stored.is_none() {
+        return Err(Error::Failed(format!(
+            "the leader does not know the setting {flag} and has stored only the others: upgrade all \
+             managers, then repeat the command"
+        )));
+    }
+    Ok(())
+}
 
 async fn update(client: &mut Client, name: &str, changes: &ClusterChanges) -> Result<(), Error> {
     let written = async || {
@@ -104,12 +126,11 @@ async fn update(client: &mut Client, name: &str, changes: &ClusterChanges) -> Re
         let warnings = changes.dropped_warnings(&spec);
         let cluster_version = cluster.meta.and_then(|meta| meta.version);
         if let Some(request) = changes.request(&cluster.id, cluster_version, spec) {
-            let wanted = request.spec.as_ref().and_then(|spec| spec.exec);
+            let wanted = request.spec.clone().unwrap_or_default();
             let updated = client.control.update_cluster(request).await?.into_inner().cluster;
-            let stored = updated.and_then(|cluster| cluster.spec?.exec);
-            if wanted == Some(false) && stored.is_none() {
-                return Err(Error::Failed(EXEC_NOT_STORED.to_owned()));
-            }
+            let stored = updated.and_then(|cluster| cluster.spec).unwrap_or_default();
+            check_stored("--exec", wanted.exec, stored.exec)?;
+            check_stored("--task-docker-api", wanted.task_docker_api, stored.task_docker_api)?;
         }
         text::warn(&warnings);
         Ok(cluster.id)

@@ -65,6 +65,9 @@ pub(super) fn page(cluster: &Cluster, partition: Option<GetDoubtResponse>) -> Pa
     if let Some(is_on) = spec.exec {
         page.line(format!("  Exec in tasks: {}", if is_on { "on" } else { "off" }));
     }
+    if let Some(is_on) = spec.task_docker_api {
+        page.line(format!("  Docker API in tasks: {}", if is_on { "on" } else { "off" }));
+    }
     page.line("Dispatcher settings:");
     let period = spec.dispatcher.and_then(|settings| settings.heartbeat_period).unwrap_or_default();
     page.line(format!("  Dispatcher heartbeat period: {}", human::duration(&period)));

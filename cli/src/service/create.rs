@@ -9,7 +9,7 @@ use swarm_client::{Client, Error};
 use super::{
     change::ApplyOptions,
     flags::{References, ServiceChanges},
-    node_failures,
+    node_failures, pinning,
     warnings::warnings,
 };
 use crate::{explain, text};
@@ -22,6 +22,7 @@ pub(super) async fn create(
     manner: ApplyOptions,
 ) -> Result<(), Error> {
     references.apply(client, &mut spec).await?;
+    pinning::apply(client, changes, &mut spec, None).await;
     let before = ServiceSpec::default();
     let mut warnings = warnings(changes, &before, &spec);
     warnings.extend(node_failures::warnings(&spec));

@@ -6,6 +6,7 @@ mod flags;
 mod history;
 pub(crate) mod node_failures;
 pub(crate) mod page;
+pub(crate) mod pinning;
 mod rebalance;
 mod spec_change;
 #[cfg(test)]

@@ -14,7 +14,7 @@ use swarm_client::{Client, Error, object::mode::is_job, retry::retry_on_conflict
 use super::{
     change::ApplyOptions,
     flags::{References, ServiceChanges, keep_lockstep},
-    node_failures, updates,
+    node_failures, pinning, updates,
     warnings::warnings,
 };
 use crate::{explain, text, value::Invalid};
@@ -207,7 +207,10 @@ async fn write(
     if let SpecChange::Flags(_, references) = change {
         warnings.extend(references.apply(client, &mut spec).await?);
     }
-    let spec = change.apply(&service, spec)?;
+    let mut spec = change.apply(&service, spec)?;
+    if let SpecChange::Flags(changes, _) = change {
+        pinning::apply(client, changes, &mut spec, Some(&before)).await;
+    }
     let is_same = spec == before;
     if is_same && matches!(change, SpecChange::Flags(..)) && !manner.only_waits() {
         return Err(Error::usage("no changes detected"));

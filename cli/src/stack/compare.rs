@@ -1,13 +1,13 @@
 //! Compares the spec from a file with that of a running service. Docker's engines write the same
 //! settings in several ways, and a manager replaces tasks for any difference.
 
-use compose::IMAGE_LABEL;
 use protocol::wire::{ContainerSpec, NetworkSpec, ServiceSpec, task_spec::Runtime};
 use swarm_client::{
     diff::{FieldDiff, diff},
     object::task::container,
 };
 
+use super::images::named_image;
 use crate::{output::json, value::registry};
 
 pub(super) fn container_mut(spec: &mut ServiceSpec) -> Option<&mut ContainerSpec> {
@@ -19,12 +19,8 @@ pub(super) fn container_mut(spec: &mut ServiceSpec) -> Option<&mut ContainerSpec
 
 /// Returns the spec that a running service gets; none if it has these settings already. Parts that
 /// mean the same stay as they are, so that their tasks stay, too.
-pub(super) fn updated(
-    running: &ServiceSpec,
-    mut wanted: ServiceSpec,
-    keeps_digest: bool,
-) -> Option<ServiceSpec> {
-    inherit(running, &mut wanted, keeps_digest);
+pub(super) fn updated(running: &ServiceSpec, mut wanted: ServiceSpec) -> Option<ServiceSpec> {
+    inherit(running, &mut wanted);
     let (mut before, mut after) = (canonical(running), canonical(&wanted));
     if before == after {
         return None;
@@ -44,10 +40,9 @@ pub(super) fn updated(
     Some(wanted)
 }
 
-/// Copies what no file says: forced updates, credentials, and the digest that Docker has looked up.
-fn inherit(running: &ServiceSpec, wanted: &mut ServiceSpec, keeps_digest: bool) -> Option<()> {
-    let label = |spec: &ServiceSpec| spec.annotations.as_ref()?.labels.get(IMAGE_LABEL).cloned();
-    let keeps_digest = keeps_digest && label(running) == label(wanted);
+/// Copies what no file says: forced updates, credentials, and the digest of an earlier look-up.
+fn inherit(running: &ServiceSpec, wanted: &mut ServiceSpec) -> Option<()> {
+    let keeps_digest = named_image(running) == named_image(wanted);
     let old_task = running.task.as_ref()?;
     let (old, new) = (container(old_task)?, container_mut(wanted)?);
     if new.pull_options.is_none() && registry(&old.image) == registry(&new.image) {

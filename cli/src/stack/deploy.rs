@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use clap::{Args, ValueEnum, builder::NonEmptyStringValueParser};
+use clap::{Args, builder::NonEmptyStringValueParser};
 use compose::{Condition, Stack};
 use protocol::wire::{
     CreateNetworkRequest, CreateServiceRequest, RemoveServiceRequest, Service, ServiceSpec,
@@ -21,6 +21,7 @@ use super::{
     changes,
     compare::container_mut,
     files::ComposeFiles,
+    images::ImageResolution,
     objects,
     plan::{PayloadWrite, PlannedService, StackPlan},
     references::PayloadVersion,
@@ -51,36 +52,28 @@ pub(crate) struct DeployStack {
     /// Send the credentials of `docker login` to the nodes that pull the images
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     with_registry_auth: Option<bool>,
-    /// With `always`, drop the image digests that Docker has pinned. No value asks a registry for new ones
-    #[arg(long, value_enum, default_value = "never")]
+    /// When to ask the registries for the digests of the images
+    #[arg(long, value_enum, default_value = "always")]
     resolve_image: ImageResolution,
     #[command(flatten)]
     manner: ApplyOptions,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum ImageResolution {
-    Always,
-    Changed,
-    Never,
-}
-
 pub(super) async fn deploy(flags: DeployStack, connection: &Connection) -> Result<(), Error> {
     let (mut stack, manner) = (flags.files.stack(flags.stack)?, flags.manner);
-    if flags.resolve_image != ImageResolution::Never {
-        let text = "--resolve-image asks no registry, so a new image under the same tag updates nothing: \
-                    name another tag, or run `swarmctl service update NAME --force`";
-        text::warn(&[text.to_owned()]);
-    }
     if flags.with_registry_auth == Some(true) {
         add_credentials(&mut stack)?;
     }
     let mut client = connection.open().await?;
     let specs: Vec<_> = stack.services.iter().map(|service| &service.spec).collect();
     text::warn(&node_failures::of_stack(&mut client, &specs).await);
-    let (prunes, keeps_digests) =
-        (flags.prune == Some(true), flags.resolve_image != ImageResolution::Always);
-    let mut plan = Box::pin(StackPlan::new(&mut client, stack, prunes, keeps_digests)).await?;
+    let mut plan = Box::pin(StackPlan::new(
+        &mut client,
+        stack,
+        flags.prune == Some(true),
+        flags.resolve_image,
+    ))
+    .await?;
     let changes = changes::changes(&plan);
     if manner.dry_run {
         return changes::print(&changes, manner.format);

@@ -4,6 +4,7 @@ mod changes;
 mod compare;
 mod deploy;
 mod files;
+mod images;
 mod objects;
 mod plan;
 mod references;

@@ -20,6 +20,7 @@ use tonic::Code;
 
 use super::{
     compare,
+    images::{self, ImageResolution},
     objects::{self, is_of_stack},
     references::{self, PayloadVersion, StackReferences},
 };
@@ -33,8 +34,6 @@ pub(super) struct StackPlan {
     pub(super) payloads: Vec<(PayloadKind, PayloadWrite)>,
     pub(super) services: Vec<PlannedService>,
     pub(super) references: StackReferences,
-    /// Whether services keep the digests that Docker has looked up.
-    pub(super) keeps_digests: bool,
 }
 
 /// A write of a secret or config.
@@ -62,16 +61,17 @@ impl PlannedService {
 impl StackPlan {
     pub(super) async fn new(
         client: &mut Client,
-        stack: Stack,
+        mut stack: Stack,
         prunes: bool,
-        keeps_digests: bool,
+        resolution: ImageResolution,
     ) -> Result<Self, Error> {
-        let mut plan = Self { keeps_digests, ..Self::default() };
+        let mut plan = Self::default();
         plan.add_networks(client, &stack).await?;
         plan.add_payloads(client, PayloadKind::Secret, stack.secrets, &stack.name).await?;
         plan.add_payloads(client, PayloadKind::Config, stack.configs, &stack.name).await?;
         let running = objects::services(client, &stack.name).await?;
         let mut running = without_inactive(running, &stack.inactive_services);
+        images::pin(client, resolution, &mut stack.services, &running).await;
         for wanted in stack.services {
             let running = running.remove(annotations::name(wanted.spec.annotations.as_ref()));
             let spec = plan.spec(&wanted, running.as_ref());
@@ -105,7 +105,7 @@ impl StackPlan {
     ) -> Option<ServiceSpec> {
         let spec = self.references.resolve(&wanted.spec);
         match running.and_then(|service| service.spec.as_ref()) {
-            Some(running) => compare::updated(running, spec, self.keeps_digests),
+            Some(running) => compare::updated(running, spec),
             None => Some(spec),
         }
     }

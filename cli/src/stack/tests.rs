@@ -54,34 +54,32 @@ fn of_docker() -> ServiceSpec {
 
 #[test]
 fn service_that_docker_has_written_is_unchanged() {
-    assert_eq!(updated(&of_docker(), spec(KEYS), true), None);
+    assert_eq!(updated(&of_docker(), spec(KEYS)), None);
 }
 
 #[test]
 fn change_outside_the_tasks_keeps_their_spec_as_it_is() {
     let running = of_docker();
-    let scaled =
-        updated(&running, spec(&KEYS.replace("replicas: 1", "replicas: 2")), true).unwrap();
+    let scaled = updated(&running, spec(&KEYS.replace("replicas: 1", "replicas: 2"))).unwrap();
     assert_ne!(scaled.mode, running.mode);
     assert_eq!((&scaled.task, &scaled.endpoint), (&running.task, &running.endpoint));
 }
 
 #[test]
-fn digest_stays_unless_the_image_changes_or_is_resolved_again() {
-    let image = |keys: &str, keeps_digest| {
-        let mut spec = updated(&of_docker(), spec(keys), keeps_digest).unwrap();
+fn digest_stays_unless_the_image_changes() {
+    let image = |keys: &str| {
+        let mut spec = updated(&of_docker(), spec(keys)).unwrap();
         assert_eq!(spec.task.as_ref().unwrap().force_update, 3);
         container_mut(&mut spec).unwrap().image.clone()
     };
-    assert_eq!(image("image: web", true), "web:latest@sha256:1");
-    assert_eq!(image("image: web", false), "web:latest");
-    assert_eq!(image("image: 'web:2'", true), "web:2");
+    assert_eq!(image("image: web"), "web:latest@sha256:1");
+    assert_eq!(image("image: 'web:2'"), "web:2");
 }
 
 #[test]
 fn credentials_stay_for_the_same_registry_and_new_ones_change_nothing_else() {
     let credentials = |mut spec: ServiceSpec| container_mut(&mut spec).unwrap().pull_options.take();
-    let after = |keys: &str| credentials(updated(&of_docker(), spec(keys), true).unwrap());
+    let after = |keys: &str| credentials(updated(&of_docker(), spec(keys)).unwrap());
     assert_eq!(after("image: other"), credentials(of_docker()));
     assert_eq!(after("image: localhost/web"), None);
     let [wanted, expected] = [spec(KEYS), of_docker()].map(|mut spec| {
@@ -89,7 +87,7 @@ fn credentials_stay_for_the_same_registry_and_new_ones_change_nothing_else() {
             Some(PullOptions { registry_auth: "new".to_owned() });
         spec
     });
-    assert_eq!(updated(&of_docker(), wanted, true).unwrap().task, expected.task);
+    assert_eq!(updated(&of_docker(), wanted).unwrap().task, expected.task);
 }
 
 #[test]

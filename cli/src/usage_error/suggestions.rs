@@ -13,9 +13,6 @@ const DOCKER_COMMANDS: &[(&str, &str, &str)] = &[
     ("", "logs", "swarmctl service logs SERVICE"),
     ("", "ps", "swarmctl task ls"),
     ("", "run", "swarmctl service create IMAGE"),
-    ("cluster", "init", "swarmd"),
-    ("cluster", "join", "swarmd --join-addr ADDRESS --join-token TOKEN"),
-    ("cluster", "leave", "swarmctl node remove NODE"),
     ("network", "connect", "swarmctl service update SERVICE --network-add NETWORK"),
     ("network", "disconnect", "swarmctl service update SERVICE --network-rm NETWORK"),
     ("service", "exec", "swarmctl task exec TASK -- COMMAND"),
@@ -30,7 +27,7 @@ pub(super) fn suggestions(error: Option<&clap::Error>, typed: &ParsedCommand<'_>
         return commands(&context(ContextKind::InvalidSubcommand), typed);
     }
     let lacks_cluster = kind == Some(ErrorKind::MissingRequiredArgument)
-        && matches!(&*typed.path, [noun, verb] if noun == "cluster" && verb != "join-token");
+        && matches!(&*typed.path, [noun, verb] if noun == "cluster" && !verb.starts_with("join"));
     if lacks_cluster {
         return vec![format!("{} default", typed.name())];
     }

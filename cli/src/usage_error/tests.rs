@@ -72,7 +72,6 @@ fn mistake_gets_the_nearest_command_or_our_form() {
         ("secret CREATE a", "create"),
         ("stack delpoy", "deploy"),
         ("service create --replica 2", "--replicas"),
-        ("swarm init", "swarmd"),
         ("ps", "swarmctl task ls"),
         ("swarm update --task-history-limit 2", "swarmctl cluster update default"),
         ("service logs -n 10 web", "--tail 10"),

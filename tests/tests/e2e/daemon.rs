@@ -31,6 +31,9 @@ const POLL_MIN: Duration = Duration::from_millis(50);
 /// The address of an engine that does not exist. Tests leave the engine of the machine alone.
 pub(crate) const NO_ENGINE: &str = "unix:///nowhere/docker.sock";
 
+/// A proxy that refuses connections, so that no test asks a public registry.
+pub(crate) const REFUSING_PROXY: &str = "http://127.0.0.1:1";
+
 /// What the errors of managers contain while there is no leader. The request was not executed.
 const UNDONE: [&str; 2] = ["does not have a leader", "request not executed"];
 
@@ -247,6 +250,7 @@ impl Daemon {
             .args(["--listen-remote-api", address, "--engine-addr", engine])
             .args(csi_plugin.iter().flat_map(|plugin| ["--csi-plugin", plugin]))
             .env("DOCKER_CONFIG", self.docker_config())
+            .env("HTTPS_PROXY", REFUSING_PROXY)
             .stdin(Stdio::null())
             .stdout(Stdio::null());
         if *metrics {

@@ -19,7 +19,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::{
-    daemon::{Daemon, eventually},
+    daemon::{Daemon, REFUSING_PROXY, eventually},
     fleet::lasting,
     network::Network,
     swarm,
@@ -122,7 +122,7 @@ impl Engine {
         }
         command.arg(env::var_os(DOCKERD).unwrap_or_else(|| "dockerd".into()));
         if self.network.is_none() {
-            command.args(["--iptables=false", "--bridge=none"]);
+            command.args(["--iptables=false", "--bridge=none"]).env("HTTPS_PROXY", REFUSING_PROXY);
         }
         let child = command
             .arg("--data-root")

@@ -31,8 +31,13 @@ pub(super) const FLAGS: &[Flag] = &[
         }),
     ),
     Flag::new(
+        "resolve-image",
+        "Pin the image to the digest and the platforms that its tag has now",
+        Setter::Switch(|_, _| Ok(())),
+    ),
+    Flag::new(
         "no-resolve-image",
-        "No effect: swarmctl never resolves an image to a digest",
+        "Keep the tag of the image, which is the default",
         Setter::Switch(|_, _| Ok(())),
     ),
     Flag::new("command", "Command to run, with commas between its words (sh,-c)", Setter::Items(value::command, set_command)),

@@ -154,7 +154,8 @@ const FIELDS: &[(&str, &str, &str)] = &[
 ];
 
 /// Flags that change no field, or need a file; all rows have the first two.
-const OTHERS: &[&str] = &["name", "image", "env-file", "no-resolve-image", "with-registry-auth"];
+const OTHERS: &[&str] =
+    &["name", "image", "env-file", "resolve-image", "no-resolve-image", "with-registry-auth"];
 
 /// Fields of a service that no row sets, and why.
 const FIELDS_WITHOUT_ROW: &[(&str, &str)] = &[

@@ -72,6 +72,16 @@ fn images_are_pulled_once_and_with_credentials() {
     await_containers(&manager, &engine, "pinned", 1);
     assert_eq!(registry.count("/"), requests, "the engine has this digest");
 
+    // Only the engine can reach this registry.
+    create_with_login(
+        &manager,
+        &registry,
+        LOGIN,
+        &format!("--name resolved --resolve-image {app}:1"),
+    );
+    let pinned = format!("{app}:1@{}", registry.digest());
+    assert!(manager.swarmctl("service inspect resolved").contains(&pinned));
+
     log_in(&manager.docker_config(), &registry, LOGIN);
     create("stored", &format!("{app}:2"));
     await_containers(&manager, &engine, "stored", 1);

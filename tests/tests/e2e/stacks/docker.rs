@@ -69,7 +69,7 @@ fn stack_that_docker_has_deployed_keeps_its_tasks() {
     let first = eventually("a task", || {
         tasks().and_then(|ids| if ids.is_empty() { Err(ids) } else { Ok(ids) })
     });
-    let (out, said) = project.run_with("stack deploy -c a.yml d", 0);
+    let (out, said) = project.run_with("stack deploy --resolve-image changed -c a.yml d", 0);
     assert_eq!(out, "Keeping service d_web\n");
     assert_eq!(said.lines().count(), 1, "only the number is mentioned: {said}");
 

@@ -133,7 +133,7 @@ pub(super) fn check_networks_and_credentials(project: &Project<'_>) {
     let (planned, said) =
         project.run_with("stack deploy -c net.yml --dry-run --resolve-image always net", 0);
     assert_has(&planned, "create network net_z\ncreate network net_a\n");
-    assert_has(&said, "--resolve-image asks no registry");
+    assert_has(&said, "image x:latest is not resolved to a digest");
 
     file("a", "");
     for _ in 0..3 {

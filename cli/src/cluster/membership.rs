@@ -1,0 +1,139 @@
+//! `cluster init`, `join` and `leave`, for a daemon that was started with `--idle`.
+
+use clap::{Args, ValueEnum};
+use protocol::{
+    swarm::{
+        InitClusterRequest, JoinClusterRequest, LeaveClusterRequest, NodeAddresses,
+        local_node_client::LocalNodeClient,
+    },
+    wire::{NodeRole, node_spec::Availability},
+};
+use swarm_client::{Client, Error};
+use tonic::{Code, Status};
+
+use crate::text;
+
+/// The settings of a node that enters a cluster. They last until it leaves.
+#[derive(Args)]
+struct NodeFlags {
+    /// IP address or interface at which other nodes reach this one, with or without a port
+    #[arg(long)]
+    advertise_addr: Option<String>,
+    /// Listen address or interface for other nodes [default: --listen-remote-api of swarmd]
+    #[arg(long)]
+    listen_addr: Option<String>,
+    /// IPv4 address or interface for overlay networks
+    #[arg(long)]
+    data_path_addr: Option<String>,
+    /// Availability of the node
+    #[arg(long, value_enum, default_value = "active")]
+    availability: InitialAvailability,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum InitialAvailability {
+    Active,
+    Pause,
+    Drain,
+}
+
+impl NodeFlags {
+    fn split(self) -> (Option<NodeAddresses>, i32) {
+        let [listen, advertise, data_path] =
+            [self.listen_addr, self.advertise_addr, self.data_path_addr]
+                .map(Option::unwrap_or_default);
+        let availability = match self.availability {
+            InitialAvailability::Active => Availability::Active,
+            InitialAvailability::Pause => Availability::Pause,
+            InitialAvailability::Drain => Availability::Drain,
+        };
+        (Some(NodeAddresses { listen, advertise, data_path }), availability.into())
+    }
+}
+
+/// `cluster init`.
+#[derive(Args)]
+pub(crate) struct InitCluster {
+    #[command(flatten)]
+    node: NodeFlags,
+    /// UDP port of overlay networks [default: 4789]
+    #[arg(long)]
+    data_path_port: Option<u32>,
+    /// Ranges from which networks get their subnets [default: 10.0.0.0/8]
+    #[arg(long, value_delimiter = ',')]
+    default_addr_pool: Vec<String>,
+    /// Prefix length of these subnets [default: 24]
+    #[arg(long)]
+    default_addr_pool_mask_length: Option<u32>,
+    /// On a manager, keep the data and become the only member of the raft group
+    #[arg(long)]
+    force_new_cluster: bool,
+}
+
+/// `cluster join`.
+#[derive(Args)]
+pub(crate) struct JoinCluster {
+    /// Addresses of managers, which are tried in order
+    #[arg(required = true, value_name = "HOST:PORT")]
+    managers: Vec<String>,
+    /// Token from `cluster join-token`
+    #[arg(long)]
+    token: String,
+    #[command(flatten)]
+    node: NodeFlags,
+}
+
+fn failed(status: Status) -> Error {
+    if status.code() != Code::Unimplemented {
+        return status.into();
+    }
+    Error::Failed(
+        "this swarmd keeps the cluster that it has started with: restart it with --idle to create, join and \
+         leave clusters"
+            .to_owned(),
+    )
+}
+
+pub(super) async fn init(client: Client, flags: InitCluster) -> Result<(), Error> {
+    let (addresses, availability) = flags.node.split();
+    let request = InitClusterRequest {
+        addresses,
+        availability,
+        data_path_port: flags.data_path_port.unwrap_or_default(),
+        address_pools: flags.default_addr_pool,
+        subnet_size: flags.default_addr_pool_mask_length.unwrap_or_default(),
+        force_new_cluster: flags.force_new_cluster,
+    };
+    let answer =
+        LocalNodeClient::new(client.channel).init_cluster(request).await.map_err(failed)?;
+    text::print_line(format!(
+        "Cluster initialized: this node ({}) is a manager. `swarmctl cluster join-token worker` shows how \
+         others join.",
+        answer.into_inner().node_id
+    ))
+}
+
+pub(super) async fn join(client: Client, flags: JoinCluster) -> Result<(), Error> {
+    let (addresses, availability) = flags.node.split();
+    let request = JoinClusterRequest {
+        addresses,
+        availability,
+        managers: flags.managers,
+        token: flags.token,
+    };
+    let answer = LocalNodeClient::new(client.channel)
+        .join_cluster(request)
+        .await
+        .map_err(failed)?
+        .into_inner();
+    let role = if answer.role() == NodeRole::Manager { "manager" } else { "worker" };
+    text::print_line(format!("This node ({}) joined the cluster as a {role}.", answer.node_id))
+}
+
+pub(super) async fn leave(client: Client, force: bool) -> Result<(), Error> {
+    LocalNodeClient::new(client.channel)
+        .leave_cluster(LeaveClusterRequest { force })
+        .await
+        .map_err(failed)?;
+    text::print_line("This node left the cluster.")
+}

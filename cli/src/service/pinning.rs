@@ -1,0 +1,57 @@
+//! `--resolve-image`.
+
+use protocol::{
+    image::{has_tag, is_host},
+    wire::ServiceSpec,
+};
+use swarm_client::{
+    Client,
+    image::PinnedImage,
+    object::task::{container, image},
+};
+
+use super::flags::ServiceChanges;
+use crate::{text, value};
+
+/// Looks up the tag of a spec, with its credentials or else with those of `docker login`. Warns if that
+/// fails.
+pub(crate) async fn resolve(client: &Client, spec: &ServiceSpec) -> Option<PinnedImage> {
+    let container = container(spec.task.as_ref()?).filter(|it| !is_host(&it.image))?;
+    let image = container.image.split('@').next()?;
+    let auth = container.pull_options.clone().map(|options| options.registry_auth);
+    let auth = auth.or_else(|| value::registry_auth(image).ok()).unwrap_or_default();
+    let warn = |error: &swarm_client::Error| {
+        text::warn(&[format!(
+            "image {image} is not resolved to a digest, so nodes may run different versions of it: {error}"
+        )]);
+    };
+    client.resolve_image(image, auth).await.inspect_err(warn).ok()
+}
+
+/// Whether the image of a spec has a digest.
+pub(crate) fn has_digest(spec: &ServiceSpec) -> bool {
+    image(spec.task.as_ref()).contains('@')
+}
+
+/// Pins the image if the flags ask for that. A digest that the user names stays; the one that a service
+/// has follows its tag.
+pub(super) async fn apply(
+    client: &Client,
+    changes: &ServiceChanges,
+    spec: &mut ServiceSpec,
+    before: Option<&ServiceSpec>,
+) {
+    let is_named = before.is_none() || changes.has("image");
+    let is_fixed = has_digest(spec) && (is_named || !has_tag(image(spec.task.as_ref())));
+    if !changes.is_on("resolve-image") || is_fixed {
+        return;
+    }
+    let Some(pinned) = resolve(client, spec).await else { return };
+    // The platforms of a pinned service are those of its earlier image.
+    let is_replaced =
+        |old: &ServiceSpec| has_digest(old) && image(old.task.as_ref()) != pinned.image;
+    if before.is_some_and(is_replaced) && !changes.has("platform") {
+        spec.task.iter_mut().flat_map(|it| &mut it.placement).for_each(|it| it.platforms.clear());
+    }
+    pinned.apply(spec);
+}

@@ -1,0 +1,69 @@
+//! Pins the images of a stack.
+
+use std::collections::BTreeMap;
+
+use clap::ValueEnum;
+use compose::{IMAGE_LABEL, StackService};
+use futures_util::{StreamExt, stream};
+use protocol::wire::{Service, ServiceSpec};
+use swarm_client::{Client, object::task::image};
+
+use crate::{
+    annotations,
+    service::pinning::{has_digest, resolve},
+};
+
+/// How many images are looked up at once.
+const LOOKUPS_MAX: usize = 16;
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum ImageResolution {
+    /// For every service, so that a moved tag updates it
+    Always,
+    /// For new services, and for those whose image has changed in the files
+    Changed,
+    /// Never; services keep the digests that they have
+    Never,
+}
+
+/// The image as the files have named it.
+pub(super) fn named_image(spec: &ServiceSpec) -> Option<&String> {
+    spec.annotations.as_ref()?.labels.get(IMAGE_LABEL)
+}
+
+/// Looks up each tag once. A service whose tag has not moved, or cannot be looked up, stays as it is, and
+/// inherits its digest later.
+pub(super) async fn pin(
+    client: &Client,
+    resolution: ImageResolution,
+    services: &mut [StackService],
+    running: &BTreeMap<String, Service>,
+) {
+    let before = |spec: &ServiceSpec| {
+        running.get(annotations::name(spec.annotations.as_ref()))?.spec.as_ref()
+    };
+    let is_due = |spec: &&mut ServiceSpec| match resolution {
+        _ if has_digest(spec) => false,
+        ImageResolution::Always => true,
+        ImageResolution::Changed => {
+            before(spec).is_none_or(|old| named_image(old) != named_image(spec))
+        }
+        ImageResolution::Never => false,
+    };
+    let mut by_image = BTreeMap::<String, Vec<_>>::new();
+    for spec in services.iter_mut().map(|service| &mut service.spec).filter(is_due) {
+        by_image.entry(image(spec.task.as_ref()).to_owned()).or_default().push(spec);
+    }
+    let pin = async |specs: Vec<&mut ServiceSpec>| {
+        let Some(pinned) = resolve(client, specs[0]).await else { return };
+        for spec in specs {
+            let is_same = |old: &ServiceSpec| {
+                image(old.task.as_ref()) == pinned.image && named_image(old) == named_image(spec)
+            };
+            if !before(spec).is_some_and(is_same) {
+                pinned.apply(spec);
+            }
+        }
+    };
+    stream::iter(by_image.into_values()).for_each_concurrent(LOOKUPS_MAX, pin).await;
+}
