@@ -11,6 +11,7 @@ mod csi_plugin;
 mod daemon;
 mod dev;
 mod disks;
+mod docker_api;
 mod docker_engine;
 mod docker_habits;
 mod drains;

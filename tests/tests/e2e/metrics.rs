@@ -31,7 +31,8 @@ pub(crate) fn addresses(daemon: &Daemon) -> Value {
 /// Sends an HTTP request, and returns the whole response.
 pub(crate) fn ask(address: &str, question: &str) -> String {
     let mut stream = TcpStream::connect(address).expect("it listens");
-    write!(stream, "{question} HTTP/1.1\r\nhost: node\r\n\r\n").expect("taken");
+    write!(stream, "{question} HTTP/1.1\r\nhost: node\r\nconnection: close\r\n\r\n")
+        .expect("taken");
     let mut answer = String::new();
     stream.read_to_string(&mut answer).expect("it answers in text");
     answer

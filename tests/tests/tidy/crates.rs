@@ -77,6 +77,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("node-executor", &["actors-agent", "actors-runtime", "logins", "network", "node-os"]),
     ("node-transport", &["actors-*", "node-os"]),
     ("node-api", &["actors-*", "network", "node-os", "node-transport"]),
+    (
+        "node-docker-api",
+        &["actors-runtime", "logins", "network", "node-executor", "node-os", "swarm-client"],
+    ),
     ("node-daemon", &["actors-*", "network", "node-*"]),
     ("node-tools", &["actors-*", "node-*"]),
     ("swarmd", &["actors*", "network", "node-*"]),

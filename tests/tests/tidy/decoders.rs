@@ -40,7 +40,8 @@ fn decodes(source: &Source) -> bool {
 /// module in the same crate.
 fn tests_of(file: &str, path: &str) -> bool {
     let module = Path::new(file).with_extension("");
-    let mut folders = module.ancestors().take_while(|folder| !folder.ends_with("src"));
+    let mut folders =
+        module.ancestors().take_while(|folder| folder.iter().any(|part| part == "src"));
     let path = Path::new(path);
     path == Path::new(file)
         || folders

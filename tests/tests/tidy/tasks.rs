@@ -27,6 +27,8 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
         "its jobs report a panic to their actor",
     ),
     ("node/transport/src/remote/gossip_relay.rs", 1, "one connection"),
+    ("node/docker-api/src/engine.rs", 2, "one connection to the engine"),
+    ("node/docker-api/src/server/connection.rs", 1, "one connection"),
     ("node/os/src/thread.rs", 1, "the thread of a tree"),
 ];
 

@@ -111,7 +111,7 @@ fn await_task(manager: &Daemon, service: &str, state: &str) -> Value {
 
 /// Waits until a task of a service has a state. Checks its error, and returns its status.
 #[track_caller]
-fn await_end(manager: &Daemon, service: &str, state: &str, error: &str) -> Value {
+pub(crate) fn await_end(manager: &Daemon, service: &str, state: &str, error: &str) -> Value {
     let status = await_task(manager, service, state)["status"].take();
     let found = status["err"].as_str().unwrap_or_default();
     assert!(found.contains(error) && found.is_empty() == error.is_empty(), "{service}: {status}");

@@ -1,0 +1,159 @@
+//! What tasks get that mount the socket of the engine.
+
+use std::{
+    fs,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+};
+
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+
+use super::{Hosts, await_status, get, request};
+use crate::{
+    containers::await_end,
+    daemon::{eventually, processes},
+    docker_engine::IMAGE,
+};
+
+/// Creates a service with one task on a host.
+fn create(hosts: &Hosts, name: &str, host: usize, flags: &str) {
+    // A task that is to get the socket of the engine itself must not get that of the machine.
+    let is_plain = ["plain", "off"].contains(&name);
+    let source =
+        if is_plain { hosts.engines[host].socket() } else { "/var/run/docker.sock".into() };
+    hosts.nodes[0].docker(&format!(
+        "service create --detach --no-resolve-image --name {name} --constraint node.hostname==h{host} \
+         --restart-delay 0s --env PASSWORD=hunter2 {flags} \
+         --mount type=bind,src={},dst=/run/docker.sock {IMAGE}",
+        source.display()
+    ));
+}
+
+/// Waits for a container of a service whose socket is not at `other`, and returns the path to its socket.
+#[track_caller]
+fn socket(hosts: &Hosts, name: &str, host: usize, other: &Path) -> PathBuf {
+    eventually(&format!("a container of {name}"), || {
+        let names = hosts.engines[host].running(name)?;
+        let pid = hosts.engines[host]
+            .try_docker(&format!("inspect -f {{{{.State.Pid}}}} {}", names.concat()))?;
+        let path = Path::new(&format!("/proc/{pid}/root")).join("run/docker.sock");
+        if path.exists() && path != other { Ok(path) } else { Err(pid) }
+    })
+}
+
+fn kill_keepers(hosts: &Hosts, host: usize) -> Vec<i32> {
+    let keepers = keepers(hosts, host);
+    keepers.iter().for_each(|pid| kill(Pid::from_raw(*pid), Signal::SIGKILL).expect("it runs"));
+    keepers
+}
+
+fn keepers(hosts: &Hosts, host: usize) -> Vec<i32> {
+    let state = hosts.nodes[host].0.state();
+    processes(
+        |words| matches!(words, ["socket-keeper", folder] if Path::new(folder).starts_with(&state)),
+    )
+}
+
+fn is_of_swarmd(socket: &Path) -> bool {
+    get(socket, "/version").to_string().contains("swarmd")
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn tasks_get_the_api_in_their_role_across_restarts() {
+    let (mut hosts, none) = (Hosts::cluster(), Path::new(""));
+    create(&hosts, "admin", 0, "");
+    create(&hosts, "plain", 0, "--label swarm.docker-api=engine");
+    create(&hosts, "agent", 1, "");
+    let [admin, plain, agent] = [("admin", 0), ("plain", 0), ("agent", 1)]
+        .map(|(name, host)| socket(&hosts, name, host, none));
+    assert!(get(&admin, "/services/admin").to_string().contains("hunter2"));
+    let owner = |path: &Path| {
+        fs::metadata(path).map(|it| (it.uid(), it.gid(), it.mode())).expect("it exists")
+    };
+    assert_eq!(owner(&admin), owner(&hosts.engines[0].socket()));
+    assert!(!is_of_swarmd(&plain));
+    assert!(await_status(&agent, "GET /services", 503).contains("Worker nodes can't be used"));
+    assert_eq!(get(&agent, "/containers/json").as_array().map(Vec::len), Some(1));
+
+    hosts.nodes[0].0.swarmctl("cluster update default --task-docker-api=false");
+    create(&hosts, "off", 0, "");
+    assert!(!is_of_swarmd(&socket(&hosts, "off", 0, none)));
+
+    // The label alone replaces the task, and overrules the cluster.
+    hosts.nodes[0].docker("service update --detach --label-add swarm.docker-api=viewer agent");
+    let viewer = socket(&hosts, "agent", 1, &agent);
+    check_viewer(&hosts, &viewer);
+    let folder = hosts.engines[1].socket().with_file_name("");
+    let mount = format!("--mount type=bind,src={},dst=/host,readonly", folder.display());
+    create(&hosts, "wide", 1, &format!("--label swarm.docker-api=viewer {mount}"));
+    await_end(&hosts.nodes[0].0, "wide", "REJECTED", "viewer");
+    hosts.nodes[0].docker("service rm wide");
+
+    // The daemon replaces a keeper that is killed, and the next daemon gets the socket from that one.
+    let killed = kill_keepers(&hosts, 1);
+    eventually("another keeper", || match keepers(&hosts, 1) {
+        found if found.iter().any(|pid| !killed.contains(pid)) => Ok(()),
+        found => Err(format!("{found:?}")),
+    });
+    hosts.nodes.iter_mut().for_each(|node| node.restart());
+    assert!(is_of_swarmd(&admin));
+    assert_eq!(get(&viewer, "/services/admin")["Spec"]["Name"], "admin");
+
+    hosts.nodes[1].0.kill();
+    kill_keepers(&hosts, 1);
+    hosts.nodes[1].launch();
+    assert!(is_of_swarmd(&socket(&hosts, "agent", 1, &viewer)));
+
+    hosts.nodes[0].docker("service rm admin plain agent off");
+    eventually("no keeper", || match [0, 1].map(|host| keepers(&hosts, host)).concat() {
+        found if found.is_empty() => Ok(()),
+        found => Err(format!("{found:?}")),
+    });
+}
+
+fn check_viewer(hosts: &Hosts, viewer: &Path) {
+    let (status, _) = request(
+        &hosts.nodes[0].socket(),
+        "POST /configs/create",
+        r#"{"Name":"c","Data":"aHVudGVyMg=="}"#,
+    )
+    .expect("an answer");
+    assert_eq!(status, 201);
+    let container =
+        format!("/containers/{}/json", hosts.engines[1].running("agent").expect("it answers")[0]);
+    for (path, part) in [
+        ("/services?status=true", r#""PASSWORD=""#),
+        ("/services/agent?insertDefaults=true", "PreviousSpec"),
+        ("/tasks", r#""PASSWORD=""#),
+        ("/nodes", "h0"),
+        ("/networks", "ingress"),
+        ("/configs", r#""Name":"c""#),
+        ("/swarm", "TrustRoot"),
+        ("/info", r#""Nodes":2"#),
+        (&container, r#""PASSWORD=""#),
+    ] {
+        let text = get(viewer, path).to_string();
+        let leaks = ["hunter2", "aHVudGVyMg", "SWMTKN"].iter().any(|secret| text.contains(secret));
+        assert!(text.contains(part) && !leaks, "{path}: {text}");
+    }
+    eventually("an event of the cluster", || {
+        hosts.nodes[0].try_docker("service update --detach --label-add a=b admin", &[])?;
+        let until = format!("GET /events?since=1&until={}", seconds());
+        let (_, events) = request(viewer, &until, "")?;
+        if events.contains(r#""Type":"service""#) { Ok(()) } else { Err(events) }
+    });
+    await_status(viewer, "GET /services/agent/logs?stdout=1", 403);
+    await_status(viewer, "DELETE /services/admin", 403);
+}
+
+#[expect(clippy::disallowed_methods, reason = "these tests run in real time")]
+fn seconds() -> u64 {
+    std::time::SystemTime::now()
+        .duration_since(std::time::UNIX_EPOCH)
+        .expect("it is after 1970")
+        .as_secs()
+}
