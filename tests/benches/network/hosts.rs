@@ -1,4 +1,4 @@
-//! Five hosts with an engine each: three nodes of `swarmd`, and two of a Docker swarm.
+//! Hosts with an engine each: some are nodes of `swarmd`, and two are a Docker swarm.
 
 use std::{
     fs,
@@ -20,8 +20,6 @@ use crate::{common::binary, machines::Network};
 /// A web server, which ignores SIGTERM.
 pub(crate) const IMAGE: &str = "swarm-bench:1";
 
-const HOSTS: usize = 5;
-
 /// Dropping it ends all processes and containers.
 pub(crate) struct Hosts {
     folder: TempDir,
@@ -42,8 +40,9 @@ fn output(command: &mut Command, line: &str) -> Option<String> {
 }
 
 impl Hosts {
-    pub(crate) fn start() -> Self {
-        let network = Network::of(HOSTS).expect("root may create network namespaces");
+    /// The first `nodes` hosts run `swarmd`.
+    pub(crate) fn start(nodes: usize) -> Self {
+        let network = Network::of(nodes + 2).expect("root may create network namespaces");
         let folder = tempfile::tempdir().expect("a folder");
         let mut hosts = Self { folder, processes: Vec::new(), network };
         let (path, root) =
@@ -53,7 +52,7 @@ impl Hosts {
         symlink("busybox", root.join("bin/sh")).expect("a link");
         output(&mut Command::new("tar"), &format!("-C {path}/image -cf {path}/image.tar bin"))
             .expect("an archive");
-        for host in 0..HOSTS {
+        for host in 0..nodes + 2 {
             let own = format!("{path}/{host}");
             hosts.spawn(host, &format!(
                 "dockerd --data-root {own}/data --exec-root {own}/exec --pidfile {own}.pid --host unix://{own}.sock"
@@ -64,12 +63,13 @@ impl Hosts {
             retry(|| output(&mut import, ""));
         }
         let mut invitation = String::new();
-        for host in 0..3 {
+        for host in 0..nodes {
             let (own, address) = (format!("{path}/{host}"), hosts.network.host(host));
             hosts.spawn(
                 host,
                 &format!(
                     "{} --hostname h{host} -d {own}/state --listen-control-api {own}/control \
+                 --listen-docker-api {own}/docker \
                  --listen-remote-api {address}:4242 --engine-addr unix://{own}.sock {invitation}",
                     binary().display()
                 ),
@@ -79,11 +79,16 @@ impl Hosts {
                 page.split_whitespace().find(|word| word.starts_with("SWMTKN")).expect("a token");
             invitation = format!("--join-addr {}:4242 --join-token {token}", hosts.network.host(0));
         }
-        let address = hosts.network.host(3);
-        hosts.docker(3, &format!("swarm init --advertise-addr {address}"));
-        let token = hosts.docker(3, "swarm join-token --quiet worker");
-        hosts.docker(4, &format!("swarm join --token {token} {address}:2377"));
+        let address = hosts.network.host(nodes);
+        hosts.docker(nodes, &format!("swarm init --advertise-addr {address}"));
+        let token = hosts.docker(nodes, "swarm join-token --quiet worker");
+        hosts.docker(nodes + 1, &format!("swarm join --token {token} {address}:2377"));
         hosts
+    }
+
+    /// The Docker API of the `swarmd` on a host, and that of its engine.
+    pub(crate) fn sockets(&self, host: usize) -> [PathBuf; 2] {
+        ["/docker", ".sock"].map(|end| self.folder.path().join(format!("{host}{end}")))
     }
 
     fn spawn(&mut self, host: usize, line: &str) {
@@ -104,7 +109,7 @@ impl Hosts {
 
     fn docker_command(&self, host: usize) -> Command {
         let mut command = Command::new("docker");
-        command.arg(format!("--host=unix://{}/{host}.sock", self.folder.path().display()));
+        command.arg(format!("--host=unix://{}", self.sockets(host)[1].display()));
         command
     }
 

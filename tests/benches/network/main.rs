@@ -33,7 +33,7 @@ fn median(mut values: Vec<f64>) -> f64 {
 }
 
 fn main() {
-    let hosts = Hosts::start();
+    let hosts = Hosts::start(3);
     compare_traffic(&hosts);
     measure_propagation(&hosts);
     drop(hosts);
