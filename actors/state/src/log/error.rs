@@ -18,8 +18,8 @@ pub enum Error {
     },
     /// Acknowledged data cannot be read. The log leaves the files unchanged.
     #[error(
-        "{file} is corrupt at byte {offset} and contains acknowledged entries: restore the raft \
-         directory from a backup, or delete it and rejoin this manager"
+        "{file} is corrupt at byte {offset} and contains acknowledged entries: restore \
+         certificates/ and raft/ from one backup, or delete raft/ and rejoin this manager"
     )]
     Corrupt {
         /// The corrupt file.
@@ -29,8 +29,8 @@ pub enum Error {
     },
     /// A file with acknowledged data is missing.
     #[error(
-        "{file} is missing and contained acknowledged entries: restore the raft directory from a \
-         backup, or delete it and rejoin this manager"
+        "{file} is missing and contained acknowledged entries: restore certificates/ and raft/ \
+         from one backup, or delete raft/ and rejoin this manager"
     )]
     Missing {
         /// The missing file.
@@ -77,6 +77,16 @@ pub enum Error {
     /// A snapshot that this member created could not be written. Nothing relies on it, so the log continues.
     #[error("cannot write snapshot: {action} {file} failed")]
     SnapshotFailed {
+        /// The operation that failed.
+        action: Action,
+        /// The file.
+        file: String,
+        /// The error of the operating system.
+        source: Arc<io::Error>,
+    },
+    /// A file could not be copied for a new key. The log continues with the original.
+    #[error("cannot encrypt the log with a new key: {action} {file} failed")]
+    ResealFailed {
         /// The operation that failed.
         action: Action,
         /// The file.

@@ -18,6 +18,7 @@ mod error;
 mod logic;
 mod recover;
 mod requests;
+mod reseal;
 #[cfg(any(test, feature = "testing"))]
 pub mod simulated;
 mod snapshots;
@@ -194,6 +195,12 @@ pub struct Compact {
     pub to: u64,
 }
 
+/// Encrypts one more file with the current key of the cipher. The reply says whether no file has an earlier
+/// key any more. If the file cannot be copied, the log continues.
+#[derive(Debug, Message)]
+#[rtype(result = "Result<bool, Error>")]
+pub struct Reseal;
+
 /// Reads a chunk of the newest snapshot's objects.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<SnapshotChunk, Error>")]
@@ -280,8 +287,18 @@ impl Writer {
                 self.save(ctx, snapshot, reply);
                 self.schedule(ctx);
             }
+            // The snapshot may have begun with the earlier key.
+            Some(LogRequest::Reseal(reply)) if self.has_unrecorded_snapshot() => {
+                self.log = Some(log);
+                reply.send(Ok(false)).ok();
+                self.schedule(ctx);
+            }
             Some(work) => self.run(ctx, log, work),
         }
+    }
+
+    fn has_unrecorded_snapshot(&self) -> bool {
+        self.saving.is_some() || self.queue.iter().any(|it| matches!(it, LogRequest::Cover(..)))
     }
 
     fn run(&mut self, ctx: &mut Context<Self>, log: LogState, work: LogRequest) {
@@ -405,6 +422,14 @@ impl Handler<Compact> for Writer {
 
     fn handle(&mut self, Compact { to }: Compact, ctx: &mut Context<Self>) -> Self::Result {
         self.enqueue(ctx, |reply| LogRequest::Compact(to, reply))
+    }
+}
+
+impl Handler<Reseal> for Writer {
+    type Result = ResponseActFuture<Self, Result<bool, Error>>;
+
+    fn handle(&mut self, _: Reseal, ctx: &mut Context<Self>) -> Self::Result {
+        self.enqueue(ctx, LogRequest::Reseal)
     }
 }
 

@@ -6,8 +6,8 @@ use tokio::sync::oneshot;
 
 use super::{
     Append, Cursor, Error, LogIdentity, Recovered, Snapshot, SnapshotChunk,
-    directory::LogDirectory, logic::record::LogRecord, recover::recover, snapshots::SnapshotFile,
-    write_ahead_log::WriteAheadLog,
+    directory::LogDirectory, logic::record::LogRecord, recover::recover, reseal,
+    snapshots::SnapshotFile, write_ahead_log::WriteAheadLog,
 };
 
 /// The size at which no further request joins a group. A single request may be larger.
@@ -30,6 +30,7 @@ pub(super) enum LogRequest {
     Cover(SnapshotFile, LogReply<()>),
     Compact(u64, LogReply<()>),
     Read(Cursor, LogReply<SnapshotChunk>),
+    Reseal(LogReply<bool>),
     Mark,
 }
 
@@ -62,6 +63,7 @@ impl LogRequest {
                 replies.into_iter().for_each(|reply| answer(Err(error.clone()), reply));
             }
             Self::Read(_, reply) => answer(Err(error.clone()), reply),
+            Self::Reseal(reply) => answer(Err(error.clone()), reply),
             Self::Mark => {}
         }
     }
@@ -150,6 +152,7 @@ async fn run_open(
         LogRequest::Cover(saved, reply) => finish(journal.record_snapshot(saved).await, reply),
         LogRequest::Compact(to, reply) => finish(journal.compact(to).await, reply),
         LogRequest::Read(from, reply) => finish(journal.read(from), reply),
+        LogRequest::Reseal(reply) => finish(reseal::next_file(journal).await, reply),
         LogRequest::Mark => journal.write_durable_mark().await,
         LogRequest::Begin(_, reply) => finish(Err(Error::AlreadyInitialized), reply),
         LogRequest::Recover(_) | LogRequest::Save(..) => unreachable!("taken care of before"),

@@ -20,7 +20,7 @@ const PART_BYTES: usize = 1024 * 1024;
 
 /// A complete snapshot file.
 pub(super) struct SnapshotFile {
-    file: LogFile,
+    pub(super) file: LogFile,
     info: SnapshotMeta,
     length: u64,
     first_objects: u64,
@@ -100,6 +100,26 @@ impl SnapshotFile {
 
     pub(super) fn info(&self) -> &SnapshotMeta {
         &self.info
+    }
+
+    /// Copies the snapshot with its records encrypted by the current key.
+    pub(super) fn reseal_into(
+        &self,
+        directory: &LogDirectory,
+        copy: &LogFile,
+    ) -> Result<(), Error> {
+        let (index, length) = (self.info.index, self.length);
+        let reader = Reader { directory, file: &self.file, index, length };
+        let mut at = RECORDS_BEGIN;
+        copy.write(0, &self.file.read(0, HEADER_BYTES)?)?;
+        while at < length {
+            let sequence = snapshot::sequence(index, at);
+            let frame = frame::reseal(directory.cipher(), sequence, &reader.checked(at)?);
+            let frame = frame.ok_or_else(|| reader.damaged(at))?;
+            copy.write(at, &frame)?;
+            at += frame.len() as u64;
+        }
+        Ok(())
     }
 
     /// Reads one chunk of objects.

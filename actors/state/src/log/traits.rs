@@ -56,4 +56,10 @@ pub trait Cipher: 'static {
 
     /// Returns the decrypted record, or `None` if the key, the position or the bytes do not match.
     fn open(&self, sequence: u64, sealed: &[u8]) -> Option<Vec<u8>>;
+
+    /// Whether a record has a key that [`Self::seal`] no longer uses. Records have the same length with
+    /// every key.
+    fn is_outdated(&self, _sequence: u64, _sealed: &[u8]) -> bool {
+        false
+    }
 }

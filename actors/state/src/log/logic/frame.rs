@@ -53,6 +53,15 @@ pub(in crate::log) fn read(
     Ok((plain, FRAME_BYTES + sealed.len()))
 }
 
+/// Returns the frame at the beginning of `bytes`, encrypted with the current key.
+pub(in crate::log) fn reseal(cipher: &dyn Cipher, sequence: u64, bytes: &[u8]) -> Option<Vec<u8>> {
+    let (plain, length) = read(cipher, sequence, bytes).ok()?;
+    let mut out = Vec::with_capacity(length);
+    write(cipher, sequence, &plain, &mut out);
+    assert_eq!(out.len(), length, "records have the same length with every key");
+    Some(out)
+}
+
 fn checksum(length: [u8; 4], sealed: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&length), sealed)
 }

@@ -3,7 +3,7 @@
 use bytes::{Buf, BufMut};
 
 use super::{
-    Position,
+    BLOCK, GROUPS_BEGIN, Position,
     frame::{self, FrameError},
     header,
     record::LogRecord,
@@ -106,6 +106,32 @@ pub(in crate::log) fn encode(
     out[..GROUP_HEADER_BYTES].copy_from_slice(&header.encode());
     out.resize(out.len().next_multiple_of(GROUP_ALIGNMENT), 0);
     out
+}
+
+/// Encrypts all records of a segment with the current key, and returns where they end. Fails with the offset
+/// of what cannot be read.
+pub(in crate::log) fn reseal_all(
+    cipher: &dyn Cipher,
+    number: u64,
+    segment: &mut [u8],
+) -> Result<usize, u64> {
+    let place = |at: usize| Position { segment: number, offset: at as u64 };
+    let mut at = usize::try_from(GROUPS_BEGIN).expect("a small number");
+    while let Some(header) = segment.get(at..).and_then(|it| GroupHeader::read(it, place(at))) {
+        at += GROUP_HEADER_BYTES;
+        let end = at + header.bytes as usize;
+        while at < end {
+            let frame = segment.get(at..end);
+            let frame = frame.and_then(|it| frame::reseal(cipher, place(at).sequence(), it));
+            let frame = frame.ok_or(at as u64)?;
+            segment[at..at + frame.len()].copy_from_slice(&frame);
+            at += frame.len();
+        }
+        at = at.next_multiple_of(GROUP_ALIGNMENT);
+    }
+    let (at, zeros) = (at.min(segment.len()), [0; BLOCK as usize]);
+    let is_unused = segment[at..].chunks(zeros.len()).all(|block| *block == zeros[..block.len()]);
+    if is_unused { Ok(at) } else { Err(at as u64) }
 }
 
 /// Reads the group that begins at `position` in its segment.

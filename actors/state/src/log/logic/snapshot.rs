@@ -149,7 +149,7 @@ pub(in crate::log) fn decode(
     SnapshotRecord::decode(plain).ok_or(FrameError::Corrupt)
 }
 
-fn sequence(index: u64, offset: u64) -> u64 {
+pub(in crate::log) fn sequence(index: u64, offset: u64) -> u64 {
     Position { segment: index, offset }.sequence()
 }
 

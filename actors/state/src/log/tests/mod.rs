@@ -4,6 +4,7 @@
 mod crashes;
 mod damage;
 mod random;
+mod reseal;
 
 use std::{io, time::Duration};
 
@@ -67,7 +68,7 @@ impl Rig {
         Self::with(disk, KEY, options())
     }
 
-    fn with(disk: &SimulatedDisk, cipher: TestCipher, options: Options) -> Self {
+    fn with(disk: &SimulatedDisk, cipher: impl Cipher, options: Options) -> Self {
         let budget = RestartBudget { restarts: 3, window: Duration::from_secs(60) };
         let tree = Tree::root("log", budget, ActorRegistry::default(), |_| {});
         let factory = Writer::factory(disk.mount(), cipher, options);
