@@ -13,7 +13,6 @@ inspect() {
 }
 
 cluster='{{with .Swarm.Cluster}}
-{{if .Spec.EncryptionConfig.AutoLockManagers}}obstacle: autolock is on{{end}}
 {{if .RootRotationInProgress}}obstacle: the root certificate is being rotated{{end}}
 {{range .Spec.CAConfig.ExternalCAs}}obstacle: the cluster uses the external CA {{.URL}}
 {{end}}{{end}}'

@@ -77,6 +77,9 @@ check_swarm() {
     prints '^-----BEGIN CERTIFICATE-----.*-----END CERTIFICATE-----$' first swarm ca
     fails 'no unlock key is set' first swarm unlock-key
     fails 'swarm is not locked' first swarm unlock
+    prints 'SWMKEY-1-' first swarm update --autolock
+    prints 'Successfully rotated manager unlock key.*SWMKEY-1-' first swarm unlock-key --rotate
+    equals 'Swarm updated.' first swarm update --autolock=false
 
     prints "To add a manager.*--token SWMTKN-1-[^ ]+ $FIRST_ADDR:2377" first swarm join-token manager
     old=$(first swarm join-token --quiet worker)

@@ -49,6 +49,9 @@ pub(crate) struct UpdateCluster {
     /// End a suspected partition: mark unresponsive nodes as down and replace their tasks
     #[arg(long)]
     replace_silent: bool,
+    /// Have each manager encrypt its log with a new key
+    #[arg(long)]
+    rotate_data_key: bool,
     /// Rotate the worker or manager join token
     #[arg(long, allow_hyphen_values = true)]
     rotate_join_token: Option<String>,
@@ -73,7 +76,8 @@ pub(crate) struct UpdateCluster {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ClusterChanges {
     pub(super) rotation: KeyRotation,
-    autolock: Option<bool>,
+    pub(super) rotate_data_key: bool,
+    pub(super) autolock: Option<bool>,
     certificate_expiry: Option<Duration>,
     exec: Option<bool>,
     external: Option<Vec<ExternalCa>>,
@@ -106,6 +110,7 @@ impl UpdateCluster {
         let external = self.external_ca.map(|all| all.into_iter().map(|one| one.0).collect());
         let changes = ClusterChanges {
             rotation,
+            rotate_data_key: self.rotate_data_key,
             autolock: self.autolock,
             certificate_expiry: self.certexpiry,
             exec: self.exec,
@@ -137,6 +142,9 @@ impl ClusterChanges {
             return None;
         }
         self.apply(&mut spec);
+        if self.rotate_data_key {
+            spec.data_key_request = version.map_or(0, |version| version.index);
+        }
         Some(UpdateClusterRequest {
             cluster_id: id.to_owned(),
             cluster_version: version,

@@ -47,20 +47,29 @@ pub(super) async fn print(client: &mut Client, arguments: JoinTokenArguments) ->
 
 /// Returns the cluster, after the rotation of the token if that is requested.
 async fn cluster(client: &mut Client, arguments: &JoinTokenArguments) -> Result<Cluster, Error> {
+    let rotation = KeyRotation {
+        worker_join_token: arguments.role == JoinRole::Worker,
+        manager_join_token: arguments.role == JoinRole::Manager,
+        manager_unlock_key: false,
+    };
+    rotated(client, arguments.rotate.then_some(rotation)).await
+}
+
+/// Returns the cluster after a rotation, or as it is.
+pub(super) async fn rotated(
+    client: &mut Client,
+    rotation: Option<KeyRotation>,
+) -> Result<Cluster, Error> {
     let found = client.control.list_clusters(ListClustersRequest::default()).await?;
     let cluster = only("cluster", "default", found.into_inner().clusters)?;
-    if !arguments.rotate {
+    if rotation.is_none() {
         return Ok(cluster);
     }
     let request = UpdateClusterRequest {
         cluster_id: cluster.id,
         cluster_version: cluster.meta.and_then(|meta| meta.version),
         spec: cluster.spec,
-        rotation: Some(KeyRotation {
-            worker_join_token: arguments.role == JoinRole::Worker,
-            manager_join_token: arguments.role == JoinRole::Manager,
-            manager_unlock_key: false,
-        }),
+        rotation,
     };
     Ok(client.control.update_cluster(request).await?.into_inner().cluster.unwrap_or_default())
 }

@@ -2,6 +2,7 @@
 
 mod flags;
 mod join_token;
+mod lock;
 mod membership;
 mod page;
 #[cfg(test)]
@@ -10,8 +11,7 @@ mod tests;
 use clap::Subcommand;
 use protocol::{
     swarm::{EndDoubtRequest, GetDoubtRequest, GetDoubtResponse},
-    unlock_key::UnlockKey,
-    wire::{GetUnlockKeyRequest, ListClustersRequest, list_clusters_request::Filters},
+    wire::{ListClustersRequest, list_clusters_request::Filters},
 };
 use swarm_client::{Client, Error, retry::retry_on_conflict};
 
@@ -49,11 +49,10 @@ pub(crate) enum Command {
     },
     /// List clusters
     Ls(Listing),
+    /// Start a locked manager with the key on standard input
+    Unlock,
     /// Print the unlock key of the managers
-    UnlockKey {
-        /// Cluster ID or name
-        cluster: String,
-    },
+    UnlockKey(lock::UnlockKeyArguments),
     /// Update a cluster
     Update(UpdateCluster),
 }
@@ -99,8 +98,8 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         Command::Join(flags) => membership::join(client.await?, flags).await,
         Command::Leave { force } => membership::leave(client.await?, force).await,
         Command::JoinToken(arguments) => join_token::print(&mut client.await?, arguments).await,
-        // A manager serves one cluster, so the argument is ignored.
-        Command::UnlockKey { .. } => text::print_line(unlock_key(&mut client.await?).await?),
+        Command::Unlock => lock::unlock(client.await?).await,
+        Command::UnlockKey(arguments) => lock::print_key(&mut client.await?, arguments).await,
         Command::Update(flags) => {
             let (cluster, changes) = flags.changes()?;
             update(&mut client.await?, &cluster, &changes).await
@@ -108,9 +107,9 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
     }
 }
 
-/// Fails if a leader has dropped a setting that turns something off.
-fn check_stored(flag: &str, wanted: Option<bool>, stored: Option<bool>) -> Result<(), Error> {
-    if wanted == Some(false) && stored.is_none() {
+/// Fails if a leader has dropped a setting that has an effect.
+fn check_stored(flag: &str, is_dropped: bool) -> Result<(), Error> {
+    if is_dropped {
         return Err(Error::Failed(format!(
             "the leader does not know the setting {flag} and has stored only the others: upgrade all \
              managers, then repeat the command"
@@ -129,8 +128,17 @@ async fn update(client: &mut Client, name: &str, changes: &ClusterChanges) -> Re
             let wanted = request.spec.clone().unwrap_or_default();
             let updated = client.control.update_cluster(request).await?.into_inner().cluster;
             let stored = updated.and_then(|cluster| cluster.spec).unwrap_or_default();
-            check_stored("--exec", wanted.exec, stored.exec)?;
-            check_stored("--task-docker-api", wanted.task_docker_api, stored.task_docker_api)?;
+            let is_dropped =
+                |wanted, stored: Option<bool>| wanted == Some(false) && stored.is_none();
+            check_stored("--exec", is_dropped(wanted.exec, stored.exec))?;
+            check_stored(
+                "--task-docker-api",
+                is_dropped(wanted.task_docker_api, stored.task_docker_api),
+            )?;
+            check_stored(
+                "--rotate-data-key",
+                changes.rotate_data_key && stored.data_key_request == 0,
+            )?;
         }
         text::warn(&warnings);
         Ok(cluster.id)
@@ -141,8 +149,8 @@ async fn update(client: &mut Client, name: &str, changes: &ClusterChanges) -> Re
         ended.map_err(|status| Error::of_call("suspected partitions", status))?;
     }
     text::print_line(id)?;
-    if changes.rotation.manager_unlock_key {
-        text::print_line(unlock_key(client).await?)?;
+    if changes.rotation.manager_unlock_key || changes.autolock == Some(true) {
+        text::print_line(lock::key_line(client).await?)?;
     }
     Ok(())
 }
@@ -152,16 +160,4 @@ async fn update(client: &mut Client, name: &str, changes: &ClusterChanges) -> Re
 async fn suspected_partition(client: &mut Client) -> Option<GetDoubtResponse> {
     let answer = client.doubt.get_doubt(GetDoubtRequest {}).await.ok()?.into_inner();
     answer.since.is_some().then_some(answer)
-}
-
-async fn unlock_key(client: &mut Client) -> Result<String, Error> {
-    let answer = client.authority.get_unlock_key(GetUnlockKeyRequest {}).await;
-    let answer = answer.map_err(|status| Error::of_call("unlock keys", status))?.into_inner();
-    if answer.unlock_key.is_empty() {
-        return Ok("Managers not auto-locked".to_owned());
-    }
-    let key = <[u8; 32]>::try_from(&answer.unlock_key[..]).map(UnlockKey).map_err(|_| {
-        Error::Failed(format!("an unlock key has 32 bytes, not {}", answer.unlock_key.len()))
-    })?;
-    Ok(format!("Managers auto-locked.  Unlock key: {key}"))
 }

@@ -5,7 +5,7 @@
 //! [`LogCipher`] draws a random salt, derives its own sealing key from it, and counts its nonces. A record
 //! contains salt and count. Its position is authenticated, so that a record that was moved does not open.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 
 use actors_state::log::Cipher;
 use node_transport::identity::DataKey;
@@ -14,6 +14,7 @@ use ring::{
     aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
     hkdf::{HKDF_SHA256, Prk, Salt},
 };
+use tokio::sync::watch;
 
 const SALT_LEN: usize = 16;
 const COUNT_LEN: usize = 8;
@@ -70,6 +71,42 @@ impl Cipher for LogCipher {
         let length = key.open_in_place(nonce(count), position(sequence), &mut text).ok()?.len();
         text.truncate(length);
         Some(text)
+    }
+}
+
+/// The cipher of a log whose data key can change. It seals with the first key, and opens with all.
+pub(crate) struct RotatingCipher {
+    keys: RefCell<watch::Receiver<Vec<DataKey>>>,
+    ciphers: RefCell<Vec<LogCipher>>,
+}
+
+impl RotatingCipher {
+    /// `keys` must never be empty.
+    pub(crate) fn new(keys: watch::Receiver<Vec<DataKey>>) -> Self {
+        Self { keys: keys.into(), ciphers: RefCell::default() }
+    }
+
+    fn ciphers(&self) -> RefMut<'_, Vec<LogCipher>> {
+        let (mut receiver, mut ciphers) = (self.keys.borrow_mut(), self.ciphers.borrow_mut());
+        let keys = receiver.borrow_and_update();
+        if keys.has_changed() || ciphers.is_empty() {
+            *ciphers = keys.iter().map(LogCipher::new).collect();
+        }
+        ciphers
+    }
+}
+
+impl Cipher for RotatingCipher {
+    fn seal(&self, sequence: u64, plain: &[u8], out: &mut Vec<u8>) {
+        self.ciphers()[0].seal(sequence, plain, out);
+    }
+
+    fn open(&self, sequence: u64, sealed: &[u8]) -> Option<Vec<u8>> {
+        self.ciphers().iter().find_map(|cipher| cipher.open(sequence, sealed))
+    }
+
+    fn is_outdated(&self, sequence: u64, sealed: &[u8]) -> bool {
+        self.ciphers()[0].open(sequence, sealed).is_none()
     }
 }
 

@@ -104,6 +104,9 @@ pub struct Configuration {
     /// A CSI plugin of this machine, for the volumes with the driver NAME; can be repeated
     #[arg(long, value_name = "NAME=SOCKET")]
     pub csi_plugin: Vec<CsiPlugin>,
+    /// Unlock a manager with a key from this file, which has one in each line
+    #[arg(long, value_name = "PATH")]
+    pub unlock_key_file: Option<PathBuf>,
 }
 
 /// Format of the log.

@@ -47,6 +47,8 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 const NO_CLUSTER: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker \
                           swarm join\" to connect this node to swarm and try again.";
+const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can be used. Please use \
+                      \"docker swarm unlock\" to unlock it.";
 const NO_MANAGER: &str = "This node is not a swarm manager. Worker nodes can't be used to view or \
                           modify cluster state. Please run this command on a manager node or promote \
                           the current node to a manager.";
@@ -173,14 +175,14 @@ impl Call {
         })
     }
 
-    /// Returns this node if it has a cluster.
+    /// Returns this node if it has a cluster and is not locked.
     pub(crate) async fn member(&self) -> Result<Option<Arc<ClusterMember>>> {
         let mut state = self.socket.api.config.state.clone();
         let settled = state.wait_for(|state| !matches!(state, NodeState::Changing));
         let settled = timeout(CHANGE_TIMEOUT, settled).await.ok().and_then(Result::ok);
         match settled.as_deref() {
             Some(NodeState::Member(member)) => Ok(Some(member.clone())),
-            Some(NodeState::Idle) => Ok(None),
+            Some(NodeState::Idle | NodeState::Locked) => Ok(None),
             Some(NodeState::Changing) | None => Err(Error::unavailable(
                 "this node is starting, joining, leaving or changing its role: try again",
             )),
@@ -199,9 +201,14 @@ impl Call {
         Ok(self.member().await?.and_then(|member| self.control_of(member)))
     }
 
+    pub(crate) fn is_locked(&self) -> bool {
+        matches!(*self.socket.api.config.state.borrow(), NodeState::Locked)
+    }
+
     /// For endpoints of managers.
     pub(crate) async fn control(&self) -> Result<ControlApi> {
-        let member = self.member().await?.ok_or_else(|| Error::unavailable(NO_CLUSTER))?;
+        let missing = || Error::unavailable(if self.is_locked() { LOCKED } else { NO_CLUSTER });
+        let member = self.member().await?.ok_or_else(missing)?;
         self.control_of(member).ok_or_else(|| Error::unavailable(NO_MANAGER))
     }
 }

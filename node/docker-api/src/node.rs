@@ -32,6 +32,8 @@ pub enum NodeState {
     Changing,
     /// It has no cluster.
     Idle,
+    /// It is a manager that waits for its unlock key.
+    Locked,
     /// It has one.
     Member(Arc<ClusterMember>),
 }

@@ -42,7 +42,6 @@ const FLAGS: &[Row] = &[
     ("node drain a b", "drain command takes exactly 1 argument"),
     ("cluster inspect", "cluster name missing"),
     ("cluster update", "cluster name missing"),
-    ("cluster unlock-key", "cluster name missing"),
     ("completion", "completion command takes exactly 1 argument"),
     ("completion tcsh", "invalid argument \"tcsh\": must be one of bash, fish, zsh"),
     ("man", "man command takes exactly 1 argument"),
@@ -240,8 +239,7 @@ const CLUSTER: &[Row] = &[
         "--rotate-join-token both",
         "--rotate-join-token flag must be followed by 'worker' or 'manager'",
     ),
-    ("--autolock", "this version cannot lock its managers"),
-    ("--rotate-unlock-key", "this version cannot lock its managers"),
+    ("--rotate-unlock-key", "the cluster has no unlock key to rotate: turn autolock on"),
     (
         "--external-ca protocol=cfssl,url=https://x",
         "this version signs with its own root certificate, not through external CAs",

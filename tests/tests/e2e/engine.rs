@@ -1,11 +1,13 @@
 //! A real Docker Engine in one cluster with `swarmd`: as a worker, as a manager and as the leader.
 
-use std::{fs, thread, time::Duration};
+use std::{fs, process::Command, thread, time::Duration};
 
 use nix::sys::signal::Signal;
+use node::identity::KeyFileAccess;
 
 use crate::{
-    daemon::{Daemon, Place, eventually},
+    autolock::await_key,
+    daemon::{Daemon, Place, ends, eventually},
     docker_engine::{Engine, IMAGE},
     fleet::lasting,
     swarm::{self, Swarm, nodes},
@@ -137,48 +139,43 @@ fn docker_works_as_worker_manager_and_leader() {
     swarm.worker(Place::here("w1"));
 }
 
-/// A `swarmd` manager stores its key in plain text, which would expose the data that the other managers lock.
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
-fn locked_managers_are_not_joined_until_they_are_unlocked() {
-    let engine = Engine::start();
+fn managers_of_both_kinds_follow_the_unlock_key_of_the_other() {
+    let mut engine = Engine::start();
     engine.found();
     engine.docker("swarm update --autolock=true");
-    let mut daemon = Daemon::at(lasting("m1"));
-    let invitation = engine.invitation("manager");
-    daemon.spawn_with_words(&invitation);
-    assert!(!daemon.wait().success(), "{}", daemon.log());
-    assert!(daemon.log().contains("docker swarm update --autolock=false"), "{}", daemon.log());
-    engine.docker("swarm update --autolock=false");
-    daemon.launch_with(&invitation);
-    let id = swarm::node_id(&daemon);
-    await_node(&daemon, &engine, &id, "READY", "REACHABLE");
-    let managers = engine.docker("node ls --filter role=manager --quiet");
-    assert_eq!(managers.lines().count(), 2, "it is the same node: {managers}");
-}
-
-#[test]
-#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
-fn promoted_worker_stays_a_worker_until_the_managers_are_unlocked() {
-    let engine = Engine::start();
-    engine.found();
-    engine.docker("swarm update --autolock=true");
-    let mut daemon = Daemon::at(lasting("w1"));
-    daemon.spawn_with_words(&engine.invitation("worker"));
-    let id = eventually("a worker", || {
-        let id = engine.docker("node ls --filter role=worker --quiet").trim().to_owned();
-        if id.is_empty() { Err(daemon.log()) } else { Ok(id) }
-    });
+    let mut daemons = ["m1", "m2"].map(|name| Daemon::at(lasting(name)));
+    daemons[0].launch_with(&engine.invitation("manager"));
+    await_key(&daemons[0], &engine.docker("swarm unlock-key --quiet"));
+    daemons[1].spawn_with_words(&engine.invitation("worker"));
     // The engine may still write the node, which refuses an update as out of sequence.
-    eventually("a promotion", || engine.try_docker(&format!("node promote {id}")));
-    eventually("the reason in its log", || match daemon.log() {
-        log if log.contains("docker swarm update --autolock=false") => Ok(()),
-        log => Err(log),
+    eventually("a promotion", || engine.try_docker("node promote m2"));
+    await_node(&daemons[0], &engine, &swarm::node_id(&daemons[1]), "READY", "REACHABLE");
+    let key = eventually("a new key", || engine.try_docker("swarm unlock-key --quiet --rotate"));
+    daemons.iter().for_each(|daemon| drop(await_key(daemon, &key)));
+
+    engine.end(Signal::SIGKILL);
+    let rotate = || daemons[0].try_swarmctl("cluster unlock-key --quiet --rotate");
+    let new = eventually("a leader that rotates the key", rotate);
+    engine.launch();
+    let unlock = |engine: &Engine, key: &str| {
+        let mut docker = Command::new("sh");
+        docker.args([
+            "-c",
+            r#"echo "$0" | docker --host "$1" swarm unlock"#,
+            key.trim(),
+            &engine.host(),
+        ]);
+        let (status, said) = ends(&mut docker);
+        if status.success() { Ok(()) } else { Err(said) }
+    };
+    eventually("an unlocked engine", || unlock(&engine, &key));
+    let folder = engine.folder().join("data/swarm/certificates");
+    eventually("the new key in the file of the engine", || {
+        let keys = vec![new.trim().parse().expect("a key")];
+        KeyFileAccess::default().unlock(&folder, keys).then_some(()).ok_or_else(|| engine.log())
     });
-    let member = || engine.docker(&format!("node inspect {id} --format {{{{.ManagerStatus}}}}"));
-    assert_eq!(member().trim(), "<nil>");
-    engine.docker("swarm update --autolock=false");
-    await_node(&daemon, &engine, &id, "READY", "REACHABLE");
 }
 
 /// The manager must start as the same member, because the engine alone has no quorum to remove it.

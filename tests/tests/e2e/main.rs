@@ -2,6 +2,7 @@
 //! networks.
 
 mod anonymous_clients;
+mod autolock;
 mod bad_inputs;
 mod bench;
 mod churn;

@@ -1,5 +1,6 @@
 //! This version opens the state directories of releases, with all data.
 
+use crate::autolock::lock_and_restart;
 use std::{fs, path::Path, process::Command};
 
 use crate::daemon::{Daemon, Place};
@@ -50,6 +51,8 @@ fn state_directory_of_version_1_opens_with_all_data() {
     daemon.launch();
     assert!(daemon.swarmctl("service ls").contains("new"));
     daemon.await_replicas("web", "1/1");
+    lock_and_restart(&mut daemon);
+    daemon.await_replicas("web", "1/1");
 }
 
 #[test]
@@ -73,5 +76,7 @@ fn state_directory_of_da33446_opens_with_all_data() {
     daemon.swarmctl("service update web --replicas 2");
     daemon.kill();
     daemon.launch();
+    daemon.await_replicas("web", "2/2");
+    lock_and_restart(&mut daemon);
     daemon.await_replicas("web", "2/2");
 }

@@ -28,7 +28,7 @@ use node_executor::{
 };
 use node_os::{background::supervise, thread::ActorThread};
 use node_transport::{
-    identity::{NodeUpdated, Renewer, RenewerDependencies, UpdateRoots},
+    identity::{NodeUpdated, Renew, Renewer, RenewerDependencies, UpdateRoots},
     remote::{DedicatedThread, NodeUpdateHandler, SelectorConfig, WeightedSelector},
 };
 use protocol::{
@@ -88,9 +88,14 @@ pub(super) async fn start_agent(
     let (last_words, folder) = (context.fatal_errors.clone(), state.path().to_owned());
     let (environment, registry) = (context.environment.clone(), context.registry.clone());
     let (agent_lost, is_registered) = (on_lost(context), node.links.is_registered.clone());
+    let needs_new_private_key = node.needs_new_private_key.clone();
     let started = ActorThread::start("agent", async move || {
         let tree = Tree::root("agent", tree::AGENT, registry.clone(), agent_lost);
         let renewer = tree.child("renewer", Renewer::factory(renewal));
+        let own = renewer.clone();
+        supervise(&tree, "key-replacer", move || {
+            replace_key(needs_new_private_key.clone(), own.clone())
+        });
         let known = remotes.clone();
         supervise(&tree, "remotes-writer", move || known.clone().repeat_failed_writes());
         let listener = RenewerNotifier {
@@ -122,6 +127,14 @@ pub(super) async fn start_agent(
     });
     let (thread, handles) = started.await.context("cannot start agent thread")?;
     Ok((vec![proxy_thread, thread], handles))
+}
+
+/// Has the certificate renewed, and with it the private key, whenever that is wanted.
+async fn replace_key(wanted: watch::Sender<bool>, renewer: Address<Renewer>) {
+    while wanted.subscribe().wait_for(|is_so| *is_so).await.is_ok() {
+        wanted.send_replace(false);
+        renewer.send(Renew).await.ok();
+    }
 }
 
 fn container_config(

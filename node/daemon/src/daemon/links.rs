@@ -1,16 +1,23 @@
 //! What outlasts the membership of a node in its process, and what the node tells those parts.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{
+    fs::File,
+    io::Read,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use actors_runtime::supervision::ActorRegistry;
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
 use node_api::service::GrpcCalls;
 use node_docker_api::{ClusterMember, NodeState};
 use node_executor::executor::docker::ApiChannels;
 use node_transport::{
-    identity::{Credentials, Identity},
+    identity::{Credentials, Identity, KeyFileAccess},
+    join::arguments::trimmed,
     socket::ControlClients,
 };
+use protocol::unlock_key::UnlockKey;
 use tokio::sync::watch;
 
 use super::{
@@ -18,13 +25,19 @@ use super::{
     agent::{address_sources, check_local_addresses, ip_of},
     worker_calls::worker_calls,
 };
-use crate::{configuration::Configuration, state_directory::StateDirectory};
+use crate::{
+    configuration::Configuration,
+    state_directory::{CERTIFICATES, StateDirectory},
+};
+
+const KEY_FILE_BYTES_MAX: u64 = 4 << 10;
 
 /// Clones share everything.
 #[derive(Clone)]
 pub(crate) struct ProcessLinks {
     /// Locked until the process ends.
     pub(crate) state: Arc<StateDirectory>,
+    pub(crate) key_access: KeyFileAccess,
     pub(crate) registry: ActorRegistry,
     pub(crate) node_state: watch::Sender<NodeState>,
     /// Whether a leader has registered the node since its start.
@@ -47,14 +60,26 @@ impl ProcessLinks {
     pub(crate) fn open(configuration: &Configuration) -> Result<Self> {
         configuration.raft_timing()?;
         check_local_addresses(configuration)?;
+        let keys = configuration.unlock_key_file.as_deref().map(read_unlock_keys).transpose()?;
+        let (state, key_access) =
+            (StateDirectory::open(&configuration.state_dir)?, KeyFileAccess::default());
+        if keys.is_some_and(|keys| !key_access.unlock(&state.path().join(CERTIFICATES), keys)) {
+            tracing::warn!("no key in --unlock-key-file fits");
+        }
         Ok(Self {
-            state: StateDirectory::open(&configuration.state_dir)?.into(),
+            state: state.into(),
+            key_access,
             registry: ActorRegistry::default(),
             node_state: watch::Sender::default(),
             is_registered: watch::Sender::default(),
             executor: ApiChannels::default(),
             control: None,
         })
+    }
+
+    /// Whether the node cannot start without an unlock key.
+    pub(crate) fn is_locked(&self) -> bool {
+        self.key_access.is_locked(&self.state.path().join(CERTIFICATES))
     }
 
     /// Prepares for a node that starts.
@@ -65,6 +90,22 @@ impl ProcessLinks {
         }
         Ok(())
     }
+}
+
+/// Reads one key from each line that is not empty.
+fn read_unlock_keys(path: &Path) -> Result<Vec<UnlockKey>> {
+    let (mut text, shown) = (String::new(), path.display());
+    let read = File::open(path)
+        .and_then(|file| file.take(KEY_FILE_BYTES_MAX + 1).read_to_string(&mut text));
+    read.with_context(|| format!("cannot read --unlock-key-file {shown}"))?;
+    ensure!(
+        text.len() as u64 <= KEY_FILE_BYTES_MAX,
+        "--unlock-key-file {shown} is larger than 4 KiB"
+    );
+    let keys = text.lines().map(trimmed).filter(|line| !line.is_empty()).map(str::parse);
+    keys.collect::<Result<_, _>>().with_context(|| {
+        format!("--unlock-key-file {shown} must have one key in each line, such as SWMKEY-1-…")
+    })
 }
 
 impl NodeContext {

@@ -30,6 +30,7 @@ use node_api::{
 use node_docker_api::{ImageService, NodeState};
 use node_executor::csi;
 use node_os::thread::{ActorThread, stop_all};
+use node_transport::identity::DataKey;
 use node_transport::{
     identity::{Credentials, Identity, RootSigner, bootstrap::IdentityBootstrap},
     join::{self, JoinedMember},
@@ -44,13 +45,14 @@ use node_transport::{
 use protocol::{id::NodeId, swarm::images_server::ImagesServer, wire::NodeRole};
 use rand::{Rng, rngs::OsRng};
 use rustls::ClientConfig;
+use tokio::sync::watch;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
-    DaemonContext, NodeContext, STOP_TIMEOUT, address_announcer::AddressAnnouncer, on_lost,
-    peer_tasks::PeerTasks,
+    DaemonContext, NodeContext, STOP_TIMEOUT, address_announcer::AddressAnnouncer,
+    key_keeper::KeyKeeper, on_lost, peer_tasks::PeerTasks,
 };
-use crate::{cipher::LogCipher, disk::FileDisk, state_directory::RAFT};
+use crate::{cipher::RotatingCipher, disk::FileDisk, state_directory::RAFT};
 
 /// Why a node stops running in its current role.
 pub(super) enum ManagerExit {
@@ -116,7 +118,9 @@ impl ManagerRuntime {
         } else {
             let managers = node.issuers.managers();
             let own = identity.node_id();
-            let joining = join::join_raft_group(&managers, own, &address, tls.clone());
+            let joining = join::join_raft_group(&managers, own, &address, tls.clone(), |key| {
+                node.lock_keys(key)
+            });
             let (port, joined) = Box::pin(serve_while_joining(port, credentials, joining)).await?;
             let joined = joined?;
             joined.save(&folder).context("cannot write raft directory")?;
@@ -136,10 +140,12 @@ impl ManagerRuntime {
             tls: credentials.member_config()?,
             address: address.clone(),
         });
-        let (log, writer) = start_log(context, &folder, &identity).await?;
+        // Joining may have changed them.
+        let data_keys = watch::Sender::new(node.data_keys()?);
+        let (log, writer) = start_log(context, &folder, data_keys.subscribe()).await?;
         let (on_removed, removed) = mpsc::channel(1);
         let group = directory.group().clone();
-        let wiring = RaftWiring { writer, transport, group, on_removed };
+        let wiring = RaftWiring { writer: writer.clone(), transport, group, on_removed };
         let node_id = identity.node_id().to_string();
         let ((store, raft), core, loops) = start_core(node, config, wiring, identity).await?;
         let announcer = AddressAnnouncer {
@@ -155,6 +161,7 @@ impl ManagerRuntime {
             transport: transport_worker,
             raft: raft.recipient(),
             announcer,
+            keys: KeyKeeper::new(node, store.clone(), writer, data_keys),
             connections: listeners.connections.clone(),
             store: store.clone(),
             ip: listeners.port.address().ip(),
@@ -356,9 +363,9 @@ async fn serve_while_joining<T>(
 async fn start_log(
     context: &DaemonContext,
     folder: &Path,
-    identity: &Identity,
+    data_keys: watch::Receiver<Vec<DataKey>>,
 ) -> Result<(ActorThread, Address<log::Writer>)> {
-    let (disk, cipher) = (FileDisk::new(folder), LogCipher::new(identity.data_key()?));
+    let (disk, cipher) = (FileDisk::new(folder), RotatingCipher::new(data_keys));
     let (registry, on_lost) = (context.registry.clone(), on_lost(context));
     let started = ActorThread::start("log", async move || {
         let tree = Tree::root("log", tree::LOG, registry, on_lost);

@@ -4,6 +4,7 @@
 mod address_announcer;
 mod agent;
 mod issuer_selector;
+mod key_keeper;
 mod links;
 mod manager;
 mod peer_tasks;
@@ -122,6 +123,7 @@ struct NodeContext {
     metrics: Option<SocketAddr>,
     /// Whether the next start of a manager forces a new cluster. That start resets it.
     force_new_cluster: AtomicBool,
+    needs_new_private_key: watch::Sender<bool>,
     /// The settings of the cluster, if this node creates one.
     initial_settings: InitialSettings,
     state: Arc<StateDirectory>,
@@ -152,7 +154,10 @@ impl Daemon {
         };
         let environment = environment();
         let folder = state.folder(CERTIFICATES)?;
-        let identity = identity(&folder, configuration, environment.clock.as_ref()).await?;
+        let identity = match links.key_access.identity(&folder, &environment.clock.now())? {
+            Some(identity) => identity,
+            None => new_identity(&folder, configuration, environment.clock.as_ref()).await?,
+        };
         removal::unmark(state.path())?;
         let credentials = identity.credentials()?;
         let (error_sender, fatal_errors) = mpsc::channel(FATAL_ERRORS_MAX);
@@ -171,6 +176,7 @@ impl Daemon {
         let dispatcher_handle = DispatcherHandle::new(RaftGroup::default());
         let renewal = RenewerDependencies {
             folder,
+            key_access: links.key_access.clone(),
             credentials: credentials.clone(),
             issuer: Arc::new(ObservedIssuer { issuer: issuers.clone(), removal: removal.clone() }),
             role: role_sender,
@@ -194,6 +200,7 @@ impl Daemon {
             sources,
             metrics: metrics.as_ref().map(metrics::Server::address),
             force_new_cluster: configuration.force_new_cluster.into(),
+            needs_new_private_key: watch::Sender::default(),
             initial_settings,
             state,
             links,
@@ -333,8 +340,9 @@ impl NodeContext {
     /// Reads the current identity of this node.
     fn identity(&self) -> Result<Identity> {
         let now = self.context.environment.clock.now();
-        let identity = Identity::existing(&self.state.folder(CERTIFICATES)?, &now)?;
-        identity.context("node identity files missing: restore certificates/ from a backup")
+        let identity = self.links.key_access.identity(&self.state.folder(CERTIFICATES)?, &now)?;
+        identity
+            .context("node identity files missing: restore certificates/ and raft/ from one backup")
     }
 
     /// Starts the thread that serves metrics, if they are enabled.
@@ -446,16 +454,12 @@ fn remove_old_raft_state(state: &Path) -> Result<()> {
     }
 }
 
-/// Returns the identity of this node: from its files, from the cluster that it joins, or as the
-/// first manager of a new cluster.
-async fn identity(
+/// Returns an identity from the cluster that this node joins, or that of the first manager of a new cluster.
+async fn new_identity(
     folder: &Path,
     configuration: &Configuration,
     clock: &dyn Clock,
 ) -> Result<Identity> {
-    if let Some(identity) = Identity::existing(folder, &clock.now())? {
-        return Ok(identity);
-    }
     let Some(address) = configuration.join_addr.clone() else {
         return Ok(Identity::open(folder, &clock.now())?);
     };

@@ -13,13 +13,14 @@ use node_transport::{
 };
 use tokio::sync::Mutex;
 
-use super::{NodeContext, address_announcer::AddressAnnouncer, on_lost};
+use super::{NodeContext, address_announcer::AddressAnnouncer, key_keeper::KeyKeeper, on_lost};
 
 /// What the tasks need.
 pub(super) struct PeerTasks {
     pub(super) transport: TransportWorker,
     pub(super) raft: Recipient<DeliveryReport>,
     pub(super) announcer: AddressAnnouncer,
+    pub(super) keys: KeyKeeper,
     pub(super) connections: PeerConnections,
     pub(super) store: Store,
     /// The IP address of the remote API.
@@ -30,7 +31,7 @@ impl PeerTasks {
     /// Starts the threads `transport` and `peers`. The tasks of the second one read all nodes or
     /// connections, which must not delay raft messages.
     pub(super) async fn start(self, node: &NodeContext) -> Result<Vec<ActorThread>> {
-        let Self { transport, raft, announcer, connections, store, ip } = self;
+        let Self { transport, raft, announcer, keys, connections, store, ip } = self;
         let context = &node.context;
         let (registry, lost) = (context.registry.clone(), on_lost(context));
         let transport = ActorThread::start_detaching("transport", async move || {
@@ -50,6 +51,7 @@ impl PeerTasks {
             let tree = Tree::root("peers", tree::CORE, registry, lost);
             let directory = announcer.directory.clone();
             supervise(&tree, "announcer", move || announcer.clone().run());
+            supervise(&tree, "key-keeper", move || keys.clone().run());
             supervise(&tree, "gossip-relay", {
                 let (store, clock) = (store.clone(), clock.clone());
                 move || relay_gossip(ip, store.clone(), clock.clone())

@@ -1,5 +1,5 @@
-//! The process of `swarmd`: its node, and the sockets that also answer while that has no cluster. With
-//! `--idle`, requests create, join and leave a cluster.
+//! The process of `swarmd`: its node, and the sockets that also answer while that has no cluster. Requests
+//! unlock it, and with `--idle` create, join and leave a cluster.
 
 mod service;
 mod settings;
@@ -22,7 +22,7 @@ use tonic::Status;
 use self::{
     service::{ClusterChange, ClusterRequest, Reply},
     settings::ClusterSettings,
-    sockets::ProcessSockets,
+    sockets::{LOCKED, ProcessSockets},
 };
 use crate::{
     configuration::Configuration,
@@ -34,6 +34,8 @@ use crate::{
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(20);
 
 const HAS_CLUSTER: &str = "this node is already part of a cluster: run `swarmctl cluster leave` before it joins another one";
+const WRONG_KEY: &str = "swarm could not be unlocked: invalid key provided; a manager that was off during a \
+                         rotation needs the key from before";
 const IS_MANAGER: &str = "You are attempting to leave the swarm on a node that is participating as a \
     manager. The last manager deletes the cluster by leaving, and any other one keeps its vote, which may \
     cost the quorum. Demote the node first, or use `--force` to ignore this message.";
@@ -45,7 +47,7 @@ pub async fn run(
 ) -> Result<()> {
     let mut links = ProcessLinks::open(configuration)?;
     let (sender, requests) = mpsc::channel(1);
-    let local_node = service::local_node(configuration.idle.then_some(sender));
+    let local_node = service::local_node(sender, configuration.idle);
     let mut sockets = ProcessSockets::open(configuration, &mut links, local_node).await?;
     let mut node = NodeLifecycle { flags: configuration.clone(), links, requests, left: None };
     let mut failure = Ok(());
@@ -130,6 +132,9 @@ impl NodeLifecycle {
         let state = self.links.state.clone();
         loop {
             removal::prepare(state.path(), &self.flags)?;
+            if self.links.is_locked() {
+                self.wait_for_key().await?;
+            }
             let has_cluster =
                 Identity::may_exist(&state.path().join(CERTIFICATES)) || self.has_files(RAFT);
             let saved = if has_cluster { ClusterSettings::load(state.path())? } else { None };
@@ -176,14 +181,48 @@ impl NodeLifecycle {
         .await
     }
 
+    /// Returns when a client has unlocked the node. Nothing else runs until then, so its tasks stay as they are.
+    async fn wait_for_key(&mut self) -> Result<()> {
+        let ProcessLinks { state, key_access, node_state, .. } = &self.links;
+        self.announce(NodeState::Locked)?;
+        tracing::warn!("manager is locked, waiting for `swarmctl cluster unlock`");
+        loop {
+            let request =
+                self.requests.recv().await.context("the service of the node has ended")?;
+            let refusal = match request.change {
+                ClusterChange::Unlock(key) => {
+                    if key_access.unlock(&state.path().join(CERTIFICATES), vec![key]) {
+                        tracing::info!("manager unlocked");
+                        node_state.send_replace(NodeState::Changing);
+                        request.reply.send(Ok(Default::default())).ok();
+                        return Ok(());
+                    }
+                    tracing::warn!("wrong unlock key refused");
+                    Status::unauthenticated(WRONG_KEY)
+                }
+                ClusterChange::Init(_) | ClusterChange::Join(_) | ClusterChange::Leave { .. } => {
+                    Status::unavailable(LOCKED)
+                }
+            };
+            request.reply.send(Err(refusal)).ok();
+        }
+    }
+
+    /// Says why the node does not run, and where its control socket is.
+    fn announce(&self, reason: NodeState) -> Result<()> {
+        let control_api = self.links.control.as_ref().map(|control| control.path.clone());
+        ListenAddresses { control_api, ..ListenAddresses::default() }
+            .write(self.links.state.path())?;
+        self.links.node_state.send_replace(reason);
+        Ok(())
+    }
+
     /// Returns the next request for a node without a cluster.
     async fn wait_idle(&mut self) -> Result<ClusterRequest> {
-        let ProcessLinks { state, control, executor, node_state, .. } = &self.links;
-        let control_api = control.as_ref().map(|control| control.path.clone());
-        ListenAddresses { control_api, ..ListenAddresses::default() }.write(state.path())?;
+        let ProcessLinks { executor, node_state, .. } = &self.links;
         executor.sockets.send_replace(Default::default());
         executor.attachments.send_replace(Default::default());
-        node_state.send_replace(NodeState::Idle);
+        self.announce(NodeState::Idle)?;
         tracing::info!("node has no cluster, waiting for init or join");
         if let Some(reply) = self.left.take() {
             reply.send(Ok(Default::default())).ok();
@@ -199,7 +238,7 @@ impl NodeLifecycle {
         let failed = |error: anyhow::Error| Status::unknown(refusal(&error));
         let is_join = matches!(change, ClusterChange::Join(_));
         let (settings, is_forced) = match change {
-            ClusterChange::Leave { .. } => {
+            ClusterChange::Leave { .. } | ClusterChange::Unlock(_) => {
                 return Err(Status::unavailable("this node is not part of a cluster"));
             }
             ClusterChange::Init(request) => {
@@ -271,6 +310,7 @@ impl NodeLifecycle {
                     ClusterChange::Init(_) | ClusterChange::Join(_) => {
                         Status::unavailable(HAS_CLUSTER)
                     }
+                    ClusterChange::Unlock(_) => Status::already_exists("swarm is not locked"),
                     ClusterChange::Leave { force: false } if is_manager => {
                         Status::unavailable(IS_MANAGER)
                     }

@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use node_api::service::GrpcCalls;
+use node_transport::join::arguments::trimmed;
 use protocol::{
     swarm::{
         InitClusterRequest, InitClusterResponse, JoinClusterRequest, JoinClusterResponse,
-        LeaveClusterRequest, LeaveClusterResponse,
+        LeaveClusterRequest, LeaveClusterResponse, UnlockManagerRequest, UnlockManagerResponse,
         local_node_server::{LocalNode, LocalNodeServer},
     },
+    unlock_key::UnlockKey,
     wire::NodeRole,
 };
 use tokio::{
@@ -35,6 +37,7 @@ pub(super) enum ClusterChange {
     Init(InitClusterRequest),
     Join(JoinClusterRequest),
     Leave { force: bool },
+    Unlock(UnlockKey),
 }
 
 pub(super) struct ClusterRequest {
@@ -43,19 +46,29 @@ pub(super) struct ClusterRequest {
 }
 
 struct LocalNodeService {
-    requests: Option<mpsc::Sender<ClusterRequest>>,
+    requests: mpsc::Sender<ClusterRequest>,
+    accepts_cluster_changes: bool,
     /// The answer to the last request, if its client has not waited for it.
     last: Mutex<Option<oneshot::Receiver<ChangeResult>>>,
 }
 
-/// Without `requests`, it refuses every call.
-pub(super) fn local_node(requests: Option<mpsc::Sender<ClusterRequest>>) -> GrpcCalls {
-    GrpcCalls::new(LocalNodeServer::new(LocalNodeService { requests, last: Mutex::default() }))
+/// `accepts_cluster_changes` is the flag `--idle`. Without it, the node can only be unlocked.
+pub(super) fn local_node(
+    requests: mpsc::Sender<ClusterRequest>,
+    accepts_cluster_changes: bool,
+) -> GrpcCalls {
+    GrpcCalls::new(LocalNodeServer::new(LocalNodeService {
+        requests,
+        accepts_cluster_changes,
+        last: Mutex::default(),
+    }))
 }
 
 impl LocalNodeService {
     async fn change(&self, change: ClusterChange) -> ChangeResult {
-        let requests = self.requests.as_ref().ok_or_else(|| Status::unimplemented(NOT_IDLE))?;
+        if !self.accepts_cluster_changes && !matches!(change, ClusterChange::Unlock(_)) {
+            return Err(Status::unimplemented(NOT_IDLE));
+        }
         // A request that waited for its turn could take effect long after its client has given up.
         let busy = || {
             Status::unavailable(
@@ -67,7 +80,7 @@ impl LocalNodeService {
             return Err(busy());
         }
         let (reply, answer) = oneshot::channel();
-        requests.try_send(ClusterRequest { change, reply }).map_err(|_| busy())?;
+        self.requests.try_send(ClusterRequest { change, reply }).map_err(|_| busy())?;
         let answer = timeout(CHANGE_TIMEOUT, last.insert(answer)).await.map_err(|_| busy())?;
         answer.map_err(|_| Status::unavailable("swarmd is stopping: its log says why"))?
     }
@@ -97,5 +110,19 @@ impl LocalNode for LocalNodeService {
     ) -> Result<Response<LeaveClusterResponse>, Status> {
         self.change(ClusterChange::Leave { force: request.get_ref().force }).await?;
         Ok(Response::new(LeaveClusterResponse {}))
+    }
+
+    async fn unlock_manager(
+        &self,
+        request: Request<UnlockManagerRequest>,
+    ) -> Result<Response<UnlockManagerResponse>, Status> {
+        let invalid = |error| {
+            Status::invalid_argument(format!(
+                "{error}: an unlock key is SWMKEY-1- and 43 more characters"
+            ))
+        };
+        let key = trimmed(&request.get_ref().unlock_key).parse().map_err(invalid)?;
+        self.change(ClusterChange::Unlock(key)).await?;
+        Ok(Response::new(UnlockManagerResponse {}))
     }
 }

@@ -1,5 +1,5 @@
-//! The sockets that outlast the role and the cluster of a node: the Docker API, and with `--idle` the
-//! control socket.
+//! The sockets that outlast the role and the cluster of a node: the Docker API, and with `--idle` or after a
+//! locked start the control socket.
 
 use std::{
     future::pending,
@@ -36,6 +36,8 @@ use crate::{
 /// How long a call waits for a node that starts or changes its role.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
+pub(super) const LOCKED: &str = "this manager is locked: run `swarmctl cluster unlock`";
+
 pub(super) struct ProcessSockets {
     /// Removes the file of the Docker API when it is dropped.
     _docker_api: Option<ControlSocket>,
@@ -55,7 +57,7 @@ impl ProcessSockets {
             Some(path) => Some(bind_docker_api(path, configuration).await?),
             None => None,
         };
-        let control = match configuration.idle {
+        let control = match configuration.idle || links.is_locked() {
             true => Some(serve_control(configuration, links, local_node.clone()).await?),
             false => None,
         };
@@ -167,6 +169,7 @@ async fn manager_calls(mut states: watch::Receiver<NodeState>) -> Result<GrpcCal
         NodeState::Idle => Err(Status::failed_precondition(
             "this node has no cluster: run `swarmctl cluster init` or `swarmctl cluster join`",
         )),
+        NodeState::Locked => Err(Status::failed_precondition(LOCKED)),
         NodeState::Changing => Err(Status::unavailable(
             "this node is starting or changing its role: request not executed",
         )),

@@ -128,3 +128,9 @@ impl JsonObject for InitialSpec {
         f.nonzero("AutoLockManagers", &mut config.auto_lock_managers);
     }
 }
+
+impl JsonObject for protocol::swarm::UnlockManagerRequest {
+    fn fields(&mut self, f: &mut Fields<'_>) {
+        f.field("UnlockKey", &mut self.unlock_key);
+    }
+}

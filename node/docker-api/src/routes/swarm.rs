@@ -4,7 +4,10 @@ use axum::response::Response;
 use http::StatusCode;
 use prost::Message;
 use protocol::{
-    swarm::{InitClusterRequest, InitClusterResponse, JoinClusterRequest, LeaveClusterRequest},
+    swarm::{
+        InitClusterRequest, InitClusterResponse, JoinClusterRequest, LeaveClusterRequest,
+        UnlockManagerRequest,
+    },
     unlock_key::UnlockKey,
     wire::{GetUnlockKeyRequest, GetUnlockKeyResponse, KeyRotation, UpdateClusterRequest},
 };
@@ -91,7 +94,7 @@ pub(super) async fn join(call: Call, body: JsonBody) -> Result<()> {
 }
 
 pub(super) async fn leave(call: Call) -> Result<()> {
-    if matches!(call.member().await, Ok(None)) {
+    if matches!(call.member().await, Ok(None)) && !call.is_locked() {
         return Err(Error::unavailable(NO_MEMBER));
     }
     change(&call, "LeaveCluster", LeaveClusterRequest { force: call.flag("force") }).await
@@ -105,8 +108,6 @@ pub(super) async fn unlock_key(call: Call) -> Result<Response> {
     Ok(response::value(StatusCode::OK, &json!({ "UnlockKey": key.unwrap_or_default() })))
 }
 
-/// A `swarmd` manager is never locked.
-pub(super) async fn unlock(call: Call) -> Result<()> {
-    call.control().await?;
-    Err(Error::new(StatusCode::CONFLICT, "swarm is not locked"))
+pub(super) async fn unlock(call: Call, body: JsonBody) -> Result<()> {
+    change(&call, "UnlockManager", body.read::<UnlockManagerRequest>()?).await
 }

@@ -31,6 +31,7 @@ pub(super) async fn ping(call: Call) -> Response {
     let swarm = match &*call.socket.api.config.state.borrow() {
         NodeState::Changing => "pending",
         NodeState::Idle => "inactive",
+        NodeState::Locked => "locked",
         NodeState::Member(member) if member.is_manager => "active/manager",
         NodeState::Member(_) => "active/worker",
     };
@@ -70,6 +71,7 @@ pub(super) async fn info(call: Call) -> Result<Response> {
     let swarm = async {
         let state = match call.member().await {
             Ok(Some(member)) => return swarm(&call, member).await,
+            Ok(None) if call.is_locked() => "locked",
             Ok(None) => "inactive",
             Err(_) => "pending",
         };

@@ -8,6 +8,7 @@ use std::{
 };
 
 use node_os::atomic_file::{MODE_PRIVATE, MODE_PUBLIC, sync_folder, write_durable};
+use protocol::unlock_key::UnlockKey;
 
 const ROOT_CERTIFICATE: &str = "swarm-root-ca.crt";
 const ROOT_KEY: &str = "swarm-root-ca.key";
@@ -23,12 +24,18 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 #[derive(Clone, Debug)]
 pub(super) struct Files {
     folder: PathBuf,
+    /// The keys with which the key file may be locked.
+    pub(super) unlock_keys: Vec<UnlockKey>,
 }
 
 impl Files {
     /// Names the folder without reading it.
     pub(super) fn new(folder: &Path) -> Self {
-        Self { folder: folder.to_owned() }
+        Self::with_keys(folder, Vec::new())
+    }
+
+    pub(super) fn with_keys(folder: &Path, unlock_keys: Vec<UnlockKey>) -> Self {
+        Self { folder: folder.to_owned(), unlock_keys }
     }
 
     pub(super) fn key_path(&self) -> PathBuf {
@@ -79,8 +86,12 @@ impl Files {
     /// installed or the pending certificate.
     pub(super) fn write_pair(&self, certificate_pem: &[u8], key_file: &[u8]) -> io::Result<()> {
         self.replace(PENDING_CERTIFICATE, certificate_pem, MODE_PUBLIC)?;
-        self.replace(KEY, key_file, MODE_PRIVATE)?;
+        self.write_key(key_file)?;
         self.install_certificate()
+    }
+
+    pub(super) fn write_key(&self, key_file: &[u8]) -> io::Result<()> {
+        self.replace(KEY, key_file, MODE_PRIVATE)
     }
 
     /// Renames the pending certificate to its final name.

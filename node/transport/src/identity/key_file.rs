@@ -1,17 +1,21 @@
 //! The file with the node's private key, as PKCS#8 in PEM. Its headers contain the data key of the raft log.
+//! With autolock, both are encrypted.
 
 use std::{collections::BTreeMap, fmt};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use pem::{EncodeConfig, LineEnding, Pem};
 use prost::Message;
-use protocol::wire::{MaybeEncryptedRecord, maybe_encrypted_record::Algorithm};
+use protocol::{unlock_key::UnlockKey, wire::MaybeEncryptedRecord};
 use rand::{RngCore, rngs::OsRng};
 use rustls::pki_types::PrivatePkcs8KeyDer;
+
+use super::key_encryption::{open_private_key, open_record, seal_private_key, seal_record};
 
 const PLAIN: &str = "PRIVATE KEY";
 const ENCRYPTED: &str = "ENCRYPTED PRIVATE KEY";
 const DATA_KEY: &str = "raft-dek";
+const PENDING_KEY: &str = "raft-dek-pending";
 const LOCK_VERSION: &str = "kek-version";
 
 /// The key that encrypts this node's raft log.
@@ -44,10 +48,13 @@ pub struct KeyFile {
     pub key: PrivatePkcs8KeyDer<'static>,
     /// The key of the raft log; `None` on a node that is not a manager.
     pub data_key: Option<DataKey>,
-    /// The version of the cluster object whose unlock key the file is locked with; 0 while
-    /// managers are not locked.
+    /// The next data key, until the whole log is encrypted with it.
+    pub pending_key: Option<DataKey>,
+    /// The key that encrypts the others in the file.
+    pub unlock_key: Option<UnlockKey>,
+    /// The version of the cluster object from which the file has its unlock key, or the lack of one.
     pub lock_version: u64,
-    /// Headers that this version does not know. They are written back unchanged.
+    /// All other headers. Those that this version does not know are written back unchanged.
     pub other: BTreeMap<String, String>,
 }
 
@@ -72,35 +79,68 @@ pub enum KeyFileError {
 }
 
 impl KeyFile {
-    /// Reads the bytes of a key file.
-    pub fn parse(bytes: &[u8]) -> Result<Self, KeyFileError> {
-        let block = pem::parse(bytes).map_err(|_| KeyFileError::Pem)?;
-        match block.tag() {
-            PLAIN => {}
-            ENCRYPTED => return Err(KeyFileError::Locked),
-            _ => return Err(KeyFileError::Kind),
+    /// A file that is not locked.
+    pub(super) fn new(key: PrivatePkcs8KeyDer<'static>, data_key: Option<DataKey>) -> Self {
+        Self {
+            key,
+            data_key,
+            pending_key: None,
+            unlock_key: None,
+            lock_version: 0,
+            other: BTreeMap::new(),
         }
+    }
+
+    /// Reads the bytes of a key file that is not locked.
+    pub fn parse(bytes: &[u8]) -> Result<Self, KeyFileError> {
+        Self::open(bytes, &[])
+    }
+
+    /// Reads the bytes of a key file, which may be locked with one of these keys.
+    pub(super) fn open(bytes: &[u8], unlock_keys: &[UnlockKey]) -> Result<Self, KeyFileError> {
+        let block = pem::parse(bytes).map_err(|_| KeyFileError::Pem)?;
+        let (key, unlock_key) = match block.tag() {
+            PLAIN => (block.contents().to_vec(), None),
+            ENCRYPTED => {
+                let mut tries = unlock_keys
+                    .iter()
+                    .map(|it| Ok((open_private_key(block.contents(), it)?, Some(it))));
+                let found = tries.find(|tried| !matches!(tried, Err(KeyFileError::Locked)));
+                found.unwrap_or(Err(KeyFileError::Locked))?
+            }
+            _ => return Err(KeyFileError::Kind),
+        };
         let mut other: BTreeMap<_, _> = block
             .headers()
             .iter()
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .collect();
-        let data_key = other.remove(DATA_KEY).map(|text| data_key(&text)).transpose()?;
+        let mut take =
+            |name| other.remove(name).map(|text| data_key(&text, unlock_key)).transpose();
+        let (data_key, pending_key) = (take(DATA_KEY)?, take(PENDING_KEY)?);
         let lock_version = match other.remove(LOCK_VERSION) {
             Some(text) => text.parse().map_err(|_| KeyFileError::LockVersion)?,
             None => 0,
         };
-        Ok(Self { key: block.into_contents().into(), data_key, lock_version, other })
+        Ok(Self {
+            key: key.into(),
+            data_key,
+            pending_key,
+            unlock_key: unlock_key.cloned(),
+            lock_version,
+            other,
+        })
     }
 
     /// Adjusts the data key: a node with a raft log keeps its key or gets a new one, a node without a log has
     /// none. When a log is created or deleted, this also removes all headers about the earlier key, including
-    /// those of other versions.
+    /// those of other versions. Only a node with a log is locked.
     pub(super) fn with_data_key(mut self, has_log: bool) -> Self {
         self.data_key = self.data_key.filter(|_| has_log);
         if self.data_key.is_none() {
             self.other.retain(|name, _| !name.starts_with(DATA_KEY));
             self.data_key = has_log.then(DataKey::generate);
+            (self.pending_key, self.unlock_key, self.lock_version) = (None, None, 0);
         }
         self
     }
@@ -109,15 +149,15 @@ impl KeyFile {
     pub fn encode(&self) -> String {
         let mut headers = self.other.clone();
         headers.insert(LOCK_VERSION.to_owned(), self.lock_version.to_string());
-        if let Some(DataKey(bytes)) = &self.data_key {
-            let record = MaybeEncryptedRecord {
-                algorithm: Algorithm::None.into(),
-                data: bytes.to_vec().into(),
-                ..Default::default()
-            };
-            headers.insert(DATA_KEY.to_owned(), STANDARD.encode(record.encode_to_vec()));
+        for (name, key) in [(DATA_KEY, &self.data_key), (PENDING_KEY, &self.pending_key)] {
+            let record = key.as_ref().map(|key| seal_record(key.bytes(), self.unlock_key.as_ref()));
+            headers.extend(record.map(|it| (name.to_owned(), STANDARD.encode(it.encode_to_vec()))));
         }
-        let block = plain_pem(PLAIN, self.key.secret_pkcs8_der());
+        let key = self.key.secret_pkcs8_der();
+        let block = match &self.unlock_key {
+            Some(unlock_key) => plain_pem(ENCRYPTED, &seal_private_key(key, unlock_key)),
+            None => plain_pem(PLAIN, key),
+        };
         let (begin, body) = block.split_once('\n').expect("a PEM block has several lines");
         let headers: String =
             headers.iter().map(|(name, value)| format!("{name}: {value}\n")).collect();
@@ -136,17 +176,10 @@ pub(super) fn private_key_pem(key: &[u8]) -> String {
     plain_pem(PLAIN, key)
 }
 
-fn data_key(text: &str) -> Result<DataKey, KeyFileError> {
+fn data_key(text: &str, unlock_key: Option<&UnlockKey>) -> Result<DataKey, KeyFileError> {
     let bytes = STANDARD.decode(text).map_err(|_| KeyFileError::DataKey)?;
     let record = MaybeEncryptedRecord::decode(&*bytes).map_err(|_| KeyFileError::DataKey)?;
-    match record.algorithm() {
-        Algorithm::None if record.algorithm == Algorithm::None as i32 => {}
-        Algorithm::None => return Err(KeyFileError::DataKey),
-        Algorithm::SecretboxSalsa20Poly1305 | Algorithm::FernetAes128Cbc => {
-            return Err(KeyFileError::Locked);
-        }
-    }
-    <[u8; 32]>::try_from(&*record.data).map(DataKey).map_err(|_| KeyFileError::DataKey)
+    open_record(&record, unlock_key)?.try_into().map(DataKey).map_err(|_| KeyFileError::DataKey)
 }
 
 #[cfg(test)]
@@ -156,12 +189,7 @@ mod tests {
     use super::*;
 
     fn file() -> KeyFile {
-        KeyFile {
-            key: vec![7; 120].into(),
-            data_key: Some(DataKey([9; 32])),
-            lock_version: 0,
-            other: BTreeMap::new(),
-        }
+        KeyFile::new(vec![7; 120].into(), Some(DataKey([9; 32])))
     }
 
     fn parse(text: &str) -> Result<KeyFile, KeyFileError> {
@@ -212,7 +240,7 @@ mod tests {
         let kept = with(own.clone()).with_data_key(true);
         assert_eq!((&kept.data_key, names(&kept).len()), (&own, 4), "the log goes on");
         let demoted = with(own.clone()).with_data_key(false);
-        assert_eq!((&demoted.data_key, demoted.lock_version), (&None, 17));
+        assert_eq!((&demoted.data_key, demoted.lock_version), (&None, 0));
         assert_eq!(names(&demoted), ["made-up", "raft"]);
         let promoted = with(None).with_data_key(true);
         assert!(promoted.data_key.is_some_and(|key| Some(key) != own), "a new log, a new key");
@@ -239,6 +267,28 @@ mod tests {
         assert_eq!(check(&text.replace(PLAIN, ENCRYPTED)), expected);
     }
 
+    /// Docker Engine 20.10.24 has written the file.
+    #[test]
+    fn locked_file_has_the_format_of_docker() {
+        let theirs = include_str!("tests/docker-locked.key");
+        let right: UnlockKey =
+            "SWMKEY-1-2OB9RoXO/nNjAZHkkwYN+PTuQsyLSYSXaoYdhVowISY".parse().unwrap();
+        let (wrong, keys) = ([UnlockKey([1; 32])], [UnlockKey([1; 32]), right]);
+        assert_eq!(KeyFile::open(theirs.as_bytes(), &wrong).err(), Some(KeyFileError::Locked));
+        let read = KeyFile::open(theirs.as_bytes(), &keys).unwrap();
+        rcgen::KeyPair::try_from(&read.key).expect("a private key");
+
+        let ours = read.encode();
+        let [their_der, our_der] =
+            [theirs, &ours].map(|text| pem::parse(text).unwrap().into_contents());
+        // Everything up to the salt.
+        assert_eq!((ours.len(), &our_der[..35]), (theirs.len(), &their_der[..35]));
+        let again = KeyFile::open(ours.as_bytes(), &keys).unwrap();
+        assert!(
+            again.data_key.is_some() && again.data_key == read.data_key && again.key == read.key
+        );
+    }
+
     #[test]
     fn damaged_file_returns_a_specific_error() {
         let text = file().encode();
@@ -263,7 +313,7 @@ mod tests {
             lock_version: u64,
         ) {
             let data_key = data_key.map(DataKey);
-            let file = KeyFile { key: key.into(), data_key, lock_version, other: BTreeMap::new() };
+            let file = KeyFile { lock_version, ..KeyFile::new(key.into(), data_key) };
             let again = parse(&file.encode()).expect("written by us");
             prop_assert_eq!(again.key, file.key);
             prop_assert_eq!(again.data_key, file.data_key);

@@ -7,6 +7,9 @@ mod certificate;
 mod csr;
 mod error;
 mod files;
+mod key_access;
+mod key_changes;
+mod key_encryption;
 mod key_file;
 mod pending_identity;
 mod renewal;
@@ -38,6 +41,7 @@ pub use self::{
         CertificateChain, InvalidCertificate, certificate_expiry, certificates, root_digest,
     },
     error::Error,
+    key_access::KeyFileAccess,
     key_file::{DataKey, KeyFile, KeyFileError},
     pending_identity::PendingIdentity,
     renewal::{Issuer, NodeUpdated, Renew, Renewer, RenewerDependencies, UpdateRoots},
@@ -81,11 +85,9 @@ impl Identity {
         load(files, now)
     }
 
-    /// Reads the identity in a folder; `None` if it has none yet.
+    /// Reads an identity that is not locked; `None` if the folder has none yet.
     pub fn existing(folder: &Path, now: &Timestamp) -> Result<Option<Self>, Error> {
-        let files = Files::new(folder);
-        let is_there = read(&files.key_path())?.is_some();
-        is_there.then(|| load(files, now)).transpose()
+        KeyFileAccess::default().identity(folder, now)
     }
 
     /// Returns the subject of the node's certificate.
@@ -154,12 +156,7 @@ fn bootstrap(files: &Files, now: &Timestamp) -> Result<(), Error> {
         cluster_id: ClusterId::random(&mut OsRng),
     };
     let certificate = root.issue(&key, &subject, NODE_EXPIRY_DEFAULT, now)?;
-    let key_file = KeyFile {
-        key: key.into(),
-        data_key: Some(DataKey::generate()),
-        lock_version: 0,
-        other: Default::default(),
-    };
+    let key_file = KeyFile::new(key.into(), Some(DataKey::generate()));
     let path = files.key_path();
     files
         .write_pair(certificate.as_bytes(), key_file.encode().as_bytes())
@@ -191,11 +188,14 @@ fn load_or_create_root(files: &Files, now: &Timestamp) -> Result<Authority, Erro
     Ok(authority)
 }
 
+fn read_key_file(files: &Files) -> Result<KeyFile, Error> {
+    let path = files.key_path();
+    let bytes = require(read(&path)?, &path)?;
+    KeyFile::open(&bytes, &files.unlock_keys).map_err(|source| Error::Key { path, source })
+}
+
 fn load(files: Files, now: &Timestamp) -> Result<Identity, Error> {
-    let (root_path, key_path) = (files.root_path(), files.key_path());
-    let bytes = require(read(&key_path)?, &key_path)?;
-    let key_file =
-        KeyFile::parse(&bytes).map_err(|source| Error::Key { path: key_path.clone(), source })?;
+    let (root_path, key_file) = (files.root_path(), read_key_file(&files)?);
     let key = KeyPair::try_from(&key_file.key).map_err(Error::PrivateKey)?;
     let chain = certificate_of(&files, &key)?;
     let root_pem = text(read(&root_path)?, &root_path)?;

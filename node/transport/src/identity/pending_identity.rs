@@ -63,12 +63,7 @@ impl PendingIdentity {
         }
         chain.verify_issued(root_pem, now).map_err(invalid)?;
         let is_manager = chain.subject.role == NodeRole::Manager;
-        let key_file = KeyFile {
-            key: self.key.into(),
-            data_key: is_manager.then(DataKey::generate),
-            lock_version: 0,
-            other: Default::default(),
-        };
+        let key_file = KeyFile::new(self.key.into(), is_manager.then(DataKey::generate));
         let failed = |source| Error::File { path: files.key_path(), source };
         files.remove_root_key().map_err(failed)?;
         files.write_root(root_pem).map_err(failed)?;

@@ -17,7 +17,7 @@ use rustls::CertificateError;
 use tokio::sync::watch;
 
 use super::{
-    CertificateChain, Credentials, Error, Identity, InvalidCertificate, KeyFile, authority,
+    CertificateChain, Credentials, Error, Identity, InvalidCertificate, KeyFileAccess, authority,
     certificates, csr, files::Files, load,
 };
 
@@ -42,6 +42,8 @@ pub trait Issuer: Send + Sync + 'static {
 pub struct RenewerDependencies {
     /// The folder with the identity's files.
     pub folder: PathBuf,
+    /// Gives access to them.
+    pub key_access: KeyFileAccess,
     /// Presents the new certificate.
     pub credentials: Arc<Credentials>,
     /// Issues the new certificate.
@@ -146,8 +148,9 @@ impl Renewer {
 
     /// Loads the certificate on disk, which may be newer than the one in use.
     fn load(&mut self, ctx: &mut Context<Self>) {
-        let RenewerDependencies { folder, credentials, environment, .. } = &self.dependencies;
-        let loaded = load(Files::new(folder), &environment.clock.now());
+        let RenewerDependencies { folder, key_access, credentials, environment, .. } =
+            &self.dependencies;
+        let loaded = key_access.with_files(folder, |files| load(files, &environment.clock.now()));
         let loaded = loaded.map_err(RenewalError::from).and_then(|identity| {
             credentials.replace(&identity.chain.certificates, &identity.key_file.key)?;
             Ok(identity.chain)
@@ -378,15 +381,14 @@ impl Handler<NodeUpdated> for Renewer {
 pub(super) async fn renew_certificate(
     dependencies: RenewerDependencies,
 ) -> Result<(Validity, NodeRole), RenewalError> {
-    let RenewerDependencies { folder, credentials, issuer, environment, .. } = dependencies;
+    let RenewerDependencies { folder, key_access, credentials, issuer, environment, .. } =
+        dependencies;
     let key = authority::generate_key().map_err(Error::from)?;
     let csr = csr::signing_request(&key).map_err(Error::from)?;
     let issued = issuer.issue(csr).await.map_err(RenewalError::NotIssued)?;
     let chain = CertificateChain::parse(&issued).map_err(|_| RenewalError::Foreign)?;
     let now = environment.clock.now();
-    // Syncing files must not block the other actors on this thread.
-    let installed = tokio::task::spawn_blocking(move || {
-        let files = Files::new(&folder);
+    let install = move |files: Files| {
         let before = load(files.clone(), &now)?;
         let is_ours = chain.public_key == key.subject_public_key_info()
             && chain.subject.node_id == before.chain.subject.node_id;
@@ -399,16 +401,16 @@ pub(super) async fn renew_certificate(
         verify(&chain, before.root_pem.as_bytes(), &now).map_err(untrusted)?;
         // Only managers have a log.
         let is_manager = chain.subject.role == NodeRole::Manager;
-        let key_file = before.key_file.with_data_key(is_manager);
-        let key_file = KeyFile { key: key.into(), ..key_file };
+        let key_file = before.key_file.with_data_key(is_manager).with_private_key(key.into());
         let path = files.key_path();
         files
             .write_pair(&issued, key_file.encode().as_bytes())
             .map_err(|source| Error::File { path, source })?;
         credentials.replace(&chain.certificates, &key_file.key)?;
         Ok((chain.window, chain.subject.role))
-    });
-    installed.await?
+    };
+    // Syncing files must not block the other actors on this thread.
+    tokio::task::spawn_blocking(move || key_access.with_files(&folder, install)).await?
 }
 
 /// Returns why an issued certificate of this node was rejected.
@@ -429,10 +431,9 @@ async fn install_roots(
     dependencies: RenewerDependencies,
     root_pem: Bytes,
 ) -> Result<bool, RenewalError> {
-    let RenewerDependencies { folder, credentials, environment, .. } = dependencies;
+    let RenewerDependencies { folder, key_access, credentials, environment, .. } = dependencies;
     let now = environment.clock.now();
-    let written = tokio::task::spawn_blocking(move || {
-        let files = Files::new(&folder);
+    let install = move |files: Files| {
         let Identity { chain, root_pem: before, .. } = load(files.clone(), &now)?;
         if before.as_bytes() == root_pem {
             return Ok(false);
@@ -443,6 +444,6 @@ async fn install_roots(
         files.write_root(&root_pem).map_err(|source| Error::File { path, source })?;
         credentials.trust(&roots)?;
         Ok(true)
-    });
-    written.await?
+    };
+    tokio::task::spawn_blocking(move || key_access.with_files(&folder, install)).await?
 }

@@ -69,13 +69,9 @@ pub enum Error {
     /// No manager is known.
     #[error("no raft state and no known manager: pass --join-addr, or restore the raft directory")]
     NoManager,
-    /// The cluster requires encrypted manager keys (autolock), which this version does not support.
-    #[error(
-        "the managers of this cluster are locked (autolock), which this version cannot do: turn that off \
-         with `docker swarm update --autolock=false`, or let this node be a worker with `docker node \
-         demote`"
-    )]
-    Locked,
+    /// The key file cannot be locked with the unlock key of the cluster.
+    #[error("cannot lock the key file")]
+    Lock(#[source] identity::Error),
     /// The clock skew is so large that no certificate would be valid.
     #[error("clock skew: this machine's clock is {skew}; synchronize it and try again")]
     Clock {
@@ -128,7 +124,7 @@ impl Error {
             | Self::Issued(_)
             | Self::Tls(_)
             | Self::NoManager
-            | Self::Locked
+            | Self::Lock(_)
             | Self::Clock { .. } => false,
         }
     }

@@ -19,8 +19,8 @@ use protocol::{
     id::NodeId,
     token::JoinToken,
     wire::{
-        GetNodeRequest, GetRootCaCertificateRequest, GetUnlockKeyRequest, JoinRequest,
-        LeaveRequest, RaftMember, ca_client::CaClient, control_client::ControlClient,
+        GetNodeRequest, GetRootCaCertificateRequest, GetUnlockKeyRequest, GetUnlockKeyResponse,
+        JoinRequest, LeaveRequest, RaftMember, ca_client::CaClient, control_client::ControlClient,
         raft_membership_client::RaftMembershipClient,
     },
 };
@@ -170,18 +170,20 @@ pub struct JoinedMember {
     pub members: Vec<GroupMember>,
 }
 
-/// Adds this manager, which has an empty log, to the raft group. Tries all `managers` in turn.
+/// Adds this manager, which has an empty log, to the raft group. Tries all `managers` in turn. `lock` gets the
+/// unlock key before the log has any content.
 pub async fn join_raft_group(
     managers: &[String],
     node_id: &NodeId,
     own_address: &str,
     tls: Arc<ClientConfig>,
+    lock: impl Fn(&GetUnlockKeyResponse) -> Result<(), crate::identity::Error> + Send + Sync,
 ) -> Result<JoinedMember, Error> {
     let mut last = None;
     for attempt in 0..MEMBER_TRIES {
         for manager in managers {
             let member = async {
-                check_unlocked(manager, tls.clone()).await?;
+                lock(&unlock_key(manager, tls.clone()).await?).map_err(Error::Lock)?;
                 leave(manager, node_id, tls.clone()).await?;
                 let mut request = join_request(own_address);
                 request
@@ -191,7 +193,6 @@ pub async fn join_raft_group(
             };
             match member.await {
                 Ok(member) => return Ok(member),
-                Err(Error::Locked) => return Err(Error::Locked),
                 Err(error) => {
                     let text = error_chain(&error);
                     tracing::warn!(error = text, "raft join failed, retrying");
@@ -206,14 +207,12 @@ pub async fn join_raft_group(
     Err(last.unwrap_or(Error::NoManager))
 }
 
-/// Fails if managers have to encrypt their keys: this one would write its own in plain text.
-async fn check_unlocked(manager: &str, tls: Arc<ClientConfig>) -> Result<(), Error> {
+async fn unlock_key(manager: &str, tls: Arc<ClientConfig>) -> Result<GetUnlockKeyResponse, Error> {
     let connection = dial(manager, ExpectedPeer::Manager, tls).await?;
     let mut authority = CaClient::new(connection.channel);
     let asked = timeout(JOIN_TIMEOUT, authority.get_unlock_key(GetUnlockKeyRequest {})).await;
     match asked.map_err(|_| Error::Timeout { address: manager.to_owned() })? {
-        Ok(key) if key.get_ref().unlock_key.is_empty() => Ok(()),
-        Ok(_) => Err(Error::Locked),
+        Ok(key) => Ok(key.into_inner()),
         Err(status) => Err(Error::refused(manager, &status)),
     }
 }

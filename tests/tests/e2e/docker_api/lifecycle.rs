@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::{IdleNode, await_status, get, request};
 use crate::{
+    autolock::await_key,
     daemon::{Daemon, Place, eventually, swarmctl},
     fleet::lasting,
     swarm,
@@ -114,13 +115,32 @@ fn leave_is_completed_after_a_crash_and_after_a_failed_join() {
 }
 
 #[test]
+fn locked_manager_is_unlocked_through_the_docker_api() {
+    let mut node = IdleNode::start(Place::here("m"));
+    let socket = node.socket();
+    let post = |path: &str, body: Value| {
+        request(&socket, &format!("POST /swarm/{path}"), &body.to_string()).expect("an answer").0
+    };
+    assert_eq!(post("init", json!({ "ListenAddr": "127.0.0.1:0", "AutoLockManagers": true })), 200);
+    let key = get(&socket, "/swarm/unlockkey");
+    await_key(&node.0, key["UnlockKey"].as_str().expect("a key"));
+    node.restart();
+    assert_eq!(state(&node), "locked");
+    assert!(await_status(&socket, "GET /nodes", 503).contains("needs to be unlocked"));
+    let wrong = json!({ "UnlockKey": format!("SWMKEY-1-{}", "A".repeat(43)) });
+    assert_eq!([post("unlock", wrong), post("leave?force=1", json!({}))], [401, 503]);
+    assert_eq!([post("unlock", key.clone()), post("unlock", key)], [200, 409]);
+    assert_eq!(get(&socket, "/swarm")["Spec"]["EncryptionConfig"]["AutoLockManagers"], true);
+}
+
+#[test]
 fn init_with_a_setting_that_is_not_supported_leaves_no_cluster() {
     let node = IdleNode::start(Place::here("m"));
     let init = |body: Value| {
         request(&node.socket(), "POST /swarm/init", &body.to_string()).expect("an answer")
     };
-    let (status, body) = init(json!({ "AutoLockManagers": true }));
-    assert!(status == 501 && body.contains("cannot lock"), "{status} {body}");
+    let (status, body) = init(json!({ "Spec": { "CAConfig": { "ForceRotate": 1 } } }));
+    assert!(status == 501 && body.contains("another root"), "{status} {body}");
     assert_eq!(state(&node), "inactive");
     assert_eq!(
         init(json!({ "Spec": { "Orchestration": { "TaskHistoryRetentionLimit": 2 } } })).0,

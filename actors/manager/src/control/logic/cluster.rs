@@ -12,6 +12,7 @@ use protocol::{
     token::{InvalidToken, JoinToken},
     wire::{ClusterSpec, KeyRotation, NodeRole, RootCa},
 };
+use protocol::{unlock_key::UnlockKey, wire::EncryptionKey};
 use rand::{CryptoRng, RngCore};
 
 use super::node;
@@ -33,7 +34,7 @@ pub fn get<'a>(view: &'a View, id: &str) -> Result<&'a Arc<Cluster>, Error> {
 ///
 /// The update also drops removed nodes whose certificates expired long before `now`.
 ///
-/// Another root certificate, external CAs and locked managers are not supported. The update rejects them
+/// Another root certificate and external CAs are not supported. The update rejects them
 /// instead of ignoring them, so that no client assumes a change that did not happen.
 pub fn update(
     transaction: &mut Transaction,
@@ -46,7 +47,7 @@ pub fn update(
 ) -> Result<(), Error> {
     let stored = get(transaction, id)?.clone();
     let mut spec = valid.into_spec();
-    check_supported(&stored.spec, &spec, rotation)?;
+    check_supported(&stored.spec, &spec)?;
     check_expiry(transaction, &stored.spec, &spec)?;
     if let (Some(config), Some(before)) = (&mut spec.ca_config, &stored.spec.ca_config) {
         // Responses omit both fields, so a client that sends back the spec that it read leaves them out.
@@ -56,6 +57,7 @@ pub fn update(
     // A client that does not know these settings must not switch them on.
     spec.exec = spec.exec.or(stored.spec.exec);
     spec.task_docker_api = spec.task_docker_api.or(stored.spec.task_docker_api);
+    spec.data_key_request = spec.data_key_request.min(version).max(stored.spec.data_key_request);
     let mut tokens = stored.root_ca.join_tokens.clone().unwrap_or_default();
     if rotation.worker_join_token {
         tokens.worker = rotated(&tokens.worker, random)?;
@@ -66,21 +68,14 @@ pub fn update(
     let mut cluster = Cluster::clone(&stored);
     cluster.meta.version = version;
     let rest = Arc::make_mut(&mut cluster.rest);
-    if !locks_managers(&spec) {
-        // SwarmKit's managers stay locked as long as the cluster has an unlock key.
-        rest.unlock_keys.retain(|key| key.subsystem != MANAGER_KEYS);
-    }
+    set_unlock_key(&mut rest.unlock_keys, &spec, rotation.manager_unlock_key, random)?;
     node::prune(&mut rest.blacklisted_certificates, now, node::REMOVED_NODES_MAX);
     cluster.spec = Arc::new(spec);
     cluster.root_ca = Arc::new(RootCa { join_tokens: Some(tokens), ..(*stored.root_ca).clone() });
     Ok(transaction.update(cluster)?)
 }
 
-fn check_supported(
-    before: &ClusterSpec,
-    after: &ClusterSpec,
-    rotation: KeyRotation,
-) -> Result<(), Error> {
+fn check_supported(before: &ClusterSpec, after: &ClusterSpec) -> Result<(), Error> {
     let refuse = |text: &str| Err(Error::Unimplemented(text.to_owned()));
     let old = before.ca_config.clone().unwrap_or_default();
     let new = after.ca_config.clone().unwrap_or_default();
@@ -94,16 +89,32 @@ fn check_supported(
             "this version signs with its own root certificate, not through external CAs",
         );
     }
-    // A SwarmKit leader may have locked the managers. All other settings can still be changed.
-    let locks = locks_managers(after) && !locks_managers(before);
-    if locks || rotation.manager_unlock_key {
-        return refuse("this version cannot lock its managers");
-    }
     Ok(())
 }
 
-fn locks_managers(spec: &ClusterSpec) -> bool {
-    spec.encryption_config.is_some_and(|config| config.auto_lock_managers)
+/// Managers lock their keys as long as the cluster has an unlock key.
+fn set_unlock_key(
+    keys: &mut Vec<EncryptionKey>,
+    spec: &ClusterSpec,
+    rotates: bool,
+    random: &mut (impl RngCore + CryptoRng),
+) -> Result<(), Error> {
+    let locks = spec.encryption_config.is_some_and(|config| config.auto_lock_managers);
+    if rotates && !locks {
+        let text = "the cluster has no unlock key to rotate: turn autolock on";
+        return Err(Error::FailedPrecondition(text.to_owned()));
+    }
+    keys.retain(|key| key.subsystem != MANAGER_KEYS || locks && !rotates);
+    if locks && keys.iter().all(|key| key.subsystem != MANAGER_KEYS) {
+        let mut key = vec![0; size_of::<UnlockKey>()];
+        random.fill_bytes(&mut key);
+        keys.push(EncryptionKey {
+            subsystem: MANAGER_KEYS.into(),
+            key: key.into(),
+            ..Default::default()
+        });
+    }
+    Ok(())
 }
 
 /// Rejects a certificate validity that is too short for SwarmKit's managers: as leaders, they would reject

@@ -137,15 +137,26 @@ fn unsupported_settings_are_rejected() {
     check(authority(|config| config.signing_ca_cert = "-----BEGIN X".into()), rotation);
     check(authority(|config| config.force_rotate = 1), rotation);
     check(authority(|config| config.signing_ca_cert = "no block".into()), "done");
-    check(
-        spec(|spec| {
-            spec.encryption_config = Some(EncryptionConfig { auto_lock_managers: true });
-        }),
-        "UI: this version cannot lock its managers",
-    );
 }
 
-/// A SwarmKit leader can lock the managers.
+#[test]
+fn unlock_key_is_created_kept_and_rotated() {
+    let locked =
+        spec(|spec| spec.encryption_config = Some(EncryptionConfig { auto_lock_managers: true }));
+    let key = |view: &View| actors_security::ca::logic::calls::unlock_key(view).unwrap().unlock_key;
+    let version = |view: &View| found(view).meta.version;
+    let first = update(&stored(), 1, locked.clone(), KeyRotation::default()).unwrap();
+    assert_eq!(key(&first).len(), 32);
+    let mut cluster = found(&first).clone();
+    Arc::make_mut(&mut cluster.rest).unlock_keys[1].key = vec![7; 32].into();
+    let view = write(&first, |transaction| transaction.update(cluster)).unwrap();
+    for rotates in [false, true] {
+        let rotation = KeyRotation { manager_unlock_key: rotates, ..KeyRotation::default() };
+        let next = update(&view, version(&view), locked.clone(), rotation).unwrap();
+        assert_eq!((key(&next).len(), key(&next) != key(&view)), (32, rotates));
+    }
+}
+
 #[test]
 fn cluster_with_locked_managers_can_be_updated_and_unlocked() {
     let mut cluster = found(&stored()).clone();

@@ -98,6 +98,7 @@ fn renews(test: impl AsyncFnOnce(&Node)) {
         let dependencies = RenewerDependencies {
             folder: world.folder.path().to_owned(),
             credentials: credentials.clone(),
+            key_access: Default::default(),
             role: watch::channel(NodeRole::Manager).0,
             issuer: desk.clone(),
             environment: Environment { clock, entropy: Entropy::new(3) },
@@ -399,7 +400,8 @@ fn demotion_removes_the_data_key() {
     renews(async |node @ Node { world, desk, dependencies, .. }| {
         let mut key_file = node.key_file();
         let first = key_file.data_key.clone();
-        for name in ["raft-dek-pending", "raft-dek-needs-rotation", "made-up"] {
+        key_file.pending_key.clone_from(&first);
+        for name in ["raft-dek-needs-rotation", "made-up"] {
             key_file.other.insert(name.to_owned(), "noted".to_owned());
         }
         world.write("swarm-node.key", key_file.encode());
@@ -408,7 +410,7 @@ fn demotion_removes_the_data_key() {
         node.named(NodeRole::Worker, false).await;
         until("a worker", || *dependencies.role.borrow() == NodeRole::Worker).await;
         let demoted = node.key_file();
-        assert_eq!(demoted.data_key, None);
+        assert_eq!(demoted.data_keys(), []);
         assert_eq!(demoted.other.keys().collect::<Vec<_>>(), ["made-up"], "that is not the log's");
         desk.node.store(manager);
         node.named(NodeRole::Manager, false).await;

@@ -4,8 +4,8 @@ use prost_types::Duration;
 use protocol::{
     objects::Cluster,
     wire::{
-        self, CaConfig, ClusterSpec, DispatcherConfig, Driver, EncryptionConfig, ExternalCa,
-        KeyRotation, OrchestrationConfig, TaskDefaults,
+        self, CaConfig, ClusterSpec, DispatcherConfig, Driver, ExternalCa, KeyRotation,
+        OrchestrationConfig, TaskDefaults,
     },
 };
 use rand::{SeedableRng, rngs::StdRng};
@@ -99,18 +99,10 @@ const ROWS: &[Row<Asked>] = &[
         "UI: this version signs with its own root certificate, not through external CAs",
     ),
     row(
-        "autolock: not offered",
-        "lock",
-        |asked| {
-            asked.spec.encryption_config = Some(EncryptionConfig { auto_lock_managers: true });
-        },
-        "UI: this version cannot lock its managers",
-    ),
-    row(
-        "unlock key: not offered",
+        "unlock key without autolock",
         "lock.key",
         |asked| asked.rotation.manager_unlock_key = true,
-        "UI: this version cannot lock its managers",
+        "FP: the cluster has no unlock key to rotate: turn autolock on",
     ),
 ];
 
