@@ -123,8 +123,15 @@ pub(crate) struct InitialSpec(pub(crate) wire::ClusterSpec);
 
 impl JsonObject for InitialSpec {
     fn fields(&mut self, f: &mut Fields<'_>) {
+        let before = self.0.clone();
         f.field("Spec", &mut self.0);
+        // The docker CLI sends both without their flags, also for a cluster that keeps its data.
+        let defaults = self.0.task_defaults.get_or_insert_default();
+        defaults.log_driver =
+            defaults.log_driver.take().or(before.task_defaults.and_then(|it| it.log_driver));
         let config = self.0.encryption_config.get_or_insert_default();
+        config.auto_lock_managers |=
+            before.encryption_config.is_some_and(|it| it.auto_lock_managers);
         f.nonzero("AutoLockManagers", &mut config.auto_lock_managers);
     }
 }

@@ -317,3 +317,18 @@ fn requests_are_read_as_docker_reads_them() {
     let error = read::<wire::NodeSpec>(&json!({ "Availability": "active" })).unwrap_err();
     assert_eq!(error.to_string(), "invalid Role: \"\"");
 }
+
+#[test]
+fn forced_init_keeps_autolock_and_the_log_driver() {
+    let stored = json!({
+        "TaskDefaults": { "LogDriver": { "Name": "local" } }, "EncryptionConfig": { "AutoLockManagers": true },
+    });
+    let mut spec = InitialSpec(read(&stored).unwrap());
+    let sent = json!({ "TaskDefaults": {}, "EncryptionConfig": { "AutoLockManagers": false } });
+    spec.read(&json!({ "ForceNewCluster": true, "AutoLockManagers": false, "Spec": sent }))
+        .unwrap();
+    let shown = to_value(spec.0);
+    for key in ["TaskDefaults", "EncryptionConfig"] {
+        assert_eq!(shown[key], stored[key]);
+    }
+}
