@@ -93,7 +93,7 @@ impl KeyKeeper {
                 sleep(PAUSE).await;
                 continue;
             };
-            // A manager that catches up passes through keys that nobody has kept.
+            // A manager that catches up passes through keys that the operator may have discarded.
             sleep(PAUSE).await;
             if self.inputs().as_ref() != Some(&inputs) {
                 continue;

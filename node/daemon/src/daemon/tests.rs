@@ -204,7 +204,7 @@ async fn renew_under_load(nodes: &[Reached]) {
     let reads = join_all(
         ports.iter().map(|port| load(&is_over, async move |_| read(port.channel.clone()).await)),
     );
-    let needs_new_private_key = async {
+    let renewals = async {
         let each = nodes.iter().map(async |node| {
             for _ in 0..RENEWALS {
                 node.renew().await;
@@ -213,7 +213,7 @@ async fn renew_under_load(nodes: &[Reached]) {
         join_all(each).await;
         is_over.store(true, Ordering::Relaxed);
     };
-    let ((), writes, reads) = tokio::join!(needs_new_private_key, writes, reads);
+    let ((), writes, reads) = tokio::join!(renewals, writes, reads);
     for calls in writes.iter().chain(&reads) {
         assert!(*calls > RENEWALS, "{writes:?} {reads:?}");
     }

@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn address_that_nobody_has_named_is_not_saved() {
+    fn default_address_is_not_saved() {
         let settings =
             ClusterSettings::of_init(&Default::default(), &flags(), Default::default()).unwrap();
         assert!(settings.apply(&flags()).advertise_remote_api.is_some());
