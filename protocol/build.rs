@@ -21,6 +21,7 @@ const FILES: &[&str] = &[
     "docker/swarmkit/v1/watch.proto",
     "raftpb/raft.proto",
     "swarm/v1/advisor.proto",
+    "swarm/v1/backup.proto",
     "swarm/v1/diagnostics.proto",
     "swarm/v1/doubt.proto",
     "swarm/v1/exec.proto",
@@ -28,6 +29,7 @@ const FILES: &[&str] = &[
     "swarm/v1/ingress.proto",
     "swarm/v1/local_node.proto",
     "swarm/v1/networks.proto",
+    "swarm/v1/operator.proto",
     "swarm/v1/options.proto",
     "swarm/v1/placement.proto",
     "swarm/v1/updates.proto",
@@ -38,6 +40,7 @@ const FILES: &[&str] = &[
 /// The files that define this project's own services.
 const OWN: &[&str] = &[
     "swarm/v1/advisor.proto",
+    "swarm/v1/backup.proto",
     "swarm/v1/diagnostics.proto",
     "swarm/v1/doubt.proto",
     "swarm/v1/exec.proto",
@@ -45,6 +48,7 @@ const OWN: &[&str] = &[
     "swarm/v1/ingress.proto",
     "swarm/v1/local_node.proto",
     "swarm/v1/networks.proto",
+    "swarm/v1/operator.proto",
     "swarm/v1/placement.proto",
     "swarm/v1/updates.proto",
     "swarm/v1/viewer.proto",
@@ -115,9 +119,17 @@ fn row(method: &MethodDescriptor, access: &DynamicMessage) -> Result<String, Box
             other => return Err(format!("{name}: no role is called {other}").into()),
         });
     }
+    let operator = access.get_field_by_name("operator").ok_or("the field is defined")?;
+    let operator = match operator.as_str().unwrap_or_default() {
+        "" => "None",
+        "viewer" => "Some(OperatorRole::Viewer)",
+        "deployer" => "Some(OperatorRole::Deployer)",
+        "admin" => "Some(OperatorRole::Admin)",
+        other => return Err(format!("{name}: no role of operators is called {other}").into()),
+    };
     writeln!(
         row,
-        "], allows_anonymous: {}, is_leader_only: {}, is_read_only: {}, client_streaming: {}, \
+        "], operator: {operator}, allows_anonymous: {}, is_leader_only: {}, is_read_only: {}, client_streaming: {}, \
          server_streaming: {} }},",
         flag("anybody").ok_or("the field is defined")?,
         flag("leader").ok_or("the field is defined")?,

@@ -12,7 +12,7 @@ use crate::{
 
 const NAME: &str = "swarmctl";
 
-/// Manage a cluster through the control socket of one of its managers.
+/// Manage a cluster through the control socket of a manager, or as an operator.
 #[derive(Parser)]
 // The last occurrence of a repeated flag wins.
 #[command(name = NAME, arg_required_else_help = true, args_override_self = true)]
@@ -27,7 +27,7 @@ pub(crate) struct Arguments {
 #[derive(Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "one value, read once from the command line")]
 pub(crate) enum Command {
-    /// Manage the cluster and its join tokens
+    /// Manage the cluster, its certificates, operators and backups
     #[command(subcommand, arg_required_else_help = true, visible_alias = "swarm")]
     Cluster(cluster::Command),
     /// Generate a shell completion script

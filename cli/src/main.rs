@@ -1,4 +1,4 @@
-//! `swarmctl`: controls a cluster through the control socket of one of its managers.
+//! `swarmctl`: controls a cluster through the control socket of a manager, or as an operator over the network.
 //!
 //! Each top-level command has its own module. Results go to standard output, errors and warnings to standard
 //! error. Every error ends with exit code 255; `task exec` otherwise ends with that of its command.

@@ -20,7 +20,7 @@ use node::{
     dev::{self, sample},
     executor::docker::socket_keeper,
     join::arguments::without_tokens,
-    lifecycle, shim,
+    lifecycle, recovery, shim,
 };
 use tokio::{
     runtime::Builder,
@@ -99,6 +99,10 @@ fn run(Arguments { configuration, command }: Arguments) -> Result<()> {
                 Box::pin(dev::run(configuration, options, asked, at_once)).await
             }
             Some(Command::Bench(options)) => bench::run(*options, asked_to_end(&ENDS_BY)?).await,
+            Some(Command::Restore(options)) => {
+                Box::pin(recovery::restore(options, &configuration)).await
+            }
+            Some(Command::Inspect(options)) => Box::pin(recovery::inspect(options)).await,
             Some(Command::SampleHttp(options)) => {
                 sample::serve(options, asked_to_end(&ENDS_BY)?).await
             }

@@ -1,6 +1,8 @@
 //! Which roles may call each RPC, whether only the leader answers it, and whether it only reads;
 //! generated from the options in the `.proto` files.
 
+use crate::operator::OperatorRole;
+
 /// The role in a node's certificate (its organisational unit).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
@@ -17,6 +19,8 @@ pub struct Rpc {
     pub path: &'static str,
     /// The roles that may call it over the network.
     pub roles: &'static [Role],
+    /// The lowest role of an operator that may call it.
+    pub operator: Option<OperatorRole>,
     /// Whether anonymous clients may call it, too.
     pub allows_anonymous: bool,
     /// Whether only the leader answers; other managers forward the call.

@@ -65,6 +65,8 @@ mod bugs {
         RemovedStillServed,
         /// Join tokens are not compared.
         AnyTokenLetsIn,
+        /// A root rotation does not wait for the nodes.
+        RootReplacedEarly,
         /// A node is DOWN after one period without a heartbeat.
         GraceTooShort,
         /// The leader never suspects a partition.

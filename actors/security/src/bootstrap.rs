@@ -60,6 +60,8 @@ pub struct BootstrapConfig {
     pub root_pem: Bytes,
     /// The private key of the root certificate, as PEM. The cluster object stores it from then on.
     pub root_key_pem: Bytes,
+    /// The certificate of the first manager, in PEM.
+    pub node_certificate: Bytes,
     /// The digest of `root_pem`.
     pub root_digest: RootDigest,
     /// The join token for workers.
@@ -125,8 +127,7 @@ pub fn create_default_objects(
     let is_removed = removed.is_some_and(|ids| ids.contains_key(node_id.as_str()));
     // A removed manager may lead until raft has removed it too.
     if transaction.node(node_id).is_none() && !is_removed {
-        let availability = founding.map(|founding| founding.settings.availability);
-        transaction.create(Node::from(first_manager(node_id, availability.unwrap_or_default())))?;
+        transaction.create(Node::from(first_manager(node_id, founding)))?;
     }
     Ok(())
 }
@@ -208,7 +209,8 @@ fn predefined(id: &NetworkId, name: &str) -> wire::Network {
 }
 
 /// Returns the node object of the first manager, which did not join through another one.
-fn first_manager(node_id: &NodeId, availability: node_spec::Availability) -> wire::Node {
+fn first_manager(node_id: &NodeId, founding: Option<&BootstrapConfig>) -> wire::Node {
+    let availability = founding.map(|it| it.settings.availability).unwrap_or_default();
     wire::Node {
         id: node_id.to_string(),
         spec: Some(NodeSpec {
@@ -224,6 +226,7 @@ fn first_manager(node_id: &NodeId, availability: node_spec::Availability) -> wir
                 ..Default::default()
             }),
             cn: node_id.to_string(),
+            certificate: founding.map(|it| it.node_certificate.clone()).unwrap_or_default(),
             ..Default::default()
         }),
         role: NodeRole::Manager.into(),
@@ -255,6 +258,7 @@ pub mod testing {
             cluster_id: "cluster1".into(),
             root_pem: Bytes::from_static(b"certificate"),
             root_key_pem: Bytes::from_static(b"key"),
+            node_certificate: Bytes::new(),
             root_digest: digest,
             worker_token: JoinToken::generate(digest, &mut random),
             manager_token: JoinToken::generate(digest, &mut random),

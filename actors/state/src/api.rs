@@ -1,6 +1,6 @@
 //! What the calls of all services have in common: the identity of their caller, and their errors.
 
-use protocol::{id::NodeId, wire::NodeRole};
+use protocol::{id::NodeId, operator::OperatorRole, wire::NodeRole};
 
 use crate::store;
 
@@ -20,16 +20,23 @@ pub enum Caller {
     /// A node of this cluster whose certificate has expired or is not valid yet. It can only renew
     /// the certificate.
     Expired(NodeId),
+    /// An operator whose key is in the store.
+    Operator {
+        /// Its name.
+        name: String,
+        /// Its role.
+        role: OperatorRole,
+    },
     /// An anonymous client.
     Anonymous,
 }
 
 impl Caller {
-    /// Returns the ID of the calling node; `None` for an anonymous client.
+    /// Returns the ID of the calling node; `None` for an operator or an anonymous client.
     pub fn node(&self) -> Option<&NodeId> {
         match self {
             Self::LocalNode(id) | Self::Node { id, .. } | Self::Expired(id) => Some(id),
-            Self::Anonymous => None,
+            Self::Operator { .. } | Self::Anonymous => None,
         }
     }
 }

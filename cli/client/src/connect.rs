@@ -1,7 +1,7 @@
-//! The connection to a manager: HTTP/2 inside TLS on a Unix socket.
+//! The connection to a manager: HTTP/2 inside TLS.
 //!
-//! Access to the socket is full access to the cluster, so the client verifies nothing and accepts any manager
-//! certificate.
+//! Access to the control socket is full access to the cluster, so the client verifies nothing there and accepts
+//! any manager certificate.
 
 use std::{
     io,
@@ -28,17 +28,27 @@ use rustls::{
     crypto::{CryptoProvider, ring},
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
-use tokio::{net::UnixStream, time::timeout};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::UnixStream,
+    time::timeout,
+};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tonic::{
     Status, Streaming,
     transport::{Channel, Endpoint},
 };
 
-use crate::error::{self, Error};
+use crate::{
+    context::OperatorContext,
+    error::{self, Error},
+};
 
 /// The timeout of the TLS handshake. The manager is on the same machine.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
+
+/// How often a manager on another machine is pinged, and how long it may take to answer.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The maximum size of a response: a list of all objects is one message.
 pub const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
@@ -62,11 +72,19 @@ pub struct Client {
     pub updates: UpdatesClient<Channel>,
     watch: WatchClient<Channel>,
     pub channel: Channel,
-    /// The ID of the node behind the socket; empty if its certificate does not name it.
+    /// The ID of the manager; empty if its certificate does not name it.
     pub node_id: String,
     /// Whether names are shown instead of IDs.
     pub resolve: bool,
-    socket: PathBuf,
+    pub(crate) target: Target,
+}
+
+/// What a client connects to.
+#[derive(Clone)]
+pub(crate) enum Target {
+    Socket(PathBuf),
+    /// The file is not read again: it may be a pipe.
+    Context(PathBuf, Box<OperatorContext>),
 }
 
 impl Client {
@@ -74,13 +92,22 @@ impl Client {
     /// With `resolve`, names are shown instead of IDs.
     pub async fn open(path: &Path, resolve: bool) -> Result<Self, Error> {
         let stream = UnixStream::connect(path).await.map_err(|error| unreachable(path, &error))?;
-        let stream = timeout(HANDSHAKE_MAX, secure(stream))
+        let stream = timeout(HANDSHAKE_MAX, async { secure(stream, unverified()?).await })
             .await
             .map_err(|_| silent(path))?
             .map_err(|error| not_a_manager(path, &error))?;
+        let target = Target::Socket(path.to_owned());
+        Self::over(stream, target, resolve).await.map_err(|error| not_a_manager(path, &error))
+    }
+
+    pub(crate) async fn over(
+        stream: TlsStream<impl AsyncRead + AsyncWrite + Send + Unpin + 'static>,
+        target: Target,
+        resolve: bool,
+    ) -> Result<Self, tonic::transport::Error> {
         let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let node_id = certificates.first().and_then(|one| common_name(one)).unwrap_or_default();
-        let channel = channel(stream).await.map_err(|error| not_a_manager(path, &error))?;
+        let channel = channel(stream, &target).await?;
         Ok(Self {
             control: ControlClient::new(channel.clone())
                 .max_decoding_message_size(ANSWER_BYTES_MAX),
@@ -97,13 +124,18 @@ impl Client {
             channel,
             node_id,
             resolve,
-            socket: path.to_owned(),
+            target,
         })
     }
 
     /// Replaces the connection, for instance after a restart of the daemon.
     pub async fn reopen(&mut self) -> Result<(), Error> {
-        *self = Self::open(&self.socket, self.resolve).await?;
+        *self = match self.target.clone() {
+            Target::Socket(path) => Self::open(&path, self.resolve).await?,
+            Target::Context(path, context) => {
+                Box::pin(Self::open_remote(&path, *context, self.resolve)).await?
+            }
+        };
         Ok(())
     }
 
@@ -143,27 +175,43 @@ fn common_name(certificate: &[u8]) -> Option<String> {
     String::from_utf8(rest.get(..usize::from(*length))?.to_vec()).ok()
 }
 
-async fn secure(stream: UnixStream) -> io::Result<TlsStream<UnixStream>> {
+fn unverified() -> io::Result<ClientConfig> {
     let provider = Arc::new(ring::default_provider());
-    let mut config = ClientConfig::builder_with_provider(provider.clone())
+    Ok(ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Unverified(provider)))
-        .with_no_client_auth();
+        .with_no_client_auth())
+}
+
+pub(crate) async fn secure<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: S,
+    mut config: ClientConfig,
+) -> io::Result<TlsStream<S>> {
     config.alpn_protocols = vec![b"h2".to_vec()];
     let name = ServerName::try_from("swarm-manager").map_err(io::Error::other)?;
     TlsConnector::from(Arc::new(config)).connect(name, stream).await
 }
 
 /// Wraps a connection that is already open; the channel never opens another.
-async fn channel(stream: TlsStream<UnixStream>) -> Result<Channel, tonic::transport::Error> {
+async fn channel(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    target: &Target,
+) -> Result<Channel, tonic::transport::Error> {
     let mut stream = Some(TokioIo::new(stream));
     let connector = tower::service_fn(move |_| {
         let stream = stream.take();
         async move { stream.ok_or_else(|| io::Error::other("the manager closed the connection")) }
     });
-    Endpoint::from_static("http://swarm-manager").connect_with_connector(connector).await
+    let endpoint = Endpoint::from_static("http://swarm-manager");
+    let endpoint = match target {
+        Target::Socket(_) => endpoint,
+        Target::Context(..) => endpoint
+            .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
+            .keep_alive_timeout(KEEPALIVE_INTERVAL),
+    };
+    endpoint.connect_with_connector(connector).await
 }
 
 /// The error for a socket that accepts no connection, with the remedy.

@@ -2,6 +2,7 @@
 //! It prints nothing and knows no flags. `swarmctl` is built on it.
 
 pub mod connect;
+pub mod context;
 pub mod convergence;
 pub mod diff;
 pub mod drain;
@@ -13,6 +14,7 @@ pub mod listing;
 pub mod logs;
 pub mod object;
 pub mod payload;
+mod remote;
 pub mod resolve;
 pub mod retry;
 pub mod task_name;

@@ -30,9 +30,12 @@ pub(crate) struct UpdateCluster {
     /// Allow `task exec`; --exec=false also ends open sessions [default: true]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     exec: Option<bool>,
-    /// External certificate authorities (protocol=cfssl,url=...)
+    /// External certificate authorities (protocol=cfssl,url=...[,cacert=FILE])
     #[arg(long, allow_hyphen_values = true)]
     external_ca: Option<Vec<Authority>>,
+    /// Remove all external certificate authorities
+    #[arg(long, conflicts_with = "external_ca")]
+    no_external_ca: bool,
     /// Interval between the heartbeats of a node
     #[arg(long, visible_alias = "dispatcher-heartbeat")]
     #[arg(allow_hyphen_values = true, value_parser = value::duration)]
@@ -108,6 +111,7 @@ impl UpdateCluster {
             manager_unlock_key: self.rotate_unlock_key,
         };
         let external = self.external_ca.map(|all| all.into_iter().map(|one| one.0).collect());
+        let external = external.or(self.no_external_ca.then(Vec::new));
         let changes = ClusterChanges {
             rotation,
             rotate_data_key: self.rotate_data_key,
@@ -167,7 +171,8 @@ impl ClusterChanges {
         let flag = if self.log_options.is_some() { "log-opt" } else { "log-driver" };
         let warnings = [
             value::dropped_warning(flag, None, options(before), options(&after)),
-            value::dropped_warning("external-ca", None, urls(before), urls(&after)),
+            value::dropped_warning("external-ca", None, urls(before), urls(&after))
+                .filter(|_| self.external.as_ref().is_some_and(|list| !list.is_empty())),
         ];
         warnings.into_iter().flatten().collect()
     }

@@ -34,6 +34,9 @@ pub(super) async fn print(client: &mut Client, arguments: JoinTokenArguments) ->
         JoinRole::Worker => ("worker", tokens.worker),
         JoinRole::Manager => ("manager", tokens.manager),
     };
+    if token.is_empty() {
+        return Err(Error::Failed("only an admin can read the join tokens".to_owned()));
+    }
     if arguments.quiet {
         return text::print_line(token);
     }

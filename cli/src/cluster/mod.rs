@@ -1,9 +1,12 @@
 //! `swarmctl cluster`.
 
+mod backup;
+mod ca;
 mod flags;
 mod join_token;
 mod lock;
 mod membership;
+mod operator;
 mod page;
 #[cfg(test)]
 mod tests;
@@ -28,6 +31,10 @@ use crate::{
 #[derive(Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "one value, read once from the command line")]
 pub(crate) enum Command {
+    /// Write an encrypted backup of the running cluster, and verify it
+    Backup(backup::BackupArguments),
+    /// Print or rotate the root certificate
+    Ca(ca::CaArguments),
     /// Create a cluster on a node that waits (swarmd --idle)
     Init(membership::InitCluster),
     /// Inspect a cluster
@@ -49,6 +56,9 @@ pub(crate) enum Command {
     },
     /// List clusters
     Ls(Listing),
+    /// Manage operators, who use swarmctl from other machines
+    #[command(subcommand, arg_required_else_help = true)]
+    Operator(operator::OperatorCommand),
     /// Start a locked manager with the key on standard input
     Unlock,
     /// Print the unlock key of the managers
@@ -94,6 +104,9 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
                 Format::Table => text::print(&page::page(&cluster, partition)),
             }
         }
+        Command::Backup(arguments) => Box::pin(backup::run(arguments, connection)).await,
+        Command::Ca(arguments) => Box::pin(ca::run(arguments, connection)).await,
+        Command::Operator(command) => Box::pin(operator::run(command, connection)).await,
         Command::Init(flags) => membership::init(client.await?, flags).await,
         Command::Join(flags) => membership::join(client.await?, flags).await,
         Command::Leave { force } => membership::leave(client.await?, force).await,

@@ -90,11 +90,15 @@ pub(super) fn page(cluster: &Cluster, partition: Option<GetDoubtResponse>) -> Pa
             page.line(format!("    {}: {}", external.protocol().as_str_name(), external.url));
         }
     }
-    let tokens = cluster.root_ca.as_ref().and_then(|root| root.join_tokens.clone());
-    let tokens = tokens.unwrap_or_default();
-    page.line("  Join Tokens:");
-    page.line(format!("    Worker: {}", tokens.worker));
-    page.line(format!("    Manager: {}", tokens.manager));
+    let root = cluster.root_ca.clone().unwrap_or_default();
+    if root.root_rotation.is_some() {
+        page.line("  Root rotation: in progress, see `swarmctl cluster ca --status`");
+    }
+    if let Some(tokens) = root.join_tokens {
+        page.line("  Join Tokens:");
+        page.line(format!("    Worker: {}", tokens.worker));
+        page.line(format!("    Manager: {}", tokens.manager));
+    }
     if let Some(driver) = spec.task_defaults.and_then(|defaults| defaults.log_driver) {
         page.field("Default Log Driver", &driver.name);
         for (key, value) in &driver.options {

@@ -144,8 +144,7 @@ async fn wait(client: &mut Client, node: &Node, limit: Duration) -> Result<(), E
     let mut waits_for = "no response from a manager yet".to_owned();
     let next_poll = async |is_cut: bool| {
         if is_cut {
-            // If the manager is still down, the poll fails, too.
-            let _ = client.reopen().await;
+            client.reopen().await?;
         }
         Box::pin(poll(client, node)).await
     };

@@ -66,7 +66,7 @@ impl FromStr for Authority {
 
     fn from_str(text: &str) -> Result<Self, Invalid> {
         let (mut protocol, mut url) = (None, None);
-        let mut options = BTreeMap::new();
+        let (mut options, mut ca_cert) = (BTreeMap::new(), Vec::new());
         for (key, value) in fields(text, &[])? {
             match key.to_lowercase().as_str() {
                 "protocol" if value.eq_ignore_ascii_case("cfssl") => {
@@ -77,6 +77,11 @@ impl FromStr for Authority {
                     return Err(Invalid::new(text));
                 }
                 "url" => url = Some(value),
+                "cacert" => {
+                    let unreadable =
+                        |error| Invalid::new(format!("cannot read cacert {value}: {error}"));
+                    ca_cert = crate::input::read_file(value.as_ref()).map_err(unreadable)?;
+                }
                 _ => drop(options.insert(key, value)),
             }
         }
@@ -84,6 +89,6 @@ impl FromStr for Authority {
             |what| Invalid::new(format!("the external-ca option needs a {what}= parameter"));
         let protocol = protocol.ok_or_else(|| needs("protocol"))?.into();
         let url = url.ok_or_else(|| needs("url"))?;
-        Ok(Self(ExternalCa { protocol, url, options, ..ExternalCa::default() }))
+        Ok(Self(ExternalCa { protocol, url, options, ca_cert: ca_cert.into() }))
     }
 }

@@ -107,6 +107,9 @@ pub struct Configuration {
     /// Unlock a manager with a key from this file, which has one in each line
     #[arg(long, value_name = "PATH")]
     pub unlock_key_file: Option<PathBuf>,
+    /// File that records the calls that change something [default: audit.log in the state directory]
+    #[arg(long, value_name = "PATH")]
+    pub audit_log: Option<PathBuf>,
 }
 
 /// Format of the log.

@@ -5,4 +5,5 @@ pub mod configuration;
 pub mod daemon;
 pub mod disk;
 pub mod lifecycle;
+pub mod recovery;
 pub mod state_directory;

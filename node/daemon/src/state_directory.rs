@@ -21,6 +21,8 @@ pub const TASKS: &str = "worker/processes";
 pub const CONTAINERS: &str = "worker/containers";
 pub(crate) const NETWORK: &str = "worker/network";
 pub(crate) const SOCKETS: &str = "worker/sockets";
+/// The audit log.
+pub(crate) const AUDIT: &str = "audit.log";
 /// The settings of `cluster init` or `cluster join`.
 pub(crate) const SETTINGS: &str = "cluster.json";
 /// The data of volumes is outside `WORKER`, which a removed node deletes.
@@ -28,7 +30,7 @@ pub(crate) const LOCAL_VOLUMES: &str = "volumes";
 pub(crate) const CLUSTER_VOLUMES: &str = "csi";
 
 /// The lock file, which a running daemon keeps locked. It contains the process ID of that daemon.
-const LOCK: &str = "swarmd.lock";
+pub(crate) const LOCK: &str = "swarmd.lock";
 
 /// Length limit of a process ID with its newline.
 const PROCESS_ID_BYTES_MAX: u64 = 16;

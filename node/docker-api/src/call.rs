@@ -8,13 +8,15 @@ use axum::{
 };
 use http::{HeaderMap, StatusCode, Uri, request::Parts};
 use http_body_util::LengthLimitError;
+use node_os::audit::AuditClient;
 use prost_types::Timestamp;
-use protocol::wire::Version;
+use protocol::{docker_api::SocketRole, wire::Version};
 use serde_json::Value;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::timeout,
 };
+use tower::ServiceExt;
 
 use crate::{
     cluster::{ControlApi, ListLimits},
@@ -23,7 +25,7 @@ use crate::{
     events::EventFeed,
     filters::{self, Filters},
     json::{self, Json},
-    node::{ClusterMember, Config, NodeState},
+    node::{ClusterMember, Config, GrpcCalls, NodeState},
 };
 
 /// The minor numbers of the API versions that are served.
@@ -64,6 +66,8 @@ pub(crate) struct Api {
 pub(crate) struct ApiSocket {
     pub(crate) api: Arc<Api>,
     pub(crate) is_viewer: bool,
+    /// The ID of the task that has it.
+    pub(crate) task: Option<String>,
     pub(crate) lists: ListLimits,
     bodies: Semaphore,
     streams: Arc<Semaphore>,
@@ -72,20 +76,26 @@ pub(crate) struct ApiSocket {
 impl ApiSocket {
     pub(crate) fn new(api: Arc<Api>, is_viewer: bool) -> Self {
         let (bodies, streams) = (Semaphore::new(BODIES_MAX), Semaphore::new(STREAMS_MAX).into());
-        Self { api, is_viewer, lists: ListLimits::default(), bodies, streams }
+        Self { api, is_viewer, task: None, lists: ListLimits::default(), bodies, streams }
+    }
+
+    pub(crate) fn of_task(api: Arc<Api>, task: String, role: SocketRole) -> Self {
+        Self { task: Some(task), ..Self::new(api, role != SocketRole::Full) }
     }
 }
 
-/// The socket and the API version of a request, in its extensions.
+/// The socket, the client and the API version of a request, in its extensions.
 #[derive(Clone)]
 pub(crate) struct CallOrigin {
     pub(crate) socket: Arc<ApiSocket>,
+    pub(crate) client: Arc<AuditClient>,
     pub(crate) version: u32,
 }
 
 /// A request without its body.
 pub(crate) struct Call {
     pub(crate) socket: Arc<ApiSocket>,
+    client: Arc<AuditClient>,
     /// The minor number of the API version.
     pub(crate) version: u32,
     /// The parameter in the path.
@@ -104,20 +114,29 @@ impl<S: Send + Sync> FromRequestParts<S> for Call {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self> {
-        let CallOrigin { socket, version } = origin(&parts.extensions);
+        let CallOrigin { socket, client, version } = origin(&parts.extensions);
         let parameters = RawPathParams::from_request_parts(parts, state).await;
         let id =
             parameters.iter().flatten().next().map(|(_, id)| id.to_owned()).unwrap_or_default();
         let query = serde_urlencoded::from_str(parts.uri.query().unwrap_or_default());
         let query = query.map_err(|error| Error::invalid(format!("invalid query: {error}")))?;
         let (headers, uri) = (parts.headers.clone(), parts.uri.clone());
-        Ok(Self { socket, version, id, headers, uri, query })
+        Ok(Self { socket, client, version, id, headers, uri, query })
     }
 }
 
 impl Call {
     pub(crate) fn engine(&self) -> &EngineProxy {
         &self.socket.api.engine
+    }
+
+    /// Returns services that log their calls as those of this client.
+    pub(crate) fn as_client(&self, calls: &GrpcCalls) -> GrpcCalls {
+        let client = self.client.clone();
+        GrpcCalls::new(calls.clone().map_request(move |mut request: http::Request<_>| {
+            request.extensions_mut().insert(AuditClient::clone(&client));
+            request
+        }))
     }
 
     /// The path and the query.
@@ -193,7 +212,12 @@ impl Call {
     pub(crate) fn control_of(&self, member: Arc<ClusterMember>) -> Option<ControlApi> {
         let ApiSocket { is_viewer, lists, .. } = &*self.socket;
         let has_one = member.is_manager || *is_viewer;
-        has_one.then(|| ControlApi { member, is_viewer: *is_viewer, limits: lists.clone() })
+        has_one.then(|| ControlApi {
+            calls: self.as_client(&member.calls),
+            member,
+            is_viewer: *is_viewer,
+            limits: lists.clone(),
+        })
     }
 
     /// For endpoints that also have local objects.

@@ -142,6 +142,8 @@ impl ListLimits {
 #[derive(Clone)]
 pub(crate) struct ControlApi {
     pub(crate) member: Arc<ClusterMember>,
+    /// Those of the member, for the client of a request.
+    pub(crate) calls: GrpcCalls,
     pub(crate) is_viewer: bool,
     pub(crate) limits: ListLimits,
 }
@@ -154,7 +156,7 @@ impl ControlApi {
         request: impl Message + 'static,
     ) -> Result<R> {
         let service = if self.is_viewer { "swarm.v1.Viewer" } else { "docker.swarmkit.v1.Control" };
-        let call = unary(&self.member.calls, format!("/{service}/{method}"), request);
+        let call = unary(&self.calls, format!("/{service}/{method}"), request);
         let late =
             |_| Status::deadline_exceeded("no answer from the leader: the outcome is unknown");
         Ok(timeout(CALL_TIMEOUT, Box::pin(call)).await.map_err(late)??)

@@ -3,6 +3,7 @@
 use std::{convert::Infallible, sync::Arc};
 
 use node_executor::executor::docker::{ApiChannels, EngineAddress};
+use node_os::audit::AuditLog;
 use protocol::wire::{NodeTlsInfo, Peer};
 use tokio::sync::watch;
 use tonic::body::Body;
@@ -22,6 +23,8 @@ pub struct Config {
     pub local_node: GrpcCalls,
     /// The sockets of tasks, and the network attachments of other containers.
     pub executor: ApiChannels,
+    /// Gets a line for each request that is no read.
+    pub audit: AuditLog,
 }
 
 /// Whether a node belongs to a cluster.

@@ -66,6 +66,7 @@ impl Rig {
             servers.spawn(fake_engine(UnixListener::bind(folder.path().join("engine")).unwrap()));
         }
         let config = Config {
+            audit: Default::default(),
             engine: address.clone(),
             state: watch::channel(NodeState::Idle).1,
             local_node: GrpcCalls::new(service_fn(async |_| {

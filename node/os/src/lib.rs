@@ -1,10 +1,12 @@
 //! Files, clocks and threads of the operating system.
 
 pub mod atomic_file;
+pub mod audit;
 pub mod background;
 pub mod clock;
 pub mod error_chain;
 pub mod free_space;
+pub mod interfaces;
 pub mod io_delegate;
 pub mod mount_table;
 pub mod thread;

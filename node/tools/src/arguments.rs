@@ -1,7 +1,10 @@
 //! The command line of `swarmd`: the flags of a node, and the subcommands.
 
 use clap::{Parser, Subcommand};
-use node_daemon::configuration::Configuration;
+use node_daemon::{
+    configuration::Configuration,
+    recovery::{InspectOptions, RestoreOptions},
+};
 
 use crate::{
     bench,
@@ -27,6 +30,10 @@ pub enum Command {
     Dev(dev::Options),
     /// Load-test a cluster with simulated agents
     Bench(Box<bench::Options>),
+    /// Make the state directory of a manager from a backup
+    Restore(RestoreOptions),
+    /// List the objects of a backup or of a stopped manager, without secrets
+    Inspect(InspectOptions),
     /// Run a node of a temporary cluster until standard input is closed
     #[command(hide = true)]
     DevNode,

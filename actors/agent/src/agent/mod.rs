@@ -12,6 +12,7 @@ mod heartbeats;
 mod logic;
 mod logs;
 mod networks;
+mod payloads;
 mod reporter;
 mod routes;
 mod saving;

@@ -7,20 +7,27 @@ use protocol::swarm::RouteUpdate;
 use tokio::{sync::watch, time::sleep};
 
 use super::traits::ManagerStream;
-use crate::published_ports::table::{RouteTable, apply_update};
+use crate::published_ports::{
+    callers::RelayCallers,
+    table::{RouteTable, apply_update},
+};
 
 /// The delay before a manager that has failed to send routes is asked again.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Writes the routes of a manager to `table`. The last ones stay there when this future is dropped.
+/// Writes the routes of a manager to `table` and `callers`. The last ones stay there when this future is dropped.
 pub(super) async fn follow_routes(
     listen: impl Fn() -> ManagerStream<RouteUpdate>,
     table: watch::Sender<RouteTable>,
+    callers: watch::Sender<RelayCallers>,
 ) {
     let mut updates = listen();
     while let Some(update) = updates.next().await {
         match update {
-            Ok(update) => table.send_modify(|table| apply_update(table, update)),
+            Ok(update) => {
+                callers.send_if_modified(|callers| callers.apply(&update));
+                table.send_modify(|table| apply_update(table, update));
+            }
             Err(error) => {
                 tracing::debug!(%error, "routes interrupted, retrying");
                 sleep(RETRY_DELAY).await;
@@ -30,6 +37,7 @@ pub(super) async fn follow_routes(
     }
     // Routes that no manager removes would keep their ports from later tasks.
     table.send_if_modified(|table| !std::mem::take(table).is_empty());
+    callers.send_replace(RelayCallers::default());
     tracing::info!("manager has no routes for published ports");
 }
 
@@ -43,7 +51,7 @@ mod tests {
     #[tokio::test]
     async fn routes_are_forgotten_under_a_manager_that_has_none() {
         let table = watch::Sender::new(RouteTable::from([(80, Route::default())]));
-        follow_routes(|| Box::pin(stream::empty()), table.clone()).await;
+        follow_routes(|| Box::pin(stream::empty()), table.clone(), watch::Sender::default()).await;
         assert!(table.borrow().is_empty());
     }
 }

@@ -2,13 +2,7 @@
 //!
 //! Tasks cross these traits as protobuf messages, which managers send and the database stores.
 
-use std::{
-    cell::RefCell,
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-    rc::Rc,
-    sync::Arc,
-};
+use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::{
@@ -22,17 +16,15 @@ use protocol::{
         ExecInput, ExecOffer, ExecOutput, ExecStart, NetworkReport, NetworkUpdate, RouteUpdate,
         TerminalSize,
     },
-    wire::{
-        self, LogStream, assignment::Item, assignment_change::AssignmentAction,
-        assignments_message::Type,
-    },
+    wire::{self, LogStream},
 };
 use tokio::sync::{mpsc, watch};
 
-use crate::published_ports::table::RouteTable;
+use crate::published_ports::{callers::RelayCallers, table::RouteTable};
 
 pub use super::{
     networks::{NetworkChannels, WantedNetworks},
+    payloads::Payloads,
     volumes::traits::{NodeStorage, StorageError, StorageFuture},
 };
 
@@ -188,6 +180,11 @@ pub trait Executor: 'static {
         None
     }
 
+    /// Returns where the addresses go that may call the relay of this node.
+    fn relay_callers(&self) -> watch::Sender<RelayCallers> {
+        watch::Sender::default()
+    }
+
     /// Returns the channels for overlay networks, if this node carries them.
     fn networks(&self) -> Option<NetworkChannels> {
         None
@@ -217,78 +214,6 @@ pub trait Executor: 'static {
     /// Returns the volumes that its tasks can mount, if it has any.
     fn storage(&self) -> Option<Rc<dyn NodeStorage>> {
         None
-    }
-}
-
-/// The secrets and configs that managers have assigned to this node. Clones share them. They exist
-/// only in memory, and a new daemon has none before its first assignment message.
-#[derive(Clone, Default)]
-pub struct Payloads(Rc<RefCell<AssignedPayloads>>);
-
-#[derive(Default)]
-struct AssignedPayloads {
-    secrets: BTreeMap<String, wire::Secret>,
-    configs: BTreeMap<String, wire::Config>,
-    is_complete: bool,
-}
-
-impl Payloads {
-    /// Applies the secrets and configs of an assignment message. A complete message replaces all.
-    pub fn apply(&self, message: &wire::AssignmentsMessage) {
-        let mut held = self.0.borrow_mut();
-        if message.r#type() == Type::Complete {
-            *held = AssignedPayloads { is_complete: true, ..AssignedPayloads::default() };
-        }
-        for change in &message.changes {
-            let action = change.action();
-            match change.assignment.as_ref().and_then(|assignment| assignment.item.as_ref()) {
-                Some(Item::Secret(secret)) => {
-                    change_payload(&mut held.secrets, action, &secret.id, secret);
-                }
-                Some(Item::Config(config)) => {
-                    change_payload(&mut held.configs, action, &config.id, config);
-                }
-                Some(Item::Task(_) | Item::Volume(_)) | None => {}
-            }
-        }
-    }
-
-    /// Whether a manager has sent all secrets and configs that the tasks of this node need. The
-    /// cluster does not have those that are missing then.
-    pub fn is_complete(&self) -> bool {
-        self.0.borrow().is_complete
-    }
-
-    /// Returns a secret for a task. Some secrets have a separate value for each task, with the ID
-    /// `<secret ID>.<task ID>`.
-    pub fn secret(&self, task: &str, secret: &str) -> Option<wire::Secret> {
-        let held = self.0.borrow();
-        let of_task = held.secrets.get(&format!("{secret}.{task}"));
-        of_task.or_else(|| held.secrets.get(secret)).cloned()
-    }
-
-    /// Returns a config.
-    pub fn config(&self, config: &str) -> Option<wire::Config> {
-        self.0.borrow().configs.get(config).cloned()
-    }
-}
-
-/// Shows no payload, because the text may end in a log.
-impl fmt::Debug for Payloads {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Payloads").finish_non_exhaustive()
-    }
-}
-
-fn change_payload<T: Clone>(
-    held: &mut BTreeMap<String, T>,
-    action: AssignmentAction,
-    id: &str,
-    payload: &T,
-) {
-    match action {
-        AssignmentAction::Update => drop(held.insert(id.to_owned(), payload.clone())),
-        AssignmentAction::Remove => drop(held.remove(id)),
     }
 }
 

@@ -87,6 +87,8 @@ pub struct LeaderLoops {
     pub volumes: Address<ControlLoop<VolumeManager>>,
     /// Signs node certificates.
     pub ca: Address<ControlLoop<ca::Server>>,
+    /// Moves the nodes to a new root certificate.
+    pub root_rotator: Address<ControlLoop<ca::RootRotator>>,
     /// Promotes and demotes nodes.
     pub roles: Address<RoleManager>,
     /// Serves the agents of all nodes.
@@ -120,7 +122,6 @@ impl LeaderLoops {
                 ControlLoop::start(&tree, store, environment, $create)
             };
         }
-        let leader = node_id.clone();
         let allocator = child!("allocator", Allocator);
         let scheduler = child!("scheduler", Scheduler);
         let replicated = control_loop!(|_| ReplicatedOrchestrator::default());
@@ -133,13 +134,14 @@ impl LeaderLoops {
         let rebalancer = control_loop!(Rebalancer::new);
         let plugins = csi.clone();
         let volumes = control_loop!(move |_| VolumeManager::new(plugins.clone()));
-        let signer = signer.clone();
-        let ca = control_loop!(move |_| ca::Server::new(signer.clone()));
+        let (signs, reads) = (signer.clone(), signer.clone());
+        let ca = control_loop!(move |it| ca::Server::new(signs.clone(), it));
+        let root_rotator = control_loop!(move |it| ca::RootRotator::new(reads.clone(), it));
         let (for_roles, raft) = (store.clone(), raft.clone());
         let roles = tree.child_with_address("roles", move |_, own| {
             RoleManager::new(for_roles.clone(), raft.clone(), own)
         });
-        let for_dispatcher = dispatcher_handle.clone();
+        let (leader, for_dispatcher) = (node_id.clone(), dispatcher_handle.clone());
         let dispatcher = child!("dispatcher", Dispatcher, leader.clone(), for_dispatcher.clone());
         let log_broker = child!("log-broker", LogBroker);
         let exec_broker = child!("exec-broker", ExecBroker);
@@ -151,10 +153,9 @@ impl LeaderLoops {
         dispatcher_handle.exec_broker().attach(exec_broker.clone());
         dispatcher_handle.log_broker().attach(log_broker.clone());
         dispatcher_handle.attach(dispatcher.clone());
-        let dispatcher_handle = dispatcher_handle.clone();
         Self {
             tree,
-            dispatcher_handle,
+            dispatcher_handle: dispatcher_handle.clone(),
             allocator,
             scheduler,
             replicated,
@@ -167,6 +168,7 @@ impl LeaderLoops {
             rebalancer,
             volumes,
             ca,
+            root_rotator,
             roles,
             dispatcher,
             log_broker,

@@ -40,6 +40,7 @@ use actors_state::{
 use node_connection::{NodeConnection, SendState, SessionData};
 use prost_types::Timestamp;
 use protocol::defaults;
+use protocol::restore;
 use protocol::{
     id::{NodeId, SessionId, TaskId},
     objects::TaskStatus,
@@ -317,6 +318,9 @@ impl Actor for Dispatcher {
         for node in self.store.view().nodes() {
             match node.status.state() {
                 State::Down => self.registry.add_down_node(node.id.clone(), now()),
+                State::Unknown if node.status.message == restore::RESTORED_NODE_MESSAGE => {
+                    self.registry.expect_restored_node(node.id.clone(), now());
+                }
                 State::Unknown | State::Ready | State::Disconnected => {
                     self.registry.expect_node(node.id.clone(), now());
                     self.pending_updates

@@ -6,6 +6,7 @@ use std::{
     sync::Arc,
 };
 
+use actors_agent::published_ports::callers::RelayCallers;
 use actors_runtime::supervision::{ActorRegistry, RestartBudget, Tree};
 use actors_state::store::{Transaction, testing};
 use futures_util::StreamExt;
@@ -263,4 +264,37 @@ fn service_that_runs_only_on_older_daemons_has_no_route() {
     let added = transaction.seal(1, Timestamp::default());
     routes.resync(&added.view);
     assert!(routes.refresh(&added.view).unwrap().routes.contains_key(&80));
+}
+
+#[test]
+fn relays_accept_the_addresses_of_all_nodes_once_every_running_daemon_reports_them() {
+    let described = |state, addresses: &[&str]| {
+        let Object::Node(node) = node("n2", state, "10.0.0.2") else { unreachable!() };
+        let addresses = addresses.iter().map(ToString::to_string).collect();
+        Node {
+            description: Some(wire::NodeDescription { addresses, ..Default::default() }.into()),
+            ..Node::clone(&node)
+        }
+    };
+    let (mut view, mut routes, mut callers) =
+        (view(), ClusterRoutes::default(), RelayCallers::default());
+    routes.resync(&view);
+    callers.apply(&routes.refresh(&view).unwrap());
+    for (mut node, expected) in [
+        (described(State::Ready, &[]), [true, true, true]),
+        (described(State::Down, &[]), [true, false, false]),
+        (described(State::Ready, &["192.168.0.2", "x"]), [true, true, false]),
+        (described(State::Ready, &["10.0.0.2"]), [true, false, false]),
+    ] {
+        let mut transaction = Transaction::begin(&view);
+        node.meta = view.node(&node.id).unwrap().meta;
+        transaction.update(node).unwrap();
+        let sealed = transaction.seal(view.index() + 1, Timestamp::default());
+        routes.observe(&sealed.changes);
+        view = sealed.view;
+        callers.apply(&routes.refresh(&view).unwrap());
+        let found = ["10.0.0.2", "192.168.0.2", "192.168.0.3"]
+            .map(|ip| callers.is_allowed(ip.parse().unwrap(), [10, 0, 0, 1].into()));
+        assert_eq!(found, expected);
+    }
 }

@@ -29,7 +29,10 @@ pub use membership::requests::{
     AddMember, MemberAdded, MemberRemoval, MemberRemoved, MembershipError, RemoveMember,
     TransferLeadership,
 };
-pub use node::actor::RaftNode;
+pub use node::{
+    actor::RaftNode,
+    offline::{read_log, write_log},
+};
 
 use crate::{
     log,

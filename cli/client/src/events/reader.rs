@@ -153,9 +153,9 @@ impl<S: ChangeSource> ChangeReader<S> {
     async fn retry(&mut self, source: &mut S, error: Error) -> Result<(), Error> {
         let Unreachable { why, is_cut } = unreachable(error)?;
         wait_for_manager(&mut self.retries, &why).await?;
-        if is_cut {
+        if is_cut && let Err(error) = source.reconnect().await {
             // If the manager is still down, the next attempt fails, too.
-            let _ = source.reconnect().await;
+            unreachable(error)?;
         }
         Ok(())
     }

@@ -10,15 +10,20 @@ use actors_runtime::environment::Clock;
 use actors_security::{
     access::logic::{
         self, AccessDenied, ApiListener, Caller, ClusterContext, ForwardedIdentity, RpcCall,
-        may_forward,
+        may_forward, operator,
     },
-    ca::logic::Subject,
+    ca::logic::{Subject, organizational_unit},
 };
 use actors_state::store::View;
 use http::{HeaderMap, Request, header::HeaderValue};
-use node_transport::remote::peer::{ClientCertificate, Peer};
+use node_os::audit::AuditClient;
+use node_transport::{
+    identity::CommittedView,
+    remote::peer::{ClientCertificate, OperatorConnection, Peer},
+};
 use protocol::{
     id::NodeId,
+    operator::{Operator, OperatorRole, UNIT as UNIT_OF_OPERATORS},
     rpc::{self, Rpc},
 };
 use tonic::Status;
@@ -37,6 +42,9 @@ pub(super) const REMOTE_ADDRESS: &str = "remote_addr";
 /// Marks a forwarded call with the address of its original caller.
 pub(super) const REDIRECT: &str = "redirect";
 
+/// Replaces the address of a caller on the control socket.
+pub(super) const CONTROL_SOCKET: &str = "control-socket";
+
 /// Checks the access of calls on one listener.
 #[derive(Clone)]
 pub struct Access {
@@ -45,7 +53,7 @@ pub struct Access {
     /// The certificate subject of this node.
     pub own: Subject,
     /// Returns the committed view, which contains the nodes of the cluster.
-    pub view: Arc<dyn Fn() -> View + Send + Sync>,
+    pub view: CommittedView,
     /// The time against which certificates are checked.
     pub clock: Arc<dyn Clock>,
 }
@@ -86,6 +94,41 @@ impl IncomingCall {
     /// Whether the call comes through the control socket, which makes it this manager's own.
     pub(super) fn is_own(&self) -> bool {
         self.peer.is_none()
+    }
+
+    /// The connection, if it is that of an operator.
+    pub(super) fn operator(&self) -> Option<&OperatorConnection> {
+        self.peer.as_ref()?.operator.as_deref()
+    }
+
+    /// Returns who calls over the network, and from where. It names no caller for an anonymous client.
+    pub(super) fn remote_client(&self, view: &View, own: &Subject) -> Option<AuditClient> {
+        let certificate = self.peer.as_ref()?.certificate.as_deref();
+        let node = certificate.map(|it| it.subject.node_id.to_string());
+        let known = self.operator().and_then(|connection| connection.known.as_ref());
+        let from = self.address.map(|address| address.to_string()).unwrap_or_default();
+        let operator = known.map(|known| known.operator.name.clone());
+        let direct = AuditClient { operator, node, from, ..AuditClient::default() };
+        if !self.is_forwarded() || !certificate.is_some_and(|it| may_forward(it.certificate(), own))
+        {
+            return Some(direct);
+        }
+        let mut client = AuditClient { via: direct.node.clone(), ..direct };
+        match &self.forwarded {
+            None => client.from = CONTROL_SOCKET.to_owned(),
+            Some(ForwardedIdentity { common_name: id, units, .. })
+                if *units == [UNIT_OF_OPERATORS] =>
+            {
+                let stored =
+                    view.resource(&id.as_str().into()).and_then(|it| Operator::of(&it.body));
+                (client.node, client.operator) =
+                    (None, Some(stored.map_or(id.clone(), |it| it.name)));
+            }
+            Some(named) => {
+                client.node = Some(named.common_name.clone()).filter(|id| !id.is_empty())
+            }
+        }
+        Some(client)
     }
 }
 
@@ -130,7 +173,7 @@ impl Access {
         arrival: &IncomingCall,
         request: &mut Request<B>,
     ) -> Result<(), Status> {
-        let caller = self.with(arrival, logic::authorize)?;
+        let caller = self.caller(arrival)?;
         request.extensions_mut().insert(caller);
         if let Some(address) = arrival.address {
             request.extensions_mut().insert(CallerAddress(address));
@@ -143,15 +186,35 @@ impl Access {
 
     /// Checks the access of a call before its message is read.
     pub(super) fn check_access(&self, arrival: &IncomingCall) -> Result<(), Status> {
-        self.with(arrival, logic::authorize).map(drop)
+        self.caller(arrival).map(drop)
     }
 
-    /// Returns the certificate subject to name to the leader, or none for an anonymous client.
-    pub(super) fn forwarded_subject(
+    fn caller(&self, arrival: &IncomingCall) -> Result<Caller, Status> {
+        self.with(arrival, |call, cluster| match arrival.operator() {
+            Some(connection) => {
+                operator::authorize(call.rpc, connection.known.as_ref(), cluster.view)
+            }
+            None => logic::authorize(call, cluster),
+        })
+    }
+
+    /// Returns the caller to name to the leader, or none for an anonymous client. The leader checks an operator
+    /// again.
+    pub(super) fn forwarded_identity(
         &self,
         arrival: &IncomingCall,
-    ) -> Result<Option<Subject>, Status> {
-        self.with(arrival, |call, cluster| Ok(logic::forwarded_subject(call, cluster)?.cloned()))
+    ) -> Result<Option<ForwardedIdentity>, Status> {
+        self.with(arrival, |call, cluster| {
+            if let Some(OperatorConnection { known, .. }) = arrival.operator() {
+                operator::authorize(call.rpc, known.as_ref(), cluster.view)?;
+                return Ok(known.as_ref().map(|known| known.forwarded(cluster)));
+            }
+            Ok(logic::forwarded_subject(call, cluster)?.map(|subject| ForwardedIdentity {
+                common_name: subject.node_id.to_string(),
+                organization: subject.cluster_id.to_string(),
+                units: vec![organizational_unit(subject.role).to_owned()],
+            }))
+        })
     }
 
     fn with<T>(
@@ -182,6 +245,12 @@ pub(super) fn caller<T>(request: &tonic::Request<T>) -> Result<Caller, Status> {
     let caller = request.extensions().get::<Caller>().cloned();
     caller
         .ok_or_else(|| Status::internal("cannot identify the caller: the call was not authorized"))
+}
+
+/// Returns the role of the caller, if it is an operator.
+pub(super) fn operator_role(extensions: &http::Extensions) -> Option<OperatorRole> {
+    let Caller::Operator { role, .. } = extensions.get()? else { return None };
+    Some(*role)
 }
 
 /// Returns the node that calls.

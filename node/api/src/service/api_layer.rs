@@ -1,5 +1,5 @@
 //! The layer that every call passes before a service answers it. It identifies the caller, forwards
-//! leader-only calls to the leader, and checks the access of all others.
+//! leader-only calls to the leader, checks the access of all others, and writes the audit log.
 
 use std::{
     convert::Infallible,
@@ -8,16 +8,22 @@ use std::{
 };
 
 use actors_state::raft::NotLeader;
-use futures_util::{FutureExt, future::BoxFuture};
+use futures_util::{
+    FutureExt,
+    future::{BoxFuture, OptionFuture},
+};
 use http::{Request, Response};
 use http_body_util::BodyExt;
-use node_transport::socket::{ControlClient, OpenCall};
+use node_os::audit::AuditLog;
+use node_transport::{remote::peer::Peer, socket::ControlClient};
 use protocol::rpc;
-use tonic::{body::Body, service::Routes};
+use tonic::{Code, body::Body, service::Routes};
 use tower::{Layer, Service, ServiceExt, util::BoxCloneSyncService};
 
 use super::{
-    access::Access,
+    access::{Access, IncomingCall},
+    audit::{CallRecord, code_of, is_audited, local_client},
+    operators::restrict,
     proxy::{Proxy, ProxyOutcome},
     status::not_leader,
     status_limit::limit_status,
@@ -33,12 +39,18 @@ pub struct ApiLayer(Arc<ApiState>);
 struct ApiState {
     access: Access,
     proxy: Option<Proxy>,
+    audit: AuditLog,
 }
 
 impl ApiLayer {
     /// Checks calls with `access`. Without a proxy this manager answers all calls, even if it does not lead.
     pub fn new(access: Access, proxy: Option<Proxy>) -> Self {
-        Self(Arc::new(ApiState { access, proxy }))
+        Self::with_audit(access, proxy, AuditLog::default())
+    }
+
+    /// The same with an audit log.
+    pub fn with_audit(access: Access, proxy: Option<Proxy>, audit: AuditLog) -> Self {
+        Self(Arc::new(ApiState { access, proxy, audit }))
     }
 
     /// Returns `routes` behind this layer, for a listener or for callers in this process.
@@ -48,11 +60,10 @@ impl ApiLayer {
 }
 
 impl ApiState {
-    /// Answers a call with `services`, or returns the answer of the leader. The leader checks the
-    /// access of forwarded calls, because other managers may be behind.
-    async fn answer<S>(
+    /// Identifies, answers and records a call.
+    async fn serve<S>(
         &self,
-        mut services: S,
+        services: S,
         mut request: Request<Body>,
     ) -> Result<Response<Body>, S::Error>
     where
@@ -62,9 +73,49 @@ impl ApiState {
             Ok(arrival) => arrival,
             Err(status) => return Ok(status.into_http()),
         };
+        let (mut record, mut anonymous) = (None, None);
+        if is_audited(arrival.rpc) {
+            let view = (self.access.view)();
+            let client = arrival
+                .remote_client(&view, &self.access.own)
+                .unwrap_or_else(|| local_client(&request));
+            if arrival.is_own() || client.node.is_some() || client.operator.is_some() {
+                record =
+                    Some(CallRecord::begin(&self.audit, client, arrival.rpc, view, &mut request));
+            } else {
+                anonymous = Some(client);
+            }
+        }
+        let response = self.answer(services, &arrival, request).await?;
+        // Refusals of anonymous clients must not push other lines out of the log. What succeeds is a join.
+        if let Some(client) = anonymous.filter(|_| code_of(&response) == Code::Ok) {
+            let unread = &mut Request::default();
+            record = Some(CallRecord::begin(
+                &self.audit,
+                client,
+                arrival.rpc,
+                Default::default(),
+                unread,
+            ));
+        }
+        record.into_iter().for_each(|record| record.finish(&response));
+        Ok(response)
+    }
+
+    /// Answers a call with `services`, or returns the answer of the leader. The leader checks the
+    /// access of forwarded calls, because other managers may be behind.
+    async fn answer<S>(
+        &self,
+        mut services: S,
+        arrival: &IncomingCall,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, S::Error>
+    where
+        S: Service<Request<Body>, Response = Response<Body>>,
+    {
         let proxy = self.proxy.as_ref().filter(|_| arrival.rpc.is_leader_only);
         let mut outcome = match proxy {
-            Some(proxy) => proxy.forward(&self.access, &arrival, request).await,
+            Some(proxy) => proxy.forward(&self.access, arrival, request).await,
             None => ProxyOutcome::Local(request, None),
         };
         loop {
@@ -72,9 +123,13 @@ impl ApiState {
                 ProxyOutcome::Local(request, kept) => (request, kept),
                 ProxyOutcome::Answered(response) => return Ok(response),
             };
-            if let Err(status) = self.access.authorize(&arrival, &mut request) {
+            if let Err(status) = self.access.authorize(arrival, &mut request) {
                 return Ok(status.into_http());
             }
+            let request = match restrict(&self.access, arrival.rpc, request).await {
+                Ok(request) => request,
+                Err(status) => return Ok(status.into_http()),
+            };
             // The first leader of a cluster writes the cluster object after its election. Until it
             // is committed, calls that can be retried wait as they do for a leader.
             let response = if kept.is_some() && (self.access.view)().default_cluster().is_none() {
@@ -84,7 +139,7 @@ impl ApiState {
                 services.call(request).await?
             };
             let (Some(proxy), Some(kept)) = (proxy, kept) else { return Ok(response) };
-            outcome = match proxy.retry(&arrival, kept, response).await {
+            outcome = match proxy.retry(arrival, kept, response).await {
                 Ok(outcome) => outcome,
                 Err(response) => return Ok(response),
             };
@@ -128,12 +183,15 @@ where
         let front = self.front.clone();
         let client = request.extensions().get::<ControlClient>();
         let call = client.map(|client| client.begin_call(is_stream(request.uri().path())));
+        let operator = request.extensions().get::<Peer>().and_then(|peer| peer.operator.as_ref());
+        let turn = OptionFuture::from(operator.map(|it| it.calls.clone().acquire_owned()));
         async move {
-            let answer = front.0.answer(services, request).await?;
-            let answer = limit_status(answer);
-            Ok(match call {
-                Some(call) => keep_open(call, answer),
-                None => answer,
+            let turn = turn.await;
+            let answer = limit_status(front.0.serve(services, request).await?);
+            Ok(if call.is_some() || turn.is_some() {
+                keep_open((call, turn), answer)
+            } else {
+                answer
             })
         }
         .boxed()
@@ -145,7 +203,7 @@ fn is_stream(path: &str) -> bool {
 }
 
 /// Counts a call as open until its response has ended.
-fn keep_open(call: OpenCall, answer: Response<Body>) -> Response<Body> {
+fn keep_open(call: impl Send + 'static, answer: Response<Body>) -> Response<Body> {
     answer.map(|body| {
         Body::new(body.map_frame(move |frame| {
             let _ = &call;

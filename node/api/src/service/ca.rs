@@ -4,7 +4,10 @@
 use std::{net::SocketAddr, time::Duration};
 
 use actors_manager::control::Error;
-use actors_security::{access::logic::Caller, ca::logic::calls};
+use actors_security::{
+    access::logic::Caller,
+    ca::logic::{calls, is_final},
+};
 use actors_state::store::{NotWritten, TransactError, View};
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
@@ -156,7 +159,7 @@ impl Issuer for CaService {
             let request = NodeCertificateStatusRequest { node_id: asked.node_id };
             // An earlier request of this node may be answered first.
             let is_ours = |answer: &NodeCertificateStatusResponse| {
-                answer.certificate.as_ref().is_some_and(|certificate| certificate.csr == csr)
+                answer.certificate.as_ref().is_some_and(|it| it.csr == csr && is_final(it))
             };
             let answered = certificates.wait_for_issuance(&request, is_ours).await;
             let answer = answered.map_err(|error| error.to_string())?;

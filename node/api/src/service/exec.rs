@@ -2,9 +2,11 @@
 //! answers.
 
 use actors_sessions::exec::{Error, ExecBrokerHandle};
+use actors_state::api::Caller;
 use futures_util::{StreamExt, TryStreamExt};
 use protocol::{
     error_code::ErrorCode,
+    operator::resource_name,
     swarm::{
         ExecInput, ExecOffer, ExecOutput, ListenExecsRequest, exec_broker_server, exec_server,
     },
@@ -13,7 +15,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     ShutdownSignal,
-    access::calling_node,
+    access::{caller, calling_node},
     status::stopping,
     streams::{ResponseStream, messages, until_shutdown},
 };
@@ -70,7 +72,12 @@ impl exec_server::Exec for ExecService {
         &self,
         request: Request<Streaming<ExecInput>>,
     ) -> Result<Response<Self::RunStream>, Status> {
-        let caller = calling_node(&request)?;
+        let caller = match caller(&request)? {
+            Caller::Operator { name, .. } => resource_name(&name).into(),
+            Caller::LocalNode(_) | Caller::Node { .. } | Caller::Expired(_) | Caller::Anonymous => {
+                calling_node(&request)?
+            }
+        };
         let outputs = self.opened(self.handle.run(caller, messages(request))).await?;
         Ok(until_shutdown(outputs.map_err(status), self.end.clone()))
     }

@@ -6,12 +6,15 @@ mod access;
 mod advisor;
 mod api_layer;
 mod attachments;
+mod audit;
+mod backup;
 mod ca;
 mod control;
 mod diagnostics;
 mod dispatcher;
 mod exec;
 mod extensions;
+mod first_message;
 mod health;
 mod ingress;
 mod listing;
@@ -19,6 +22,7 @@ mod local_volumes;
 mod log_broker;
 mod membership;
 mod networks;
+mod operators;
 mod partition;
 mod proxy;
 mod raft;
@@ -73,6 +77,8 @@ pub use self::{
     access::{Access, CallerAddress},
     advisor::Advisor,
     api_layer::{ApiLayer, GrpcCalls},
+    audit::audited,
+    backup::BackupService,
     ca::CaService,
     control::Control,
     diagnostics::Diagnostics,

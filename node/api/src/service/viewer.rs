@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 
 use super::{Control, RaftReader, Watch, access::calling_node};
 
-/// Answers the nodes of tasks with the role `viewer`.
+/// Answers the nodes of tasks with the role `viewer`, and the reads of operators that are redacted.
 #[derive(Clone)]
 pub(super) struct ViewerService {
     pub(super) control: Control,
@@ -60,6 +60,7 @@ impl Viewer for ViewerService {
     }
 
     redacted_calls! {
+        get_cluster(GetClusterRequest) -> GetClusterResponse;
         get_config(GetConfigRequest) -> GetConfigResponse;
         get_network(GetNetworkRequest) -> GetNetworkResponse;
         get_node(GetNodeRequest) -> GetNodeResponse;

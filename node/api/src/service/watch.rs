@@ -1,5 +1,6 @@
 //! `docker.swarmkit.v1.Watch`: streams the changes of each transaction that this manager has applied.
 
+use actors_manager::control::logic::viewer::redact_changes;
 use actors_runtime::supervision::Recipient;
 use actors_state::{
     raft::ReadCommitted,
@@ -16,7 +17,7 @@ use protocol::{
 };
 use tonic::{Request, Response, Status};
 
-use super::{ShutdownSignal, status::stopping};
+use super::{ShutdownSignal, access::operator_role, status::stopping};
 
 /// The metadata key for the oldest version that a client can resume from, in the error for an older
 /// one. The text of the error is SwarmKit's.
@@ -46,15 +47,19 @@ impl watch_server::Watch for Watch {
         &self,
         request: Request<WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
+        let role = operator_role(request.extensions());
         let watch = watch::Watch::start(&self.store, self.log.clone(), request.get_ref());
         let watch = watch.map_err(status)?;
         // It confirms that the client will receive all changes after its version.
         let first = watch.first_message();
         let ready = stream::once(async { Ok(first) });
-        let changes = stream::unfold(Some(watch), |watch| async {
+        let changes = stream::unfold(Some(watch), move |watch| async move {
             let mut watch = watch?;
             match watch.next().await {
-                Ok(message) => Some((Ok(message), Some(watch))),
+                Ok(mut message) => {
+                    role.into_iter().for_each(|role| redact_changes(&mut message, role));
+                    Some((Ok(message), Some(watch)))
+                }
                 Err(error) => Some((Err(status(error)), None)),
             }
         });

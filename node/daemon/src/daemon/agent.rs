@@ -3,7 +3,7 @@
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener},
-    path::PathBuf,
+    path::{Path, PathBuf},
     rc::Rc,
 };
 
@@ -24,6 +24,7 @@ use node_executor::{
         docker::{self, DockerExecutor},
     },
     ingress::{self, Ingress},
+    shim::Ulimit,
     task_database::SledDatabase,
 };
 use node_os::{background::supervise, thread::ActorThread};
@@ -61,21 +62,12 @@ pub(super) async fn start_agent(
 ) -> Result<(Vec<ActorThread>, AgentHandles)> {
     let NodeContext { context, configuration, state, dispatcher_handle, credentials, .. } = node;
     let worker = state.folder(WORKER)?;
-    let tasks = state.folder(TASKS)?.canonicalize().context("cannot open task directory")?;
-    let volumes = |name| state.folder(name)?.canonicalize().context("cannot open volume directory");
-    let (plugins, csi_folder) = (configuration.csi_plugin.clone(), volumes(CLUSTER_VOLUMES)?);
+    let (plugins, csi_folder) =
+        (configuration.csi_plugin.clone(), volume_folder(node, CLUSTER_VOLUMES)?);
     let open_files = executor::raise_open_files().context("cannot raise the open file limit")?;
     let payload_folder = payload_folder(&node_id);
     let (proxy_thread, (ingress, network)) = start_ingress(node, &node_id, open_files.hard).await?;
-    let processes = executor::Config {
-        payload_folder: payload_folder.with_added_extension("processes"),
-        hostname: configuration.hostname.clone(),
-        generic_resources: configuration.generic_node_resources.clone().unwrap_or_default().0,
-        open_files: Some(open_files),
-        ingress: Some(ingress),
-        volume_folder: volumes(LOCAL_VOLUMES)?,
-        ..executor::Config::new(tasks)
-    };
+    let processes = process_config(node, &payload_folder, open_files, ingress)?;
     let containers = container_config(node, &node_id, payload_folder)?;
     let kind = configuration.executor;
     let database = SledDatabase::open(&worker)?;
@@ -137,6 +129,31 @@ async fn replace_key(wanted: watch::Sender<bool>, renewer: Address<Renewer>) {
     }
 }
 
+fn volume_folder(node: &NodeContext, name: &str) -> Result<PathBuf> {
+    node.state.folder(name)?.canonicalize().context("cannot open volume directory")
+}
+
+fn process_config(
+    node: &NodeContext,
+    payload_folder: &Path,
+    open_files: Ulimit,
+    ingress: Ingress,
+) -> Result<executor::Config> {
+    let NodeContext { configuration, state, .. } = node;
+    let tasks = state.folder(TASKS)?.canonicalize().context("cannot open task directory")?;
+    Ok(executor::Config {
+        payload_folder: payload_folder.with_added_extension("processes"),
+        hostname: configuration.hostname.clone(),
+        generic_resources: configuration.generic_node_resources.clone().unwrap_or_default().0,
+        open_files: Some(open_files),
+        ingress: Some(ingress),
+        advertised_ip: ip_of(&configuration.advertised(configuration.listen_remote_api))
+            .filter(|ip| !ip.is_unspecified()),
+        volume_folder: volume_folder(node, LOCAL_VOLUMES)?,
+        ..executor::Config::new(tasks)
+    })
+}
+
 fn container_config(
     node: &NodeContext,
     node_id: &NodeId,
@@ -171,10 +188,12 @@ async fn start_ingress(
     let ip = configuration.ingress_addr.unwrap_or(configuration.listen_remote_api.ip());
     let config =
         ingress::Config { ip, relay_port: configuration.ingress_relay_port, open_files_max };
-    let (registry, lost) = (context.registry.clone(), on_lost(context));
+    let (registry, lost, worker) =
+        (context.registry.clone(), on_lost(context), state.folder(WORKER)?);
     let started = ActorThread::start("ingress", async move || {
         let tree = Tree::root("ingress", tree::AGENT, registry, lost);
         let ingress = Ingress::start(&tree, config);
+        ingress.keep_callers(&tree, worker);
         let (program, closed_ports) = ("/proc/self/exe".into(), ingress.closed_ports());
         let config = network::Config {
             cluster_id,

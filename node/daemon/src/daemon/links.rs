@@ -12,6 +12,7 @@ use anyhow::{Context, Result, ensure};
 use node_api::service::GrpcCalls;
 use node_docker_api::{ClusterMember, NodeState};
 use node_executor::executor::docker::ApiChannels;
+use node_os::audit::AuditLog;
 use node_transport::{
     identity::{Credentials, Identity, KeyFileAccess},
     join::arguments::trimmed,
@@ -43,6 +44,8 @@ pub(crate) struct ProcessLinks {
     /// Whether a leader has registered the node since its start.
     pub(crate) is_registered: watch::Sender<bool>,
     pub(crate) executor: ApiChannels,
+    /// It writes nothing until the process has started its writer.
+    pub(crate) audit: AuditLog,
     /// The control socket, if the process serves it in every role. Otherwise a manager does.
     pub(crate) control: Option<SharedControl>,
 }
@@ -73,6 +76,7 @@ impl ProcessLinks {
             node_state: watch::Sender::default(),
             is_registered: watch::Sender::default(),
             executor: ApiChannels::default(),
+            audit: AuditLog::default(),
             control: None,
         })
     }
@@ -93,7 +97,7 @@ impl ProcessLinks {
 }
 
 /// Reads one key from each line that is not empty.
-fn read_unlock_keys(path: &Path) -> Result<Vec<UnlockKey>> {
+pub(crate) fn read_unlock_keys(path: &Path) -> Result<Vec<UnlockKey>> {
     let (mut text, shown) = (String::new(), path.display());
     let read = File::open(path)
         .and_then(|file| file.take(KEY_FILE_BYTES_MAX + 1).read_to_string(&mut text));

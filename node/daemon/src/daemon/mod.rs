@@ -60,7 +60,7 @@ use tokio::{
 pub use self::removal::Rejected;
 pub(crate) use self::{
     agent::check_local_addresses,
-    links::{ProcessLinks, SharedControl},
+    links::{ProcessLinks, SharedControl, read_unlock_keys},
 };
 use self::{
     agent::{AgentHandles, start_agent},

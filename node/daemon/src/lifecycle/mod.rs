@@ -5,11 +5,19 @@ mod service;
 mod settings;
 mod sockets;
 
-use std::{fs, future::pending, io, pin::pin, time::Duration};
+use std::{fs, future::pending, io, os::unix::fs::OpenOptionsExt, pin::pin, time::Duration};
 
-use anyhow::{Context, Result, anyhow};
+use actors_manager::tree;
+use actors_runtime::supervision::Tree;
+use anyhow::{Context, Result, anyhow, ensure};
+use node_api::service::audited;
 use node_docker_api::NodeState;
-use node_os::clock::SystemClock;
+use node_os::{
+    atomic_file::MODE_PRIVATE,
+    audit::AuditLog,
+    clock::SystemClock,
+    thread::{ActorThread, stop_all},
+};
 use node_transport::{
     identity::Identity,
     join::{self, JoinConfig, arguments::without_tokens},
@@ -27,11 +35,14 @@ use self::{
 use crate::{
     configuration::Configuration,
     daemon::{Daemon, ProcessLinks, Rejected, check_local_addresses, removal},
-    state_directory::{CERTIFICATES, RAFT},
+    state_directory::{AUDIT, CERTIFICATES, RAFT},
 };
 
 /// How long the answer to `init` or `join` waits until the node is ready in its cluster.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How long the end of the process waits for the audit log.
+const AUDIT_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 const HAS_CLUSTER: &str = "this node is already part of a cluster: run `swarmctl cluster leave` before it joins another one";
 const WRONG_KEY: &str = "swarm could not be unlocked: invalid key provided; a manager that was off during a \
@@ -47,7 +58,8 @@ pub async fn run(
 ) -> Result<()> {
     let mut links = ProcessLinks::open(configuration)?;
     let (sender, requests) = mpsc::channel(1);
-    let local_node = service::local_node(sender, configuration.idle);
+    let audit_thread = start_audit_log(configuration, &mut links).await?;
+    let local_node = audited(service::local_node(sender, configuration.idle), links.audit.clone());
     let mut sockets = ProcessSockets::open(configuration, &mut links, local_node).await?;
     let mut node = NodeLifecycle { flags: configuration.clone(), links, requests, left: None };
     let mut failure = Ok(());
@@ -60,7 +72,33 @@ pub async fn run(
     };
     let outcome = Box::pin(node.run(until)).await;
     sockets.close().await;
+    timeout(AUDIT_FLUSH_TIMEOUT, node.links.audit.flush()).await.ok();
+    stop_all(vec![audit_thread], AUDIT_FLUSH_TIMEOUT).await;
     outcome.and(failure)
+}
+
+async fn start_audit_log(
+    configuration: &Configuration,
+    links: &mut ProcessLinks,
+) -> Result<ActorThread> {
+    if let Some(path) = &configuration.audit_log {
+        // The file is renamed when it is full.
+        let is_file = fs::symlink_metadata(path).map_or(true, |found| found.is_file());
+        ensure!(is_file, "--audit-log {} must be a regular file", path.display());
+        let opened = fs::File::options().append(true).create(true).mode(MODE_PRIVATE).open(path);
+        opened.with_context(|| format!("cannot write --audit-log {}", path.display()))?;
+    }
+    let path = configuration.audit_log.clone().unwrap_or_else(|| links.state.path().join(AUDIT));
+    let registry = links.registry.clone();
+    let started = ActorThread::start("audit", async move || {
+        let lost = |error| tracing::error!(%error, "audit log not written");
+        let tree = Tree::root("audit", tree::AGENT, registry, lost);
+        let log = AuditLog::start(&tree, path);
+        (tree, log)
+    });
+    let (thread, log) = started.await.context("cannot start audit thread")?;
+    links.audit = log;
+    Ok(thread)
 }
 
 struct NodeLifecycle {

@@ -68,6 +68,7 @@ impl ProcessSockets {
             state: links.node_state.subscribe(),
             local_node,
             executor: links.executor.clone(),
+            audit: links.audit.clone(),
         };
         let ((lost, failures), registry, pool) =
             (mpsc::channel(1), links.registry.clone(), Handle::current());

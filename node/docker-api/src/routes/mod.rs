@@ -23,7 +23,11 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{delete, get, post, put},
 };
-use http::{HeaderValue, Method, header::SERVER};
+use http::{
+    HeaderValue, Method,
+    header::{SERVER, UPGRADE},
+};
+use node_os::audit::AuditClient;
 use protocol::wire::{Config, Secret};
 use tower::ServiceExt;
 
@@ -102,15 +106,34 @@ static FOR_OTHERS: LazyLock<Router> = LazyLock::new(|| {
 });
 
 /// Answers one request.
-pub(crate) async fn answer(socket: Arc<ApiSocket>, mut request: Request) -> Response {
-    let mut response = match take_version(&mut request) {
+pub(crate) async fn answer(
+    socket: Arc<ApiSocket>,
+    client: Arc<AuditClient>,
+    mut request: Request,
+) -> Response {
+    let version = take_version(&mut request);
+    // Queries have the build arguments of images. A WebSocket that attaches to a container begins with GET.
+    let is_read = [Method::GET, Method::HEAD].contains(request.method())
+        && !request.headers().contains_key(UPGRADE);
+    let line = (!is_read).then(|| {
+        let call = format!("{} {}", request.method(), request.uri().path());
+        socket.api.config.audit.begin(AuditClient::clone(&client), &call)
+    });
+    let is_viewer = socket.is_viewer;
+    let mut response = match version {
         Ok(version) => {
-            let router = if socket.is_viewer { &FOR_VIEWERS } else { &FOR_OTHERS };
-            request.extensions_mut().insert(CallOrigin { socket, version });
+            let router = if is_viewer { &FOR_VIEWERS } else { &FOR_OTHERS };
+            request.extensions_mut().insert(CallOrigin { socket, client, version });
             Router::clone(router).oneshot(request).await.into_response()
         }
         Err(error) => error.into_response(),
     };
+    if let Some(mut line) = line {
+        if is_viewer {
+            line.set_denied();
+        }
+        line.set_outcome(response.status().as_str().to_owned());
+    }
     let headers = response.headers_mut();
     let version = HeaderValue::try_from(format!("1.{VERSION_MAX}")).expect("digits");
     headers.insert("api-version", version);

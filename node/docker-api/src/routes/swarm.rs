@@ -52,7 +52,7 @@ async fn change<R: Message + Default + 'static>(
     request: impl Message + 'static,
 ) -> Result<R> {
     let path = format!("/swarm.v1.LocalNode/{method}");
-    let answer = unary(&call.socket.api.config.local_node, path, request).await;
+    let answer = unary(&call.as_client(&call.socket.api.config.local_node), path, request).await;
     answer.map_err(|status| Error::plain(&status))
 }
 
@@ -103,7 +103,7 @@ pub(super) async fn leave(call: Call) -> Result<()> {
 pub(super) async fn unlock_key(call: Call) -> Result<Response> {
     let path = "/docker.swarmkit.v1.CA/GetUnlockKey".to_owned();
     let answer: GetUnlockKeyResponse =
-        unary(&call.control().await?.member.calls, path, GetUnlockKeyRequest {}).await?;
+        unary(&call.control().await?.calls, path, GetUnlockKeyRequest {}).await?;
     let key = answer.unlock_key[..].try_into().map(|key| UnlockKey(key).to_string());
     Ok(response::value(StatusCode::OK, &json!({ "UnlockKey": key.unwrap_or_default() })))
 }

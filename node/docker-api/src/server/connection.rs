@@ -15,7 +15,10 @@ use std::{
 use axum::{body::Body, response::IntoResponse};
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use node_os::io_delegate::delegate_async_read;
+use node_os::{
+    audit::{AuditClient, LocalProcess},
+    io_delegate::delegate_async_read,
+};
 use tokio::{
     io::AsyncWrite,
     net::{UnixListener, UnixStream},
@@ -94,14 +97,18 @@ async fn serve(
     socket: Option<Arc<ApiSocket>>,
 ) {
     let Ok(stream) = UnixStream::from_std(stream) else { return };
+    let (task, process) =
+        (socket.as_ref().and_then(|it| it.task.clone()), LocalProcess::of(&stream));
+    let client =
+        Arc::new(AuditClient { task, process, from: "docker-api".into(), ..Default::default() });
     let (may_stall, is_refused) = (Arc::new(AtomicBool::new(false)), socket.is_none());
     let stream =
         ClientStream { stream, may_stall: may_stall.clone(), stalled: None, _place: place };
     let service = service_fn(move |request: http::Request<_>| {
-        let (socket, may_stall) = (socket.clone(), may_stall.clone());
+        let (socket, client, may_stall) = (socket.clone(), client.clone(), may_stall.clone());
         async move {
             let response = match socket {
-                Some(socket) => routes::answer(socket, request.map(Body::new)).await,
+                Some(socket) => routes::answer(socket, client, request.map(Body::new)).await,
                 None => {
                     let text = format!("this socket has {CONNECTIONS_MAX} connections, the limit");
                     Error::unavailable(text).into_response()

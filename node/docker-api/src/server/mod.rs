@@ -96,18 +96,18 @@ async fn serve_tasks(api: Arc<Api>, pool: Handle) {
     let mut served = Vec::<(Arc<UnixListener>, AbortHandle)>::new();
     let mut servers = FuturesUnordered::new();
     loop {
-        let mut sockets = Vec::from_iter(wanted.borrow_and_update().values().cloned());
+        let mut sockets = wanted.borrow_and_update().clone();
         served.retain(|(listener, server)| {
             let count = sockets.len();
-            sockets.retain(|socket| !Arc::ptr_eq(&socket.listener, listener));
+            sockets.retain(|_, socket| !Arc::ptr_eq(&socket.listener, listener));
             let is_wanted = sockets.len() < count;
             if !is_wanted {
                 server.abort();
             }
             is_wanted
         });
-        for TaskSocket { listener, role } in sockets {
-            let socket = ApiSocket::new(api.clone(), role != SocketRole::Full);
+        for (task, TaskSocket { listener, role }) in sockets {
+            let socket = ApiSocket::of_task(api.clone(), task, role);
             let (server, handle) = abortable(accept(listener.clone(), socket, pool.clone()));
             servers.push(server);
             served.push((listener, handle));

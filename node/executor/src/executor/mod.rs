@@ -14,7 +14,7 @@ use std::{collections::BTreeSet, rc::Rc};
 
 use actors_agent::{
     agent::traits::{Controller, Executor, ExecutorError, NetworkChannels, NodeStorage, Payloads},
-    published_ports::table::RouteTable,
+    published_ports::{callers::RelayCallers, table::RouteTable},
 };
 use clap::ValueEnum;
 use futures_util::future::{LocalBoxFuture, join, join_all};
@@ -121,6 +121,10 @@ impl Executor for NodeExecutor {
 
     fn routes(&self) -> Option<watch::Sender<RouteTable>> {
         self.processes.routes()
+    }
+
+    fn relay_callers(&self) -> watch::Sender<RelayCallers> {
+        self.processes.relay_callers()
     }
 
     fn networks(&self) -> Option<NetworkChannels> {

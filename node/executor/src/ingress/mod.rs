@@ -1,6 +1,7 @@
 //! The proxy for the published ports of processes (`docs/internals/design/ingress.md`). It listens on them,
 //! and forwards each connection to a task: directly, or through the relay of the task's node.
 
+mod callers_file;
 mod client;
 mod copy;
 mod limits;
@@ -16,6 +17,7 @@ use std::{
     fmt, io,
     net::{Ipv4Addr, SocketAddr},
     ops::RangeInclusive,
+    path::PathBuf,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -24,10 +26,12 @@ use std::{
 };
 
 use actors_agent::published_ports::{
+    callers::RelayCallers,
     table::RouteTable,
     task_ports::{TaskListener, TaskPort},
 };
 use actors_runtime::supervision::{Address, Tree};
+use node_os::background::supervise;
 use protocol::id::TaskId;
 use rand::{Rng, rngs::OsRng};
 use tokio::{
@@ -76,6 +80,20 @@ impl Ingress {
     /// Returns the routes, which the agent writes.
     pub fn routes(&self) -> watch::Sender<RouteTable> {
         self.state.routes.clone()
+    }
+
+    /// Returns the addresses that may call the relay, which the agent writes.
+    pub fn callers(&self) -> watch::Sender<RelayCallers> {
+        self.state.callers.clone()
+    }
+
+    /// Keeps these addresses in a folder, so that the relay of the next daemon serves them without a leader.
+    pub fn keep_callers(&self, tree: &Tree, folder: PathBuf) {
+        let callers = self.callers();
+        callers.send_replace(callers_file::read(&folder));
+        supervise(tree, "callers-writer", move || {
+            callers_file::write_changes(folder.clone(), callers.subscribe())
+        });
     }
 
     /// Returns the published ports that cannot be opened, each with the reason.

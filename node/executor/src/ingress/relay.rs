@@ -3,6 +3,7 @@
 //! A caller sends `MAGIC`, the published port as two bytes, the length of a task's ID as one byte,
 //! and the ID. The relay answers `OWN_PORT` or `FIXED_PORT` when it is connected to the task, or closes
 //! the connection. Until then no byte of the client is passed on, so the caller can try another task.
+//! Connections from addresses of no node are closed unread.
 
 use std::{
     io,
@@ -12,12 +13,13 @@ use std::{
 };
 
 use actors_agent::published_ports::task_ports::TaskListener;
+use futures_util::{FutureExt, future::OptionFuture};
 use protocol::id::TaskId;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, Interest},
     net::TcpStream,
     sync::{OwnedSemaphorePermit, Semaphore, watch},
-    time::timeout,
+    time::{Instant, timeout},
 };
 
 use super::{
@@ -31,6 +33,9 @@ const FIXED_PORT: u8 = 2;
 
 /// How long a caller may take to name a task, and how long the task may take to accept.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The least time between two log lines about refused addresses.
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A connection that leads to a task.
 pub(super) struct TaskConnection {
@@ -99,8 +104,31 @@ pub(super) async fn admit(
     requests: &Arc<Semaphore>,
     caller: TcpStream,
 ) -> impl Future<Output = ()> + use<> {
-    let reading = requests.clone().acquire_owned().await;
-    serve(state.clone(), caller, reading.expect("the semaphore is never closed"))
+    // Other hosts take no place from the nodes.
+    let mut served = None;
+    if is_from_node(state, &caller) {
+        let reading = requests.clone().acquire_owned().await;
+        served =
+            Some(serve(state.clone(), caller, reading.expect("the semaphore is never closed")));
+    }
+    OptionFuture::from(served).map(drop)
+}
+
+fn is_from_node(state: &IngressState, caller: &TcpStream) -> bool {
+    let (Ok(peer), Ok(local)) = (caller.peer_addr(), caller.local_addr()) else { return false };
+    let is_node = state.callers.borrow().is_allowed(peer.ip(), local.ip());
+    let now = Instant::now();
+    let is_due = |next: &mut Option<Instant>| {
+        let is_due = next.is_none_or(|next| next <= now);
+        if is_due {
+            *next = Some(now + REFUSAL_LOG_INTERVAL);
+        }
+        is_due
+    };
+    if !is_node && state.next_refusal_log.send_if_modified(is_due) {
+        tracing::warn!(addr = %peer, "relay connection refused, unknown source address");
+    }
+    is_node
 }
 
 /// Serves a connection from another node. It holds `reading` until it knows the port.

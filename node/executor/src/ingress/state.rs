@@ -7,7 +7,7 @@ use std::{
 };
 
 use actors_agent::published_ports::{
-    listeners::PortUsages, table::RouteTable, task_ports::TaskPort,
+    callers::RelayCallers, listeners::PortUsages, table::RouteTable, task_ports::TaskPort,
 };
 use protocol::id::TaskId;
 use tokio::{sync::watch, time::Instant};
@@ -47,6 +47,10 @@ pub(super) struct LocalTask {
 pub(super) struct IngressState {
     pub(super) config: Config,
     pub(super) routes: watch::Sender<RouteTable>,
+    /// The addresses from which the relay accepts connections.
+    pub(super) callers: watch::Sender<RelayCallers>,
+    /// When the relay may log its next refusal.
+    pub(super) next_refusal_log: watch::Sender<Option<Instant>>,
     pub(super) tasks: watch::Sender<BTreeMap<TaskId, LocalTask>>,
     /// What this node has seen of the tasks behind each published port.
     pub(super) usage: watch::Sender<PortUsages>,
@@ -69,6 +73,8 @@ impl IngressState {
         let routes = watch::Sender::default();
         Self {
             config,
+            callers: watch::Sender::default(),
+            next_refusal_log: watch::Sender::default(),
             tasks: watch::Sender::default(),
             usage: watch::Sender::default(),
             relay: OnceLock::new(),

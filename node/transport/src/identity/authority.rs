@@ -3,19 +3,24 @@
 use std::time::Duration;
 
 use actors_security::ca::logic::{
-    AUTHORITY_NAME, Subject, Validity, host_names, node_window, organizational_unit, root_window,
+    AUTHORITY_NAME, NODE_BACKDATE_SECONDS, Subject, Validity, host_names, node_window,
+    organizational_unit, root_window,
 };
 use prost_types::Timestamp;
 use rand::{RngCore, rngs::OsRng};
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, PublicKeyData, SanType, SerialNumber,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, PublicKeyData,
+    SanType, SerialNumber, SubjectPublicKeyInfo,
 };
 use ring::digest;
 use time::OffsetDateTime;
+use x509_parser::{
+    asn1_rs::Tag, certificate::X509Certificate, extensions::ParsedExtension, x509::X509Name,
+};
 
 use super::{
-    certificate::{InvalidCertificate, certificates, public_key},
+    certificate::{InvalidCertificate, certificates, parse_der, public_key, window},
     key_file::{plain_pem, private_key_pem},
 };
 
@@ -54,7 +59,9 @@ impl Authority {
     /// Creates the root certificate for a key.
     pub fn establish(key: KeyPair, now: &Timestamp) -> Result<Self, Error> {
         let mut params = params(root_window(now), &key);
-        params.distinguished_name.push(DnType::CommonName, AUTHORITY_NAME);
+        // An external authority that cross-signs the root encodes its name in this way.
+        let name = DnValue::PrintableString(AUTHORITY_NAME.try_into().map_err(Error::Issue)?);
+        params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let certificate_pem = params.self_signed(&key).map_err(Error::Issue)?;
@@ -70,6 +77,11 @@ impl Authority {
         let key = private_key(key_pem, &certified).map_err(Error::Key)?;
         if certified != key.subject_public_key_info() {
             return Err(Error::Mismatch);
+        }
+        // rcgen panics on a name with an empty part.
+        let parsed = parse_der(first).map_err(Error::Certificate)?;
+        if parsed.subject().iter().any(|part| part.iter().next().is_none()) {
+            return Err(Error::Certificate(InvalidCertificate::Malformed));
         }
         let issuer = Issuer::from_ca_cert_der(first, key).map_err(Error::Issue)?;
         Ok(Self { certificate_pem, issuer })
@@ -107,6 +119,55 @@ impl Authority {
         let issued = params.signed_by(public_key, &self.issuer).map_err(Error::Issue)?;
         Ok(plain_pem("CERTIFICATE", issued.der()))
     }
+
+    /// Certifies the subject and the key of another root, so that its certificates verify against this one.
+    pub(super) fn cross_sign(&self, root: &X509Certificate<'_>) -> Result<String, Error> {
+        let key = SubjectPublicKeyInfo::from_der(root.public_key().raw).map_err(Error::Issue)?;
+        let mut window = window(root);
+        // As early as the certificates that it will issue, for machines whose clocks are behind.
+        window.not_before_seconds -= NODE_BACKDATE_SECONDS;
+        let mut params = params(window, &key);
+        params.distinguished_name = distinguished_name(root.subject()).map_err(Error::Issue)?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        params.use_authority_key_identifier_extension = true;
+        for extension in root.extensions() {
+            if let ParsedExtension::SubjectKeyIdentifier(id) = extension.parsed_extension() {
+                params.key_identifier_method = KeyIdMethod::PreSpecified(id.0.to_vec());
+            }
+        }
+        let signed = params.signed_by(&key, &self.issuer).map_err(Error::Issue)?;
+        Ok(plain_pem("CERTIFICATE", signed.der()))
+    }
+
+    /// Returns the request with which an external authority cross-signs this root, whose certificate is `root`.
+    pub(super) fn cross_signing_request(
+        &self,
+        root: &X509Certificate<'_>,
+    ) -> Result<String, Error> {
+        let mut params = CertificateParams::default();
+        params.distinguished_name = distinguished_name(root.subject()).map_err(Error::Issue)?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let request = params.serialize_request(self.issuer.key()).map_err(Error::Issue)?;
+        Ok(plain_pem("CERTIFICATE REQUEST", request.der()))
+    }
+}
+
+/// Copies a name with the encodings of its parts: verifiers compare names byte by byte.
+fn distinguished_name(name: &X509Name<'_>) -> Result<DistinguishedName, rcgen::Error> {
+    let (mut copy, unusable) =
+        (DistinguishedName::new(), || rcgen::Error::CouldNotParseCertificate);
+    for part in name.iter_attributes() {
+        let text = part.as_str().map_err(|_| unusable())?;
+        let value = match part.attr_value().tag() {
+            Tag::PrintableString => DnValue::PrintableString(text.try_into()?),
+            Tag::Ia5String => DnValue::Ia5String(text.try_into()?),
+            _ => text.into(),
+        };
+        let kind = Vec::from_iter(part.attr_type().iter().ok_or_else(unusable)?);
+        copy.push(DnType::from_oid(&kind), value);
+    }
+    Ok(copy)
 }
 
 /// Reads the private key that belongs to a public key: PKCS#8, and the other formats that SwarmKit and

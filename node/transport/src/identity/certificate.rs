@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use actors_security::ca::logic::{Subject, Validity, is_early, role_of};
 use prost_types::Timestamp;
-use protocol::{token::RootDigest, wire};
+use protocol::{operator, token::RootDigest, wire};
 use ring::digest;
 use rustls::{
     RootCertStore,
@@ -78,6 +78,11 @@ impl CertificateChain {
         Ok(Self { certificates, subject, window, public_key })
     }
 
+    /// Returns the content of its file.
+    pub fn pem(&self) -> String {
+        self.certificates.iter().map(|one| plain_pem("CERTIFICATE", one)).collect()
+    }
+
     /// Verifies the certificate against a bundle of roots.
     ///
     /// An expired certificate and one that is not valid yet are accepted: a node whose machine was off, or
@@ -131,7 +136,7 @@ pub(super) fn nearest_valid(
     UnixTime::since_unix_epoch(Duration::from_secs(nearest))
 }
 
-fn window(certificate: &X509Certificate<'_>) -> Validity {
+pub(super) fn window(certificate: &X509Certificate<'_>) -> Validity {
     let validity = certificate.validity();
     Validity {
         not_before_seconds: validity.not_before.timestamp(),
@@ -187,6 +192,18 @@ pub(super) fn public_key(der: &CertificateDer<'_>) -> Result<Vec<u8>, InvalidCer
     Ok(parse_der(der)?.public_key().raw.to_vec())
 }
 
+/// Returns the name and the public key in the certificate of an operator; `None` for any other. No certificate
+/// is both an operator's and a node's, because each has exactly one organizational unit.
+pub fn operator_key(der: &CertificateDer<'_>) -> Option<(String, Vec<u8>)> {
+    let certificate = parse_der(der).ok()?;
+    let subject = certificate.subject();
+    only(subject, &OID_X509_ORGANIZATIONAL_UNIT, NO_ROLE)
+        .ok()
+        .filter(|it| *it == operator::UNIT)?;
+    let name = only(subject, &OID_X509_COMMON_NAME, NO_NODE).ok()?;
+    Some((name.to_owned(), certificate.public_key().raw.to_vec()))
+}
+
 /// Returns every certificate of a PEM file, in order; an empty file is an error.
 pub fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, InvalidCertificate> {
     let blocks = pem::parse_many(bytes).map_err(|_| InvalidCertificate::Malformed)?;
@@ -196,7 +213,9 @@ pub fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, Invali
     Ok(blocks.into_iter().map(|block| block.into_contents().into()).collect())
 }
 
-fn parse_der<'a>(der: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, InvalidCertificate> {
+pub(super) fn parse_der<'a>(
+    der: &'a CertificateDer<'_>,
+) -> Result<X509Certificate<'a>, InvalidCertificate> {
     match X509Certificate::from_der(der) {
         Ok(([], certificate)) => Ok(certificate),
         Ok(_) | Err(_) => Err(InvalidCertificate::Malformed),

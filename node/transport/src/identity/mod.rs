@@ -6,6 +6,7 @@ pub mod bootstrap;
 mod certificate;
 mod csr;
 mod error;
+mod external_ca;
 mod files;
 mod key_access;
 mod key_changes;
@@ -13,6 +14,7 @@ mod key_encryption;
 mod key_file;
 mod pending_identity;
 mod renewal;
+mod restored;
 mod signer;
 #[cfg(test)]
 mod tests;
@@ -38,15 +40,17 @@ use self::files::Files;
 pub use self::{
     authority::{Authority, Error as AuthorityError},
     certificate::{
-        CertificateChain, InvalidCertificate, certificate_expiry, certificates, root_digest,
+        CertificateChain, InvalidCertificate, certificate_expiry, certificates, operator_key,
+        root_digest,
     },
     error::Error,
     key_access::KeyFileAccess,
     key_file::{DataKey, KeyFile, KeyFileError},
     pending_identity::PendingIdentity,
     renewal::{Issuer, NodeUpdated, Renew, Renewer, RenewerDependencies, UpdateRoots},
+    restored::RestoredIdentity,
     signer::RootSigner,
-    tls::{Credentials, anonymous_config},
+    tls::{CommittedView, Credentials, anonymous_config},
 };
 
 // The name in earlier releases.
@@ -129,6 +133,7 @@ impl Identity {
             cluster_id: self.cluster_id().clone(),
             root_pem: self.root_pem.clone().into(),
             root_key_pem,
+            node_certificate: self.chain.pem().into(),
             root_digest,
             worker_token: JoinToken::generate(root_digest, &mut OsRng),
             manager_token: JoinToken::generate(root_digest, &mut OsRng),

@@ -90,6 +90,8 @@ pub struct Renewer {
     failures: u32,
     /// The role that the next certificate must have.
     expected: Option<NodeRole>,
+    /// Whether a root rotation waits for the next certificate.
+    is_rotating: bool,
     /// Whether a renewal is in progress.
     trying: bool,
     /// Whether another renewal must follow it.
@@ -138,6 +140,7 @@ impl Renewer {
                 window: Validity { not_before_seconds: 0, not_after_seconds: 0 },
                 failures: 0,
                 expected: None,
+                is_rotating: false,
                 trying: false,
                 again: false,
                 next: None,
@@ -239,6 +242,11 @@ impl Renewer {
             tracing::info!(until = window.not_after_seconds, ?role, "certificate renewed");
             self.publish_role(role);
             self.adopt(window);
+            self.is_rotating = false;
+            // A node that a rotation has excluded learns of the new root before it has a certificate of it.
+            if let Some(root_pem) = self.not_trusted.clone() {
+                self.trust(ctx, root_pem);
+            }
             match self.expected.filter(|expected| *expected != role) {
                 Some(expected) => Err(RenewalError::AnotherRole { expected, role }),
                 None => Ok(()),
@@ -281,7 +289,8 @@ impl Renewer {
     /// Counts a failure and returns the delay after it.
     fn pause(&mut self) -> Duration {
         self.failures = self.failures.saturating_add(1);
-        let (left_seconds, is_awaited) = (self.valid_seconds(), self.expected.is_some());
+        let (left_seconds, is_awaited) =
+            (self.valid_seconds(), self.expected.is_some() || self.is_rotating);
         renewal_backoff(self.failures, left_seconds, is_awaited, &mut self.random)
     }
 
@@ -369,6 +378,7 @@ impl Handler<NodeUpdated> for Renewer {
         // A role that is already expected has a scheduled attempt.
         let is_news = expected.is_some() && expected != self.expected;
         self.expected = expected;
+        self.is_rotating |= rotates;
         if is_news || rotates {
             // A renewal in progress may already bring the role. It does not count as a rotation, because its
             // certificate was requested before.

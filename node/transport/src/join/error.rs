@@ -45,6 +45,12 @@ pub enum Error {
         /// The manager's address.
         address: String,
     },
+    /// The cluster has accepted the request, but cannot sign at the moment.
+    #[error("the cluster cannot sign certificates at the moment: {reason}")]
+    Delayed {
+        /// What the leader has recorded.
+        reason: String,
+    },
     /// The root certificate of the cluster does not match the token.
     #[error("remote CA does not match fingerprint. Expected: {expected}")]
     RootMismatch {
@@ -109,7 +115,7 @@ impl Error {
     /// even if their outcome is unknown.
     pub fn is_retryable(&self) -> bool {
         match self {
-            Self::Dial(_) | Self::Timeout { .. } => true,
+            Self::Dial(_) | Self::Timeout { .. } | Self::Delayed { .. } => true,
             Self::Refused { code: Some(code), .. } => {
                 matches!(code, ErrorCode::NotLeader | ErrorCode::OutcomeUnknown)
             }

@@ -54,14 +54,20 @@ pub(super) async fn request_certificate(
     channel: Channel,
     wanted: &mut CertificateRequest,
 ) -> Result<Bytes, Error> {
-    let waited = timeout(ISSUANCE_TIMEOUT, wait_for_certificate(address, channel, wanted)).await;
-    waited.unwrap_or_else(|_| Err(Error::Timeout { address: address.to_owned() }))
+    let mut delay = None;
+    let waiting = wait_for_certificate(address, channel, wanted, &mut delay);
+    timeout(ISSUANCE_TIMEOUT, waiting).await.unwrap_or_else(|_| {
+        let late = Error::Timeout { address: address.to_owned() };
+        Err(delay.map_or(late, |reason| Error::Delayed { reason }))
+    })
 }
 
+/// `delay` gets the reason why the leader cannot sign.
 async fn wait_for_certificate(
     address: &str,
     channel: Channel,
     wanted: &mut CertificateRequest,
+    delay: &mut Option<String>,
 ) -> Result<Bytes, Error> {
     let mut authority = NodeCaClient::new(channel);
     let node_id = match wanted.node_id.clone() {
@@ -84,6 +90,14 @@ async fn wait_for_certificate(
                         let (address, answer) = (address.to_owned(), status.err);
                         let refused = Error::Refused { address, answer, code: None };
                         return Err(refused.with(skew));
+                    }
+                    (State::Renew | State::Pending, Some(_)) if !status.err.is_empty() => {
+                        if delay.replace(status.err.clone()).is_none() {
+                            tracing::warn!(
+                                reason = status.err,
+                                "cluster cannot sign certificates, waiting"
+                            );
+                        }
                     }
                     // The request is pending, or the status is that of another request of this node.
                     (State::Issued | State::Rotate | State::Failed, None)

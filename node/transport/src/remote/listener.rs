@@ -127,9 +127,14 @@ async fn handshake(
     stream.set_nodelay(true)?;
     let here = stream.local_addr()?.ip().to_canonical();
     let stream = tls.accept(stream).await?;
-    let peer = Peer::new(address, here, stream.get_ref().1.peer_certificates());
+    let peer =
+        Peer::new(address, here, stream.get_ref().1.peer_certificates(), || connections.view());
     let peer =
         peer.map_err(|error| io::Error::new(io::ErrorKind::PermissionDenied, error.to_string()))?;
+    if let Some(known) = peer.operator.as_ref().and_then(|operator| operator.known.clone()) {
+        let stream = connections.track_operator(known, stream)?;
+        return ServerConnection::begin(Vec::new(), stream, peer, room).await;
+    }
     match peer.certificate.clone() {
         Some(shown) => {
             let stream = connections.track(shown, stream);

@@ -5,6 +5,7 @@ use std::sync::{
     atomic::{AtomicU64, AtomicUsize, Ordering},
 };
 
+use node_os::audit::LocalProcess;
 use tokio::time::{Duration, Instant};
 
 use crate::incoming::{AbortableStream, ConnectionRegistry};
@@ -30,6 +31,7 @@ struct ControlClientsState {
 pub struct ControlClient(Arc<ClientState>);
 
 struct ClientState {
+    process: Option<LocalProcess>,
     connected: Instant,
     unary_calls: AtomicUsize,
     streams: AtomicUsize,
@@ -55,8 +57,13 @@ impl ControlClients {
     }
 
     /// Adds a client, which stays until its connection ends.
-    pub(super) fn add<S>(&self, stream: S) -> (ControlClient, AbortableStream<S, ControlClient>) {
+    pub(super) fn add<S>(
+        &self,
+        stream: S,
+        process: Option<LocalProcess>,
+    ) -> (ControlClient, AbortableStream<S, ControlClient>) {
         let client = ControlClient(Arc::new(ClientState {
+            process,
             connected: Instant::now(),
             unary_calls: AtomicUsize::default(),
             streams: AtomicUsize::default(),
@@ -86,6 +93,11 @@ impl ControlClients {
 }
 
 impl ControlClient {
+    /// The process that has connected.
+    pub fn process(&self) -> Option<LocalProcess> {
+        self.0.process
+    }
+
     /// Marks a call as in progress until the returned value is dropped.
     pub fn begin_call(&self, is_stream: bool) -> OpenCall {
         let call = OpenCall { client: self.clone(), is_stream };
@@ -138,10 +150,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn new_client_is_kept_although_all_others_have_streams() {
         let clients = ControlClients::default();
-        let (one, _a) = clients.add(());
+        let (one, _a) = clients.add((), None);
         let _watch = one.begin_call(true);
         advance(FIRST_CALL_TIMEOUT).await;
-        let (two, _b) = clients.add(());
+        let (two, _b) = clients.add((), None);
         assert_eq!(left(&clients, &[&one, &two]), [1]);
         assert_eq!(left(&clients, &[&one, &two]), [1], "its first call is on its way");
         advance(FIRST_CALL_TIMEOUT).await;
@@ -151,7 +163,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn longest_idle_client_is_closed_first_and_a_unary_call_is_never_cut() {
         let clients = ControlClients::default();
-        let [(one, _a), (two, _b), (three, _c), (four, _d)] = [(); 4].map(|()| clients.add(()));
+        let [(one, _a), (two, _b), (three, _c), (four, _d)] =
+            [(); 4].map(|()| clients.add((), None));
         advance(FIRST_CALL_TIMEOUT).await;
         let all = [&one, &two, &three, &four];
         clients.evict(4);

@@ -18,6 +18,7 @@ use std::{
 
 use futures_util::{Stream, future::BoxFuture};
 use nix::sys::stat::{Mode, fchmod};
+use node_os::audit::LocalProcess;
 use rustls::ServerConfig;
 use tokio::{
     io::AsyncReadExt,
@@ -140,7 +141,8 @@ impl Acceptor for ControlAcceptor {
         permit: OwnedSemaphorePermit,
     ) -> BoxFuture<'static, io::Result<ServerConnection<ControlClient>>> {
         let tls = self.tls.clone();
-        let (client, mut stream) = self.clients.add(stream);
+        let process = LocalProcess::of(&stream);
+        let (client, mut stream) = self.clients.add(stream, process);
         Box::pin(async move {
             let first = vec![stream.read_u8().await?];
             if first[0] == TLS_HANDSHAKE {

@@ -417,7 +417,8 @@ impl Session {
     fn read_routes(&mut self, ctx: &mut Context<Self>) {
         let Some(table) = self.shared.dependencies.executor.routes() else { return };
         let manager = self.active().manager.clone();
-        let followed = follow_routes(move || manager.listen_routes(), table);
+        let callers = self.shared.dependencies.executor.relay_callers();
+        let followed = follow_routes(move || manager.listen_routes(), table, callers);
         self.active().routing = Some(AbortOnDrop::spawn(ctx, followed, |_: &mut Self, (), _| {}));
     }
 

@@ -33,9 +33,6 @@ pub fn get<'a>(view: &'a View, id: &str) -> Result<&'a Arc<Cluster>, Error> {
 /// Replaces the spec of a cluster that was read at `version`. `rotation` selects the secrets to replace.
 ///
 /// The update also drops removed nodes whose certificates expired long before `now`.
-///
-/// Another root certificate and external CAs are not supported. The update rejects them
-/// instead of ignoring them, so that no client assumes a change that did not happen.
 pub fn update(
     transaction: &mut Transaction,
     id: &str,
@@ -46,14 +43,8 @@ pub fn update(
     random: &mut (impl RngCore + CryptoRng),
 ) -> Result<(), Error> {
     let stored = get(transaction, id)?.clone();
-    let mut spec = valid.into_spec();
-    check_supported(&stored.spec, &spec)?;
+    let (mut spec, root) = valid.into_parts(&stored.root_ca)?;
     check_expiry(transaction, &stored.spec, &spec)?;
-    if let (Some(config), Some(before)) = (&mut spec.ca_config, &stored.spec.ca_config) {
-        // Responses omit both fields, so a client that sends back the spec that it read leaves them out.
-        config.signing_ca_cert = before.signing_ca_cert.clone();
-        config.signing_ca_key = before.signing_ca_key.clone();
-    }
     // A client that does not know these settings must not switch them on.
     spec.exec = spec.exec.or(stored.spec.exec);
     spec.task_docker_api = spec.task_docker_api.or(stored.spec.task_docker_api);
@@ -71,25 +62,8 @@ pub fn update(
     set_unlock_key(&mut rest.unlock_keys, &spec, rotation.manager_unlock_key, random)?;
     node::prune(&mut rest.blacklisted_certificates, now, node::REMOVED_NODES_MAX);
     cluster.spec = Arc::new(spec);
-    cluster.root_ca = Arc::new(RootCa { join_tokens: Some(tokens), ..(*stored.root_ca).clone() });
+    cluster.root_ca = Arc::new(RootCa { join_tokens: Some(tokens), ..root });
     Ok(transaction.update(cluster)?)
-}
-
-fn check_supported(before: &ClusterSpec, after: &ClusterSpec) -> Result<(), Error> {
-    let refuse = |text: &str| Err(Error::Unimplemented(text.to_owned()));
-    let old = before.ca_config.clone().unwrap_or_default();
-    let new = after.ca_config.clone().unwrap_or_default();
-    let is_new_root =
-        contains_pem(&new.signing_ca_cert) && new.signing_ca_cert != old.signing_ca_cert;
-    if is_new_root || new.force_rotate != old.force_rotate {
-        return refuse("this version cannot move a cluster to another root certificate");
-    }
-    if !new.external_cas.is_empty() && new.external_cas != old.external_cas {
-        return refuse(
-            "this version signs with its own root certificate, not through external CAs",
-        );
-    }
-    Ok(())
 }
 
 /// Managers lock their keys as long as the cluster has an unlock key.
@@ -131,12 +105,6 @@ fn check_expiry(view: &View, before: &ClusterSpec, after: &ClusterSpec) -> Resul
         ));
     }
     Ok(())
-}
-
-/// A certificate without a PEM block counts as not given.
-fn contains_pem(text: &[u8]) -> bool {
-    const BEGIN: &[u8] = b"-----BEGIN ";
-    text.windows(BEGIN.len()).any(|window| window == BEGIN)
 }
 
 /// Returns the token with a new secret. The old token no longer admits nodes.

@@ -1,8 +1,9 @@
-//! Removes from the objects of a response what a task with the role `viewer` must not read.
+//! Removes from the objects of a response what a task or an operator with the role `viewer` must not read.
 
 use std::collections::BTreeMap;
 
 use prost::bytes::Bytes;
+use protocol::operator::OperatorRole;
 use protocol::wire::{self, object::Object, task_spec::Runtime, volume_access_mode::AccessType};
 
 /// A message that may contain confidential values.
@@ -23,6 +24,7 @@ macro_rules! redact_fields {
 }
 
 redact_fields! {
+    GetClusterResponse: cluster;
     GetConfigResponse: config;
     GetNetworkResponse: ;
     GetNodeResponse: node;
@@ -136,8 +138,10 @@ impl Redact for wire::TaskSpec {
 impl Redact for wire::Cluster {
     #[expect(deprecated, reason = "old clusters have hashed secrets in it")]
     fn redact(&mut self) {
-        let ca_cert = self.root_ca.take().unwrap_or_default().ca_cert;
-        self.root_ca = Some(wire::RootCa { ca_cert, ..Default::default() });
+        let wire::RootCa { ca_cert, root_rotation, .. } = self.root_ca.take().unwrap_or_default();
+        let root_rotation =
+            root_rotation.map(|next| wire::RootRotation { ca_key: Bytes::new(), ..next });
+        self.root_ca = Some(wire::RootCa { ca_cert, root_rotation, ..Default::default() });
         let Some(spec) = &mut self.spec else { return };
         spec.acceptance_policy = None;
         spec.task_defaults.redact();
@@ -145,22 +149,43 @@ impl Redact for wire::Cluster {
     }
 }
 
-/// Only the kinds of Docker's events stay, and only their stored form has the earlier specs of a service.
+/// Only the kinds of Docker's events stay.
 impl Redact for wire::WatchMessage {
     fn redact(&mut self) {
+        redact_changes(self, OperatorRole::Viewer);
         let objects = self.events.iter_mut().flat_map(|it| [&mut it.object, &mut it.old_object]);
         for object in objects.flatten() {
-            match &mut object.object {
-                Some(Object::Service(service)) => {
-                    (service.history, service.stable) = (None, None);
-                    service.redact();
-                }
-                Some(Object::Node(node)) => node.redact(),
-                Some(Object::Config(config)) => config.redact(),
-                Some(Object::Secret(secret)) => secret.redact(),
-                Some(Object::Network(_)) => {}
-                Some(_) | None => object.object = None,
+            object.object.take_if(|it| {
+                matches!(it, Object::Cluster(_) | Object::Task(_) | Object::Volume(_))
+            });
+        }
+    }
+}
+
+/// Removes from the changes what the calls of an operator with that role do not show either.
+pub fn redact_changes(message: &mut wire::WatchMessage, role: OperatorRole) {
+    if role == OperatorRole::Admin {
+        return;
+    }
+    let is_for_admins = |object: &wire::Object| {
+        matches!(object.object, Some(Object::Resource(_) | Object::Extension(_)))
+    };
+    message.events.retain(|it| !it.object.iter().chain(&it.old_object).any(is_for_admins));
+    let objects = message.events.iter_mut().flat_map(|it| [&mut it.object, &mut it.old_object]);
+    for object in objects.flatten().filter_map(|object| object.object.as_mut()) {
+        match object {
+            Object::Cluster(cluster) => cluster.redact(),
+            _ if role == OperatorRole::Deployer => {}
+            Object::Service(service) => {
+                (service.history, service.stable) = (None, None);
+                service.redact();
             }
+            Object::Config(config) => config.redact(),
+            Object::Node(node) => node.redact(),
+            Object::Secret(secret) => secret.redact(),
+            Object::Task(task) => task.redact(),
+            Object::Volume(volume) => volume.redact(),
+            Object::Network(_) | Object::Resource(_) | Object::Extension(_) => {}
         }
     }
 }
@@ -248,6 +273,18 @@ mod tests {
             let object = Some(wire::Object { object: Some(object) });
             Event { action: 2, old_object: object.clone(), object }
         });
-        redacted(wire::WatchMessage { events: events.into(), version: None });
+        let changes = wire::WatchMessage { events: events.into(), version: None };
+        redacted(changes.clone());
+        // Services and tasks are as a deployer wrote them, and the cluster is for admins.
+        for (role, expected) in [
+            (OperatorRole::Viewer, [false; 4]),
+            (OperatorRole::Deployer, [true, true, false, true]),
+        ] {
+            let mut changes = changes.clone();
+            redact_changes(&mut changes, role);
+            let has_secret =
+                |it: &Event| String::from_utf8_lossy(&it.encode_to_vec()).contains(SECRET);
+            assert_eq!(Vec::from_iter(changes.events.iter().map(has_secret)), expected, "{role}");
+        }
     }
 }

@@ -132,14 +132,6 @@ fn acceptance_policy_allows_only_bcrypt() {
 }
 
 #[test]
-fn unsupported_settings_are_rejected() {
-    let rotation = "UI: this version cannot move a cluster to another root certificate";
-    check(authority(|config| config.signing_ca_cert = "-----BEGIN X".into()), rotation);
-    check(authority(|config| config.force_rotate = 1), rotation);
-    check(authority(|config| config.signing_ca_cert = "no block".into()), "done");
-}
-
-#[test]
 fn unlock_key_is_created_kept_and_rotated() {
     let locked =
         spec(|spec| spec.encryption_config = Some(EncryptionConfig { auto_lock_managers: true }));

@@ -1,8 +1,15 @@
 //! Checks of a cluster spec that do not need the store.
 
-use actors_security::{bootstrap::CLUSTER_NAME, ca::logic::NODE_EXPIRY_MIN};
+use actors_security::{
+    bootstrap::CLUSTER_NAME,
+    ca::{RootChange, logic::NODE_EXPIRY_MIN, traits::RootMaker},
+};
 use prost::Message;
-use protocol::wire::{CaConfig, ClusterSpec};
+use prost_types::Timestamp;
+use protocol::{
+    objects::Cluster,
+    wire::{CaConfig, ClusterSpec, RootCa},
+};
 
 use super::duration::nanoseconds;
 use crate::control::Error;
@@ -18,12 +25,33 @@ const HASHING_ALGORITHM: &str = "bcrypt";
 
 /// A cluster spec that passed all checks that do not need the store.
 #[derive(Clone, Debug)]
-pub struct ValidCluster(ClusterSpec);
+pub struct ValidCluster(ClusterSpec, Option<RootChange>);
 
 impl ValidCluster {
     /// The spec.
     pub fn into_spec(self) -> ClusterSpec {
         self.0
+    }
+
+    /// Adds what the spec does to the root of a cluster. Without this, an update keeps the root.
+    pub async fn with_root_of(
+        self,
+        cluster: &Cluster,
+        maker: &dyn RootMaker,
+        now: &Timestamp,
+    ) -> Result<Self, Error> {
+        let change = RootChange::prepare(cluster, &self.0, maker, now).await?;
+        Ok(Self(self.0, Some(change)))
+    }
+
+    /// The spec as it is stored, and the root that replaces `stored`.
+    pub(in crate::control) fn into_parts(
+        self,
+        stored: &RootCa,
+    ) -> Result<(ClusterSpec, RootCa), Error> {
+        let Self(mut spec, change) = self;
+        let root = change.map_or_else(|| Ok(stored.clone()), |it| it.apply(stored, &mut spec))?;
+        Ok((spec, root))
     }
 }
 
@@ -44,7 +72,7 @@ impl TryFrom<Option<ClusterSpec>> for ValidCluster {
             return Err(Error::invalid("modification of cluster name is not allowed"));
         }
         let is_key_alone = |config: &CaConfig| {
-            config.signing_ca_cert.is_empty() && !config.signing_ca_key.is_empty()
+            config.signing_ca_cert.trim_ascii().is_empty() && !config.signing_ca_key.is_empty()
         };
         if authority.is_some_and(is_key_alone) {
             return Err(Error::invalid(
@@ -64,7 +92,7 @@ impl TryFrom<Option<ClusterSpec>> for ValidCluster {
                 "at most {SERVICE_HISTORY_MAX} earlier versions of a service can be kept"
             )));
         }
-        Ok(Self(spec))
+        Ok(Self(spec, None))
     }
 }
 

@@ -1,5 +1,7 @@
 //! Identifies the caller of every RPC and authorizes the call, for every method and every listener.
 
+pub mod deployer;
+pub mod operator;
 mod revocation;
 mod viewer;
 
@@ -7,6 +9,7 @@ use actors_state::store::View;
 use prost_types::Timestamp;
 use protocol::{
     id::{ClusterId, NodeId},
+    operator::OperatorRole,
     rpc::{Role, Rpc},
     wire::NodeRole,
 };
@@ -60,7 +63,7 @@ impl PeerCertificate<'_> {
 /// caller has no certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ForwardedIdentity {
-    /// The node ID.
+    /// The node ID, or the ID of the resource of an operator.
     pub common_name: String,
     /// The cluster ID.
     pub organization: String,
@@ -130,6 +133,25 @@ pub enum AccessDenied {
          to join again, with a token"
     )]
     Ended(NodeId),
+    /// The store has no operator with the key of the caller.
+    #[error(
+        "Permission denied: this cluster has no operator with this key: it was removed, or belongs to \
+         another cluster"
+    )]
+    UnknownOperator,
+    /// The role of an operator is too low for the method.
+    #[error("Permission denied: operator {name} is a {role}, and this needs the role {required}")]
+    OperatorRole {
+        /// The operator.
+        name: String,
+        /// Its role.
+        role: OperatorRole,
+        /// The lowest role that may call.
+        required: OperatorRole,
+    },
+    /// An operator calls a method for nodes.
+    #[error("Permission denied: only nodes may make this call, not operators")]
+    ForNodes,
 }
 
 /// Why a certificate is rejected.
@@ -258,6 +280,9 @@ fn known(
         cluster,
     );
     passes_on.map_err(AccessDenied::Forwarder)?;
+    if forwarded.units == [protocol::operator::UNIT] {
+        return operator::authorize_forwarded(call.rpc, forwarded, cluster);
+    }
     let subject = check_forwarded(forwarded, &allowed, &cluster.own.cluster_id)?;
     // SwarmKit does not check whether the named node was removed.
     check_certificate(call.rpc, PresentedIdentity::Named(&subject), &allowed, cluster)

@@ -160,7 +160,7 @@ fn is_same_token(own: &str, other: &str) -> bool {
     !own.is_empty() && bool::from(own.as_bytes().ct_eq(other.as_bytes()))
 }
 
-/// Returns the result of a node's request, or `None` while it is not final.
+/// Returns the result of a node's request, or why it has to wait; `None` while there is neither.
 pub fn status(
     view: &View,
     request: &NodeCertificateStatusRequest,
@@ -171,7 +171,8 @@ pub fn status(
     let node = view.node(&request.node_id.as_str().into());
     let node = node.ok_or_else(|| Error::NotFound("NotFound".to_owned()))?;
     let certificate = &node.certificate;
-    Ok(is_final(certificate).then(|| NodeCertificateStatusResponse {
+    let is_delayed = certificate.status.as_ref().is_some_and(|status| !status.err.is_empty());
+    Ok((is_final(certificate) || is_delayed).then(|| NodeCertificateStatusResponse {
         status: certificate.status.clone(),
         certificate: Some((**certificate).clone()),
     }))

@@ -2,6 +2,9 @@
 
 pub mod calls;
 pub(super) mod issuance;
+pub(super) mod issuer;
+pub(super) mod root_change;
+pub mod rotation;
 
 use std::time::Duration;
 
@@ -33,7 +36,7 @@ const ROOT_BACKDATE_SECONDS: i64 = 5 * 60;
 
 /// How far a new node certificate is dated back, for machines whose clocks are behind. Its validity still
 /// counts from the time of signing.
-const NODE_BACKDATE_SECONDS: i64 = 60 * 60;
+pub const NODE_BACKDATE_SECONDS: i64 = 60 * 60;
 
 /// The time in which a certificate is valid, in whole seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,7 +154,7 @@ pub fn is_due(node: &Node) -> bool {
     }
 }
 
-fn state(certificate: &Certificate) -> State {
+pub(crate) fn state(certificate: &Certificate) -> State {
     certificate.status.as_ref().map(IssuanceStatus::state).unwrap_or_default()
 }
 

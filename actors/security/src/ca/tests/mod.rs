@@ -1,6 +1,8 @@
 //! Tests of the certificate authority: content and validity of certificates.
 
 mod calls;
+mod root_change;
+mod rotation;
 mod server;
 
 use std::time::Duration;

@@ -15,6 +15,7 @@ use actors_runtime::{
 use actors_state::reconciler::ControlLoop;
 use actors_state::store::{Store, Transaction, testing};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use protocol::{
     objects::{Cluster, Node},
     wire::{self, Certificate, IssuanceStatus, NodeRole, issuance_status::State, node_spec},
@@ -45,6 +46,15 @@ impl Signer for Hand {
         }
         signer().sign(request)
     }
+
+    fn sign_externally(
+        &self,
+        request: &SigningRequest<'_>,
+        urls: &[String],
+    ) -> BoxFuture<'static, Result<Bytes, Error>> {
+        self.asked.fetch_add(1, Ordering::Relaxed);
+        signer().sign_externally(request, urls)
+    }
 }
 
 fn run(commits_after: Duration, test: impl AsyncFnOnce(&Store, &Hand)) {
@@ -56,7 +66,7 @@ fn run(commits_after: Duration, test: impl AsyncFnOnce(&Store, &Hand)) {
         let store = testing::start_slow(&tree, view(), commits_after);
         let hand = Arc::new(Hand::default());
         let signs = hand.clone();
-        ControlLoop::start(&tree, &store, &environment(), move |_| Server::new(signs.clone()));
+        ControlLoop::start(&tree, &store, &environment(), move |it| Server::new(signs.clone(), it));
         sleep(Duration::from_millis(10)).await;
         test(&store, &hand).await;
         tree.stop().await;
@@ -150,7 +160,9 @@ fn unavailable_signer_is_called_once_per_retry_interval() {
         sleep(Duration::from_secs(95)).await;
         let asked = hand.asked.load(Ordering::Relaxed);
         assert!((9..=11).contains(&asked), "once in ten seconds: {asked}");
-        assert_eq!(certificate(store, "w").0, State::Renew, "it is not lost");
+        for id in ["m", "w"] {
+            assert_eq!(certificate(store, id), (State::Renew, String::new(), "no key".to_owned()));
+        }
         hand.is_gone.store(false, Ordering::Relaxed);
         sleep(Duration::from_secs(10)).await;
         assert_eq!(certificate(store, "w").0, State::Issued);
@@ -273,5 +285,76 @@ fn thousand_simultaneous_joins_are_all_signed() {
             .all(|state| state == Some(State::Issued));
         assert!(all_issued);
         assert_eq!(hand.asked.load(Ordering::Relaxed), 1_000, "once each");
+    });
+}
+
+async fn change_cluster(store: &Store, change: impl FnOnce(&mut wire::Cluster) + Send + 'static) {
+    write(store, move |tx| {
+        let mut cluster = wire::Cluster::from(&**tx.default_cluster().expect("there"));
+        change(&mut cluster);
+        tx.update(Cluster::from(cluster)).expect("updated");
+    })
+    .await;
+}
+
+async fn use_external(store: &Store, url: &'static str) {
+    change_cluster(store, move |cluster| {
+        let external = wire::ExternalCa { url: url.to_owned(), ..Default::default() };
+        cluster.spec.get_or_insert_default().ca_config.get_or_insert_default().external_cas =
+            vec![external];
+    })
+    .await;
+}
+
+#[test]
+fn external_authority_signs_in_place_of_the_key_with_a_limited_number_of_calls() {
+    run(Duration::ZERO, async |store, hand| {
+        use_external(store, "down").await;
+        write(store, |tx| {
+            (0..100).for_each(|number| {
+                tx.create(Node::from(wire::Node {
+                    id: format!("n{number}"),
+                    ..Default::default()
+                }))
+                .expect("created");
+            });
+        })
+        .await;
+        for number in 0..100 {
+            ask(store, &format!("n{number}"), "csr", State::Renew).await;
+        }
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(hand.asked.load(Ordering::Relaxed), 16);
+        assert_eq!(
+            certificate(store, "n99"),
+            (State::Renew, String::new(), "all are down".to_owned())
+        );
+        use_external(store, "up").await;
+        sleep(Duration::from_secs(8)).await;
+        assert_eq!(hand.asked.load(Ordering::Relaxed), 116);
+        for number in 0..100 {
+            assert_eq!(
+                certificate(store, &format!("n{number}")).1,
+                format!("n{number} Worker csr by up")
+            );
+        }
+    });
+}
+
+#[test]
+fn signature_from_before_a_rotation_is_replaced_by_one_with_the_cross_signed_root() {
+    run(Duration::ZERO, async |store, _| {
+        use_external(store, "up").await;
+        ask(store, "w", "one", State::Renew).await;
+        sleep(Duration::from_millis(500)).await;
+        change_cluster(store, |cluster| {
+            let (ca_cert, cross_signed_ca_cert) = ("next".into(), ", next by root".into());
+            let rotation =
+                wire::RootRotation { ca_cert, cross_signed_ca_cert, ..Default::default() };
+            cluster.root_ca.get_or_insert_default().root_rotation = Some(rotation);
+        })
+        .await;
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(certificate(store, "w").1, "w Worker one, next by root");
     });
 }

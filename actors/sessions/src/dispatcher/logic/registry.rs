@@ -6,7 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use protocol::id::{NodeId, SessionId};
+use protocol::{
+    id::{NodeId, SessionId},
+    restore::RETURN_TIMEOUT,
+};
 
 use super::partition::SuspectedPartition;
 use crate::dispatcher::Error;
@@ -200,6 +203,15 @@ impl NodeRegistry {
     pub(crate) fn expect_node(&mut self, node: NodeId, now: Instant) {
         self.changed.insert(node.clone());
         self.nodes.insert(node, NodeEntry::new(None, self.period, 0, now));
+    }
+
+    /// The same for a node of a backup that has not registered since the restore.
+    pub(crate) fn expect_restored_node(&mut self, node: NodeId, now: Instant) {
+        self.changed.insert(node.clone());
+        // It is neither late nor stale before its deadline.
+        let (deadline, entry) =
+            (now + RETURN_TIMEOUT, NodeEntry::new(None, Duration::ZERO, 0, now));
+        self.nodes.insert(node, NodeEntry { heard: deadline, deadline, ..entry });
     }
 
     /// Adds a node that was already DOWN under the earlier leader.

@@ -383,3 +383,16 @@ fn heartbeat_period_comes_from_the_cluster_and_has_a_minimum() {
     check(0, 1, HEARTBEAT_PERIOD_MIN);
     assert_eq!(period(&View::default()), HEARTBEAT_PERIOD);
 }
+
+#[test]
+fn node_of_a_restored_backup_has_half_an_hour_to_return() {
+    let origin = origin();
+    let mut registry = NodeRegistry::new(PERIOD, origin);
+    registry.expect_restored_node(n(), origin);
+    registry.set_period(PERIOD / 5);
+    registry.stale_sessions(origin);
+    assert_eq!(
+        watch(&mut registry, origin, seconds(2000)),
+        [(seconds(1800), NodeExpiry::NotReturned(n()))]
+    );
+}

@@ -6,6 +6,7 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
+use actors_agent::published_ports::callers::RelayCallers;
 use actors_state::store::{Changes, View};
 use protocol::{
     id::ServiceId,
@@ -15,6 +16,7 @@ use protocol::{
 };
 
 use super::{
+    callers::{callers_of, sources},
     table::{Route, RouteTable, difference},
     task_ports::{TaskListener, forwarded_port, task_ports},
 };
@@ -24,6 +26,9 @@ use super::{
 pub(in crate::ingress) struct ClusterRoutes {
     services: BTreeMap<ServiceId, RouteTable>,
     outdated: BTreeSet<ServiceId>,
+    /// Empty while there are no routes, so that other clusters send nothing when a node joins.
+    callers: RelayCallers,
+    are_callers_outdated: bool,
 }
 
 impl ClusterRoutes {
@@ -41,6 +46,9 @@ impl ClusterRoutes {
         for task in tasks.filter(|task| self.services.contains_key(&task.service_id)) {
             self.outdated.insert(task.service_id.clone());
         }
+        self.are_callers_outdated |= changes.nodes.values().any(|node| {
+            node.before.as_deref().and_then(sources) != node.after.as_deref().and_then(sources)
+        });
         let mut nodes = changes.nodes.values();
         if nodes.any(|node| address(node.before.as_deref()) != address(node.after.as_deref())) {
             self.outdated.extend(self.services.keys().cloned());
@@ -52,16 +60,18 @@ impl ClusterRoutes {
         let publishing = view.services().filter(|service| has_ports(service));
         self.outdated.extend(publishing.map(|service| service.id.clone()));
         self.outdated.extend(self.services.keys().cloned());
+        self.are_callers_outdated = true;
     }
 
-    /// Whether a service is marked.
+    /// Whether a service or the callers are marked.
     pub(in crate::ingress) fn is_outdated(&self) -> bool {
-        !self.outdated.is_empty()
+        !self.outdated.is_empty() || self.are_callers_outdated
     }
 
     /// Derives the routes of the marked services. Returns the changes, if there are any.
     pub(in crate::ingress) fn refresh(&mut self, view: &View) -> Option<RouteUpdate> {
         let (mut before, mut after) = (RouteTable::new(), RouteTable::new());
+        let had_routes = !self.services.is_empty();
         for id in mem::take(&mut self.outdated) {
             before.extend(self.services.remove(&id).unwrap_or_default());
             if let Some(routes) = view.service(&id).and_then(|service| routes_of(view, service)) {
@@ -69,13 +79,21 @@ impl ClusterRoutes {
                 self.services.insert(id, routes);
             }
         }
-        (before != after).then(|| difference(&before, &after))
+        let (has_routes, mut callers) = (!self.services.is_empty(), None);
+        if mem::take(&mut self.are_callers_outdated) || has_routes != had_routes {
+            let new = if has_routes { callers_of(view) } else { RelayCallers::default() };
+            callers = (new != self.callers).then(|| new.change_from(&self.callers));
+            self.callers = new;
+        }
+        (before != after || callers.is_some())
+            .then(|| RouteUpdate { callers, ..difference(&before, &after) })
     }
 
     /// Returns all routes, as of the last refresh.
     pub(in crate::ingress) fn complete(&self) -> RouteUpdate {
         let all = self.services.values().flat_map(RouteTable::clone).collect();
-        RouteUpdate { complete: true, ..difference(&RouteTable::new(), &all) }
+        let callers = Some(self.callers.change_from(&RelayCallers::default()));
+        RouteUpdate { complete: true, callers, ..difference(&RouteTable::new(), &all) }
     }
 }
 

@@ -4,6 +4,7 @@ pub(super) mod actor;
 mod campaign;
 mod leadership;
 mod membership_changes;
+pub(super) mod offline;
 pub(super) mod raft_core;
 mod read_index;
 mod snapshot_policy;

@@ -21,6 +21,7 @@ use actors_manager::control::{
 };
 use actors_runtime::environment::Clock;
 use actors_state::store::{Transaction, View};
+use node_transport::identity::RootSigner;
 use prost_types::Timestamp;
 use protocol::{
     id::{ExtensionId, ResourceId, ServiceId},
@@ -41,6 +42,7 @@ use super::{
 pub struct Control {
     leadership: RaftReader,
     clock: Arc<dyn Clock>,
+    signer: RootSigner,
 }
 
 type ControlResult<T> = Result<Response<T>, Status>;
@@ -48,7 +50,12 @@ type ControlResult<T> = Result<Response<T>, Status>;
 impl Control {
     /// Only the leader answers.
     pub fn new(leadership: RaftReader, clock: Arc<dyn Clock>) -> Self {
-        Self { leadership, clock }
+        Self { leadership, clock, signer: RootSigner::default() }
+    }
+
+    /// Uses a signer that external authorities know.
+    pub fn with_signer(self, signer: RootSigner) -> Self {
+        Self { signer, ..self }
     }
 
     pub(super) async fn read(&self) -> Result<View, Status> {
@@ -121,7 +128,9 @@ impl control_server::Control for Control {
         let version = checked(validate::version(&id, cluster_version))?;
         let valid = checked(ValidCluster::try_from(spec))?;
         let (updated, rotation) = (id.clone(), rotation.unwrap_or_default());
-        let now = self.now();
+        let (view, now) = (self.read().await?, self.now());
+        let stored = checked(cluster::get(&view, &id))?;
+        let valid = checked(valid.with_root_of(stored, &self.signer, &now).await)?;
         let change = move |transaction: &mut Transaction| {
             cluster::update(transaction, &id, version, valid, rotation, now, &mut OsRng)
         };

@@ -5,7 +5,7 @@ mod response;
 
 use std::time::Duration;
 
-use actors_security::ca::logic::{Subject, organizational_unit};
+use actors_security::access::logic::ForwardedIdentity;
 use actors_state::raft::LeaderLocation;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use node_transport::remote::{
@@ -24,7 +24,8 @@ use self::{
 use super::{
     ShutdownSignal,
     access::{
-        Access, COMMON_NAME, FORWARDED, IncomingCall, ORGANIZATION, REDIRECT, REMOTE_ADDRESS, UNIT,
+        Access, COMMON_NAME, CONTROL_SOCKET, FORWARDED, IncomingCall, ORGANIZATION, REDIRECT,
+        REMOTE_ADDRESS, UNIT,
     },
     status::{
         certificate_replaced, forwarder_rejected, is_forwarder_rejected, is_not_leader,
@@ -48,9 +49,6 @@ const STREAM_ROTATION_PERIOD: Duration = Duration::from_secs(120);
 
 /// The service that agents call.
 const DISPATCHER: &str = "/docker.swarmkit.v1.Dispatcher/";
-
-/// Replaces the address of a caller on the control socket.
-const SOCKET: &str = "control-socket";
 
 /// Forwards calls to the leader.
 #[derive(Clone)]
@@ -134,7 +132,7 @@ impl Proxy {
         arrival: &IncomingCall,
         request: Request<Body>,
     ) -> ProxyOutcome {
-        let subject = match access.forwarded_subject(arrival) {
+        let subject = match access.forwarded_identity(arrival) {
             Ok(subject) => subject,
             Err(refused) => return ProxyOutcome::Answered(refused.into_http()),
         };
@@ -197,11 +195,12 @@ impl Proxy {
     async fn buffer(
         &self,
         arrival: &IncomingCall,
-        subject: Option<Subject>,
+        subject: Option<ForwardedIdentity>,
         request: Request<Body>,
     ) -> Result<BufferedRequest, Status> {
         let limit = match &subject {
             _ if arrival.is_own() => &self.buffer_limits.own,
+            _ if arrival.operator().is_some() => &self.buffer_limits.operators,
             Some(_) => &self.buffer_limits.nodes,
             None => &self.buffer_limits.anonymous,
         };
@@ -414,24 +413,22 @@ fn writes(rpc: &Rpc) -> bool {
 
 /// Returns the headers that name the caller to the leader. For an anonymous client they are empty:
 /// without them, the leader would take the call for this manager's own.
-fn headers(arrival: &IncomingCall, subject: Option<Subject>) -> Result<HeaderMap, Status> {
+fn headers(
+    arrival: &IncomingCall,
+    subject: Option<ForwardedIdentity>,
+) -> Result<HeaderMap, Status> {
     let mut headers = HeaderMap::new();
     let Some(peer) = &arrival.peer else {
-        headers.insert(REDIRECT, HeaderValue::from_static(SOCKET));
+        headers.insert(REDIRECT, HeaderValue::from_static(CONTROL_SOCKET));
         return Ok(headers);
     };
-    let (name, cluster, unit) = match &subject {
-        Some(Subject { node_id, role, cluster_id }) => {
-            (node_id.as_str(), cluster_id.as_str(), organizational_unit(*role))
-        }
-        None => ("", "", ""),
-    };
+    let ForwardedIdentity { common_name, organization, units } = subject.unwrap_or_default();
     let address = peer.address.to_string();
     for (key, value) in [
         (FORWARDED, "true"),
-        (COMMON_NAME, name),
-        (ORGANIZATION, cluster),
-        (UNIT, unit),
+        (COMMON_NAME, &common_name),
+        (ORGANIZATION, &organization),
+        (UNIT, units.first().map_or("", String::as_str)),
         (REMOTE_ADDRESS, &address),
         (REDIRECT, &address),
     ] {

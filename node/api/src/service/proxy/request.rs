@@ -12,19 +12,18 @@ use tokio::{
 };
 use tonic::{Status, body::Body};
 
-use super::super::{OPEN_BYTES_MAX, REQUEST_BYTES_MAX, status::buffer_full};
+use super::super::{
+    OPEN_BYTES_MAX, REQUEST_BYTES_MAX, first_message::PREFIX_BYTES, status::buffer_full,
+};
 
 /// How long a message may take to arrive. The largest one needs 400 KiB per second.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Memory for buffered messages. Nodes have room for 64 of the largest, and so has the control
-/// socket. Anonymous clients have a smaller limit of their own, for 200 of their largest, and
+/// Memory for buffered messages. Nodes have room for 64 of the largest, and so have operators and the
+/// control socket. Anonymous clients have a smaller limit of their own, for 200 of their largest, and
 /// cannot use up that of nodes.
 const NODES_BYTES_MAX: usize = 256 << 20;
 const ANONYMOUS_BYTES_MAX: usize = 16 << 20;
-
-/// The gRPC prefix of a message: a flag and a length.
-const PREFIX_BYTES: usize = 5;
 
 /// A request that can be sent repeatedly, or once if it is a stream.
 pub(super) struct BufferedRequest {
@@ -41,8 +40,10 @@ pub(super) struct BufferedRequest {
 pub(super) struct BufferLimits {
     /// For the control socket. Other callers cannot use it up.
     pub(super) own: Arc<Semaphore>,
-    /// For callers with a certificate.
+    /// For nodes.
     pub(super) nodes: Arc<Semaphore>,
+    /// For operators.
+    pub(super) operators: Arc<Semaphore>,
     /// For anonymous clients.
     pub(super) anonymous: Arc<Semaphore>,
 }
@@ -51,7 +52,12 @@ impl Default for BufferLimits {
     fn default() -> Self {
         let semaphore = |bytes| Arc::new(Semaphore::new(bytes));
         let (own, nodes) = (semaphore(NODES_BYTES_MAX), semaphore(NODES_BYTES_MAX));
-        Self { own, nodes, anonymous: semaphore(ANONYMOUS_BYTES_MAX) }
+        Self {
+            own,
+            nodes,
+            operators: semaphore(NODES_BYTES_MAX),
+            anonymous: semaphore(ANONYMOUS_BYTES_MAX),
+        }
     }
 }
 

@@ -65,9 +65,14 @@ pub(super) fn peer(certificate: Option<(&str, NodeRole, i64)>) -> Peer {
     let certificate = certificate.map(|(node_id, role, ended_seconds_ago)| {
         let not_after_seconds = BEGINNING - ended_seconds_ago;
         let window = Validity { not_before_seconds: 0, not_after_seconds };
-        Arc::new(ClientCertificate { subject: subject(node_id, role), window, is_early: false })
+        Arc::new(ClientCertificate {
+            subject: subject(node_id, role),
+            window,
+            is_early: false,
+            chain: Vec::new(),
+        })
     });
-    Peer { address: address("10.0.0.9:999"), local_ip: HERE, certificate }
+    Peer { address: address("10.0.0.9:999"), local_ip: HERE, certificate, operator: None }
 }
 
 /// The address at which peers reach this node.
@@ -130,8 +135,12 @@ fn forwarding_headers_reach_no_service() {
             let mut subject = subject("n1", NodeRole::Manager);
             subject.cluster_id = "another".into();
             let window = Validity { not_before_seconds: 0, not_after_seconds: BEGINNING };
-            let certificate =
-                Some(Arc::new(ClientCertificate { subject, window, is_early: false }));
+            let certificate = Some(Arc::new(ClientCertificate {
+                subject,
+                window,
+                is_early: false,
+                chain: Vec::new(),
+            }));
             Peer { certificate, ..peer(None) }
         };
         for (listener, peer) in [

@@ -30,14 +30,16 @@ mod ulimits;
 mod unsupported_spec;
 mod volumes;
 
+use std::net::IpAddr;
 use std::{cell::OnceCell, collections::BTreeSet, fs, io, path::PathBuf, rc::Rc};
 
 use actors_agent::{
     agent::traits::{Controller, Executor, ExecutorError, Payloads},
-    published_ports::table::RouteTable,
+    published_ports::{callers::RelayCallers, table::RouteTable},
 };
 use futures_util::future::{LocalBoxFuture, join_all};
 use node_os::error_chain::error_chain;
+use node_os::interfaces::source_addresses;
 use protocol::{id::TaskId, wire};
 use tokio::sync::watch;
 
@@ -96,6 +98,8 @@ pub struct Config {
     pub open_files: Option<Ulimit>,
     /// The proxy for ports in ingress mode. Without one, they are not forwarded.
     pub ingress: Option<Ingress>,
+    /// An address of this node that its interfaces may not show, because it is translated.
+    pub advertised_ip: Option<IpAddr>,
 }
 
 impl Config {
@@ -115,6 +119,7 @@ impl Config {
             daemon_open_files_max: open_files::limit(),
             open_files: None,
             ingress: None,
+            advertised_ip: None,
         }
     }
 }
@@ -219,12 +224,24 @@ impl Executor for ProcessExecutor {
     fn describe(&self) -> LocalBoxFuture<'static, Result<wire::NodeDescription, ExecutorError>> {
         let (shared, hierarchies) = (self.shared.clone(), self.hierarchies());
         Box::pin(async move {
-            description::describe(&shared.config, &hierarchies).map_err(|error| unable(&error))
+            let machine = description::describe(&shared.config, &hierarchies)
+                .map_err(|error| unable(&error))?;
+            let addresses = BTreeSet::from_iter(
+                source_addresses().into_iter().chain(shared.config.advertised_ip),
+            );
+            Ok(wire::NodeDescription {
+                addresses: addresses.iter().map(IpAddr::to_string).collect(),
+                ..machine
+            })
         })
     }
 
     fn routes(&self) -> Option<watch::Sender<RouteTable>> {
         self.shared.config.ingress.as_ref().map(Ingress::routes)
+    }
+
+    fn relay_callers(&self) -> watch::Sender<RelayCallers> {
+        self.shared.config.ingress.as_ref().map(Ingress::callers).unwrap_or_default()
     }
 
     fn controller(

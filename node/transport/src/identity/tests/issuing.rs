@@ -36,7 +36,7 @@ pub(super) fn sign(
     now: Timestamp,
 ) -> Result<Bytes, SignError> {
     let expiry = Duration::from_secs(90 * 24 * 3600);
-    RootSigner.sign(&SigningRequest { root, csr, subject, expiry, now })
+    RootSigner::default().sign(&SigningRequest { root, csr, subject, expiry, now })
 }
 
 #[test]

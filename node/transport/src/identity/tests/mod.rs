@@ -3,6 +3,7 @@
 mod credentials;
 mod issuing;
 mod renewing;
+mod rotating;
 
 use std::{
     fs,

@@ -17,6 +17,7 @@ use rustls::{
 };
 use tokio::sync::watch;
 
+pub use self::verifiers::CommittedView;
 use self::verifiers::{ClientVerifier, ExpiryPolicy, NoVerifier, Roots, ServerVerifier};
 use super::certificate::tls_info;
 
@@ -88,7 +89,16 @@ impl Credentials {
     /// Returns the configuration of the port for other nodes. A client certificate is optional, but verified
     /// if presented. It can be expired or not valid yet: authorization decides which calls it still permits.
     pub fn remote_config(self: &Arc<Self>) -> Result<Arc<ServerConfig>, rustls::Error> {
-        let clients = Arc::new(ClientVerifier::new(&self.provider, self.roots.clone()));
+        self.remote_config_with(None)
+    }
+
+    /// The same for a manager with a store. It also accepts the certificates of operators, which no root has to
+    /// sign, and those of nodes that a root rotation has excluded.
+    pub fn remote_config_with(
+        self: &Arc<Self>,
+        view: Option<CommittedView>,
+    ) -> Result<Arc<ServerConfig>, rustls::Error> {
+        let clients = Arc::new(ClientVerifier::new(&self.provider, self.roots.clone(), view));
         let config = server(&self.provider)?.with_client_cert_verifier(clients);
         Ok(finished(config.with_cert_resolver(self.clone())))
     }
@@ -96,21 +106,33 @@ impl Credentials {
     /// Returns the configuration of connections to managers. This node presents its certificate, and the
     /// manager's must be signed by a trusted root.
     pub fn client_config(self: &Arc<Self>) -> Result<Arc<ClientConfig>, rustls::Error> {
-        self.client_config_for(ExpiryPolicy::Valid)
+        self.client_config_for(ExpiryPolicy::Valid, None)
     }
 
     /// Returns the same for connections between members of the raft group. The other member's certificate may
     /// have expired up to a year ago, or not be valid yet, because no certificate can be renewed before the
     /// members have elected a leader.
     pub fn member_config(self: &Arc<Self>) -> Result<Arc<ClientConfig>, rustls::Error> {
-        self.client_config_for(ExpiryPolicy::Renewable)
+        self.client_config_for(ExpiryPolicy::Renewable, None)
+    }
+
+    /// The same for a member with a store. A manager that a root rotation has excluded may be needed for a
+    /// quorum before it can renew, so it is accepted, too.
+    pub fn member_config_with(
+        self: &Arc<Self>,
+        view: CommittedView,
+    ) -> Result<Arc<ClientConfig>, rustls::Error> {
+        self.client_config_for(ExpiryPolicy::Renewable, Some(view))
     }
 
     fn client_config_for(
         self: &Arc<Self>,
         policy: ExpiryPolicy,
+        view: Option<CommittedView>,
     ) -> Result<Arc<ClientConfig>, rustls::Error> {
-        let servers = Arc::new(ServerVerifier::new(&self.provider, self.roots.clone(), policy));
+        let mut servers = ServerVerifier::new(&self.provider, self.roots.clone(), policy);
+        servers.view = view;
+        let servers = Arc::new(servers);
         let mut config = client(&self.provider, servers)?.with_client_cert_resolver(self.clone());
         config.resumption = Resumption::disabled();
         config.alpn_protocols = vec![PROTOCOL.to_vec()];
@@ -136,6 +158,21 @@ pub fn anonymous_config(
     config.resumption = Resumption::disabled();
     config.alpn_protocols = vec![PROTOCOL.to_vec()];
     Ok(Arc::new(config))
+}
+
+/// Returns the configuration of connections to an external authority whose certificate one of `roots` has signed.
+pub(super) fn external_config(
+    roots: &[CertificateDer<'static>],
+    credentials: Option<&Arc<Credentials>>,
+) -> Result<Arc<ClientConfig>, rustls::Error> {
+    let provider = Arc::new(default_provider());
+    let roots = Arc::new(ArcSwap::from_pointee(Roots::new(&provider, roots)?));
+    let config =
+        client(&provider, Arc::new(ServerVerifier::new(&provider, roots, ExpiryPolicy::Valid)))?;
+    Ok(Arc::new(match credentials {
+        Some(credentials) => config.with_client_cert_resolver(credentials.clone()),
+        None => config.with_no_client_auth(),
+    }))
 }
 
 fn server(

@@ -1,14 +1,18 @@
 //! Verifiers for the certificates of clients and servers. Each handshake uses the current roots.
 
-use std::{sync::Arc, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
-use actors_security::access::logic::RENEWABLE_SECONDS;
+use actors_security::{
+    access::logic::RENEWABLE_SECONDS, ca::logic::rotation::is_outdated_certificate,
+};
+use actors_state::store::View;
 use arc_swap::ArcSwap;
 use rustls::{
     DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
     client::{
         WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        verify_server_name,
     },
     crypto::{
         CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
@@ -20,7 +24,10 @@ use rustls::{
     },
 };
 
-use super::super::certificate::nearest_valid;
+use super::super::certificate::{CertificateChain, certificates, nearest_valid, operator_key};
+
+/// Returns the committed view of this manager.
+pub type CommittedView = Arc<dyn Fn() -> View + Send + Sync>;
 
 /// Implements the verification of handshake signatures, which is the same in all verifiers: it uses the
 /// provider's algorithms.
@@ -80,16 +87,40 @@ impl Roots {
 
 /// Accepts clients without a certificate, or with one that a trusted root has signed. It can be expired or
 /// not valid yet, because the client needs this connection to renew it.
-#[derive(Debug)]
 pub(super) struct ClientVerifier {
     algorithms: WebPkiSupportedAlgorithms,
     roots: Arc<ArcSwap<Roots>>,
+    view: Option<CommittedView>,
+}
+
+impl fmt::Debug for ClientVerifier {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("ClientVerifier").finish_non_exhaustive()
+    }
 }
 
 impl ClientVerifier {
-    pub(super) fn new(provider: &CryptoProvider, roots: Arc<ArcSwap<Roots>>) -> Self {
-        Self { algorithms: provider.signature_verification_algorithms, roots }
+    pub(super) fn new(
+        provider: &CryptoProvider,
+        roots: Arc<ArcSwap<Roots>>,
+        view: Option<CommittedView>,
+    ) -> Self {
+        Self { algorithms: provider.signature_verification_algorithms, roots, view }
     }
+
+    /// Whether the store decides about a certificate in place of the roots. The handshake proves that an
+    /// operator has its key, and every call checks that key.
+    fn needs_no_root(&self, leaf: &CertificateDer<'_>) -> bool {
+        let Some(view) = &self.view else { return false };
+        operator_key(leaf).is_some() || is_outdated(leaf, view)
+    }
+}
+
+/// Whether it is the certificate of a node that a root rotation has excluded.
+fn is_outdated(leaf: &CertificateDer<'_>, view: &CommittedView) -> bool {
+    let is_it = |pem: &[u8]| certificates(pem).is_ok_and(|all| all[0] == *leaf);
+    CertificateChain::of(vec![leaf.clone().into_owned()])
+        .is_ok_and(|chain| is_outdated_certificate(&view(), &chain.subject.node_id, is_it))
 }
 
 impl ClientCertVerifier for ClientVerifier {
@@ -109,7 +140,10 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let moment = nearest_valid(end_entity, intermediates, now);
-        self.roots.load().clients.verify_client_cert(end_entity, intermediates, moment)
+        match self.roots.load().clients.verify_client_cert(end_entity, intermediates, moment) {
+            Err(_) if self.needs_no_root(end_entity) => Ok(ClientCertVerified::assertion()),
+            verdict => verdict,
+        }
     }
 
     signatures!();
@@ -125,11 +159,18 @@ pub(super) enum ExpiryPolicy {
 }
 
 /// Accepts managers whose certificate a trusted root has signed.
-#[derive(Debug)]
 pub(super) struct ServerVerifier {
     algorithms: WebPkiSupportedAlgorithms,
     roots: Arc<ArcSwap<Roots>>,
     life: ExpiryPolicy,
+    /// With it, managers that a root rotation has excluded are accepted, too.
+    pub(super) view: Option<CommittedView>,
+}
+
+impl fmt::Debug for ServerVerifier {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("ServerVerifier").finish_non_exhaustive()
+    }
 }
 
 impl ServerVerifier {
@@ -138,7 +179,7 @@ impl ServerVerifier {
         roots: Arc<ArcSwap<Roots>>,
         life: ExpiryPolicy,
     ) -> Self {
-        Self { algorithms: provider.signature_verification_algorithms, roots, life }
+        Self { algorithms: provider.signature_verification_algorithms, roots, life, view: None }
     }
 }
 
@@ -160,7 +201,19 @@ impl ServerCertVerifier for ServerVerifier {
                 nearest_valid(end_entity, intermediates, now).max(earliest)
             }
         };
-        servers.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, moment)
+        match servers.verify_server_cert(
+            end_entity,
+            intermediates,
+            server_name,
+            ocsp_response,
+            moment,
+        ) {
+            Err(_) if self.view.as_ref().is_some_and(|view| is_outdated(end_entity, view)) => {
+                verify_server_name(&end_entity.try_into()?, server_name)?;
+                Ok(ServerCertVerified::assertion())
+            }
+            verdict => verdict,
+        }
     }
 
     signatures!();

@@ -4,8 +4,8 @@ use prost_types::Duration;
 use protocol::{
     objects::Cluster,
     wire::{
-        self, CaConfig, ClusterSpec, DispatcherConfig, Driver, ExternalCa, KeyRotation,
-        OrchestrationConfig, TaskDefaults,
+        self, CaConfig, ClusterSpec, DispatcherConfig, Driver, KeyRotation, OrchestrationConfig,
+        TaskDefaults,
     },
 };
 use rand::{SeedableRng, rngs::StdRng};
@@ -86,18 +86,6 @@ const ROWS: &[Row<Asked>] = &[
         "IA: at most 100 earlier versions of a service can be kept",
     ),
     row("not found", "id", |asked| asked.id = "c7", "NF: cluster c7 not found"),
-    row(
-        "another root certificate: not offered",
-        "authority.rotation",
-        |asked| authority(asked).force_rotate = 1,
-        "UI: this version cannot move a cluster to another root certificate",
-    ),
-    row(
-        "external CAs: not offered",
-        "external",
-        |asked| authority(asked).external_cas = vec![ExternalCa::default()],
-        "UI: this version signs with its own root certificate, not through external CAs",
-    ),
     row(
         "unlock key without autolock",
         "lock.key",

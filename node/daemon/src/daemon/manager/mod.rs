@@ -1,5 +1,7 @@
 //! The parts of a manager: log, raft, store, control loops, and connections to the other managers.
 
+mod services;
+
 use std::{
     io,
     path::{self, Path},
@@ -12,7 +14,6 @@ use actors_manager::{
     tree::{self, CoreTree, LeaderDependencies, LogTree, LoopsTree},
 };
 use actors_runtime::supervision::{Address, Tree};
-use actors_security::{access::logic::ApiListener, ca::logic::Subject};
 use actors_state::{
     log::{self, Disk as _},
     raft::{self, RaftDependencies, RaftGroup, RaftNode},
@@ -22,12 +23,9 @@ use anyhow::{Context, Result, bail};
 use futures_util::{FutureExt, future::OptionFuture};
 use node_api::{
     metrics,
-    service::{
-        self, Access, Advisor, ApiLayer, CaService, Control, Diagnostics, Membership, Proxy,
-        Services, Watch,
-    },
+    service::{self, Services},
 };
-use node_docker_api::{ImageService, NodeState};
+use node_docker_api::NodeState;
 use node_executor::csi;
 use node_os::thread::{ActorThread, stop_all};
 use node_transport::identity::DataKey;
@@ -36,18 +34,16 @@ use node_transport::{
     join::{self, JoinedMember},
     listen_addresses::ListenAddresses,
     managers::known_managers::record_other_managers,
-    remote::{
-        LeaderConnections, MemberAddresses, PeerConnections, RaftTransport, RemoteListener,
-        TransportConfig,
-    },
+    remote::{MemberAddresses, PeerConnections, RaftTransport, RemoteListener, TransportConfig},
     socket::ControlSocket,
 };
-use protocol::{id::NodeId, swarm::images_server::ImagesServer, wire::NodeRole};
+use protocol::wire::NodeRole;
 use rand::{Rng, rngs::OsRng};
 use rustls::ClientConfig;
 use tokio::sync::watch;
 use tokio::sync::{mpsc, oneshot};
 
+use self::services::{committed_view, later_view, routes};
 use super::{
     DaemonContext, NodeContext, STOP_TIMEOUT, address_announcer::AddressAnnouncer,
     key_keeper::KeyKeeper, on_lost, peer_tasks::PeerTasks,
@@ -129,15 +125,14 @@ impl ManagerRuntime {
             directory.add_members(&members);
             port
         };
-        if !founds {
-            config.initial_members.clear();
-        }
+        config.initial_members.retain(|_| founds);
         config.force_new_cluster = node.force_new_cluster.swap(false, Ordering::Relaxed);
         let config = node.timing.clone().apply_to(config);
+        let (later, view) = later_view();
         let (transport, transport_worker) = RaftTransport::new(TransportConfig {
             directory: directory.clone(),
             remotes: node.remotes.clone(),
-            tls: credentials.member_config()?,
+            tls: credentials.member_config_with(view)?,
             address: address.clone(),
         });
         // Joining may have changed them.
@@ -148,6 +143,7 @@ impl ManagerRuntime {
         let wiring = RaftWiring { writer: writer.clone(), transport, group, on_removed };
         let node_id = identity.node_id().to_string();
         let ((store, raft), core, loops) = start_core(node, config, wiring, identity).await?;
+        later.get_or_init(|| committed_view(&store));
         let announcer = AddressAnnouncer {
             node_id,
             address,
@@ -156,7 +152,8 @@ impl ManagerRuntime {
             tls: tls.clone(),
             join: raft.recipient(),
         };
-        let listeners = ManagerListeners { socket, port, connections: PeerConnections::default() };
+        let connections = PeerConnections::new(committed_view(&store));
+        let listeners = ManagerListeners { socket, port, connections };
         let tasks = PeerTasks {
             transport: transport_worker,
             raft: raft.recipient(),
@@ -201,14 +198,14 @@ impl ManagerRuntime {
             background,
             ..
         } = self;
-        let images = ImagesServer::new(ImageService::new(node.configuration.engine_addr.clone()));
-        let calls = at_socket.around(services.socket_routes().add_service(images));
+        let [on_socket, on_port] = routes(node, &services, stopped.clone());
+        let calls = at_socket.around(on_socket);
         node.publish_manager(calls.clone());
-        let (tls, on_port) = (credentials.control_config()?, services.remote_routes());
+        let tls = credentials.control_config()?;
         let on_socket = OptionFuture::from(
             socket.map(|it| service::serve_socket_with(it, tls, clients, calls, stopped.clone())),
         );
-        let tls = credentials.remote_config()?;
+        let tls = credentials.remote_config_with(Some(committed_view(&leadership.store)))?;
         let on_port = service::serve_port(port, tls, connections, at_port, on_port, stopped);
         let until = async {
             let end = tokio::select! {
@@ -242,66 +239,6 @@ impl ManagerRuntime {
         on_socket.transpose().context("cannot serve control socket")?;
         on_port.context("cannot serve remote API")?;
         Ok(end)
-    }
-
-    /// Returns the layers that check calls and forward them to the leader: for the control socket
-    /// and for the remote API.
-    fn api_layers(
-        &self,
-        node: &NodeContext,
-        own: &Subject,
-        end: &service::ShutdownSignal,
-    ) -> [ApiLayer; 2] {
-        let connections = LeaderConnections::with_tls(self.tls.clone());
-        let proxy = Proxy::new(
-            self.directory.clone(),
-            connections,
-            node.timing.leader_wait_timeout(),
-            end.clone(),
-        );
-        [ApiListener::Socket, ApiListener::Network].map(|listener| {
-            let (store, clock) = (self.store.clone(), node.context.environment.clock.clone());
-            let view = Arc::new(move || store.view());
-            ApiLayer::new(Access { listener, own: own.clone(), view, clock }, Some(proxy.clone()))
-        })
-    }
-
-    /// Creates the services of this manager.
-    fn services(
-        &self,
-        node: &NodeContext,
-        node_id: NodeId,
-        end: service::ShutdownSignal,
-    ) -> Services {
-        let (context, handle) = (&node.context, node.dispatcher_handle.clone());
-        let (store, raft) = (&self.store, &self.raft);
-        let clock = context.environment.clock.clone();
-        let leadership = service::RaftReader {
-            store: store.clone(),
-            reads: raft.recipient(),
-            status: raft.recipient(),
-        };
-        Services {
-            control: Control::new(leadership.clone(), clock.clone()),
-            advisor: Advisor::new(leadership.clone(), clock),
-            watch: Watch::new(store.clone(), raft.recipient(), end.clone()),
-            certificates: CaService::new(leadership.clone(), node_id.clone(), end.clone()),
-            diagnostics: Diagnostics::new(context.registry.clone()),
-            raft: service::Raft::new(self.directory.clone(), raft.recipient()),
-            membership: Membership::new(
-                store.clone(),
-                self.directory.clone(),
-                self.tls.clone(),
-                raft.recipient(),
-                raft.recipient(),
-            ),
-            log_broker: service::LogBroker::new(handle.log_broker().clone(), end.clone()),
-            ingress: service::IngressService::new(handle.route_broker().clone(), end.clone()),
-            networks: service::NetworkService::new(handle.network_broker().clone(), end.clone()),
-            exec: service::ExecService::new(handle.exec_broker().clone(), end.clone()),
-            dispatcher: service::Dispatcher::new(handle, node_id, self.directory.clone(), end),
-            leadership,
-        }
     }
 }
 
@@ -398,7 +335,7 @@ async fn start_core(
         node_id: identity.node_id().clone(),
         environment: context.environment.clone(),
         dispatcher_handle: node.dispatcher_handle.clone(),
-        signer: Arc::new(RootSigner),
+        signer: Arc::new(RootSigner::new(node.credentials.clone())),
         raft: bound.clone(),
         csi: csi::controllers(&node.configuration.csi_plugin),
     };

@@ -1,6 +1,9 @@
 //! Every method with every kind of caller, against a table that was written from the wire protocol
 //! and does not use `protocol::rpc`.
 
+mod deployer;
+mod operators;
+
 use std::collections::BTreeMap;
 
 use actors_state::store::{Transaction, View};
@@ -243,14 +246,19 @@ fn word(judged: &Result<Caller, AccessDenied>) -> &'static str {
         Err(AccessDenied::Expired(_)) => "expired",
         Err(AccessDenied::Early(_)) => "early",
         Err(AccessDenied::Ended(_)) => "ended",
+        Ok(Caller::Operator { .. }) => "operator",
+        Err(AccessDenied::UnknownOperator) => "unknown operator",
+        Err(AccessDenied::OperatorRole { .. }) => "too low",
+        Err(AccessDenied::ForNodes) => "for nodes",
     }
 }
 
 /// The kind of each method, by its path.
 fn kinds() -> BTreeMap<&'static str, usize> {
-    let rows = include_str!("access.tsv").lines().skip(1);
+    let rows = include_str!("../access.tsv").lines().skip(1);
     rows.map(|row| {
         let (path, kind) = row.split_once('\t').expect("two columns");
+        let (kind, _) = kind.split_once('\t').expect("three columns");
         (path, KINDS.iter().position(|known| *known == kind).expect("a kind"))
     })
     .collect()

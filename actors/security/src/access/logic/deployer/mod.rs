@@ -1,0 +1,182 @@
+//! The requests that a deployer may make. Its role allows a method; this decides about the message, so that a
+//! deployer does not become root on a node.
+
+mod spec;
+
+use actors_state::{
+    api::Error,
+    store::{self, View},
+};
+use prost::Message;
+use protocol::{
+    objects::Service,
+    overlay::MTU_OPTION,
+    rpc::Rpc,
+    swarm::{self, exec_input::Input},
+    wire::{self, update_service_request::Rollback, update_status::UpdateState},
+};
+
+use self::spec::{SharedVolumes, check_service, check_task};
+
+/// The driver options of a network that a deployer may set.
+const NETWORK_OPTIONS: [&str; 2] = [MTU_OPTION, "encrypted"];
+
+/// It changes nothing, but `stack deploy` asks it before the first change of a stack.
+const PLAN: &str = "/swarm.v1.Advisor/Plan";
+
+/// Whether the first message of a call must pass [`check`].
+pub fn is_checked(rpc: &Rpc) -> bool {
+    !rpc.is_read_only || rpc.path == PLAN
+}
+
+/// Checks the first message of a call. Methods that are not listed are refused.
+pub fn check(rpc: &Rpc, message: &[u8], view: &View) -> Result<(), Error> {
+    match rpc.path {
+        PLAN => {
+            let swarm::PlanRequest { spec, service_id, .. } = decode(message)?;
+            if !service_id.is_empty() {
+                service(&service_id, view)?;
+            }
+            check_new(&spec.unwrap_or_default(), view)
+        }
+        "/docker.swarmkit.v1.Control/CreateService" => check_new(
+            &decode::<wire::CreateServiceRequest>(message)?.spec.unwrap_or_default(),
+            view,
+        ),
+        "/docker.swarmkit.v1.Control/UpdateService" => check_update(decode(message)?, view),
+        "/docker.swarmkit.v1.Control/RemoveService" => {
+            service(&decode::<wire::RemoveServiceRequest>(message)?.service_id, view).map(drop)
+        }
+        "/swarm.v1.Updates/Pause" => {
+            service(&decode::<swarm::PauseRequest>(message)?.service_id, view).map(drop)
+        }
+        "/swarm.v1.Updates/Resume" => {
+            service(&decode::<swarm::ResumeRequest>(message)?.service_id, view).map(drop)
+        }
+        "/swarm.v1.Updates/Rebalance" => {
+            service(&decode::<swarm::RebalanceRequest>(message)?.service_id, view).map(drop)
+        }
+        "/docker.swarmkit.v1.Control/RemoveTask" => {
+            task(&decode::<wire::RemoveTaskRequest>(message)?.task_id, view)
+        }
+        "/swarm.v1.Exec/Run" => match decode::<swarm::ExecInput>(message)?.input {
+            Some(Input::Start(start)) => task(&start.task_id, view),
+            _ => Err(Error::incomplete()),
+        },
+        "/docker.swarmkit.v1.Control/CreateNetwork" => {
+            check_network(&decode::<wire::CreateNetworkRequest>(message)?.spec.unwrap_or_default())
+        }
+        "/docker.swarmkit.v1.Control/RemoveNetwork" => {
+            let id = decode::<wire::RemoveNetworkRequest>(message)?.network_id;
+            let network = view.network(&id.as_str().into());
+            let network = &network.ok_or_else(|| Error::not_found("network", &id))?.body;
+            let is_allowed = spec::is_overlay(network) && !network.is_ingress();
+            refuse_unless(is_allowed, "remove the ingress network, or one that is no overlay")
+        }
+        "/docker.swarmkit.v1.Control/CreateSecret" => {
+            let spec = decode::<wire::CreateSecretRequest>(message)?.spec.unwrap_or_default();
+            refuse_unless(spec.driver.is_none(), "use a secret driver")
+        }
+        // Updates change only labels, and what a service uses cannot be removed.
+        "/docker.swarmkit.v1.Control/UpdateSecret"
+        | "/docker.swarmkit.v1.Control/RemoveSecret"
+        | "/docker.swarmkit.v1.Control/CreateConfig"
+        | "/docker.swarmkit.v1.Control/UpdateConfig"
+        | "/docker.swarmkit.v1.Control/RemoveConfig" => Ok(()),
+        _ => Err(denied("make this call")),
+    }
+}
+
+fn decode<M: Message + Default>(message: &[u8]) -> Result<M, Error> {
+    M::decode(message).map_err(|error| Error::invalid(error.to_string()))
+}
+
+fn denied(what: &str) -> Error {
+    Error::PermissionDenied(format!("Permission denied: a deployer cannot {what}: ask an admin"))
+}
+
+fn refuse_unless(is_allowed: bool, what: &str) -> Result<(), Error> {
+    if is_allowed { Ok(()) } else { Err(denied(what)) }
+}
+
+fn check_new(spec: &wire::ServiceSpec, view: &View) -> Result<(), Error> {
+    check_service(spec, view, &SharedVolumes::of(view)).map_err(|it| denied(&format!("use {it}")))
+}
+
+/// Returns a service if a deployer could have created it, and the spec that an automatic rollback restores.
+fn service<'a>(id: &str, view: &'a View) -> Result<&'a Service, Error> {
+    let service = view.service(&id.into()).ok_or_else(|| Error::not_found("service", id))?;
+    let volumes = SharedVolumes::of(view);
+    for spec in [&*service.spec].into_iter().chain(stable_spec(service)) {
+        check_service(spec, view, &volumes).map_err(|it| {
+            denied(&format!("change or enter service {}, which has {it}", service.name()))
+        })?;
+    }
+    Ok(service)
+}
+
+/// The spec that an automatic rollback restores, unless it is the current one. Tasks may still run with it.
+fn stable_spec(service: &Service) -> Option<&wire::ServiceSpec> {
+    let state = service.update_status.as_ref().map(|status| status.state());
+    let is_previous = match &service.stable {
+        Some(stable) if stable.spec.is_some() => return stable.spec.as_ref(),
+        Some(stable) => stable.version == service.previous_spec_version.unwrap_or_default(),
+        None => matches!(state, Some(UpdateState::Updating | UpdateState::Paused)),
+    };
+    service.previous_spec.as_deref().filter(|_| is_previous)
+}
+
+fn check_update(request: wire::UpdateServiceRequest, view: &View) -> Result<(), Error> {
+    let stored = service(&request.service_id, view)?;
+    // The transaction accepts only this version, so the service cannot change after the check.
+    if request.service_version.is_some_and(|version| version.index != stored.meta.version) {
+        return Err(store::Error::OutOfSequence.into());
+    }
+    if let Some(previous) = &stored.previous_spec
+        && request.rollback() == Rollback::Previous
+    {
+        check_new(previous, view)?;
+    }
+    check_new(&request.spec.unwrap_or_default(), view)
+}
+
+/// A task may be from an earlier spec of its service.
+fn task(id: &str, view: &View) -> Result<(), Error> {
+    let task = view.task(&id.into()).ok_or_else(|| Error::not_found("task", id))?;
+    service(task.service_id.as_str(), view)?;
+    let wire::Task { spec, networks, .. } = wire::Task::from(&**task);
+    let mut networks = networks.iter().filter_map(|attachment| attachment.network.as_ref());
+    let checked = match networks.all(spec::is_isolated) {
+        true => check_task(&spec.unwrap_or_default(), view, &SharedVolumes::of(view)),
+        false => Err(spec::OTHER_NETWORK),
+    };
+    checked.map_err(|it| denied(&format!("change or enter task {id}, which has {it}")))
+}
+
+fn check_network(spec: &wire::NetworkSpec) -> Result<(), Error> {
+    let wire::NetworkSpec {
+        annotations: _,
+        ipv6_enabled: _,
+        internal: _,
+        attachable: _,
+        driver_config,
+        ipam,
+        ingress: _,
+        config_from,
+    } = spec;
+    let network = wire::Network { spec: Some(spec.clone()), ..Default::default() };
+    let mut options = driver_config.iter().flat_map(|driver| driver.options.keys());
+    let is_default = |driver: &wire::Driver| {
+        ["", "default"].contains(&driver.name.as_str()) && driver.options.is_empty()
+    };
+    refuse_unless(!network.is_ingress(), "create an ingress network")?;
+    refuse_unless(
+        spec::is_overlay(&network) && config_from.is_none(),
+        "create networks other than overlays",
+    )?;
+    refuse_unless(
+        options.all(|it| NETWORK_OPTIONS.contains(&it.as_str())),
+        "set options of a network driver",
+    )?;
+    refuse_unless(ipam.iter().flat_map(|ipam| &ipam.driver).all(is_default), "use an IPAM driver")
+}

@@ -1,0 +1,280 @@
+//! What a deployer may and may not ask for.
+
+use actors_state::store::{Transaction, View};
+use proptest::prelude::*;
+use prost::Message;
+use prost_types::Timestamp;
+use protocol::{
+    objects::{Network, Service, Task, Volume},
+    rpc::{RPCS, find},
+    swarm::{ExecInput, ExecStart, PauseRequest, PlanRequest, StableSpec, exec_input::Input},
+    wire::{
+        self, ContainerSpec, Driver, Mount, ServiceSpec, TaskSpec, mount, privileges,
+        task_spec::Runtime,
+    },
+};
+
+use crate::access::logic::deployer::check;
+
+type Change = fn(&mut TaskSpec, &mut ContainerSpec);
+
+fn spec(change: Change) -> ServiceSpec {
+    let (mut task, mut container) =
+        (TaskSpec::default(), ContainerSpec { image: "nginx".into(), ..Default::default() });
+    change(&mut task, &mut container);
+    task.runtime.get_or_insert(Runtime::Container(container));
+    ServiceSpec { task: Some(task), ..Default::default() }
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "every field with a driver is optional")]
+fn driver(name: &str, options: &[&str]) -> Option<Driver> {
+    Some(Driver {
+        name: name.into(),
+        options: options.iter().map(|it| ((*it).into(), "x".into())).collect(),
+    })
+}
+
+fn volume(source: &str, driver_config: Option<Driver>) -> Vec<Mount> {
+    let volume_options = Some(mount::VolumeOptions { driver_config, ..Default::default() });
+    vec![Mount {
+        r#type: mount::Type::Volume.into(),
+        source: source.into(),
+        volume_options,
+        ..Default::default()
+    }]
+}
+
+fn attached(target: &str) -> Vec<wire::NetworkAttachmentConfig> {
+    vec![wire::NetworkAttachmentConfig { target: target.into(), ..Default::default() }]
+}
+
+/// `web` is a deployer's. `agent` binds a volume to the root. `former` did so before, and `pending` and `updating`
+/// would after an automatic rollback.
+fn view() -> View {
+    let mut tx = Transaction::begin(&View::default());
+    let annotations =
+        |name: &str| Some(wire::Annotations { name: name.into(), ..Default::default() });
+    for name in ["host", "overlay", "macvlan"] {
+        let spec = wire::NetworkSpec {
+            annotations: annotations(name),
+            driver_config: driver(name, &[]),
+            ..Default::default()
+        };
+        tx.create(Network::from(wire::Network {
+            id: name.into(),
+            spec: Some(spec),
+            ..Default::default()
+        }))
+        .unwrap();
+    }
+    let (plain, bound) = (
+        spec(|_, _| {}),
+        spec(|_, it| it.mounts = volume("root-{{.Node.ID}}", driver("local", &["device"]))),
+    );
+    for (id, spec, previous_spec, stable) in [
+        ("web", &plain, None, None),
+        ("agent", &bound, None, None),
+        ("former", &plain, Some(bound.clone()), None),
+        ("updating", &plain, Some(bound.clone()), Some(StableSpec::default().into())),
+        ("grouped", &spec(|_, it| it.mounts = volume("group:g", None)), None, None),
+        (
+            "pending",
+            &plain,
+            None,
+            Some(StableSpec { spec: Some(bound.clone()), version: 1 }.into()),
+        ),
+    ] {
+        let spec = Some(ServiceSpec { annotations: annotations(id), ..spec.clone() });
+        tx.create(Service::from(wire::Service {
+            id: id.into(),
+            spec,
+            previous_spec,
+            stable,
+            ..Default::default()
+        }))
+        .unwrap();
+    }
+    let member = wire::VolumeSpec {
+        annotations: annotations("member"),
+        group: "g".into(),
+        ..Default::default()
+    };
+    let member = wire::Volume { id: "v".into(), spec: Some(member), ..Default::default() };
+    tx.create(Volume::from(member)).unwrap();
+    for (id, service, spec) in
+        [("web.1", "web", &plain), ("agent.1", "agent", &bound), ("former.old", "former", &bound)]
+    {
+        let task = wire::Task {
+            id: id.into(),
+            service_id: service.into(),
+            spec: spec.task.clone(),
+            ..Default::default()
+        };
+        tx.create(Task::from(task)).unwrap();
+    }
+    tx.seal(7, Timestamp::default()).view
+}
+
+/// Checks a request. An empty `expected` means that it is allowed.
+#[track_caller]
+fn assert_verdict(method: &str, request: impl Message, expected: &str) {
+    let rpc = RPCS.iter().find(|rpc| rpc.path.ends_with(method)).expect("a method");
+    let found = check(rpc, &request.encode_to_vec(), &view()).err().map(|error| error.to_string());
+    assert!(
+        found
+            .as_ref()
+            .map_or(expected.is_empty(), |it| !expected.is_empty() && it.contains(expected)),
+        "{expected}: {found:?}"
+    );
+}
+
+/// Changes of a spec, each with a part of its error.
+const SPECS: &[(Change, &str)] = &[
+    (|task, it| (task.networks, it.mounts) = (attached("overlay"), volume("data", None)), ""),
+    (
+        |task, it| {
+            (task.log_driver, it.capability_drop) =
+                (driver("local", &["max-size"]), vec!["ALL".into()])
+        },
+        "",
+    ),
+    (|_, it| it.privileges.get_or_insert_default().no_new_privileges = true, ""),
+    (|_, it| it.image = "host".into(), "host processes"),
+    (|_, it| it.image = String::new(), "host processes"),
+    (
+        |_, it| {
+            it.mounts = vec![Mount { source: "/var/run/docker.sock".into(), ..Default::default() }]
+        },
+        "bind mounts",
+    ),
+    (|_, it| it.mounts = vec![Mount { r#type: 99, ..Default::default() }], "bind mounts"),
+    (|_, it| it.mounts = volume("data", driver("", &["device"])), "volume drivers"),
+    (|_, it| it.mounts = volume("data", driver("nfs", &[])), "volume drivers"),
+    (|_, it| it.mounts = volume("../etc", None), "a path"),
+    (|_, it| it.mounts = volume("{{.Service.Name}}", None), "a template"),
+    (|_, it| it.mounts = volume("root-n1", None), "only admins may change"),
+    (|_, it| it.mounts = volume("member", None), "only admins may change"),
+    (|task, _| task.networks = attached("host"), "the host network"),
+    (|task, _| task.networks = attached("macvlan"), "the host network"),
+    (|task, _| task.networks = attached("container:other"), "the host network"),
+    (|_, it| it.capability_add = vec!["CAP_SYS_ADMIN".into()], "added capabilities"),
+    (
+        |_, it| {
+            it.privileges.get_or_insert_default().seccomp =
+                Some(privileges::SeccompOpts { mode: 1, ..Default::default() })
+        },
+        "security options",
+    ),
+    (
+        |_, it| {
+            it.privileges.get_or_insert_default().apparmor =
+                Some(privileges::AppArmorOpts { mode: 1 })
+        },
+        "security options",
+    ),
+    (
+        |_, it| {
+            it.privileges.get_or_insert_default().selinux_context.get_or_insert_default().disable =
+                true
+        },
+        "security options",
+    ),
+    (|_, it| it.sysctls = [("kernel.x".into(), "1".into())].into(), "sysctls"),
+    (|_, it| it.oom_score_adj = -1000, "OOM score"),
+    (|_, it| it.labels = [("swarm.executor".into(), "x".into())].into(), "container labels"),
+    (|task, _| task.log_driver = driver("syslog", &[]), "log driver"),
+    (|task, _| task.runtime = Some(Runtime::Generic(Default::default())), "a runtime other"),
+];
+
+#[test]
+fn spec_has_only_listed_fields() {
+    for (change, expected) in SPECS {
+        let spec = Some(spec(*change));
+        assert_verdict(
+            "/CreateService",
+            wire::CreateServiceRequest { spec: spec.clone() },
+            expected,
+        );
+        let service_version = Some(wire::Version { index: 7 });
+        let update = wire::UpdateServiceRequest {
+            service_id: "web".into(),
+            service_version,
+            spec,
+            rollback: 0,
+        };
+        assert_verdict(
+            "/Plan",
+            PlanRequest { spec: update.spec.clone(), ..Default::default() },
+            expected,
+        );
+        assert_verdict("/UpdateService", update, expected);
+    }
+}
+
+#[test]
+fn services_with_access_to_their_nodes_cannot_be_changed_or_entered() {
+    for (id, index, rollback, expected) in [
+        ("agent", 7, 0, "service agent, which has volume drivers"),
+        ("pending", 7, 0, "service pending, which has"),
+        ("updating", 7, 0, "service updating, which has"),
+        ("former", 7, 0, ""),
+        ("former", 7, 1, "cannot use volume drivers"),
+        ("web", 8, 0, "out of sequence"),
+    ] {
+        let (service_version, spec) = (Some(wire::Version { index }), Some(spec(|_, _| {})));
+        assert_verdict(
+            "/UpdateService",
+            wire::UpdateServiceRequest { service_id: id.into(), service_version, spec, rollback },
+            expected,
+        );
+    }
+    // The ID is the first field of all these requests.
+    for method in ["/RemoveService", "/Pause", "/Resume", "/Rebalance"] {
+        for (id, expected) in [("web", ""), ("agent", "service agent"), ("", "not found")] {
+            assert_verdict(method, PauseRequest { service_id: id.into() }, expected);
+        }
+    }
+    for (id, expected) in
+        [("web.1", ""), ("agent.1", "service agent"), ("former.old", "task former.old")]
+    {
+        let input = Some(Input::Start(ExecStart { task_id: id.into(), ..Default::default() }));
+        assert_verdict("Exec/Run", ExecInput { input }, expected);
+        assert_verdict("/RemoveTask", wire::RemoveTaskRequest { task_id: id.into() }, expected);
+    }
+}
+
+#[test]
+fn only_plain_overlays_and_secrets_can_be_created() {
+    for (driver_config, ingress, expected) in [
+        (driver("overlay", &["encrypted"]), false, ""),
+        (None, true, "ingress"),
+        (driver("macvlan", &[]), false, "other than overlays"),
+        (driver("overlay", &["parent"]), false, "options"),
+    ] {
+        let spec = Some(wire::NetworkSpec { driver_config, ingress, ..Default::default() });
+        assert_verdict("/CreateNetwork", wire::CreateNetworkRequest { spec }, expected);
+    }
+    for (id, expected) in [("overlay", ""), ("macvlan", "no overlay")] {
+        assert_verdict(
+            "/RemoveNetwork",
+            wire::RemoveNetworkRequest { network_id: id.into(), name: "overlay".into() },
+            expected,
+        );
+    }
+    let spec = Some(wire::SecretSpec { driver: driver("vault", &[]), ..Default::default() });
+    assert_verdict("/CreateSecret", wire::CreateSecretRequest { spec }, "secret driver");
+    assert_verdict("/UpdateNode", (), "make this call");
+}
+
+proptest! {
+    #[test]
+    fn no_message_panics(mut noise in any::<Vec<u8>>(), at in any::<prop::sample::Index>(), rpc in prop::sample::select(RPCS)) {
+        let (view, create) = (view(), find("/docker.swarmkit.v1.Control/CreateService").unwrap());
+        check(&rpc, &noise, &view).ok();
+        let spec = Some(spec(|task, it| (task.networks, it.mounts) = (attached("overlay"), volume("data", None))));
+        let mut message = wire::CreateServiceRequest { spec }.encode_to_vec();
+        let at = at.index(message.len());
+        message[at] = noise.pop().unwrap_or_default();
+        check(create, &message, &view).ok();
+    }
+}

@@ -1,0 +1,137 @@
+//! The connection of an operator: mutual TLS to the first manager that answers.
+
+use std::{io, path::Path, sync::Arc, time::Duration};
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use protocol::wire::ListClustersRequest;
+use rustls::{
+    ClientConfig, RootCertStore,
+    crypto::ring,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
+};
+use tokio::{
+    net::TcpStream,
+    time::{sleep, timeout},
+};
+use tonic::Code;
+
+use crate::{
+    Client,
+    connect::{Target, secure},
+    context::{OperatorContext, unusable},
+    error::{Error, reason},
+};
+
+/// How long a manager may take before the next one is tried as well.
+const HEAD_START: Duration = Duration::from_millis(300);
+
+/// How long it may take at all. One that has no leader says so earlier.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The end of the error of a leader that knows no operators.
+const OLD_LEADER: &str = "unauthorized forwarded role, expecting: [swarm-manager]";
+
+impl Client {
+    /// Connects with the credential file of an operator to a manager that has a leader. After a root rotation,
+    /// this writes the new root into the file.
+    pub async fn open_context(path: &Path, resolve: bool) -> Result<Self, Error> {
+        Self::open_remote(path, OperatorContext::read(path)?, resolve).await
+    }
+
+    pub(crate) async fn open_remote(
+        path: &Path,
+        mut context: OperatorContext,
+        resolve: bool,
+    ) -> Result<Self, Error> {
+        let tls = tls_config(&context).map_err(|error| unusable(path, error))?;
+        let target = Target::Context(path.to_owned(), Box::new(context.clone()));
+        let (mut client, root) = first_answer(&context.managers, &tls, &target, resolve).await?;
+        if root != context.root && !root.is_empty() {
+            context.root = root;
+            // A file that cannot be written goes on trusting the old root, which leads to the new one.
+            context.replace(path).ok();
+            client.target = Target::Context(path.to_owned(), Box::new(context));
+        }
+        Ok(client)
+    }
+}
+
+async fn first_answer(
+    managers: &[String],
+    tls: &ClientConfig,
+    target: &Target,
+    resolve: bool,
+) -> Result<(Client, String), Error> {
+    let mut attempts =
+        FuturesUnordered::from_iter((0..).zip(managers).map(|(position, address)| async move {
+            sleep(HEAD_START * position).await;
+            let answer =
+                timeout(ANSWER_TIMEOUT, attempt(address, tls.clone(), target.clone(), resolve))
+                    .await;
+            let late = |_| {
+                Err(Error::Connection(format!("no answer within {} s", ANSWER_TIMEOUT.as_secs())))
+            };
+            (address, answer.unwrap_or_else(late))
+        }));
+    let (mut reasons, mut denial) = (Vec::new(), None);
+    while let Some((address, answer)) = attempts.next().await {
+        match answer {
+            Ok(found) => return Ok(found),
+            // A manager may be behind, so the others are asked, too.
+            Err(Error::Status(status)) if status.code() == Code::PermissionDenied => {
+                denial = Some(status)
+            }
+            Err(error) => reasons.push(format!("{address}: {error}")),
+        }
+    }
+    Err(match denial {
+        Some(status) if status.message().ends_with(OLD_LEADER) => Error::Failed(
+            "the leader is a Docker engine or an earlier swarmd, which refuses operators: use the control socket of a manager".to_owned(),
+        ),
+        Some(status) => Error::Status(status),
+        None if reasons.is_empty() => Error::Failed("the context names no managers".to_owned()),
+        None => Error::Connection(format!("cannot reach a manager: {}", reasons.join("; "))),
+    })
+}
+
+/// Connects to one manager, and returns the root that its leader has.
+async fn attempt(
+    address: &str,
+    tls: ClientConfig,
+    target: Target,
+    resolve: bool,
+) -> Result<(Client, String), Error> {
+    let failed = |error: io::Error| Error::Connection(reason(&error));
+    let stream = TcpStream::connect(address).await.map_err(failed)?;
+    stream.set_nodelay(true).map_err(failed)?;
+    let stream = secure(stream, tls).await.map_err(|error| {
+        Error::Connection(format!("it is no manager of this cluster, or the context is older than its last root rotations ({error})"))
+    })?;
+    let mut client = Client::over(stream, target, resolve)
+        .await
+        .map_err(|error| failed(io::Error::other(error)))?;
+    let clusters = client.control.list_clusters(ListClustersRequest::default()).await.map_err(|status| {
+        match std::error::Error::source(&status) {
+            Some(_) => Error::Connection(
+                "it has closed the connection: it does not know operators, or this one has too many connections".to_owned(),
+            ),
+            None => status.into(),
+        }
+    })?;
+    let root = clusters.into_inner().clusters.into_iter().find_map(|cluster| cluster.root_ca);
+    Ok((client, String::from_utf8_lossy(&root.unwrap_or_default().ca_cert).into_owned()))
+}
+
+fn tls_config(context: &OperatorContext) -> Result<ClientConfig, Box<dyn std::error::Error>> {
+    let mut roots = RootCertStore::empty();
+    for root in CertificateDer::pem_slice_iter(context.root.as_bytes()) {
+        roots.add(root?)?;
+    }
+    let certificate = CertificateDer::from_pem_slice(context.certificate.as_bytes())?;
+    let key = PrivateKeyDer::from_pem_slice(context.key.as_bytes())
+        .map_err(|_| "its key is not valid PEM")?;
+    Ok(ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots)
+        .with_client_auth_cert(vec![certificate], key)?)
+}

@@ -1,0 +1,65 @@
+//! `cluster backup`.
+
+use std::{
+    fs::File,
+    io,
+    path::{Path, PathBuf},
+};
+
+use backup::{BackupWriter, PART_BYTES_MAX, Passphrase};
+use clap::Args;
+use protocol::swarm::{ExportRequest, backups_client::BackupsClient};
+use swarm_client::{Error, context::file_beside, error::reason};
+
+use crate::{connection::Connection, text};
+
+/// The arguments of `cluster backup`.
+#[derive(Args)]
+pub(crate) struct BackupArguments {
+    /// File with the passphrase that encrypts the backup
+    #[arg(long, value_name = "PATH")]
+    passphrase_file: PathBuf,
+    /// File to create
+    file: PathBuf,
+}
+
+/// The file gets its name only when it is complete, durable and verified.
+pub(super) async fn run(arguments: BackupArguments, connection: &Connection) -> Result<(), Error> {
+    let BackupArguments { passphrase_file, file: path } = arguments;
+    let passphrase =
+        Passphrase::read(&passphrase_file).map_err(|error| Error::Failed(error.to_string()))?;
+    let failed = |error: io::Error| {
+        Error::Failed(format!("cannot write {}: {}", path.display(), reason(&error)))
+    };
+    if path == Path::new("-") || path.symlink_metadata().is_ok() {
+        return Err(Error::Failed(format!(
+            "cannot write {}: a backup needs a new file",
+            path.display()
+        )));
+    }
+    let file = file_beside(&path).map_err(failed)?;
+    let mut writer = BackupWriter::new(file, &passphrase).map_err(failed)?;
+    let mut backups = BackupsClient::new(connection.open().await?.channel)
+        .max_decoding_message_size(PART_BYTES_MAX);
+    let parts = backups.export(ExportRequest {}).await;
+    let mut parts = parts.map_err(|status| Error::of_call("online backups", status))?.into_inner();
+    while let Some(part) = parts.message().await? {
+        writer.write(&part).map_err(failed)?;
+    }
+    let file = writer.finish().map_err(failed)?;
+    file.as_file().sync_all().map_err(failed)?;
+    let header =
+        backup::read(file.reopen().map_err(failed)?, &passphrase, drop).map_err(|error| {
+            Error::Failed(format!("the backup failed its verification and was removed: {error}"))
+        })?;
+    let folder = file.path().parent().map(File::open);
+    file.persist_noclobber(&path).map_err(|error| failed(error.error))?;
+    // A folder that cannot be read cannot be synced.
+    folder.into_iter().flatten().try_for_each(|folder| folder.sync_all()).map_err(failed)?;
+    text::print_line(format!(
+        "{}: {} objects at index {}, verified",
+        path.display(),
+        header.object_count,
+        header.index
+    ))
+}

@@ -1,0 +1,229 @@
+//! `cluster operator`.
+
+use std::{fs, net::SocketAddr, path::PathBuf};
+
+use clap::{Args, Subcommand};
+use protocol::{
+    address::Address,
+    operator::{KIND, Operator, OperatorRole},
+    wire::{
+        Annotations, CreateExtensionRequest, CreateResourceRequest, ListNodesRequest,
+        ListResourcesRequest, NodeRole, RemoveResourceRequest, Resource, list_nodes_request,
+        list_resources_request,
+    },
+};
+use serde_json::json;
+use swarm_client::convergence::{Unreachable, unreachable};
+use swarm_client::{
+    Client, Error, context::OperatorContext, error::reason, object::node::hostname,
+};
+use tonic::Code;
+
+use super::join_token::rotated;
+use crate::{
+    annotations,
+    connection::Connection,
+    output::{Format, json},
+    several,
+    text::{
+        self, Page,
+        table::{Layout, Table},
+    },
+};
+
+/// The length limit of a common name in a certificate.
+const NAME_BYTES_MAX: usize = 64;
+
+/// The operator commands.
+#[derive(Subcommand)]
+pub(crate) enum OperatorCommand {
+    /// Create an operator and write its credential file, for --context
+    Create(CreateOperator),
+    /// List operators
+    #[command(visible_alias = "list")]
+    Ls {
+        /// Print only names
+        #[arg(short, long)]
+        quiet: bool,
+        /// Output format
+        #[arg(long, value_enum, default_value = "table")]
+        format: Format,
+    },
+    /// Remove operators; their credential files stop working at once
+    #[command(visible_aliases = ["rm", "delete"])]
+    Remove {
+        /// Names of operators
+        #[arg(required = true)]
+        names: Vec<String>,
+    },
+}
+
+/// `cluster operator create`.
+#[derive(Args)]
+pub(crate) struct CreateOperator {
+    /// Name of the person or program
+    #[arg(value_parser = name)]
+    name: String,
+    /// admin, deployer (services without access to their nodes) or viewer
+    #[arg(long, value_parser = role)]
+    role: OperatorRole,
+    /// File to create [default: NAME.json]
+    #[arg(short, long, value_name = "FILE")]
+    output: Option<PathBuf>,
+    /// Address at which the operator reaches a manager; can be repeated [default: those that they advertise]
+    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    manager: Vec<String>,
+}
+
+fn name(text: &str) -> Result<String, String> {
+    let is_valid = text.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && text.chars().all(|it| it.is_ascii_alphanumeric() || "_.-@".contains(it))
+        && text.len() <= NAME_BYTES_MAX;
+    let rule = format!(
+        "a name has up to {NAME_BYTES_MAX} letters, digits and _.-@, and begins with a letter or digit"
+    );
+    is_valid.then(|| text.to_owned()).ok_or(rule)
+}
+
+fn role(text: &str) -> Result<OperatorRole, &'static str> {
+    OperatorRole::named(text).ok_or("must be one of admin, deployer, viewer")
+}
+
+fn address(text: &str) -> Result<String, &'static str> {
+    text.parse::<Address>().map(|_| text.to_owned()).map_err(|_| "expected HOST:PORT")
+}
+
+pub(super) async fn run(command: OperatorCommand, connection: &Connection) -> Result<(), Error> {
+    let client = &mut connection.open().await?;
+    match command {
+        OperatorCommand::Create(flags) => create(client, flags).await,
+        OperatorCommand::Ls { quiet, format } => print(&list(client).await?, quiet, format),
+        OperatorCommand::Remove { names } => {
+            let all = list(client).await?;
+            several::for_each(names, async |name| {
+                let found =
+                    all.iter().find(|(operator, _)| operator.name.eq_ignore_ascii_case(&name));
+                let (_, resource) =
+                    found.ok_or_else(|| Error::usage(format!("operator {name} not found")))?;
+                client
+                    .control
+                    .remove_resource(RemoveResourceRequest { resource_id: resource.id.clone() })
+                    .await?;
+                text::print_line(name)
+            })
+            .await
+        }
+    }
+}
+
+async fn list(client: &mut Client) -> Result<Vec<(Operator, Resource)>, Error> {
+    let filters =
+        Some(list_resources_request::Filters { kind: KIND.to_owned(), ..Default::default() });
+    let found = client
+        .control
+        .list_resources(ListResourcesRequest { filters })
+        .await?
+        .into_inner()
+        .resources;
+    let mut all = Vec::from_iter(found.into_iter().filter_map(|it| Some((Operator::of(&it)?, it))));
+    all.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
+    Ok(all)
+}
+
+fn print(all: &[(Operator, Resource)], quiet: bool, format: Format) -> Result<(), Error> {
+    if quiet {
+        return text::print(&Page::of_lines(all.iter().map(|(operator, _)| &operator.name)));
+    }
+    if format == Format::Json {
+        let shown = all.iter().map(|(Operator { name, role, .. }, resource)| {
+            let created = resource.meta.and_then(|meta| meta.created_at).map(|at| at.to_string());
+            json!({ "id": resource.id, "name": name, "role": role.name(), "created_at": created })
+        });
+        return json::print(&Vec::from_iter(shown));
+    }
+    let mut table = Table::new(&["Name", "Role", "Created"]);
+    for (operator, resource) in all {
+        table.row(&[
+            &operator.name,
+            operator.role.name(),
+            &annotations::age(resource.meta.as_ref()),
+        ]);
+    }
+    text::print(&table.align(Layout::LIST))
+}
+
+/// Returns the advertised addresses. A manager that listens on all of its own is named by its hostname.
+async fn managers(client: &mut Client) -> Result<Vec<String>, Error> {
+    let filters = Some(list_nodes_request::Filters {
+        roles: vec![NodeRole::Manager.into()],
+        ..Default::default()
+    });
+    let nodes = client.control.list_nodes(ListNodesRequest { filters }).await?.into_inner().nodes;
+    let address = |node: &protocol::wire::Node| {
+        let advertised = &node.manager_status.as_ref()?.addr;
+        Some(match advertised.parse::<SocketAddr>() {
+            Ok(any) if any.ip().is_unspecified() => format!("{}:{}", hostname(node), any.port()),
+            Ok(_) | Err(_) => advertised.clone(),
+        })
+    };
+    Ok(nodes.iter().filter_map(address).collect())
+}
+
+/// The file comes first: an operator without its key would be of no use.
+async fn create(client: &mut Client, flags: CreateOperator) -> Result<(), Error> {
+    let CreateOperator { name, role, output, manager } = flags;
+    let path = output.unwrap_or_else(|| format!("{name}.json").into());
+    let managers = if manager.is_empty() { managers(client).await? } else { manager };
+    let root = rotated(client, None).await?.root_ca.unwrap_or_default().ca_cert;
+    let (context, operator) = OperatorContext::generate(
+        &name,
+        role,
+        managers,
+        String::from_utf8_lossy(&root).into_owned(),
+    )?;
+    context.create(&path).map_err(|error| {
+        Error::Failed(format!(
+            "cannot create {}: {}; name another file with --output",
+            path.display(),
+            reason(&error)
+        ))
+    })?;
+    match store(client, &operator).await.map_err(unreachable) {
+        Ok(()) => {}
+        Err(Ok(Unreachable { why, .. })) => {
+            return Err(Error::Failed(format!(
+                "{why}: keep {} if `swarmctl cluster operator ls` shows {name}, otherwise remove it and try again",
+                path.display()
+            )));
+        }
+        Err(Err(refusal)) => {
+            fs::remove_file(&path).ok();
+            return Err(refusal);
+        }
+    }
+    text::report_line(format!(
+        "Operator {name} reaches {}. The file has its private key: move it to the operator's machine, for `swarmctl --context`.",
+        context.managers.join(", ")
+    ));
+    text::print_line(path.display())
+}
+
+async fn store(client: &mut Client, operator: &Operator) -> Result<(), Error> {
+    let annotations = Some(Annotations { name: KIND.to_owned(), ..Default::default() });
+    let description = "The operators of `swarmctl cluster operator`".to_owned();
+    let registered =
+        client.control.create_extension(CreateExtensionRequest { annotations, description }).await;
+    if let Some(status) = registered.err().filter(|status| status.code() != Code::AlreadyExists) {
+        return Err(status.into());
+    }
+    let Resource { annotations, kind, payload, .. } = operator.to_resource();
+    match client.control.create_resource(CreateResourceRequest { annotations, kind, payload }).await
+    {
+        Ok(_) => Ok(()),
+        Err(status) if status.code() == Code::AlreadyExists => Err(Error::Failed(format!(
+            "operator {} already exists: remove it first to replace its key or role",
+            operator.name
+        ))),
+        Err(status) => Err(status.into()),
+    }
+}

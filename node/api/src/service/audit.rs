@@ -1,0 +1,286 @@
+//! Which calls get a line in the audit log, and what it says about their requests.
+
+use actors_state::store::View;
+use http::{Request, Response};
+use http_body_util::BodyExt;
+use node_os::audit::{AuditClient, AuditLog, AuditTarget, AuditedCall};
+use node_transport::socket::ControlClient;
+use prost::Message;
+use protocol::{
+    id::Id,
+    objects::Kind,
+    operator::Operator,
+    rpc::{self, Rpc},
+    swarm::{ExecInput, RemoveLocalVolumeRequest, exec_input::Input},
+    wire::{
+        Annotations, ClusterSpec, CreateResourceRequest, RemoveNetworkRequest, Resource,
+        UpdateClusterRequest,
+    },
+};
+use tokio::sync::oneshot;
+use tonic::{Code, Status, body::Body};
+use tower::{ServiceExt, service_fn};
+
+use super::{GrpcCalls, access::CONTROL_SOCKET, first_message::FirstMessage};
+
+/// Where a request names its object.
+#[derive(Clone, Copy)]
+enum TargetField {
+    Nowhere,
+    /// The first field is the ID of an object of this kind.
+    Id(Kind),
+    /// The first field has the annotations, or a spec that begins with them.
+    Annotations,
+    Spec,
+    Cluster,
+    Resource,
+    Network,
+    LocalVolume,
+    Exec,
+}
+
+/// Returns `None` for reads, and for the calls with which nodes do their work.
+fn target_field(rpc: &Rpc) -> Option<TargetField> {
+    use TargetField::{
+        Annotations, Cluster, Exec, Id, LocalVolume, Network, Nowhere, Resource, Spec,
+    };
+    Some(match call_name(rpc) {
+        "Control/CreateConfig"
+        | "Control/CreateNetwork"
+        | "Control/CreateSecret"
+        | "Control/CreateService"
+        | "Control/CreateVolume" => Spec,
+        "Control/CreateExtension" => Annotations,
+        "Control/CreateResource" => Resource,
+        "Control/UpdateCluster" => Cluster,
+        "Control/UpdateConfig" | "Control/RemoveConfig" => Id(Kind::Config),
+        "Control/RemoveExtension" => Id(Kind::Extension),
+        "Control/UpdateNode" | "Control/RemoveNode" => Id(Kind::Node),
+        "Control/UpdateResource" | "Control/RemoveResource" => Id(Kind::Resource),
+        "Control/UpdateSecret" | "Control/RemoveSecret" => Id(Kind::Secret),
+        "Control/UpdateService"
+        | "Control/RemoveService"
+        | "Updates/Pause"
+        | "Updates/Resume"
+        | "Updates/Rebalance" => Id(Kind::Service),
+        "Control/RemoveTask" | "ResourceAllocator/DetachNetwork" => Id(Kind::Task),
+        "Control/UpdateVolume" | "Control/RemoveVolume" => Id(Kind::Volume),
+        "Control/RemoveNetwork" => Network,
+        "LocalVolumes/RemoveLocalVolume" => LocalVolume,
+        "Exec/Run" => Exec,
+        "Backups/Export" | "CA/GetUnlockKey" => Nowhere,
+        "Dispatcher/Heartbeat"
+        | "Dispatcher/Session"
+        | "Dispatcher/UpdateTaskStatus"
+        | "Dispatcher/UpdateVolumeStatus"
+        | "ExecBroker/Attach"
+        | "LogBroker/PublishLogs"
+        | "Networks/ListenNetworks"
+        | "Raft/ProcessRaftMessage"
+        | "Raft/StreamRaftMessage" => return None,
+        _ if rpc.is_read_only => return None,
+        _ => Nowhere,
+    })
+}
+
+/// The service without its package, and the method.
+fn call_name(rpc: &Rpc) -> &'static str {
+    rpc.path.rsplit('.').next().unwrap_or_default()
+}
+
+/// Whether the calls of a method get a line.
+pub(super) fn is_audited(rpc: &Rpc) -> bool {
+    target_field(rpc).is_some()
+}
+
+#[derive(Message)]
+struct FirstText {
+    #[prost(string, tag = "1")]
+    text: String,
+}
+
+#[derive(Message)]
+struct FirstAnnotations {
+    #[prost(message, tag = "1")]
+    annotations: Option<Annotations>,
+}
+
+#[derive(Message)]
+struct FirstSpec {
+    #[prost(message, tag = "1")]
+    spec: Option<FirstAnnotations>,
+}
+
+fn target(field: TargetField, message: &[u8], view: &View) -> Option<AuditTarget> {
+    let named = |name| AuditTarget { name, ..AuditTarget::default() };
+    let stored = |kind, id: String| {
+        let object = view.get(kind, &Id::from(id.as_str()));
+        let name = object.as_ref().and_then(|object| object.name()).unwrap_or_default();
+        AuditTarget { id, ..named(name.into_owned()) }
+    };
+    Some(match field {
+        TargetField::Nowhere => return None,
+        TargetField::Id(kind) => stored(kind, FirstText::decode(message).ok()?.text),
+        TargetField::Annotations => {
+            named(FirstAnnotations::decode(message).ok()?.annotations?.name)
+        }
+        TargetField::Spec => named(FirstSpec::decode(message).ok()?.spec?.annotations?.name),
+        TargetField::Cluster => {
+            let request = UpdateClusterRequest::decode(message).ok()?;
+            let detail = security_changes(&request, view);
+            AuditTarget { detail, ..stored(Kind::Cluster, request.cluster_id) }
+        }
+        TargetField::Resource => {
+            let CreateResourceRequest { annotations, kind, payload } =
+                Message::decode(message).ok()?;
+            let resource = Resource { annotations, kind, payload, ..Default::default() };
+            let detail = Operator::of(&resource).map(|it| it.role.to_string()).unwrap_or_default();
+            AuditTarget { detail, ..named(resource.annotations?.name) }
+        }
+        TargetField::Network => {
+            stored(Kind::Network, RemoveNetworkRequest::decode(message).ok()?.network_id)
+        }
+        TargetField::LocalVolume => {
+            let request = RemoveLocalVolumeRequest::decode(message).ok()?;
+            AuditTarget { id: request.node_id, ..named(request.name) }
+        }
+        TargetField::Exec => {
+            let Input::Start(start) = ExecInput::decode(message).ok()?.input? else { return None };
+            // Users also pass a whole command line as the program, or `PASSWORD=…`.
+            let first = start.command.first().and_then(|it| it.split_whitespace().next());
+            let program = first.and_then(|it| it.split('=').next()).unwrap_or_default().to_owned();
+            AuditTarget { program, ..stored(Kind::Task, start.task_id) }
+        }
+    })
+}
+
+/// Names what an update asks of the root, the tokens and the unlock key.
+fn security_changes(request: &UpdateClusterRequest, view: &View) -> String {
+    let stored = view.default_cluster().map(|it| ClusterSpec::clone(&it.spec)).unwrap_or_default();
+    let (spec, rotation) =
+        (request.spec.clone().unwrap_or_default(), request.rotation.unwrap_or_default());
+    let is_locked =
+        |spec: &ClusterSpec| spec.encryption_config.is_some_and(|it| it.auto_lock_managers);
+    let (was_locked, is_locked) = (is_locked(&stored), is_locked(&spec));
+    let (old, new) = (stored.ca_config.unwrap_or_default(), spec.ca_config.unwrap_or_default());
+    let changes = [
+        (new.force_rotate != old.force_rotate || !new.signing_ca_cert.is_empty(), "root"),
+        (new.exclude_down, "exclude-down"),
+        (new.external_cas != old.external_cas, "external-ca"),
+        (rotation.worker_join_token, "worker-token"),
+        (rotation.manager_join_token, "manager-token"),
+        (rotation.manager_unlock_key, "unlock-key"),
+        (is_locked && !was_locked, "autolock-on"),
+        (was_locked && !is_locked, "autolock-off"),
+    ];
+    Vec::from_iter(changes.into_iter().filter_map(|(is_asked, name)| is_asked.then_some(name)))
+        .join(" ")
+}
+
+/// The client of a call that does not come over the network: that of the Docker API, of the control socket, or
+/// this process itself.
+pub(super) fn local_client<B>(request: &Request<B>) -> AuditClient {
+    let extensions = request.extensions();
+    let on_socket = extensions.get::<ControlClient>().map(|client| AuditClient {
+        process: client.process(),
+        from: CONTROL_SOCKET.to_owned(),
+        ..AuditClient::default()
+    });
+    let own = || AuditClient { from: "swarmd".to_owned(), ..AuditClient::default() };
+    extensions.get().cloned().or(on_socket).unwrap_or_else(own)
+}
+
+/// A call whose line is written when this is dropped.
+pub(super) struct CallRecord {
+    line: AuditedCall,
+    target: oneshot::Receiver<AuditTarget>,
+}
+
+impl Drop for CallRecord {
+    fn drop(&mut self) {
+        self.line.set_target(self.target.try_recv().unwrap_or_default());
+    }
+}
+
+impl CallRecord {
+    /// The target is taken from the request while that is read, so a call that is refused before has none.
+    pub(super) fn begin(
+        log: &AuditLog,
+        client: AuditClient,
+        rpc: &Rpc,
+        view: View,
+        request: &mut Request<Body>,
+    ) -> Self {
+        let field = target_field(rpc).unwrap_or(TargetField::Nowhere);
+        let (sender, receiver) = oneshot::channel();
+        let mut pending = Some((sender, FirstMessage::default(), view));
+        let body = std::mem::take(request.body_mut()).map_frame(move |frame| {
+            if let Some(data) = frame.data_ref()
+                && let Some((sender, mut first, view)) = pending.take()
+            {
+                match first.push(data) {
+                    Ok(Some(message)) => {
+                        drop(sender.send(target(field, message, &view).unwrap_or_default()))
+                    }
+                    Ok(None) => pending = Some((sender, first, view)),
+                    Err(_) => {}
+                }
+            }
+            frame
+        });
+        *request.body_mut() = Body::new(body);
+        Self { line: log.begin(client, call_name(rpc)), target: receiver }
+    }
+
+    /// A stream counts as successful once it has begun.
+    pub(super) fn finish(mut self, response: &Response<Body>) {
+        let code = code_of(response);
+        if code == Code::PermissionDenied {
+            self.line.set_denied();
+        }
+        self.line.set_outcome(if code == Code::Ok { "OK".to_owned() } else { format!("{code:?}") });
+    }
+}
+
+pub(super) fn code_of(response: &Response<Body>) -> Code {
+    Status::from_header_map(response.headers()).map_or(Code::Ok, |status| status.code())
+}
+
+/// Returns local services that have no `ApiLayer`, with their calls in the log.
+pub fn audited(calls: GrpcCalls, log: AuditLog) -> GrpcCalls {
+    GrpcCalls::new(service_fn(move |mut request: Request<Body>| {
+        let rpc = rpc::find(request.uri().path()).filter(|rpc| is_audited(rpc));
+        let client = local_client(&request);
+        let record =
+            rpc.map(|rpc| CallRecord::begin(&log, client, rpc, View::default(), &mut request));
+        let answer = calls.clone().oneshot(request);
+        async move {
+            let response = answer.await?;
+            record.into_iter().for_each(|record| record.finish(&response));
+            Ok(response)
+        }
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use protocol::rpc::RPCS;
+
+    use super::*;
+
+    #[test]
+    fn every_write_of_an_operator_is_audited_with_its_object() {
+        for rpc in RPCS.iter().filter(|rpc| rpc.operator.is_some() && !rpc.is_read_only) {
+            let has_object = !matches!(target_field(rpc).expect(rpc.path), TargetField::Nowhere);
+            assert_eq!(has_object, call_name(rpc) != "Doubt/EndDoubt", "{}", rpc.path);
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn no_request_panics(message in any::<Vec<u8>>(), rpc in proptest::sample::select(RPCS)) {
+            target_field(&rpc).and_then(|field| target(field, &message, &View::default()));
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! `swarm.v1.Backups`: streams all objects of one view. Only the leader answers.
+
+use std::{iter, sync::Arc, time::Duration};
+
+use actors_runtime::environment::Clock;
+use node_transport::identity::Identity;
+use protocol::{
+    objects::Kind,
+    swarm::{BackupHeader, BackupPart, ExportRequest, backups_server::Backups},
+};
+use tokio::{
+    sync::{Semaphore, mpsc},
+    task::spawn_blocking,
+};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+
+use super::{
+    RaftReader, ShutdownSignal,
+    status::not_leader,
+    streams::{ResponseStream, until_shutdown},
+};
+
+/// The size from which a part is sent. One object can add 1.5 MiB.
+const PART_BYTES: usize = 256 << 10;
+
+/// How many backups may be in progress. Each keeps the objects of its view in memory.
+const BACKUPS_MAX: usize = 2;
+
+/// How long a client may take for one part.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Reads the identity of this node from its files. It blocks.
+type ReadIdentity = Arc<dyn Fn() -> anyhow::Result<Identity> + Send + Sync>;
+
+/// Serves backups.
+#[derive(Clone)]
+pub struct BackupService {
+    leadership: RaftReader,
+    identity: ReadIdentity,
+    clock: Arc<dyn Clock>,
+    running: Arc<Semaphore>,
+    end: ShutdownSignal,
+}
+
+impl BackupService {
+    /// All streams end with `end`.
+    pub fn new(
+        leadership: RaftReader,
+        identity: ReadIdentity,
+        clock: Arc<dyn Clock>,
+        end: ShutdownSignal,
+    ) -> Self {
+        Self { leadership, identity, clock, running: Semaphore::new(BACKUPS_MAX).into(), end }
+    }
+}
+
+#[tonic::async_trait]
+impl Backups for BackupService {
+    type ExportStream = ResponseStream<BackupPart>;
+
+    async fn export(
+        &self,
+        _: Request<ExportRequest>,
+    ) -> Result<Response<Self::ExportStream>, Status> {
+        let permit = self.running.clone().try_acquire_owned().map_err(|_| {
+            Status::resource_exhausted(format!(
+                "{BACKUPS_MAX} backups are in progress: try again later"
+            ))
+        })?;
+        let view = self.leadership.linearizable_view().await.map_err(not_leader)?;
+        // After the view: a later certificate still verifies against its root.
+        let read = self.identity.clone();
+        let identity =
+            spawn_blocking(move || read()).await.unwrap_or_else(|error| Err(error.into()));
+        let identity = identity.map_err(|error| Status::internal(format!("{error:#}")))?;
+        if view.default_cluster().is_none() {
+            return Err(Status::unavailable("the cluster is not created yet: try again"));
+        }
+        let header = BackupHeader {
+            cluster_id: identity.cluster_id().to_string(),
+            index: view.index(),
+            created_at: Some(self.clock.now()),
+            object_count: Kind::ALL.iter().map(|kind| view.count(*kind) as u64).sum(),
+            certificate: identity.chain.pem().into(),
+            private_key: identity.key_file.key.secret_pkcs8_der().to_vec().into(),
+        };
+        let mut fields = view.encode_fields();
+        let objects = iter::from_fn(move || {
+            let (_held, mut objects) = (&permit, fields.next()?);
+            while objects.len() < PART_BYTES
+                && let Some(field) = fields.next()
+            {
+                objects.extend(field);
+            }
+            Some(BackupPart { header: None, objects: objects.into() })
+        });
+        let first = BackupPart { header: Some(header), ..BackupPart::default() };
+        let (sender, parts) = mpsc::channel(1);
+        // A stream that is not read would keep its permit. Clients notice that objects are missing.
+        tokio::spawn(async move {
+            for part in iter::once(first).chain(objects) {
+                if sender.send_timeout(Ok(part), READ_TIMEOUT).await.is_err() {
+                    break;
+                }
+            }
+        });
+        Ok(until_shutdown(ReceiverStream::new(parts), self.end.clone()))
+    }
+}

@@ -1,0 +1,118 @@
+//! The gRPC services of a manager, and the layers in front of them.
+
+use std::sync::Arc;
+use std::sync::OnceLock;
+
+use actors_security::{access::logic::ApiListener, ca::logic::Subject};
+use actors_state::store::Store;
+use anyhow::Context;
+use node_api::service::{
+    self, Access, Advisor, ApiLayer, BackupService, CaService, Control, Diagnostics, Membership,
+    Proxy, Services, Watch,
+};
+use node_docker_api::ImageService;
+use node_transport::{
+    identity::{CommittedView, RootSigner},
+    remote::LeaderConnections,
+};
+use protocol::{
+    id::NodeId,
+    swarm::{backups_server::BackupsServer, images_server::ImagesServer},
+};
+use tonic::service::Routes;
+
+use super::{ManagerRuntime, NodeContext};
+use crate::state_directory::CERTIFICATES;
+
+pub(super) fn committed_view(store: &Store) -> CommittedView {
+    let store = store.clone();
+    Arc::new(move || store.view())
+}
+
+/// Returns a view for what starts before the store. It is empty until the first value is set.
+pub(super) fn later_view() -> (Arc<OnceLock<CommittedView>>, CommittedView) {
+    let later = Arc::<OnceLock<CommittedView>>::default();
+    (later.clone(), Arc::new(move || later.get().map(|view| view()).unwrap_or_default()))
+}
+
+/// Returns the services of the control socket and of the remote API, with those that need the files or the
+/// engine of this node.
+pub(super) fn routes(
+    node: &NodeContext,
+    services: &Services,
+    end: service::ShutdownSignal,
+) -> [Routes; 2] {
+    let (access, clock) = (node.links.key_access.clone(), node.context.environment.clock.clone());
+    let (folder, now) = (node.state.path().join(CERTIFICATES), clock.clone());
+    let identity =
+        move || access.identity(&folder, &now.now())?.context("the leader has no node key");
+    let backups = BackupService::new(services.leadership.clone(), Arc::new(identity), clock, end);
+    let backups = BackupsServer::new(backups);
+    let images = ImagesServer::new(ImageService::new(node.configuration.engine_addr.clone()));
+    [services.socket_routes(), services.remote_routes()]
+        .map(|routes| routes.add_service(backups.clone()).add_service(images.clone()))
+}
+
+impl ManagerRuntime {
+    /// Returns the layers that check calls and forward them to the leader: for the control socket
+    /// and for the remote API.
+    pub(super) fn api_layers(
+        &self,
+        node: &NodeContext,
+        own: &Subject,
+        end: &service::ShutdownSignal,
+    ) -> [ApiLayer; 2] {
+        let connections = LeaderConnections::with_tls(self.tls.clone());
+        let proxy = Proxy::new(
+            self.directory.clone(),
+            connections,
+            node.timing.leader_wait_timeout(),
+            end.clone(),
+        );
+        [ApiListener::Socket, ApiListener::Network].map(|listener| {
+            let (view, clock) =
+                (committed_view(&self.store), node.context.environment.clock.clone());
+            let access = Access { listener, own: own.clone(), view, clock };
+            ApiLayer::with_audit(access, Some(proxy.clone()), node.links.audit.clone())
+        })
+    }
+
+    /// Creates the services of this manager.
+    pub(super) fn services(
+        &self,
+        node: &NodeContext,
+        node_id: NodeId,
+        end: service::ShutdownSignal,
+    ) -> Services {
+        let (context, handle) = (&node.context, node.dispatcher_handle.clone());
+        let (store, raft) = (&self.store, &self.raft);
+        let clock = context.environment.clock.clone();
+        let leadership = service::RaftReader {
+            store: store.clone(),
+            reads: raft.recipient(),
+            status: raft.recipient(),
+        };
+        Services {
+            control: Control::new(leadership.clone(), clock.clone())
+                .with_signer(RootSigner::new(node.credentials.clone())),
+            advisor: Advisor::new(leadership.clone(), clock),
+            watch: Watch::new(store.clone(), raft.recipient(), end.clone()),
+            certificates: CaService::new(leadership.clone(), node_id.clone(), end.clone()),
+            diagnostics: Diagnostics::new(context.registry.clone()),
+            raft: service::Raft::new(self.directory.clone(), raft.recipient()),
+            membership: Membership::new(
+                store.clone(),
+                self.directory.clone(),
+                self.tls.clone(),
+                raft.recipient(),
+                raft.recipient(),
+            ),
+            log_broker: service::LogBroker::new(handle.log_broker().clone(), end.clone()),
+            ingress: service::IngressService::new(handle.route_broker().clone(), end.clone()),
+            networks: service::NetworkService::new(handle.network_broker().clone(), end.clone()),
+            exec: service::ExecService::new(handle.exec_broker().clone(), end.clone()),
+            dispatcher: service::Dispatcher::new(handle, node_id, self.directory.clone(), end),
+            leadership,
+        }
+    }
+}

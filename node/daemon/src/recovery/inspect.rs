@@ -1,0 +1,119 @@
+//! Lists the objects of a backup or of a state directory. It shows no field that could be secret.
+
+use std::{
+    fs::{self, File, TryLockError},
+    io::{self, BufWriter, Write},
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+};
+
+use actors_runtime::environment::Clock;
+use actors_state::{raft::read_log, store::View};
+use anyhow::{Context, Result, bail, ensure};
+use clap::Args;
+use node_os::clock::SystemClock;
+use node_transport::identity::KeyFileAccess;
+use protocol::objects::Object;
+
+use super::{read_backup, with_log};
+use crate::{
+    daemon::read_unlock_keys,
+    state_directory::{CERTIFICATES, LOCK, RAFT},
+};
+
+/// The flags of `swarmd inspect`.
+#[derive(Clone, Debug, Args)]
+pub struct InspectOptions {
+    /// File with the passphrase of a backup
+    #[arg(long, value_name = "PATH")]
+    passphrase_file: Option<PathBuf>,
+    /// File with the unlock key of a locked manager
+    #[arg(long, value_name = "PATH")]
+    unlock_key_file: Option<PathBuf>,
+    /// A backup, or the state directory of a stopped manager
+    path: PathBuf,
+}
+
+/// Prints one line for each object.
+pub async fn inspect(options: InspectOptions) -> Result<()> {
+    let InspectOptions { passphrase_file, unlock_key_file, path } = options;
+    let (view, time) = if path.is_dir() {
+        let view = read_directory(&path, unlock_key_file.as_deref()).await;
+        (view.with_context(|| format!("cannot inspect {}", path.display()))?, None)
+    } else {
+        fs::metadata(&path).with_context(|| format!("cannot inspect {}", path.display()))?;
+        let passphrase_file = passphrase_file.context("a backup needs --passphrase-file")?;
+        let (header, view) = read_backup(&path, &passphrase_file, |_| {}, |index| index)?;
+        (view, header.created_at)
+    };
+    match print(&view, time) {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        printed => printed.context("cannot write to standard output"),
+    }
+}
+
+/// Reads a copy, because opening an identity or a log completes the writes that a crash has interrupted.
+async fn read_directory(path: &Path, unlock_key_file: Option<&Path>) -> Result<View> {
+    ensure!(path.join(RAFT).is_dir(), "it is not the state directory of a manager");
+    let lock = File::open(path.join(LOCK)).ok();
+    if let Some(Err(TryLockError::WouldBlock)) = lock.as_ref().map(File::try_lock_shared) {
+        bail!("its swarmd is running: stop it, or inspect a file of `swarmctl cluster backup`");
+    }
+    // The copy of the key is as private as the original.
+    let copy = tempfile::Builder::new().permissions(PermissionsExt::from_mode(0o700)).tempdir();
+    let copy = copy.context("cannot create a temporary directory")?;
+    let [certificates, raft] = [CERTIFICATES, RAFT].map(|name| copy.path().join(name));
+    let copy_folder = |name: &str| {
+        copy_files(&path.join(name), &copy.path().join(name)).with_context(|| {
+            format!("cannot copy {name}/ to {}; TMPDIR selects the place", copy.path().display())
+        })
+    };
+    copy_folder(CERTIFICATES)?;
+    let (access, keys) =
+        (KeyFileAccess::default(), unlock_key_file.map(read_unlock_keys).transpose()?);
+    let is_unlocked = access.unlock(&certificates, keys.unwrap_or_default());
+    ensure!(is_unlocked, "the manager is locked: pass its key with --unlock-key-file");
+    let identity =
+        access.identity(&certificates, &SystemClock.now())?.context("it has no node key")?;
+    identity.data_key()?;
+    // The rest takes long, and Ctrl+C must not leave the key behind.
+    fs::remove_dir_all(&certificates).context("cannot remove the copy of the key")?;
+    copy_folder(RAFT)?;
+    drop(lock);
+    Ok(with_log(&raft, identity.key_file.data_keys(), read_log).await??)
+}
+
+fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let mut file = File::create(to.join(entry.file_name()))?;
+        io::copy(&mut File::open(entry.path())?, &mut file)?;
+    }
+    Ok(())
+}
+
+fn print(view: &View, time: Option<prost_types::Timestamp>) -> io::Result<()> {
+    let mut out = BufWriter::new(io::stdout().lock());
+    let cluster = view.default_cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default();
+    write!(out, "Cluster {} at index {}", cluster.escape_debug(), view.index())?;
+    if let Some(time) = time {
+        write!(out, ", backed up at {}", prost_types::Timestamp { nanos: 0, ..time })?;
+    }
+    writeln!(out, "\n\n{:9}  {:25}  NAME", "KIND", "ID")?;
+    for object in view.objects() {
+        let name = if let Object::Node(node) = &object {
+            Some(node.hostname().into())
+        } else {
+            object.name()
+        };
+        let id = object.id().as_str().escape_debug().to_string();
+        writeln!(
+            out,
+            "{:9}  {id:25}  {}",
+            object.kind().name(),
+            name.unwrap_or_default().escape_debug()
+        )?;
+    }
+    out.flush()
+}

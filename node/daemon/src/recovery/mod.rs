@@ -1,0 +1,69 @@
+//! `swarmd restore` and `swarmd inspect`, which work on files while no daemon runs.
+
+mod inspect;
+mod restore;
+
+use std::{fs::File, path::Path};
+
+use actors_manager::tree::{self, LogTree};
+use actors_runtime::supervision::{ActorRegistry, Address, Tree};
+use actors_state::{
+    log::{Options, Writer},
+    store::{View, ViewBuilder},
+};
+use anyhow::{Context, Result};
+use backup::Passphrase;
+use node_os::thread::ActorThread;
+use node_transport::identity::DataKey;
+use prost::Message;
+use protocol::{swarm::BackupHeader, wire::StoreSnapshot};
+use tokio::sync::watch;
+
+pub use self::{
+    inspect::{InspectOptions, inspect},
+    restore::{RestoreOptions, restore},
+};
+use crate::{cipher::RotatingCipher, disk::FileDisk};
+
+/// Reads and verifies a whole backup. `edit` sees its objects first, and `index` gives that of the view.
+fn read_backup(
+    file: &Path,
+    passphrase_file: &Path,
+    edit: impl Fn(&mut StoreSnapshot),
+    index: impl FnOnce(u64) -> u64,
+) -> Result<(BackupHeader, View)> {
+    let passphrase = Passphrase::read(passphrase_file)?;
+    let read = || {
+        let (mut view, mut outcome) = (ViewBuilder::default(), Ok(()));
+        let header = backup::read(File::open(file)?, &passphrase, |mut objects| {
+            edit(&mut objects);
+            let encoded = objects.encode_to_vec();
+            let mut rest = &encoded[..];
+            while outcome.is_ok() && !rest.is_empty() {
+                outcome = view.add_field(&mut rest);
+            }
+        })?;
+        outcome?;
+        let view = view.finish(index(header.index));
+        anyhow::Ok((header, view))
+    };
+    read().with_context(|| format!("cannot read backup {}", file.display()))
+}
+
+/// Runs `work` with the log in a folder.
+async fn with_log<T>(
+    folder: &Path,
+    data_keys: Vec<DataKey>,
+    work: impl AsyncFnOnce(&Address<Writer>) -> T,
+) -> Result<T> {
+    let (disk, cipher) = (FileDisk::new(folder), RotatingCipher::new(watch::channel(data_keys).1));
+    let started = ActorThread::start("log", async move || {
+        let tree = Tree::root("log", tree::LOG, ActorRegistry::default(), drop);
+        let LogTree { writer } = LogTree::start(&tree, disk, cipher, Options::default());
+        (tree, writer)
+    });
+    let (thread, writer) = started.await.context("cannot start raft log thread")?;
+    let done = work(&writer).await;
+    thread.stop().await;
+    Ok(done)
+}

@@ -1,0 +1,141 @@
+//! Makes the state directory of a manager from a backup.
+
+use std::{
+    fs,
+    io::{self, Write},
+    path::{Path, PathBuf},
+};
+
+use actors_runtime::environment::Clock;
+use actors_state::{log::LogIdentity, raft::write_log, store::View};
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use node_os::clock::SystemClock;
+use node_transport::identity::RestoredIdentity;
+use protocol::{
+    restore::{RESTORED_NODE_MESSAGE, RETURN_TIMEOUT},
+    swarm::BackupHeader,
+    wire::{NodeRole, StoreSnapshot, node_status::State},
+};
+use rand::{Rng, rngs::OsRng};
+
+use super::{read_backup, with_log};
+use crate::{
+    configuration::Configuration,
+    state_directory::{CERTIFICATES, LOCK, RAFT, StateDirectory},
+};
+
+/// How far the restored log begins after the backup. Clients may hold versions of the lost cluster from after
+/// the backup, and those must not name other writes.
+const INDEX_GAP: u64 = 1_000_000_000;
+
+/// The flags of `swarmd restore`.
+#[derive(Clone, Debug, Args)]
+pub struct RestoreOptions {
+    /// State directory of the new manager; it must be empty or missing
+    #[arg(short = 'd', long)]
+    state_dir: PathBuf,
+    /// File with the passphrase of the backup
+    #[arg(long, value_name = "PATH")]
+    passphrase_file: PathBuf,
+    /// Backup of `swarmctl cluster backup`
+    file: PathBuf,
+}
+
+/// Writes nothing before the whole backup is verified. The manager announces its address when it starts, so
+/// the one in `configuration` only fills the log until then.
+pub async fn restore(options: RestoreOptions, configuration: &Configuration) -> Result<()> {
+    let RestoreOptions { state_dir, passphrase_file, file } = options;
+    check_empty(&state_dir, &[])?;
+    let (header, view) = read_backup(&file, &passphrase_file, await_workers, |index| {
+        index.saturating_add(INDEX_GAP)
+    })?;
+    let cluster = view.default_cluster().context("the backup has no cluster object")?;
+    let pair = (&header.certificate[..], &header.private_key[..]);
+    let identity = RestoredIdentity::new(
+        &state_dir.join(CERTIFICATES),
+        &cluster.root_ca.ca_cert,
+        pair,
+        &SystemClock.now(),
+    )?;
+    let member = LogIdentity {
+        raft_id: OsRng.gen_range(1..=u64::MAX),
+        node_id: identity.chain.subject.node_id.to_string(),
+        cluster_id: cluster.id.to_string(),
+    };
+    let report = report(&header, &view, &member.node_id, &state_dir);
+    let state = StateDirectory::open(&state_dir)?;
+    check_empty(&state_dir, &[LOCK])?;
+    let address = configuration.advertised(configuration.listen_remote_api);
+    let written = async {
+        // The log comes first: a daemon refuses a log without its key, but would join with a key alone.
+        let keys = vec![identity.data_key.clone()];
+        with_log(&state.folder(RAFT)?, keys, async |log| {
+            write_log(log, member, address, &view).await
+        })
+        .await??;
+        state.folder(CERTIFICATES)?;
+        anyhow::Ok(identity.write()?)
+    };
+    if let Err(error) = written.await {
+        for folder in [CERTIFICATES, RAFT] {
+            fs::remove_dir_all(state_dir.join(folder)).ok();
+        }
+        fs::remove_file(state_dir.join(LOCK)).ok();
+        return Err(error);
+    }
+    writeln!(io::stdout(), "{}", report.0).ok();
+    writeln!(io::stderr(), "{}", report.1).ok();
+    Ok(())
+}
+
+fn check_empty(folder: &Path, own: &[&str]) -> Result<()> {
+    let entries = match fs::read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        entries => entries.with_context(|| format!("cannot read {}", folder.display()))?,
+    };
+    let is_ignored =
+        |entry: fs::DirEntry| own.iter().chain(&["lost+found"]).any(|it| entry.file_name() == *it);
+    ensure!(
+        entries.into_iter().all(|entry| entry.is_ok_and(is_ignored)),
+        "state directory {} is not empty: choose another one, so that nothing is lost",
+        folder.display()
+    );
+    Ok(())
+}
+
+/// Marks the workers that were up, so that their tasks are not replaced before they find the new manager.
+fn await_workers(objects: &mut StoreSnapshot) {
+    let workers = objects.nodes.iter_mut().filter(|node| node.role() == NodeRole::Worker);
+    for status in
+        workers.filter_map(|node| node.status.as_mut()).filter(|it| it.state() != State::Down)
+    {
+        status.set_state(State::Unknown);
+        RESTORED_NODE_MESSAGE.clone_into(&mut status.message);
+    }
+}
+
+/// Returns the result and the warnings.
+fn report(header: &BackupHeader, view: &View, node_id: &str, state_dir: &Path) -> (String, String) {
+    let BackupHeader { cluster_id, object_count, created_at, .. } = header;
+    let time = prost_types::Timestamp { nanos: 0, ..created_at.unwrap_or_default() };
+    let result = format!(
+        "Restored {object_count} objects of cluster {} as of {time}, with node {} as its only manager.\n\
+         Start swarmd with --state-dir {}. If its address is new, restart each worker with --join-addr within \
+         {} minutes after that, or its tasks are replaced.",
+        cluster_id.escape_debug(),
+        node_id.escape_debug(),
+        state_dir.display(),
+        RETURN_TIMEOUT.as_secs() / 60
+    );
+    let mut warnings = "\
+        Warning: the old managers must stay off. With them there would be two clusters with one identity.\n\
+        Warning: tasks that are newer than the backup stop, and nodes that joined after it must join again; after a root rotation since, all must.\n\
+        Warning: operators and nodes that were removed after the backup return, and so do its join tokens."
+        .to_owned();
+    if view.default_cluster().is_some_and(|cluster| !cluster.rest.unlock_keys.is_empty()) {
+        warnings += "\nWarning: the manager locks itself at its first start, with the unlock key of the backup: \
+                     run `swarmctl cluster unlock-key` then.";
+    }
+    (result, warnings)
+}

@@ -1,0 +1,153 @@
+//! The actor that appends to the audit log and limits its size.
+
+use std::{
+    fs::{self, OpenOptions},
+    io::{self, Write},
+    os::unix::fs::{FileExt, OpenOptionsExt},
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use actix::{Actor, Context, Handler, Message};
+use actors_runtime::supervised;
+use nix::unistd::{Uid, User};
+
+use super::AuditEntry;
+use crate::atomic_file::MODE_PRIVATE;
+
+/// The size at which the file replaces its predecessor, `.1`: about 150,000 lines.
+const FILE_BYTES_MAX: u64 = 32 << 20;
+
+pub(super) struct AuditWriter {
+    path: PathBuf,
+    bytes_max: u64,
+    lost: Arc<AtomicU64>,
+    /// The user of the last line, with its name.
+    last_user: Option<(u32, Option<String>)>,
+    has_failed: bool,
+}
+
+supervised!(AuditWriter, mailbox = 8192);
+
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct WriteEntry(pub(super) AuditEntry);
+
+/// Its reply follows all earlier lines.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct FlushAudit;
+
+impl AuditWriter {
+    pub(super) fn new(path: PathBuf, lost: Arc<AtomicU64>) -> Self {
+        Self { path, bytes_max: FILE_BYTES_MAX, lost, last_user: None, has_failed: false }
+    }
+
+    fn user_name(&mut self, uid: u32) -> Option<String> {
+        self.last_user.take_if(|(known, _)| *known != uid);
+        let look_up =
+            || (uid, User::from_uid(Uid::from_raw(uid)).ok().flatten().map(|user| user.name));
+        self.last_user.get_or_insert_with(look_up).1.clone()
+    }
+
+    fn write(&mut self, mut entry: AuditEntry) {
+        entry.user = entry.client.process.and_then(|process| self.user_name(process.uid));
+        let lost = self.lost.swap(0, Ordering::Relaxed);
+        entry.lost = (lost > 0).then_some(lost);
+        let line = serde_json::to_string(&entry).expect("it has only texts and numbers") + "\n";
+        let written = self.append(&line);
+        if let Err(error) = &written {
+            self.lost.fetch_add(lost + 1, Ordering::Relaxed);
+            if !self.has_failed {
+                tracing::error!(path = %self.path.display(), %error, "audit log not written");
+            }
+        }
+        self.has_failed = written.is_err();
+    }
+
+    /// The file is opened for each line, so other programs can move it away.
+    fn append(&self, line: &str) -> io::Result<()> {
+        let open = || {
+            OpenOptions::new()
+                .read(true)
+                .append(true)
+                .create(true)
+                .mode(MODE_PRIVATE)
+                .open(&self.path)
+        };
+        let mut file = open()?;
+        let (length, mut last) = (file.metadata()?.len(), [b'\n']);
+        if length + line.len() as u64 > self.bytes_max {
+            fs::rename(&self.path, self.path.with_added_extension("1"))?;
+            file = open()?;
+        } else if length > 0 {
+            file.read_exact_at(&mut last, length - 1)?;
+        }
+        // A full disk or a power failure may have cut the last line.
+        if last != [b'\n'] {
+            file.write_all(b"\n")?;
+        }
+        file.write_all(line.as_bytes())
+    }
+}
+
+impl Actor for AuditWriter {
+    type Context = Context<Self>;
+}
+
+impl Handler<WriteEntry> for AuditWriter {
+    type Result = ();
+
+    fn handle(&mut self, WriteEntry(entry): WriteEntry, _: &mut Self::Context) {
+        self.write(entry);
+    }
+}
+
+impl Handler<FlushAudit> for AuditWriter {
+    type Result = ();
+
+    fn handle(&mut self, _: FlushAudit, _: &mut Self::Context) {}
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(call: &str) -> AuditEntry {
+        AuditEntry { call: call.to_owned(), ..AuditEntry::default() }
+    }
+
+    #[test]
+    fn two_files_of_limited_size_keep_the_last_lines() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("audit.log");
+        let mut writer =
+            AuditWriter { bytes_max: 1000, ..AuditWriter::new(path.clone(), Arc::default()) };
+        (0..100).for_each(|number| writer.write(entry(&format!("call\n{number}"))));
+        let files =
+            [path.with_added_extension("1"), path].map(|it| fs::read_to_string(it).unwrap());
+        assert!(files.iter().all(|text| text.len() <= 1000) && files[0].len() > 900);
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2);
+        let lines = files.concat();
+        for (line, number) in lines.lines().rev().zip((0..100).rev()) {
+            let line: serde_json::Value = serde_json::from_str(line).unwrap();
+            assert_eq!(line["call"], format!("call\n{number}"));
+        }
+    }
+
+    #[test]
+    fn next_line_counts_those_that_were_not_written_and_begins_after_a_cut_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("later/audit.log");
+        let mut writer = AuditWriter::new(path.clone(), Arc::default());
+        (0..2).for_each(|_| writer.write(entry("lost")));
+        fs::create_dir(folder.path().join("later")).unwrap();
+        fs::write(&path, "{\"ti").unwrap();
+        writer.write(entry("kept"));
+        let line = r#"{"time":"","from":"","call":"kept","outcome":"","lost":2}"#;
+        assert_eq!(fs::read_to_string(path).unwrap(), format!("{{\"ti\n{line}\n"));
+    }
+}

@@ -1,0 +1,42 @@
+//! The file with the passphrase of a backup.
+
+use std::{fs::File, io::Read, path::Path};
+
+use age::secrecy::SecretString;
+
+const FILE_BYTES_MAX: usize = 1024;
+
+/// One line of text.
+pub struct Passphrase(pub(crate) SecretString);
+
+/// Why a file has no passphrase.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot use --passphrase-file {path}: {reason}")]
+pub struct PassphraseError {
+    path: String,
+    reason: String,
+}
+
+impl Passphrase {
+    /// Reads the only line of a file. A byte order mark and the end of the line are no part of it.
+    pub fn read(path: &Path) -> Result<Self, PassphraseError> {
+        let mut bytes = Vec::new();
+        let read = File::open(path)
+            .and_then(|it| it.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
+        let parsed = read.map_err(|error| error.to_string()).and_then(|_| Ok(Self::parse(&bytes)?));
+        parsed.map_err(|reason| PassphraseError { path: path.display().to_string(), reason })
+    }
+
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, &'static str> {
+        if bytes.len() > FILE_BYTES_MAX {
+            return Err("it is larger than 1 KiB");
+        }
+        let text = str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
+        let text = text.ok_or("it must be text in UTF-8")?;
+        match text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
+            line if line.trim().is_empty() => Err("it is empty"),
+            line if line.contains(['\r', '\n']) => Err("it must have only one line"),
+            line => Ok(Self(line.into())),
+        }
+    }
+}

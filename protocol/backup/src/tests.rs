@@ -1,0 +1,82 @@
+//! Backups as they are written, damaged and cut.
+
+use age::secrecy::ExposeSecret;
+use proptest::prelude::*;
+use protocol::wire::{Secret, SecretSpec};
+
+use super::*;
+
+fn passphrase(text: &str) -> Passphrase {
+    Passphrase::parse(text.as_bytes()).unwrap()
+}
+
+/// A backup with three secrets that fill several chunks of the cipher.
+fn backup(object_count: u64) -> Vec<u8> {
+    let mut writer = BackupWriter::new(Vec::new(), &passphrase("right")).unwrap();
+    let header = Some(BackupHeader { object_count, ..Default::default() });
+    writer.write(&BackupPart { header, ..Default::default() }).unwrap();
+    for _ in 0..3 {
+        let spec = Some(SecretSpec { data: b"planted".repeat(7000).into(), ..Default::default() });
+        let objects = StoreSnapshot {
+            secrets: vec![Secret { spec, ..Default::default() }],
+            ..Default::default()
+        };
+        writer
+            .write(&BackupPart { header: None, objects: objects.encode_to_vec().into() })
+            .unwrap();
+    }
+    writer.finish().unwrap()
+}
+
+fn secrets_in(file: &[u8], text: &str) -> Result<usize, Error> {
+    let mut count = 0;
+    read(file, &passphrase(text), |objects| count += objects.secrets.len()).map(|_| count)
+}
+
+#[test]
+fn backup_is_read_only_with_its_passphrase() {
+    let file = backup(3);
+    assert!(!file.windows(7).any(|window| window == b"planted"));
+    assert_eq!(secrets_in(&file, "right").unwrap(), 3);
+    assert!(matches!(secrets_in(&file, "wrong"), Err(Error::Passphrase)));
+    assert!(matches!(secrets_in(&[b'x'; 200], "right"), Err(Error::NoBackup)));
+}
+
+#[test]
+fn backup_with_a_missing_object_or_a_changed_byte_is_refused() {
+    let error = secrets_in(&backup(4), "right").unwrap_err().to_string();
+    assert!(error.contains("3 of its 4 objects"), "{error}");
+    let file = backup(3);
+    // The last chunk of the cipher has a mark, so a cut between two chunks is noticed, too.
+    let first_chunk = file.windows(4).position(|window| window == b"--- ").unwrap() + 48 + 16;
+    for position in
+        [0, 30, 100, first_chunk, first_chunk + (64 << 10) + 16, 100_000, file.len() - 1]
+    {
+        let mut changed = file.clone();
+        changed[position] ^= 1;
+        assert!(secrets_in(&changed, "right").is_err(), "changed at {position}");
+        assert!(secrets_in(&file[..position], "right").is_err(), "cut at {position}");
+    }
+    assert!(secrets_in(&[&file[..], b"\n"].concat(), "right").is_err());
+}
+
+#[test]
+fn passphrase_is_one_line_as_editors_save_it() {
+    for text in ["a b ", "a b \n", "\u{feff}a b \r\n", "a b \n\n"] {
+        assert_eq!(passphrase(text).0.expose_secret(), "a b ", "{text:?}");
+    }
+    for bytes in [&b""[..], b" \n", b"a\nb", b"\xff\xfea\0", b"a\0", &[b'a'; 1025]] {
+        assert!(Passphrase::parse(bytes).is_err(), "{bytes:?}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn no_content_panics(bytes in any::<Vec<u8>>()) {
+        let header = [0, 0, 0, 2, 0x0a, 0];
+        let part = BackupPart { header: None, objects: bytes.clone().into() }.encode_to_vec();
+        let length = (part.len() as u32).to_be_bytes();
+        read_content(&*[MAGIC, &bytes].concat(), drop).ok();
+        read_content(&*[MAGIC, &header, &length, &part].concat(), drop).ok();
+    }
+}
