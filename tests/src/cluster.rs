@@ -20,7 +20,7 @@ use tokio::task::JoinHandle;
 use crate::{
     counts::Counts,
     fleet::Fleet,
-    identity::Identity,
+    identity::{Identity, roots::Roots},
     machine::{Claims, MachineRole, SimulatedMachine, address, node_id},
     membership::MembershipRecord,
     network::Network,
@@ -55,6 +55,8 @@ pub struct Cluster {
     has_set_clocks: Rc<Cell<bool>>,
     /// The overlay networks on the nodes of the agents.
     pub(crate) routers: Routers,
+    /// The roots that the machines trust, and those of their certificates.
+    pub(crate) roots: Roots,
     /// The network between the machines.
     pub network: Network,
     /// All leaders so far, by raft ID and term.
@@ -87,6 +89,7 @@ impl Cluster {
             background: Rc::default(),
             shown: Rc::default(),
             has_set_clocks: Rc::default(),
+            roots: Roots::default(),
             routers: Routers::default(),
             network,
             claims,

@@ -58,8 +58,11 @@ const FOUND_WITH_LOOPS_BY: &[(Bug, &[&str])] = &[
 ];
 
 /// The same for the seeds whose machines have certificates.
-const FOUND_IN_A_SWARM_BY: &[(Bug, &[&str])] =
-    &[(Bug::RemovedStillServed, &["removed", "identities"]), (Bug::AnyTokenLetsIn, &["tokens"])];
+const FOUND_IN_A_SWARM_BY: &[(Bug, &[&str])] = &[
+    (Bug::RemovedStillServed, &["removed", "identities"]),
+    (Bug::AnyTokenLetsIn, &["tokens"]),
+    (Bug::RootReplacedEarly, &["trust"]),
+];
 
 /// The same for the seeds with overlay networks.
 const FOUND_WITH_NETWORKS_BY: &[(Bug, &[&str])] = &[(Bug::DrainNotAwaited, &["drains"])];

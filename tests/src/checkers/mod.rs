@@ -34,6 +34,7 @@ pub mod slots;
 pub mod states;
 pub mod subscribers;
 pub mod tokens;
+pub mod trust;
 pub mod updates;
 pub mod views;
 mod volumes;
@@ -93,6 +94,7 @@ impl Checkers {
         }
         if cluster.has_identities() {
             self.identities.check(cluster);
+            trust::check(cluster);
         }
         if let Some(broken) = cluster.network.broken() {
             panic!("{broken}");

@@ -2,7 +2,7 @@
 //! joins the raft group once the certificate has the manager role, and leaves the group once it has the
 //! worker role.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use actors::{
     access::logic::{AccessDenied, Caller, CertificateRejected},
@@ -11,13 +11,14 @@ use actors::{
     environment::Clock,
     injected_bug,
     roles::{Admission, Candidate},
-    store::{TransactError, Transaction},
+    store::{Store, TransactError, Transaction},
 };
 use protocol::{
     id::NodeId,
+    objects::Node,
     wire::{
         IssueNodeCertificateRequest, IssueNodeCertificateResponse, NodeCertificateStatusRequest,
-        NodeRole, issuance_status::State,
+        NodeDescription, NodeRole, issuance_status::State,
     },
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
@@ -150,6 +151,7 @@ impl MachineRunner {
                     self.cluster.counts.count("seen: new role received");
                     self.try_at = Some(Instant::now() + Duration::from_millis(500));
                 }
+                self.follow_root(identity, &admitted.store).await;
             }
             Err(CallError::Denied(AccessDenied::Peer(CertificateRejected::Removed(removed))))
                 if removed == identity.subject.node_id =>
@@ -165,6 +167,31 @@ impl MachineRunner {
             }
             Err(CallError::Unreachable | CallError::NoLeader | CallError::Denied(_)) => {}
         }
+    }
+
+    /// Takes the root of the leader, renews when that asks for it, and reports the certificate.
+    async fn follow_root(&mut self, identity: &Identity, store: &Store) {
+        let (view, id, roots) =
+            (store.view(), identity.subject.node_id.clone(), &self.cluster.roots);
+        let Some((cluster, node)) = view.default_cluster().zip(view.node(&id)) else { return };
+        let before = roots.trusted(self.id);
+        roots.offer(self.id, identity, &cluster.root_ca.ca_cert);
+        self.cluster
+            .counts
+            .add("seen: new root trusted", u64::from(before != roots.trusted(self.id)));
+        if node.certificate.status.as_ref().is_some_and(|it| it.state() == State::Rotate) {
+            self.try_at.get_or_insert(Instant::now() + Duration::from_millis(500));
+        }
+        let tls_info = Some(roots.tls_info(self.id, identity));
+        let description = Some(Arc::new(NodeDescription { tls_info, ..Default::default() }));
+        if cluster.root_ca.root_rotation.is_none() || node.description == description {
+            return;
+        }
+        let reported = store.transact(move |tx| match tx.node(&id).cloned() {
+            Some(node) => tx.update(Node { description, ..(*node).clone() }),
+            None => Ok(()),
+        });
+        timeout(RESPONSE_TIMEOUT, reported).await.ok();
     }
 
     async fn renew_if_due(&mut self) {
@@ -315,10 +342,14 @@ pub async fn issued(
         let Ok(admitted) = call(cluster, id, STATUS, shown, random).await else { continue };
         let Ok(Some(answer)) = calls::status(&admitted.store.view(), &request) else { continue };
         let state = answer.status.unwrap_or_default().state();
-        let identity = answer.certificate.and_then(|issued| Identity::read(&issued.certificate));
-        if let Some(identity) = identity.filter(|issued| issued.key == key)
-            && state == State::Issued
+        let certificate = answer.certificate.unwrap_or_default().certificate;
+        if let Some(identity) = Identity::read(&certificate).filter(|issued| issued.key == key)
+            && [State::Issued, State::Rotate].contains(&state)
         {
+            cluster.roots.record(&identity, &certificate);
+            if let (None, Some(settings)) = (shown, admitted.store.view().default_cluster()) {
+                cluster.roots.offer(id, &identity, &settings.root_ca.ca_cert);
+            }
             return Some(identity);
         }
     }

@@ -4,6 +4,7 @@
 pub mod calls;
 pub mod machine_runner;
 pub mod node_operator;
+pub(crate) mod roots;
 
 use std::{sync::Arc, time::Duration};
 
@@ -53,7 +54,7 @@ impl Identity {
     /// Parses a certificate that the certificate authority has issued.
     pub fn read(certificate: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(certificate).ok()?;
-        let fields: Vec<_> = text.split(' ').collect();
+        let fields: Vec<_> = text.lines().next()?.split(' ').collect();
         let [node_id, unit, cluster_id, from, until, key] = fields[..] else { return None };
         let subject = Subject {
             node_id: node_id.into(),
@@ -89,7 +90,11 @@ impl Signer for FakeSigner {
         let (unit, key) = (organizational_unit(*role), String::from_utf8_lossy(request.csr));
         let text =
             format!("{node_id} {unit} {cluster_id} {not_before_seconds} {not_after_seconds} {key}");
-        Ok(text.into())
+        Ok(format!("{text}\n{}", String::from_utf8_lossy(&request.root.ca_cert)).into())
+    }
+
+    fn describe(&self, pem: &[u8]) -> Option<traits::CertificateInfo> {
+        traits::testing::FakeSigner.describe(pem)
     }
 }
 

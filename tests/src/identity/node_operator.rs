@@ -1,9 +1,13 @@
 //! An operator of nodes. It lets machines join by token, promotes, demotes and removes them, and rotates
-//! tokens. It also makes calls that must be refused.
+//! tokens and the root. It also makes calls that must be refused.
 
 use std::time::Duration;
 
 use actors::{
+    ca::traits::{
+        RootPair,
+        testing::{FakeSigner, root},
+    },
     control::{
         self,
         logic::{cluster as settings, node as nodes},
@@ -40,7 +44,7 @@ struct NodeOperator {
     random: StdRng,
     /// Tokens that were valid before a rotation.
     tokens: Vec<String>,
-    /// How many writes were attempted with the certificates of others.
+    /// Numbers the new roots, and the writes that are attempted with the certificates of others.
     tries: u64,
 }
 
@@ -58,12 +62,13 @@ pub async fn operate(cluster: Cluster, oracle: Oracle, seed: u64, end: Instant) 
 
 impl NodeOperator {
     async fn act(&mut self, store: &Store) {
-        match self.random.gen_range(0..14) {
+        match self.random.gen_range(0..16) {
             0..=2 => self.let_join(store).await,
             3..=6 => self.change_role(store).await,
             7 => self.remove(store).await,
             8 => self.rotate(store).await,
             9..=10 => self.call_without_permission().await,
+            11..=12 => self.rotate_root(store).await,
             _ => self.call_with_revoked_certificate().await,
         }
     }
@@ -155,6 +160,37 @@ impl NodeOperator {
         if let Some(Ok(())) = rotated {
             self.cluster.counts.count("seen: token rotated");
             self.tokens.extend([before.manager, before.worker]);
+        }
+    }
+
+    /// Starts a root rotation. Sometimes it replaces the one in progress.
+    async fn rotate_root(&mut self, store: &Store) {
+        let Some(stored) = store.view().default_cluster().cloned() else { return };
+        let is_replaced = stored.root_ca.root_rotation.is_some();
+        if is_replaced && self.random.gen_bool(0.8) {
+            return;
+        }
+        self.tries += 1;
+        let RootPair { certificate, key } = root(&format!("root-{}", self.tries));
+        let mut spec = (*stored.spec).clone();
+        let config = spec.ca_config.get_or_insert_default();
+        (config.signing_ca_cert, config.signing_ca_key) = (certificate, key);
+        let now = self.cluster.member(1).borrow().clock().now();
+        let valid = ValidCluster::try_from(Some(spec)).expect("it is stored");
+        let valid = valid.with_root_of(&stored, &FakeSigner, &now).await.expect("the root is new");
+        let mut random = StdRng::from_rng(&mut self.random).expect("it never fails");
+        let started = self.written(store, move |tx| {
+            let (id, version) = (stored.id.as_str(), stored.meta.version);
+            settings::update(tx, id, version, valid, KeyRotation::default(), now, &mut random)
+        });
+        let started = started.await;
+        self.cluster.trace.note("steward", "rotates the root", effect(&started));
+        if let Some(Ok(())) = started {
+            self.cluster.counts.count(if is_replaced {
+                "seen: root rotation replaced"
+            } else {
+                "seen: root rotation started"
+            });
         }
     }
 

@@ -71,7 +71,7 @@ pub(crate) fn lock_and_restart(daemon: &mut Daemon) {
 }
 
 /// Whether a file in a folder contains the bytes.
-fn contains(path: &Path, bytes: &[u8]) -> bool {
+pub(crate) fn contains(path: &Path, bytes: &[u8]) -> bool {
     match fs::read_dir(path) {
         Ok(files) => files.flatten().any(|file| contains(&file.path(), bytes)),
         // Opening a named pipe would block.

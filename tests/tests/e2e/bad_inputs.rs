@@ -241,8 +241,8 @@ const CLUSTER: &[Row] = &[
     ),
     ("--rotate-unlock-key", "the cluster has no unlock key to rotate: turn autolock on"),
     (
-        "--external-ca protocol=cfssl,url=https://x",
-        "this version signs with its own root certificate, not through external CAs",
+        "--external-ca protocol=cfssl,url=http://x",
+        "invalid external CA \"http://x\": its URL must begin with https:// and a host",
     ),
 ];
 

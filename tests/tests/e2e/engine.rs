@@ -10,6 +10,8 @@ use crate::{
     daemon::{Daemon, Place, ends, eventually},
     docker_engine::{Engine, IMAGE},
     fleet::lasting,
+    operators::Context,
+    root_rotation::await_root,
     swarm::{self, Swarm, nodes},
     writer::Writer,
 };
@@ -40,13 +42,7 @@ fn await_containers(engine: &Engine, count: usize) -> Vec<String> {
 fn exchange_root(engine: &Engine, daemons: &[Daemon]) {
     engine.docker("swarm ca --rotate --quiet");
     let root = engine.docker("swarm ca");
-    for daemon in daemons {
-        eventually("a node of the new root", || {
-            let trusted = fs::read_to_string(daemon.state().join("certificates/swarm-root-ca.crt"));
-            let trusted = trusted.map_err(|error| error.to_string())?;
-            if trusted.trim() == root { Ok(()) } else { Err(trusted + &daemon.log()) }
-        });
-    }
+    daemons.iter().for_each(|daemon| await_root(daemon, &root));
 }
 
 /// Checks that sessions with an engine stay open, and that it remains the leader. With the bugs that this
@@ -127,6 +123,8 @@ fn docker_works_as_worker_manager_and_leader() {
 
     exchange_root(&engine, &swarm.managers);
     check_lasting(&swarm.managers);
+    let admin = Context::create(&swarm.managers[0], engine.folder(), "admin", "");
+    assert!(admin.run("node ls").is_err_and(|error| error.contains("refuses operators")));
 
     // A `swarmd` manager leads after the engine is demoted.
     swarm.managers[1].swarmctl(&format!("node demote {docker}"));
@@ -137,11 +135,12 @@ fn docker_works_as_worker_manager_and_leader() {
 
     // The certificate of this worker is signed with a root key that the engine has created.
     swarm.worker(Place::here("w1"));
+    admin.ok("node ls");
 }
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
-fn managers_of_both_kinds_follow_the_unlock_key_of_the_other() {
+fn managers_of_both_kinds_follow_the_keys_of_the_other() {
     let mut engine = Engine::start();
     engine.found();
     engine.docker("swarm update --autolock=true");
@@ -176,6 +175,15 @@ fn managers_of_both_kinds_follow_the_unlock_key_of_the_other() {
         let keys = vec![new.trim().parse().expect("a key")];
         KeyFileAccess::default().unlock(&folder, keys).then_some(()).ok_or_else(|| engine.log())
     });
+
+    // The second time, certificates have two intermediates.
+    for _ in 0..2 {
+        let root = eventually("a rotation", || daemons[0].try_swarmctl("cluster ca --rotate"));
+        eventually("an engine of the new root", || {
+            let trusted = fs::read_to_string(folder.join("swarm-root-ca.crt")).unwrap_or_default();
+            if trusted == root { engine.try_docker("node ls") } else { Err(engine.log()) }
+        });
+    }
 }
 
 /// The manager must start as the same member, because the engine alone has no quorum to remove it.

@@ -10,11 +10,13 @@ use std::{
     time::Duration,
 };
 
+use serde_json::Value;
+
 use crate::{
     daemon::{Daemon, Place, binary, ends, error_line, eventually},
     fleet::{self, lasting},
     network::{Network, within},
-    swarm::Swarm,
+    swarm::{Swarm, node_id},
     updates::await_update,
 };
 
@@ -145,8 +147,30 @@ fn update_under_load(network: &Network) {
         Ok(_) => Err("it is open".to_owned()),
         Err(_) => Ok(()),
     });
+    let tasks = fleet::tasks(manager, "web").expect("a list");
     swarm.managers[0].kill();
     await_version(&ips[1..], 8000, "second");
+
+    // Also without a leader, a restarted relay serves nodes, and no other host.
+    let is_there = |task: &&Value| {
+        task["node_id"] == node_id(&workers[0]) && task["status"]["state"] == "RUNNING"
+    };
+    let task = tasks.iter().find(is_there).and_then(|task| task["id"].as_str()).expect("a task");
+    workers[0].kill();
+    workers[0].spawn();
+    eventually("a relay that serves a node", || {
+        within(&network.file(3), || call_relay(&ips[1], task)).map_err(|it| it.to_string())
+    });
+    assert!(
+        call_relay(&ips[1], task).is_err() && workers[0].log().contains("relay connection refused")
+    );
+}
+
+/// Asks a relay for a task of the port 8000, and waits until it is connected.
+fn call_relay(ip: &str, task: &str) -> io::Result<()> {
+    let mut stream = TcpStream::connect((ip, 7947))?;
+    stream.write_all(&[&b"SWI1"[..], &8000_u16.to_be_bytes(), &[25], task.as_bytes()].concat())?;
+    stream.read_exact(&mut [0])
 }
 
 #[test]

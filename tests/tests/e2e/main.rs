@@ -2,7 +2,9 @@
 //! networks.
 
 mod anonymous_clients;
+mod audit;
 mod autolock;
+mod backup;
 mod bad_inputs;
 mod bench;
 mod churn;
@@ -18,6 +20,7 @@ mod docker_habits;
 mod drains;
 mod engine;
 mod exec;
+mod external_ca;
 mod flags;
 mod fleet;
 mod force_new_cluster;
@@ -32,6 +35,7 @@ mod name_lookups;
 mod network;
 mod nodes;
 mod open_files;
+mod operators;
 mod overlay;
 mod partition;
 mod payloads;
@@ -40,6 +44,7 @@ mod released;
 mod renewal;
 mod resources;
 mod revoked_connections;
+mod root_rotation;
 mod routers;
 mod seed;
 mod snapshots;

@@ -62,6 +62,7 @@ const BY_FEATURE: &[&str] = &["tokio", "tonic"];
 /// The crates of the workspace that each one may use, beside `protocol`. `ARCHITECTURE.md` draws them.
 const ARROWS: &[(&str, &[&str])] = &[
     ("protocol", &[]),
+    ("backup", &[]),
     ("logins", &[]),
     ("actors-runtime", &[]),
     ("actors-agent", &["actors-runtime"]),
@@ -81,12 +82,12 @@ const ARROWS: &[(&str, &[&str])] = &[
         "node-docker-api",
         &["actors-runtime", "logins", "network", "node-executor", "node-os", "swarm-client"],
     ),
-    ("node-daemon", &["actors-*", "network", "node-*"]),
+    ("node-daemon", &["actors-*", "backup", "network", "node-*"]),
     ("node-tools", &["actors-*", "node-*"]),
     ("swarmd", &["actors*", "network", "node-*"]),
     ("compose", &[]),
     ("swarm-client", &["compose"]),
-    ("swarmctl", &["compose", "logins", "swarm-client"]),
+    ("swarmctl", &["backup", "compose", "logins", "swarm-client"]),
     ("tests", &["actors", "network", "swarmd"]),
 ];
 

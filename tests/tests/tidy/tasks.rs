@@ -8,6 +8,7 @@ use crate::{
 /// The files that start tasks or threads outside the tree: how many, and why none can fail unnoticed.
 const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("actors/runtime/src/supervision/tree.rs", 3, "the tree itself"),
+    ("node/api/src/service/backup.rs", 1, "one backup"),
     ("node/network/src/resolver/control.rs", 1, "only waits for a process"),
     ("node/network/src/resolver/server.rs", 4, "another process, which replaces ended listeners"),
     ("node/executor/src/executor/docker/exec.rs", 1, "one call of the engine"),

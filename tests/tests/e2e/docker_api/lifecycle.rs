@@ -134,13 +134,13 @@ fn locked_manager_is_unlocked_through_the_docker_api() {
 }
 
 #[test]
-fn init_with_a_setting_that_is_not_supported_leaves_no_cluster() {
+fn init_with_an_invalid_setting_leaves_no_cluster() {
     let node = IdleNode::start(Place::here("m"));
     let init = |body: Value| {
         request(&node.socket(), "POST /swarm/init", &body.to_string()).expect("an answer")
     };
-    let (status, body) = init(json!({ "Spec": { "CAConfig": { "ForceRotate": 1 } } }));
-    assert!(status == 501 && body.contains("another root"), "{status} {body}");
+    let (status, body) = init(json!({ "Spec": { "CAConfig": { "SigningCACert": "x" } } }));
+    assert!(status == 400 && body.contains("invalid CA certificate"), "{status} {body}");
     assert_eq!(state(&node), "inactive");
     assert_eq!(
         init(json!({ "Spec": { "Orchestration": { "TaskHistoryRetentionLimit": 2 } } })).0,

@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// Sends one request to a socket, and returns the status and the body.
-fn request(socket: &Path, line: &str, body: &str) -> Result<(u16, String), String> {
+pub(crate) fn request(socket: &Path, line: &str, body: &str) -> Result<(u16, String), String> {
     let mut answer = String::new();
     let mut exchange = || {
         let mut stream = UnixStream::connect(socket)?;
