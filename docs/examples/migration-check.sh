@@ -14,8 +14,7 @@ inspect() {
 
 cluster='{{with .Swarm.Cluster}}
 {{if .RootRotationInProgress}}obstacle: the root certificate is being rotated{{end}}
-{{range .Spec.CAConfig.ExternalCAs}}obstacle: the cluster uses the external CA {{.URL}}
-{{end}}{{end}}'
+{{end}}'
 
 node='{{$node := printf "node %s (%s)" .Description.Hostname .ID}}
 {{if eq .Description.Platform.OS "windows"}}obstacle: {{$node}} runs Windows{{end}}
