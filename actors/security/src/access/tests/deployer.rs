@@ -76,6 +76,14 @@ fn view() -> View {
         ("agent", &bound, None, None),
         ("former", &plain, Some(bound.clone()), None),
         ("updating", &plain, Some(bound.clone()), Some(StableSpec::default().into())),
+        (
+            "moved",
+            &spec(|_, it| it.mounts = volume("own", None)),
+            Some(spec(|task, it| {
+                (task.networks, it.mounts) = (attached("removed"), volume("own", None))
+            })),
+            None,
+        ),
         ("grouped", &spec(|_, it| it.mounts = volume("group:g", None)), None, None),
         (
             "pending",
@@ -218,6 +226,7 @@ fn services_with_access_to_their_nodes_cannot_be_changed_or_entered() {
         ("pending", 7, 0, "service pending, which has"),
         ("updating", 7, 0, "service updating, which has"),
         ("former", 7, 0, ""),
+        ("moved", 7, 0, ""),
         ("former", 7, 1, "cannot use volume drivers"),
         ("web", 8, 0, "out of sequence"),
     ] {

@@ -96,7 +96,13 @@ pub(super) fn is_isolated(network: &wire::Network) -> bool {
     is_overlay(network) || driver_of(network) == "bridge"
 }
 
-fn check_networks(networks: &[wire::NetworkAttachmentConfig], view: &View) -> Verdict {
+fn check_networks(
+    networks: &[wire::NetworkAttachmentConfig],
+    view: &View,
+    volumes: &SharedVolumes<'_>,
+) -> Verdict {
+    // An earlier spec can name a network that was removed since. That does not make its volumes an admin's.
+    let is_stored = volumes.view.is_none();
     networks.iter().try_for_each(|attachment| {
         let wire::NetworkAttachmentConfig {
             target,
@@ -106,7 +112,7 @@ fn check_networks(networks: &[wire::NetworkAttachmentConfig], view: &View) -> Ve
         } = attachment;
         let network = view.network(&target.as_str().into());
         first_refused([
-            (network.is_some_and(|network| is_isolated(&network.body)), OTHER_NETWORK),
+            (network.map_or(is_stored, |network| is_isolated(&network.body)), OTHER_NETWORK),
             (driver_attachment_opts.is_empty(), "driver options of a network attachment"),
         ])
     })
@@ -127,7 +133,7 @@ pub(super) fn check_service(
         networks,
         task,
     } = spec;
-    check_networks(networks, view)?;
+    check_networks(networks, view, volumes)?;
     task.iter().try_for_each(|task| check_task(task, view, volumes))
 }
 
@@ -145,7 +151,7 @@ pub(super) fn check_task(task: &TaskSpec, view: &View, volumes: &SharedVolumes<'
     let container = container(task).ok_or("a runtime other than containers")?;
     check_container(container)?;
     container.mounts.iter().try_for_each(|mount| check_mount(mount, volumes))?;
-    check_networks(networks, view)?;
+    check_networks(networks, view, volumes)?;
     first_refused([
         (
             log_driver.iter().all(|it| LOG_DRIVERS.contains(&it.name.as_str())),
