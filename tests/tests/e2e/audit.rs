@@ -85,7 +85,7 @@ fn audit_log_names_who_changed_what_and_no_disk_has_a_secret() {
     );
     await_line(
         leader,
-        &json!({ "call": "NodeCA/IssueNodeCertificate", "node": null, "outcome": "OK" }),
+        &json!({ "call": "NodeCA/IssueNodeCertificate", "node": null, "id": via, "detail": "manager", "outcome": "OK" }),
     );
     await_line(leader, &json!({ "name": "operator.viewer", "detail": "viewer" }));
     await_line(leader, &json!({ "call": "Control/UpdateCluster", "detail": "manager-token" }));

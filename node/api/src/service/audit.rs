@@ -194,11 +194,14 @@ pub(super) fn local_client<B>(request: &Request<B>) -> AuditClient {
 pub(super) struct CallRecord {
     line: AuditedCall,
     target: oneshot::Receiver<AuditTarget>,
+    /// The target that only the response names.
+    created: Option<AuditTarget>,
 }
 
 impl Drop for CallRecord {
     fn drop(&mut self) {
-        self.line.set_target(self.target.try_recv().unwrap_or_default());
+        self.line
+            .set_target(self.created.take().or(self.target.try_recv().ok()).unwrap_or_default());
     }
 }
 
@@ -229,11 +232,12 @@ impl CallRecord {
             frame
         });
         *request.body_mut() = Body::new(body);
-        Self { line: log.begin(client, call_name(rpc)), target: receiver }
+        Self { line: log.begin(client, call_name(rpc)), target: receiver, created: None }
     }
 
     /// A stream counts as successful once it has begun.
     pub(super) fn finish(mut self, response: &Response<Body>) {
+        self.created = response.extensions().get().cloned();
         let code = code_of(response);
         if code == Code::PermissionDenied {
             self.line.set_denied();

@@ -11,6 +11,7 @@ use actors_security::{
 use actors_state::store::{NotWritten, TransactError, View};
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
+use node_os::audit::AuditTarget;
 use node_transport::identity::Issuer;
 use protocol::{
     id::NodeId,
@@ -129,7 +130,17 @@ impl node_ca_server::NodeCa for CaService {
         if let Err(TransactError::Aborted(error)) = &asked {
             tracing::info!(addr, %error, "certificate request denied");
         }
-        asked.map(Response::new).map_err(|error| issuance_error(&error))
+        let mut response = Response::new(asked.map_err(|error| issuance_error(&error))?);
+        let id = response.get_ref().node_id.clone();
+        let role = self
+            .leadership
+            .store
+            .view()
+            .node(&id.as_str().into())
+            .map(|node| node.spec.desired_role());
+        let detail = role.map_or("", |role| role.as_str_name()).to_lowercase();
+        response.extensions_mut().insert(AuditTarget { id, detail, ..AuditTarget::default() });
+        Ok(response)
     }
 
     async fn node_certificate_status(
