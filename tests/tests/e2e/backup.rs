@@ -90,11 +90,19 @@ fn manager_is_restored_at_another_address_after_all_were_destroyed() {
     restored.await_processes("103405", 0);
     restored.swarmctl("service scale kept=2");
     assert!(restored.await_processes("103404", 2).contains(&tasks[0]));
-    let mut second = Daemon::at(Place::here("m4"));
-    second.launch_with(&swarm::invitation(&restored, "manager"));
-    eventually("a second manager with the data", || second.try_swarmctl("secret inspect password"));
-
+    let _second = replace_managers(&swarm, &restored);
     check_listings(&mut restored, &key, folder);
+}
+
+fn replace_managers(swarm: &Swarm, restored: &Daemon) -> Daemon {
+    for id in swarm.managers.iter().map(swarm::node_id).filter(|id| *id != swarm::node_id(restored))
+    {
+        restored.swarmctl(&format!("node rm {id}"));
+    }
+    let mut second = Daemon::at(Place::here("m4"));
+    second.launch_with(&swarm::invitation(restored, "manager"));
+    eventually("a second manager with the data", || second.try_swarmctl("secret inspect password"));
+    second
 }
 
 fn check_listings(restored: &mut Daemon, key: &str, folder: &Path) {

@@ -151,7 +151,7 @@ async fn serve(state: Arc<IngressState>, mut caller: TcpStream, reading: OwnedSe
 }
 
 /// Reads the task and the published port that a caller names.
-async fn read_request(caller: &mut TcpStream) -> Option<(TaskId, u16)> {
+async fn read_request(caller: &mut (impl AsyncReadExt + Unpin)) -> Option<(TaskId, u16)> {
     let mut head = [0; 7];
     caller.read_exact(&mut head).await.ok()?;
     let [magic @ .., high, low, length] = head;
@@ -161,4 +161,22 @@ async fn read_request(caller: &mut TcpStream) -> Option<(TaskId, u16)> {
     let mut id = vec![0; length.into()];
     caller.read_exact(&mut id).await.ok()?;
     Some((TaskId::from(String::from_utf8(id).ok()?), u16::from_be_bytes([high, low])))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn no_request_panics(port: u16, length in 0..8_u8, rest: Vec<u8>) {
+            let request = [&MAGIC[..], &port.to_be_bytes(), &[length], &rest].concat();
+            let id = rest.get(..length.into()).and_then(|id| str::from_utf8(id).ok());
+            let read = read_request(&mut &request[..]).now_or_never();
+            prop_assert_eq!(read, Some(id.map(|id| (id.into(), port))));
+        }
+    }
 }

@@ -223,6 +223,19 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn connection_of_a_removed_operator_is_closed_within_a_second() {
+        let connections = PeerConnections::default();
+        let mut watching = std::pin::pin!(connections.watch_operators());
+        tokio::time::timeout(Duration::from_millis(1), &mut watching).await.ok();
+        let operator =
+            Operator { name: "a".into(), role: OperatorRole::Viewer, public_key: "k".into() };
+        let _held =
+            connections.track_operator(KnownOperator { id: "a".into(), operator }, ()).unwrap();
+        tokio::time::timeout(Duration::from_millis(900), watching).await.ok();
+        assert!(connections.operators.open().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn connections_of_an_earlier_root_are_closed_five_minutes_after_the_rotation() {
         let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let [old, new] =
