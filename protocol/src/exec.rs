@@ -1,6 +1,6 @@
 //! What clients, the leader and agents agree on in an exec session.
 
-use crate::swarm::{ExecInput, ExecOutput, exec_input::Input, exec_output::Output};
+use crate::swarm::{ExecInput, ExecOutput, ExecStart, exec_input::Input, exec_output::Output};
 
 /// The most bytes of input or output in one message.
 pub const DATA_BYTES_MAX: usize = 32 << 10;
@@ -10,6 +10,14 @@ pub const SESSIONS_MAX: usize = 128;
 
 /// How many sessions with a question of the leader can be open besides.
 pub const QUESTIONS_MAX: usize = 256;
+
+impl ExecStart {
+    /// The program, for logs. Users also pass a whole command line as the program, or `PASSWORD=…`.
+    pub fn program(&self) -> &str {
+        let first = self.command.first().and_then(|it| it.split_whitespace().next());
+        first.and_then(|it| it.split('=').next()).unwrap_or_default()
+    }
+}
 
 impl From<Input> for ExecInput {
     fn from(input: Input) -> Self {

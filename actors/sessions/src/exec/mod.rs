@@ -172,7 +172,7 @@ impl Handler<OpenExec> for ExecBroker {
             task_id = start.task_id,
             node_id = %node,
             %caller,
-            program = start.command.first().map(String::as_str),
+            program = start.program(),
             terminal = start.terminal.is_some(),
             "exec session opened"
         );

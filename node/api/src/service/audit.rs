@@ -146,9 +146,7 @@ fn target(field: TargetField, message: &[u8], view: &View) -> Option<AuditTarget
         }
         TargetField::Exec => {
             let Input::Start(start) = ExecInput::decode(message).ok()?.input? else { return None };
-            // Users also pass a whole command line as the program, or `PASSWORD=…`.
-            let first = start.command.first().and_then(|it| it.split_whitespace().next());
-            let program = first.and_then(|it| it.split('=').next()).unwrap_or_default().to_owned();
+            let program = start.program().to_owned();
             AuditTarget { program, ..stored(Kind::Task, start.task_id) }
         }
     })
