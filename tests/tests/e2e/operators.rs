@@ -107,12 +107,8 @@ fn roles_limit_what_operators_read_and_change_also_through_a_follower() {
     for (context, has_token, has_value) in
         [(&admin, true, true), (&deployer, false, true), (&viewer, false, false)]
     {
-        let lines = [
-            "cluster inspect default",
-            "service inspect agent",
-            "task ls",
-            "events --since 1h --until 0s",
-        ];
+        let lines =
+            ["cluster inspect default", "service inspect agent", "task ls", "events --since 1h"];
         let shown = lines.map(|line| context.ok(&format!("{line} --format json"))).concat();
         assert_eq!(
             (shown.contains("SWMTKN"), shown.contains("hunter2")),
@@ -150,7 +146,7 @@ fn operator_survives_lost_managers_and_root_rotations_until_it_is_removed() {
     Context(path).denied("node ls", "no operator with this key");
 
     let mut events = viewer
-        .command("events --since 1h")
+        .command("events --follow --since 1h")
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()

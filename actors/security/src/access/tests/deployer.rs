@@ -164,7 +164,6 @@ const SPECS: &[(Change, &str)] = &[
     (|_, it| it.mounts = volume("member", None), "only admins may change"),
     (|task, _| task.networks = attached("host"), "the host network"),
     (|task, _| task.networks = attached("macvlan"), "the host network"),
-    (|task, _| task.networks = attached("container:other"), "the host network"),
     (|_, it| it.capability_add = vec!["CAP_SYS_ADMIN".into()], "added capabilities"),
     (
         |_, it| {
@@ -193,6 +192,13 @@ const SPECS: &[(Change, &str)] = &[
     (|task, _| task.log_driver = driver("syslog", &[]), "log driver"),
     (|task, _| task.runtime = Some(Runtime::Generic(Default::default())), "a runtime other"),
 ];
+
+#[test]
+fn unknown_network_can_be_planned_but_not_used() {
+    let spec = Some(spec(|task, _| task.networks = attached("container:other")));
+    assert_verdict("/Plan", PlanRequest { spec: spec.clone(), ..Default::default() }, "");
+    assert_verdict("/CreateService", wire::CreateServiceRequest { spec }, "the host network");
+}
 
 #[test]
 fn spec_has_only_listed_fields() {

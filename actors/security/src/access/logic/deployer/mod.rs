@@ -37,7 +37,12 @@ pub fn check(rpc: &Rpc, message: &[u8], view: &View) -> Result<(), Error> {
             if !service_id.is_empty() {
                 service(&service_id, view)?;
             }
-            check_new(&spec.unwrap_or_default(), view)
+            // A stack is checked before its networks are created.
+            let mut spec = spec.unwrap_or_default();
+            if let Some(task) = &mut spec.task {
+                task.networks.retain(|it| view.network(&it.target.as_str().into()).is_some());
+            }
+            check_new(&spec, view)
         }
         "/docker.swarmkit.v1.Control/CreateService" => check_new(
             &decode::<wire::CreateServiceRequest>(message)?.spec.unwrap_or_default(),
