@@ -3,6 +3,7 @@
 use std::{
     fs::File,
     io::{self, Read, Write},
+    os::unix::fs::{MetadataExt, fchown},
     path::Path,
 };
 
@@ -85,13 +86,16 @@ impl OperatorContext {
         Ok(self.write_beside(path)?.persist_noclobber(path).map(drop)?)
     }
 
-    /// Replaces the file that a path leads to.
+    /// Replaces the file that a path leads to, with the same owner and mode.
     pub(crate) fn replace(&self, path: &Path) -> io::Result<()> {
         let path = path.canonicalize()?;
         if !path.is_file() {
             return Err(io::ErrorKind::Unsupported.into());
         }
-        Ok(self.write_beside(&path)?.persist(path).map(drop)?)
+        let (old, new) = (path.metadata()?, self.write_beside(&path)?);
+        fchown(&new, Some(old.uid()), Some(old.gid()))?;
+        new.as_file().set_permissions(old.permissions())?;
+        Ok(new.persist(path).map(drop)?)
     }
 
     fn write_beside(&self, path: &Path) -> io::Result<NamedTempFile> {

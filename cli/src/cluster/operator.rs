@@ -5,6 +5,7 @@ use std::{fs, net::SocketAddr, path::PathBuf};
 use clap::{Args, Subcommand};
 use protocol::{
     address::Address,
+    error_code::ErrorCode,
     operator::{KIND, Operator, OperatorRole},
     wire::{
         Annotations, CreateExtensionRequest, CreateResourceRequest, ListNodesRequest,
@@ -13,7 +14,7 @@ use protocol::{
     },
 };
 use serde_json::json;
-use swarm_client::convergence::{Unreachable, unreachable};
+use swarm_client::convergence::unreachable;
 use swarm_client::{
     Client, Error, context::OperatorContext, error::reason, object::node::hostname,
 };
@@ -188,9 +189,9 @@ async fn create(client: &mut Client, flags: CreateOperator) -> Result<(), Error>
             reason(&error)
         ))
     })?;
-    match store(client, &operator).await.map_err(unreachable) {
+    match store(client, &operator).await.map_err(uncertain) {
         Ok(()) => {}
-        Err(Ok(Unreachable { why, .. })) => {
+        Err(Ok(why)) => {
             return Err(Error::Failed(format!(
                 "{why}: keep {} if `swarmctl cluster operator ls` shows {name}, otherwise remove it and try again",
                 path.display()
@@ -206,6 +207,15 @@ async fn create(client: &mut Client, flags: CreateOperator) -> Result<(), Error>
         context.managers.join(", ")
     ));
     text::print_line(path.display())
+}
+
+/// Returns the reason if a write may have succeeded despite its error.
+fn uncertain(error: Error) -> Result<String, Error> {
+    if matches!(&error, Error::Status(status) if ErrorCode::of(status) == Some(ErrorCode::OutcomeUnknown))
+    {
+        return Ok(error.to_string());
+    }
+    unreachable(error).map(|it| it.why)
 }
 
 async fn store(client: &mut Client, operator: &Operator) -> Result<(), Error> {
@@ -225,5 +235,20 @@ async fn store(client: &mut Client, operator: &Operator) -> Result<(), Error> {
             operator.name
         ))),
         Err(status) => Err(status.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Status;
+
+    use super::*;
+
+    #[test]
+    fn key_is_kept_if_the_operator_may_exist() {
+        assert!(
+            uncertain(ErrorCode::OutcomeUnknown.add_to(Status::unknown("lost")).into()).is_ok()
+        );
+        assert!(uncertain(Status::already_exists("taken").into()).is_err());
     }
 }
