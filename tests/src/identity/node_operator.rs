@@ -1,7 +1,7 @@
 //! An operator of nodes. It lets machines join by token, promotes, demotes and removes them, and rotates
 //! tokens and the root. It also makes calls that must be refused.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use actors::{
     ca::traits::{
@@ -62,6 +62,7 @@ pub async fn operate(cluster: Cluster, oracle: Oracle, seed: u64, end: Instant) 
 
 impl NodeOperator {
     async fn act(&mut self, store: &Store) {
+        self.renew_other_nodes(store).await;
         match self.random.gen_range(0..16) {
             0..=2 => self.let_join(store).await,
             3..=6 => self.change_role(store).await,
@@ -161,6 +162,36 @@ impl NodeOperator {
             self.cluster.counts.count("seen: token rotated");
             self.tokens.extend([before.manager, before.worker]);
         }
+    }
+
+    /// Marks the nodes without a machine as renewed: those of agents, which have no simulated certificates, and
+    /// those of abandoned joins. A rotation would wait for them for ever.
+    async fn renew_other_nodes(&mut self, store: &Store) {
+        let view = store.view();
+        let Some(next) = view.default_cluster().and_then(|it| it.root_ca.root_rotation.clone())
+        else {
+            return;
+        };
+        let machines = self.cluster.machines().filter_map(|machine| machine.borrow().identity());
+        let machines = Vec::from_iter(machines.map(|identity| identity.subject.node_id));
+        let others = Vec::from_iter(
+            view.nodes().map(|it| it.id.clone()).filter(|id| !machines.contains(id)),
+        );
+        let renewed = self.written(store, move |tx| {
+            for id in others {
+                let Some(mut node) = tx.node(&id).map(|it| (**it).clone()) else { continue };
+                Arc::make_mut(&mut node.certificate).certificate =
+                    next.cross_signed_ca_cert.clone();
+                let info = Arc::make_mut(node.description.get_or_insert_default())
+                    .tls_info
+                    .get_or_insert_default();
+                (info.cert_issuer_subject, info.cert_issuer_public_key) =
+                    ("root".into(), next.ca_cert.clone());
+                tx.update(node)?;
+            }
+            Ok(())
+        });
+        renewed.await;
     }
 
     /// Starts a root rotation. Sometimes it replaces the one in progress.
