@@ -25,12 +25,12 @@ const ENGINE_LABELS: &str = "engine.labels.";
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Constraint {
     attribute: Attribute,
-    operator: Operator,
+    operator: Comparison,
     value: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Operator {
+enum Comparison {
     Equal,
     NotEqual,
 }
@@ -69,8 +69,8 @@ impl FromStr for Constraint {
 
     fn from_str(text: &str) -> Result<Self, InvalidConstraint> {
         let (key, operator, value) = match (text.split_once("=="), text.split_once("!=")) {
-            (Some((key, value)), _) => (key, Operator::Equal, value),
-            (None, Some((key, value))) => (key, Operator::NotEqual, value),
+            (Some((key, value)), _) => (key, Comparison::Equal, value),
+            (None, Some((key, value))) => (key, Comparison::NotEqual, value),
             (None, None) => return Err(InvalidConstraint::Operator),
         };
         let (key, value) = (key.trim(), value.trim());
@@ -124,8 +124,8 @@ impl Constraint {
 
     fn holds_if(&self, is_equal: bool) -> bool {
         match self.operator {
-            Operator::Equal => is_equal,
-            Operator::NotEqual => !is_equal,
+            Comparison::Equal => is_equal,
+            Comparison::NotEqual => !is_equal,
         }
     }
 }
@@ -153,8 +153,8 @@ impl Attribute {
 impl fmt::Display for Constraint {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let operator = match self.operator {
-            Operator::Equal => "==",
-            Operator::NotEqual => "!=",
+            Comparison::Equal => "==",
+            Comparison::NotEqual => "!=",
         };
         write!(formatter, "{} {operator} {}", self.attribute, self.value)
     }

@@ -50,7 +50,10 @@ fn audit_log_names_who_changed_what_and_no_disk_has_a_secret() {
     );
     let id =
         admin.ok("service create --name web --mode global --secret password host sleep 103403");
-    leader.await_replicas("web", "3/3");
+    eventually("three tasks", || {
+        let listing = leader.try_swarmctl("service ls")?;
+        if listing.contains(" 3/3 ") { Ok(()) } else { Err(listing) }
+    });
     let task = leader.swarmctl("task ls -q").lines().next().expect("a task").to_owned();
     admin.ok(&format!("task exec {task} echo {PLANTED}"));
     admin.command(&format!("task exec {task} KEY={PLANTED}")).output().expect("it starts");

@@ -98,6 +98,7 @@ impl Backups for BackupService {
         let first = BackupPart { header: Some(header), ..BackupPart::default() };
         let (sender, parts) = mpsc::channel(1);
         // A stream that is not read would keep its permit. Clients notice that objects are missing.
+        #[expect(clippy::disallowed_methods, reason = "it ends with its call")]
         tokio::spawn(async move {
             for part in iter::once(first).chain(objects) {
                 if sender.send_timeout(Ok(part), READ_TIMEOUT).await.is_err() {

@@ -53,7 +53,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         assert_eq!(read(folder.path()), RelayCallers::default());
         let callers = RelayCallers { is_open: true, addresses: [[10, 0, 0, 1].into()].into() };
-        write_changes(folder.path().to_owned(), watch::channel(callers.clone()).1).await;
+        let (_, closed) = watch::channel(callers.clone());
+        write_changes(folder.path().to_owned(), closed).await;
         assert_eq!(read(folder.path()), callers);
     }
 }

@@ -7,7 +7,7 @@ use std::{
     fs,
     path::PathBuf,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -114,7 +114,11 @@ struct AuditEntry {
 pub struct AuditLog {
     writer: Option<Address<AuditWriter>>,
     lost: Arc<AtomicU64>,
-    denials: Arc<Mutex<Denials>>,
+    #[expect(
+        clippy::disallowed_types,
+        reason = "refused calls are counted before they fill the mailbox"
+    )]
+    denials: Arc<std::sync::Mutex<Denials>>,
 }
 
 impl AuditLog {

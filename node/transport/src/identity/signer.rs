@@ -1,6 +1,6 @@
 //! Signs certificates: with a root's private key from the cluster object, or through its external authorities.
 
-use std::{collections::HashSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
 use actors_security::ca::{
     Signer,
@@ -166,8 +166,8 @@ impl RootMaker for RootSigner {
         if root.issuer() != root.subject() || root.verify_signature(None).is_err() {
             return Err(invalid("it is not self-signed with RSA, P-256 or P-384"));
         }
-        let mut kinds = HashSet::new();
-        if !root.subject().iter_attributes().all(|part| kinds.insert(part.attr_type())) {
+        let mut kinds = BTreeSet::new();
+        if !root.subject().iter_attributes().all(|part| kinds.insert(part.attr_type().as_bytes())) {
             return Err(invalid(
                 "a subject with an attribute twice, such as DC or OU, is not supported",
             ));

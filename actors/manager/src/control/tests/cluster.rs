@@ -258,13 +258,12 @@ fn update_drops_certificates_that_expired_long_ago() {
 }
 
 #[test]
-fn fields_that_responses_omit_survive_an_update() {
+fn root_key_survives_an_update_and_the_spec_keeps_no_copy() {
     let view = stored();
     let shown = cluster::to_response(found(&view)).spec.unwrap();
     let view = update(&view, 1, shown, KeyRotation::default()).unwrap();
     let config = found(&view).spec.ca_config.clone().unwrap();
-    assert_eq!(config.signing_ca_key, "key");
-    assert_eq!(config.signing_ca_cert, "-----BEGIN CERTIFICATE-----");
+    assert!(config.signing_ca_key.is_empty() && config.signing_ca_cert.is_empty());
     assert_eq!(found(&view).root_ca.ca_key, "key");
 }
 

@@ -214,7 +214,7 @@ fn cluster_without_tokens_refuses_every_join() {
 }
 
 #[test]
-fn status_is_returned_only_when_it_is_final() {
+fn status_is_returned_only_when_it_is_final_or_has_a_reason() {
     let rows = [
         (State::Unknown, false),
         (State::Renew, false),
@@ -223,18 +223,18 @@ fn status_is_returned_only_when_it_is_final() {
         (State::Failed, true),
         (State::Rotate, true),
     ];
-    for (state, is_final) in rows {
+    for ((state, is_final), err) in rows.into_iter().flat_map(|row| [(row, ""), (row, "why")]) {
         let mut tx = Transaction::begin(&view());
         let node = tx.node(&"w".into()).expect("there").as_ref().clone();
-        let status = IssuanceStatus { state: state.into(), err: "why".to_owned() };
+        let status = IssuanceStatus { state: state.into(), err: err.to_owned() };
         let certificate = wire::Certificate { status: Some(status), ..Default::default() };
         tx.update(Node { certificate: certificate.into(), ..node }).expect("updated");
         let view = sealed(tx, 2);
         let request = NodeCertificateStatusRequest { node_id: "w".to_owned() };
         let answer = calls::status(&view, &request).expect("the node exists");
-        assert_eq!(answer.is_some(), is_final, "{state:?}");
+        assert_eq!(answer.is_some(), is_final || !err.is_empty(), "{state:?}");
         let status = answer.and_then(|answer| answer.status);
-        assert!(status.is_none_or(|status| status.state() == state && status.err == "why"));
+        assert!(status.is_none_or(|status| status.state() == state && status.err == err));
     }
 }
 

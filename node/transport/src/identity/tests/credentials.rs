@@ -47,7 +47,8 @@ fn cross_signed(
     let mut params = CertificateParams::default();
     params.not_before = not_before;
     params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, "swarm-ca");
+    let name = rcgen::DnValue::PrintableString("swarm-ca".try_into().expect("it is printable"));
+    params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     let key = |root: &Authority| KeyPair::from_pem(&root.key_pem()).expect("a key");
