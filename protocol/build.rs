@@ -32,7 +32,9 @@ const FILES: &[&str] = &[
     "swarm/v1/operator.proto",
     "swarm/v1/options.proto",
     "swarm/v1/placement.proto",
+    "swarm/v1/summary.proto",
     "swarm/v1/updates.proto",
+    "swarm/v1/usage.proto",
     "swarm/v1/viewer.proto",
     "swarm/v1/volumes.proto",
 ];
@@ -50,7 +52,9 @@ const OWN: &[&str] = &[
     "swarm/v1/networks.proto",
     "swarm/v1/operator.proto",
     "swarm/v1/placement.proto",
+    "swarm/v1/summary.proto",
     "swarm/v1/updates.proto",
+    "swarm/v1/usage.proto",
     "swarm/v1/viewer.proto",
     "swarm/v1/volumes.proto",
 ];

@@ -7,7 +7,7 @@ use swarm_client::Error;
 
 use crate::{
     cluster, connection::Connection, events, extension, network, node, payload, resource, service,
-    stack, task, value::List, volume,
+    stack, task, top, ui, value::List, volume,
 };
 
 const NAME: &str = "swarmctl";
@@ -70,6 +70,10 @@ pub(crate) enum Command {
     /// Manage tasks
     #[command(subcommand, arg_required_else_help = true)]
     Task(task::Command),
+    /// Show the processor time, memory and restarts of tasks
+    Top(top::Command),
+    /// Serve the dashboard on this machine
+    Ui(ui::Command),
     /// Print the version
     Version,
     /// Manage volumes

@@ -24,6 +24,8 @@ mod several;
 mod stack;
 mod task;
 mod text;
+mod top;
+mod ui;
 mod usage_error;
 mod value;
 mod volume;
@@ -78,6 +80,8 @@ async fn run(arguments: Arguments) -> Result<(), Error> {
         Command::Service(command) => Box::pin(service::run(command, connection)).await,
         Command::Stack(command) => Box::pin(stack::run(command, connection)).await,
         Command::Task(command) => Box::pin(task::run(command, connection)).await,
+        Command::Top(command) => Box::pin(top::run(command, connection)).await,
+        Command::Ui(command) => Box::pin(ui::run(command, connection)).await,
         Command::Volume(command) => Box::pin(volume::run(command, connection)).await,
     }
 }

@@ -9,18 +9,17 @@ use std::{
 };
 
 use anyhow::{Context, Result, anyhow};
-use clap::Parser;
 use futures_util::future::select_all;
 use mimalloc::MiMalloc;
 use node::{
-    arguments::{Arguments, Command},
-    bench,
+    arguments::{self, Arguments, Command},
+    bench, check,
     configuration::{Configuration, LogFormat},
     daemon::Rejected,
     dev::{self, sample},
     executor::docker::socket_keeper,
     join::arguments::without_tokens,
-    lifecycle, recovery, shim,
+    lifecycle, recovery, shim, variables,
 };
 use tokio::{
     runtime::Builder,
@@ -60,7 +59,7 @@ fn main() -> ExitCode {
     if socket_keeper::requested() {
         socket_keeper::main();
     }
-    let outcome = match Arguments::try_parse() {
+    let outcome = match Arguments::of_process() {
         Ok(arguments) => run(arguments),
         Err(help) if !help.use_stderr() => {
             help.print().ok();
@@ -82,7 +81,11 @@ fn main() -> ExitCode {
 /// Returns the error text without clap's prefix.
 fn wrong_usage(error: &clap::Error) -> String {
     let text = error.to_string();
-    text.strip_prefix("error: ").unwrap_or(&text).trim_end().to_owned()
+    let text = text.strip_prefix("error: ").unwrap_or(&text).trim_end();
+    match &*variables::names().join(", ") {
+        "" => text.to_owned(),
+        names => format!("{text}\nThese variables also set flags: {names}"),
+    }
 }
 
 fn run(Arguments { configuration, command }: Arguments) -> Result<()> {
@@ -91,6 +94,9 @@ fn run(Arguments { configuration, command }: Arguments) -> Result<()> {
         return Ok(());
     }
     begin_log(&configuration);
+    for variable in variables::unknown(&arguments::command()) {
+        tracing::warn!(variable, "unknown environment variable ignored");
+    }
     let runtime = Builder::new_multi_thread().enable_all().thread_name("pool").build()?;
     let ended = runtime.block_on(async {
         match command {
@@ -103,6 +109,9 @@ fn run(Arguments { configuration, command }: Arguments) -> Result<()> {
                 Box::pin(recovery::restore(options, &configuration)).await
             }
             Some(Command::Inspect(options)) => Box::pin(recovery::inspect(options)).await,
+            Some(Command::Check(configuration)) => Box::pin(check::run(&configuration)).await,
+            Some(Command::Completion { shell }) => arguments::print_completion(shell),
+            Some(Command::Man { directory }) => arguments::write_manual(&directory),
             Some(Command::SampleHttp(options)) => {
                 sample::serve(options, asked_to_end(&ENDS_BY)?).await
             }

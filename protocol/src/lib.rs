@@ -23,6 +23,7 @@ pub mod swarm;
 pub mod template;
 pub mod token;
 pub mod unlock_key;
+pub mod usage;
 pub mod wire;
 
 /// The compiled descriptors of every `.proto` file, as an encoded `FileDescriptorSet`.

@@ -230,7 +230,8 @@ fn raft_health_and_watch_are_not_forwarded_to_the_leader() {
         RPCS.iter().filter(|rpc| !rpc.is_leader_only).map(|rpc| service(rpc.path)).collect();
     let wanted =
         ["docker.swarmkit.v1.Health", "docker.swarmkit.v1.Raft", "docker.swarmkit.v1.Watch"];
-    let ours = ["swarm.v1.Diagnostics", "swarm.v1.Images", "swarm.v1.LocalNode"];
+    let ours =
+        ["swarm.v1.Diagnostics", "swarm.v1.Images", "swarm.v1.LocalNode", "swarm.v1.Summaries"];
     let wanted = wanted.into_iter().chain(ours).map(str::to_owned).collect();
     assert_same("services that are not the leader's", &wanted, &local);
 }
@@ -243,6 +244,7 @@ fn only_methods_that_read_are_marked_as_read_only() {
         "Assignments",
         "Check",
         "CheckNetwork",
+        "Export",
         "History",
         "NodeCertificateStatus",
         "ResolveAddress",

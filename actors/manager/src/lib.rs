@@ -8,4 +8,5 @@ pub mod control;
 #[path = "../../state/src/corruption.rs"]
 mod corruption;
 pub mod leadership;
+pub mod monitor;
 pub mod tree;

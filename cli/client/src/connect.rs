@@ -14,7 +14,9 @@ use hyper_util::rt::TokioIo;
 use protocol::{
     swarm::{
         advisor_client::AdvisorClient, diagnostics_client::DiagnosticsClient,
-        doubt_client::DoubtClient, networks_client::NetworksClient, updates_client::UpdatesClient,
+        doubt_client::DoubtClient, networks_client::NetworksClient,
+        summaries_client::SummariesClient, updates_client::UpdatesClient,
+        usage_client::UsageClient,
     },
     wire::{
         SelectBy, Version, WatchMessage, WatchRequest, ca_client::CaClient,
@@ -69,7 +71,9 @@ pub struct Client {
     pub doubt: DoubtClient<Channel>,
     pub logs: LogsClient<Channel>,
     pub networks: NetworksClient<Channel>,
+    pub summaries: SummariesClient<Channel>,
     pub updates: UpdatesClient<Channel>,
+    pub usage: UsageClient<Channel>,
     watch: WatchClient<Channel>,
     pub channel: Channel,
     /// The ID of the manager; empty if its certificate does not name it.
@@ -120,6 +124,9 @@ impl Client {
             networks: NetworksClient::new(channel.clone()),
             updates: UpdatesClient::new(channel.clone())
                 .max_decoding_message_size(ANSWER_BYTES_MAX),
+            summaries: SummariesClient::new(channel.clone())
+                .max_decoding_message_size(ANSWER_BYTES_MAX),
+            usage: UsageClient::new(channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX),
             watch: WatchClient::new(channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX),
             channel,
             node_id,

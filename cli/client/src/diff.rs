@@ -25,6 +25,43 @@ impl fmt::Display for FieldDiff {
     }
 }
 
+impl FieldDiff {
+    /// Hides the values of variables and of driver options, which often are passwords. Of the variables, only those
+    /// that differ stay.
+    pub fn redacted(mut self) -> Self {
+        if let (true, Value::Array(before), Value::Array(after)) =
+            (self.field.ends_with(".env"), &mut self.before, &mut self.after)
+        {
+            let [old, new] = [&*before, &*after]
+                .map(|all| BTreeSet::from_iter(all.iter().map(Value::to_string)));
+            before.retain(|variable| !new.contains(&variable.to_string()));
+            after.retain(|variable| !old.contains(&variable.to_string()));
+        }
+        redact(&self.field, &mut self.before);
+        redact(&self.field, &mut self.after);
+        self
+    }
+}
+
+fn redact(field: &str, value: &mut Value) {
+    const HIDDEN: &str = "(hidden)";
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(|item| redact(field, item)),
+        Value::Object(parts) => {
+            parts.iter_mut().for_each(|(name, part)| redact(&format!("{field}.{name}"), part))
+        }
+        Value::String(text) if field.contains(".options.") || field.contains(".payload.") => {
+            HIDDEN.clone_into(text)
+        }
+        Value::String(text) if field.ends_with(".env") => {
+            if let Some((name, _)) = text.split_once('=') {
+                *text = format!("{name}={HIDDEN}");
+            }
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+    }
+}
+
 /// Returns the fields that differ, in order. A list is compared as one value, because its order matters.
 pub fn diff(before: &Value, after: &Value) -> Vec<FieldDiff> {
     let mut found = Vec::new();
@@ -70,5 +107,24 @@ fn is_empty_value(value: &Value) -> bool {
         Value::String(text) => text.is_empty(),
         Value::Array(items) => items.is_empty(),
         Value::Object(parts) => parts.is_empty(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn redacted_differences_name_what_changed_without_its_values() {
+        let spec = |it: &str| json!({ "t": { "env": ["A=1", format!("B={it}")], "image": it, "m": [{ "options": { "o": it } }] } });
+        let changes = diff(&spec("x"), &spec("y")).into_iter().map(|it| it.redacted().to_string());
+        let expected = [
+            r#"t.env: ["B=(hidden)"] -> ["B=(hidden)"]"#,
+            r#"t.image: "x" -> "y""#,
+            r#"t.m: [{"options":{"o":"(hidden)"}}] -> [{"options":{"o":"(hidden)"}}]"#,
+        ];
+        assert_eq!(Vec::from_iter(changes), expected);
     }
 }

@@ -8,6 +8,7 @@ pub mod diff;
 pub mod drain;
 pub mod error;
 pub mod events;
+pub mod human;
 pub mod image;
 pub mod json;
 pub mod listing;

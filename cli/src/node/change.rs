@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use prost_types::Timestamp;
 use protocol::wire::{NodeRole, NodeSpec, node_spec::Availability};
-use swarm_client::Error;
+use swarm_client::{Error, object::node::set_availability};
 
 use crate::value::{self, Invalid, List};
 
@@ -100,16 +100,6 @@ impl NodeUpdate {
         }
         Ok(())
     }
-}
-
-/// Sets the availability. The deadline of an earlier drain does not apply to another one. Drains
-/// follow the update settings of services.
-fn set_availability(spec: &mut NodeSpec, availability: Availability) {
-    if spec.availability() != availability {
-        spec.drain_deadline = None;
-        spec.paced_drain = availability == Availability::Drain;
-    }
-    spec.set_availability(availability);
 }
 
 impl Change {

@@ -5,11 +5,15 @@ use std::str::FromStr;
 use protocol::{
     swarm::PlanRequest,
     wire::{
-        Service, ServiceSpec, UpdateConfig, UpdateServiceRequest, Version, service_spec::Mode,
+        Service, ServiceSpec, UpdateConfig, UpdateServiceRequest, Version,
         update_service_request::Rollback,
     },
 };
-use swarm_client::{Client, Error, object::mode::is_job, retry::retry_on_conflict};
+use swarm_client::{
+    Client, Error,
+    object::mode::{is_job, scale_spec},
+    retry::retry_on_conflict,
+};
 
 use super::{
     change::ApplyOptions,
@@ -101,18 +105,6 @@ impl SpecChange<'_> {
         }
         found
     }
-}
-
-fn scale_spec(spec: &mut ServiceSpec, replicas: u64) -> Result<(), Error> {
-    match &mut spec.mode {
-        Some(Mode::Replicated(mode)) => mode.replicas = replicas,
-        Some(Mode::ReplicatedJob(job)) => job.total_completions = replicas,
-        Some(Mode::Global(_) | Mode::GlobalJob(_)) | None => {
-            let text = "scale can only be used with replicated or replicated-job mode";
-            return Err(Error::usage(text));
-        }
-    }
-    Ok(())
 }
 
 /// Changes a service as the flags say.
@@ -245,6 +237,8 @@ async fn write(
 #[cfg(test)]
 mod tests {
     use protocol::wire::{Annotations, GlobalService, ReplicatedJob, ReplicatedService};
+
+    use protocol::wire::service_spec::Mode;
 
     use super::*;
     use crate::service::tests::created;

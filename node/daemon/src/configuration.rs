@@ -56,7 +56,10 @@ pub struct Configuration {
     /// Path of a socket with Docker's API, for DOCKER_HOST; disabled if not set
     #[arg(long, value_name = "PATH", value_parser = socket_path)]
     pub listen_docker_api: Option<PathBuf>,
-    /// Listen address for Prometheus metrics; disabled if not set
+    /// Group that may use the socket of the Docker API; its members control the cluster and this machine
+    #[arg(long, value_name = "GROUP", requires = "listen_docker_api")]
+    pub docker_api_group: Option<String>,
+    /// Listen address for Prometheus metrics, /healthz and /readyz; disabled if not set
     #[arg(long, value_parser = listened)]
     pub listen_metrics: Option<SocketAddr>,
     /// IP address of published ports and of the relay

@@ -138,7 +138,9 @@ impl File for OpenFile {
 
     fn sync(&self) -> LocalBoxFuture<'static, io::Result<()>> {
         let file = Arc::clone(&self.0);
-        Box::pin(async move { file.sync_data() })
+        Box::pin(async move {
+            node_api::metrics::latency::RAFT_SYNCS.observe_closure_duration(|| file.sync_data())
+        })
     }
 }
 

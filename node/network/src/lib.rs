@@ -18,6 +18,7 @@ pub mod resolver;
 pub use self::{
     data_path::AddressSources,
     handle::{NodeNetwork, NotRouted, RouterLink},
+    kernel::probe::probe,
     logic::{
         container::{ContainerSetup, TaskAddress, resolv_conf},
         host::GATEWAY,

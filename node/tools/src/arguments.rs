@@ -1,6 +1,15 @@
 //! The command line of `swarmd`: the flags of a node, and the subcommands.
 
-use clap::{Parser, Subcommand};
+use std::{
+    io::{self, Write},
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result};
+use clap::{
+    CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind, parser::ValueSource,
+};
+use clap_complete::Shell;
 use node_daemon::{
     configuration::Configuration,
     recovery::{InspectOptions, RestoreOptions},
@@ -9,6 +18,7 @@ use node_daemon::{
 use crate::{
     bench,
     dev::{self, sample},
+    variables,
 };
 
 /// Run a cluster node
@@ -34,12 +44,60 @@ pub enum Command {
     Restore(RestoreOptions),
     /// List the objects of a backup or of a stopped manager, without secrets
     Inspect(InspectOptions),
+    /// Test whether this machine is fit to run a node with these flags
+    Check(Box<Configuration>),
+    /// Generate a shell completion script
+    Completion {
+        /// Shell that runs the script
+        shell: Shell,
+    },
+    /// Write the manual pages into a directory
+    Man {
+        /// Existing directory to write to
+        directory: PathBuf,
+    },
     /// Run a node of a temporary cluster until standard input is closed
     #[command(hide = true)]
     DevNode,
     /// Run a task of the sample service
     #[command(hide = true)]
     SampleHttp(sample::Options),
+}
+
+/// Describes the command line, with the variables of its flags.
+pub fn command() -> clap::Command {
+    variables::attach(Arguments::command())
+}
+
+impl Arguments {
+    /// Parses the command line and the environment of this process.
+    pub fn of_process() -> Result<Self, clap::Error> {
+        let mut command = command();
+        let matches = command.try_get_matches_from_mut(std::env::args_os())?;
+        let is_given = |flag: &clap::Arg| {
+            matches.ids().any(|id| {
+                id == flag.get_id()
+                    && matches.value_source(id.as_str()) == Some(ValueSource::CommandLine)
+            })
+        };
+        if matches.subcommand_name() == Some("check") && command.get_arguments().any(is_given) {
+            return Err(command.error(ErrorKind::ArgumentConflict, "put the flags after `check`"));
+        }
+        Self::from_arg_matches(&matches)
+    }
+}
+
+/// Prints the completion script for a shell.
+pub fn print_completion(shell: Shell) -> Result<()> {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut command(), "swarmd", &mut script);
+    Ok(io::stdout().write_all(&script)?)
+}
+
+/// Writes a manual page for each command.
+pub fn write_manual(directory: &Path) -> Result<()> {
+    clap_mangen::generate_to(command(), directory)
+        .with_context(|| format!("cannot write manual pages to {}", directory.display()))
 }
 
 #[cfg(test)]

@@ -83,11 +83,12 @@ const ARROWS: &[(&str, &[&str])] = &[
         &["actors-runtime", "logins", "network", "node-executor", "node-os", "swarm-client"],
     ),
     ("node-daemon", &["actors-*", "backup", "network", "node-*"]),
-    ("node-tools", &["actors-*", "node-*"]),
+    ("node-tools", &["actors-*", "network", "node-*", "swarm-*"]),
     ("swarmd", &["actors*", "network", "node-*"]),
     ("compose", &[]),
     ("swarm-client", &["compose"]),
-    ("swarmctl", &["backup", "compose", "logins", "swarm-client"]),
+    ("swarm-ui", &["swarm-client"]),
+    ("swarmctl", &["backup", "compose", "logins", "swarm-*"]),
     ("tests", &["actors", "network", "swarmd"]),
 ];
 

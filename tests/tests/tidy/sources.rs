@@ -9,9 +9,8 @@ use crate::{assert_none, root};
 
 const LINES_MAX: usize = 500;
 
-/// The only attribute that can leave out a test: not every machine can run a Docker Engine.
-const NEEDS_ENGINE: &str =
-    r#"#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: "#;
+/// The only attribute that can leave out a test: not every machine can run a Docker Engine, or has a browser.
+const NEEDS_ENGINE: &str = r#"#[cfg_attr(not(feature = "engine"), ignore = "needs "#;
 
 /// A source file or page, with its path relative to the workspace.
 pub(crate) struct Source {
@@ -195,7 +194,7 @@ fn architecture_names_every_child_of_the_tree() {
     assert!(!children.is_empty(), "no child was found: the search is wrong");
     let unnamed: Vec<_> = children
         .iter()
-        .filter(|name| !map.contains(&format!("`{name}`")))
+        .filter(|name| !map.contains(&format!("`{}`", name.replace('_', "-"))))
         .map(|name| format!("{name} has no line in ARCHITECTURE.md"))
         .collect();
     assert_none("children", &unnamed);

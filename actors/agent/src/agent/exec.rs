@@ -1,5 +1,5 @@
 //! Runs the commands that a manager asks for in this node's tasks, while a session is open, and
-//! answers its questions about local volumes.
+//! answers its questions about local volumes and usage.
 
 use std::{future::ready, pin::pin, rc::Rc, sync::Arc, time::Duration};
 
@@ -17,6 +17,7 @@ use tokio::{
 use super::{
     logs::TaskControllers,
     traits::{ExecControl, ExecStreams, ExecutorError, Manager, ManagerStream, NodeStorage},
+    usage::SharedUsage,
 };
 
 /// How many messages of standard input can wait for a command. The client sends no more, so that
@@ -35,8 +36,9 @@ pub(super) async fn follow_execs(
     manager: Arc<dyn Manager>,
     tasks: TaskControllers,
     storage: Option<Rc<dyn NodeStorage>>,
+    usage: SharedUsage,
 ) {
-    let serve = |offer| serve(offer, &*manager, &tasks, storage.as_deref());
+    let serve = |offer| serve(offer, &*manager, &tasks, storage.as_deref(), &usage);
     offers(&*manager).for_each_concurrent(SESSIONS_MAX + QUESTIONS_MAX, serve).await;
 }
 
@@ -61,6 +63,7 @@ async fn serve(
     manager: &dyn Manager,
     tasks: &TaskControllers,
     storage: Option<&dyn NodeStorage>,
+    usage: &SharedUsage,
 ) {
     let (output, outputs) = mpsc::channel::<ExecOutput>(MESSAGES_MAX);
     for first in [Output::SessionId(offer.session_id), Output::Credits(CREDITS)] {
@@ -75,7 +78,7 @@ async fn serve(
         return tokio::select! {
             biased;
             _ = &mut ended => {}
-            () = answer(first, storage, &output) => drop(ended.await),
+            () = answer(first, storage, usage, &output) => drop(ended.await),
         };
     };
     let (stdin, waiting) = mpsc::channel(CREDITS as usize);
@@ -106,10 +109,21 @@ async fn serve(
     }
 }
 
-/// Answers a question about local volumes.
-async fn answer(question: Input, storage: &dyn NodeStorage, output: &mpsc::Sender<ExecOutput>) {
+/// Answers a question of the leader.
+async fn answer(
+    question: Input,
+    storage: &dyn NodeStorage,
+    usage: &SharedUsage,
+    output: &mpsc::Sender<ExecOutput>,
+) {
     let result = if let Input::RemoveVolume(request) = question {
         storage.remove_local(request).await
+    } else if let Input::GetUsage(request) = question {
+        let parts = usage.borrow().report(&request.service_id);
+        for part in parts {
+            output.send(Output::Usage(part).into()).await.ok();
+        }
+        Ok(())
     } else {
         let (volumes, result) = storage.list_local().await;
         for volume in volumes {
@@ -154,7 +168,13 @@ async fn pass_inputs(
                 Ok(ExecSignal::Unknown) | Err(_) => continue,
                 Ok(_) => ExecControl::Signal(number),
             },
-            Some(Input::Start(_) | Input::ListVolumes(_) | Input::RemoveVolume(_)) | None => {
+            Some(
+                Input::Start(_)
+                | Input::ListVolumes(_)
+                | Input::RemoveVolume(_)
+                | Input::GetUsage(_),
+            )
+            | None => {
                 continue;
             }
         };

@@ -21,6 +21,7 @@ mod session;
 pub mod simulated;
 mod task;
 pub mod traits;
+mod usage;
 mod volumes;
 
 #[cfg(test)]
@@ -86,6 +87,7 @@ struct AgentContext {
     payloads: Payloads,
     volumes: AssignedVolumes,
     controllers: TaskControllers,
+    usage: usage::SharedUsage,
     /// Why the task database cannot be written. The node description contains it.
     disk_error: watch::Sender<Option<String>>,
     environment: Environment,
@@ -120,6 +122,7 @@ pub fn start(
         payloads: Payloads::default(),
         volumes: AssignedVolumes::default(),
         controllers: TaskControllers::default(),
+        usage: Rc::default(),
         disk_error: watch::Sender::default(),
         environment,
         registry,
@@ -257,6 +260,8 @@ impl Actor for Agent {
             agent.task_table = table;
             agent.run_commands(commands, ctx);
             agent.flush(ctx);
+            agent.shared.usage.take();
+            agent.sample_usage(tokio::time::Instant::now(), ctx);
             // A previous incarnation may not have saved what it received in its session, and only a
             // new session starts with a complete assignment set.
             agent.shared.peers().session.try_send(ReopenSession).ok();

@@ -25,6 +25,7 @@ use crate::published_ports::{callers::RelayCallers, table::RouteTable};
 pub use super::{
     networks::{NetworkChannels, WantedNetworks},
     payloads::Payloads,
+    usage::{MeteredTask, UsageReading},
     volumes::traits::{NodeStorage, StorageError, StorageFuture},
 };
 
@@ -39,6 +40,9 @@ pub type ManagerFuture<T> = LocalBoxFuture<'static, Result<T, ManagerError>>;
 /// when the stream is polled. The stream ends when the manager ends it. Dropping it cancels the
 /// call.
 pub type ManagerStream<T> = LocalBoxStream<'static, Result<T, ManagerError>>;
+
+/// The counters of tasks.
+pub type UsageFuture = LocalBoxFuture<'static, Vec<(MeteredTask, UsageReading)>>;
 
 /// Why a request to a manager failed.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
@@ -210,6 +214,11 @@ pub trait Executor: 'static {
     /// affects what exists at the time of the call, not tasks that are assigned later.
     fn retain(&self, known: BTreeSet<TaskId>)
     -> LocalBoxFuture<'static, Result<(), ExecutorError>>;
+
+    /// Reads the counters of running tasks, and omits those that have none. `None` if it never can.
+    fn measure(&self, _: Vec<MeteredTask>) -> Option<UsageFuture> {
+        None
+    }
 
     /// Returns the volumes that its tasks can mount, if it has any.
     fn storage(&self) -> Option<Rc<dyn NodeStorage>> {

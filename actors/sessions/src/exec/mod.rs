@@ -1,14 +1,16 @@
 //! The exec broker connects a client that runs a command in a task with the agent of the task's
-//! node. The leader asks agents about their local volumes in the same way. The broker runs while
+//! node. The leader asks agents about their local volumes and usage in the same way. The broker runs while
 //! this manager leads.
 
 mod error;
 mod handle;
 mod local_volumes;
 mod logic;
+mod question;
 mod session;
 #[cfg(test)]
 mod tests;
+mod usage;
 
 use std::{collections::BTreeMap, mem, time::Duration};
 
@@ -34,7 +36,10 @@ use tokio::sync::mpsc;
 
 pub use error::Error;
 pub use handle::ExecBrokerHandle;
-pub use local_volumes::LocalVolumeError;
+pub use question::QuestionError;
+// The name of earlier releases.
+#[doc(hidden)]
+pub use question::QuestionError as LocalVolumeError;
 
 use self::session::{ExecClient, ExecSession};
 

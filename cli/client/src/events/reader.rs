@@ -80,12 +80,18 @@ pub struct ChangeReader<S: ChangeSource> {
     changes: Option<S::Changes>,
     /// The attempts since the last message.
     retries: u32,
+    can_retry: bool,
 }
 
 impl<S: ChangeSource> ChangeReader<S> {
     /// Reads the changes after `position`.
     pub fn new(position: u64, end: Option<u64>) -> Self {
-        Self { position, end, changes: None, retries: 0 }
+        Self { position, end, changes: None, retries: 0, can_retry: true }
+    }
+
+    /// Fails as soon as the manager cannot be reached, for a caller that knows others.
+    pub fn without_retries(self) -> Self {
+        Self { can_retry: false, ..self }
     }
 
     /// Returns the next changes; none at the end.
@@ -151,6 +157,9 @@ impl<S: ChangeSource> ChangeReader<S> {
 
     /// Waits before another attempt if the manager cannot be reached. Other errors are returned.
     async fn retry(&mut self, source: &mut S, error: Error) -> Result<(), Error> {
+        if !self.can_retry {
+            return Err(error);
+        }
         let Unreachable { why, is_cut } = unreachable(error)?;
         wait_for_manager(&mut self.retries, &why).await?;
         if is_cut && let Err(error) = source.reconnect().await {

@@ -1,6 +1,6 @@
 //! The names and the state of a node.
 
-use protocol::wire::{Node, node_status::State};
+use protocol::wire::{Node, NodeSpec, node_spec::Availability, node_status::State};
 
 /// The display name of a node: its own name, else its hostname.
 pub fn name(node: &Node) -> &str {
@@ -17,4 +17,14 @@ pub fn is_down(node: &Node) -> bool {
 
 pub fn hostname(node: &Node) -> &str {
     node.description.as_ref().map_or("", |description| &description.hostname)
+}
+
+/// Sets the availability. The deadline of an earlier drain does not apply to another one. Drains
+/// follow the update settings of services.
+pub fn set_availability(spec: &mut NodeSpec, availability: Availability) {
+    if spec.availability() != availability {
+        spec.drain_deadline = None;
+        spec.paced_drain = availability == Availability::Drain;
+    }
+    spec.set_availability(availability);
 }

@@ -134,7 +134,9 @@ impl ExecSession<'_> {
                 Some(Output::Stderr(data)) => spawn_blocking(move || text::raw::to_stderr(&data)),
                 Some(Output::ExitCode(code)) => return Ok(code),
                 Some(Output::Failure(reason)) => return Err(Error::Failed(reason)),
-                Some(Output::SessionId(_) | Output::Volume(_)) | None => continue,
+                Some(Output::SessionId(_) | Output::Volume(_) | Output::Usage(_)) | None => {
+                    continue;
+                }
             };
             if !written.await.expect("writing does not panic")? {
                 return Ok(BROKEN_PIPE);

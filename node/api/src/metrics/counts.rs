@@ -1,21 +1,22 @@
 //! Counts the objects in the store.
 //!
-//! Tasks are counted one by one, by state. A million tasks take about a fifth of a second of CPU
-//! time. The count therefore runs on a thread for blocking work, for one request at a time, and
+//! Tasks are counted one by one. The count therefore runs on a thread for blocking work, for one request at a time, and
 //! only after a change. It neither asks nor delays an actor.
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use actors_manager::monitor::logic::summary::summarize;
 use actors_state::store::{Store, View};
 use arc_swap::ArcSwapOption;
 use protocol::{
     objects::{Kind, TaskState},
+    swarm::ClusterSummary,
     wire::node_status::State,
 };
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
 /// The numbers of objects in one view.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct ObjectCounts {
     /// The index of the view.
     pub index: u64,
@@ -25,12 +26,14 @@ pub struct ObjectCounts {
     pub tasks: BTreeMap<TaskState, u64>,
     /// Nodes, by the state that the dispatcher last stored.
     pub nodes: BTreeMap<State, u64>,
+    /// The counts of each service, node and network.
+    pub summary: ClusterSummary,
 }
 
 impl ObjectCounts {
     /// Counts the objects in a view.
     pub fn of(view: &View) -> Self {
-        let mut counts = Self { index: view.index(), ..Self::default() };
+        let mut counts = Self { index: view.index(), summary: summarize(view), ..Self::default() };
         for kind in Kind::ALL {
             counts.objects.insert(kind, view.count(kind) as u64);
         }
@@ -45,7 +48,8 @@ impl ObjectCounts {
 }
 
 /// Counts objects for all requests, and keeps the last result.
-pub(super) struct Counter {
+#[derive(Clone)]
+pub(crate) struct Counter {
     turn: Arc<Semaphore>,
     last: Arc<ArcSwapOption<ObjectCounts>>,
 }
@@ -58,7 +62,7 @@ impl Default for Counter {
 
 impl Counter {
     /// Counts the committed objects. Returns `None` if the process is about to exit.
-    pub(super) async fn count(&self, store: &Store) -> Option<Arc<ObjectCounts>> {
+    pub(crate) async fn count(&self, store: &Store) -> Option<Arc<ObjectCounts>> {
         let turn = self.turn.clone().acquire_owned().await.expect("the semaphore is never closed");
         let view = store.view();
         let last = self.last.load_full().filter(|last| last.index == view.index());

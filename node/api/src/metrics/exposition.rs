@@ -2,20 +2,23 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use actors_manager::monitor::logic::restarts::RestartCounts;
 use actors_runtime::supervision::ActorReport;
 use actors_state::raft::Status;
 use node_transport::socket::ControlClients;
-use prometheus::{
-    TextEncoder,
-    proto::{Counter, Gauge, LabelPair, Metric, MetricFamily, MetricType},
-};
+use prometheus::proto::Metric;
 use protocol::{
     id::{ClusterId, NodeId},
     objects::{Kind, TaskState},
     wire::{self, node_status::State},
 };
 
-use super::{counts::ObjectCounts, process::ProcessMetrics};
+use super::{
+    counts::ObjectCounts,
+    families::{MetricFamilies, counter, gauge},
+    latency, objects,
+    process::ProcessMetrics,
+};
 
 /// Every state that a node may be in.
 const NODE_STATES: [State; 4] = [State::Unknown, State::Down, State::Ready, State::Disconnected];
@@ -55,6 +58,8 @@ pub(super) struct NodeMetrics {
     pub(super) cluster_id: ClusterId,
     pub(super) actors: Vec<ActorReport>,
     pub(super) process: ProcessMetrics,
+    /// The days until each certificate expires.
+    pub(super) certificates: Vec<(&'static str, f64)>,
     /// `None` on a worker.
     pub(super) manager: Option<ManagerMetrics>,
 }
@@ -69,6 +74,7 @@ pub(super) struct ManagerMetrics {
     /// `None` if the process is about to exit.
     pub(super) counts: Option<Arc<ObjectCounts>>,
     pub(super) clients: ControlClients,
+    pub(super) restarts: Arc<RestartCounts>,
 }
 
 /// Returns the page with these metrics.
@@ -81,7 +87,9 @@ pub(super) fn text(moment: &NodeMetrics) -> String {
         }
         if let Some(counts) = &manager.counts {
             store(&mut page, counts);
+            objects::add(&mut page, &counts.summary, &manager.restarts);
         }
+        page.0.extend(latency::families());
         let sessions = manager.sessions.map(|sessions| sessions as u64);
         page.number("swarm_dispatcher_sessions", "Sessions of nodes with this leader", sessions);
         page.number(
@@ -109,6 +117,9 @@ pub(super) fn text(moment: &NodeMetrics) -> String {
 fn node(page: &mut MetricFamilies, moment: &NodeMetrics) {
     let ids = [("swarm_id", moment.cluster_id.as_str()), ("node_id", moment.node_id.as_str())];
     page.gauges("swarm_node_info", "Node and cluster IDs", [gauge(&ids, 1.0)]);
+    let days =
+        moment.certificates.iter().map(|(name, days)| gauge(&[("certificate", name)], *days));
+    page.gauges("swarm_certificate_expiry_days", "Days until a certificate expires", days);
     let is_manager = u64::from(moment.manager.is_some());
     page.number("swarm_node_manager", "Whether this node is a manager", Some(is_manager));
 }
@@ -212,70 +223,4 @@ fn actors(page: &mut MetricFamilies, reports: &[ActorReport]) {
         "Messages that were handled",
         counters(|totals| totals.handled as f64),
     );
-}
-
-/// Families in the order in which they are written.
-#[derive(Default)]
-struct MetricFamilies(Vec<MetricFamily>);
-
-impl MetricFamilies {
-    /// Adds a number without labels, if it is known.
-    fn number(&mut self, name: &str, help: &str, value: Option<u64>) {
-        self.gauges(name, help, value.map(|value| gauge(&[], value as f64)));
-    }
-
-    fn gauges(&mut self, name: &str, help: &str, metrics: impl IntoIterator<Item = Metric>) {
-        self.family(MetricType::GAUGE, name, help, metrics);
-    }
-
-    fn counters(&mut self, name: &str, help: &str, metrics: impl IntoIterator<Item = Metric>) {
-        self.family(MetricType::COUNTER, name, help, metrics);
-    }
-
-    fn family(
-        &mut self,
-        kind: MetricType,
-        name: &str,
-        help: &str,
-        metrics: impl IntoIterator<Item = Metric>,
-    ) {
-        let metrics: Vec<_> = metrics.into_iter().collect();
-        // The encoder refuses a family without metrics.
-        if metrics.is_empty() {
-            return;
-        }
-        let mut family = MetricFamily::default();
-        family.set_name(name.to_owned());
-        family.set_help(help.to_owned());
-        family.set_field_type(kind);
-        family.set_metric(metrics);
-        self.0.push(family);
-    }
-
-    fn text(&self) -> String {
-        TextEncoder::new().encode_to_string(&self.0).expect("every family has a name and a metric")
-    }
-}
-
-fn gauge(labels: &[(&str, &str)], value: f64) -> Metric {
-    let mut metric = Metric::from_label(labels.iter().map(label).collect());
-    let mut gauge = Gauge::default();
-    gauge.set_value(value);
-    metric.set_gauge(gauge);
-    metric
-}
-
-fn counter(labels: &[(&str, &str)], value: f64) -> Metric {
-    let mut metric = Metric::from_label(labels.iter().map(label).collect());
-    let mut counter = Counter::default();
-    counter.set_value(value);
-    metric.set_counter(counter);
-    metric
-}
-
-fn label((name, value): &(&str, &str)) -> LabelPair {
-    let mut label = LabelPair::default();
-    label.set_name((*name).to_owned());
-    label.set_value((*value).to_owned());
-    label
 }

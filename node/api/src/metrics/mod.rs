@@ -6,6 +6,9 @@
 
 mod counts;
 mod exposition;
+mod families;
+pub mod latency;
+mod objects;
 mod process;
 mod server;
 #[cfg(test)]
@@ -13,25 +16,30 @@ mod tests;
 
 use std::{sync::Arc, time::Duration};
 
-use actors_runtime::supervision::{ActorRegistry, Recipient};
+use actors_manager::monitor::SharedRestarts;
+use actors_runtime::{
+    environment::Clock,
+    supervision::{ActorRegistry, Recipient},
+};
 use actors_sessions::dispatcher::DispatcherHandle;
 use actors_state::{
     raft::{GetStatus, Status},
     store::Store,
 };
 use arc_swap::ArcSwapOption;
-use node_transport::socket::ControlClients;
+use node_os::clock::SystemClock;
+use node_transport::{identity::Credentials, socket::ControlClients};
 use protocol::id::{ClusterId, NodeId};
 use tokio::{task::spawn_blocking, time::timeout};
 
-use self::{
-    counts::Counter,
-    exposition::{ManagerMetrics, NodeMetrics},
-    process::ProcessMetrics,
-};
+pub(crate) use self::counts::Counter;
 pub use self::{
     counts::ObjectCounts,
-    server::{Error, Server},
+    server::{Error, NodeHealth, Observable, Server},
+};
+use self::{
+    exposition::{ManagerMetrics, NodeMetrics},
+    process::ProcessMetrics,
 };
 
 /// How long raft and the dispatcher may take to answer. After that, the page omits their metrics;
@@ -47,6 +55,8 @@ pub struct MetricSources {
     pub cluster_id: ClusterId,
     /// The actors of this process.
     pub registry: ActorRegistry,
+    /// The certificates of the node.
+    pub credentials: Option<Arc<Credentials>>,
     /// The sources of a manager; empty on a worker.
     pub manager: Arc<ArcSwapOption<Manager>>,
 }
@@ -58,6 +68,7 @@ pub struct Manager {
     dispatcher: DispatcherHandle,
     clients: ControlClients,
     counter: Counter,
+    restarts: SharedRestarts,
 }
 
 impl Manager {
@@ -67,16 +78,17 @@ impl Manager {
         status: Recipient<GetStatus>,
         dispatcher: DispatcherHandle,
         clients: ControlClients,
+        restarts: SharedRestarts,
     ) -> Self {
-        Self { store, status, dispatcher, clients, counter: Counter::default() }
+        Self { store, status, dispatcher, clients, restarts, counter: Counter::default() }
     }
 
     async fn moment(&self) -> ManagerMetrics {
         let sessions = timeout(RESPONSE_TIMEOUT, self.dispatcher.count_sessions());
         let (status, sessions, counts) =
             tokio::join!(self.status(), sessions, self.counter.count(&self.store));
-        let clients = self.clients.clone();
-        ManagerMetrics { status, sessions: sessions.ok().flatten(), counts, clients }
+        let (clients, restarts) = (self.clients.clone(), self.restarts.load_full());
+        ManagerMetrics { status, sessions: sessions.ok().flatten(), counts, clients, restarts }
     }
 
     async fn status(&self) -> Option<Status> {
@@ -84,9 +96,18 @@ impl Manager {
     }
 }
 
-impl MetricSources {
-    /// Returns a page with the current metrics.
-    pub async fn page(&self) -> String {
+#[tonic::async_trait]
+impl Observable for MetricSources {
+    async fn health(&self) -> NodeHealth {
+        let Some(manager) = self.manager.load_full() else { return NodeHealth::Ready };
+        match timeout(RESPONSE_TIMEOUT, manager.status.send(GetStatus)).await {
+            Ok(Ok(Some(Status { leader: Some(_), .. }))) => NodeHealth::Ready,
+            Ok(_) => NodeHealth::NotReady("this manager knows no leader"),
+            Err(_) => NodeHealth::Unresponsive("raft does not respond"),
+        }
+    }
+
+    async fn page(&self) -> String {
         let manager = match self.manager.load_full() {
             Some(manager) => Some(manager.moment().await),
             None => None,
@@ -94,6 +115,17 @@ impl MetricSources {
         let process = spawn_blocking(ProcessMetrics::read).await.unwrap_or_default();
         let (node_id, cluster_id) = (self.node_id.clone(), self.cluster_id.clone());
         let actors = self.registry.report();
-        exposition::text(&NodeMetrics { node_id, cluster_id, actors, process, manager })
+        let days = |seconds: i64| (seconds - SystemClock.now().seconds) as f64 / 86_400.0;
+        let expiries =
+            self.credentials.iter().flat_map(|it| ["node", "root"].into_iter().zip(it.expiries()));
+        let certificates = expiries.filter_map(|(name, end)| Some((name, days(end?)))).collect();
+        exposition::text(&NodeMetrics {
+            certificates,
+            node_id,
+            cluster_id,
+            actors,
+            process,
+            manager,
+        })
     }
 }

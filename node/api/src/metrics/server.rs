@@ -1,4 +1,4 @@
-//! The HTTP server for Prometheus: one path, one method, and a few short connections.
+//! The HTTP server for Prometheus and health probes: three paths, one method, and a few short connections.
 
 use std::{convert::Infallible, io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -20,7 +20,26 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::MetricSources;
+/// What the server reports about.
+#[tonic::async_trait]
+pub trait Observable: Send + Sync + 'static {
+    /// Returns a page with the current metrics.
+    async fn page(&self) -> String;
+
+    /// Asks the parts of the node, within seconds.
+    async fn health(&self) -> NodeHealth;
+}
+
+/// The state of a node for probes, with the reason.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NodeHealth {
+    /// It is part of a working cluster.
+    Ready,
+    /// It waits for something that a restart would not bring.
+    NotReady(&'static str),
+    /// A part of it hangs.
+    Unresponsive(&'static str),
+}
 
 /// The path of the page.
 const PATH: &str = "/metrics";
@@ -70,7 +89,7 @@ impl Server {
     }
 
     /// Serves until it is dropped. Errors of one connection do not affect others.
-    pub async fn serve(&self, sources: MetricSources) -> Infallible {
+    pub async fn serve(&self, sources: impl Observable) -> Infallible {
         let sources = Arc::new(sources);
         let mut connections = FuturesUnordered::new();
         loop {
@@ -91,10 +110,10 @@ impl Server {
     }
 }
 
-async fn serve_connection(stream: TcpStream, sources: Arc<MetricSources>) {
+async fn serve_connection(stream: TcpStream, sources: Arc<dyn Observable>) {
     let service = tower::service_fn(move |request: Request<_>| {
         let sources = sources.clone();
-        async move { Ok::<_, Infallible>(answer(&request, &sources).await) }
+        async move { Ok::<_, Infallible>(answer(&request, &*sources).await) }
     });
     let mut server = auto::Builder::new(TokioExecutor::new()).http1_only();
     server
@@ -112,10 +131,23 @@ async fn serve_connection(stream: TcpStream, sources: Arc<MetricSources>) {
     }
 }
 
-async fn answer<T>(request: &Request<T>, sources: &MetricSources) -> Response<Full<Bytes>> {
+async fn answer<T>(request: &Request<T>, sources: &dyn Observable) -> Response<Full<Bytes>> {
     let (status, text) = match (request.uri().path(), request.method()) {
         (PATH, &Method::GET) => (StatusCode::OK, sources.page().await),
-        (PATH, _) => (StatusCode::METHOD_NOT_ALLOWED, "only GET is answered\n".to_owned()),
+        (path @ ("/healthz" | "/readyz"), &Method::GET | &Method::HEAD) => {
+            match (path, sources.health().await) {
+                ("/readyz", NodeHealth::NotReady(reason))
+                | (_, NodeHealth::Unresponsive(reason)) => {
+                    (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n"))
+                }
+                (_, NodeHealth::Ready | NodeHealth::NotReady(_)) => {
+                    (StatusCode::OK, "ok\n".to_owned())
+                }
+            }
+        }
+        (PATH | "/healthz" | "/readyz", _) => {
+            (StatusCode::METHOD_NOT_ALLOWED, "only GET is answered\n".to_owned())
+        }
         _ => (StatusCode::NOT_FOUND, format!("metrics are at {PATH}\n")),
     };
     let mut response = Response::new(Full::from(text));

@@ -32,9 +32,10 @@ use tokio::{
 };
 
 use super::{
-    Manager, MetricSources, ObjectCounts, Server,
+    Manager, MetricSources, NodeHealth, ObjectCounts, Observable, Server,
     counts::Counter,
     exposition::{self, ManagerMetrics, NodeMetrics},
+    objects::OBJECTS_MAX,
     process::ProcessMetrics,
 };
 
@@ -50,7 +51,8 @@ impl Read {
     /// of its family, and each family and sample occurs once.
     fn of(page: &str) -> Self {
         let (mut read, mut helped) = (Self::default(), BTreeSet::new());
-        for line in page.lines() {
+        // The library writes the histograms.
+        for line in page.lines().filter(|line| !line.contains("_duration_seconds")) {
             if let Some(rest) = line.strip_prefix("# HELP ") {
                 let (name, help) = rest.split_once(' ').expect("a help has a text");
                 assert!(!help.is_empty() && helped.insert(name.to_owned()), "{line}");
@@ -117,6 +119,7 @@ fn status() -> Status {
 
 fn counts() -> ObjectCounts {
     ObjectCounts {
+        summary: Default::default(),
         index: 40,
         objects: [(Kind::Service, 2), (Kind::Task, 6), (Kind::Node, 3)].into(),
         tasks: [(TaskState::RUNNING, 4), (TaskState::FAILED, 2)].into(),
@@ -141,6 +144,7 @@ fn moment() -> NodeMetrics {
             report("manager/core/raft", 3, 4, 10),
         ],
         process: ProcessMetrics { resident_bytes: Some(1 << 20), open_files: Some(12) },
+        certificates: Vec::new(),
         manager: Some(manager),
     }
 }
@@ -272,10 +276,16 @@ fn with_manager(answers: bool, test: impl AsyncFnOnce(&Store, MetricSources)) {
             raft.recipient(),
             DispatcherHandle::default(),
             ControlClients::default(),
+            Arc::default(),
         );
         let manager = Arc::new(ArcSwapOption::from_pointee(manager));
-        let sources =
-            MetricSources { node_id: "n".into(), cluster_id: "c".into(), registry, manager };
+        let sources = MetricSources {
+            node_id: "n".into(),
+            cluster_id: "c".into(),
+            registry,
+            manager,
+            credentials: None,
+        };
         test(&store, sources).await;
         tree.stop().await;
     });
@@ -316,6 +326,29 @@ fn everything_in_a_view_is_counted() {
         let of = |kind| counts.objects[&kind];
         assert_eq!([Kind::Task, Kind::Node, Kind::Service, Kind::Secret].map(of), [10, 3, 1, 0]);
     });
+}
+
+#[test]
+fn series_of_objects_are_bounded() {
+    let mut counts = counts();
+    let service = |number: usize| protocol::swarm::ServiceSummary {
+        name: number.to_string(),
+        ..Default::default()
+    };
+    counts.summary.services = (0..OBJECTS_MAX + 7).map(service).collect();
+    let manager = Some(ManagerMetrics { counts: Some(counts.into()), ..Default::default() });
+    let page = exposition::text(&NodeMetrics { manager, ..moment() });
+    assert_eq!(page.matches("\nswarm_service_").count(), 4 * OBJECTS_MAX);
+    Read::of(&page).check(r#"swarm_metrics_omitted_objects{kind="service"}"#, 7.0);
+}
+
+#[test]
+fn manager_whose_raft_hangs_is_unresponsive() {
+    for (answers, expected) in
+        [(true, NodeHealth::Ready), (false, NodeHealth::Unresponsive("raft does not respond"))]
+    {
+        with_manager(answers, async |_, sources| assert_eq!(sources.health().await, expected));
+    }
 }
 
 #[test]
@@ -363,6 +396,7 @@ async fn serving() -> SocketAddr {
     let address = server.address();
     assert_ne!(address.port(), 0);
     let sources = MetricSources {
+        credentials: None,
         node_id: "n".into(),
         cluster_id: "c".into(),
         registry: ActorRegistry::default(),

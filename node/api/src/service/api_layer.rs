@@ -28,6 +28,7 @@ use super::{
     status::not_leader,
     status_limit::limit_status,
 };
+use crate::metrics::latency;
 
 /// Something that answers gRPC calls.
 pub type GrpcCalls = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
@@ -86,7 +87,9 @@ impl ApiState {
                 anonymous = Some(client);
             }
         }
+        let timer = latency::time_call(arrival.rpc);
         let response = self.answer(services, &arrival, request).await?;
+        drop(timer);
         // Refusals of anonymous clients must not push other lines out of the log. What succeeds is a join.
         if let Some(client) = anonymous.filter(|_| code_of(&response) == Code::Ok) {
             let unread = &mut Request::default();

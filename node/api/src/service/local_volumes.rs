@@ -1,7 +1,7 @@
 //! `swarm.v1.LocalVolumes`: the leader asks agents through its exec broker.
 
 use actors_manager::control::logic::node;
-use actors_sessions::exec::{ExecBrokerHandle, LocalVolumeError};
+use actors_sessions::exec::{ExecBrokerHandle, QuestionError};
 use protocol::swarm::{
     ListLocalVolumesRequest, ListLocalVolumesResponse, RemoveLocalVolumeRequest,
     RemoveLocalVolumeResponse, local_volumes_server::LocalVolumes,
@@ -38,7 +38,7 @@ impl LocalVolumes for LocalVolumeService {
         match self.broker.remove_volume(&view, request).await {
             Ok(()) => Ok(Response::new(RemoveLocalVolumeResponse {})),
             // Not the code of a manager that does not lead: a repeated call could delete a new volume.
-            Err(LocalVolumeError::Broker(error)) => Err(Status::aborted(error.to_string())),
+            Err(QuestionError::Broker(error)) => Err(Status::aborted(error.to_string())),
             Err(error) => Err(Status::failed_precondition(error.to_string())),
         }
     }

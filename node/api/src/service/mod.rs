@@ -21,6 +21,7 @@ mod listing;
 mod local_volumes;
 mod log_broker;
 mod membership;
+mod monitor;
 mod networks;
 mod operators;
 mod partition;
@@ -52,7 +53,8 @@ use protocol::{
         doubt_server::DoubtServer, exec_broker_server::ExecBrokerServer, exec_server::ExecServer,
         extensions_server::ExtensionsServer, ingress_server::IngressServer,
         local_volumes_server::LocalVolumesServer, networks_server::NetworksServer,
-        updates_server::UpdatesServer, viewer_server::ViewerServer,
+        summaries_server::SummariesServer, updates_server::UpdatesServer,
+        usage_server::UsageServer, viewer_server::ViewerServer,
     },
     wire::{
         ca_server::CaServer, control_server::ControlServer, dispatcher_server::DispatcherServer,
@@ -88,6 +90,7 @@ pub use self::{
     ingress::IngressService,
     log_broker::LogBroker,
     membership::Membership,
+    monitor::MonitorService,
     networks::NetworkService,
     proxy::Proxy,
     raft::Raft,
@@ -168,6 +171,8 @@ pub struct Services {
     pub ingress: IngressService,
     /// Overlay networks of containers.
     pub networks: NetworkService,
+    /// Summaries, and the usage of tasks.
+    pub monitor: MonitorService,
 }
 
 impl Services {
@@ -201,6 +206,8 @@ impl Services {
         Routes::new(limited!(control).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(viewer).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(updates))
+            .add_service(limited!(SummariesServer::new(self.monitor.clone())))
+            .add_service(limited!(UsageServer::new(self.monitor.clone())))
             .add_service(limited!(ExtensionsServer::new(self.control.clone())))
             .add_service(
                 ResourceAllocatorServer::new(self.control.clone())

@@ -3,13 +3,16 @@
 use std::{
     fs::File,
     io::Read,
+    net::SocketAddr,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
+use actors_agent::agent::AgentHandle;
 use actors_runtime::supervision::ActorRegistry;
 use anyhow::{Context, Result, ensure};
-use node_api::service::GrpcCalls;
+use arc_swap::ArcSwapOption;
+use node_api::{metrics::MetricSources, service::GrpcCalls};
 use node_docker_api::{ClusterMember, NodeState};
 use node_executor::executor::docker::ApiChannels;
 use node_os::audit::AuditLog;
@@ -18,7 +21,7 @@ use node_transport::{
     join::arguments::trimmed,
     socket::ControlClients,
 };
-use protocol::unlock_key::UnlockKey;
+use protocol::{unlock_key::UnlockKey, wire::NodeRole};
 use tokio::sync::watch;
 
 use super::{
@@ -48,6 +51,16 @@ pub(crate) struct ProcessLinks {
     pub(crate) audit: AuditLog,
     /// The control socket, if the process serves it in every role. Otherwise a manager does.
     pub(crate) control: Option<SharedControl>,
+    /// The address at which the process serves metrics.
+    pub(crate) metrics: Option<SocketAddr>,
+    /// What metrics and probes read while the node runs.
+    pub(crate) running: Arc<ArcSwapOption<RunningNode>>,
+}
+
+pub(crate) struct RunningNode {
+    pub(crate) sources: MetricSources,
+    pub(crate) agent: AgentHandle,
+    pub(crate) role: watch::Receiver<NodeRole>,
 }
 
 #[derive(Clone)]
@@ -78,6 +91,8 @@ impl ProcessLinks {
             executor: ApiChannels::default(),
             audit: AuditLog::default(),
             control: None,
+            metrics: None,
+            running: Arc::default(),
         })
     }
 

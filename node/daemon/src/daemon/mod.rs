@@ -15,19 +15,17 @@ mod worker_calls;
 
 use std::{
     fs, io,
-    net::SocketAddr,
     path::Path,
     pin::Pin,
-    rc::Rc,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
 
 use actors_agent::agent::AgentHandle;
-use actors_manager::tree;
+use actors_manager::monitor::SharedRestarts;
 use actors_runtime::{
     environment::{Clock, Entropy, Environment},
-    supervision::{ActorRegistry, Address, Tree, TreeFailed},
+    supervision::{ActorRegistry, Address, TreeFailed},
 };
 use actors_security::bootstrap::InitialSettings;
 use actors_sessions::dispatcher::DispatcherHandle;
@@ -37,7 +35,6 @@ use arc_swap::ArcSwapOption;
 use node_api::metrics;
 use node_docker_api::NodeState;
 use node_os::{
-    background::supervise,
     clock::SystemClock,
     thread::{ActorThread, stop_all},
 };
@@ -60,7 +57,7 @@ use tokio::{
 pub use self::removal::Rejected;
 pub(crate) use self::{
     agent::check_local_addresses,
-    links::{ProcessLinks, SharedControl, read_unlock_keys},
+    links::{ProcessLinks, RunningNode, SharedControl, read_unlock_keys},
 };
 use self::{
     agent::{AgentHandles, start_agent},
@@ -93,7 +90,7 @@ pub struct Daemon {
     manager: Option<ManagerRuntime>,
     renewer: Address<Renewer>,
     pub(crate) agent: AgentHandle,
-    /// The threads of the proxy, of the agent, and of the metrics server if it is enabled.
+    /// The threads of the proxy and of the agent.
     threads: Vec<ActorThread>,
     fatal_errors: mpsc::Receiver<anyhow::Error>,
     role: watch::Receiver<NodeRole>,
@@ -120,7 +117,7 @@ struct NodeContext {
     removal: Removal,
     dispatcher_handle: DispatcherHandle,
     sources: metrics::MetricSources,
-    metrics: Option<SocketAddr>,
+    restarts: SharedRestarts,
     /// Whether the next start of a manager forces a new cluster. That start resets it.
     force_new_cluster: AtomicBool,
     needs_new_private_key: watch::Sender<bool>,
@@ -148,10 +145,6 @@ impl Daemon {
         ListenAddresses::clear(state.path())?;
         remove_old_raft_state(state.path())?;
         removal::prepare(state.path(), configuration)?;
-        let metrics = match configuration.listen_metrics {
-            Some(address) => Some(metrics::Server::bind(address).await?),
-            None => None,
-        };
         let environment = environment();
         let folder = state.folder(CERTIFICATES)?;
         let identity = match links.key_access.identity(&folder, &environment.clock.now())? {
@@ -186,6 +179,7 @@ impl Daemon {
             node_id: identity.node_id().clone(),
             cluster_id: identity.cluster_id().clone(),
             registry: context.registry.clone(),
+            credentials: Some(credentials.clone()),
             manager: Arc::new(ArcSwapOption::empty()),
         };
         let node = NodeContext {
@@ -198,21 +192,20 @@ impl Daemon {
             removal,
             dispatcher_handle,
             sources,
-            metrics: metrics.as_ref().map(metrics::Server::address),
+            restarts: SharedRestarts::default(),
             force_new_cluster: configuration.force_new_cluster.into(),
             needs_new_private_key: watch::Sender::default(),
             initial_settings,
             state,
             links,
         };
-        Box::pin(Self::start_parts(node, identity, renewal, metrics, fatal_errors, role)).await
+        Box::pin(Self::start_parts(node, identity, renewal, fatal_errors, role)).await
     }
 
     async fn start_parts(
         node: NodeContext,
         identity: Identity,
         renewal: RenewerDependencies,
-        metrics: Option<metrics::Server>,
         mut fatal_errors: mpsc::Receiver<anyhow::Error>,
         role: watch::Receiver<NodeRole>,
     ) -> Result<Self> {
@@ -231,7 +224,7 @@ impl Daemon {
             },
             None => node.begin_first(identity, &mut fatal_errors).await,
         };
-        let (manager, (mut threads, AgentHandles { renewer, agent })) = match (manager, early) {
+        let (manager, (threads, AgentHandles { renewer, agent })) = match (manager, early) {
             (Ok(manager), Some(agent)) => (manager, agent),
             (Ok(manager), None) => (manager, start_agent(&node, node_id, renewal).await?),
             (Err(error), early) => {
@@ -239,7 +232,11 @@ impl Daemon {
                 return Err(error);
             }
         };
-        threads.extend(node.start_metrics(metrics).await?);
+        node.links.running.store(Some(Arc::new(RunningNode {
+            sources: node.sources.clone(),
+            agent: agent.clone(),
+            role: role.clone(),
+        })));
         Ok(Self { node, manager, renewer, agent, threads, fatal_errors, role })
     }
 
@@ -293,6 +290,7 @@ impl Daemon {
             }
         };
         let outcome = run.await;
+        node.links.running.store(None);
         node.links.node_state.send_replace(NodeState::Changing);
         node.stop_agent(threads).await.and(outcome)
     }
@@ -345,28 +343,12 @@ impl NodeContext {
             .context("node identity files missing: restore certificates/ and raft/ from one backup")
     }
 
-    /// Starts the thread that serves metrics, if they are enabled.
-    async fn start_metrics(&self, server: Option<metrics::Server>) -> Result<Option<ActorThread>> {
-        let Some(server) = server else { return Ok(None) };
-        let (sources, lost) = (self.sources.clone(), on_lost(&self.context));
-        let started = ActorThread::start_detaching("metrics", async move || {
-            let tree = Tree::root("metrics", tree::AGENT, sources.registry.clone(), lost);
-            let server = Rc::new(server);
-            supervise(&tree, "server", move || {
-                let (server, sources) = (server.clone(), sources.clone());
-                async move { server.serve(sources).await }
-            });
-            (tree, ())
-        });
-        Ok(Some(started.await.context("cannot start metrics thread")?.0))
-    }
-
     /// Starts the manager if the certificate has that role. Otherwise deletes the raft state.
     async fn start_manager(&self, identity: Identity) -> Result<Option<ManagerRuntime>> {
         let role = identity.subject().role;
         if role == NodeRole::Worker {
             self.remove_raft_state()?;
-            let metrics = self.metrics;
+            let metrics = self.links.metrics;
             let control_api = self.links.control.as_ref().map(|control| control.path.clone());
             ListenAddresses { metrics, control_api, remote_api: None }.write(self.state.path())?;
             return Ok(None);

@@ -1,8 +1,8 @@
-//! The background tasks of a manager that concern other nodes, and their threads.
+//! The background tasks of a manager that concern other nodes or watch the cluster, and their threads.
 
 use std::{net::IpAddr, rc::Rc};
 
-use actors_manager::tree;
+use actors_manager::{monitor::ServiceMonitor, tree};
 use actors_runtime::supervision::{Recipient, Tree};
 use actors_state::{raft::DeliveryReport, store::Store};
 use anyhow::{Context, Result};
@@ -47,9 +47,14 @@ impl PeerTasks {
         let (transport, ()) = transport.await.context("cannot start transport thread")?;
         let (registry, lost) = (context.registry.clone(), on_lost(context));
         let (clock, remotes) = (context.environment.clock.clone(), node.remotes.clone());
+        let restarts = node.restarts.clone();
         let peers = ActorThread::start_detaching("peers", async move || {
             let tree = Tree::root("peers", tree::CORE, registry, lost);
             let directory = announcer.directory.clone();
+            tree.child_with_address("service-monitor", {
+                let (store, group, now) = (store.clone(), directory.group().clone(), clock.now());
+                move |_, own| ServiceMonitor::new(&store, group.clone(), restarts.clone(), now, own)
+            });
             supervise(&tree, "announcer", move || announcer.clone().run());
             supervise(&tree, "key-keeper", move || keys.clone().run());
             supervise(&tree, "gossip-relay", {

@@ -1,6 +1,7 @@
 //! The process of `swarmd`: its node, and the sockets that also answer while that has no cluster. Requests
 //! unlock it, and with `--idle` create, join and leave a cluster.
 
+mod probes;
 mod service;
 mod settings;
 mod sockets;
@@ -58,6 +59,7 @@ pub async fn run(
 ) -> Result<()> {
     let mut links = ProcessLinks::open(configuration)?;
     let (sender, requests) = mpsc::channel(1);
+    let probes = probes::start(configuration, &mut links).await?;
     let audit_thread = start_audit_log(configuration, &mut links).await?;
     let local_node = audited(service::local_node(sender, configuration.idle), links.audit.clone());
     let mut sockets = ProcessSockets::open(configuration, &mut links, local_node).await?;
@@ -66,14 +68,14 @@ pub async fn run(
     let until = async {
         tokio::select! {
             biased;
-            () = shutdown => {}
+            () = shutdown => drop(sd_notify::notify(&[sd_notify::NotifyState::Stopping])),
             error = sockets.failure() => failure = Err(error),
         }
     };
     let outcome = Box::pin(node.run(until)).await;
     sockets.close().await;
     timeout(AUDIT_FLUSH_TIMEOUT, node.links.audit.flush()).await.ok();
-    stop_all(vec![audit_thread], AUDIT_FLUSH_TIMEOUT).await;
+    stop_all(probes.into_iter().chain([audit_thread]).collect(), AUDIT_FLUSH_TIMEOUT).await;
     outcome.and(failure)
 }
 
@@ -249,7 +251,7 @@ impl NodeLifecycle {
     /// Says why the node does not run, and where its control socket is.
     fn announce(&self, reason: NodeState) -> Result<()> {
         let control_api = self.links.control.as_ref().map(|control| control.path.clone());
-        ListenAddresses { control_api, ..ListenAddresses::default() }
+        ListenAddresses { control_api, metrics: self.links.metrics, remote_api: None }
             .write(self.links.state.path())?;
         self.links.node_state.send_replace(reason);
         Ok(())

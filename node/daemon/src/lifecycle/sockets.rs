@@ -2,8 +2,15 @@
 //! locked start the control socket.
 
 use std::{
+    fs::{self, Permissions},
     future::pending,
-    os::{fd::AsFd, unix::net::UnixListener},
+    os::{
+        fd::AsFd,
+        unix::{
+            fs::{PermissionsExt, lchown},
+            net::UnixListener,
+        },
+    },
     path::{self, Path},
     time::Duration,
 };
@@ -12,6 +19,7 @@ use actors_manager::tree;
 use actors_runtime::supervision::Tree;
 use anyhow::{Context, Result, anyhow, bail};
 use futures_util::{FutureExt, future::BoxFuture};
+use nix::unistd::Group;
 use node_api::service::{GrpcCalls, serve_socket_with};
 use node_docker_api::NodeState;
 use node_executor::executor::docker::EngineAddress;
@@ -119,14 +127,25 @@ async fn bind_docker_api(path: &Path, configuration: &Configuration) -> Result<C
     if is_engine || is_same(&configuration.listen_control_api) {
         bail!("Docker API socket {shown} is that of the engine or the control socket: {advice}");
     }
-    ControlSocket::bind(path).await.map_err(|error| match error {
+    let socket = ControlSocket::bind(path).await.map_err(|error| match error {
         socket::Error::InUse { .. } | socket::Error::NoSocket { .. } => {
             anyhow!("Docker API socket {shown} is in use or is not a socket: {advice}")
         }
         socket::Error::Refused { source, .. } => {
             anyhow!("cannot create Docker API socket {shown}: {source}")
         }
-    })
+    })?;
+    if let Some(name) = &configuration.docker_api_group {
+        share(path, name).with_context(|| format!("cannot use --docker-api-group {name}"))?;
+    }
+    Ok(socket)
+}
+
+/// Lets the members of a group connect to a socket.
+fn share(socket: &Path, group: &str) -> Result<()> {
+    let group = Group::from_name(group)?.context("no such group: create it with groupadd")?;
+    lchown(socket, None, Some(group.gid.as_raw()))?;
+    Ok(fs::set_permissions(socket, Permissions::from_mode(0o660))?)
 }
 
 async fn serve_control(

@@ -8,12 +8,16 @@ mod payloads;
 pub mod process;
 #[cfg(test)]
 mod tests;
+mod usage;
 mod volumes;
 
 use std::{collections::BTreeSet, rc::Rc};
 
 use actors_agent::{
-    agent::traits::{Controller, Executor, ExecutorError, NetworkChannels, NodeStorage, Payloads},
+    agent::traits::{
+        Controller, Executor, ExecutorError, MeteredTask, NetworkChannels, NodeStorage, Payloads,
+        UsageFuture,
+    },
     published_ports::{callers::RelayCallers, table::RouteTable},
 };
 use clap::ValueEnum;
@@ -113,6 +117,10 @@ impl Executor for NodeExecutor {
             let (machine, csi_info) = join(machine, volumes.cluster.describe()).await;
             Ok(wire::NodeDescription { csi_info, ..machine? })
         })
+    }
+
+    fn measure(&self, tasks: Vec<MeteredTask>) -> Option<UsageFuture> {
+        Some(Box::pin(usage::measure(tasks)))
     }
 
     fn storage(&self) -> Option<Rc<dyn NodeStorage>> {

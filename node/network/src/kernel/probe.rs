@@ -17,7 +17,7 @@ use crate::logic::{
 };
 
 /// Uses every feature that routers need. That also loads their kernel modules.
-pub(crate) fn probe() -> io::Result<()> {
+pub fn probe() -> io::Result<()> {
     if !nix::unistd::geteuid().is_root() {
         return Err(io::Error::other("swarmd does not run as root"));
     }

@@ -12,12 +12,15 @@ mod view;
 use std::{
     fmt::Write as _,
     io::Write,
+    net::Ipv4Addr,
     path::{Path, PathBuf},
 };
 
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::{ArgAction, Args, value_parser};
 use node_daemon::{configuration::Configuration, state_directory::TASKS};
+use swarm_client::Client;
+use swarm_ui::Dashboard;
 
 pub(crate) use self::swarm::connect;
 use self::{
@@ -150,12 +153,17 @@ async fn try_out(
     let channel = swarm.channel().await?;
     let mut services = SampleServices::new(channel.clone());
     let sample = ports.as_ref().map(|ports| sample::spec(ports, options.replicas)).transpose()?;
-    let welcome = welcome(swarm.nodes(), options, container.as_ref());
+    let dashboard = Box::pin(dashboard(swarm.nodes())).await?;
+    let welcome = welcome(swarm.nodes(), options, container.as_ref(), &dashboard.url());
     // A closed standard output is not a reason to stop.
     std::io::stdout().write_all(welcome.as_bytes()).ok();
     let watched = async {
         let base = ports.as_ref().map(SamplePorts::base);
-        match Box::pin(view::follow(channel, base)).await {}
+        futures_util::future::join(
+            Box::pin(view::follow(channel, base)),
+            Box::pin(dashboard.serve()),
+        )
+        .await;
     };
     tokio::pin!(watched);
     let socket = swarm.nodes()[0].socket().to_owned();
@@ -201,7 +209,22 @@ async fn shown(
     }
 }
 
-fn welcome(nodes: &[DevNode], options: &Options, container: Option<&ContainerSample>) -> String {
+/// Binds a dashboard that works as long as one manager does.
+async fn dashboard(nodes: &[DevNode]) -> Result<Dashboard> {
+    let mut managers = Vec::new();
+    for node in nodes {
+        // Workers have no socket.
+        managers.extend(Client::open(node.socket(), true).await);
+    }
+    Ok(Dashboard::bind((Ipv4Addr::LOCALHOST, 0).into(), managers).await?)
+}
+
+fn welcome(
+    nodes: &[DevNode],
+    options: &Options,
+    container: Option<&ContainerSample>,
+    dashboard: &str,
+) -> String {
     let name = sample::NAME;
     let mut what = String::new();
     if options.sample {
@@ -220,7 +243,7 @@ fn welcome(nodes: &[DevNode], options: &Options, container: Option<&ContainerSam
     let tries = tries(nodes, options, container).join("\n  ");
     format!(
         "A swarm of {size}{what}.\n{who}Try in another terminal:\n\n  {tries}\n\n\
-         Ctrl-C ends it; nothing is kept.\n\n"
+         Dashboard: {dashboard}\n\nCtrl-C ends it; nothing is kept.\n\n"
     )
 }
 

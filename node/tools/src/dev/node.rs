@@ -184,6 +184,9 @@ impl ChildProcess {
         let program = std::env::current_exe().context("the own program cannot be found")?;
         let listens = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let mut command = Command::new(program);
+        for name in crate::variables::names() {
+            command.env_remove(name);
+        }
         command
             .arg(format!("--listen-remote-api={listens}"))
             .args(words)

@@ -141,7 +141,7 @@ async fn fetch_verified_root(
 }
 
 /// Downloads the root certificate from an unverified manager. The caller has to check its digest.
-async fn download_root(
+pub async fn download_root(
     address: &str,
     clock: &dyn Clock,
 ) -> Result<(Bytes, Option<ClockSkew>), Error> {

@@ -14,6 +14,11 @@ pub struct AgentHandle {
 }
 
 impl AgentHandle {
+    /// Whether a leader has registered the current session.
+    pub async fn has_session(&self) -> bool {
+        self.session.send(HasSession).await.unwrap_or(false)
+    }
+
     /// Ends the session and removes all tasks, as after the removal of the node. The manager selector
     /// then gets `SessionUpdate::Removed`. A repetition does no harm.
     pub async fn leave(&self) {
@@ -32,5 +37,17 @@ impl Handler<LeaveCluster> for Session {
 
     fn handle(&mut self, _: LeaveCluster, ctx: &mut Self::Context) {
         self.step(SessionEvent::Left, ctx);
+    }
+}
+
+#[derive(Debug, Message)]
+#[rtype(result = "bool")]
+struct HasSession;
+
+impl Handler<HasSession> for Session {
+    type Result = bool;
+
+    fn handle(&mut self, _: HasSession, _: &mut Self::Context) -> bool {
+        self.sessions.is_registered()
     }
 }

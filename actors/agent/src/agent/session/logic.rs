@@ -159,6 +159,10 @@ impl SessionMachine {
         }
     }
 
+    pub(super) fn is_registered(&self) -> bool {
+        self.phase == SessionPhase::Registered
+    }
+
     fn open(&mut self, description: Option<Box<wire::NodeDescription>>) -> Vec<Command> {
         self.phase = SessionPhase::Opening;
         self.description.clone_from(&description);

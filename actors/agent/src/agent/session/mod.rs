@@ -223,7 +223,8 @@ impl Session {
             Command::FollowExecs => {
                 let tasks = self.shared.controllers.clone();
                 let storage = self.shared.dependencies.executor.storage();
-                let followed = follow_execs(self.active().manager.clone(), tasks, storage);
+                let usage = self.shared.usage.clone();
+                let followed = follow_execs(self.active().manager.clone(), tasks, storage, usage);
                 let work = AbortOnDrop::spawn(ctx, followed, |_: &mut Self, (), _| {});
                 self.active().executing = Some(work);
             }

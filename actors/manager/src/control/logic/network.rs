@@ -100,7 +100,7 @@ fn in_use(id: &str, kind: &str, user: &str) -> Error {
 
 /// The networks of a service. Old clients set them in a field of their own.
 #[expect(deprecated, reason = "the field of old clients")]
-fn networks(spec: &ServiceSpec) -> &[NetworkAttachmentConfig] {
+pub(crate) fn networks(spec: &ServiceSpec) -> &[NetworkAttachmentConfig] {
     let of_tasks = spec.task.as_ref().map_or(&[][..], |task| &task.networks);
     if of_tasks.is_empty() { &spec.networks } else { of_tasks }
 }

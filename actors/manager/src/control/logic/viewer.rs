@@ -104,13 +104,16 @@ impl Redact for wire::VolumeAccessMode {
     }
 }
 
-/// The cause of an error can quote a health check, a variable or the options of a mount.
+/// Removes the cause from the error of a task. It can quote a health check, a variable or the options of a mount.
+pub fn redact_error(error: &mut String) {
+    let prefix = ["task: ", "dockerexec: "].into_iter().find(|it| error.starts_with(it));
+    let start = prefix.map_or(0, str::len);
+    error.truncate(error[start..].find([':', '"']).map_or(error.len(), |end| start + end));
+}
+
 impl Redact for wire::TaskStatus {
     fn redact(&mut self) {
-        let prefix = ["task: ", "dockerexec: "].into_iter().find(|it| self.err.starts_with(it));
-        let start = prefix.map_or(0, str::len);
-        let end = self.err[start..].find([':', '"']).map_or(self.err.len(), |end| start + end);
-        self.err.truncate(end);
+        redact_error(&mut self.err);
     }
 }
 

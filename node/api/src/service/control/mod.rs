@@ -75,7 +75,9 @@ impl Control {
         change: impl FnOnce(&mut Transaction) -> Result<(), Error> + Send + 'static,
     ) -> Result<View, Status> {
         let store = &self.leadership.store;
+        let start = tokio::time::Instant::now();
         store.transact(change).await.map_err(|error| transaction_error(&error))?;
+        crate::metrics::latency::RAFT_COMMITS.observe(start.elapsed().as_secs_f64());
         Ok(store.view())
     }
 

@@ -187,6 +187,11 @@ impl World {
             certificates: CaService::new(leadership.clone(), "n1".into(), end.clone()),
             watch: Watch::new(store.clone(), raft.recipient(), end.clone()),
             diagnostics: Diagnostics::new(registry),
+            monitor: super::MonitorService::new(
+                leadership.clone(),
+                Default::default(),
+                Default::default(),
+            ),
             raft: super::Raft::new(directory.clone(), raft.recipient()),
             membership: Membership::new(
                 store.clone(),

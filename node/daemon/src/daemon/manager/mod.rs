@@ -163,8 +163,7 @@ impl ManagerRuntime {
             store: store.clone(),
             ip: listeners.port.address().ip(),
         };
-        let background = tasks.start(node).await?;
-        let threads = vec![log, core, loops];
+        let (background, threads) = (tasks.start(node).await?, vec![log, core, loops]);
         Ok(Self { listeners, store, raft, tls, directory, removed, threads, background })
     }
 
@@ -188,6 +187,7 @@ impl ManagerRuntime {
             leadership.status.clone(),
             dispatcher_handle.clone(),
             clients.clone(),
+            node.restarts.clone(),
         );
         sources.manager.store(Some(Arc::new(source)));
         let Self {
@@ -255,7 +255,7 @@ async fn bind_listeners(node: &NodeContext) -> Result<(Option<ControlSocket>, Re
     let addresses = ListenAddresses {
         remote_api: Some(port.address()),
         control_api: path::absolute(&configuration.listen_control_api).ok(),
-        metrics: node.metrics,
+        metrics: node.links.metrics,
     };
     addresses.write(state.path())?;
     Ok((socket, port))

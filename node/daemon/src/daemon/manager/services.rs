@@ -98,6 +98,11 @@ impl ManagerRuntime {
             advisor: Advisor::new(leadership.clone(), clock),
             watch: Watch::new(store.clone(), raft.recipient(), end.clone()),
             certificates: CaService::new(leadership.clone(), node_id.clone(), end.clone()),
+            monitor: service::MonitorService::new(
+                leadership.clone(),
+                handle.exec_broker().clone(),
+                node.restarts.clone(),
+            ),
             diagnostics: Diagnostics::new(context.registry.clone()),
             raft: service::Raft::new(self.directory.clone(), raft.recipient()),
             membership: Membership::new(

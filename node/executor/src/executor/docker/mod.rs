@@ -235,11 +235,24 @@ impl EngineObstacle {
     pub(super) async fn get(&self) -> Option<String> {
         let is_node =
             self.0.described.borrow().as_ref().is_some_and(|(_, it)| description::is_node(it));
-        match is_node {
-            // Its own overlay networks have the same VXLAN IDs.
-            true => Some("its Docker engine is in swarm mode".to_owned()),
-            false => overlay::engine_obstacle(&self.0.config.engine).await,
-        }
+        obstacle(is_node, &self.0.config.engine).await
+    }
+}
+
+/// Returns the version of an engine, and why its containers cannot have overlay networks.
+pub async fn check_engine(address: &EngineAddress) -> Result<(String, Option<String>), String> {
+    let description = ask_description(Rc::new(Engine::new(address.clone())))
+        .await
+        .map_err(|error| error.to_string())?;
+    let obstacle = obstacle(description::is_node(&description), address).await;
+    Ok((description.engine.unwrap_or_default().engine_version, obstacle))
+}
+
+async fn obstacle(is_node: bool, address: &EngineAddress) -> Option<String> {
+    match is_node {
+        // Its own overlay networks have the same VXLAN IDs.
+        true => Some("its Docker engine is in swarm mode".to_owned()),
+        false => overlay::engine_obstacle(address).await,
     }
 }
 

@@ -156,6 +156,12 @@ impl ProcessExecutor {
         Self { shared: Rc::new(shared), hierarchies: OnceCell::new() }
     }
 
+    /// Describes the control groups, or says why a controller cannot be used.
+    pub fn check_cgroups(&self) -> Result<String, String> {
+        let found = CgroupHierarchies::find(&self.shared.config.control_group_parent);
+        found.missing.values().next().cloned().map_or_else(|| Ok(found.describe()), Err)
+    }
+
     /// Returns the local volumes of processes.
     pub(super) fn volumes(&self) -> ProcessVolumes {
         let Config { folder, volume_folder, .. } = &self.shared.config;

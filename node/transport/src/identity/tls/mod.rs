@@ -73,6 +73,13 @@ impl Credentials {
         self.tls_info.subscribe()
     }
 
+    /// Returns when the certificate of this node and its first root expire, in seconds since 1970.
+    pub fn expiries(&self) -> [Option<i64>; 2] {
+        [self.certified.load().cert.first(), self.trusted.load().first()].map(|der| {
+            Some(super::certificate::parse_der(der?).ok()?.validity().not_after.timestamp())
+        })
+    }
+
     fn tell(&self) {
         // Two threads may replace certificate and roots at once. The last update contains the newest of both.
         self.tls_info.send_modify(|info| {

@@ -1,0 +1,81 @@
+//! Counts restarts: new tasks in the place of one that has ended by itself or was lost. Only managers can, because
+//! the new task often runs on another node.
+
+use actors_loops::orchestrator::{
+    instance::Instance,
+    task::{creation_order, is_job},
+};
+use actors_state::store::{StoreEvent, View};
+use imbl::OrdMap;
+use prost_types::Timestamp;
+use protocol::{
+    id::ServiceId,
+    objects::{Service, Task, TaskState},
+};
+
+use super::is_lost;
+
+/// The restarts of each service. A clone is cheap.
+#[derive(Clone, Default)]
+pub struct RestartCounts(OrdMap<ServiceId, ServiceRestarts>);
+
+#[derive(Clone, Default)]
+struct ServiceRestarts {
+    total: u64,
+    instances: OrdMap<Instance, u64>,
+}
+
+impl RestartCounts {
+    /// The restarts of all tasks of a service.
+    pub fn of_service(&self, id: &str) -> u64 {
+        self.0.get(&ServiceId::from(id)).map_or(0, |restarts| restarts.total)
+    }
+
+    /// The restarts in the slot of a task, or on its node.
+    pub(crate) fn of_task(&self, view: &View, task: &Task) -> u64 {
+        let count = self.0.get(&task.service_id).and_then(|restarts| {
+            restarts.instances.get(&Instance::of(view.service(&task.service_id)?, task))
+        });
+        count.copied().unwrap_or(0)
+    }
+
+    /// Counts the restarts among the tasks that were created after `since`.
+    pub(crate) fn record(&mut self, event: &StoreEvent, since: Timestamp) {
+        let StoreEvent::Committed { view, changes } = event else {
+            let counts = self.0.clone().into_iter();
+            self.0 = counts.filter(|(id, _)| event.view().service(id).is_some()).collect();
+            return;
+        };
+        for (id, _) in changes.services.iter().filter(|(_, change)| change.after.is_none()) {
+            self.0.remove(id);
+        }
+        let is_new = |task: &Task| task.meta.created_at.unwrap_or(since).seconds >= since.seconds;
+        for change in changes.tasks.values().filter(|change| change.is_creation_or_removal()) {
+            let Some(task) = change.latest() else { continue };
+            let Some(service) = view.service(&task.service_id) else { continue };
+            let instance = Instance::of(service, task);
+            let tasks = instance.tasks(view, &service.id);
+            if let Some(restarts) = self.0.get_mut(&service.id).filter(|_| tasks.is_empty()) {
+                restarts.instances.remove(&instance);
+            }
+            let earlier = tasks.into_iter().filter(|it| creation_order(it) < creation_order(task));
+            let previous = earlier.max_by_key(|it| creation_order(it));
+            if change.before.is_none()
+                && is_new(task)
+                && previous.is_some_and(|it| needs_restart(view, service, it))
+            {
+                let restarts = self.0.entry(service.id.clone()).or_default();
+                restarts.total += 1;
+                *restarts.instances.entry(instance).or_default() += 1;
+            }
+        }
+    }
+}
+
+fn needs_restart(view: &View, service: &Service, task: &Task) -> bool {
+    match task.status.state {
+        TaskState::FAILED | TaskState::REJECTED | TaskState::ORPHANED => true,
+        TaskState::COMPLETE => !is_job(service),
+        state => state <= TaskState::RUNNING && is_lost(view, task),
+    }
+}

@@ -1,0 +1,164 @@
+//! The services and nodes of a view, with the counts of their tasks.
+
+use std::collections::BTreeMap;
+
+use actors_loops::orchestrator::{
+    instance::tasks_beside,
+    task::{creation_order, is_current, is_global, is_job},
+    updater::outdated,
+};
+use actors_state::{raft::Status, store::View};
+use protocol::{
+    objects::{Node, Service, Task, TaskState},
+    swarm::{ClusterSummary, MemberSummary, NodeSummary, RaftSummary, ServiceSummary},
+    wire::{service_spec::Mode, task_spec::Runtime},
+};
+
+use super::{is_active, is_running, networks, shortened};
+use crate::control::logic::{network, service_status};
+
+const STACK_LABEL: &str = "com.docker.stack.namespace";
+
+#[derive(Default)]
+struct TaskTally<'v> {
+    running: u64,
+    waiting: u64,
+    completed: u64,
+    newest_error: Option<&'v Task>,
+}
+
+/// Summarizes what is in the store: not raft and the restarts. Reads all tasks.
+pub fn summarize(view: &View) -> ClusterSummary {
+    let mut nodes = BTreeMap::from_iter(view.nodes().map(|node| (&node.id, of_node(node))));
+    let mut services =
+        BTreeMap::from_iter(view.services().map(|it| (&it.id, (it, TaskTally::default()))));
+    for task in view.tasks() {
+        if let Some(node) = nodes.get_mut(&task.node_id) {
+            node.tasks += u64::from(is_active(task));
+            let holds_resources =
+                (TaskState::ASSIGNED..=TaskState::RUNNING).contains(&task.status.state);
+            if let Some(reserved) = task
+                .spec
+                .resources
+                .as_ref()
+                .and_then(|it| it.reservations.as_ref())
+                .filter(|_| holds_resources)
+            {
+                node.reserved_nano_cpus =
+                    node.reserved_nano_cpus.saturating_add(reserved.nano_cpus);
+                node.reserved_memory_bytes =
+                    node.reserved_memory_bytes.saturating_add(reserved.memory_bytes);
+            }
+        }
+        let service = services.get_mut(&task.service_id);
+        let Some((service, tally)) = service.filter(|(it, _)| is_current(it, task)) else {
+            continue;
+        };
+        tally.running += u64::from(is_running(view, task));
+        tally.waiting += u64::from(is_active(task) && task.status.state < TaskState::RUNNING);
+        tally.completed += u64::from(is_job(service) && task.status.state == TaskState::COMPLETE);
+        if !task.status.err.is_empty()
+            && tally.newest_error.is_none_or(|it| creation_order(it) < creation_order(task))
+            && !has_recovered(view, task)
+        {
+            tally.newest_error = Some(task);
+        }
+    }
+    let mut nodes = Vec::from_iter(nodes.into_values());
+    nodes.sort_by(|left, right| left.name.cmp(&right.name));
+    let mut services =
+        Vec::from_iter(services.values().map(|(it, tally)| of_service(view, it, tally)));
+    services.sort_by(|left, right| left.name.cmp(&right.name));
+    ClusterSummary { services, nodes, networks: networks::summarize(view), ..Default::default() }
+}
+
+/// Whether a later task in the place of this one has run without failing.
+fn has_recovered(view: &View, task: &Task) -> bool {
+    let has_run = |it: &Task| it.running_since != 0 && it.status.err.is_empty();
+    tasks_beside(view, task)
+        .iter()
+        .any(|it| creation_order(it) > creation_order(task) && has_run(it))
+}
+
+/// The name that people know a node by.
+pub(super) fn node_name(node: &Node) -> &str {
+    [node.name(), node.hostname()]
+        .into_iter()
+        .find(|name| !name.is_empty())
+        .unwrap_or(node.id.as_str())
+}
+
+fn of_node(node: &Node) -> NodeSummary {
+    let resources = node.description.as_ref().and_then(|it| it.resources.as_ref());
+    NodeSummary {
+        id: node.id.to_string(),
+        name: shortened(node_name(node)),
+        role: node.role,
+        status: Some(node.status.clone()),
+        availability: node.spec.availability().as_str_name().to_lowercase(),
+        labels: node.spec.annotations.as_ref().map(|it| it.labels.clone()).unwrap_or_default(),
+        nano_cpus: resources.map_or(0, |it| it.nano_cpus),
+        memory_bytes: resources.map_or(0, |it| it.memory_bytes),
+        disk_error: shortened(node.disk_error().unwrap_or_default()),
+        ..NodeSummary::default()
+    }
+}
+
+fn of_service(view: &View, service: &Service, tally: &TaskTally<'_>) -> ServiceSummary {
+    let desired = match &service.spec.mode {
+        Some(Mode::Replicated(mode)) => mode.replicas,
+        Some(Mode::ReplicatedJob(job)) => job.total_completions,
+        Some(Mode::Global(_) | Mode::GlobalJob(_)) | None => {
+            service_status::count(view, service.id.as_str()).desired_tasks + tally.completed
+        }
+    };
+    let image = match service.task_spec().and_then(|spec| spec.runtime.as_ref()) {
+        Some(Runtime::Container(container)) => shortened(&container.image),
+        Some(Runtime::Attachment(_) | Runtime::Generic(_)) | None => String::new(),
+    };
+    let error = match tally.newest_error {
+        Some(task) if service.allocation_error.is_empty() => &task.status.err,
+        Some(_) | None => &service.allocation_error,
+    };
+    let stack = service.spec.annotations.as_ref().and_then(|it| it.labels.get(STACK_LABEL));
+    let is_updating = service.update_status.as_ref().is_some_and(|it| it.completed_at.is_none());
+    let networks = network::networks(&service.spec).iter();
+    ServiceSummary {
+        id: service.id.to_string(),
+        name: service.name().to_owned(),
+        stack: stack.map(|name| shortened(name)).unwrap_or_default(),
+        image,
+        is_global: is_global(service),
+        is_job: is_job(service),
+        desired,
+        running: tally.running,
+        waiting: tally.waiting,
+        completed: tally.completed,
+        restarts: 0,
+        update: service.update_status.clone(),
+        outdated: if is_updating { outdated(view, &service.id).count() as u64 } else { 0 },
+        error: shortened(error),
+        ports: service.endpoint.as_ref().map(|it| it.ports.clone()).unwrap_or_default(),
+        network_ids: networks.map(|network| network.target.clone()).collect(),
+    }
+}
+
+/// The raft group as one member knows it.
+pub fn of_raft(status: &Status) -> RaftSummary {
+    let members = status.members.iter().map(|member| MemberSummary {
+        node_id: member.node_id.clone(),
+        address: member.address.clone(),
+        is_leader: status.leader == Some(member.raft_id),
+        is_voter: status.voters.contains(&member.raft_id),
+        is_reachable: member.raft_id == status.raft_id
+            || status.reachable.contains(&member.raft_id),
+        is_local: member.raft_id == status.raft_id,
+    });
+    RaftSummary {
+        term: status.term,
+        last_index: status.last,
+        committed_index: status.committed,
+        applied_index: status.applied,
+        members: members.collect(),
+    }
+}

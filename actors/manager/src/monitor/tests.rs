@@ -1,0 +1,141 @@
+//! Tests of the counts, over a series of changes.
+
+use std::sync::Arc;
+
+use actors_state::store::{StoreEvent, Transaction, View};
+use prost_types::Timestamp;
+use protocol::{
+    objects::{Node, Object, Service, Task, TaskState, TaskStatus},
+    swarm::ListTaskSummariesRequest,
+    wire::{self, node_status::State, service_spec::Mode},
+};
+
+use super::logic::{outages::OutageDetector, restarts::RestartCounts, summary::summarize, tasks};
+
+#[derive(Default)]
+struct Observed {
+    view: View,
+    detector: OutageDetector,
+    restarts: RestartCounts,
+    outages: usize,
+}
+
+impl Observed {
+    fn new() -> Self {
+        let mut observed = Self::default();
+        observed.node(State::Ready);
+        observed.scale(2);
+        observed.task("a", 1, TaskState::RUNNING);
+        observed.task("b", 2, TaskState::RUNNING);
+        observed
+    }
+
+    fn write(&mut self, object: Object) {
+        let mut tx = Transaction::begin(&self.view);
+        tx.create(object.clone()).or_else(|_| tx.update(object)).unwrap();
+        let sealed = tx.seal(self.view.index() + 1, Timestamp::default());
+        self.view = sealed.view.clone();
+        let event = StoreEvent::Committed { view: sealed.view, changes: Arc::new(sealed.changes) };
+        self.restarts.record(&event, Timestamp::default());
+        self.outages += self.detector.record(&event).len();
+    }
+
+    fn node(&mut self, state: State) {
+        let mut node = self
+            .view
+            .nodes()
+            .next()
+            .map_or(Node { id: "n".into(), ..wire::Node::default().into() }, |it| Node::clone(it));
+        node.status.set_state(state);
+        self.write(node.into());
+    }
+
+    fn scale(&mut self, replicas: u64) {
+        let mode = Some(Mode::Replicated(wire::ReplicatedService { replicas }));
+        let spec = wire::ServiceSpec { mode, ..Default::default() }.into();
+        let old = self
+            .view
+            .services()
+            .next()
+            .map_or(wire::Service::default().into(), |it| Service::clone(it));
+        self.write(Service { id: "s".into(), spec, ..old }.into());
+    }
+
+    fn task(&mut self, id: &str, slot: u64, state: TaskState) {
+        let old = self.view.task(&id.into()).map(|it| Task::clone(it)).unwrap_or_default();
+        let err = if state == TaskState::FAILED { "exit" } else { "" }.into();
+        let old = Task { running_since: (state == TaskState::RUNNING).into(), ..old };
+        let status = TaskStatus { state, err, ..TaskStatus::default() };
+        self.write(
+            Task {
+                id: id.into(),
+                service_id: "s".into(),
+                node_id: "n".into(),
+                slot,
+                status,
+                ..old
+            }
+            .into(),
+        );
+    }
+}
+
+#[test]
+fn outage_is_reported_once_and_only_for_a_service_that_needs_tasks() {
+    let mut cluster = Observed::new();
+    cluster.task("a", 1, TaskState::FAILED);
+    assert_eq!(cluster.outages, 0);
+    cluster.task("b", 2, TaskState::FAILED);
+    cluster.task("c", 2, TaskState::REJECTED);
+    cluster.scale(3);
+    assert_eq!(cluster.outages, 1);
+    cluster.task("d", 1, TaskState::RUNNING);
+    cluster.scale(0);
+    cluster.task("d", 1, TaskState::SHUTDOWN);
+    assert_eq!(cluster.outages, 1);
+}
+
+#[test]
+fn tasks_of_a_lost_node_do_not_count_as_running() {
+    let mut cluster = Observed::new();
+    assert_eq!(summarize(&cluster.view).services[0].running, 2);
+    cluster.node(State::Down);
+    cluster.task("a", 1, TaskState::RUNNING);
+    cluster.task("c", 1, TaskState::NEW);
+    assert_eq!(
+        (
+            summarize(&cluster.view).services[0].running,
+            cluster.outages,
+            cluster.restarts.of_service("s")
+        ),
+        (0, 1, 1)
+    );
+}
+
+#[test]
+fn only_successors_of_failed_tasks_are_restarts_and_waiting_tasks_are_listed_first() {
+    let mut cluster = Observed::new();
+    cluster.task("b", 2, TaskState::FAILED);
+    cluster.task("c", 2, TaskState::NEW);
+    cluster.task("d", 1, TaskState::RUNNING);
+    cluster.task("a", 1, TaskState::SHUTDOWN);
+    let request = ListTaskSummariesRequest {
+        service_id: "s".into(),
+        limit: 3,
+        with_history: true,
+        ..Default::default()
+    };
+    let listed = tasks::list(&cluster.view, &cluster.restarts, &request);
+    let rows = Vec::from_iter(listed.tasks.iter().map(|task| (&*task.id, task.restarts)));
+    assert_eq!((rows, listed.total), (vec![("c", 1), ("d", 0), ("b", 1)], 4));
+}
+
+#[test]
+fn error_is_shown_until_its_slot_runs_again() {
+    let mut cluster = Observed::new();
+    cluster.task("a", 1, TaskState::FAILED);
+    for (state, expected) in [(TaskState::NEW, "exit"), (TaskState::RUNNING, "")] {
+        cluster.task("c", 1, state);
+        assert_eq!(summarize(&cluster.view).services[0].error, expected);
+    }
+}

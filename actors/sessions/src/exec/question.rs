@@ -1,0 +1,78 @@
+//! A question of the leader to a node. The node answers in a session of its own, which begins with the question
+//! instead of a command.
+
+use actors_state::store::View;
+use futures_util::TryStreamExt;
+use protocol::{
+    id::NodeId,
+    swarm::{exec_input::Input, exec_output::Output},
+};
+
+use super::{
+    AskNode, Error, ExecBrokerHandle,
+    logic::{check_node, name},
+};
+
+/// Why a node has not answered a question, or not completely.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum QuestionError {
+    /// The node has refused, or cannot be asked.
+    #[error("node {0}: {1}")]
+    Node(String, String),
+    /// The broker has failed.
+    #[error(transparent)]
+    Broker(Error),
+}
+
+impl ExecBrokerHandle {
+    /// Passes the parts of the answer of a node to `add`, which can end it with a reason.
+    pub(super) async fn ask_node(
+        &self,
+        view: &View,
+        node: &NodeId,
+        question: Input,
+        mut add: impl FnMut(Output) -> Result<(), String>,
+    ) -> Result<(), QuestionError> {
+        let refused = |reason: String| QuestionError::Node(name(view, node), reason);
+        let command = if matches!(question, Input::GetUsage(_)) { "stats" } else { "volume" };
+        let failed =
+            |error: Error| reason(&error, command).map_or(QuestionError::Broker(error), refused);
+        check_node(view, node).map_err(failed)?;
+        let _turn = self.shared.0.acquire().await;
+        let client = self.send(AskNode { node: node.clone(), question }).await;
+        let client = client.unwrap_or(Err(Error::Stopped)).map_err(failed)?;
+        let mut outputs = client.into_stream();
+        while let Some(message) = outputs.try_next().await.map_err(failed)? {
+            match message.output {
+                Some(Output::Failure(reason)) => return Err(refused(reason)),
+                Some(part) => add(part).map_err(refused)?,
+                None => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns what an error of a session says about its node; `None` if it concerns the broker.
+fn reason(error: &Error, docker_command: &str) -> Option<String> {
+    let text = match error {
+        Error::NodeDown(_) => "it is down",
+        Error::EngineNode(_) => {
+            &format!("it is a Docker engine, use `docker {docker_command}` there")
+        }
+        Error::NoAnswer(_) => {
+            "it did not answer: it has no connection to the leader, or its swarmd is too old"
+        }
+        Error::AgentLost => "its connection was lost",
+        Error::TooManySessions
+        | Error::NoCommand
+        | Error::NulCharacter
+        | Error::CommandTooLarge(_)
+        | Error::SwitchedOff
+        | Error::UnknownTask(_)
+        | Error::NotRunning(..)
+        | Error::UnknownSession
+        | Error::Stopped => return None,
+    };
+    Some(text.to_owned())
+}

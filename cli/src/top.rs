@@ -1,0 +1,86 @@
+//! `top`: the tasks that use the most processor time or memory, or restart most often.
+
+use clap::{Args, ValueEnum, value_parser};
+use protocol::{
+    swarm::{GetUsageRequest, GetUsageResponse, get_usage_request::Order},
+    usage::TASKS_MAX,
+};
+use swarm_client::{Client, Error};
+
+use crate::{
+    connection::Connection,
+    output::{Format, json},
+    text::{
+        self, Page, human,
+        table::{Layout, Table},
+    },
+};
+
+#[derive(Args)]
+pub(crate) struct Command {
+    /// Show only the tasks of this service
+    service: Option<String>,
+    /// Show only the tasks on this node
+    #[arg(long)]
+    node: Option<String>,
+    /// Column by which tasks are sorted
+    #[arg(long, value_enum, default_value = "cpu")]
+    sort: SortColumn,
+    /// Maximum number of tasks
+    #[arg(long, default_value_t = 50, value_parser = value_parser!(u32).range(1..=i64::from(TASKS_MAX)))]
+    limit: u32,
+    /// Output format
+    #[arg(long, value_enum, default_value = "table")]
+    format: Format,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum SortColumn {
+    Cpu,
+    Memory,
+    Restarts,
+}
+
+pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(), Error> {
+    let mut client = connection.open().await?;
+    let mut request = GetUsageRequest { limit: command.limit, ..Default::default() };
+    request.set_order(match command.sort {
+        SortColumn::Cpu => Order::Cpu,
+        SortColumn::Memory => Order::Memory,
+        SortColumn::Restarts => Order::Restarts,
+    });
+    if let Some(name) = &command.service {
+        request.service_id = client.service(name).await?.id;
+    }
+    if let Some(name) = &command.node {
+        request.node_id = client.node(name).await?.id;
+    }
+    let usage = client.usage.get_usage(request).await;
+    let usage =
+        usage.map_err(|status| Error::of_call("measurements of tasks", status))?.into_inner();
+    text::warn(&usage.warnings);
+    match command.format {
+        Format::Json => json::print(&json::ours("GetUsageResponse", &usage)),
+        Format::Table | Format::Template(_) => text::print(&page(&client, &usage)),
+    }
+}
+
+fn page(client: &Client, usage: &GetUsageResponse) -> Page {
+    let mut table = Table::new(&["Task", "Node", "State", "CPU", "Memory", "Restarts"]);
+    for (task, sample) in usage.tasks.iter().filter_map(|row| Some((row.task.as_ref()?, row.usage)))
+    {
+        table.row(&[
+            client.name_or_id(&task.name, &task.id),
+            client.name_or_id(&task.node, &task.node_id),
+            task.state().as_str_name(),
+            &sample.map_or("-".into(), |it| human::cpu_percent(it.nano_cpus)),
+            &sample.map_or("-".into(), |it| human::bytes(it.memory_bytes as i64)),
+            &task.restarts.to_string(),
+        ]);
+    }
+    let mut page = table.align(Layout::LIST);
+    if usage.omitted > 0 {
+        page.line(format!("... and {} more tasks", usage.omitted));
+    }
+    page
+}

@@ -1,0 +1,30 @@
+//! What the dashboard can change. `plan` shows the dry run of an action, and `apply` follows its confirmation.
+
+pub(crate) mod node;
+pub(crate) mod service;
+
+use maud::{Markup, html};
+use swarm_client::Error;
+use tonic::Status;
+
+use crate::visit::Content;
+
+/// The page of a dry run. `target` names the object by its ID, because a name can pass to another one.
+fn confirmation(title: String, plan: Markup, target: &str, back: &str) -> Content {
+    let body = html! {
+        section.card.narrow {
+            h1 { (title) "?" }
+            p.muted { "This is a dry run. Nothing has changed yet." }
+            (plan)
+            form.controls method="post" action=(target) {
+                button.primary { "Confirm" }
+                a.button href=(back) { "Cancel" }
+            }
+        }
+    };
+    Content { title, body }
+}
+
+fn unknown_action() -> Error {
+    Status::not_found("There is no such action.").into()
+}

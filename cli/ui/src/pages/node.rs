@@ -1,0 +1,56 @@
+//! The conditions and the tasks of a node.
+
+use maud::{Markup, html};
+use protocol::{
+    operator::OperatorRole,
+    swarm::{ListTaskSummariesRequest, NodeSummary},
+};
+use swarm_client::Error;
+
+use super::usage_and_tasks;
+use crate::{
+    health::Health,
+    visit::{Content, Visit},
+    widgets::{ROWS_MAX, card, more, path, reservations, short},
+};
+
+pub(crate) async fn render(visit: Visit) -> Result<Content, Error> {
+    let node = visit.node()?;
+    let request = ListTaskSummariesRequest { node_ids: vec![node.id.clone()], ..visit.task_page() };
+    let (tasks, usage) = tokio::join!(visit.tasks(request), visit.feeds.usage("", &node.id));
+    let own = path("nodes", &node.id);
+    let body = html! {
+        header.title {
+            h1 { (node.name) " " (Health::of_node(node)) }
+            @if visit.has_role(OperatorRole::Admin) {
+                div.controls {
+                    @if node.availability != "active" { a.button href={ (own) "/activate" } { "Activate" } }
+                    @if node.availability != "drain" { a.button href={ (own) "/drain" } { "Drain" } }
+                }
+            }
+        }
+        div.columns { (card("Conditions", conditions(node))) (card("Reserved resources", reservations(node))) }
+        (usage_and_tasks(&visit, &usage, &tasks))
+    };
+    Ok(Content { title: node.name.clone(), body })
+}
+
+fn conditions(node: &NodeSummary) -> Markup {
+    let status = node.status.clone().unwrap_or_default();
+    html! {
+        dl {
+            dt { "Agent" } dd { (status.state().as_str_name().to_lowercase()) " " span.muted { (short(&status.message)) } }
+            dt { "Availability" } dd { (node.availability) }
+            dt { "Disk" } dd { @if node.disk_error.is_empty() { "no error reported" } (node.disk_error) }
+            dt { "Role" } dd { (node.role().as_str_name().to_lowercase()) }
+            dt { "Address" } dd { (status.addr) }
+            dt { "ID" } dd { code { (node.id) } }
+            dt { "Labels" }
+            dd {
+                @if node.labels.is_empty() { "none" }
+                @for (key, value) in node.labels.iter().take(ROWS_MAX) { span.tag { (short(key)) "=" (short(value)) } " " }
+                (more(node.labels.len(), ROWS_MAX))
+            }
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! The first page: what is wrong, then stacks and services.
+
+use std::collections::BTreeMap;
+
+use maud::{Markup, html};
+use protocol::swarm::ServiceSummary;
+use swarm_client::Error;
+
+use crate::{
+    feeds::ClusterState,
+    health::{Health, Severity},
+    visit::{Content, Visit},
+    widgets::{
+        ROWS_MAX, card, counted, empty, link, more, node_link, path, search_form, service_table,
+        short, task_counts,
+    },
+};
+
+const PROBLEMS_MAX: usize = 20;
+const STACKS_MAX: usize = 24;
+
+const PARTLY_DOWN: Health = Health(Severity::Bad, "partly down");
+
+pub(crate) async fn render(Visit { cluster, query, .. }: Visit) -> Result<Content, Error> {
+    let all = &cluster.summary.services;
+    let mut services =
+        Vec::from_iter(all.iter().filter(|it| query.matches(&[&it.name, &it.stack, &it.image])));
+    services.sort_by_key(|service| !Health::of_service(service).is_problem());
+    let (shown, pager) = query.paged(&services, ROWS_MAX);
+    let table = html! {
+        @if all.is_empty() {
+            (empty(html! { "No services yet. Deploy some with " code { "swarmctl stack deploy -c compose.yml app" } }))
+        } @else {
+            (search_form(query.search.as_deref(), "Name, stack or image", ""))
+            @if services.is_empty() { (empty("No service matches.")) } @else { (service_table(shown)) (pager) }
+        }
+    };
+    let body = html! {
+        h1 { "Overview" }
+        (problems(&cluster))
+        (totals(&cluster))
+        (stacks(&services))
+        (card("Services", table))
+    };
+    Ok(Content { title: "Overview".to_owned(), body })
+}
+
+fn find_problems(cluster: &ClusterState) -> Vec<(Health, Markup, String)> {
+    let mut found = Vec::new();
+    for member in cluster.members().iter().filter(|it| it.is_voter && !it.is_reachable) {
+        let subject =
+            html! { "Manager " (node_link(&member.node_id, cluster.node_name(&member.node_id))) };
+        found.push((
+            Health(Severity::Bad, "unreachable"),
+            subject,
+            format!("no raft messages from {}", member.address),
+        ));
+    }
+    for service in cluster.summary.services.iter().filter(|it| Health::of_service(it).is_problem())
+    {
+        let update = service.update.as_ref().map_or("", |update| &update.message);
+        let reason = if service.error.is_empty() { update } else { &service.error };
+        let subject =
+            html! { "Service " (link("services", &service.name)) ", " (task_counts(service)) };
+        found.push((Health::of_service(service), subject, reason.to_owned()));
+    }
+    for node in cluster.summary.nodes.iter().filter(|it| Health::of_node(it).is_problem()) {
+        let status = node.status.as_ref().map_or("", |status| &status.message);
+        found.push((
+            Health::of_node(node),
+            html! { "Node " (node_link(&node.id, &node.name)) },
+            format!("{status} {}", node.disk_error),
+        ));
+    }
+    for network in cluster
+        .summary
+        .networks
+        .iter()
+        .filter(|it| it.addresses > 0 && 10 * it.used_addresses > 9 * it.addresses)
+    {
+        let reason =
+            format!("{} of {} addresses are in use", network.used_addresses, network.addresses);
+        found.push((
+            Health(Severity::Warning, "nearly full"),
+            html! { "Network " a href="/networks" { (network.name) } },
+            reason,
+        ));
+    }
+    found.sort_by_key(|(health, ..)| health.0);
+    found
+}
+
+fn problems(cluster: &ClusterState) -> Markup {
+    let found = find_problems(cluster);
+    let list = html! {
+        ul.problems {
+            @for (health, subject, reason) in found.iter().take(PROBLEMS_MAX) {
+                li { div { (health) } div { (subject) div.muted { (short(reason)) } } }
+            }
+        }
+        (more(found.len(), PROBLEMS_MAX))
+    };
+    html! {
+        @if !found.is_empty() {
+            (card("Needs attention", list))
+        } @else if cluster.leader().is_some() {
+            p.card #fine { (Health(Severity::Good, "healthy")) " Nothing needs attention." }
+        }
+    }
+}
+
+fn totals(cluster: &ClusterState) -> Markup {
+    let (services, nodes) = (&cluster.summary.services, &cluster.summary.nodes);
+    let tasks = |of: fn(&ServiceSummary) -> u64| {
+        services.iter().filter(|it| !it.is_job).map(of).fold(0, u64::saturating_add) as usize
+    };
+    let voters = cluster.members().iter().filter(|member| member.is_voter);
+    let (reachable, voters) = (voters.clone().filter(|it| it.is_reachable).count(), voters.count());
+    let quorum = match cluster.leader() {
+        Some(leader) => {
+            format!("quorum is {}, led by {}", voters / 2 + 1, cluster.node_name(&leader.node_id))
+        }
+        None => format!("quorum is {}, no leader", voters / 2 + 1),
+    };
+    let totals = [
+        (
+            "Services",
+            "#services",
+            services.iter().filter(|it| !Health::of_service(it).is_problem()).count(),
+            services.len(),
+            "without a problem",
+        ),
+        ("Tasks", "/nodes", tasks(|it| it.running), tasks(|it| it.desired), "running"),
+        (
+            "Nodes",
+            "/nodes",
+            nodes.iter().filter(|it| !Health::of_node(it).is_problem()).count(),
+            nodes.len(),
+            "up",
+        ),
+        ("Managers", "/actors", reachable, voters, &quorum),
+    ];
+    html! {
+        div.totals #totals {
+            @for (name, address, good, all, detail) in totals {
+                a.card href=(address) { (name) strong { (good) small { " / " (all) } } span.muted { (detail) } }
+            }
+        }
+    }
+}
+
+fn stacks(services: &[&ServiceSummary]) -> Markup {
+    let mut stacks = BTreeMap::<&str, (Health, u64)>::new();
+    for service in services.iter().filter(|service| !service.stack.is_empty()) {
+        let health = Health::of_service(service);
+        let health =
+            if health.0 == Severity::Good { Health(Severity::Good, "healthy") } else { health };
+        let (worst, count) = stacks.entry(&service.stack).or_insert((health, 0));
+        let is_mixed =
+            (health.0 == Severity::Bad) != (worst.0 == Severity::Bad) || *worst == PARTLY_DOWN;
+        *worst = if is_mixed { PARTLY_DOWN } else { health.min(*worst) };
+        *count += 1;
+    }
+    let mut stacks = Vec::from_iter(stacks);
+    stacks.sort_by_key(|(_, (health, _))| !health.is_problem());
+    let list = html! {
+        div.stacks {
+            @for (name, (health, count)) in stacks.iter().take(STACKS_MAX) {
+                a href=(path("stacks", name)) { span { strong { (name) } div.muted { (counted(*count, "service")) } } (health) }
+            }
+        }
+        (more(stacks.len(), STACKS_MAX))
+    };
+    html! { @if !stacks.is_empty() { (card("Stacks", list)) } }
+}

@@ -1,0 +1,102 @@
+//! The metrics of each service, node and network.
+
+use actors_manager::monitor::logic::restarts::RestartCounts;
+use protocol::{
+    swarm::{ClusterSummary, NetworkSummary, NodeSummary, ServiceSummary},
+    wire::{node_status::State, update_status::UpdateState},
+};
+
+use super::families::{MetricFamilies, counter, gauge};
+
+/// How many objects of each kind have series: the first ones by name.
+pub(super) const OBJECTS_MAX: usize = 5_000;
+
+pub(super) fn add(page: &mut MetricFamilies, cluster: &ClusterSummary, restarts: &RestartCounts) {
+    let ClusterSummary { services, nodes, networks, .. } = cluster;
+    add_services(page, first(services), restarts);
+    add_nodes(page, first(nodes));
+    add_networks(page, first(networks));
+    let counts = [("service", services.len()), ("node", nodes.len()), ("network", networks.len())];
+    let omitted = counts
+        .map(|(kind, count)| gauge(&[("kind", kind)], count.saturating_sub(OBJECTS_MAX) as f64));
+    page.gauges(
+        "swarm_metrics_omitted_objects",
+        "Objects beyond the limit, which have no series",
+        omitted,
+    );
+}
+
+fn first<T>(objects: &[T]) -> &[T] {
+    &objects[..objects.len().min(OBJECTS_MAX)]
+}
+
+fn labels(service: &ServiceSummary) -> [(&str, &str); 3] {
+    let mode = match (service.is_global, service.is_job) {
+        (false, false) => "replicated",
+        (true, false) => "global",
+        (false, true) => "replicated-job",
+        (true, true) => "global-job",
+    };
+    [("service", &service.name), ("stack", &service.stack), ("mode", mode)]
+}
+
+fn add_services(page: &mut MetricFamilies, services: &[ServiceSummary], restarts: &RestartCounts) {
+    let mut add = |name, help, of: fn(&ServiceSummary) -> u64| {
+        page.gauges(name, help, services.iter().map(|it| gauge(&labels(it), of(it) as f64)));
+    };
+    add("swarm_service_desired_tasks", "Tasks that should run, or have yet to complete", |it| {
+        it.desired.saturating_sub(it.completed)
+    });
+    add("swarm_service_running_tasks", "Running tasks on nodes that are not down", |it| it.running);
+    let counts = services.iter().map(|it| counter(&labels(it), restarts.of_service(&it.id) as f64));
+    page.counters(
+        "swarm_service_restarts_total",
+        "Tasks that replaced an ended or lost one",
+        counts,
+    );
+    let states = services.iter().map(|service| {
+        let state =
+            service.update.as_ref().map(|it| it.state()).filter(|it| *it != UpdateState::Unknown);
+        let state = state.map_or("none", |state| state.as_str_name()).to_lowercase();
+        gauge(&[&labels(service)[..], &[("state", &state)]].concat(), 1.0)
+    });
+    page.gauges("swarm_service_update_state", "The state of the last update", states);
+}
+
+fn add_nodes(page: &mut MetricFamilies, nodes: &[NodeSummary]) {
+    let mut add = |name, help, of: fn(&NodeSummary) -> f64| {
+        page.gauges(
+            name,
+            help,
+            nodes.iter().map(|it| gauge(&[("node", &it.name), ("node_id", &it.id)], of(it))),
+        );
+    };
+    add("swarm_node_ready", "Whether a node is ready", |it| {
+        it.status.as_ref().is_some_and(|status| status.state() == State::Ready).into()
+    });
+    add("swarm_node_cpus", "Processors of a node", |it| it.nano_cpus as f64 / 1e9);
+    add("swarm_node_reserved_cpus", "Processors that tasks reserve", |it| {
+        it.reserved_nano_cpus as f64 / 1e9
+    });
+    add("swarm_node_memory_bytes", "Memory of a node", |it| it.memory_bytes as f64);
+    add("swarm_node_reserved_memory_bytes", "Memory that tasks reserve", |it| {
+        it.reserved_memory_bytes as f64
+    });
+}
+
+fn add_networks(page: &mut MetricFamilies, networks: &[NetworkSummary]) {
+    let mut add = |name, help, of: fn(&NetworkSummary) -> u64| {
+        let with_subnet = networks.iter().filter(|it| it.addresses > 0);
+        page.gauges(
+            name,
+            help,
+            with_subnet.map(|it| gauge(&[("network", &it.name)], of(it) as f64)),
+        );
+    };
+    add("swarm_network_addresses", "Addresses that the subnets of a network offer", |it| {
+        it.addresses
+    });
+    add("swarm_network_used_addresses", "Addresses of services, tasks and nodes", |it| {
+        it.used_addresses
+    });
+}

@@ -1,0 +1,142 @@
+//! `swarm.v1.Summaries` and `swarm.v1.Usage`: what dashboards and `swarmctl top` show.
+
+use std::sync::Arc;
+
+use actors_manager::{
+    control::logic::viewer::redact_error,
+    monitor::{
+        SharedRestarts,
+        logic::{summary, tasks},
+    },
+};
+use actors_sessions::exec::ExecBrokerHandle;
+use protocol::{
+    objects::TaskState,
+    operator::OperatorRole,
+    swarm::{
+        ClusterSummary, GetSummaryRequest, GetUsageRequest, GetUsageResponse,
+        ListTaskSummariesRequest, ListTaskSummariesResponse, summaries_server::Summaries,
+        usage_server::Usage,
+    },
+    usage::TASKS_MAX,
+};
+use tokio::{sync::Semaphore, task::spawn_blocking};
+use tonic::{Request, Response, Status};
+
+use super::{
+    RaftReader,
+    access::operator_role,
+    exec,
+    status::{not_leader, stopping},
+};
+use crate::metrics::Counter;
+
+/// The limits of `ListTaskSummaries`.
+const NODES_MAX: usize = 100;
+const PAGE_TASKS_MAX: u32 = 200;
+
+/// How many calls of `GetUsage` run at once. Each holds a sample of every selected task.
+const USAGE_CALLS_MAX: usize = 8;
+
+/// Answers both services. Clones share their limits.
+#[derive(Clone)]
+pub struct MonitorService {
+    raft: RaftReader,
+    broker: ExecBrokerHandle,
+    restarts: SharedRestarts,
+    counter: Counter,
+    scans: Arc<Semaphore>,
+    usage_calls: Arc<Semaphore>,
+}
+
+impl MonitorService {
+    /// Reads the store of `raft`, and asks agents through `broker`.
+    pub fn new(raft: RaftReader, broker: ExecBrokerHandle, restarts: SharedRestarts) -> Self {
+        let [scans, usage_calls] =
+            [1, USAGE_CALLS_MAX].map(|count| Arc::new(Semaphore::new(count)));
+        Self { raft, broker, restarts, counter: Counter::default(), scans, usage_calls }
+    }
+
+    /// Runs work that reads many tasks on another thread, one at a time.
+    async fn scan<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        let turn = self.scans.clone().acquire_owned().await;
+        spawn_blocking(move || (work(), turn).0).await.map_err(|_| stopping())
+    }
+}
+
+fn redact<'e>(role: Option<OperatorRole>, errors: impl Iterator<Item = &'e mut String>) {
+    if role == Some(OperatorRole::Viewer) {
+        errors.for_each(redact_error);
+    }
+}
+
+#[tonic::async_trait]
+impl Summaries for MonitorService {
+    async fn get_summary(
+        &self,
+        request: Request<GetSummaryRequest>,
+    ) -> Result<Response<ClusterSummary>, Status> {
+        let role = operator_role(request.extensions());
+        let status = self.raft.status().await.map_err(not_leader)?;
+        let counts = self.counter.count(&self.raft.store).await.ok_or_else(stopping)?;
+        let (mut cluster, restarts) = (counts.summary.clone(), self.restarts.load());
+        cluster.raft = Some(summary::of_raft(&status));
+        cluster.operator_role = role.map_or("", OperatorRole::name).to_owned();
+        cluster.services.iter_mut().for_each(|it| it.restarts = restarts.of_service(&it.id));
+        redact(role, cluster.services.iter_mut().map(|service| &mut service.error));
+        Ok(Response::new(cluster))
+    }
+
+    async fn list_task_summaries(
+        &self,
+        request: Request<ListTaskSummariesRequest>,
+    ) -> Result<Response<ListTaskSummariesResponse>, Status> {
+        let (role, request) = (operator_role(request.extensions()), request.into_inner());
+        let ListTaskSummariesRequest { service_id, node_ids, limit, .. } = &request;
+        let has_one_subject =
+            service_id.is_empty() != node_ids.is_empty() && !node_ids.iter().any(String::is_empty);
+        if !has_one_subject || node_ids.len() > NODES_MAX || *limit > PAGE_TASKS_MAX {
+            return Err(Status::invalid_argument(format!(
+                "name a service or up to {NODES_MAX} nodes, and a limit of up to {PAGE_TASKS_MAX}"
+            )));
+        }
+        let (view, restarts) = (self.raft.store.view(), self.restarts.load_full());
+        let mut response = self.scan(move || tasks::list(&view, &restarts, &request)).await?;
+        redact(role, response.tasks.iter_mut().map(|task| &mut task.error));
+        Ok(Response::new(response))
+    }
+}
+
+#[tonic::async_trait]
+impl Usage for MonitorService {
+    async fn get_usage(
+        &self,
+        request: Request<GetUsageRequest>,
+    ) -> Result<Response<GetUsageResponse>, Status> {
+        let (role, request) = (operator_role(request.extensions()), request.into_inner());
+        if request.limit > TASKS_MAX {
+            return Err(Status::invalid_argument(format!("the limit must be at most {TASKS_MAX}")));
+        }
+        let _turn = self.usage_calls.acquire().await;
+        let view = self.raft.linearizable_view().await.map_err(not_leader)?;
+        let selected = self.scan(move || {
+            let tasks = tasks::metered(&view, &request);
+            let assigned = tasks.iter().filter(|task| task.status.state >= TaskState::ASSIGNED);
+            (assigned.map(|task| task.node_id.clone()).collect(), tasks, view, request)
+        });
+        let (nodes, selected, view, request) = selected.await?;
+        let (usage, warnings) =
+            self.broker.usage(&view, nodes, &request).await.map_err(exec::status)?;
+        let restarts = self.restarts.load_full();
+        let mut response =
+            self.scan(move || tasks::rank(&view, &restarts, &request, selected, usage)).await?;
+        redact(
+            role,
+            response.tasks.iter_mut().flat_map(|row| &mut row.task).map(|task| &mut task.error),
+        );
+        Ok(Response::new(GetUsageResponse { warnings, ..response }))
+    }
+}

@@ -1,0 +1,234 @@
+//! `swarmd check`: tests a machine before it runs a node, and says what to do about each finding.
+
+use std::{
+    fmt::Display,
+    io::{self, Write},
+    net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
+    path::{self, Path},
+    process::Command,
+    time::Duration,
+};
+
+use anyhow::{Result, ensure};
+use node_daemon::configuration::Configuration;
+use node_executor::executor::{Config, ExecutorKind, ProcessExecutor, docker::check_engine};
+use node_os::{clock::SystemClock, free_space};
+use node_transport::join::download_root;
+use rustix::process::{PidfdFlags, getpid, pidfd_open};
+use tokio::time::{Instant, timeout};
+
+/// The data path port of a cluster that has not chosen another.
+const DATA_PATH_PORT: u16 = 4789;
+
+const MANAGER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How many syncs are timed, and for how long at most.
+const SYNCS: usize = 100;
+const SYNCS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Every write to the cluster waits for a sync.
+const SLOW_SYNC: Duration = Duration::from_millis(10);
+
+/// What a check has found, if it has passed.
+type Finding = Result<String, Problem>;
+
+struct Problem {
+    /// Whether a node cannot run. Otherwise it lacks a feature.
+    is_fatal: bool,
+    text: String,
+    remedy: &'static str,
+}
+
+fn warning(text: impl Display, remedy: &'static str) -> Problem {
+    Problem { is_fatal: false, text: text.to_string(), remedy }
+}
+
+fn failure(text: impl Display, remedy: &'static str) -> Problem {
+    Problem { is_fatal: true, ..warning(text, remedy) }
+}
+
+/// Prints a line for each check. Fails if a node cannot run with these flags.
+pub async fn run(flags: &Configuration) -> Result<()> {
+    let mut failures = 0;
+    let mut report = |name: &str, finding: Finding| {
+        let line = match finding {
+            Ok(text) => format!("ok       {name:<10}{text}"),
+            Err(Problem { is_fatal, text, remedy }) => {
+                failures += u32::from(is_fatal);
+                let verdict = if is_fatal { "FAILED" } else { "warning" };
+                format!("{verdict:<9}{name:<10}{text}\n{:19}{remedy}", "")
+            }
+        };
+        writeln!(io::stdout(), "{line}").ok();
+    };
+    report("kernel", kernel());
+    report("cgroups", cgroups(flags));
+    if flags.executor != ExecutorKind::Process {
+        report("engine", engine(flags).await);
+        report("nft", nft());
+        report("overlays", overlays());
+    }
+    ports(flags).into_iter().for_each(|finding| report("port", finding));
+    report("clock", clock());
+    if let Some(address) = &flags.join_addr {
+        report("manager", Box::pin(manager(address)).await);
+    }
+    report("disk", disk(&flags.state_dir));
+    ensure!(failures == 0, "this machine has failed {failures} of the checks");
+    Ok(())
+}
+
+fn kernel() -> Finding {
+    let opened = pidfd_open(getpid(), PidfdFlags::empty());
+    opened.map_err(|error| {
+        failure(
+            format!("pidfd_open: {error}"),
+            "Use Linux 5.4 or newer, without a filter of this system call.",
+        )
+    })?;
+    Ok("processes can be supervised".to_owned())
+}
+
+fn cgroups(flags: &Configuration) -> Finding {
+    let remedy = "Limits of processes are not enforced. Run as root, and enable the controllers cpu, memory and pids.";
+    ProcessExecutor::new(Config::new(flags.state_dir.clone()))
+        .check_cgroups()
+        .map_err(|reason| warning(reason, remedy))
+}
+
+async fn engine(flags: &Configuration) -> Finding {
+    match check_engine(&flags.engine_addr).await {
+        Ok((version, None)) => Ok(format!("Docker {version}")),
+        Ok((_, Some(obstacle))) => Err(warning(
+            obstacle,
+            "For overlay networks, use an engine of this machine that is not in swarm mode.",
+        )),
+        Err(text) => Err(Problem {
+            is_fatal: flags.executor == ExecutorKind::Docker,
+            text,
+            remedy: "Containers cannot run. Install and start Docker, or name its socket with --engine-addr.",
+        }),
+    }
+}
+
+fn output(program: &str, arguments: &[&str]) -> Option<String> {
+    let output =
+        Command::new(program).args(arguments).output().ok().filter(|it| it.status.success())?;
+    Some(io::read_to_string(&*output.stdout).ok()?.trim().to_owned())
+}
+
+fn nft() -> Finding {
+    output("nft", &["--version"]).ok_or_else(|| {
+        warning("the program does not run", "For overlay networks, install nftables.")
+    })
+}
+
+fn overlays() -> Finding {
+    let remedy = "Overlay networks need root, nft, and the kernel modules vxlan, macvlan, veth, nf_tables and nf_conntrack_netlink.";
+    network::probe().map_err(|error| warning(error, remedy))?;
+    Ok("the kernel has VXLAN, macvlan, nftables and connection tracking".to_owned())
+}
+
+fn ports(flags: &Configuration) -> Vec<Finding> {
+    let describe = |name: String, bound: io::Result<()>| {
+        bound.map(|()| format!("{name} is free")).map_err(|error| format!("{name}: {error}"))
+    };
+    let tcp = |address: SocketAddr| {
+        describe(format!("TCP {address}"), TcpListener::bind(address).map(drop))
+    };
+    let relay =
+        (flags.ingress_addr.unwrap_or(flags.listen_remote_api.ip()), flags.ingress_relay_port);
+    let mut findings = vec![
+        tcp(flags.listen_remote_api).map_err(|text| {
+            failure(text, "Stop the program that has it, or set --listen-remote-api.")
+        }),
+        tcp(relay.into()).map_err(|text| {
+            warning(text, "The relay would take a random port. Set --ingress-relay-port.")
+        }),
+    ];
+    findings.extend(flags.listen_metrics.map(|address| {
+        tcp(address).map_err(|text| {
+            failure(text, "Stop the program that has it, or change --listen-metrics.")
+        })
+    }));
+    if flags.executor != ExecutorKind::Process {
+        let bound = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, DATA_PATH_PORT)).map(drop);
+        let remedy =
+            "Remove the other VXLAN network, or create the cluster with another --data-path-port.";
+        findings.push(
+            describe(format!("UDP {DATA_PATH_PORT}"), bound).map_err(|text| warning(text, remedy)),
+        );
+    }
+    findings
+}
+
+fn clock() -> Finding {
+    let remedy = "Certificates need the right time. Run an NTP client; --join-addr compares the clock with a manager's.";
+    match output("timedatectl", &["show", "--property=NTPSynchronized", "--value"]).as_deref() {
+        Some("yes") => Ok("synchronised".to_owned()),
+        Some(_) => Err(warning("not synchronised", remedy)),
+        None => Err(warning("unknown, because timedatectl does not answer", remedy)),
+    }
+}
+
+async fn manager(address: &str) -> Finding {
+    let remedy = "Check --join-addr, and open its port in the firewall.";
+    match timeout(MANAGER_TIMEOUT, download_root(address, &SystemClock)).await {
+        Ok(Ok((_, None))) => {
+            Ok(format!("{address} answers, and the clocks agree within five minutes"))
+        }
+        Ok(Ok((_, Some(skew)))) => {
+            Err(failure(format!("this clock is {skew}"), "Run an NTP client on both machines."))
+        }
+        Ok(Err(error)) => Err(failure(format!("{:#}", anyhow::Error::from(error)), remedy)),
+        Err(_) => Err(failure(format!("{address} does not answer"), remedy)),
+    }
+}
+
+fn disk(state: &Path) -> Finding {
+    let remedy = "Run as root, free some space, or choose another --state-dir.";
+    rate_syncs(
+        time_syncs(state).map_err(|error| {
+            failure(format!("cannot write {}: {error}", state.display()), remedy)
+        })?,
+    )
+}
+
+/// Writes a file without a name where the state directory is or would be.
+fn time_syncs(state: &Path) -> io::Result<Vec<Duration>> {
+    let state = path::absolute(state)?;
+    let folder = state.ancestors().find(|folder| folder.exists()).unwrap_or(&state);
+    free_space::check(folder)?;
+    let (mut file, mut times) = (tempfile::tempfile_in(folder)?, Vec::new());
+    while times.len() < SYNCS && times.iter().sum::<Duration>() < SYNCS_TIMEOUT {
+        let start = Instant::now();
+        file.write_all(&[1; 4096])?;
+        file.sync_data()?;
+        times.push(start.elapsed());
+    }
+    Ok(times)
+}
+
+fn rate_syncs(mut times: Vec<Duration>) -> Finding {
+    times.sort();
+    let time = times[times.len() * 9 / 10];
+    let text = format!("90% of fsync calls take at most {:.1} ms", time.as_secs_f64() * 1e3);
+    if time > SLOW_SYNC {
+        Err(warning(text, "For a manager, put --state-dir on a faster disk."))
+    } else {
+        Ok(text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disk_is_slow_only_if_many_syncs_are() {
+        let with_slow = |count| {
+            rate_syncs((0..100).map(|index| SLOW_SYNC * (1 + u32::from(index < count))).collect())
+        };
+        assert!(with_slow(9).is_ok() && with_slow(10).is_err_and(|problem| !problem.is_fatal));
+    }
+}
