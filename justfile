@@ -41,6 +41,11 @@ sim-record:
 soak: && busy (churn '20')
     for setup in '' --loops --swarm --networks; do cargo run --release --quiet -p tests --bin sim -- --seeds 200 $setup || exit; done
 
+# A Debian package and a tarball in target/package. Needs debhelper.
+package:
+    cargo build --locked --profile dist -p swarmd -p swarmctl
+    node/package/build.sh "${CARGO_TARGET_DIR:-target}/dist" target/package
+
 # A throw-away swarm on this machine, with a sample service.
 dev:
     cargo run --bin swarmd -- dev

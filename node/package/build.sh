@@ -1,0 +1,54 @@
+#!/usr/bin/env bash
+# Writes a Debian package, a tarball and their checksums. Needs Debian's debhelper.
+# Usage: build.sh FOLDER_WITH_BINARIES OUTPUT_FOLDER
+set -euo pipefail
+umask 022
+
+if ! command -v dh >/dev/null; then
+    echo "dh is missing: install debhelper" >&2
+    exit 1
+fi
+binaries=$(realpath "${1:?name the folder with swarmd and swarmctl}")
+mkdir -p "${2:?name the output folder}"
+output=$(realpath "$2")
+cd "$(dirname "$0")/../.."
+
+# The time of the commit lets a later build upgrade an earlier one.
+SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
+version=$("$binaries/swarmd" --version | cut -d' ' -f2)+$(date -u -d "@$SOURCE_DATE_EPOCH" +%Y%m%d%H%M%S)
+name=swarmd-$version-linux-$(uname -m)
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+tree=$work/$name
+
+mkdir -p "$tree"/share/{man/man1,bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
+for program in swarmd swarmctl; do
+    install -D --strip "$binaries/$program" "$tree/bin/$program"
+    "$binaries/$program" man "$tree/share/man/man1"
+    "$binaries/$program" completion bash >"$tree/share/bash-completion/completions/$program"
+    "$binaries/$program" completion zsh >"$tree/share/zsh/vendor-completions/_$program"
+    "$binaries/$program" completion fish >"$tree/share/fish/vendor_completions.d/$program.fish"
+done
+install -D -m 644 -t "$tree/share/doc/swarmd/examples" docs/examples/*.yml
+install -m 644 LICENSE "$tree/share/doc/swarmd/copyright"
+install -m 644 CHANGELOG.md "$tree/share/doc/swarmd/"
+install -D -m 644 -t "$tree/systemd" node/package/debian/swarmd.{service,default}
+sed -i 's|/usr/bin/|/usr/local/bin/|' "$tree/systemd/swarmd.service"
+glibc=$(objdump -p "$tree"/bin/* | grep -oP 'GLIBC_\K[0-9.]+' | sort -V | tail -1)
+echo "These binaries need glibc $glibc or newer." | tee "$tree/REQUIREMENTS"
+tar -C "$work" --sort=name --owner=0 --group=0 --mtime="@$SOURCE_DATE_EPOCH" -czf "$work/$name.tar.gz" "$name"
+
+cp -r node/package/debian "$tree/"
+cd "$tree"
+cat >debian/changelog <<END
+swarmd ($version) stable; urgency=medium
+
+  * See CHANGELOG.md.
+
+ -- $(sed -n 's/^Maintainer: //p' debian/control)  $(date -u -R -d "@$SOURCE_DATE_EPOCH")
+END
+DEB_BUILD_OPTIONS=noautodbgsym dpkg-buildpackage --build=binary --no-sign --no-check-builddeps >/dev/null
+
+cd "$work"
+sha256sum -- *.deb *.tar.gz | tee SHA256SUMS
+mv -- *.deb *.tar.gz SHA256SUMS "$output"
