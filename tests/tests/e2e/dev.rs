@@ -288,6 +288,9 @@ fn swarm_survives_the_loss_of_a_manager_and_nothing_is_left_afterwards() {
     });
     dev.line(|line| line == "service sample: 6/6 running");
     assert_eq!(answer(port + 1).split(" on ").next(), Some("slot 6"));
+    let url =
+        dev.said.iter().find_map(|line| line.strip_prefix("Dashboard: ")).expect("an address");
+    crate::dashboard::Ui { process: None, url: url.to_owned() }.await_text("/", "6/6 running");
 
     dev.interrupt();
     let (status, said) = dev.ended();

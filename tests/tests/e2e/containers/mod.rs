@@ -13,6 +13,7 @@ mod redis;
 mod registry;
 mod specs;
 mod survival;
+mod usage;
 
 use serde_json::Value;
 

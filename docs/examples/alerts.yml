@@ -1,0 +1,100 @@
+# Alert rules for Prometheus. They expect the nodes of a cluster in the job "swarm".
+# All managers report services and nodes. The rules use the leader, because others can be behind.
+groups:
+  - name: swarm
+    rules:
+      - alert: SwarmDaemonDown
+        expr: up{job="swarm"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "swarmd on {{ $labels.instance }} does not answer. Read its log."
+      - alert: SwarmNodeWithoutCluster
+        expr: up{job="swarm"} == 1 unless on (job, instance) swarm_node_manager
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is locked or has no cluster. Its /readyz says which."
+      - alert: SwarmNoLeader
+        expr: max by (job) (swarm_manager_leader) < 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The cluster has no leader. Start more than half of the managers."
+      - alert: SwarmManagerUnreachable
+        expr: swarm_raft_reachable + 1 < swarm_raft_voters and swarm_manager_leader == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The leader does not reach all managers. Run `swarmctl node ls`."
+      - alert: SwarmManagerHangs
+        expr: swarm_node_manager == 1 unless swarm_raft_term
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Raft on {{ $labels.instance }} does not respond. Check its disk."
+      - alert: SwarmSlowDisk
+        expr: histogram_quantile(0.99, rate(swarm_raft_sync_duration_seconds_bucket[10m])) > 0.25
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The raft log on {{ $labels.instance }} is slow. Move it to a faster disk."
+      - alert: SwarmServiceDown
+        expr: >
+          max by (job, service) (swarm_service_running_tasks{mode!~".*-job"} == 0
+          unless swarm_service_desired_tasks{mode="replicated"} == 0
+          and on (job, instance) swarm_manager_leader == 1)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.service }} has no running task. Run `swarmctl service explain {{ $labels.service }}`."
+      - alert: SwarmServiceDegraded
+        expr: >
+          max by (job, service) ((swarm_service_running_tasks{mode!~".*-job"} > 0) < swarm_service_desired_tasks
+          and on (job, instance) swarm_manager_leader == 1)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.service }} lacks tasks. Run `swarmctl service explain {{ $labels.service }}`."
+      - alert: SwarmServiceRestarting
+        expr: max by (job, service) (increase(swarm_service_restarts_total[10m]) > 3 * (swarm_service_desired_tasks > 0))
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.service }} keeps restarting. Run `swarmctl service logs {{ $labels.service }}`."
+      - alert: SwarmUpdatePaused
+        expr: >
+          max by (job, service) (swarm_service_update_state{state=~".*paused"}
+          and on (job, instance) swarm_manager_leader == 1)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The update of {{ $labels.service }} is paused. Resume it or roll it back."
+      - alert: SwarmNodeDown
+        expr: >
+          max by (job, node) (swarm_node_ready == 0
+          and on (job, instance) swarm_manager_leader == 1)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} is not ready. Start or remove it."
+      - alert: SwarmSubnetNearlyFull
+        expr: >
+          max by (job, network) (swarm_network_used_addresses / swarm_network_addresses > 0.9
+          and on (job, instance) swarm_manager_leader == 1)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.network }} runs out of addresses. Move services to a larger network."
+      - alert: SwarmCertificateExpires
+        expr: swarm_certificate_expiry_days{certificate="node"} < 7 or swarm_certificate_expiry_days{certificate="root"} < 180
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires soon. Read its log, or rotate the root."
+      - alert: SwarmMetricsIncomplete
+        expr: max by (job, kind) (swarm_metrics_omitted_objects) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Some objects of the kind {{ $labels.kind }} have no metrics, and so no alerts."
