@@ -78,9 +78,8 @@ impl Authority {
         if certified != key.subject_public_key_info() {
             return Err(Error::Mismatch);
         }
-        // rcgen panics on a name with an empty part.
         let parsed = parse_der(first).map_err(Error::Certificate)?;
-        if parsed.subject().iter().any(|part| part.iter().next().is_none()) {
+        if !can_encode(parsed.subject()) {
             return Err(Error::Certificate(InvalidCertificate::Malformed));
         }
         let issuer = Issuer::from_ca_cert_der(first, key).map_err(Error::Issue)?;
@@ -153,10 +152,22 @@ impl Authority {
     }
 }
 
+/// rcgen panics on a name with an empty part, or with an object identifier that it cannot write.
+fn can_encode(name: &X509Name<'_>) -> bool {
+    let mut kinds = name
+        .iter_attributes()
+        .map(|part| Vec::from_iter(part.attr_type().iter().into_iter().flatten()));
+    name.iter().all(|part| part.iter().next().is_some())
+        && kinds.all(|kind| matches!(kind[..], [0..=2, 0..40, ..]))
+}
+
 /// Copies a name with the encodings of its parts: verifiers compare names byte by byte.
 fn distinguished_name(name: &X509Name<'_>) -> Result<DistinguishedName, rcgen::Error> {
     let (mut copy, unusable) =
         (DistinguishedName::new(), || rcgen::Error::CouldNotParseCertificate);
+    if !can_encode(name) {
+        return Err(unusable());
+    }
     for part in name.iter_attributes() {
         let text = part.as_str().map_err(|_| unusable())?;
         let value = match part.attr_value().tag() {

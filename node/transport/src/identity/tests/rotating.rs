@@ -99,6 +99,19 @@ fn root_that_cannot_be_used_is_refused_with_the_reason() {
     }
 }
 
+#[test]
+fn root_whose_name_cannot_be_encoded_is_refused() {
+    let (signer, root) = (RootSigner::default(), pair(FILES[2]));
+    let mut der = pem::parse(&root.certificate).unwrap().into_contents();
+    let common_name = der.windows(5).rposition(|bytes| bytes == [6, 3, 85, 4, 3]).unwrap();
+    der[common_name + 2] = 120;
+    let certificate = pem::encode(&pem::Pem::new("CERTIFICATE", der)).into();
+    let damaged = RootPair { certificate, ..root.clone() };
+    for (new, old) in [(&damaged, &root), (&root, &damaged)] {
+        assert!(signer.cross_sign(new, old, &[]).now_or_never().unwrap().is_err());
+    }
+}
+
 proptest! {
     #[test]
     fn no_damaged_root_panics(at in any::<prop::sample::Index>(), byte in any::<u8>()) {
