@@ -18,3 +18,19 @@ tests:
       - {expr: *firing, eval_time: 5m, exp_samples: [{labels: '{alertname="SwarmServiceDown"}', value: 1}]}
       - {expr: *firing, eval_time: 18m, exp_samples: [{labels: '{alertname="SwarmServiceDegraded"}', value: 1}]}
       - {expr: *firing, eval_time: 24m, exp_samples: [{labels: '{alertname="SwarmNoLeader"}', value: 1}]}
+  # A global service that has lost its only node is down. A job that failed once and completed is fine.
+  - interval: 1m
+    input_series:
+      - {series: swarm_manager_leader, values: 1+0x9}
+      - {series: 'swarm_service_desired_tasks{service="proxy",mode="global"}', values: 0+0x9}
+      - {series: 'swarm_service_running_tasks{service="proxy",mode="global"}', values: 0+0x9}
+      - {series: 'swarm_service_desired_tasks{service="once"}', values: 0+0x9}
+      - {series: 'swarm_service_restarts_total{service="once"}', values: 0 1+0x8}
+      - {series: 'swarm_service_desired_tasks{service="crashes"}', values: 1+0x9}
+      - {series: 'swarm_service_restarts_total{service="crashes"}', values: 0+5x9}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="SwarmServiceDown"}', value: 1}
+          - {labels: '{alertname="SwarmServiceRestarting"}', value: 1}
