@@ -12,6 +12,10 @@ const LINES_MAX: usize = 500;
 /// The only attribute that can leave out a test: not every machine can run a Docker Engine, or has a browser.
 const NEEDS_ENGINE: &str = r#"#[cfg_attr(not(feature = "engine"), ignore = "needs "#;
 
+/// What such a test may need. CI installs all of them.
+const PREREQUISITES: [&str; 5] =
+    ["a Docker Engine", "Chromium", "debhelper", "golang-cfssl", "promtool"];
+
 /// A source file or page, with its path relative to the workspace.
 pub(crate) struct Source {
     pub(crate) path: String,
@@ -103,7 +107,9 @@ fn sources_contain_no_open_work() {
         let attribute = line.trim_start();
         attribute.starts_with("#[cfg_attr(")
             && attribute.contains(" ignore")
-            && !attribute.starts_with(NEEDS_ENGINE)
+            && !PREREQUISITES
+                .iter()
+                .any(|it| attribute.starts_with(&format!("{NEEDS_ENGINE}{it}: ")))
     };
     let open = complaints(&sources(), |source| {
         let lines = source.text.lines().enumerate();
