@@ -32,6 +32,7 @@ const FILES: &[&str] = &[
     "swarm/v1/operator.proto",
     "swarm/v1/options.proto",
     "swarm/v1/placement.proto",
+    "swarm/v1/replication.proto",
     "swarm/v1/summary.proto",
     "swarm/v1/updates.proto",
     "swarm/v1/usage.proto",
@@ -52,6 +53,7 @@ const OWN: &[&str] = &[
     "swarm/v1/networks.proto",
     "swarm/v1/operator.proto",
     "swarm/v1/placement.proto",
+    "swarm/v1/replication.proto",
     "swarm/v1/summary.proto",
     "swarm/v1/updates.proto",
     "swarm/v1/usage.proto",
@@ -84,12 +86,16 @@ fn main() -> Result<(), Box<dyn Error>> {
     // The services of imported files would be generated again, in place of their messages.
     let imported = swarm.file.iter_mut().filter(|file| file.package() != "swarm.v1");
     imported.for_each(|file| file.service.clear());
-    configure().extern_path(".docker.swarmkit.v1", "crate::wire").compile_fds(swarm)?;
+    configure()
+        .extern_path(".docker.swarmkit.v1", "crate::wire")
+        .extern_path(".raftpb", "crate::raftpb")
+        .compile_fds(swarm)?;
     Ok(())
 }
 
 fn configure() -> tonic_prost_build::Builder {
     let builder = tonic_prost_build::configure().build_transport(false).btree_map(".").bytes(".");
+    let builder = builder.codec_path("crate::codec::CompactCodec");
     // Few services have it, and it would make every one larger by a spec.
     builder.boxed(".docker.swarmkit.v1.Service.stable")
 }

@@ -2,6 +2,7 @@
 //! needs no runtime.
 
 pub mod address;
+mod codec;
 pub mod constraint;
 pub mod csi;
 pub mod defaults;

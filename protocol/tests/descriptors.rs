@@ -230,8 +230,13 @@ fn raft_health_and_watch_are_not_forwarded_to_the_leader() {
         RPCS.iter().filter(|rpc| !rpc.is_leader_only).map(|rpc| service(rpc.path)).collect();
     let wanted =
         ["docker.swarmkit.v1.Health", "docker.swarmkit.v1.Raft", "docker.swarmkit.v1.Watch"];
-    let ours =
-        ["swarm.v1.Diagnostics", "swarm.v1.Images", "swarm.v1.LocalNode", "swarm.v1.Summaries"];
+    let ours = [
+        "swarm.v1.Diagnostics",
+        "swarm.v1.Images",
+        "swarm.v1.LocalNode",
+        "swarm.v1.Replication",
+        "swarm.v1.Summaries",
+    ];
     let wanted = wanted.into_iter().chain(ours).map(str::to_owned).collect();
     assert_same("services that are not the leader's", &wanted, &local);
 }

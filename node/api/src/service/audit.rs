@@ -77,7 +77,8 @@ fn target_field(rpc: &Rpc) -> Option<TargetField> {
         | "LogBroker/PublishLogs"
         | "Networks/ListenNetworks"
         | "Raft/ProcessRaftMessage"
-        | "Raft/StreamRaftMessage" => return None,
+        | "Raft/StreamRaftMessage"
+        | "Replication/Send" => return None,
         _ if rpc.is_read_only => return None,
         _ => Nowhere,
     })

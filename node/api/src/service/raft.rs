@@ -1,17 +1,24 @@
-//! `docker.swarmkit.v1.Raft`: passes messages of other managers to the raft actor.
+//! `docker.swarmkit.v1.Raft` and `swarm.v1.Replication`: pass messages of other managers to the raft actor.
 
-use actors_runtime::supervision::Recipient;
+use actors_runtime::supervision::{Recipient, TrySendError};
 use actors_state::raft::{MemberRemoved, MessageAction, ProcessMessage};
+use futures_util::{StreamExt, stream};
 use node_transport::remote::{ADDRESS, ChunkAssembler, MemberAddresses, Peer};
 use protocol::{
     error_code::ErrorCode,
     raftpb,
+    swarm::replication_server,
     wire::{
         ProcessRaftMessageRequest, ProcessRaftMessageResponse, ResolveAddressRequest,
         ResolveAddressResponse, StreamRaftMessageRequest, StreamRaftMessageResponse, raft_server,
     },
 };
 use tonic::{Request, Response, Status, Streaming};
+
+use super::{
+    ShutdownSignal,
+    streams::{ResponseStream, until_shutdown},
+};
 
 /// Passes messages to the raft actor of this process.
 #[derive(Clone)]
@@ -26,28 +33,58 @@ impl Raft {
         Self { directory, peer }
     }
 
-    async fn process_message(
-        &self,
-        caller: &Caller,
-        message: raftpb::Message,
-    ) -> Result<(), Status> {
+    /// Whether raft gets a message of this caller. Records the address of the caller.
+    fn admit(&self, caller: &Caller, message: &raftpb::Message) -> Result<bool, Status> {
         let Caller { peer: caller, address } = caller;
         let group = self.directory.group().status();
         let from = message.from.unwrap_or_default();
         let named = caller.certificate.as_ref().map(|shown| shown.subject.node_id.as_str());
-        match group.classify_message(&message, named) {
+        match group.classify_message(message, named) {
             MessageAction::Process => {
                 if let Some(node_id) = named {
                     self.directory.record_advertised(from, node_id, address.as_deref());
                 }
                 self.directory.record_source_ip(from, caller.address.ip());
+                Ok(true)
             }
-            MessageAction::Ignore => return Ok(()),
+            MessageAction::Ignore => Ok(false),
             MessageAction::Reject => {
                 let text = format!("the messages of member {from:x} are not this node's to send");
-                return Err(Status::permission_denied(text));
+                Err(Status::permission_denied(text))
             }
         }
+    }
+
+    /// Passes on the messages of a stream. A reply of raft would wake this thread once more for each message, so it
+    /// waits for one only if the mailbox is full, or the sender may have been removed.
+    async fn process_stream(
+        self,
+        caller: Caller,
+        mut requests: Streaming<ProcessRaftMessageRequest>,
+    ) -> Result<(), Status> {
+        while let Some(ProcessRaftMessageRequest { message }) = requests.message().await? {
+            let Some(message) = message else { continue };
+            if self.directory.group().status().member(message.from()).is_none() {
+                self.process_message(&caller, message).await?;
+            } else if self.admit(&caller, &message)?
+                && let Err(TrySendError::Full(back) | TrySendError::Closed(back)) =
+                    self.peer.try_send(ProcessMessage(message))
+            {
+                self.process_message(&caller, back.0).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn process_message(
+        &self,
+        caller: &Caller,
+        message: raftpb::Message,
+    ) -> Result<(), Status> {
+        if !self.admit(caller, &message)? {
+            return Ok(());
+        }
+        let from = message.from();
         match self.peer.send(ProcessMessage(message)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(removed @ MemberRemoved)) => {
@@ -110,5 +147,25 @@ impl raft_server::Raft for Raft {
         let message = assembly.finish().map_err(unfit)?;
         self.process_message(&caller, message).await?;
         Ok(Response::new(StreamRaftMessageResponse {}))
+    }
+}
+
+/// Serves the streams of other managers until `end`.
+pub(super) struct Replication {
+    pub(super) raft: Raft,
+    pub(super) end: ShutdownSignal,
+}
+
+#[tonic::async_trait]
+impl replication_server::Replication for Replication {
+    type SendStream = ResponseStream<ProcessRaftMessageResponse>;
+
+    async fn send(
+        &self,
+        request: Request<Streaming<ProcessRaftMessageRequest>>,
+    ) -> Result<Response<Self::SendStream>, Status> {
+        let processed = self.raft.clone().process_stream(caller(&request)?, request.into_inner());
+        let failure = stream::once(processed).filter_map(|ended| async { ended.err().map(Err) });
+        Ok(until_shutdown(failure.boxed(), self.end.clone()))
     }
 }

@@ -26,7 +26,8 @@ pub const RENEWABLE_SECONDS: i64 = 365 * 24 * 60 * 60;
 /// The services that raft requires. A member that is behind must accept the messages of a manager
 /// that brings it up to date. If the certificates of most managers have expired, they could
 /// otherwise not elect the leader that renews them.
-const RAFT_SERVICES: [&str; 2] = ["/docker.swarmkit.v1.Raft/", "/docker.swarmkit.v1.Health/"];
+const RAFT_SERVICES: [&str; 3] =
+    ["/docker.swarmkit.v1.Raft/", "/swarm.v1.Replication/", "/docker.swarmkit.v1.Health/"];
 
 /// Allowed with any certificate or none: a node that does not trust the cluster yet begins with it.
 const ROOT: &str = "/docker.swarmkit.v1.CA/GetRootCACertificate";

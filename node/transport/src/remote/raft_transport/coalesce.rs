@@ -1,5 +1,4 @@
-//! Merges queued raft messages into equivalent ones. Calls to a member are sequential, so messages queue up
-//! during a call.
+//! Merges queued raft messages into equivalent ones. They queue up during a call, and while the stream is full.
 
 use prost::Message as _;
 use protocol::raftpb::{Message, MessageType};

@@ -1,7 +1,9 @@
 //! Sends raft messages to other managers, with one queue and connection for each.
 
+mod calls;
 mod chunks;
 mod coalesce;
+mod member_channel;
 mod peer_sender;
 #[cfg(test)]
 mod tests;
@@ -115,7 +117,7 @@ impl TransportWorker {
         if let Err(TrySendError::Full(message) | TrySendError::Closed(message)) =
             sender.try_send(message)
         {
-            report_lost(raft, &message).await;
+            report_lost(raft, to, message.r#type()).await;
         }
     }
 }

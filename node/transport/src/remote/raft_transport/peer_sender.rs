@@ -1,41 +1,30 @@
 //! Sends raft messages to one member: connects, sends one message after the other, and reports their delivery
 //! to raft.
 
-use std::{
-    pin::pin,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
-    time::Duration,
-};
+use std::{pin::pin, time::Duration};
 
 use actors_runtime::supervision::{ExponentialBackoff, Recipient};
 use actors_state::raft::{DeliveryReport, DeliveryStatus, MemberRemoved};
-use futures_util::{
-    future::{BoxFuture, OptionFuture},
-    stream,
-};
+use futures_util::future::{BoxFuture, OptionFuture};
 use protocol::{
     error_code::ErrorCode,
     raftpb::{self, MessageType},
-    wire::{ProcessRaftMessageRequest, ResolveAddressRequest, raft_client::RaftClient},
+    wire::{ResolveAddressRequest, raft_client::RaftClient},
 };
 use rand::{Rng, rngs::OsRng};
 use tokio::{
     sync::mpsc,
     time::{Instant, sleep, timeout},
 };
-use tonic::{Code, Request, Status, metadata::AsciiMetadataValue, transport::Channel};
+use tonic::{Code, Status, metadata::AsciiMetadataValue};
 
-use super::{ADDRESS, TransportConfig, chunks::chunks, coalesce::coalesce};
+use super::{
+    TransportConfig,
+    calls::{CHUNK_TIMEOUT, SendResult},
+    coalesce::coalesce,
+    member_channel::MemberChannel,
+};
 use crate::remote::{DialError, ExpectedPeer, ManagerConnection, dial, error_chain};
-
-/// The time limit for sending one chunk.
-const CHUNK_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How long a member may take to process a snapshot after its last chunk.
-const SNAPSHOT_READ_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The delay before connecting to an unreachable member again.
 const RECONNECT_BACKOFF: ExponentialBackoff =
@@ -53,6 +42,9 @@ const REFUSED_REPORT_INTERVAL_MS: std::ops::Range<u64> = 60..90;
 const DROPPED_MAX: u32 = 5;
 const DROPPED_RETRY_DELAY: Duration = Duration::from_millis(5);
 
+/// How long an append without entries waits for the next one. It only announces a commit, and under steady writes
+/// the next append does that too, which halves the messages.
+const COMMIT_DELAY: Duration = Duration::from_millis(1);
 /// How long a connection may be idle before it is closed.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
@@ -80,11 +72,8 @@ enum DisconnectReason {
     Idle,
 }
 
-/// The result of sending one message.
-type SendResult = Result<(), Status>;
-
 /// A message that is being sent.
-type SendFuture = BoxFuture<'static, (raftpb::Message, SendResult)>;
+type SendFuture = BoxFuture<'static, SendResult>;
 
 impl PeerSender {
     pub(super) fn new(
@@ -162,6 +151,7 @@ impl PeerSender {
         snapshot: &mut Option<SendFuture>,
     ) -> DisconnectReason {
         let ManagerConnection { channel, mut ended, shown, .. } = connection;
+        let mut channel = MemberChannel::new(channel, self.address.clone());
         loop {
             let arrived: OptionFuture<_> = snapshot.as_mut().into();
             let waiting = async {
@@ -172,10 +162,14 @@ impl PeerSender {
             };
             let message = tokio::select! {
                 biased;
+                status = channel.stream_failure() => {
+                    self.report_result(MessageType::MsgApp, Err(status)).await;
+                    return DisconnectReason::Closed;
+                }
                 _ = &mut ended => return DisconnectReason::Closed,
-                Some((message, outcome)) = arrived => {
+                Some(outcome) = arrived => {
                     *snapshot = None;
-                    if !self.report_result(&message, outcome).await {
+                    if !self.report_result(MessageType::MsgSnap, outcome).await {
                         return DisconnectReason::Closed;
                     }
                     continue;
@@ -194,29 +188,35 @@ impl PeerSender {
                 if snapshot.is_some() {
                     self.report(DeliveryStatus::SnapshotFailed).await;
                 } else {
-                    *snapshot = Some(Box::pin(send_message(
-                        channel.clone(),
-                        message,
-                        self.address.clone(),
-                    )));
+                    *snapshot = Some(Box::pin(channel.call(message)));
                 }
                 continue;
             }
-            let (message, next) = coalesce(message, || self.waiting.try_recv().ok());
+            let (message, next) = self.merge_waiting(message).await;
             *first = next;
-            let address = self.address.clone();
-            let (message, outcome) = send_message(channel.clone(), message, address).await;
-            if !self.report_result(&message, outcome).await {
+            if !self.report_result(message.r#type(), channel.send(message).await).await {
                 return DisconnectReason::Closed;
             }
         }
     }
 
+    /// Merges a message with those after it. Also returns the first one that could not be merged.
+    async fn merge_waiting(
+        &mut self,
+        message: raftpb::Message,
+    ) -> (raftpb::Message, Option<raftpb::Message>) {
+        let mut next = None;
+        if message.r#type() == MessageType::MsgApp && message.entries.is_empty() {
+            next = timeout(COMMIT_DELAY, self.waiting.recv()).await.unwrap_or_default();
+        }
+        coalesce(message, || next.take().or_else(|| self.waiting.try_recv().ok()))
+    }
+
     /// Reports the delivery of a message to raft. Returns whether the connection is still usable.
-    async fn report_result(&mut self, message: &raftpb::Message, outcome: SendResult) -> bool {
+    async fn report_result(&mut self, kind: MessageType, outcome: SendResult) -> bool {
         match outcome {
             Ok(()) => {
-                if message.r#type() == MessageType::MsgSnap {
+                if kind == MessageType::MsgSnap {
                     self.report(DeliveryStatus::SnapshotDelivered).await;
                 }
                 true
@@ -231,14 +231,14 @@ impl PeerSender {
                     error = status.message(),
                     "raft message not delivered"
                 );
-                self.report_lost(message).await;
+                report_lost(&self.raft, self.to, kind).await;
                 false
             }
         }
     }
 
     async fn report_lost(&self, message: &raftpb::Message) {
-        report_lost(&self.raft, message).await;
+        report_lost(&self.raft, self.to, message.r#type()).await;
     }
 
     async fn report(&self, delivery: DeliveryStatus) {
@@ -350,9 +350,8 @@ impl PeerSender {
 }
 
 /// Reports to raft that a message was not delivered.
-pub(super) async fn report_lost(raft: &Recipient<DeliveryReport>, message: &raftpb::Message) {
-    let to = message.to.unwrap_or_default();
-    if message.r#type() == MessageType::MsgSnap {
+pub(super) async fn report_lost(raft: &Recipient<DeliveryReport>, to: u64, kind: MessageType) {
+    if kind == MessageType::MsgSnap {
         raft.send(DeliveryReport { to, delivery: DeliveryStatus::SnapshotFailed }).await.ok();
     }
     raft.send(DeliveryReport { to, delivery: DeliveryStatus::Unreachable }).await.ok();
@@ -361,62 +360,6 @@ pub(super) async fn report_lost(raft: &Recipient<DeliveryReport>, message: &raft
 fn is_removal(status: &Status) -> bool {
     let is_text = |text: &str| status.code() == Code::NotFound && text == MemberRemoved.to_string();
     ErrorCode::MemberRemoved.matches(status, is_text)
-}
-
-/// Sends one message and waits until the member has accepted it.
-async fn send_message(
-    channel: Channel,
-    message: raftpb::Message,
-    address: Option<AsciiMetadataValue>,
-) -> (raftpb::Message, SendResult) {
-    let outcome = match send_stream(channel.clone(), message.clone(), address).await {
-        Err(status) if status.code() == Code::Unimplemented => send_unary(channel, &message).await,
-        outcome => outcome,
-    };
-    (message, outcome)
-}
-
-/// Sends one message in as many chunks as it needs. It fails only when no chunk was sent within the time
-/// limit.
-async fn send_stream(
-    channel: Channel,
-    message: raftpb::Message,
-    address: Option<AsciiMetadataValue>,
-) -> SendResult {
-    let (is_snapshot, parts) = (message.r#type() == MessageType::MsgSnap, chunks(message));
-    let (all, gone) = (parts.len(), Arc::new(AtomicUsize::new(0)));
-    let counter = gone.clone();
-    let parts = stream::iter(parts.inspect(move |_| {
-        counter.fetch_add(1, Ordering::Relaxed);
-    }));
-    let mut member = RaftClient::new(channel);
-    let mut request = Request::new(parts);
-    if let Some(address) = address {
-        request.metadata_mut().insert(ADDRESS, address);
-    }
-    let mut call = pin!(member.stream_raft_message(request));
-    loop {
-        let before = gone.load(Ordering::Relaxed);
-        let within =
-            if is_snapshot && before == all { SNAPSHOT_READ_TIMEOUT } else { CHUNK_TIMEOUT };
-        match timeout(within, &mut call).await {
-            Ok(answered) => return answered.map(drop),
-            Err(_) if gone.load(Ordering::Relaxed) == before => return Err(timeout_status()),
-            Err(_) => {}
-        }
-    }
-}
-
-/// Sends one message to a member that does not support streams.
-async fn send_unary(channel: Channel, message: &raftpb::Message) -> SendResult {
-    let mut member = RaftClient::new(channel);
-    let request = ProcessRaftMessageRequest { message: Some(message.clone()) };
-    let answered = timeout(CHUNK_TIMEOUT, member.process_raft_message(request)).await;
-    answered.map_err(|_| timeout_status()).and_then(|answered| answered.map(drop))
-}
-
-fn timeout_status() -> Status {
-    Status::deadline_exceeded("it took too long")
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Messages between two members, with the real transport and the real service.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use actors_state::raft::{DeliveryReport, DeliveryStatus, GroupMember, MemberRemoved, Transport};
 use bytes::Bytes;
 use futures_util::stream;
@@ -11,6 +13,7 @@ use node_transport::{
 };
 use protocol::{
     raftpb::{Entry, Message, MessageType, Snapshot},
+    swarm::replication_client::ReplicationClient,
     wire::{
         NodeRole, ProcessRaftMessageRequest, ProcessRaftMessageResponse, ResolveAddressRequest,
         ResolveAddressResponse, StreamRaftMessageRequest, StreamRaftMessageResponse,
@@ -19,6 +22,7 @@ use protocol::{
     },
 };
 use tonic::{Code, Request, Response, Status, Streaming, service::Routes, transport::Channel};
+use tower::util::MapRequestLayer;
 
 use super::{Answers, Heard, World, check, run, run_as, subject};
 use crate::service::{self, REQUEST_BYTES_MAX};
@@ -66,6 +70,14 @@ impl World {
     /// Sends a message from `n2` with the transport of a manager. Returns the next `count` messages
     /// that either raft actor receives.
     async fn carried(&mut self, message: Message, count: usize) -> Vec<Heard> {
+        self.carried_all([message], count).await
+    }
+
+    async fn carried_all(
+        &mut self,
+        messages: impl IntoIterator<Item = Message>,
+        count: usize,
+    ) -> Vec<Heard> {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let directory = MemberAddresses::default();
         let (node_id, address) = ("n1".to_owned(), self.address.clone());
@@ -80,7 +92,7 @@ impl World {
             tls: self.node("n2").member_config().expect("a configuration"),
             address: "0.0.0.0:7".to_owned(),
         });
-        transport.send(message);
+        messages.into_iter().for_each(|message| transport.send(message));
         let reports = self.reports.clone();
         tokio::select! {
             biased;
@@ -182,8 +194,8 @@ fn member_without_streams_receives_whole_messages() {
         Routes::new(raft.max_decoding_message_size(REQUEST_BYTES_MAX))
     };
     run_as(old, &Answers::default(), async |world| {
-        let received = world.carried(append(2, 1), 1).await;
-        assert_eq!(received, [Heard::Message(append(2, 1).into())]);
+        let received = world.carried_all(vec![append(2, 1); 2], 2).await;
+        assert_eq!(received, twice(append(2, 1)));
         let small = snapshot(1 << 20);
         let arrived = DeliveryReport { to: 1, delivery: DeliveryStatus::SnapshotDelivered };
         let expected = [Heard::Message(small.clone().into()), Heard::Report(arrived)];
@@ -257,5 +269,36 @@ fn only_managers_of_this_cluster_reach_raft() {
             }
         }
         world.hears_nothing();
+    });
+}
+
+#[test]
+fn appends_after_the_first_share_one_call_and_none_is_lost_to_a_full_mailbox() {
+    static CALLS: AtomicUsize = AtomicUsize::new(0);
+    let counted = |services: &service::Services| {
+        let count = MapRequestLayer::new(|request: http::Request<_>| {
+            CALLS.fetch_add(1, Ordering::Relaxed);
+            request
+        });
+        services.remote_routes().into_axum_router().layer(count).into()
+    };
+    run_as(counted, &Answers::default(), async |world| {
+        let appends = (100..300).map(|index| Message { index: Some(index), ..append(2, 1) });
+        let heard = world.carried_all(appends.clone(), 200).await;
+        assert_eq!(CALLS.load(Ordering::Relaxed), 2);
+        assert_eq!(heard, Vec::from_iter(appends.map(|it| Heard::Message(it.into()))));
+    });
+}
+
+#[test]
+fn stream_ends_at_a_message_in_another_name_or_of_a_removed_member() {
+    run(&Answers { receives: Err(MemberRemoved), ..Answers::default() }, async |world| {
+        let mut client = ReplicationClient::new(world.called_by(&world.node("newcomer")).await);
+        for (from, code) in [(2, Code::PermissionDenied), (7, Code::NotFound)] {
+            world.hears_nothing();
+            let request = ProcessRaftMessageRequest { message: Some(append(from, 1)) };
+            let mut response = client.send(stream::iter([request])).await.unwrap().into_inner();
+            assert_eq!(response.message().await.unwrap_err().code(), code);
+        }
     });
 }
