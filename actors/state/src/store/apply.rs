@@ -8,7 +8,7 @@ use protocol::{
     wire::{self, StoreActionKind, store_action::Target},
 };
 
-use super::{Changes, Error, View, table::Tables};
+use super::{Changes, Error, ObjectWrite, View, table::Tables};
 
 /// An action that could not be applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,33 +41,55 @@ pub fn apply(
     actions: Vec<wire::StoreAction>,
     interner: &mut Interner,
 ) -> (View, Changes, Vec<SkippedAction>) {
-    let (mut view, mut changes, mut skipped) = (view.clone(), Changes::default(), Vec::new());
+    let mut view = view.clone();
+    let (changes, _, skipped) = apply_in_place(&mut view, index, actions, interner);
+    (view, changes, skipped)
+}
+
+/// Like [`apply`], but copies only what the view shares with others. Also returns the writes that had an effect.
+pub(super) fn apply_in_place(
+    view: &mut View,
+    index: u64,
+    actions: Vec<wire::StoreAction>,
+    interner: &mut Interner,
+) -> (Changes, Vec<ObjectWrite>, Vec<SkippedAction>) {
+    let (mut changes, mut writes, mut skipped) = (Changes::default(), Vec::new(), Vec::new());
     let moment = Arc::make_mut(&mut view.moment);
     moment.index = index;
     for (position, action) in actions.into_iter().enumerate() {
-        let outcome = match (action.action(), action.action, action.target) {
+        let kind = action.action();
+        let outcome = match (kind, action.action, action.target) {
             (_, _, None) => Err(ApplyError::NoObject),
             (StoreActionKind::Unknown, number, Some(_)) => Err(ApplyError::UnknownAction(number)),
             (StoreActionKind::StoreActionCreate, _, Some(target)) => {
                 let object = share(written(target, index, &moment.tables), interner);
-                moment.tables.create(&object, &mut changes).map_err(ApplyError::from)
+                moment
+                    .tables
+                    .create(&object, &mut changes)
+                    .map(|()| object)
+                    .map_err(ApplyError::from)
             }
             (StoreActionKind::StoreActionUpdate, _, Some(target)) => {
                 let object = share(written(target, index, &moment.tables), interner);
-                moment.tables.update(&object, &mut changes).map_err(ApplyError::from)
+                moment
+                    .tables
+                    .update(&object, &mut changes)
+                    .map(|()| object)
+                    .map_err(ApplyError::from)
             }
             (StoreActionKind::StoreActionRemove, _, Some(target)) => {
                 let object = Object::from_target(target);
                 let removed = moment.tables.remove(object.kind(), object.id(), &mut changes);
                 drop_shared_bodies(&object, &moment.tables, interner);
-                removed.map(drop).map_err(ApplyError::from)
+                removed.map_err(ApplyError::from)
             }
         };
-        if let Err(reason) = outcome {
-            skipped.push(SkippedAction { position, reason });
+        match outcome {
+            Ok(object) => writes.push(ObjectWrite { kind, object }),
+            Err(reason) => skipped.push(SkippedAction { position, reason }),
         }
     }
-    (view, changes, skipped)
+    (changes, writes, skipped)
 }
 
 /// The object that the entry with this index creates or updates.

@@ -17,8 +17,9 @@ use protocol::{objects::Interner, wire::InternalRaftRequest};
 use tokio::sync::oneshot;
 
 use super::{
-    AppliedTransaction, Changes, CommittedState, NotAllowed, NotWritten, TransactError,
-    Transaction, View, apply,
+    AppliedTransaction, Changes, CommittedState, NotAllowed, NotWritten, ObjectWrite,
+    TransactError, Transaction, View,
+    apply::apply_in_place,
     handle::{TRANSACTIONS_MAX, transaction_result},
     speculative::{CommittedTransaction, SpeculativeState},
     subscribers::{StoreEvent, Subscribers},
@@ -250,28 +251,30 @@ impl MemoryStore {
         for entry in entries {
             let (index, data) = (entry.index, entry.data.clone());
             let leading = self.speculative.as_mut();
-            let changed = match leading.and_then(|leading| leading.committed(index, entry.term)) {
-                Some(mut ours) => {
-                    let changed = Arc::new(mem::take(&mut ours.changes));
-                    behind.push((index, changed.clone()));
-                    if let Some(view) = ours.view.take() {
-                        self.committed = view;
-                        behind.clear();
+            let (changed, writes) =
+                match leading.and_then(|leading| leading.committed(index, entry.term)) {
+                    Some(mut ours) => {
+                        let changed = Arc::new(mem::take(&mut ours.changes));
+                        behind.push((index, changed.clone()));
+                        if let Some(view) = ours.view.take() {
+                            self.committed = view;
+                            behind.clear();
+                        }
+                        let writes = mem::take(&mut ours.writes);
+                        settled.push(ours);
+                        (changed, writes)
                     }
-                    settled.push(ours);
-                    changed
-                }
-                None => {
-                    self.catch_up(&mut behind);
-                    Arc::new(self.apply_one(entry))
-                }
-            };
+                    None => {
+                        self.catch_up(&mut behind);
+                        self.apply_one(entry)
+                    }
+                };
             if !changed.is_empty() {
                 match changes.is_empty() {
                     true => changes = changed.clone(),
                     false => Arc::make_mut(&mut changes).then(&changed),
                 }
-                applied.push(AppliedTransaction::new(index, data, changed));
+                applied.push(AppliedTransaction::new(index, data, changed, writes));
             }
         }
         self.catch_up(&mut behind);
@@ -279,7 +282,7 @@ impl MemoryStore {
         self.published.watch_cache().push(applied, self.committed.index());
         match seen {
             true => self.subscribers.borrow_mut().resync(),
-            false => self.subscribers.borrow_mut().record(&changes),
+            false => self.subscribers.borrow_mut().record(&changes, &self.committed),
         }
         settled.into_iter().for_each(CommittedTransaction::resolve);
     }
@@ -292,7 +295,10 @@ impl MemoryStore {
     }
 
     /// Applies an entry that another leader proposed, or this one in another term.
-    fn apply_one(&mut self, CommittedEntry { index, data, .. }: CommittedEntry) -> Changes {
+    fn apply_one(
+        &mut self,
+        CommittedEntry { index, data, .. }: CommittedEntry,
+    ) -> (Arc<Changes>, Vec<ObjectWrite>) {
         // Decodes from a slice: objects decoded from `Bytes` would keep the whole entry in memory.
         let actions = match InternalRaftRequest::decode(&*data) {
             Ok(request) => request.action,
@@ -301,7 +307,8 @@ impl MemoryStore {
                 Vec::new()
             }
         };
-        let (view, changes, skipped) = apply(&self.committed, index, actions, &mut self.interner);
+        let (changes, writes, skipped) =
+            apply_in_place(&mut self.committed, index, actions, &mut self.interner);
         for skip in skipped {
             tracing::error!(
                 index,
@@ -310,11 +317,10 @@ impl MemoryStore {
                 "store action cannot be applied, skipped"
             );
         }
-        self.committed = view;
         if let Some(leading) = &mut self.speculative {
             leading.applied(&self.committed);
         }
-        changes
+        (Arc::new(changes), writes)
     }
 
     /// Sends the pending changes to every subscriber that has no event in flight.
@@ -332,7 +338,7 @@ impl MemoryStore {
     }
 
     /// Proposes a full batch immediately, so that raft writes it while the store processes the rest
-    /// of a long mailbox. An open batch is proposed once the mailbox is empty.
+    /// of a long mailbox. An open batch is proposed once the mailbox is empty, if it is due.
     fn schedule_flush(&mut self, ctx: &mut Context<Self>) {
         if self.speculative.as_ref().is_some_and(SpeculativeState::has_full_batch) {
             self.propose(ctx);
@@ -344,7 +350,9 @@ impl MemoryStore {
     /// Proposes the next batch. The store handles no other message until raft has accepted or rejected it.
     fn propose(&mut self, ctx: &mut Context<Self>) {
         let (Some(leading), Some(raft)) = (&mut self.speculative, &self.raft) else { return };
-        let Some(batch) = leading.next_batch() else { return };
+        let Some(batch) = leading.is_batch_due().then(|| leading.next_batch()).flatten() else {
+            return;
+        };
         let (term, first_index) = (leading.term, batch.first_index);
         let proposed = raft.proposals.send(Propose { term, first_index, entries: batch.entries });
         ctx.wait(proposed.into_actor(self).map(move |outcome, store, _| {
@@ -398,6 +406,9 @@ impl Handler<RaftEvents> for MemoryStore {
                 | RaftEvent::BecomeLeader { .. }
                 | RaftEvent::BecomeFollower => {}
             }
+        }
+        if self.speculative.as_ref().is_some_and(SpeculativeState::is_batch_due) {
+            self.schedule_flush(ctx);
         }
         self.notify_subscribers(ctx);
     }

@@ -29,6 +29,7 @@ pub use memory::{
 };
 pub use snapshot::{SnapshotError, ViewBuilder};
 pub use subscribers::StoreEvent;
+pub(crate) use transaction::ObjectWrite;
 pub use transaction::{
     CHANGES_PER_TRANSACTION, SealedTransaction, TRANSACTION_BYTES_MAX, Transaction,
 };

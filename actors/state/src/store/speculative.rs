@@ -9,16 +9,21 @@ use bytes::Bytes;
 use prost_types::Timestamp;
 
 use super::{
-    Changes, EntryPayload, TRANSACTION_BYTES_MAX, Transaction, View,
+    Changes, EntryPayload, ObjectWrite, SealedTransaction, TRANSACTION_BYTES_MAX, Transaction,
+    View,
     waiters::{NotWritten, TransactionOutcome, TransactionWaiter},
 };
 
 /// The size at which a batch is closed.
-const BATCH_BYTES_MAX: usize = 1 << 19;
+const BATCH_BYTES_MAX: usize = 1 << 18;
 
 /// The number of entries at which a batch is closed. The store runs that many transactions in a few
 /// milliseconds, and then raft gets the batch.
 pub(super) const BATCH_ENTRIES_MAX: usize = 128;
+
+/// While raft has this many uncommitted entries, a batch waits until it is full or they are committed. Every batch
+/// costs each member messages and a sync, so many writers are faster with few batches.
+const BUSY_ENTRIES: usize = 8;
 
 /// The store of a leader during one term.
 pub(super) struct SpeculativeState {
@@ -41,6 +46,7 @@ struct InFlightTransaction {
     /// The store after the transaction; only the last one of a batch has it.
     view: Option<View>,
     changes: Changes,
+    writes: Vec<ObjectWrite>,
     data: EntryPayload,
     writer: TransactionWaiter,
     /// Transactions that wrote nothing and may have read this write.
@@ -59,6 +65,7 @@ pub(super) struct CommittedTransaction {
     /// The store after the transaction, if it is the last one of its batch.
     pub(super) view: Option<View>,
     pub(super) changes: Changes,
+    pub(super) writes: Vec<ObjectWrite>,
     waiting: Vec<TransactionWaiter>,
 }
 
@@ -112,12 +119,12 @@ impl SpeculativeState {
         let (index, before) = (self.next_index, transaction.index());
         let sealed = transaction.seal(index, now);
         let request = sealed.encode(index);
-        self.head = sealed.view;
         if request.len() > TRANSACTION_BYTES_MAX {
+            self.head = sealed.view;
             self.head.revert(before, &sealed.changes);
             return waiting.resolve(TransactionOutcome::TooLarge { bytes: request.len() });
         }
-        self.push(index, sealed.changes, EntryPayload::Request(request.into()), waiting);
+        self.push(sealed, EntryPayload::Request(request.into()), waiting);
     }
 
     /// Closes the open batch. Its last transaction keeps the view after the whole batch.
@@ -137,17 +144,13 @@ impl SpeculativeState {
     ) {
         let index = self.next_index;
         let sealed = self.begin(now).seal(index, now);
-        self.head = sealed.view;
-        self.push(index, sealed.changes, EntryPayload::Members(change), waiting(index));
+        self.push(sealed, EntryPayload::Members(change), waiting(index));
     }
 
-    fn push(
-        &mut self,
-        index: u64,
-        changes: Changes,
-        data: EntryPayload,
-        writer: TransactionWaiter,
-    ) {
+    fn push(&mut self, sealed: SealedTransaction, data: EntryPayload, writer: TransactionWaiter) {
+        let SealedTransaction { view, changes, writes } = sealed;
+        let index = view.index();
+        self.head = view;
         self.next_index += 1;
         self.unproposed += 1;
         self.open_bytes += data.size();
@@ -156,6 +159,7 @@ impl SpeculativeState {
             index,
             view: None,
             changes,
+            writes,
             data,
             writer,
             readers: Vec::new(),
@@ -168,6 +172,12 @@ impl SpeculativeState {
     /// Whether a closed batch is not proposed yet.
     pub(super) fn has_full_batch(&self) -> bool {
         self.unproposed > self.open_entries
+    }
+
+    /// Whether a batch should be proposed now.
+    pub(super) fn is_batch_due(&self) -> bool {
+        let proposed = self.in_flight.len() - self.unproposed;
+        self.has_full_batch() || self.unproposed > 0 && proposed < BUSY_ENTRIES
     }
 
     /// Returns the next batch to propose.
@@ -220,10 +230,10 @@ impl SpeculativeState {
         if term != self.term || self.in_flight.front()?.index != index {
             return None;
         }
-        let InFlightTransaction { view, changes, writer, mut readers, .. } =
+        let InFlightTransaction { view, changes, writes, writer, mut readers, .. } =
             self.in_flight.pop_front()?;
         readers.insert(0, writer);
-        Some(CommittedTransaction { view, changes, waiting: readers })
+        Some(CommittedTransaction { view, changes, writes, waiting: readers })
     }
 
     /// Resolves all transactions after a loss of leadership. Proposed ones may still be committed,

@@ -6,9 +6,12 @@ use std::{collections::BTreeMap, sync::Arc};
 use actix::Message;
 use actors_runtime::supervision::Recipient;
 
+use protocol::objects::Kind;
+
 use super::{Changes, View};
 
-/// How many changed objects may be pending for one subscriber. With more, it gets a resync.
+/// How many changed objects may be pending for one subscriber. With more, it gets a resync. A resync
+/// reads every task, so the limit rises to half their number: otherwise each resync would cause the next one.
 const OBJECTS_MAX: usize = 10_000;
 
 /// An event for a subscriber.
@@ -51,7 +54,7 @@ struct Subscriber {
     pending: PendingChanges,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 enum PendingChanges {
     #[default]
     Nothing,
@@ -75,10 +78,23 @@ impl Subscribers {
         self.by_name.insert(name, Subscriber { recipient, subscription, busy: false, pending });
     }
 
-    /// Adds committed changes for all subscribers.
-    pub(super) fn record(&mut self, changes: &Arc<Changes>) {
-        if !changes.is_empty() {
-            self.by_name.values_mut().for_each(|subscriber| subscriber.pending.add(changes));
+    /// Adds committed changes for all subscribers. Those that are equally far behind share their pending
+    /// changes, which are merged once.
+    pub(super) fn record(&mut self, changes: &Arc<Changes>, view: &View) {
+        if changes.is_empty() {
+            return;
+        }
+        let mut groups: Vec<(PendingChanges, Vec<&mut Subscriber>)> = Vec::new();
+        for subscriber in self.by_name.values_mut() {
+            let pending = std::mem::take(&mut subscriber.pending);
+            match groups.iter_mut().find(|(shared, _)| shared.is_same(&pending)) {
+                Some((_, group)) => group.push(subscriber),
+                None => groups.push((pending, vec![subscriber])),
+            }
+        }
+        for (mut pending, group) in groups {
+            pending.add(changes, OBJECTS_MAX.max(view.count(Kind::Task) / 2));
+            group.into_iter().for_each(|subscriber| subscriber.pending = pending.clone());
         }
     }
 
@@ -137,12 +153,19 @@ impl Subscriber {
 }
 
 impl PendingChanges {
-    fn add(&mut self, changes: &Arc<Changes>) {
+    fn is_same(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Changes(one), Self::Changes(other)) => Arc::ptr_eq(one, other),
+            _ => std::mem::discriminant(self) == std::mem::discriminant(other),
+        }
+    }
+
+    fn add(&mut self, changes: &Arc<Changes>, objects_max: usize) {
         match self {
             Self::Nothing => *self = Self::Changes(changes.clone()),
             Self::Changes(pending) => {
                 Arc::make_mut(pending).then(changes);
-                if pending.len() > OBJECTS_MAX {
+                if pending.len() > objects_max {
                     *self = Self::NeedsResync;
                 }
             }

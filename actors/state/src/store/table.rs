@@ -37,7 +37,7 @@ pub(super) struct Tables {
     pub(super) placements: OrdSet<(NodeId, TaskId)>,
     /// Unique names in lower case, with the ID of the object. Snapshots and updates of resources
     /// are not checked, so two objects can share a name. A lookup then returns the lower ID.
-    pub(super) names: OrdSet<(Kind, String, Id)>,
+    pub(super) names: OrdSet<(Kind, Arc<str>, Id)>,
 }
 
 macro_rules! tables {
@@ -119,12 +119,12 @@ fn has_unique_names(kind: Kind) -> bool {
 }
 
 /// The unique name of an object in lower case; `None` for nodes, tasks and objects without a name.
-fn unique_name(object: &Object) -> Option<String> {
+fn unique_name(object: &Object) -> Option<Arc<str>> {
     let freed = matches!(object, Object::Service(service) if service.pending_delete);
     if !has_unique_names(object.kind()) || injected_bug!(NameFreedEarly) && freed {
         return None;
     }
-    object.name().filter(|name| !name.is_empty()).map(|name| name.to_lowercase())
+    object.name().filter(|name| !name.is_empty()).map(|name| name.to_lowercase().into())
 }
 
 impl Tables {
@@ -248,7 +248,7 @@ impl Tables {
     /// extension has the name of a built-in kind.
     fn check_name(&self, object: &Object) -> Result<(), Error> {
         let Some(name) = unique_name(object) else { return Ok(()) };
-        let built_in = Kind::ALL.iter().any(|kind| kind.name() == name);
+        let built_in = Kind::ALL.iter().any(|kind| kind.name() == &*name);
         if object.kind() == Kind::Extension && built_in {
             return Err(Error::NameConflict);
         }
@@ -264,7 +264,7 @@ impl Tables {
 
     /// The IDs of the objects with a name, in order and without regard to case.
     pub(super) fn ids_by_name(&self, kind: Kind, name: &str) -> impl Iterator<Item = &Id> {
-        let name = name.to_lowercase();
+        let name = Arc::<str>::from(name.to_lowercase());
         let from = (kind, name.clone(), Id::default());
         let range = self.names.range(from..);
         range.take_while(move |(of, its, _)| *of == kind && *its == name).map(|(.., id)| id)

@@ -30,9 +30,9 @@ pub struct Transaction {
 
 /// One write, as the log entry contains it.
 #[derive(Clone, Debug)]
-struct ObjectWrite {
-    kind: wire::StoreActionKind,
-    object: Object,
+pub(crate) struct ObjectWrite {
+    pub(crate) kind: wire::StoreActionKind,
+    pub(crate) object: Object,
 }
 
 /// A transaction with its log index.
@@ -42,7 +42,7 @@ pub struct SealedTransaction {
     pub view: View,
     /// The changes of the transaction.
     pub changes: Changes,
-    writes: Vec<ObjectWrite>,
+    pub(super) writes: Vec<ObjectWrite>,
 }
 
 impl SealedTransaction {
@@ -58,6 +58,8 @@ impl SealedTransaction {
         for ObjectWrite { kind, object } in &self.writes {
             nested(2, &mut request, |out| object.encode_action(*kind, out));
         }
+        // Raft keeps it until the next snapshot.
+        request.shrink_to_fit();
         request
     }
 }

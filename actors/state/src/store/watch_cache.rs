@@ -9,10 +9,13 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use imbl::Vector;
 use prost::Message;
-use protocol::wire::{InternalRaftRequest, StoreAction};
+use protocol::{
+    objects::Object,
+    wire::{InternalRaftRequest, StoreAction},
+};
 use tokio::sync::Notify;
 
-use super::{Changes, CommittedEntry};
+use super::{Changes, CommittedEntry, ObjectWrite};
 
 /// How many transactions are kept.
 const TRANSACTIONS_MAX: usize = 4096;
@@ -29,17 +32,27 @@ pub struct AppliedTransaction {
     index: u64,
     data: Bytes,
     changes: Option<Arc<Changes>>,
+    writes: Vec<ObjectWrite>,
     actions: OnceLock<Vec<StoreAction>>,
 }
 
 impl AppliedTransaction {
-    pub(super) fn new(index: u64, data: Bytes, changes: Arc<Changes>) -> Self {
-        Self { index, data, changes: Some(changes), actions: OnceLock::new() }
+    pub(super) fn new(
+        index: u64,
+        data: Bytes,
+        changes: Arc<Changes>,
+        writes: Vec<ObjectWrite>,
+    ) -> Self {
+        Self { index, data, changes: Some(changes), writes, actions: OnceLock::new() }
     }
 
     /// A transaction from the log that the cache no longer holds.
     pub fn from_log(CommittedEntry { index, data, .. }: CommittedEntry) -> Self {
-        Self { index, data, changes: None, actions: OnceLock::new() }
+        let write = |action: StoreAction| {
+            Some(ObjectWrite { kind: action.action(), object: Object::from_target(action.target?) })
+        };
+        let writes = decode(&data).into_iter().filter_map(write).collect();
+        Self { index, data, changes: None, writes, actions: OnceLock::new() }
     }
 
     /// The index of its log entry, which is the version of the objects that it wrote.
@@ -47,19 +60,25 @@ impl AppliedTransaction {
         self.index
     }
 
-    /// Its actions in order. The first reader decodes them for all readers.
+    /// Its writes in order. They share their objects with the store.
+    pub(crate) fn writes(&self) -> &[ObjectWrite] {
+        &self.writes
+    }
+
+    /// The actions of its log entry, for the simulation. They are decoded once, and then take many times the
+    /// memory of the entry.
     pub fn actions(&self) -> &[StoreAction] {
-        self.actions.get_or_init(|| {
-            InternalRaftRequest::decode(self.data.clone())
-                .map(|request| request.action)
-                .unwrap_or_default()
-        })
+        self.actions.get_or_init(|| decode(&self.data))
     }
 
     /// Its changes, with every object before and after; `None` if the transaction was read from the log.
     pub fn changes(&self) -> Option<&Changes> {
         self.changes.as_deref()
     }
+}
+
+fn decode(entry: &Bytes) -> Vec<StoreAction> {
+    InternalRaftRequest::decode(entry.clone()).map(|request| request.action).unwrap_or_default()
 }
 
 /// Transactions without a gap, oldest first.
@@ -106,7 +125,8 @@ impl WatchCache {
             Ok(found) => found + 1,
             Err(place) => place,
         };
-        let transactions: Vec<_> = all.iter().skip(known).take(PAGE).cloned().collect();
+        let transactions: Vec<_> =
+            (known..all.len()).take(PAGE).map(|at| all[at].clone()).collect();
         let is_whole = known + transactions.len() == all.len();
         let last = transactions.last().filter(|_| !is_whole);
         let up_to = last.map_or(recent.last, |one| one.index).max(index);

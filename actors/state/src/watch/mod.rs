@@ -12,6 +12,7 @@ use actors_runtime::supervision::Recipient;
 use protocol::wire::{Version, WatchMessage, WatchRequest};
 
 use self::logic::WatchSelector;
+pub use self::logic::encoded::EncodedWatchMessage;
 use crate::{
     raft::{LogPage, ReadCommitted},
     store::{AppliedTransaction, Store, TooOld, TransactionPage, WatchCache},
@@ -92,10 +93,22 @@ impl Watch {
 
     /// Waits for the next transaction with a selected change.
     pub async fn next(&mut self) -> Result<WatchMessage, Error> {
+        self.next_as(WatchSelector::message).await
+    }
+
+    /// The same for a message that is only sent on.
+    pub async fn next_encoded(&mut self) -> Result<EncodedWatchMessage, Error> {
+        self.next_as(WatchSelector::encoded).await
+    }
+
+    async fn next_as<M>(
+        &mut self,
+        message: fn(&WatchSelector, &AppliedTransaction) -> Option<M>,
+    ) -> Result<M, Error> {
         loop {
             while let Some(applied) = self.page.pop_front() {
                 self.position = applied.index();
-                if let Some(message) = self.selection.message(&applied) {
+                if let Some(message) = message(&self.selection, &applied) {
                     return Ok(message);
                 }
             }

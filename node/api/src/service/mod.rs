@@ -53,15 +53,14 @@ use protocol::{
         doubt_server::DoubtServer, exec_broker_server::ExecBrokerServer, exec_server::ExecServer,
         extensions_server::ExtensionsServer, ingress_server::IngressServer,
         local_volumes_server::LocalVolumesServer, networks_server::NetworksServer,
-        summaries_server::SummariesServer, updates_server::UpdatesServer,
-        usage_server::UsageServer, viewer_server::ViewerServer,
+        replication_server::ReplicationServer, summaries_server::SummariesServer,
+        updates_server::UpdatesServer, usage_server::UsageServer, viewer_server::ViewerServer,
     },
     wire::{
         ca_server::CaServer, control_server::ControlServer, dispatcher_server::DispatcherServer,
         health_server::HealthServer, log_broker_server::LogBrokerServer, logs_server::LogsServer,
         node_ca_server::NodeCaServer, raft_membership_server::RaftMembershipServer,
         raft_server::RaftServer, resource_allocator_server::ResourceAllocatorServer,
-        watch_server::WatchServer,
     },
 };
 use rustls::ServerConfig;
@@ -73,7 +72,7 @@ use tonic::{
 
 use self::{
     abortable::abortable, attachments::ATTACHMENT_BYTES_MAX, exec::EXEC_BYTES_MAX,
-    local_volumes::LocalVolumeService, viewer::ViewerService,
+    local_volumes::LocalVolumeService, raft::Replication, viewer::ViewerService,
 };
 pub use self::{
     access::{Access, CallerAddress},
@@ -184,9 +183,11 @@ impl Services {
 
     /// Returns the services of the port for other nodes.
     pub fn remote_routes(&self) -> Routes {
+        let replication = Replication { raft: self.raft.clone(), end: self.watch.end.clone() };
         self.shared_routes()
             .add_service(limited!(HealthServer::new(Health::Raft)))
             .add_service(limited!(RaftServer::new(self.raft.clone())))
+            .add_service(limited!(ReplicationServer::new(replication)))
             .add_service(limited!(RaftMembershipServer::new(self.membership.clone())))
     }
 
@@ -213,7 +214,7 @@ impl Services {
                 ResourceAllocatorServer::new(self.control.clone())
                     .max_decoding_message_size(ATTACHMENT_BYTES_MAX),
             )
-            .add_service(limited!(WatchServer::new(self.watch.clone())))
+            .add_service(self.watch.clone())
             .add_service(
                 CaServer::new(self.certificates.clone()).max_decoding_message_size(OPEN_BYTES_MAX),
             )

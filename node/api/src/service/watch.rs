@@ -1,23 +1,39 @@
 //! `docker.swarmkit.v1.Watch`: streams the changes of each transaction that this manager has applied.
 
+use std::{
+    convert::Infallible,
+    future::ready,
+    task::{Context, Poll},
+};
+
 use actors_manager::control::logic::viewer::redact_changes;
 use actors_runtime::supervision::Recipient;
 use actors_state::{
     raft::ReadCommitted,
     store::Store,
-    watch::{self, Error},
+    watch::{self, EncodedWatchMessage, Error},
 };
 use futures_util::{
-    StreamExt,
+    Stream, StreamExt,
+    future::BoxFuture,
     stream::{self, BoxStream},
 };
 use protocol::{
     error_code::ErrorCode,
     wire::{WatchMessage, WatchRequest, watch_server},
 };
-use tonic::{Request, Response, Status};
+use tonic::{
+    Request, Response, Status,
+    body::Body,
+    server::{Grpc, NamedService},
+};
+use tonic_prost::ProstCodec;
+use tower::{Service, service_fn};
 
-use super::{ShutdownSignal, access::operator_role, status::stopping};
+use super::{
+    REQUEST_BYTES_MAX, ShutdownSignal, access::operator_role, status::stopping,
+    streams::ResponseStream,
+};
 
 /// The metadata key for the oldest version that a client can resume from, in the error for an older
 /// one. The text of the error is SwarmKit's.
@@ -29,13 +45,67 @@ pub struct Watch {
     store: Store,
     log: Recipient<ReadCommitted>,
     /// Resolves when the daemon ends. Watches have no other end.
-    end: ShutdownSignal,
+    pub(super) end: ShutdownSignal,
 }
 
 impl Watch {
     /// Reads new changes from `store` and earlier ones from `log`. All streams end with `end`.
     pub fn new(store: Store, log: Recipient<ReadCommitted>, end: ShutdownSignal) -> Self {
         Self { store, log, end }
+    }
+
+    fn start(&self, request: &Request<WatchRequest>) -> Result<watch::Watch, Status> {
+        watch::Watch::start(&self.store, self.log.clone(), request.get_ref()).map_err(status)
+    }
+
+    /// `first` confirms that the client will receive all changes after its version.
+    fn respond<M: Send + 'static>(
+        &self,
+        first: M,
+        changes: impl Stream<Item = Result<M, Status>> + Send + 'static,
+    ) -> Response<ResponseStream<M>> {
+        let messages = stream::iter([Ok(first)]).chain(changes).take_until(self.end.clone());
+        Response::new(messages.chain(stream::iter([Err(stopping())])).boxed())
+    }
+
+    fn watch_encoded(
+        &self,
+        request: &Request<WatchRequest>,
+    ) -> Result<Response<ResponseStream<EncodedWatchMessage>>, Status> {
+        let watch = self.start(request)?;
+        let first =
+            EncodedWatchMessage { events: Vec::new(), version: watch.first_message().version };
+        let changes = stream::try_unfold(watch, |mut watch| async move {
+            Ok(Some((watch.next_encoded().await.map_err(status)?, watch)))
+        });
+        Ok(self.respond(first, changes))
+    }
+}
+
+impl NamedService for Watch {
+    const NAME: &'static str = watch_server::SERVICE_NAME;
+}
+
+/// Serves the only method. The messages of operators are redacted, so they cannot be encoded beforehand.
+impl Service<http::Request<Body>> for Watch {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let watch = self.clone();
+        if operator_role(request.extensions()).is_some() {
+            let server = watch_server::WatchServer::new(watch);
+            return server.max_decoding_message_size(REQUEST_BYTES_MAX).call(request);
+        }
+        let method = service_fn(move |request| ready(watch.watch_encoded(&request)));
+        let mut server =
+            Grpc::new(ProstCodec::default()).max_decoding_message_size(REQUEST_BYTES_MAX);
+        Box::pin(async move { Ok(server.server_streaming(method, request).await) })
     }
 }
 
@@ -48,24 +118,14 @@ impl watch_server::Watch for Watch {
         request: Request<WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let role = operator_role(request.extensions());
-        let watch = watch::Watch::start(&self.store, self.log.clone(), request.get_ref());
-        let watch = watch.map_err(status)?;
-        // It confirms that the client will receive all changes after its version.
+        let watch = self.start(&request)?;
         let first = watch.first_message();
-        let ready = stream::once(async { Ok(first) });
-        let changes = stream::unfold(Some(watch), move |watch| async move {
-            let mut watch = watch?;
-            match watch.next().await {
-                Ok(mut message) => {
-                    role.into_iter().for_each(|role| redact_changes(&mut message, role));
-                    Some((Ok(message), Some(watch)))
-                }
-                Err(error) => Some((Err(status(error)), None)),
-            }
+        let changes = stream::try_unfold(watch, move |mut watch| async move {
+            let mut message = watch.next().await.map_err(status)?;
+            role.into_iter().for_each(|role| redact_changes(&mut message, role));
+            Ok(Some((message, watch)))
         });
-        let stopping = async { Err(stopping()) };
-        let stream = ready.chain(changes).take_until(self.end.clone());
-        Ok(Response::new(stream.chain(stream::once(stopping)).boxed()))
+        Ok(self.respond(first, changes))
     }
 }
 

@@ -1,21 +1,21 @@
 //! Which changes a watch selects, and the message for a transaction.
 
 mod conditions;
+pub(super) mod encoded;
 
 use protocol::{
-    objects::Kind,
+    objects::{self, Kind},
     wire::{
-        self, StoreAction, StoreActionKind, WatchActionKind, WatchMessage, WatchRequest,
-        object::Object, select_by::By, store_action::Target, watch_message::Event,
-        watch_request::WatchEntry,
+        self, StoreActionKind, WatchActionKind, WatchMessage, WatchRequest, object::Object,
+        select_by::By, watch_message::Event, watch_request::WatchEntry,
     },
 };
 
-use self::conditions::{WatchedObject, condition_kind, matches};
+use self::conditions::{condition_kind, matches};
 use super::Error;
 use crate::{
     redaction,
-    store::{AppliedTransaction, Changes},
+    store::{AppliedTransaction, ObjectWrite},
 };
 
 /// The changes that a watch selects.
@@ -40,6 +40,13 @@ enum SelectorTarget {
     Extension(String),
 }
 
+/// What an event shows.
+struct SelectedChange<'a> {
+    action: WatchActionKind,
+    object: &'a objects::Object,
+    old: Option<objects::Object>,
+}
+
 impl WatchSelector {
     /// Parses a request.
     pub(super) fn of(request: &WatchRequest) -> Result<Self, Error> {
@@ -49,32 +56,32 @@ impl WatchSelector {
 
     /// The message with the selected changes of a transaction; none if it has no such changes.
     pub(super) fn message(&self, applied: &AppliedTransaction) -> Option<WatchMessage> {
-        let (changes, actions) = (applied.changes(), applied.actions().iter());
-        // An action that could not be applied has no effect.
-        let effective = actions.filter(|action| match (&action.target, changes) {
-            (Some(target), Some(changes)) => WatchedObject::of(target).is_in(changes),
-            (Some(_), None) => true,
-            (None, _) => false,
+        let events = self.select(applied).into_iter().map(|change| Event {
+            action: change.action.into(),
+            object: Some(shown(change.object)),
+            old_object: change.old.as_ref().map(shown),
         });
-        let asked_for = effective.filter_map(|action| {
-            let (kind, target) = (change_of(action)?, action.target.as_ref()?);
-            self.entries.iter().any(|entry| entry.matches(kind, target)).then_some((kind, target))
-        });
-        let old = |target| before(changes.filter(|_| self.with_old)?, target);
-        let events: Vec<_> = asked_for
-            .map(|(kind, target)| Event {
-                action: kind.into(),
-                object: Some(object(target.clone())),
-                old_object: match kind {
-                    WatchActionKind::WatchActionUpdate => old(target),
-                    WatchActionKind::WatchActionUnknown
-                    | WatchActionKind::WatchActionCreate
-                    | WatchActionKind::WatchActionRemove => None,
-                },
-            })
-            .collect();
-        let version = Some(wire::Version { index: applied.index() });
+        let (events, version) =
+            (Vec::from_iter(events), Some(wire::Version { index: applied.index() }));
         (!events.is_empty()).then_some(WatchMessage { events, version })
+    }
+
+    fn select<'a>(&self, applied: &'a AppliedTransaction) -> Vec<SelectedChange<'a>> {
+        let changes = applied.changes();
+        let selected = applied.writes().iter().filter_map(|ObjectWrite { kind, object }| {
+            let action = change_of(*kind)?;
+            let is_selected = self.entries.iter().any(|entry| entry.matches(action, object))
+                // An object that was created and removed again has never existed.
+                && changes.is_none_or(|it| it.contains(object.kind(), object.id().as_str()));
+            is_selected.then_some((action, object))
+        });
+        let selected = selected.map(|(action, object)| {
+            let has_old = self.with_old && action == WatchActionKind::WatchActionUpdate;
+            let old = changes.filter(|_| has_old);
+            let old = old.and_then(|it| it.before(object.kind(), object.id().as_str()));
+            SelectedChange { action, object, old }
+        });
+        selected.collect()
     }
 }
 
@@ -107,16 +114,15 @@ impl SelectorEntry {
         Ok(Self { of, actions: entry.action, conditions })
     }
 
-    fn matches(&self, action: WatchActionKind, target: &Target) -> bool {
-        let subject = WatchedObject::of(target);
+    fn matches(&self, action: WatchActionKind, object: &objects::Object) -> bool {
         includes(self.actions, action)
             && match &self.of {
-                SelectorTarget::Kind(kind) => *kind == subject.kind,
+                SelectorTarget::Kind(kind) => *kind == object.kind(),
                 SelectorTarget::Extension(name) => {
-                    matches!(target, Target::Resource(resource) if resource.kind == *name)
+                    matches!(object, objects::Object::Resource(it) if it.body.kind == *name)
                 }
             }
-            && self.conditions.iter().all(|condition| matches(condition, &subject, target))
+            && self.conditions.iter().all(|condition| matches(condition, object))
     }
 }
 
@@ -124,8 +130,8 @@ fn includes(actions: i32, action: WatchActionKind) -> bool {
     actions & i32::from(action) != 0
 }
 
-fn change_of(action: &StoreAction) -> Option<WatchActionKind> {
-    match action.action() {
+fn change_of(action: StoreActionKind) -> Option<WatchActionKind> {
+    match action {
         StoreActionKind::Unknown => None,
         StoreActionKind::StoreActionCreate => Some(WatchActionKind::WatchActionCreate),
         StoreActionKind::StoreActionUpdate => Some(WatchActionKind::WatchActionUpdate),
@@ -135,29 +141,24 @@ fn change_of(action: &StoreAction) -> Option<WatchActionKind> {
 
 /// The written object, in the form of a watch message. As in other responses, the keys of a cluster
 /// and the data of a secret are left out.
-fn object(target: Target) -> wire::Object {
-    let object = match target {
-        Target::Cluster(cluster) => Object::Cluster(redaction::cluster(&cluster.into())),
-        Target::Config(config) => Object::Config(config),
-        Target::Extension(extension) => Object::Extension(extension),
-        Target::Network(network) => Object::Network(network),
-        Target::Node(node) => Object::Node(node),
-        Target::Resource(resource) => Object::Resource(resource),
-        Target::Secret(secret) => Object::Secret(redaction::secret(&secret.into())),
+fn shown(object: &objects::Object) -> wire::Object {
+    use objects::Object as Stored;
+    let object = match object {
+        Stored::Cluster(cluster) => Object::Cluster(redaction::cluster(cluster)),
+        Stored::Config(config) => Object::Config(config.as_ref().into()),
+        Stored::Extension(extension) => Object::Extension(extension.as_ref().into()),
+        Stored::Network(network) => Object::Network(network.as_ref().into()),
+        Stored::Node(node) => Object::Node(node.as_ref().into()),
+        Stored::Resource(resource) => Object::Resource(resource.as_ref().into()),
+        Stored::Secret(secret) => Object::Secret(redaction::secret(secret)),
         // The history is only for the store: it would repeat up to ten specs in every message.
-        Target::Service(service) => {
-            Object::Service(wire::Service { history: None, stable: None, ..service })
-        }
-        Target::Task(task) => Object::Task(task),
-        Target::Volume(volume) => Object::Volume(volume),
+        Stored::Service(service) => Object::Service(wire::Service {
+            history: None,
+            stable: None,
+            ..service.as_ref().into()
+        }),
+        Stored::Task(task) => Object::Task(task.as_ref().into()),
+        Stored::Volume(volume) => Object::Volume(volume.as_ref().into()),
     };
     wire::Object { object: Some(object) }
-}
-
-/// The object as it was before the transaction.
-fn before(changes: &Changes, target: &Target) -> Option<wire::Object> {
-    let subject = WatchedObject::of(target);
-    let before = changes.before(subject.kind, subject.id)?;
-    let action = before.to_action(StoreActionKind::StoreActionUpdate);
-    action.target.map(object)
 }

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use actors_state::store::View;
+use futures_util::{StreamExt, TryStreamExt};
 use protocol::{
     objects,
     wire::{
         CreateServiceRequest, Service, Version, WatchRequest, watch_client::WatchClient,
-        watch_request::WatchEntry,
+        watch_request::WatchEntry, watch_server,
     },
 };
 use tokio::time::{Instant, timeout};
@@ -123,5 +124,27 @@ fn a_watch_ends_when_the_daemon_does() {
         let (_, ended) = tokio::join!(world.stop(), timeout(Duration::from_secs(60), end));
         ended.expect("it ends at once");
         assert!(began.elapsed() < super::super::DRAIN_TIMEOUT, "the daemon did not wait for it");
+    });
+}
+
+#[test]
+fn encoded_tasks_arrive_as_the_typed_watch_shows_them() {
+    run(&View::default(), async |world| {
+        let request = WatchRequest { include_old_object: true, ..request("task", None) };
+        let typed =
+            watch_server::Watch::watch(&world.services.watch, tonic::Request::new(request.clone()))
+                .await;
+        let encoded = WatchClient::new(world.channel.clone()).watch(request).await;
+        let task = objects::Task { id: "t".into(), slot: 3, ..Default::default() };
+        world.store.transact(|tx| tx.create(task)).await.unwrap();
+        let assigned = world.store.transact(|tx| {
+            let task = objects::Task::clone(tx.task(&"t".into()).unwrap());
+            tx.update(objects::Task { node_id: "n".into(), ..task })
+        });
+        assigned.await.unwrap();
+        let typed: Vec<_> = typed.unwrap().into_inner().take(3).try_collect().await.unwrap();
+        let encoded: Vec<_> = encoded.unwrap().into_inner().take(3).try_collect().await.unwrap();
+        assert!(typed[2].events[0].old_object.is_some());
+        assert_eq!(encoded, typed);
     });
 }

@@ -184,11 +184,15 @@ fn full_batches_are_proposed_before_the_rest_of_a_long_mailbox() {
         settle().await;
         listen(None);
         let whole = 2 * BATCH_ENTRIES_MAX + 5;
-        assert_eq!(*seen.borrow(), [BATCH_ENTRIES_MAX, 2 * BATCH_ENTRIES_MAX, whole]);
-        let sizes: Vec<_> = rig.taken.borrow().iter().map(|group| group.entries.len()).collect();
-        assert_eq!(sizes, [BATCH_ENTRIES_MAX, BATCH_ENTRIES_MAX, 5]);
-        let entries = rig.taken(2);
-        rig.tell(1, vec![RaftEvent::Apply(entries)]).await;
+        assert_eq!(*seen.borrow(), [BATCH_ENTRIES_MAX, 2 * BATCH_ENTRIES_MAX]);
+        // The rest waits for more transactions while raft is busy.
+        for expected in [&[BATCH_ENTRIES_MAX; 2][..], &[5]] {
+            let sizes: Vec<_> =
+                rig.taken.borrow().iter().map(|group| group.entries.len()).collect();
+            assert_eq!(sizes, expected);
+            rig.tell(1, vec![RaftEvent::Apply(rig.taken(2))]).await;
+            settle().await;
+        }
         assert_eq!(rig.store.view().services().count(), whole);
     });
 }
@@ -341,6 +345,33 @@ fn slow_subscriber_gets_coalesced_changes() {
         sleep(Duration::from_secs(5)).await;
         assert_eq!(*events.borrow(), ["all at 0", "a b c at 3", "d at 4"]);
     });
+}
+
+#[test]
+fn slow_subscriber_resyncs_only_after_changes_of_half_of_many_tasks() {
+    let create_tasks = |tx: &mut Transaction, mut ids: std::ops::Range<usize>| {
+        ids.try_for_each(|id| tx.create(Task { id: id.to_string().into(), ..Task::default() }))
+    };
+    for (existing, expected) in [(10_000, "all at 12"), (12_000, " at 12")] {
+        let mut tx = Transaction::begin(&View::default());
+        create_tasks(&mut tx, 0..existing).expect("created");
+        run(async |tree| {
+            let store = testing::start(tree, tx.seal(1, Default::default()).view);
+            let events = Rc::<RefCell<Vec<_>>>::default();
+            let heard = events.clone();
+            let listener = tree.child("listener", move |_| Listener { heard: heard.clone() });
+            settle().await;
+            store.subscribe("listener", listener.recipient());
+            for first in (existing..).step_by(1000).take(11) {
+                store
+                    .transact(move |tx| create_tasks(tx, first..first + 1000))
+                    .await
+                    .expect("written");
+            }
+            sleep(Duration::from_secs(5)).await;
+            assert_eq!(*events.borrow(), ["all at 1", expected]);
+        });
+    }
 }
 
 #[test]
