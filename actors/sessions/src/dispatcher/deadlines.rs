@@ -109,16 +109,8 @@ impl Dispatcher {
         }
         self.managers = weighted_peers(&group.members);
         self.group = group;
-        for node in self.connections.keys().cloned().collect::<Vec<_>>() {
-            self.touch_node(&node);
-            self.deliver(node, ctx);
-        }
-    }
-
-    fn touch_node(&mut self, node: &NodeId) {
-        if let Some(connection) = self.connections.get_mut(node) {
-            connection.mark_node_changed();
-        }
+        self.connections.values_mut().for_each(|connection| connection.mark_node_changed());
+        self.deliver(Vec::from_iter(self.connections.keys().cloned()), ctx);
     }
 
     fn mark_node_lost(&mut self, node: NodeId, state: State, why: &'static str) {

@@ -2,6 +2,7 @@
 //! statuses that they report. It runs while this manager leads.
 
 mod deadlines;
+mod delivery;
 mod duplicate;
 mod error;
 mod handle;
@@ -24,8 +25,7 @@ use std::{
 };
 
 use actix::{
-    Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, ResponseActFuture, WrapFuture,
-    fut::ready,
+    Actor, ActorFutureExt, Context, Handler, Message, ResponseActFuture, WrapFuture, fut::ready,
 };
 use actors_runtime::{
     environment::Environment,
@@ -37,7 +37,7 @@ use actors_state::{
     raft::GroupStatus,
     store::{Store, View},
 };
-use node_connection::{NodeConnection, SendState, SessionData};
+use node_connection::{NodeConnection, SessionData};
 use prost_types::Timestamp;
 use protocol::defaults;
 use protocol::restore;
@@ -55,6 +55,7 @@ pub use local_selector::LocalSelector;
 pub use volume_status::UpdateVolumeStatus;
 
 use logic::{
+    delivery_queue::DeliveryQueue,
     duplicates::Duplicates,
     network_keys::ROTATION_INTERVAL,
     pending_updates::{NodeUpdate, PendingUpdates},
@@ -94,6 +95,8 @@ pub struct Dispatcher {
     check_interval: Duration,
     pending_updates: PendingUpdates,
     connections: BTreeMap<NodeId, NodeConnection>,
+    deliveries: DeliveryQueue,
+    is_delivery_scheduled: bool,
     duplicates: Duplicates,
     /// When the network keys are created or rotated next; `None` while they are written.
     network_keys_due: Option<Instant>,
@@ -195,6 +198,8 @@ impl Dispatcher {
             check_interval: POLL_INTERVAL,
             pending_updates: PendingUpdates::default(),
             connections: BTreeMap::new(),
+            deliveries: DeliveryQueue::new(now()),
+            is_delivery_scheduled: false,
             duplicates: Duplicates::default(),
             network_keys_due: Some(now() + ROTATION_INTERVAL),
             pending_registrations: Vec::new(),
@@ -254,32 +259,8 @@ impl Dispatcher {
     ) -> mpsc::Receiver<wire::SessionMessage> {
         let (connection, messages) = NodeConnection::open(node.clone(), session);
         self.connections.insert(node.clone(), connection);
-        self.deliver(node, ctx);
+        self.deliver([node], ctx);
         messages
-    }
-
-    /// Sends a node all messages that are due, and schedules the next delivery.
-    fn deliver(&mut self, node: NodeId, ctx: &mut Context<Self>) {
-        let Some(connection) = self.connections.get_mut(&node) else { return };
-        let session = connection.session().clone();
-        let again = move |dispatcher: &mut Self, ctx: &mut Context<Self>| {
-            let connection = dispatcher.connections.get_mut(&node);
-            // A later session of the node has its own timers.
-            if let Some(connection) = connection.filter(|found| *found.session() == session) {
-                connection.wait_elapsed();
-                dispatcher.deliver(node, ctx);
-            }
-        };
-        let data = SessionData { view: &self.store.view(), managers: &self.managers };
-        match connection.send_due(&data, now()) {
-            SendState::Idle => {}
-            SendState::Due(at) => {
-                ctx.run_later(at.saturating_duration_since(now()), again);
-            }
-            SendState::Blocked(room) => {
-                ctx.spawn(room.into_actor(self).map(|(), dispatcher, ctx| again(dispatcher, ctx)));
-            }
-        }
     }
 }
 
@@ -364,8 +345,8 @@ impl Handler<OpenAssignments> for Dispatcher {
         let OpenAssignments { node, session } = message;
         self.registry.check(&node, &session)?;
         let connection = self.connections.get_mut(&node).ok_or(Error::SessionInvalid)?;
-        let stream = connection.open_assignments(node.clone(), now());
-        self.deliver(node, ctx);
+        let stream = connection.open_assignments(node.clone());
+        self.deliver([node], ctx);
         Ok(stream)
     }
 }

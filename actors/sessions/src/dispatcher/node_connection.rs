@@ -1,7 +1,5 @@
 //! The session stream and the assignment stream of one node. Each has at most one message in flight.
 
-use std::time::Instant;
-
 use actors_state::store::View;
 use futures_util::future::LocalBoxFuture;
 use protocol::{
@@ -10,14 +8,14 @@ use protocol::{
 };
 use tokio::sync::mpsc::{self, error::TrySendError};
 
-use super::logic::assignment_set::AssignmentSet;
+use super::logic::{assignment_set::AssignmentSet, delivery_queue::DeliveryWork};
 
 /// What a connection waits for after an attempt to send.
 pub(super) enum SendState {
     /// A change, or the end of an earlier wait.
     Idle,
-    /// The time at which the next message is due.
-    Due(Instant),
+    /// Its turn for assignments.
+    Due,
     /// Room in a stream: the node has not received the last message. The future resolves when it has, or
     /// when the stream is closed.
     Blocked(LocalBoxFuture<'static, ()>),
@@ -39,7 +37,7 @@ pub(super) struct NodeConnection {
     /// The content of session messages may have changed.
     changed: bool,
     assignments: Option<(AssignmentSet, mpsc::Sender<wire::AssignmentsMessage>)>,
-    /// The next delivery is scheduled: by a timer, or when a stream has room.
+    /// The next delivery is scheduled for when a stream has room.
     waiting: bool,
 }
 
@@ -69,10 +67,9 @@ impl NodeConnection {
     pub(super) fn open_assignments(
         &mut self,
         node: NodeId,
-        now: Instant,
     ) -> mpsc::Receiver<wire::AssignmentsMessage> {
         let (messages, receiver) = mpsc::channel(1);
-        self.assignments = Some((AssignmentSet::new(node, now), messages));
+        self.assignments = Some((AssignmentSet::new(node), messages));
         receiver
     }
 
@@ -99,27 +96,36 @@ impl NodeConnection {
         }
     }
 
-    /// Records the end of the wait that [`NodeConnection::send_due`] has returned.
+    /// Records the end of the wait that [`NodeConnection::send_session`] has returned.
     pub(super) fn wait_elapsed(&mut self) {
         self.waiting = false;
     }
 
-    /// Sends all messages that are due. Unless the result is idle, the caller waits as it says, then calls
-    /// [`NodeConnection::wait_elapsed`] and sends again.
-    pub(super) fn send_due(&mut self, data: &SessionData<'_>, now: Instant) -> SendState {
-        let delivery = match self.deliver_session(data) {
-            SendState::Idle => self.deliver_assignments(data.view, now),
-            blocked @ (SendState::Blocked(_) | SendState::Due(_)) => blocked,
+    /// Sends a session message if one is due, and returns what the connection waits for. After a wait for room,
+    /// the caller calls [`NodeConnection::wait_elapsed`] and sends again.
+    pub(super) fn send_session(&mut self, data: &SessionData<'_>) -> SendState {
+        let state = match self.deliver_session(data) {
+            SendState::Idle => self.assignments_state(),
+            other @ (SendState::Blocked(_) | SendState::Due) => other,
         };
-        match delivery {
-            SendState::Idle => SendState::Idle,
-            // One wait at a time: the delivery after it sends all other messages too.
-            SendState::Due(_) | SendState::Blocked(_) if self.waiting => SendState::Idle,
-            delivery @ (SendState::Due(_) | SendState::Blocked(_)) => {
-                self.waiting = true;
-                delivery
-            }
+        // One wait at a time: the delivery after it sends all other messages too.
+        if matches!(state, SendState::Blocked(_)) && std::mem::replace(&mut self.waiting, true) {
+            return SendState::Idle;
         }
+        state
+    }
+
+    /// Sends the next message of assignments, if there is one and the stream has room.
+    pub(super) fn send_assignments(&mut self, view: &View) -> DeliveryWork {
+        let Some((stream, messages)) = &mut self.assignments else {
+            return DeliveryWork::default();
+        };
+        let Ok(room) = messages.try_reserve() else { return DeliveryWork::default() };
+        let tasks = stream.due_tasks();
+        let Some(message) = stream.next(view) else { return DeliveryWork { messages: 0, tasks } };
+        let tasks = tasks.max(message.changes.len());
+        room.send(message);
+        DeliveryWork { messages: 1, tasks }
     }
 
     /// Sends a last session message before the dispatcher stops, if the stream has room.
@@ -144,21 +150,12 @@ impl NodeConnection {
         }
     }
 
-    fn deliver_assignments(&mut self, view: &View, now: Instant) -> SendState {
-        loop {
-            let Some((stream, messages)) = &mut self.assignments else { return SendState::Idle };
-            let Some(due) = stream.due() else { return SendState::Idle };
-            if due > now {
-                return SendState::Due(due);
-            }
-            if messages.is_closed() {
-                self.assignments = None;
-                return SendState::Idle;
-            }
-            let Ok(room) = messages.try_reserve() else { return blocked(messages) };
-            if let Some(message) = stream.next(view, now) {
-                room.send(message);
-            }
+    fn assignments_state(&mut self) -> SendState {
+        self.assignments.take_if(|(_, messages)| messages.is_closed());
+        match self.assignments.as_ref().filter(|(stream, _)| stream.is_due()) {
+            Some((_, messages)) if messages.capacity() == 0 => blocked(messages),
+            Some(_) => SendState::Due,
+            None => SendState::Idle,
         }
     }
 }

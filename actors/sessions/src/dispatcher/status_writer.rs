@@ -12,13 +12,9 @@ use tokio::sync::oneshot;
 
 use super::{
     Dispatcher,
-    logic::pending_updates::{AppliedBy, NodeUpdate, UpdateBatch, write},
+    logic::pending_updates::{AppliedBy, BATCHING_DELAY_MAX, NodeUpdate, UpdateBatch, write},
     now,
 };
-
-/// Reports that arrive within this time after the start of a write wait until it has passed. Later ones are
-/// written at once.
-const WRITE_BATCHING_DELAY: Duration = Duration::from_millis(100);
 
 /// The result of writing one batch: the part of it that did not fit.
 type WriteResult = Result<Option<UpdateBatch>, TransactError<store::Error>>;
@@ -26,11 +22,11 @@ type WriteResult = Result<Option<UpdateBatch>, TransactError<store::Error>>;
 /// Whether a write is scheduled or in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WriterState {
-    /// Neither. Contains the start time of the last write.
+    /// Neither. Contains the end of the batching delay of the last write.
     Idle(Instant),
     /// A write is scheduled.
     Later,
-    /// A write is in flight. Contains its start time.
+    /// A write is in flight. Contains the end of its batching delay.
     Now(Instant),
 }
 
@@ -45,9 +41,7 @@ impl Dispatcher {
             WriterState::Later if self.pending_updates.is_full() => Duration::ZERO,
             WriterState::Later => return,
             WriterState::Idle(_) if self.pending_updates.is_full() => Duration::ZERO,
-            WriterState::Idle(wrote) => {
-                (wrote + WRITE_BATCHING_DELAY).saturating_duration_since(now())
-            }
+            WriterState::Idle(due) => due.saturating_duration_since(now()),
         };
         if wait.is_zero() {
             return self.write_now(ctx);
@@ -65,7 +59,7 @@ impl Dispatcher {
         if let WriterState::Now(_) = self.writing {
             return;
         }
-        self.writing = WriterState::Now(now());
+        self.writing = WriterState::Now(now() + self.pending_updates.batching_delay());
         let stamp = AppliedBy { by: self.leader.clone().into(), at: self.environment.clock.now() };
         let waiting = std::mem::take(&mut self.pending_registrations);
         let parts = self.pending_updates.take().into_iter().map(|part| {
@@ -85,8 +79,8 @@ impl Dispatcher {
         outcomes: Vec<(UpdateBatch, WriteResult)>,
         mut waiting: Vec<oneshot::Sender<()>>,
     ) {
-        if let WriterState::Now(began) = self.writing {
-            self.writing = WriterState::Idle(began);
+        if let WriterState::Now(due) = self.writing {
+            self.writing = WriterState::Idle(due);
         }
         let (mut whole, mut had_room) = (true, true);
         for (part, outcome) in outcomes {
@@ -95,7 +89,10 @@ impl Dispatcher {
                     had_room &= left.is_none();
                     left
                 }
-                Err(TransactError::NotWritten(_) | TransactError::OutcomeUnknown) => Some(part),
+                Err(TransactError::NotWritten(_) | TransactError::OutcomeUnknown) => {
+                    self.writing = WriterState::Idle(now() + BATCHING_DELAY_MAX);
+                    Some(part)
+                }
                 Err(error @ TransactError::TooLarge { .. }) => {
                     tracing::error!(
                         %error,

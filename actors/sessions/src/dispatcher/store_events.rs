@@ -87,8 +87,6 @@ impl Handler<StoreEvent> for Dispatcher {
         };
         self.publish_sessions();
         self.schedule_write(ctx);
-        for node in touched {
-            self.deliver(node, ctx);
-        }
+        self.deliver(touched, ctx);
     }
 }

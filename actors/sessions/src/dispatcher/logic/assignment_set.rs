@@ -4,7 +4,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::{Duration, Instant},
 };
 
 use actors_state::store::View;
@@ -21,11 +20,7 @@ use super::{
     volume_set::VolumeSet,
 };
 
-/// Changes within this time after a message wait until it has passed, and are sent together. Later ones are
-/// sent at once, so a node of a quiet cluster receives its assignments without delay.
-const BATCHING_DELAY: Duration = Duration::from_millis(100);
-/// The most tasks whose changes one message contains. Once that many are pending, the message does
-/// not wait for more.
+/// The most tasks whose changes one message contains.
 const TASKS_MAX: usize = 100;
 /// Once a message contains this much of secrets and configs, it contains no further task.
 const PAYLOAD_BYTES_MAX: usize = 4 << 20;
@@ -42,24 +37,19 @@ pub(crate) struct AssignmentSet {
     /// The tasks that may have changed since the last message.
     changed: BTreeSet<TaskId>,
     volumes: VolumeSet,
-    began: Instant,
-    /// When the last message was sent, or was skipped because it would have been empty.
-    last_sent: Instant,
     /// The number of messages that were sent, which is also the number of the last one.
     sent: u64,
 }
 
 impl AssignmentSet {
     /// Creates a stream that has sent no message yet.
-    pub(crate) fn new(node: NodeId, now: Instant) -> Self {
+    pub(crate) fn new(node: NodeId) -> Self {
         Self {
             node,
             sent_tasks: BTreeMap::new(),
             payload_users: PayloadUsers::default(),
             changed: BTreeSet::new(),
             volumes: VolumeSet::default(),
-            began: now,
-            last_sent: now,
             sent: 0,
         }
     }
@@ -81,19 +71,18 @@ impl AssignmentSet {
         self.volumes.touch_all(view, &self.node);
     }
 
-    /// Returns when the next message is due, or `None` while nothing has changed.
-    pub(crate) fn due(&self) -> Option<Instant> {
-        let at_once = self.sent == 0 || self.changed.len() >= TASKS_MAX;
-        if at_once {
-            return Some(self.began);
-        }
-        let has_changes = !self.changed.is_empty() || self.volumes.has_changes();
-        has_changes.then(|| self.last_sent + BATCHING_DELAY)
+    /// Whether there may be a next message.
+    pub(crate) fn is_due(&self) -> bool {
+        self.sent == 0 || !self.changed.is_empty() || self.volumes.has_changes()
+    }
+
+    /// The number of tasks that the next incremental message compares.
+    pub(crate) fn due_tasks(&self) -> usize {
+        self.changed.len().min(TASKS_MAX)
     }
 
     /// Returns the next message, or `None` if no change concerns the node.
-    pub(crate) fn next(&mut self, view: &View, now: Instant) -> Option<wire::AssignmentsMessage> {
-        self.last_sent = now;
+    pub(crate) fn next(&mut self, view: &View) -> Option<wire::AssignmentsMessage> {
         let (kind, changes) = if self.sent == 0 {
             self.touch_all(view);
             (Type::Complete, self.take_changes(view, usize::MAX, usize::MAX))
@@ -137,8 +126,8 @@ impl AssignmentSet {
             bytes += self.payload_users.replace(known.as_deref(), after, &mut payloads, view);
             match (known, task) {
                 (Some(known), Some(task)) if is_unchanged_for_node(&known, task) => {}
-                (_, Some(task)) => tasks.push(update(task)),
-                (Some(_), None) => tasks.push(removal(&id)),
+                (_, Some(task)) => tasks.push((id, Some(task))),
+                (Some(_), None) => tasks.push((id, None)),
                 (None, None) => {}
             }
         }
@@ -148,6 +137,9 @@ impl AssignmentSet {
         let payloads = payloads.into_iter().filter_map(|(payload, action)| {
             item(view, &payload, action).map(|item| change(action, item))
         });
+        // Changes are large, so they are created in their final list.
+        let tasks =
+            tasks.into_iter().map(|(id, task)| task.map_or_else(|| removal(&id), |it| update(it)));
         payloads.chain(volumes).chain(tasks).collect()
     }
 }

@@ -1,6 +1,7 @@
 //! The dispatcher's decisions, one per file.
 
 pub(super) mod assignment_set;
+pub(super) mod delivery_queue;
 pub(super) mod duplicates;
 pub(super) mod network_keys;
 pub(super) mod partition;

@@ -5,6 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     iter, mem,
     sync::Arc,
+    time::Duration,
 };
 
 use actors_state::{
@@ -21,6 +22,9 @@ use protocol::{
 
 /// The number of pending updates that are written at once, without the batching delay.
 pub(crate) const UPDATES_MAX: usize = 10_000;
+/// How long each update of a write delays the next write, and the longest delay.
+const BATCHING_DELAY_PER_UPDATE: Duration = Duration::from_millis(2);
+pub(crate) const BATCHING_DELAY_MAX: Duration = Duration::from_millis(100);
 
 /// The status message of a task whose node was removed.
 const REMOVED: &str = "Task belonged to a node that has been deleted";
@@ -132,6 +136,13 @@ impl PendingUpdates {
     /// Whether enough updates are pending to write them without delay.
     pub(crate) fn is_full(&self) -> bool {
         self.tasks.len() + self.nodes.len() >= UPDATES_MAX
+    }
+
+    /// The time from the write of these updates to the next write. Above 500 updates a second, batches grow
+    /// until they have the longest delay; below, they shrink to single updates.
+    pub(crate) fn batching_delay(&self) -> Duration {
+        let updates = self.tasks.len() + self.nodes.len() + self.orphans.len();
+        (BATCHING_DELAY_PER_UPDATE * updates.try_into().unwrap_or(u32::MAX)).min(BATCHING_DELAY_MAX)
     }
 
     /// Takes all updates, in one batch per transaction. Nodes come first, since their agents wait for the

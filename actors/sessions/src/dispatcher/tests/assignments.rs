@@ -1,7 +1,5 @@
 //! Tests of the assignment stream, message by message.
 
-use std::time::{Duration, Instant};
-
 use actors_state::store::View;
 use protocol::{
     id::TaskId,
@@ -13,13 +11,6 @@ use protocol::{
 
 use super::{after, task, with};
 use crate::dispatcher::logic::assignment_set::AssignmentSet;
-
-const QUIET: Duration = Duration::from_millis(100);
-
-#[expect(clippy::disallowed_methods, reason = "any moment does: only differences count")]
-pub(super) fn origin() -> Instant {
-    Instant::now()
-}
 
 /// Formats a message as `1->2 +a -b`: `applies_to`, `results_in` and the changes.
 pub(super) fn text(message: Option<wire::AssignmentsMessage>) -> String {
@@ -44,8 +35,8 @@ pub(super) fn text(message: Option<wire::AssignmentsMessage>) -> String {
 
 /// A stream to node `n` that has sent everything in the view.
 pub(super) fn sent(view: &View) -> AssignmentSet {
-    let mut stream = AssignmentSet::new("n".into(), origin());
-    stream.next(view, origin());
+    let mut stream = AssignmentSet::new("n".into());
+    stream.next(view);
     stream
 }
 
@@ -60,7 +51,7 @@ fn changed(view: &View, change: impl FnOnce(&mut Task)) -> View {
 fn says(before: &View, now: &View, expected: &str) {
     let mut stream = sent(before);
     stream.touch("a".into());
-    assert_eq!(text(stream.next(now, origin())), expected);
+    assert_eq!(text(stream.next(now)), expected);
 }
 
 #[test]
@@ -72,29 +63,29 @@ fn the_first_message_has_everything_from_assigned_upwards() {
         task("d", "n", TaskState::PENDING).into(),
         task("e", "m", TaskState::RUNNING).into(),
     ]);
-    let mut stream = AssignmentSet::new("n".into(), origin());
-    assert_eq!(text(stream.next(&view, origin())), "->1 +a +b +c");
+    let mut stream = AssignmentSet::new("n".into());
+    assert_eq!(text(stream.next(&view)), "->1 +a +b +c");
 }
 
 #[test]
 fn empty_assignment_set_is_sent_too() {
-    let mut stream = AssignmentSet::new("n".into(), origin());
-    assert_eq!(text(stream.next(&View::default(), origin())), "->1");
+    let mut stream = AssignmentSet::new("n".into());
+    assert_eq!(text(stream.next(&View::default())), "->1");
 }
 
 #[test]
 fn messages_are_numbered_and_empty_ones_are_not_sent() {
     let view = with([task("a", "n", TaskState::RUNNING).into()]);
     let mut stream = sent(&view);
-    assert_eq!(text(stream.next(&view, origin())), "nothing");
+    assert_eq!(text(stream.next(&view)), "nothing");
     let next = changed(&view, |task| task.desired_state = TaskState::SHUTDOWN);
     stream.touch("a".into());
-    assert_eq!(text(stream.next(&next, origin())), "1->2 +a");
+    assert_eq!(text(stream.next(&next)), "1->2 +a");
     let gone = after(&next, |tx| tx.remove(protocol::objects::Kind::Task, &"a".into()).unwrap());
     stream.touch("a".into());
-    assert_eq!(text(stream.next(&gone, origin())), "2->3 -a");
+    assert_eq!(text(stream.next(&gone)), "2->3 -a");
     stream.touch("a".into());
-    assert_eq!(text(stream.next(&gone, origin())), "nothing");
+    assert_eq!(text(stream.next(&gone)), "nothing");
 }
 
 #[test]
@@ -102,7 +93,7 @@ fn a_removal_carries_only_the_id() {
     let view = with([task("a", "n", TaskState::RUNNING).into()]);
     let mut stream = sent(&view);
     stream.touch("a".into());
-    let message = stream.next(&View::default(), origin()).expect("a removal");
+    let message = stream.next(&View::default()).expect("a removal");
     let item = message.changes[0].assignment.clone().and_then(|change| change.item);
     let only_id = wire::Task { id: "a".to_owned(), ..wire::Task::default() };
     assert_eq!(item, Some(Item::Task(only_id)));
@@ -151,38 +142,31 @@ fn tasks_of_other_nodes_are_not_sent() {
 }
 
 #[test]
-fn change_waits_only_after_another_message() {
-    let origin = origin();
+fn message_is_due_at_first_and_after_a_change() {
     let view = View::default();
-    let mut stream = AssignmentSet::new("n".into(), origin);
-    assert_eq!(stream.due(), Some(origin), "the first message does not wait");
-    stream.next(&view, origin);
-    assert_eq!(stream.due(), None);
+    assert!(AssignmentSet::new("n".into()).is_due());
+    let mut stream = sent(&view);
+    assert!(!stream.is_due());
     stream.touch("a".into());
-    stream.touch("b".into());
-    assert_eq!(stream.due(), Some(origin + QUIET), "however often something changes");
-    // The message is empty and not sent, but the next change waits after it all the same.
-    let later = origin + QUIET * 5;
-    assert_eq!(text(stream.next(&view, later)), "nothing");
-    stream.touch("a".into());
-    assert_eq!(stream.due(), Some(later + QUIET));
+    assert!(stream.is_due());
+    assert_eq!(text(stream.next(&view)), "nothing");
+    assert!(!stream.is_due());
 }
 
 #[test]
-fn a_hundred_changes_do_not_wait_and_no_message_has_more() {
-    let origin = origin();
+fn no_message_has_more_than_a_hundred_changes() {
     let names: Vec<_> = (0..130).map(|number| format!("{number:03}")).collect();
     let view = with(names.iter().map(|name| task(name, "n", TaskState::ASSIGNED).into()));
-    let mut stream = AssignmentSet::new("n".into(), origin);
-    stream.next(&View::default(), origin);
+    let mut stream = AssignmentSet::new("n".into());
+    stream.next(&View::default());
     for name in &names {
         stream.touch(TaskId::from(name.as_str()));
     }
-    assert_eq!(stream.due(), Some(origin));
-    assert_eq!(stream.next(&view, origin).expect("due").changes.len(), 100);
-    assert_eq!(stream.due(), Some(origin + QUIET));
-    assert_eq!(stream.next(&view, origin).expect("due").changes.len(), 30);
-    assert_eq!(stream.due(), None);
+    assert_eq!(stream.due_tasks(), 100);
+    assert_eq!(stream.next(&view).expect("due").changes.len(), 100);
+    assert_eq!(stream.due_tasks(), 30);
+    assert_eq!(stream.next(&view).expect("due").changes.len(), 30);
+    assert!(!stream.is_due());
 }
 
 #[test]
@@ -199,5 +183,5 @@ fn resync_sends_only_tasks_that_changed() {
     });
     let next = changed(&next, |task| task.desired_state = TaskState::SHUTDOWN);
     stream.touch_all(&next);
-    assert_eq!(text(stream.next(&next, origin())), "1->2 +a -b +d");
+    assert_eq!(text(stream.next(&next)), "1->2 +a -b +d");
 }

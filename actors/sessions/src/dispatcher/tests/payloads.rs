@@ -13,7 +13,7 @@ use protocol::{
 
 use super::{
     after,
-    assignments::{origin, sent, text},
+    assignments::{sent, text},
     task, with,
 };
 use crate::dispatcher::logic::assignment_set::AssignmentSet;
@@ -70,12 +70,12 @@ fn observe(stream: &mut AssignmentSet, view: &mut View, id: &str, state: TaskSta
     let task = in_state((**view.task(&id.into()).expect("it exists")).clone(), state);
     *view = after(view, |tx| tx.update(task).unwrap());
     stream.touch(id.into());
-    text(stream.next(view, origin()))
+    text(stream.next(view))
 }
 
 fn first_message(objects: impl IntoIterator<Item = Object>) -> String {
     let view = with(payloads().into_iter().chain(objects));
-    text(AssignmentSet::new("n".into(), origin()).next(&view, origin()))
+    text(AssignmentSet::new("n".into()).next(&view))
 }
 
 #[test]
@@ -128,15 +128,15 @@ fn shared_secret_is_sent_once_and_removed_with_its_last_task() {
     });
     stream.touch("b".into());
     stream.touch("c".into());
-    assert_eq!(text(stream.next(&view, origin())), "1->2 +secret:t +b +c");
+    assert_eq!(text(stream.next(&view)), "1->2 +secret:t +b +c");
     assert_eq!(observe(&mut stream, &mut view, "a", TaskState::FAILED), "nothing");
     assert_eq!(observe(&mut stream, &mut view, "b", TaskState::COMPLETE), "2->3 -secret:t");
     view = after(&view, |tx| tx.remove(Kind::Task, &"c".into()).unwrap());
     stream.touch("c".into());
-    assert_eq!(text(stream.next(&view, origin())), "3->4 -secret:s -c");
+    assert_eq!(text(stream.next(&view)), "3->4 -secret:s -c");
     view = after(&view, |tx| tx.create(task_with("e", "n", &["s"], &[])).unwrap());
     stream.touch("e".into());
-    assert_eq!(text(stream.next(&view, origin())), "4->5 +secret:s +e");
+    assert_eq!(text(stream.next(&view)), "4->5 +secret:s +e");
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn secret_of_a_replaced_task_is_not_removed_in_the_message_that_needs_it() {
     });
     stream.touch("a".into());
     stream.touch("b".into());
-    assert_eq!(text(stream.next(&replaced, origin())), "1->2 +secret:s -a +b");
+    assert_eq!(text(stream.next(&replaced)), "1->2 +secret:s -a +b");
 }
 
 #[test]
@@ -161,22 +161,22 @@ fn message_about_changes_ends_after_a_few_mebibytes_of_secrets() {
         let large: Object = Secret::from(large).into();
         [large, task_with(task, "n", &[id], &[]).into()]
     }));
-    let complete = text(AssignmentSet::new("n".into(), origin()).next(&view, origin()));
+    let complete = text(AssignmentSet::new("n".into()).next(&view));
     assert_eq!(complete, "->1 +secret:s +secret:t +secret:u +a +b +c");
     let mut stream = sent(&View::default());
     stream.touch_all(&view);
-    assert_eq!(text(stream.next(&view, origin())), "1->2 +secret:s +secret:t +a +b");
-    assert!(stream.due().is_some(), "another message follows");
-    assert_eq!(text(stream.next(&view, origin())), "2->3 +secret:u +c");
+    assert_eq!(text(stream.next(&view)), "1->2 +secret:s +secret:t +a +b");
+    assert!(stream.is_due(), "another message follows");
+    assert_eq!(text(stream.next(&view)), "2->3 +secret:u +c");
 }
 
 #[test]
 fn secret_is_sent_with_its_data_and_removed_by_its_id() {
     let objects = [Secret::from(secret("s")).into(), task_with("a", "n", &["s"], &[]).into()];
     let view = with(objects);
-    let mut stream = AssignmentSet::new("n".into(), origin());
+    let mut stream = AssignmentSet::new("n".into());
     let mut next = |view: &View| {
-        let changes = stream.next(view, origin()).expect("a message").changes;
+        let changes = stream.next(view).expect("a message").changes;
         stream.touch("a".into());
         let first = changes.into_iter().next().and_then(|change| change.assignment?.item);
         let Some(Item::Secret(secret)) = first else { panic!("no secret") };

@@ -10,7 +10,7 @@ use protocol::{
 
 use super::{
     after,
-    assignments::{origin, sent, text},
+    assignments::{sent, text},
     with,
 };
 use crate::dispatcher::logic::{assignment_set::AssignmentSet, volume_set::record_unpublished};
@@ -39,7 +39,7 @@ fn first_message_depends_on_the_state_of_the_volume_on_this_node() {
         ("n", State::PendingUnpublish, "->1"),
         ("m", State::Published, "->1"),
     ] {
-        let message = AssignmentSet::new(node.into(), origin()).next(&view(state), origin());
+        let message = AssignmentSet::new(node.into()).next(&view(state));
         assert_eq!(text(message), expected, "{state:?}");
     }
 }
@@ -65,8 +65,8 @@ fn volume_is_sent_once_and_withdrawn_with_its_secret() {
             None => tx.remove(Kind::Volume, volume.id.as_id()).unwrap(),
         });
         stream.touch_volume("v".into());
-        assert!(stream.due().is_some());
-        assert_eq!(text(stream.next(&view, origin())), expected);
+        assert!(stream.is_due());
+        assert_eq!(text(stream.next(&view)), expected);
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tests of the dispatcher's actor with a store, and with a real agent.
 
+mod batching;
 mod duplicates;
 mod heartbeats;
 mod network_keys;
