@@ -14,7 +14,7 @@ use actors_state::{
 use prost_types::Timestamp;
 use protocol::docker_api::has_same_role;
 use protocol::{
-    id::TaskId,
+    id::{NodeId, TaskId},
     objects::{Service, Task, TaskState},
 };
 use rand::RngCore;
@@ -195,17 +195,30 @@ fn time_between(ended: &Task, created: &Task) -> Duration {
 
 /// The tasks that may have ended, lost their node or become ready to start.
 pub(super) fn affected_tasks(view: &View, changes: &Changes) -> BTreeSet<TaskId> {
-    let tasks = changes.tasks.values();
+    let tasks = changes.tasks.values().filter(|change| {
+        let had_started = change.before.as_deref().is_none_or(should_run);
+        !had_started || !change.after.as_ref().is_some_and(|task| is_alive(view, task))
+    });
     let tasks = tasks.filter_map(ObjectChange::latest);
-    let on_nodes = changes.nodes.keys().flat_map(|node| view.tasks_on_node(node));
+    // After a change of leader, all nodes change twice without any effect on their tasks.
+    let may_matter = |id: &NodeId| {
+        changes.nodes.get(id).is_some_and(|change| {
+            is_node_invalid(view, id)
+                || change.is_creation_or_removal()
+                || change.may_have_changed(|node| is_down(node) || is_drained(node))
+        })
+    };
+    let on_nodes =
+        changes.nodes.keys().filter(|id| may_matter(id)).flat_map(|node| view.tasks_on_node(node));
+    let on_nodes = on_nodes.filter(|task| !is_alive(view, task));
     // With other update settings, tasks may have to leave drained nodes at once.
     let nodes = changes.services.values().any(drains_differently).then(|| view.nodes());
     let drained = nodes.into_iter().flatten().filter(|node| is_drained(node));
     let on_nodes = on_nodes.chain(drained.flat_map(|node| view.tasks_on_node(&node.id)));
-    // All tasks on a changed node are examined anyway.
+    // All tasks on such a node are examined anyway.
     let is_covered = |instance: &Instance| match instance {
         Instance::Slot(_) => false,
-        Instance::Node(node) => changes.nodes.contains_key(node),
+        Instance::Node(node) => may_matter(node),
     };
     let mut touched = BTreeSet::new();
     for task in tasks.chain(on_nodes) {
@@ -216,6 +229,17 @@ pub(super) fn affected_tasks(view: &View, changes: &Changes) -> BTreeSet<TaskId>
         touched.extend(waiting.map(|other| other.id.clone()));
     }
     touched
+}
+
+fn should_run(task: &Task) -> bool {
+    is_wanted(task) && task.desired_state >= TaskState::RUNNING
+}
+
+/// Whether a task runs or is on its way there, so that this loop has no work with it. Most tasks are.
+fn is_alive(view: &View, task: &Task) -> bool {
+    should_run(task)
+        && task.status.state <= TaskState::RUNNING
+        && !is_node_invalid(view, &task.node_id)
 }
 
 fn drains_differently(change: &ObjectChange<Service>) -> bool {

@@ -171,11 +171,14 @@ impl ClusterNetworks {
     pub(in crate::overlay) fn refresh(&mut self, view: &View, now: Instant) -> OverlayChanges {
         self.version = (self.version + 1).max(view.index() << VERSION_SHIFT);
         for id in mem::take(&mut self.outdated.nodes) {
+            let was_routing = self.nodes.contains_key(&id);
             match view.node(&id).and_then(|node| RoutingNode::of(node)) {
                 Some(node) => drop(self.nodes.insert(id.clone(), node)),
                 None => drop((self.nodes.remove(&id), self.withdrawn.remove(&id))),
             }
-            self.mark_tasks(view.tasks_on_node(&id).map(|task| &**task));
+            if was_routing || self.nodes.contains_key(&id) {
+                self.mark_tasks(view.tasks_on_node(&id).map(|task| &**task));
+            }
             self.outdated.settings = true;
         }
         let mut changes = OverlayChanges::new();
