@@ -36,6 +36,9 @@ use super::{
 /// Delay before a call is sent again to a leader that did not accept it.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
+/// How long a former leader has to begin its response once its successor is known. One that runs has learned of
+/// the election at the same time as this manager.
+const SUCCESSION_TIMEOUT: Duration = Duration::from_millis(200);
 /// The longest time without a leader before SwarmKit's managers start an election, and one second more.
 const SWARMKIT_LEADER_TIMEOUT: Duration = Duration::from_secs(21);
 
@@ -118,8 +121,8 @@ enum ForwardResult {
     Answered(Response<Body>),
     /// The manager answers that it does not lead.
     NotLeader(Status),
-    /// The leader did not receive the call.
-    NotSent(String),
+    /// The leader did not receive the call, or the call only reads.
+    Retryable(String),
     /// The leader may have received the call.
     OutcomeUnknown,
 }
@@ -187,7 +190,10 @@ impl Proxy {
     ) -> ProxyOutcome {
         match leader {
             LeaderLookup::Local => kept.here(),
-            LeaderLookup::Remote(leader) => self.send_until_accepted(arrival, leader, kept).await,
+            // Its future is large, and would be copied for every call that the leader answers.
+            LeaderLookup::Remote(leader) => {
+                Box::pin(self.send_until_accepted(arrival, leader, kept)).await
+            }
             LeaderLookup::Unknown => ProxyOutcome::Answered(lost_quorum().into_http()),
         }
     }
@@ -221,7 +227,7 @@ impl Proxy {
                     return ProxyOutcome::Answered(leader_lost(writes(arrival.rpc)).into_http());
                 }
                 ForwardResult::NotLeader(status) => no_leader_found(status).into_http(),
-                ForwardResult::NotSent(reason) => leader_unreachable(&reason).into_http(),
+                ForwardResult::Retryable(reason) => leader_unreachable(&reason).into_http(),
             };
             if !kept.parcel.is_whole() || Instant::now() >= kept.deadline {
                 return ProxyOutcome::Answered(refused);
@@ -247,13 +253,15 @@ impl Proxy {
             biased;
             connected = timeout_at(*deadline, self.connections.get(&leader.address, kind)) => connected,
             () = self.changes(leader.raft_id) => {
-                return ForwardResult::NotSent("another leads now".to_owned());
+                return ForwardResult::Retryable("another leads now".to_owned());
             }
         };
         let (channel, shown) = match connected {
             Ok(Ok(found)) => found,
-            Ok(Err(error)) => return ForwardResult::NotSent(error_chain(&error)),
-            Err(_) => return ForwardResult::NotSent(format!("{} does not answer", leader.address)),
+            Ok(Err(error)) => return ForwardResult::Retryable(error_chain(&error)),
+            Err(_) => {
+                return ForwardResult::Retryable(format!("{} does not answer", leader.address));
+            }
         };
         let Some(request) = parcel.copy() else { return ForwardResult::OutcomeUnknown };
         let mut gives_up = self.cancel_signal(rpc, leader.raft_id, shown);
@@ -261,6 +269,12 @@ impl Proxy {
             biased;
             answered = channel.oneshot(request) => answered,
             status = &mut gives_up => return ForwardResult::Answered(status.into_http()),
+            () = self.has_successor(leader.raft_id), if is_unary(rpc) => {
+                return match writes(rpc) {
+                    true => ForwardResult::OutcomeUnknown,
+                    false => ForwardResult::Retryable("another leads now".to_owned()),
+                };
+            }
         };
         match answered {
             Ok(response) => match Status::from_header_map(response.headers()) {
@@ -274,7 +288,7 @@ impl Proxy {
                     Body::new(ForwardedBody::new(body, gives_up, leader_lost(writes(rpc))))
                 })),
             },
-            Err(error) if was_not_sent(&error) => ForwardResult::NotSent(error_chain(&error)),
+            Err(error) if was_not_sent(&error) => ForwardResult::Retryable(error_chain(&error)),
             Err(error) => {
                 tracing::debug!(%error, path = rpc.path, "lost the leader before it answered");
                 ForwardResult::OutcomeUnknown
@@ -363,6 +377,13 @@ impl Proxy {
         let mut group = self.directory.group().subscribe();
         // The channel does not close, because `self` holds its sender.
         group.wait_for(|group| group.leader != Some(raft_id)).await.ok();
+    }
+
+    /// Resolves shortly after another member has become the leader.
+    async fn has_successor(&self, raft_id: u64) {
+        let mut group = self.directory.group().subscribe();
+        group.wait_for(|group| group.leader.is_some_and(|leader| leader != raft_id)).await.ok();
+        sleep(SUCCESSION_TIMEOUT).await;
     }
 
     /// Resolves when another member leads, or when none has led for as long as calls wait for a

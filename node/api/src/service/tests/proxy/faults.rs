@@ -354,16 +354,29 @@ async fn call_that_the_leader_may_have_received_is_not_retried() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn former_leader_has_time_to_answer() {
+async fn former_leader_has_time_to_answer_until_shortly_after_another_leads() {
+    for (next, time) in [(None, WAIT_TIMEOUT), (Some(THIRD), Duration::from_millis(200))] {
+        let mut world = World::new();
+        let client = world.client(Some(manager())).await;
+        let (answer, changed) = tokio::join!(call(&client, message(WRITE, "hang")), async {
+            sleep(A_MOMENT).await;
+            world.elect(next);
+            Instant::now()
+        });
+        check(&answer.status(), Code::Unknown, UNKNOWN);
+        assert!((time..time + AT_ONCE).contains(&changed.elapsed()), "{:?}", changed.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_that_a_frozen_leader_holds_goes_to_the_next_one() {
     let mut world = World::new();
     let client = world.client(Some(manager())).await;
-    let began = Instant::now();
-    let (answer, ()) = tokio::join!(call(&client, message(WRITE, "hang")), async {
+    let (answer, ()) = tokio::join!(call(&client, message(READ, "hang")), async {
         sleep(A_MOMENT).await;
-        world.elect(Some(THIRD));
+        world.elect(Some(OWN));
     });
-    check(&answer.status(), Code::Unknown, UNKNOWN);
-    assert!(began.elapsed() >= WAIT_TIMEOUT, "it is given time");
+    assert_eq!((&*answer.by, answer.bytes), ("here", framed(b"message")));
 }
 
 /// A learner does not notice that the leader has stopped.
