@@ -14,7 +14,9 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{io::Interest, net::TcpStream, sync::SetOnce, time::timeout};
 
-/// The size of the buffer for each direction.
+use super::pipes::PipedBytes;
+
+/// The size of the buffer for each direction. After a read that fills it, the next bytes go through a pipe.
 const BUFFER_BYTES: usize = 8 << 10;
 
 /// After how much idle time the kernel checks that the peer still exists.
@@ -88,10 +90,20 @@ async fn forward(from: &ProxySocket, to: &ProxySocket) -> bool {
 
 /// Sends everything that `from` has received. An error is that of `to`.
 async fn deliver(from: &ProxySocket, to: &ProxySocket) -> io::Result<()> {
-    let mut buffer = vec![0; BUFFER_BYTES];
+    let (mut buffer, mut is_bulk) = (vec![0; BUFFER_BYTES], false);
     loop {
-        let read = from.stream.async_io(Interest::READABLE, || from.stream.try_read(&mut buffer));
-        let length = read.await.inspect_err(|error| from.record(error)).unwrap_or(0);
+        let receive =
+            || match is_bulk.then(|| PipedBytes::take(&from.stream)).transpose()?.flatten() {
+                Some(piped) => Ok((piped.length, Some(piped))),
+                None => Ok((from.stream.try_read(&mut buffer)?, None)),
+            };
+        let received = from.stream.async_io(Interest::READABLE, receive).await;
+        let (length, piped) = received.inspect_err(|error| from.record(error)).unwrap_or_default();
+        is_bulk = length >= BUFFER_BYTES;
+        if let Some(piped) = piped {
+            piped.send(&to.stream).await?;
+            continue;
+        }
         if length == 0 {
             from.options().set_tcp_keepalive(&HALF_CLOSED_KEEPALIVE).ok();
             to.flush().await;
@@ -241,6 +253,29 @@ mod tests {
         };
         let ((), _, length) = tokio::join!(copy_both_ways(inside, other), served, received);
         assert_eq!(length, response.len());
+    }
+
+    /// Each connection blocks with bytes in flight, there are more of them than pipes, and half are abandoned.
+    #[tokio::test]
+    async fn bulk_transfers_keep_their_own_bytes_in_order() {
+        let transfer = async |number: u8| {
+            let ((mut client, inside), (mut server, other)) =
+                (connection().await, connection().await);
+            SockRef::from(&inside).set_send_buffer_size(64 << 10).unwrap();
+            let sent = Vec::from_iter((0..251).map(|byte| byte ^ number)).repeat(8_000);
+            let mut received = vec![0; sent.len() >> (number % 2)];
+            let read = async {
+                sleep(Duration::from_millis(100)).await;
+                client.read_exact(&mut received).await.unwrap();
+            };
+            tokio::select! {
+                biased;
+                () = read => {}
+                _ = async { tokio::join!(copy_both_ways(inside, other), server.write_all(&sent)) } => {}
+            }
+            assert!(sent.starts_with(&received), "connection {number}");
+        };
+        futures_util::future::join_all((0..40).map(transfer)).await;
     }
 
     #[tokio::test]

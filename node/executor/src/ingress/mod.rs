@@ -5,6 +5,7 @@ mod callers_file;
 mod client;
 mod copy;
 mod limits;
+mod pipes;
 mod proxy;
 mod relay;
 mod sockets;
