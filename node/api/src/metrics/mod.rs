@@ -30,7 +30,10 @@ use arc_swap::ArcSwapOption;
 use node_os::clock::SystemClock;
 use node_transport::{identity::Credentials, socket::ControlClients};
 use protocol::id::{ClusterId, NodeId};
-use tokio::{task::spawn_blocking, time::timeout};
+use tokio::{
+    task::spawn_blocking,
+    time::{Instant, timeout},
+};
 
 pub(crate) use self::counts::Counter;
 pub use self::{
@@ -45,6 +48,8 @@ use self::{
 /// How long raft and the dispatcher may take to answer. After that, the page omits their metrics;
 /// the others show the cause.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long raft may read its log before that counts as a hang.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// The sources of the metrics.
 #[derive(Clone)]
@@ -69,6 +74,7 @@ pub struct Manager {
     clients: ControlClients,
     counter: Counter,
     restarts: SharedRestarts,
+    started: Instant,
 }
 
 impl Manager {
@@ -80,7 +86,21 @@ impl Manager {
         clients: ControlClients,
         restarts: SharedRestarts,
     ) -> Self {
-        Self { store, status, dispatcher, clients, restarts, counter: Counter::default() }
+        Self {
+            store,
+            status,
+            dispatcher,
+            clients,
+            restarts,
+            counter: Counter::default(),
+            started: Instant::now(),
+        }
+    }
+
+    /// Raft answers, and publishes its ID, only after it has read the log.
+    fn is_reading_log(&self) -> bool {
+        self.dispatcher.raft_group().status().raft_id == 0
+            && self.started.elapsed() < RECOVERY_TIMEOUT
     }
 
     async fn moment(&self) -> ManagerMetrics {
@@ -103,6 +123,9 @@ impl Observable for MetricSources {
         match timeout(RESPONSE_TIMEOUT, manager.status.send(GetStatus)).await {
             Ok(Ok(Some(Status { leader: Some(_), .. }))) => NodeHealth::Ready,
             Ok(_) => NodeHealth::NotReady("this manager knows no leader"),
+            Err(_) if manager.is_reading_log() => {
+                NodeHealth::NotReady("this manager is reading its log")
+            }
             Err(_) => NodeHealth::Unresponsive("raft does not respond"),
         }
     }

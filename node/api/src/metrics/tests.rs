@@ -343,11 +343,19 @@ fn series_of_objects_are_bounded() {
 }
 
 #[test]
-fn manager_whose_raft_hangs_is_unresponsive() {
-    for (answers, expected) in
-        [(true, NodeHealth::Ready), (false, NodeHealth::Unresponsive("raft does not respond"))]
-    {
-        with_manager(answers, async |_, sources| assert_eq!(sources.health().await, expected));
+fn manager_whose_raft_hangs_is_unresponsive_once_it_has_read_its_log() {
+    for (answers, raft_id, expected) in [
+        (true, 1, NodeHealth::Ready),
+        (false, 0, NodeHealth::NotReady("this manager is reading its log")),
+        (false, 1, NodeHealth::Unresponsive("raft does not respond")),
+    ] {
+        with_manager(answers, async |_, sources| {
+            let manager = sources.manager.load_full().expect("a manager");
+            manager.dispatcher.raft_group().set_for_test(raft_id, None, Vec::new());
+            assert_eq!(sources.health().await, expected);
+            tokio::time::sleep(super::RECOVERY_TIMEOUT).await;
+            assert_eq!(matches!(sources.health().await, NodeHealth::Unresponsive(_)), !answers);
+        });
     }
 }
 
