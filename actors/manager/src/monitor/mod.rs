@@ -5,9 +5,9 @@ pub mod logic;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use actix::{Actor, Context, Handler};
+use actix::{Actor, AsyncContext, Context, Handler, clock::sleep, fut::wrap_future};
 use actors_runtime::{supervised, supervision::Address};
 use actors_state::{
     raft::{LeaderLocation, RaftGroup},
@@ -17,6 +17,9 @@ use arc_swap::ArcSwap;
 use prost_types::Timestamp;
 
 use self::logic::{outages::OutageDetector, restarts::RestartCounts};
+
+/// The pause after an event. Without it, every write would wake one more thread of every manager.
+const PAUSE: Duration = Duration::from_millis(10);
 
 /// The counts of the monitor, for readers on any thread.
 pub type SharedRestarts = Arc<ArcSwap<RestartCounts>>;
@@ -53,7 +56,8 @@ impl Actor for ServiceMonitor {
 impl Handler<StoreEvent> for ServiceMonitor {
     type Result = ();
 
-    fn handle(&mut self, event: StoreEvent, _: &mut Self::Context) {
+    fn handle(&mut self, event: StoreEvent, ctx: &mut Self::Context) {
+        ctx.wait(wrap_future(sleep(PAUSE)));
         let mut restarts = RestartCounts::clone(&self.restarts.load());
         restarts.record(&event, self.started_at);
         self.restarts.store(Arc::new(restarts));

@@ -9,17 +9,23 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
+    time::Duration,
 };
 
-use actix::{Actor, Context, Handler, Message};
+use actix::{Actor, AsyncContext, Context, Handler, Message, fut::wrap_future};
 use actors_runtime::supervised;
 use nix::unistd::{Uid, User};
+use tokio::time::sleep;
 
 use super::AuditEntry;
 use crate::atomic_file::MODE_PRIVATE;
 
 /// The size at which the file replaces its predecessor, `.1`: about 150,000 lines.
 const FILE_BYTES_MAX: u64 = 32 << 20;
+/// The pause after a write. The lines that arrive meanwhile are written together, and do not wake the thread.
+const PAUSE: Duration = Duration::from_millis(10);
+/// The most lines in one write.
+const LINES_MAX: usize = 1024;
 
 pub(super) struct AuditWriter {
     path: PathBuf,
@@ -28,6 +34,7 @@ pub(super) struct AuditWriter {
     /// The user of the last line, with its name.
     last_user: Option<(u32, Option<String>)>,
     has_failed: bool,
+    waiting: Vec<AuditEntry>,
 }
 
 supervised!(AuditWriter, mailbox = 8192);
@@ -43,7 +50,14 @@ pub(super) struct FlushAudit;
 
 impl AuditWriter {
     pub(super) fn new(path: PathBuf, lost: Arc<AtomicU64>) -> Self {
-        Self { path, bytes_max: FILE_BYTES_MAX, lost, last_user: None, has_failed: false }
+        Self {
+            path,
+            bytes_max: FILE_BYTES_MAX,
+            lost,
+            last_user: None,
+            has_failed: false,
+            waiting: Vec::new(),
+        }
     }
 
     fn user_name(&mut self, uid: u32) -> Option<String> {
@@ -53,14 +67,20 @@ impl AuditWriter {
         self.last_user.get_or_insert_with(look_up).1.clone()
     }
 
-    fn write(&mut self, mut entry: AuditEntry) {
-        entry.user = entry.client.process.and_then(|process| self.user_name(process.uid));
+    /// Writes the waiting entries.
+    fn write(&mut self) {
+        let mut entries = std::mem::take(&mut self.waiting);
+        let Some(first) = entries.first_mut() else { return };
         let lost = self.lost.swap(0, Ordering::Relaxed);
-        entry.lost = (lost > 0).then_some(lost);
-        let line = serde_json::to_string(&entry).expect("it has only texts and numbers") + "\n";
-        let written = self.append(&line);
+        first.lost = (lost > 0).then_some(lost);
+        let line = |entry: &mut AuditEntry| {
+            entry.user = entry.client.process.and_then(|process| self.user_name(process.uid));
+            serde_json::to_string(entry).expect("it has only texts and numbers") + "\n"
+        };
+        let lines: String = entries.iter_mut().map(line).collect();
+        let written = self.append(&lines);
         if let Err(error) = &written {
-            self.lost.fetch_add(lost + 1, Ordering::Relaxed);
+            self.lost.fetch_add(lost + entries.len() as u64, Ordering::Relaxed);
             if !self.has_failed {
                 tracing::error!(path = %self.path.display(), %error, "audit log not written");
             }
@@ -68,8 +88,8 @@ impl AuditWriter {
         self.has_failed = written.is_err();
     }
 
-    /// The file is opened for each line, so other programs can move it away.
-    fn append(&self, line: &str) -> io::Result<()> {
+    /// The file is opened for each write, so other programs can move it away.
+    fn append(&self, lines: &str) -> io::Result<()> {
         let open = || {
             OpenOptions::new()
                 .read(true)
@@ -80,7 +100,7 @@ impl AuditWriter {
         };
         let mut file = open()?;
         let (length, mut last) = (file.metadata()?.len(), [b'\n']);
-        if length + line.len() as u64 > self.bytes_max {
+        if length + lines.len() as u64 > self.bytes_max {
             fs::rename(&self.path, self.path.with_added_extension("1"))?;
             file = open()?;
         } else if length > 0 {
@@ -90,7 +110,7 @@ impl AuditWriter {
         if last != [b'\n'] {
             file.write_all(b"\n")?;
         }
-        file.write_all(line.as_bytes())
+        file.write_all(lines.as_bytes())
     }
 }
 
@@ -101,23 +121,35 @@ impl Actor for AuditWriter {
 impl Handler<WriteEntry> for AuditWriter {
     type Result = ();
 
-    fn handle(&mut self, WriteEntry(entry): WriteEntry, _: &mut Self::Context) {
-        self.write(entry);
+    fn handle(&mut self, WriteEntry(entry): WriteEntry, ctx: &mut Self::Context) {
+        self.waiting.push(entry);
+        match self.waiting.len() {
+            // It is handled once the mailbox is empty.
+            1 => ctx.notify(FlushAudit),
+            LINES_MAX => self.write(),
+            _ => {}
+        }
     }
 }
 
 impl Handler<FlushAudit> for AuditWriter {
     type Result = ();
 
-    fn handle(&mut self, _: FlushAudit, _: &mut Self::Context) {}
+    fn handle(&mut self, _: FlushAudit, ctx: &mut Self::Context) {
+        if !self.waiting.is_empty() {
+            self.write();
+            ctx.wait(wrap_future(sleep(PAUSE)));
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn entry(call: &str) -> AuditEntry {
-        AuditEntry { call: call.to_owned(), ..AuditEntry::default() }
+    fn write(writer: &mut AuditWriter, call: &str) {
+        writer.waiting.push(AuditEntry { call: call.to_owned(), ..AuditEntry::default() });
+        writer.write();
     }
 
     #[test]
@@ -126,7 +158,7 @@ mod tests {
         let path = folder.path().join("audit.log");
         let mut writer =
             AuditWriter { bytes_max: 1000, ..AuditWriter::new(path.clone(), Arc::default()) };
-        (0..100).for_each(|number| writer.write(entry(&format!("call\n{number}"))));
+        (0..100).for_each(|number| write(&mut writer, &format!("call\n{number}")));
         let files =
             [path.with_added_extension("1"), path].map(|it| fs::read_to_string(it).unwrap());
         assert!(files.iter().all(|text| text.len() <= 1000) && files[0].len() > 900);
@@ -143,10 +175,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("later/audit.log");
         let mut writer = AuditWriter::new(path.clone(), Arc::default());
-        (0..2).for_each(|_| writer.write(entry("lost")));
+        (0..2).for_each(|_| write(&mut writer, "lost"));
         fs::create_dir(folder.path().join("later")).unwrap();
         fs::write(&path, "{\"ti").unwrap();
-        writer.write(entry("kept"));
+        write(&mut writer, "kept");
         let line = r#"{"time":"","from":"","call":"kept","outcome":"","lost":2}"#;
         assert_eq!(fs::read_to_string(path).unwrap(), format!("{{\"ti\n{line}\n"));
     }

@@ -25,7 +25,8 @@ pub(super) fn check_templates<'a>(
 /// The values for a sample task of a service. They contain no labels, because a template in a spec must not
 /// depend on a label that can be removed.
 pub(in crate::control) fn sample_context(spec: &ServiceSpec) -> Context {
-    let id = |name: &str| format!("{name:0<ID_BYTES$}");
+    let padded = |name: &str, bytes: usize| [name, &"0".repeat(bytes - name.len())].concat();
+    let id = |name| padded(name, ID_BYTES);
     let service_name = spec.annotations.as_ref().map_or("", |annotations| &annotations.name);
     let is_global = matches!(spec.mode, Some(Mode::Global(_) | Mode::GlobalJob(_)));
     let task_slot = if is_global { id("nodeid") } else { "1".to_owned() };
@@ -34,7 +35,7 @@ pub(in crate::control) fn sample_context(spec: &ServiceSpec) -> Context {
         service_name: service_name.to_owned(),
         service_labels: Default::default(),
         node_id: id("nodeid"),
-        node_hostname: format!("{:0<HOSTNAME_BYTES$}", "hostname"),
+        node_hostname: padded("hostname", HOSTNAME_BYTES),
         node_architecture: "architecture".into(),
         node_os: "windows".into(),
         task_id: id("taskid"),
