@@ -7,6 +7,7 @@ use actors_security::ca::{
     logic::{NODE_EXPIRY_MIN, Subject, has_expired, is_early},
     traits::{CertificateInfo, Error, RootMaker, RootPair, SigningRequest},
 };
+use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
 use node_os::error_chain::error_chain;
@@ -29,12 +30,24 @@ use super::{
 pub struct RootSigner {
     /// The client certificate for external authorities.
     credentials: Option<Arc<Credentials>>,
+    /// The last root that has signed. Reading its key takes longer than a signature.
+    last_root: Arc<ArcSwapOption<(RootPair, Authority)>>,
 }
 
 impl RootSigner {
     /// A signer that presents the certificate of this node to external authorities.
     pub fn new(credentials: Arc<Credentials>) -> Self {
-        Self { credentials: Some(credentials) }
+        Self { credentials: Some(credentials), ..Self::default() }
+    }
+
+    fn read_root(&self, pair: RootPair) -> Result<Arc<(RootPair, Authority)>, String> {
+        let is_same = |it: &RootPair| it.certificate == pair.certificate && it.key == pair.key;
+        if let Some(last) = self.last_root.load_full().filter(|last| is_same(&last.0)) {
+            return Ok(last);
+        }
+        let read = Arc::new((pair.clone(), authority(&pair.certificate, &pair.key)?));
+        self.last_root.store(Some(read.clone()));
+        Ok(read)
     }
 
     fn external(&self, root: &[u8], urls: &[String]) -> Result<ExternalCas, String> {
@@ -63,7 +76,8 @@ impl Signer for RootSigner {
             return Err(Error::Unavailable(text.to_owned()));
         }
         let key = requested_key(csr).map_err(|error| Error::Rejected(error.to_string()))?;
-        let authority = authority(&root.ca_cert, &root.ca_key).map_err(Error::Unavailable)?;
+        let pair = RootPair { certificate: root.ca_cert.clone(), key: root.ca_key.clone() };
+        let (_, authority) = &*self.read_root(pair).map_err(Error::Unavailable)?;
         let issued = authority.issue(&key, subject, *expiry, now);
         issued.map(Bytes::from).map_err(|error| Error::Rejected(error.to_string()))
     }

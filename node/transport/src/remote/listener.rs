@@ -11,7 +11,7 @@ use std::{
 use futures_util::{Stream, future::BoxFuture};
 use rustls::ServerConfig;
 use tokio::{
-    net::{TcpListener, TcpStream},
+    net::{TcpListener, TcpSocket, TcpStream},
     sync::{OwnedSemaphorePermit, Semaphore},
     time::timeout,
 };
@@ -23,6 +23,8 @@ use crate::incoming::{Acceptor, HANDSHAKE_TIMEOUT, IncomingConnections, ServerCo
 /// Concurrent connections, including those that have not finished their handshake. An agent has two.
 const CONNECTIONS_MAX: usize = 32_768;
 
+/// Connections that wait to be accepted. The kernel drops further ones, and their clients retry after a second.
+const BACKLOG: u32 = 4096;
 /// The limit for those of anonymous clients. They connect only to join, and must not use up the connections
 /// of the cluster's nodes.
 const ANONYMOUS_CONNECTIONS_MAX: usize = 1024;
@@ -39,8 +41,12 @@ pub struct RemoteListener {
 
 impl RemoteListener {
     /// Binds the port; 0 selects a free one.
+    #[expect(clippy::unused_async, reason = "it needs a runtime")]
     pub async fn bind(address: SocketAddr) -> io::Result<Self> {
-        let listener = TcpListener::bind(address).await?;
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        let listener = socket.listen(BACKLOG)?;
         let address = listener.local_addr()?;
         Ok(Self { listener, address })
     }
