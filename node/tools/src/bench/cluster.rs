@@ -15,9 +15,9 @@ use node_transport::{
 use protocol::wire::{
     CreateServiceRequest, JoinTokens, ListClustersRequest, ListNodesRequest, ListServicesRequest,
     ListTasksRequest, Node, RemoveNodeRequest, RemoveServiceRequest, Service, ServiceSpec, Task,
-    TaskState, UpdateServiceRequest, WatchActionKind, WatchRequest, control_client::ControlClient,
-    list_services_request, list_tasks_request, node_status, object::Object,
-    watch_client::WatchClient, watch_request::WatchEntry,
+    TaskState, UpdateServiceRequest, Version, WatchActionKind, WatchRequest,
+    control_client::ControlClient, list_services_request, list_tasks_request, node_status,
+    object::Object, watch_client::WatchClient, watch_request::WatchEntry,
 };
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status, transport::Channel};
@@ -129,13 +129,16 @@ impl ClusterClient {
 
     /// Reports the tasks of a run that are running. Returns only after the watch has failed repeatedly.
     pub(super) async fn follow(mut self, run: BenchRun, events: Events) -> Status {
-        let mut tries = 0;
+        let (mut tries, mut position) = (0, None);
         loop {
-            let status = match Box::pin(self.watch_tasks(run, &events)).await {
+            let before = position;
+            let status = match Box::pin(self.watch_tasks(run, &events, &mut position)).await {
                 Ok(()) => Status::unavailable("the watch has ended"),
                 Err(status) => status,
             };
-            tries += 1;
+            tries = if position == before { tries + 1 } else { 0 };
+            // The log may no longer have the version.
+            position.take_if(|_| tries > 0 && status.code() != Code::Unavailable);
             if tries == TRIES {
                 return status;
             }
@@ -143,22 +146,34 @@ impl ClusterClient {
         }
     }
 
-    /// Reports the tasks that are running, and then those that change or are deleted.
-    async fn watch_tasks(&mut self, run: BenchRun, events: &Events) -> Result<(), Status> {
+    /// Reports the tasks that are running, and then those that change or are deleted. With a `position`, resumes
+    /// after it.
+    async fn watch_tasks(
+        &mut self,
+        run: BenchRun,
+        events: &Events,
+        position: &mut Option<Version>,
+    ) -> Result<(), Status> {
         let actions = [WatchActionKind::WatchActionUpdate, WatchActionKind::WatchActionRemove];
         let entry = WatchEntry {
             kind: "task".to_owned(),
             action: actions.map(i32::from).iter().sum(),
             ..WatchEntry::default()
         };
-        let request = WatchRequest { entries: vec![entry], ..WatchRequest::default() };
+        let request = WatchRequest {
+            entries: vec![entry],
+            resume_from: *position,
+            ..WatchRequest::default()
+        };
         let mut changes = self.watch.watch(request).await?.into_inner();
         // The watch misses nothing after its first message, so the list is requested after it.
-        changes.message().await?;
-        for task in self.tasks(run).await? {
-            tell(run, events, task).await;
+        let first = changes.message().await?;
+        if position.is_none() {
+            self.report_listed(run, events).await?;
+            *position = first.and_then(|first| first.version);
         }
         while let Some(message) = changes.message().await? {
+            *position = message.version;
             for event in message.events {
                 let is_deleted = event.action() == WatchActionKind::WatchActionRemove;
                 let object = event.object.and_then(|object| object.object);
@@ -173,10 +188,38 @@ impl ClusterClient {
         Ok(())
     }
 
-    /// The tasks of a run.
-    async fn tasks(&mut self, run: BenchRun) -> Result<Vec<Task>, Status> {
+    /// Reports the tasks that are running, node by node if they are too many for one list.
+    async fn report_listed(&mut self, run: BenchRun, events: &Events) -> Result<(), Status> {
+        let mut selections = vec![Vec::new()];
+        while let Some(node_ids) = selections.pop() {
+            let is_all = node_ids.is_empty();
+            match self.tasks(run, node_ids).await {
+                Err(status)
+                    if is_all
+                        && matches!(status.code(), Code::ResourceExhausted | Code::OutOfRange) =>
+                {
+                    let nodes = self
+                        .control
+                        .list_nodes(ListNodesRequest::default())
+                        .await?
+                        .into_inner()
+                        .nodes;
+                    selections.extend(nodes.into_iter().map(|node| vec![node.id]));
+                }
+                tasks => {
+                    for task in tasks? {
+                        tell(run, events, task).await;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The tasks of a run on these nodes, or all of them.
+    async fn tasks(&mut self, run: BenchRun, node_ids: Vec<String>) -> Result<Vec<Task>, Status> {
         let name_prefixes = vec![format!("bench-{}-", run.label())];
-        let filters = list_tasks_request::Filters { name_prefixes, ..Default::default() };
+        let filters = list_tasks_request::Filters { name_prefixes, node_ids, ..Default::default() };
         let request = ListTasksRequest { filters: Some(filters) };
         Ok(self.control.list_tasks(request).await?.into_inner().tasks)
     }
@@ -207,7 +250,7 @@ impl ClusterClient {
     pub(super) async fn clear(&mut self, run: BenchRun) -> Result<()> {
         self.remove_services(format!("bench-{}-", run.label())).await?;
         let gone = async {
-            while self.tasks(run).await.map_or(true, |tasks| !tasks.is_empty()) {
+            while self.tasks(run, Vec::new()).await.map_or(true, |tasks| !tasks.is_empty()) {
                 sleep(POLL_INTERVAL).await;
             }
         };

@@ -43,8 +43,8 @@ impl BenchRun {
 
     /// Returns the number of the service with this name, or `None` if it belongs to another run.
     pub(super) fn service(self, name: &str) -> Option<usize> {
-        let rest = name.strip_prefix("bench-")?.strip_prefix(&self.label())?;
-        rest.strip_prefix('-')?.parse().ok()
+        let (run, service) = name.strip_prefix("bench-")?.split_once('-')?;
+        service.parse().ok().filter(|_| u32::from_str_radix(run, 16) == Ok(self.number))
     }
 }
 

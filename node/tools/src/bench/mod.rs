@@ -227,10 +227,12 @@ impl Bench {
             say(&report::times(&self.record, &self.of(|service| service != MANY)));
         }
         if tasks > 0 {
+            self.record.reset_heartbeats();
             let cost = CpuUsageSample::begin(self.run, &self.pids);
             Box::pin(self.create(MANY, tasks)).await?;
             say(&cost.end().text(&format!("{tasks} tasks at once")));
             say(&report::times(&self.record, &self.of(|service| service == MANY)));
+            say(&report::heartbeats(&self.record));
         }
         self.record.reset_heartbeats();
         say(&self.rest(heartbeats).await.text("all running"));
