@@ -1,5 +1,8 @@
 # The recipes that people use. CI runs `.ci/run`, which installs what it needs.
 
+# The build that `just bench` measures: `just profile=release bench` begins sooner.
+profile := 'dist'
+
 # List the recipes.
 default:
     @just --list
@@ -45,6 +48,21 @@ soak: && busy (churn '20')
 package:
     cargo build --locked --profile dist -p swarmd -p swarmctl
     node/package/build.sh "${CARGO_TARGET_DIR:-target}/dist" target/package
+
+# The speed targets, against etcd, Docker and the last release: `just bench`, `just bench writes`, `just bench size`.
+bench *parts:
+    #!/usr/bin/env bash
+    set -euo pipefail
+    target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+    export SWARM_BENCH_BINARY=$target/{{profile}}/swarmd SWARM_BENCH_RELEASED=$target/da33446/{{profile}}/swarmd
+    cargo build --locked --profile {{profile}} -p swarmd -p swarmctl
+    if [[ ! -x $SWARM_BENCH_RELEASED && '{{parts}}' =~ ^$|tasks ]]; then
+        source=$(mktemp -d)
+        trap 'rm -r "$source"' EXIT
+        git archive da33446 | tar -x -C "$source"
+        (cd "$source" && cargo build --locked --profile {{profile}} --bin swarmd --target-dir "$target/da33446")
+    fi
+    cargo bench -p tests --bench targets -- {{parts}}
 
 # A throw-away swarm on this machine, with a sample service.
 dev:

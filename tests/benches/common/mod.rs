@@ -51,10 +51,13 @@ pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// The optimized `swarmd` of this workspace.
+/// The optimized `swarmd` of this workspace, or the one that `SWARM_BENCH_BINARY` names.
 pub(crate) fn binary() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| {
+        if let Some(path) = std::env::var_os("SWARM_BENCH_BINARY") {
+            return path.into();
+        }
         let output = tests::cargo::command()
             .args(["build", "--release", "--workspace", "--bins", "--locked"])
             .arg("--message-format=json")

@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     time::Duration,
 };
@@ -11,7 +12,7 @@ use nix::{
     unistd::Pid,
 };
 use protocol::wire::{
-    ListClustersRequest, ListNodesRequest, control_client::ControlClient,
+    JoinTokens, ListClustersRequest, ListNodesRequest, control_client::ControlClient,
     raft_member_status::Reachability,
 };
 use tempfile::TempDir;
@@ -25,27 +26,30 @@ pub(crate) const MANAGERS: usize = 3;
 
 /// One manager. Its state is beside the build, its socket in a folder with a short path.
 pub(crate) struct Manager {
+    program: PathBuf,
     folder: TempDir,
     sockets: TempDir,
     child: Option<Child>,
 }
 
 impl Manager {
-    fn new() -> Self {
+    fn new(program: &Path) -> Self {
         let beside = binary().parent().expect("it lies in a folder");
         let folder = tempfile::Builder::new().prefix("sw").tempdir_in(beside);
         let folder = folder.expect("a folder can be made");
         let sockets = tempfile::tempdir().expect("a folder can be made");
-        Self { folder, sockets, child: None }
+        Self { program: program.to_owned(), folder, sockets, child: None }
     }
 
     pub(crate) fn start(&mut self, join: &[String]) {
-        let child = Command::new(binary())
+        // After a restart, other nodes look for it at the same port.
+        let address = self.address().unwrap_or_else(|| "127.0.0.1:0".to_owned());
+        let child = Command::new(&self.program)
             .args(["--hostname", "bench", "--log-level", "error", "-d"])
             .arg(self.folder.path().join("state"))
             .arg("--listen-control-api")
-            .arg(self.sockets.path().join("swarm.sock"))
-            .args(["--listen-remote-api", "127.0.0.1:0"])
+            .arg(self.socket())
+            .args(["--listen-remote-api", &address])
             .args(join)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -77,7 +81,34 @@ impl Manager {
 
     /// Opens a new connection, as soon as the manager listens.
     pub(crate) async fn client(&self) -> ControlClient<Channel> {
-        client(&self.sockets.path().join("swarm.sock")).await
+        client(&self.socket()).await
+    }
+
+    pub(crate) fn socket(&self) -> PathBuf {
+        self.sockets.path().join("swarm.sock")
+    }
+
+    /// Starts the manager of a new cluster, and waits until it has the join tokens.
+    pub(crate) async fn first(program: &Path) -> (Self, JoinTokens) {
+        let mut first = Self::new(program);
+        first.start(&[]);
+        let tokens = tokens(&mut first.client().await).await;
+        (first, tokens)
+    }
+
+    /// Starts a node that joins through this manager.
+    pub(crate) fn add_node(&self, token: &str) -> Self {
+        let (mut node, address) = (Self::new(&self.program), self.address().expect("it listens"));
+        node.start(&["--join-addr", &address, "--join-token", token].map(str::to_owned));
+        node
+    }
+
+    /// A line about memory of `/proc/PID/status`, in MiB.
+    pub(crate) fn memory(&self, name: &str) -> f64 {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("it runs");
+        let line = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+        let amount = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
+        amount.expect("this is Linux") / 1024.0
     }
 }
 
@@ -93,16 +124,10 @@ pub(crate) struct Group(pub(crate) Vec<Manager>);
 impl Group {
     /// Starts the managers, and waits until all of them are reachable.
     pub(crate) async fn start() -> Self {
-        let mut first = Manager::new();
-        first.start(&[]);
-        let token = token(&mut first.client().await).await;
-        let address = first.address().expect("it listens");
+        let (first, tokens) = Manager::first(binary()).await;
         let mut group = Self(vec![first]);
         for _ in 1..MANAGERS {
-            let mut another = Manager::new();
-            let join = ["--join-addr", &address, "--join-token", &token].map(str::to_owned);
-            another.start(&join);
-            group.0.push(another);
+            group.0.push(group.0[0].add_node(&tokens.manager));
         }
         group.whole().await;
         group
@@ -143,13 +168,13 @@ impl Manager {
     }
 }
 
-async fn token(client: &mut ControlClient<Channel>) -> String {
+async fn tokens(client: &mut ControlClient<Channel>) -> JoinTokens {
     loop {
         if let Ok(listed) = client.list_clusters(ListClustersRequest { filters: None }).await
             && let Some(cluster) = listed.into_inner().clusters.into_iter().next()
         {
             let tokens = cluster.root_ca.and_then(|root| root.join_tokens);
-            return tokens.expect("a cluster has tokens").manager;
+            return tokens.expect("a cluster has tokens");
         }
         sleep(Duration::from_millis(5)).await;
     }

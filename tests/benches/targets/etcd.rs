@@ -1,5 +1,4 @@
-//! Debian's `etcd-server` with three members on the same disk, for comparison. Without etcd, this part is
-//! skipped.
+//! Debian's `etcd-server` with three members on the same disk, for comparison.
 
 use std::{
     path::Path,
@@ -31,6 +30,20 @@ struct Put {
 #[derive(Clone, PartialEq, Message)]
 struct Done {}
 
+#[derive(Clone, PartialEq, Message)]
+struct MemberStatus {
+    #[prost(message, required, tag = "1")]
+    header: ResponseHeader,
+    #[prost(uint64, tag = "4")]
+    leader: u64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct ResponseHeader {
+    #[prost(uint64, tag = "2")]
+    member_id: u64,
+}
+
 /// Three members, which are killed when this is dropped.
 pub(crate) struct Etcd(Vec<Child>);
 
@@ -59,6 +72,18 @@ impl Etcd {
         };
         let members: Option<Vec<_>> = PORTS.iter().enumerate().map(member).collect();
         members.map(Self)
+    }
+
+    /// Waits until all members accept writes, and returns the one that leads.
+    pub(crate) async fn leader(&self) -> usize {
+        let mut leader = None;
+        for member in 0..PORTS.len() {
+            let mut client = self.client(member).await;
+            let status: MemberStatus =
+                client.call("/etcdserverpb.Maintenance/Status", Done {}).await.expect("it answers");
+            leader = leader.or((status.leader == status.header.member_id).then_some(member));
+        }
+        leader.expect("it has taken writes")
     }
 
     /// Opens a new connection to one of the members, as soon as it accepts writes.
@@ -91,9 +116,16 @@ pub(crate) struct Client(Grpc<Channel>);
 
 impl Client {
     pub(crate) async fn put(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<(), Status> {
+        self.call("/etcdserverpb.KV/Put", Put { key, value }).await.map(|Done {}| ())
+    }
+
+    async fn call<R: Message + Default + 'static>(
+        &mut self,
+        path: &'static str,
+        request: impl Message + 'static,
+    ) -> Result<R, Status> {
         self.0.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-        let path = PathAndQuery::from_static("/etcdserverpb.KV/Put");
-        let codec = ProstCodec::<Put, Done>::default();
-        self.0.unary(Request::new(Put { key, value }), path, codec).await.map(drop)
+        let path = PathAndQuery::from_static(path);
+        Ok(self.0.unary(Request::new(request), path, ProstCodec::default()).await?.into_inner())
     }
 }

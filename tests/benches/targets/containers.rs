@@ -1,0 +1,67 @@
+//! Containers of one service on the default bridge: under `swarmd`, and on an equal engine in swarm mode.
+
+use std::{
+    path::Path,
+    process::Command,
+    thread::sleep,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use anyhow::{Result, ensure};
+use nix::unistd::geteuid;
+
+use crate::{
+    hosts::{Hosts, IMAGE, retry},
+    table::{Target::AtMost, print_ratio},
+};
+
+const CONTAINERS: usize = 50;
+const ROUNDS: usize = 3;
+
+pub(crate) fn measure() -> Result<()> {
+    let has_docker = Command::new("dockerd").arg("--version").output().is_ok();
+    ensure!(
+        has_docker && Path::new("/bin/busybox").exists() && geteuid().is_root(),
+        "run it as root, with Debian's docker.io and busybox-static"
+    );
+    let hosts = Hosts::start(1);
+    let [[ours, _], [_, theirs]] = [0, 1].map(|host| hosts.sockets(host));
+    let round = |_| [until_running(&hosts, 0, &ours), until_running(&hosts, 1, &theirs)];
+    let rounds = Vec::from_iter((0..ROUNDS).map(round));
+    print_ratio("50 containers until all run, in s", "swarm mode", &rounds, AtMost(0.8));
+    Ok(())
+}
+
+/// The seconds from the creation of a service at the Docker API `api` until the engine has started its last
+/// container. The time is that of the engine's event, because frequent polls would slow the engine.
+fn until_running(hosts: &Hosts, host: usize, api: &Path) -> f64 {
+    let service = |line: &str| {
+        let mut docker = Command::new("docker");
+        docker.arg(format!("--host=unix://{}", api.display())).arg("service").args(line.split(' '));
+        assert!(docker.output().is_ok_and(|it| it.status.success()), "{line}");
+    };
+    let wait_for = |count, flags| {
+        retry(|| {
+            sleep(Duration::from_secs(2));
+            (hosts.docker(host, &format!("ps {flags}")).lines().count() == count).then_some(())
+        })
+    };
+    let now = || UNIX_EPOCH.elapsed().expect("it is later").as_secs_f64();
+    let since = now();
+    service(&format!(
+        "create --detach --no-resolve-image --name many --replicas {CONTAINERS} \
+         --constraint node.role==manager --stop-signal KILL {IMAGE}"
+    ));
+    wait_for(CONTAINERS, "--quiet");
+    let starts = hosts.docker(
+        host,
+        &format!(
+            "events --since {since} --until {} --filter event=start --format {{{{.TimeNano}}}}",
+            now()
+        ),
+    );
+    service("rm many");
+    wait_for(0, "--quiet --all");
+    let last: f64 = starts.lines().last().and_then(|nanos| nanos.parse().ok()).expect("an event");
+    last / 1e9 - since
+}
