@@ -353,7 +353,7 @@ fn local_agent_distinguishes_a_refused_status_from_an_invalid_session() {
     });
 }
 
-/// A change that follows at once waits for others.
+/// A status that follows at once waits for others.
 #[test]
 fn first_change_on_a_quiet_cluster_does_not_wait() {
     run(two_nodes(), async |rig| {
@@ -366,9 +366,9 @@ fn first_change_on_a_quiet_cluster_does_not_wait() {
         stream.recv().await.expect("a list");
         sleep(SECOND).await;
         let moment = SECOND / 1000;
-        for (id, waits) in [("c", false), ("d", true)] {
+        for id in ["c", "d"] {
             rig.write(|tx| tx.create(task(id, "n", TaskState::ASSIGNED)).unwrap()).await;
-            assert_eq!(timeout(moment, stream.recv()).await.is_err(), waits, "{id}");
+            assert!(timeout(moment, stream.recv()).await.is_ok(), "{id}");
         }
         for (id, waits) in [("a", false), ("b", true)] {
             let status =
