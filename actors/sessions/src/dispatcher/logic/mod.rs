@@ -4,6 +4,7 @@ pub(super) mod assignment_set;
 pub(super) mod delivery_queue;
 pub(super) mod duplicates;
 pub(super) mod network_keys;
+mod node_entry;
 pub(super) mod partition;
 mod payload_users;
 pub(super) mod pending_updates;

@@ -11,19 +11,15 @@ use protocol::{
     restore::RETURN_TIMEOUT,
 };
 
-use super::partition::SuspectedPartition;
+pub(crate) use super::node_entry::HeartbeatRecord;
+use super::{
+    node_entry::{GRACE_PERIODS, NodeEntry, RECONNECT_TIMEOUT_MIN},
+    partition::SuspectedPartition,
+};
 use crate::dispatcher::Error;
 
-/// The grace period of a registered node, in heartbeat periods.
-const GRACE_PERIODS: u32 = 3;
-/// The same for a node that has not registered again after a change of leader.
-const GRACE_PERIODS_UNKNOWN: u32 = 6;
-/// The least time that a node has to return after a change of leader or a suspected partition, however short
-/// the heartbeat period is. An agent may wait for eight seconds before it reconnects, and then for five more
-/// for a manager that does not respond.
-const RECONNECT_TIMEOUT_MIN: Duration = Duration::from_secs(15);
-/// The least time in which a registration can be answered. An agent waits for half as long and tries again.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long each node that returns defers the expiry of the others (DISP-17).
+const DEFERRAL_PER_RETURN: Duration = Duration::from_millis(100);
 /// Registrations that follow each other more closely than this count towards the limit.
 const RATE_WINDOW: Duration = Duration::from_secs(8);
 /// How many of these registrations a node may make after its first.
@@ -61,76 +57,6 @@ impl NodeSession {
             Self::Session(valid) if valid == session && !session.is_empty() => Ok(()),
             Self::Expected | Self::Session(_) => Err(Error::SessionInvalid),
         }
-    }
-}
-
-/// A heartbeat that was answered.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct HeartbeatRecord {
-    pub(crate) at: Instant,
-    /// The time until the next heartbeat, as the response contains it.
-    pub(crate) period: Duration,
-}
-
-#[derive(Debug)]
-struct NodeEntry {
-    /// `None` while the node is expected to register again.
-    session: Option<SessionId>,
-    /// The time of the last heartbeat or registration. Excluded pauses move it forward.
-    heard: Instant,
-    /// When the node expires without another heartbeat.
-    deadline: Instant,
-    /// The time until the next heartbeat, as last sent to the node.
-    period: Duration,
-    /// The number of registrations that count towards the limit.
-    attempts: u32,
-    /// The time of the last accepted registration.
-    registered: Instant,
-    /// The time of the last heartbeat in this session.
-    last_heartbeat: Option<Instant>,
-    /// The node has expired, but is kept while the leader suspects a partition.
-    is_held: bool,
-}
-
-impl NodeEntry {
-    /// Creates the entry of a node that has sent no heartbeat in this session.
-    fn new(session: Option<SessionId>, period: Duration, attempts: u32, now: Instant) -> Self {
-        let grace = match session {
-            Some(_) => GRACE_PERIODS * period,
-            None => RECONNECT_TIMEOUT_MIN.max(GRACE_PERIODS_UNKNOWN * period),
-        };
-        let deadline = now + grace;
-        let (heard, period, registered, last_heartbeat, is_held) = (now, period, now, None, false);
-        Self { session, heard, deadline, period, attempts, registered, last_heartbeat, is_held }
-    }
-
-    /// Moves the deadline. A heartbeat that is older than `heard` does not move it back, so a pause that was
-    /// excluded meanwhile stays excluded.
-    fn record_heartbeat(&mut self, HeartbeatRecord { at, period: told }: HeartbeatRecord) {
-        self.heard = self.heard.max(at);
-        self.period = told;
-        let grace = if injected_bug!(GraceTooShort) { 1 } else { GRACE_PERIODS };
-        self.deadline = self.heard + grace * told;
-    }
-
-    /// Extends the deadline until the registration is answered: before that, the node has no session ID to
-    /// send heartbeats with.
-    fn wait_for_answer(&mut self, now: Instant) {
-        self.deadline = self.deadline.max(now + RESPONSE_TIMEOUT);
-    }
-
-    /// Excludes a pause of the leader that has just ended from the silence of the node. If the node was heard
-    /// during the pause, only the time after that heartbeat is excluded.
-    fn exclude_pause(&mut self, pause: Duration, now: Instant) {
-        let excluded = pause.min(now.saturating_duration_since(self.heard));
-        self.heard += excluded;
-        self.deadline += excluded;
-    }
-
-    /// Whether half of the grace period has passed without a heartbeat. A node that responds has sent one by
-    /// then. The limit is the same for nodes that must register again, although their deadline is later.
-    fn is_late(&self, now: Instant) -> bool {
-        now.saturating_duration_since(self.heard) > GRACE_PERIODS * self.period / 2
     }
 }
 
@@ -182,6 +108,8 @@ pub(crate) struct NodeRegistry {
     partition: Option<SuspectedPartition>,
     /// Until then the leader suspects no partition, because an operator has confirmed the loss of nodes.
     loss_confirmed_until: Option<Instant>,
+    /// Until then no node expires, because it may be waiting behind those that are returning.
+    expiry_deferred_until: Instant,
 }
 
 impl NodeRegistry {
@@ -196,6 +124,7 @@ impl NodeRegistry {
             recently_lost: BTreeMap::new(),
             partition: None,
             loss_confirmed_until: None,
+            expiry_deferred_until: now,
         }
     }
 
@@ -294,7 +223,10 @@ impl NodeRegistry {
         }
         let mut entry = NodeEntry::new(Some(fresh.clone()), period, attempts, now);
         entry.wait_for_answer(now);
-        self.nodes.insert(node.clone(), entry);
+        if self.nodes.insert(node.clone(), entry).is_some_and(|earlier| earlier.session.is_none()) {
+            let until = self.expiry_deferred_until.max(now) + DEFERRAL_PER_RETURN;
+            self.expiry_deferred_until = until.min(now + RECONNECT_TIMEOUT_MIN);
+        }
         self.changed.insert(node.clone());
         self.lost.remove(node);
         self.recently_lost.remove(node);
@@ -370,6 +302,9 @@ impl NodeRegistry {
     /// of the nodes.
     pub(crate) fn expire(&mut self, expected: Duration, now: Instant) -> Vec<NodeExpiry> {
         self.exclude_leader_pause(expected, now);
+        for entry in self.nodes.values_mut() {
+            entry.deadline = entry.deadline.max(self.expiry_deferred_until);
+        }
         self.update_partition(now);
         let mut expired = match self.partition.as_ref().map(SuspectedPartition::expires_at) {
             Some(ends) => self.suspend_expiry(ends, now),
@@ -414,7 +349,7 @@ impl NodeRegistry {
         if partition.is_resolved(&self.responding(now)) {
             self.end_partition(now + grace.max(RECONNECT_TIMEOUT_MIN));
         } else if partition.expires_at() <= now {
-            self.end_partition(now);
+            self.end_partition(now.max(self.expiry_deferred_until));
         }
     }
 
@@ -469,6 +404,7 @@ impl NodeRegistry {
             return;
         }
         self.end_partition(now);
+        self.expiry_deferred_until = now;
         self.loss_confirmed_until = Some(now + GRACE_PERIODS * self.period);
         for entry in self.nodes.values_mut().filter(|entry| entry.is_late(now)) {
             entry.deadline = entry.deadline.min(now);

@@ -290,3 +290,38 @@ fn late_check_counts_earlier_heartbeats() {
     nodes.at = seconds(60);
     assert_eq!((nodes.present(), nodes.pass(seconds(60))), (None, vec![]));
 }
+
+#[test]
+fn no_node_is_lost_while_many_are_still_returning() {
+    let mut nodes = awaited(1501);
+    for first in (0..1500).step_by(25) {
+        nodes.come_back(first..first + 25);
+        assert_eq!(nodes.pass(seconds(1)), [], "after {first} nodes");
+    }
+    assert_eq!(nodes.pass(seconds(13)), []);
+    assert_eq!(nodes.pass(seconds(1)), [NodeExpiry::NotReturned(name(1500))]);
+}
+
+#[test]
+fn few_or_early_returns_delay_no_loss() {
+    let mut nodes = awaited(1004);
+    nodes.come_back(0..1000);
+    assert_eq!(nodes.pass(seconds(29)), []);
+    nodes.come_back(1000..1003);
+    assert_eq!(nodes.pass(seconds(1)), [NodeExpiry::NotReturned(name(1003))]);
+}
+
+#[test]
+fn returns_outlast_the_timeout_of_a_partition_but_not_an_operator() {
+    for is_confirmed in [false, true] {
+        let mut nodes = awaited(300);
+        nodes.pass(seconds(628));
+        nodes.come_back(0..100);
+        if is_confirmed {
+            nodes.registry.confirm_loss(nodes.origin + nodes.at);
+        } else {
+            assert_eq!(nodes.pass(seconds(9)), []);
+        }
+        assert_eq!(nodes.pass(seconds(1)).len(), 200);
+    }
+}
