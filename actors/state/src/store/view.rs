@@ -1,6 +1,6 @@
 //! Immutable views of the whole store.
 
-use std::{ops::Bound, sync::Arc, vec};
+use std::{iter, ops::Bound, sync::Arc, vec};
 
 use protocol::{
     id::{
@@ -182,6 +182,16 @@ impl View {
         let placements = self.moment.tables.placements.range((id.clone(), TaskId::default())..);
         let belonging = placements.take_while(move |(node, _)| *node == id);
         belonging.filter_map(|(_, task)| self.task(task))
+    }
+
+    /// The IDs of all nodes that have tasks, in order. A node may no longer exist.
+    pub fn nodes_with_tasks(&self) -> impl Iterator<Item = &NodeId> {
+        let placements = &self.moment.tables.placements;
+        let firsts = iter::successors(placements.get_min(), move |(node, _)| {
+            // The next possible ID.
+            placements.range((NodeId::from(format!("{node}\0")), TaskId::default())..).next()
+        });
+        firsts.map(|(node, _)| node)
     }
 
     /// All objects, ordered by kind and ID. The iterator holds the view and reads a few objects at

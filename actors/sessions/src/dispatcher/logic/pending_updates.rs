@@ -305,9 +305,9 @@ fn orphaned_task(task: &Task, is_removed: bool, stamp: &AppliedBy) -> Task {
 
 /// Returns the removed nodes that still have unfinished tasks.
 pub(crate) fn removed_nodes(view: &View) -> BTreeSet<NodeId> {
-    let on_a_node = view.tasks().filter(|task| !task.node_id.is_empty());
-    let lost = on_a_node.filter(|task| {
-        task.status.state < TaskState::COMPLETE && view.node(&task.node_id).is_none()
-    });
-    lost.map(|task| task.node_id.clone()).collect()
+    let removed = view.nodes_with_tasks().filter(|node| view.node(node).is_none());
+    removed
+        .filter(|node| view.tasks_on_node(node).any(|task| is_lost(task, true)))
+        .cloned()
+        .collect()
 }
