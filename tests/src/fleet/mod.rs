@@ -200,7 +200,7 @@ struct Session {
     handle: DispatcherHandle,
     dispatcher: Address<Dispatcher>,
     id: SessionId,
-    messages: Receiver<wire::SessionMessage>,
+    messages: Receiver<Box<wire::SessionMessage>>,
     assignments: Receiver<wire::AssignmentsMessage>,
 }
 

@@ -39,6 +39,16 @@ impl Dispatcher {
         }
     }
 
+    /// The same for a stream that has just opened, but leaves waiting nodes to the timer. actix empties a mailbox
+    /// in one poll, so with a burst for each request, returning nodes would block the thread for seconds.
+    pub(super) fn deliver_on_open(&mut self, node: NodeId, ctx: &mut Context<Self>) {
+        if self.is_delivery_scheduled {
+            self.enqueue(node, &self.store.view(), ctx);
+        } else {
+            self.deliver([node], ctx);
+        }
+    }
+
     /// Sends the session message of a node, and queues the node if it has changed assignments and room for them.
     fn enqueue(&mut self, node: NodeId, view: &View, ctx: &mut Context<Self>) {
         let Some(connection) = self.connections.get_mut(&node) else { return };

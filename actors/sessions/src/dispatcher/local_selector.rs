@@ -63,7 +63,8 @@ struct LocalDispatcherConnection {
 impl Manager for LocalDispatcherConnection {
     fn session(&self, request: wire::SessionRequest) -> ManagerStream<wire::SessionMessage> {
         let (node, addr) = (self.node.clone(), Some(Ipv4Addr::LOCALHOST.into()));
-        messages(self.dispatcher.send(OpenSession { node, addr, request }))
+        let boxed = messages(self.dispatcher.send(OpenSession { node, addr, request }));
+        boxed.map(|message| Ok(*message?)).boxed_local()
     }
 
     fn heartbeat(&self, request: wire::HeartbeatRequest) -> ManagerFuture<wire::HeartbeatResponse> {

@@ -109,7 +109,7 @@ supervised!(Dispatcher, mailbox = 4096);
 
 /// Registers a node or resumes its session. The response follows when the node is committed as READY.
 #[derive(Debug, Message)]
-#[rtype(result = "Result<mpsc::Receiver<wire::SessionMessage>, Error>")]
+#[rtype(result = "Result<mpsc::Receiver<Box<wire::SessionMessage>>, Error>")]
 pub struct OpenSession {
     /// The node ID in the caller's certificate.
     pub node: NodeId,
@@ -256,10 +256,10 @@ impl Dispatcher {
         node: NodeId,
         session: SessionId,
         ctx: &mut Context<Self>,
-    ) -> mpsc::Receiver<wire::SessionMessage> {
+    ) -> mpsc::Receiver<Box<wire::SessionMessage>> {
         let (connection, messages) = NodeConnection::open(node.clone(), session);
         self.connections.insert(node.clone(), connection);
-        self.deliver([node], ctx);
+        self.deliver_on_open(node, ctx);
         messages
     }
 }
@@ -320,7 +320,7 @@ impl Actor for Dispatcher {
 }
 
 impl Handler<OpenSession> for Dispatcher {
-    type Result = ResponseActFuture<Self, Result<mpsc::Receiver<wire::SessionMessage>, Error>>;
+    type Result = ResponseActFuture<Self, Result<mpsc::Receiver<Box<wire::SessionMessage>>, Error>>;
 
     fn handle(&mut self, message: OpenSession, ctx: &mut Self::Context) -> Self::Result {
         let OpenSession { node, addr, request } = message;
@@ -346,7 +346,7 @@ impl Handler<OpenAssignments> for Dispatcher {
         self.registry.check(&node, &session)?;
         let connection = self.connections.get_mut(&node).ok_or(Error::SessionInvalid)?;
         let stream = connection.open_assignments(node.clone());
-        self.deliver([node], ctx);
+        self.deliver_on_open(node, ctx);
         Ok(stream)
     }
 }

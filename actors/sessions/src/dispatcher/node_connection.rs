@@ -33,7 +33,8 @@ pub(super) struct SessionData<'a> {
 pub(super) struct NodeConnection {
     node: NodeId,
     session: SessionId,
-    messages: mpsc::Sender<wire::SessionMessage>,
+    /// A channel allocates 32 slots whatever its capacity, so these large messages are boxed.
+    messages: mpsc::Sender<Box<wire::SessionMessage>>,
     /// The content of session messages may have changed.
     changed: bool,
     assignments: Option<(AssignmentSet, mpsc::Sender<wire::AssignmentsMessage>)>,
@@ -46,7 +47,7 @@ impl NodeConnection {
     pub(super) fn open(
         node: NodeId,
         session: SessionId,
-    ) -> (Self, mpsc::Receiver<wire::SessionMessage>) {
+    ) -> (Self, mpsc::Receiver<Box<wire::SessionMessage>>) {
         let (messages, receiver) = mpsc::channel(1);
         let connection =
             Self { node, session, messages, changed: true, assignments: None, waiting: false };
@@ -141,7 +142,7 @@ impl NodeConnection {
         match self.messages.try_reserve() {
             Ok(room) => {
                 self.changed = false;
-                room.send(session_message(&self.node, &self.session, data));
+                room.send(Box::new(session_message(&self.node, &self.session, data)));
                 SendState::Idle
             }
             Err(TrySendError::Full(())) => blocked(&self.messages),

@@ -2,6 +2,7 @@
 
 mod actor;
 mod assignments;
+mod delivery_queue;
 mod network_keys;
 mod payloads;
 mod pending_updates;

@@ -151,7 +151,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let places = self.places.clone();
         let sent = stream::once(async { Ok(first) }).chain(rest);
         let sent =
-            sent.map(move |message| message.map(|message| places.fill_addresses(message, here)));
+            sent.map(move |message| message.map(|message| places.fill_addresses(*message, here)));
         Ok(Response::new(sent.boxed()))
     }
 

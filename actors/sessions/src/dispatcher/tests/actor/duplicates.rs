@@ -7,7 +7,7 @@ use super::*;
 const FIRST: [u8; 4] = [10, 0, 0, 1];
 const SECOND_ADDR: [u8; 4] = [10, 0, 0, 2];
 
-type Opened = Result<mpsc::Receiver<wire::SessionMessage>, Error>;
+type Opened = Result<mpsc::Receiver<Box<wire::SessionMessage>>, Error>;
 
 async fn open(rig: &Rig, addr: [u8; 4], session_id: &str) -> Opened {
     let request = wire::SessionRequest { description: None, session_id: session_id.to_owned() };
@@ -16,7 +16,7 @@ async fn open(rig: &Rig, addr: [u8; 4], session_id: &str) -> Opened {
 }
 
 /// Registers an agent, and returns its session and the stream.
-async fn connect(rig: &Rig, addr: [u8; 4]) -> (String, mpsc::Receiver<wire::SessionMessage>) {
+async fn connect(rig: &Rig, addr: [u8; 4]) -> (String, mpsc::Receiver<Box<wire::SessionMessage>>) {
     let mut messages = open(rig, addr, "").await.expect("registered");
     (messages.recv().await.expect("a message").session_id, messages)
 }

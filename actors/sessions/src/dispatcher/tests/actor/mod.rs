@@ -83,7 +83,10 @@ fn run_slow(view: View, commits_after: Duration, test: impl AsyncFnOnce(Rig)) {
 }
 
 impl Rig {
-    async fn register(&self, session: &str) -> (SessionId, mpsc::Receiver<wire::SessionMessage>) {
+    async fn register(
+        &self,
+        session: &str,
+    ) -> (SessionId, mpsc::Receiver<Box<wire::SessionMessage>>) {
         let description =
             wire::NodeDescription { hostname: "host".to_owned(), ..Default::default() };
         let request =
