@@ -201,15 +201,18 @@ pub(super) fn affected_tasks(view: &View, changes: &Changes) -> BTreeSet<TaskId>
     });
     let tasks = tasks.filter_map(ObjectChange::latest);
     // After a change of leader, all nodes change twice without any effect on their tasks.
-    let may_matter = |id: &NodeId| {
+    let may_affect_tasks = |id: &NodeId| {
         changes.nodes.get(id).is_some_and(|change| {
             is_node_invalid(view, id)
                 || change.is_creation_or_removal()
                 || change.may_have_changed(|node| is_down(node) || is_drained(node))
         })
     };
-    let on_nodes =
-        changes.nodes.keys().filter(|id| may_matter(id)).flat_map(|node| view.tasks_on_node(node));
+    let on_nodes = changes
+        .nodes
+        .keys()
+        .filter(|id| may_affect_tasks(id))
+        .flat_map(|node| view.tasks_on_node(node));
     let on_nodes = on_nodes.filter(|task| !is_alive(view, task));
     // With other update settings, tasks may have to leave drained nodes at once.
     let nodes = changes.services.values().any(drains_differently).then(|| view.nodes());
@@ -218,7 +221,7 @@ pub(super) fn affected_tasks(view: &View, changes: &Changes) -> BTreeSet<TaskId>
     // All tasks on such a node are examined anyway.
     let is_covered = |instance: &Instance| match instance {
         Instance::Slot(_) => false,
-        Instance::Node(node) => may_matter(node),
+        Instance::Node(node) => may_affect_tasks(node),
     };
     let mut touched = BTreeSet::new();
     for task in tasks.chain(on_nodes) {

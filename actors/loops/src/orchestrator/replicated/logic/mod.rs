@@ -3,6 +3,7 @@
 pub(super) mod events;
 pub(super) mod plan;
 pub(super) mod service_scan;
+mod task_ids;
 
 use std::sync::Arc;
 

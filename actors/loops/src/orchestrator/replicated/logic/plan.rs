@@ -14,12 +14,12 @@ use actors_state::{
 use prost::Message;
 use prost_types::Timestamp;
 use protocol::{
-    id::{ServiceId, TaskId},
+    id::ServiceId,
     objects::{Task, TaskState},
 };
 use rand::RngCore;
 
-use super::{SlotChange, service_scan::ServiceScan, updated, version};
+use super::{SlotChange, service_scan::ServiceScan, task_ids::TaskIdGenerator, updated, version};
 use crate::orchestrator::{
     instance::{Instance, updatable},
     task::{TaskTemplate, is_stopping, with_desired_state},
@@ -139,6 +139,8 @@ pub fn apply(
     let mut capacity = TransactionCapacity::new();
     let mut templates = BTreeMap::new();
     let mut left = BTreeSet::new();
+    let creations = steps.iter().filter(|step| matches!(step.change, SlotChange::Create(_)));
+    let ids = TaskIdGenerator::new(creations.count(), random);
     for step in steps {
         if capacity.is_full() {
             left.insert(step);
@@ -158,7 +160,7 @@ pub fn apply(
             .as_ref();
         let new = new_task(tx, &step).zip(template);
         let new = new.map(|((slot, desired), template)| {
-            Arc::new(template.task(TaskId::random(random), &Instance::Slot(slot), desired, now))
+            Arc::new(template.task(ids.generate(random), &Instance::Slot(slot), desired, now))
         });
         let stopped = stopped(tx, &step.change);
         if capacity.reserve(new.iter().chain(&stopped).map(AsRef::as_ref)) {

@@ -439,3 +439,19 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn only_many_tasks_of_one_transaction_share_a_prefix() {
+    for (replicas, prefixes) in [(20, 20), (150, 1)] {
+        let before = served(&service(replicas, &spec(RestartCondition::Any, 0)), "");
+        let steps = plan(&before, &"s".into()).collect();
+        let view = commit(&before, 200, |tx| {
+            apply(tx, steps, at(200), &mut StdRng::seed_from_u64(1)).unwrap();
+        });
+        let distinct = |chars: usize| {
+            BTreeSet::from_iter(view.tasks().map(|task| &task.id.as_str()[..chars])).len() as u64
+        };
+        assert_eq!((distinct(3), distinct(12)), (prefixes, replicas));
+        assert!(view.tasks().all(|task| task.id.as_str().len() == 25));
+    }
+}
