@@ -4,8 +4,7 @@
 use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 
 use actors_agent::agent::session_delay_limit;
-use actors_runtime::environment::Clock;
-use node_os::{clock::SystemClock, error_chain::error_chain};
+use node_os::error_chain::error_chain;
 use node_transport::remote::{DialError, ExpectedPeer, dial};
 use protocol::defaults;
 use protocol::wire::{
@@ -208,8 +207,8 @@ impl Session {
         if reports.is_empty() {
             return Ok(());
         }
-        let timestamp = Some(SystemClock.now());
-        let update = |StatusReport { task, state }| {
+        let update = |StatusReport { task, state, since }| {
+            let timestamp = Some(self.run.timestamp(since));
             let message = "simulated".to_owned();
             let status =
                 TaskStatus { timestamp, state: state.into(), message, ..TaskStatus::default() };

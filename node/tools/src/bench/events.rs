@@ -1,7 +1,10 @@
 //! The events that agents report, and the run that they belong to.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use actors_runtime::environment::Clock;
+use node_os::clock::SystemClock;
+use prost_types::Timestamp;
 use tokio::{sync::mpsc, time::Instant};
 
 use super::measurements::Event;
@@ -14,11 +17,13 @@ pub(super) const WAITING_MAX: usize = 1 << 16;
 pub(super) struct BenchRun {
     number: u32,
     began: Instant,
+    began_wall_clock: SystemTime,
 }
 
 impl BenchRun {
     pub(super) fn begin(number: u32) -> Self {
-        Self { number, began: Instant::now() }
+        let began_wall_clock = SystemClock.now().try_into().unwrap_or(SystemTime::UNIX_EPOCH);
+        Self { number, began: Instant::now(), began_wall_clock }
     }
 
     /// Returns the time since the run began.
@@ -29,6 +34,11 @@ impl BenchRun {
     /// Returns the instant at which this time has elapsed since the run began.
     pub(super) fn at(self, elapsed: Duration) -> Instant {
         self.began + elapsed
+    }
+
+    /// The same on the wall clock.
+    pub(super) fn timestamp(self, elapsed: Duration) -> Timestamp {
+        (self.began_wall_clock + elapsed).into()
     }
 
     /// Returns the value of the label on the run's nodes.

@@ -12,6 +12,8 @@ use protocol::wire::{
 pub(super) struct StatusReport {
     pub(super) task: String,
     pub(super) state: TaskState,
+    /// When the task reached the state. As with a real agent, a repeated report keeps this time.
+    pub(super) since: Duration,
 }
 
 /// A task that is new to an agent.
@@ -45,6 +47,7 @@ pub(super) struct AgentTasks {
 #[derive(Debug)]
 struct SimulatedTask {
     state: TaskState,
+    since: Duration,
     desired: TaskState,
     /// When the start delay ends.
     due: Option<Duration>,
@@ -94,7 +97,7 @@ impl AgentTasks {
                 let service = service.unwrap_or_default();
                 step.assigned.push(Assigned { task: task.id.clone(), service });
                 let state = task.status.map_or(TaskState::New, |status| status.state());
-                SimulatedTask { state, desired, due: None }
+                SimulatedTask { state, since: now, desired, due: None }
             }
         };
         step.reports.extend(held.advance(&task.id, self.start_delay, now));
@@ -117,7 +120,7 @@ impl AgentTasks {
     /// Returns the states of all tasks, because reports of an earlier session may have been lost.
     pub(super) fn everything(&self) -> Vec<StatusReport> {
         let said = self.tasks.iter().filter(|(_, held)| held.state > TaskState::Assigned);
-        said.map(|(task, held)| StatusReport { task: task.clone(), state: held.state }).collect()
+        said.map(|(task, held)| held.report(task)).collect()
     }
 }
 
@@ -125,9 +128,15 @@ impl SimulatedTask {
     /// Advances the task towards its desired state. Returns a report if its state has changed.
     fn advance(&mut self, task: &str, delay: Duration, now: Duration) -> Option<StatusReport> {
         let state = self.next(delay, now);
-        let is_new = state > self.state;
-        self.state = self.state.max(state);
-        is_new.then(|| StatusReport { task: task.to_owned(), state })
+        if state <= self.state {
+            return None;
+        }
+        (self.state, self.since) = (state, now);
+        Some(self.report(task))
+    }
+
+    fn report(&self, task: &str) -> StatusReport {
+        StatusReport { task: task.to_owned(), state: self.state, since: self.since }
     }
 
     fn next(&mut self, delay: Duration, now: Duration) -> TaskState {
@@ -196,6 +205,17 @@ mod tests {
             results_in: to.into(),
             changes,
         }
+    }
+
+    #[test]
+    fn repeated_report_equals_the_first() {
+        let mut agent = AgentTasks::new(seconds(1));
+        let assigned = || message(Type::Complete, ">1", vec![wanted("a", Placed, Running)]);
+        agent.take(assigned(), seconds(1));
+        let first = agent.advance_time(seconds(2));
+        agent.take(assigned(), seconds(9));
+        assert_eq!(first[0].since, seconds(2));
+        assert_eq!(agent.everything(), first);
     }
 
     fn said(reports: &[StatusReport]) -> Vec<(&str, TaskState)> {
