@@ -3,7 +3,7 @@
 
 use std::{
     future::pending,
-    io::{self, ErrorKind},
+    io::{self, ErrorKind, Read},
     net::Shutdown,
     os::fd::AsFd,
     sync::atomic::{AtomicBool, Ordering},
@@ -18,6 +18,10 @@ use super::pipes::PipedBytes;
 
 /// The size of the buffer for each direction. After a read that fills it, the next bytes go through a pipe.
 const BUFFER_BYTES: usize = 8 << 10;
+
+/// A short read has emptied its socket, so the next one waits for an event. That saves a busy connection a third of its
+/// system calls. Reads also stop at urgent data, and no event announces the bytes behind it: they wait this long.
+const URGENT_DATA_DELAY: Duration = Duration::from_millis(500);
 
 /// After how much idle time the kernel checks that the peer still exists.
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new().with_time(Duration::from_secs(60));
@@ -51,7 +55,7 @@ pub(super) async fn copy_both_ways(client: TcpStream, server: TcpStream) {
     };
     if is_complete {
         for socket in [client, server] {
-            socket.options().set_linger(None).ok();
+            socket.socket().set_linger(None).ok();
         }
     }
 }
@@ -75,14 +79,14 @@ async fn forward(from: &ProxySocket, to: &ProxySocket) -> bool {
         return false;
     }
     // If this fails, the other direction finds the cause.
-    to.options().shutdown(Shutdown::Write).ok();
+    to.socket().shutdown(Shutdown::Write).ok();
     from.has_ended.store(true, Ordering::Relaxed);
     if to.has_ended.load(Ordering::Relaxed) {
         return true;
     }
     if from.error.initialized() {
         // A reset at this moment could overtake the end.
-        to.options().set_linger(None).ok();
+        to.socket().set_linger(None).ok();
     }
     from.failed().await;
     false
@@ -92,12 +96,7 @@ async fn forward(from: &ProxySocket, to: &ProxySocket) -> bool {
 async fn deliver(from: &ProxySocket, to: &ProxySocket) -> io::Result<()> {
     let (mut buffer, mut is_bulk) = (vec![0; BUFFER_BYTES], false);
     loop {
-        let receive =
-            || match is_bulk.then(|| PipedBytes::take(&from.stream)).transpose()?.flatten() {
-                Some(piped) => Ok((piped.length, Some(piped))),
-                None => Ok((from.stream.try_read(&mut buffer)?, None)),
-            };
-        let received = from.stream.async_io(Interest::READABLE, receive).await;
+        let received = from.receive(&mut buffer, is_bulk).await;
         let (length, piped) = received.inspect_err(|error| from.record(error)).unwrap_or_default();
         is_bulk = length >= BUFFER_BYTES;
         if let Some(piped) = piped {
@@ -105,7 +104,7 @@ async fn deliver(from: &ProxySocket, to: &ProxySocket) -> io::Result<()> {
             continue;
         }
         if length == 0 {
-            from.options().set_tcp_keepalive(&HALF_CLOSED_KEEPALIVE).ok();
+            from.socket().set_tcp_keepalive(&HALF_CLOSED_KEEPALIVE).ok();
             to.flush().await;
             return Ok(());
         }
@@ -113,6 +112,9 @@ async fn deliver(from: &ProxySocket, to: &ProxySocket) -> io::Result<()> {
         while !rest.is_empty() {
             let written = to.stream.async_io(Interest::WRITABLE, || to.stream.try_write(rest));
             rest = &rest[written.await?..];
+        }
+        if !is_bulk {
+            timeout(URGENT_DATA_DELAY, from.stream.readable()).await.ok();
         }
     }
 }
@@ -123,7 +125,7 @@ async fn abandoned(from: &ProxySocket, to: &ProxySocket) {
     if from.is_reset() {
         timeout(RESET_DELAY_MAX, to.failed()).await.ok();
     } else {
-        to.options().set_tcp_user_timeout(Some(STALL_TIMEOUT)).ok();
+        to.socket().set_tcp_user_timeout(Some(STALL_TIMEOUT)).ok();
         to.failed().await;
     }
 }
@@ -145,8 +147,35 @@ impl ProxySocket {
         Self { stream, error: SetOnce::new(), has_ended: AtomicBool::new(false) }
     }
 
-    fn options(&self) -> SockRef<'_> {
+    fn socket(&self) -> SockRef<'_> {
         SockRef::from(&self.stream)
+    }
+
+    /// Waits for bytes, and returns their number. Unless they are in a pipe, they are in `buffer`. The first attempt
+    /// needs no event, and afterwards the socket counts as readable only with a new one.
+    async fn receive(
+        &self,
+        buffer: &mut [u8],
+        is_bulk: bool,
+    ) -> io::Result<(usize, Option<PipedBytes>)> {
+        loop {
+            self.clear_readiness();
+            if is_bulk && let Some(piped) = PipedBytes::take(&self.stream)? {
+                return Ok((piped.length, Some(piped)));
+            }
+            let read = (&*self.socket()).read(buffer);
+            match read {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    self.stream.readable().await?
+                }
+                read => return Ok((read?, None)),
+            }
+        }
+    }
+
+    /// Forgets earlier events. After a read, this could lose the event of new bytes, so it must come before.
+    fn clear_readiness(&self) {
+        self.stream.try_io::<()>(Interest::READABLE, || Err(ErrorKind::WouldBlock.into())).ok();
     }
 
     fn record(&self, error: &io::Error) {
@@ -173,7 +202,7 @@ impl ProxySocket {
     /// Waits until the kernel has sent every written byte, because a reset discards the others.
     async fn flush(&self) {
         // With this option, a socket is writable only without unsent bytes.
-        self.options().set_tcp_notsent_lowat(1).ok();
+        self.socket().set_tcp_notsent_lowat(1).ok();
         let is_writable = || {
             let mut sockets = [PollFd::new(self.stream.as_fd(), PollFlags::POLLOUT)];
             match poll(&mut sockets, PollTimeout::ZERO) {
@@ -253,6 +282,26 @@ mod tests {
         };
         let ((), _, length) = tokio::join!(copy_both_ways(inside, other), served, received);
         assert_eq!(length, response.len());
+    }
+
+    #[tokio::test]
+    async fn bytes_behind_urgent_data_arrive() {
+        for length in [10, 2 * BUFFER_BYTES] {
+            let ((mut client, inside), (mut server, other)) =
+                (connection().await, connection().await);
+            client.set_nodelay(true).unwrap();
+            client.write_all(&vec![1; length]).await.unwrap();
+            SockRef::from(&client).send_out_of_band(b"!").unwrap();
+            client.write_all(&vec![2; length]).await.unwrap();
+            inside.readable().await.unwrap();
+            let mut received = vec![0; 2 * length];
+            tokio::select! {
+                biased;
+                _ = timeout(Duration::from_secs(30), server.read_exact(&mut received)) => {}
+                () = copy_both_ways(inside, other) => {}
+            }
+            assert_eq!(received, [vec![1; length], vec![2; length]].concat());
+        }
     }
 
     /// Each connection blocks with bytes in flight, there are more of them than pipes, and half are abandoned.
