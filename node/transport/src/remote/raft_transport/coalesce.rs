@@ -1,14 +1,32 @@
 //! Merges queued raft messages into equivalent ones. They queue up during a call, and while the stream is full.
 
+use std::time::Duration;
+
 use prost::Message as _;
 use protocol::raftpb::{Message, MessageType};
+use tokio::{sync::mpsc, time::timeout};
 
 /// The largest merged message. Raft's own appends are about as large.
 const BYTES_MAX: usize = 1 << 20;
+/// How long an append without entries waits for the next one. It only announces a commit, and under steady writes
+/// the next append does that too, which halves the messages.
+const COMMIT_DELAY: Duration = Duration::from_millis(1);
+
+/// Merges a message with those after it. Also returns the first one that could not be merged.
+pub(super) async fn merge_waiting(
+    message: Message,
+    waiting: &mut mpsc::Receiver<Message>,
+) -> (Message, Option<Message>) {
+    let mut next = None;
+    if message.r#type() == MessageType::MsgApp && message.entries.is_empty() {
+        next = timeout(COMMIT_DELAY, waiting.recv()).await.unwrap_or_default();
+    }
+    coalesce(message, || next.take().or_else(|| waiting.try_recv().ok()))
+}
 
 /// Merges a message with those queued after it, as long as the result is equivalent to the single messages.
 /// Returns it, and the first message that could not be merged.
-pub(super) fn coalesce(
+fn coalesce(
     mut message: Message,
     mut waiting: impl FnMut() -> Option<Message>,
 ) -> (Message, Option<Message>) {
@@ -136,5 +154,20 @@ mod tests {
         };
         let (message, left) = all((7..12).map(large).collect());
         assert_eq!((message.entries.len(), left), (2, 3));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_an_append_without_entries_waits_for_the_next() {
+        let empty = Message { r#type: Some(MessageType::MsgApp.into()), ..Message::default() };
+        let full = Message { entries: vec![Default::default()], ..empty.clone() };
+        for first in [&empty, &full] {
+            let (queue, mut waiting) = mpsc::channel(1);
+            let (merged, _) =
+                tokio::join!(merge_waiting(first.clone(), &mut waiting), queue.send(full.clone()));
+            assert_eq!(merged, (full.clone(), None));
+            assert_eq!(waiting.is_empty(), first.entries.is_empty());
+        }
+        let (_queue, mut waiting) = mpsc::channel(1);
+        assert_eq!(merge_waiting(empty.clone(), &mut waiting).await, (empty, None));
     }
 }

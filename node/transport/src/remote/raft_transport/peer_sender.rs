@@ -21,7 +21,7 @@ use tonic::{Code, Status, metadata::AsciiMetadataValue};
 use super::{
     TransportConfig,
     calls::{CHUNK_TIMEOUT, SendResult},
-    coalesce::coalesce,
+    coalesce::merge_waiting,
     member_channel::MemberChannel,
 };
 use crate::remote::{DialError, ExpectedPeer, ManagerConnection, dial, error_chain};
@@ -42,9 +42,6 @@ const REFUSED_REPORT_INTERVAL_MS: std::ops::Range<u64> = 60..90;
 const DROPPED_MAX: u32 = 5;
 const DROPPED_RETRY_DELAY: Duration = Duration::from_millis(5);
 
-/// How long an append without entries waits for the next one. It only announces a commit, and under steady writes
-/// the next append does that too, which halves the messages.
-const COMMIT_DELAY: Duration = Duration::from_millis(1);
 /// How long a connection may be idle before it is closed.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
@@ -192,24 +189,12 @@ impl PeerSender {
                 }
                 continue;
             }
-            let (message, next) = self.merge_waiting(message).await;
+            let (message, next) = merge_waiting(message, &mut self.waiting).await;
             *first = next;
             if !self.report_result(message.r#type(), channel.send(message).await).await {
                 return DisconnectReason::Closed;
             }
         }
-    }
-
-    /// Merges a message with those after it. Also returns the first one that could not be merged.
-    async fn merge_waiting(
-        &mut self,
-        message: raftpb::Message,
-    ) -> (raftpb::Message, Option<raftpb::Message>) {
-        let mut next = None;
-        if message.r#type() == MessageType::MsgApp && message.entries.is_empty() {
-            next = timeout(COMMIT_DELAY, self.waiting.recv()).await.unwrap_or_default();
-        }
-        coalesce(message, || next.take().or_else(|| self.waiting.try_recv().ok()))
     }
 
     /// Reports the delivery of a message to raft. Returns whether the connection is still usable.
