@@ -11,7 +11,7 @@ use axum::{
     routing::{MethodRouter, get},
 };
 use futures_util::stream;
-use swarm_client::Error;
+use swarm_client::{Error, retry::retry_on_conflict};
 use tokio::{sync::Semaphore, time::Instant};
 use tonic::Code;
 
@@ -119,16 +119,19 @@ where
 }
 
 /// GET shows the dry run. POST applies it, and leads to the page that `apply` returns.
+/// Both are repeated if a manager has written the object meanwhile, for example its status.
 fn action<P, A>(plan: fn(Visit) -> P, apply: fn(Visit) -> A) -> MethodRouter<Arc<Feeds>>
 where
     P: Future<Output = Result<Content, Error>> + Send + 'static,
     A: Future<Output = Result<String, Error>> + Send + 'static,
 {
     let show = move |visit: Visit| async move {
-        respond(&visit, in_time(plan(visit.clone())).await, false)
+        let request = visit.clone();
+        respond(&visit, in_time(retry_on_conflict(move || plan(request.clone()))).await, false)
     };
     get(show).post(move |visit: Visit| async move {
-        match apply(visit.clone()).await {
+        let request = visit.clone();
+        match retry_on_conflict(move || apply(request.clone())).await {
             Ok(next) => Redirect::to(&next).into_response(),
             Err(error) => respond(&visit, Err(error), false),
         }
