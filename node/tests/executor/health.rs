@@ -7,11 +7,7 @@ use node::shim::{Cgroup, Exit, ExitOutcome, ProcessSpec};
 use protocol::wire;
 use tokio::{select, time::timeout};
 
-use super::{
-    WAIT_TIMEOUT, World, container, end, eventually, exit, is_root,
-    limits::{groups, has},
-    lives,
-};
+use super::{WAIT_TIMEOUT, World, container, end, eventually, exit, limits::groups, lives};
 
 fn milliseconds(milliseconds: i32) -> prost_types::Duration {
     prost_types::Duration { seconds: 0, nanos: milliseconds * 1_000_000 }
@@ -219,11 +215,9 @@ impl Drop for Narrow {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 async fn refused_fork_does_not_stop_the_task() {
     let world = World::new();
-    if !has(&world, "pids").await {
-        return;
-    }
     let (task, main) = fragile(&world).await;
     let narrow = Narrow::around(&world, "a");
     refused(&world, main).await;
@@ -255,9 +249,12 @@ async fn check_that_the_task_itself_prevents_fails() {
     fs::remove_dir(&folder).expect("removed");
     let failure = format!("exit code 126: chdir: {folder:?}: No such file or directory");
     assert_eq!(end(&task).await, unhealthy(&failure), "its folder is gone");
-    if !is_root() {
-        return;
-    }
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+async fn check_over_the_process_limit_of_its_user_fails() {
+    let world = World::new();
     let limit = wire::container_spec::Ulimit { name: "nproc".into(), soft: 4, hard: 4 };
     let mut task = checked(&world, "b", "sleep 1000", "true");
     container(&mut task).user = "4327".to_owned();
@@ -275,53 +272,56 @@ async fn check_that_the_task_itself_prevents_fails() {
 
 #[tokio::test]
 async fn processes_that_a_check_leaves_are_killed() {
-    let world = World::new();
-    // With a control group, the processes are found even without an environment.
-    for (name, forget, grouped) in [("grouped", "env -i", true), ("alone", "", false)] {
-        if grouped && !has(&world, "pids").await {
-            continue;
-        }
-        let file = |name: &str, what: &str| world.file(&format!("{name}-{what}"));
-        let (own, left) = (file(name, "own"), file(name, "left"));
-        fs::write(&left, "").expect("written");
-        let script = format!("setsid sleep 1000 & echo $! > {}; wait", own.display());
-        // The first process stays in the session of the check; the second is a child of a third one.
-        let check = format!(
-            "sleep 1000 & echo $! > {0}.mine; {forget} setsid sh -c 'sleep 1000 & \
-             echo $! $$ > {0}.next; wait' & while [ ! -s {0}.next ]; do sleep 0.01; done; \
-             cat {0}.mine {0}.next >> {0}; rm {0}.next",
-            left.display()
-        );
-        let task = checked(&world, name, &script, &check);
-        let controller = world.resolve(&task).expect("it can run here");
-        controller.prepare().await.expect("prepared");
-        if !grouped {
-            let directory = world.directory(name);
-            let instructions = directory.read::<ProcessSpec>().expect("readable");
-            let mut instructions = instructions.expect("prepared");
-            instructions.control_groups.clear();
-            directory.write(&instructions).expect("written");
-        }
-        controller.start().await.expect("healthy");
-        let numbers = |file: &Path| -> Vec<i32> {
-            let text = fs::read_to_string(file).expect("readable");
-            text.split_whitespace().map(|word| word.parse().expect("a number")).collect()
-        };
-        eventually("three checks end", || numbers(&left).len() >= 9).await;
-        let left = numbers(&left);
-        eventually("what they left ends", || left.iter().all(|pid| !lives(*pid))).await;
-        assert!(lives(numbers(&own)[0]), "what the task started is its own");
-        controller.remove().await.expect("removed");
-        assert!(!lives(numbers(&own)[0]));
-    }
+    check_leaves_no_processes(false).await;
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+async fn control_group_finds_processes_that_a_check_leaves_without_an_environment() {
+    check_leaves_no_processes(true).await;
+}
+
+async fn check_leaves_no_processes(grouped: bool) {
+    let world = World::new();
+    let (name, forget) = if grouped { ("grouped", "env -i") } else { ("alone", "") };
+    let file = |name: &str, what: &str| world.file(&format!("{name}-{what}"));
+    let (own, left) = (file(name, "own"), file(name, "left"));
+    fs::write(&left, "").expect("written");
+    let script = format!("setsid sleep 1000 & echo $! > {}; wait", own.display());
+    // The first process stays in the session of the check; the second is a child of a third one.
+    let check = format!(
+        "sleep 1000 & echo $! > {0}.mine; {forget} setsid sh -c 'sleep 1000 & \
+             echo $! $$ > {0}.next; wait' & while [ ! -s {0}.next ]; do sleep 0.01; done; \
+             cat {0}.mine {0}.next >> {0}; rm {0}.next",
+        left.display()
+    );
+    let task = checked(&world, name, &script, &check);
+    let controller = world.resolve(&task).expect("it can run here");
+    controller.prepare().await.expect("prepared");
+    if !grouped {
+        let directory = world.directory(name);
+        let instructions = directory.read::<ProcessSpec>().expect("readable");
+        let mut instructions = instructions.expect("prepared");
+        instructions.control_groups.clear();
+        directory.write(&instructions).expect("written");
+    }
+    controller.start().await.expect("healthy");
+    let numbers = |file: &Path| -> Vec<i32> {
+        let text = fs::read_to_string(file).expect("readable");
+        text.split_whitespace().map(|word| word.parse().expect("a number")).collect()
+    };
+    eventually("three checks end", || numbers(&left).len() >= 9).await;
+    let left = numbers(&left);
+    eventually("what they left ends", || left.iter().all(|pid| !lives(*pid))).await;
+    assert!(lives(numbers(&own)[0]), "what the task started is its own");
+    controller.remove().await.expect("removed");
+    assert!(!lives(numbers(&own)[0]));
+}
+
+#[tokio::test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 async fn check_runs_with_the_settings_of_the_task() {
     let world = World::new();
-    if !is_root() {
-        return;
-    }
     let check = "test \"$A\" = b && test \"$PWD\" = /usr && test \"$(id -u)\" = 4321";
     let mut task = checked(&world, "a", "sleep 1000", check);
     let spec = container(&mut task);

@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::PermissionsExt};
 
-use super::{World, container, end, eventually, is_root, lives};
+use super::{World, container, end, eventually, lives};
 
 #[tokio::test]
 async fn output_is_kept_within_bounds() {
@@ -44,10 +44,8 @@ async fn neither_secrets_nor_descriptors_of_the_daemon_reach_a_task() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 async fn task_runs_with_its_user_and_groups() {
-    if !is_root() {
-        return;
-    }
     let world = World::new();
     let seen = world.file("seen");
     fs::write(&seen, "").expect("written");

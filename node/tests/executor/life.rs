@@ -7,9 +7,7 @@ use nix::sys::signal::Signal;
 use node::shim::{Cgroup, CgroupSetting, ProcessSpec};
 use tokio::{select, time::timeout};
 
-use super::{
-    WAIT_TIMEOUT, World, container, end, eventually, exit, health::Narrow, limits::has, lives, send,
-};
+use super::{WAIT_TIMEOUT, World, container, end, eventually, exit, health::Narrow, lives, send};
 
 #[tokio::test]
 async fn exit_codes_are_those_of_a_shell() {
@@ -84,11 +82,9 @@ async fn task_is_stopped_with_the_signal_of_its_spec() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 async fn failed_stop_signal_is_retried() {
     let world = World::new();
-    if !has(&world, "pids").await {
-        return;
-    }
     let ready = world.file("ready");
     let script =
         format!("trap 'exit 7' 37; touch {}; while :; do sleep 0.05; done", ready.display());

@@ -1,10 +1,8 @@
-//! Tests of resource limits. Tests that need control groups are skipped with a message if the
-//! machine has none.
+//! Tests of resource limits. Those for root need the controllers `memory`, `cpu` and `pids`.
 
 use std::{fs, path::Path};
 
 use actors::agent::traits::{Executor, ExecutorError};
-use nix::unistd::geteuid;
 use node::shim::{Cgroup, ProcessSpec};
 use protocol::wire::{self, container_spec::Ulimit};
 
@@ -16,17 +14,6 @@ const MIB: i64 = 1 << 20;
 async fn label(world: &World) -> String {
     let node = world.executor().describe().await.expect("described");
     node.engine.expect("it runs tasks").labels["swarm.cgroups"].clone()
-}
-
-/// Whether the machine can enforce the limits of a controller. Prints a message if it cannot.
-pub(crate) async fn has(world: &World, controller: &str) -> bool {
-    let label = label(world).await;
-    let (version, missing) = label.split_once(" without ").unwrap_or((&label, ""));
-    let has = !version.starts_with("none") && !missing.split(", ").any(|name| name == controller);
-    if !has {
-        eprintln!("not run: {controller} cannot be limited here (control groups: {label})");
-    }
-    has
 }
 
 fn limits(memory_bytes: i64, nano_cpus: i64) -> wire::ResourceRequirements {
@@ -44,43 +31,17 @@ fn read(group: &Cgroup, file: &str) -> Option<String> {
     Some(text.trim().to_owned())
 }
 
-/// Whether a simple check, independent of the executor, finds a hierarchy in which groups can be created.
-fn memory_is_offered() -> bool {
-    let mounts = fs::read_to_string("/proc/mounts").expect("readable");
-    let offers = |line: &str| {
-        let mut fields = line.split(' ').skip(1);
-        let (Some(top), Some(kind), Some(options)) = (fields.next(), fields.next(), fields.next())
-        else {
-            return false;
-        };
-        let listed = |file| {
-            let text = fs::read_to_string(Path::new(top).join(file)).unwrap_or_default();
-            text.split_whitespace().any(|word| word == "memory")
-        };
-        let here = match kind {
-            "cgroup" => options.split(',').any(|option| option == "memory"),
-            "cgroup2" => listed("cgroup.controllers") && listed("cgroup.subtree_control"),
-            _ => false,
-        };
-        let probe = Path::new(top).join(format!("swarm-probe-{}", std::process::id()));
-        here && fs::create_dir(&probe).is_ok() && fs::remove_dir(&probe).is_ok()
-    };
-    geteuid().is_root() && mounts.lines().any(offers)
-}
-
 #[tokio::test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 async fn available_control_groups_are_used() {
     let world = World::new();
     let label = label(&world).await;
-    if memory_is_offered() {
-        let missing = label.split_once(" without ").map_or("", |(_, missing)| missing);
-        assert!(!label.starts_with("none") && !missing.contains("memory"), "{label}");
-    } else {
-        eprintln!("not run: this machine offers no control groups ({label})");
-    }
+    let missing = label.split_once(" without ").map_or("", |(_, missing)| missing);
+    assert!(!label.starts_with("none") && !missing.contains("memory"), "{label}");
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 async fn task_is_in_a_group_with_its_limits_until_removal() {
     let world = World::new();
     let mut task = world.task("a", "sleep 1000 & wait");
@@ -97,12 +58,10 @@ async fn task_is_in_a_group_with_its_limits_until_removal() {
         }
     }
     for controller in ["memory", "cpu", "pids"] {
-        if has(&world, controller).await {
-            let has_limit = |group: &Cgroup| {
-                group.settings.iter().any(|setting| setting.file.starts_with(controller))
-            };
-            assert!(groups.iter().any(has_limit), "{controller}");
-        }
+        let has_limit = |group: &Cgroup| {
+            group.settings.iter().any(|setting| setting.file.starts_with(controller))
+        };
+        assert!(groups.iter().any(has_limit), "{controller}");
     }
     controller.remove().await.expect("removed");
     for group in groups {
@@ -111,11 +70,9 @@ async fn task_is_in_a_group_with_its_limits_until_removal() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 async fn a_task_that_uses_too_much_memory_is_killed() {
     let world = World::new();
-    if !has(&world, "memory").await {
-        return;
-    }
     // `tail` keeps a line without an end in memory.
     let mut task = world.task("a", "exec tail /dev/zero");
     let resources = wire::ResourceRequirements { swap_bytes: Some(0), ..limits(16 * MIB, 0) };
@@ -128,11 +85,9 @@ async fn a_task_that_uses_too_much_memory_is_killed() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 async fn task_with_a_killed_child_reports_its_own_exit_code() {
     let world = World::new();
-    if !has(&world, "memory").await {
-        return;
-    }
     let mut task = world.task("a", "tail /dev/zero; exit 3");
     let resources = wire::ResourceRequirements { swap_bytes: Some(0), ..limits(16 * MIB, 0) };
     task.spec.as_mut().expect("a spec").resources = Some(resources);
@@ -143,11 +98,9 @@ async fn task_with_a_killed_child_reports_its_own_exit_code() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 async fn processes_in_the_group_of_a_killed_shim_are_killed() {
     let world = World::new();
-    if !has(&world, "pids").await {
-        return;
-    }
     let pids = world.file("pids");
     // Neither the session nor the environment identifies this child.
     let script = format!(

@@ -1,6 +1,6 @@
 //! Tests of the process executor with real processes and the real shim, across restarts of the daemon.
 #![allow(clippy::tests_outside_test_module, reason = "the whole file is tests")]
-#![allow(clippy::print_stderr, reason = "skipped tests are reported")]
+#![allow(clippy::print_stderr, reason = "skipped checks are reported")]
 
 mod files;
 mod health;
@@ -16,7 +16,7 @@ mod volumes;
 
 use std::{
     cell::RefCell,
-    env, fs,
+    fs,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     rc::Rc,
@@ -26,7 +26,7 @@ use std::{
 use actors::agent::traits::{Controller, Executor, ExecutorError, Payloads};
 use nix::{
     sys::signal::{Signal, kill},
-    unistd::{Pid, geteuid},
+    unistd::Pid,
 };
 use node::{
     executor::{Config, ProcessExecutor},
@@ -173,16 +173,6 @@ fn container(task: &mut wire::Task) -> &mut wire::ContainerSpec {
         panic!("it is a container")
     };
     container
-}
-
-/// Whether this process can run tasks as other users. In CI it must.
-fn is_root() -> bool {
-    let is_root = geteuid().is_root();
-    if !is_root {
-        assert_ne!(env::var("CI").as_deref(), Ok("true"), "CI needs root for this test");
-        eprintln!("not run: only root may become another user");
-    }
-    is_root
 }
 
 /// Changes the last byte of a record.

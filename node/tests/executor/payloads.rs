@@ -11,7 +11,7 @@ use actors::agent::traits::{Executor, ExecutorError, Payloads};
 use nix::unistd::{getgid, getuid};
 use protocol::wire::{self, assignment::Item, config_reference, secret_reference};
 
-use super::{World, container, end, exit, health::checked, is_root, lives};
+use super::{World, container, end, exit, health::checked, lives};
 
 /// What must not be found on a disk.
 const SECRET: &str = "open sesame";
@@ -227,10 +227,8 @@ async fn prepared_task_gets_its_files_again_after_a_reboot() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 async fn only_the_user_of_a_task_can_enter_its_folder() {
-    if !is_root() {
-        return;
-    }
     let world = World::new();
     assign_all(&world.payloads);
     fs::set_permissions(world.folder.path(), fs::Permissions::from_mode(0o755)).expect("changed");

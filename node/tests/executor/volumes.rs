@@ -10,7 +10,7 @@ use actors::agent::traits::ExecutorError;
 use nix::sys::stat::{Mode, SFlag, makedev, mknod};
 use protocol::wire::{self, mount::Type};
 
-use super::{World, container, end, is_root};
+use super::{World, container, end};
 
 const NOBODY: u32 = 65534;
 
@@ -44,10 +44,8 @@ fn task(world: &World, name: &str, user: u32, script: &str, mounts: &[wire::Moun
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 async fn link_in_a_volume_does_not_move_the_next_mount() {
-    if !is_root() {
-        return;
-    }
     for user in [NOBODY, 0] {
         let world = world();
         let (data, outside) = (world.file("data"), world.file("outside"));
@@ -67,10 +65,8 @@ async fn link_in_a_volume_does_not_move_the_next_mount() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 async fn other_user_gains_no_privileges_through_a_volume() {
-    if !is_root() {
-        return;
-    }
     let world = world();
     let data = world.file("data");
     let mut inner = mount(Type::Volume, "inner", &data.join("a/b"));
@@ -86,10 +82,8 @@ async fn other_user_gains_no_privileges_through_a_volume() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 async fn root_does_not_enter_a_link_of_another_user() {
-    if !is_root() {
-        return;
-    }
     let world = world();
     let home = world.file("home");
     fs::create_dir(&home).expect("created");
@@ -105,10 +99,8 @@ async fn root_does_not_enter_a_link_of_another_user() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 async fn readonly_mount_of_a_writable_device_is_refused() {
-    if !is_root() {
-        return;
-    }
     let world = world();
     let (device, target) = (world.file("device"), world.file("disk"));
     // The major number 240 is reserved for local use, so no driver is behind it.

@@ -22,7 +22,7 @@ const CHANGES: usize = 101;
 
 pub(crate) fn measure() {
     let [few, many] = [10, 1000].map(|services| {
-        let machines = Network::of(1).expect("root may create network namespaces");
+        let machines = Network::of(1);
         within(&machines.file(0), || {
             let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
             LocalSet::new().block_on(&runtime, milliseconds_per_change(services))

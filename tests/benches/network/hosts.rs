@@ -42,7 +42,7 @@ fn output(command: &mut Command, line: &str) -> Option<String> {
 impl Hosts {
     /// The first `nodes` hosts run `swarmd`.
     pub(crate) fn start(nodes: usize) -> Self {
-        let network = Network::of(nodes + 2).expect("root may create network namespaces");
+        let network = Network::of(nodes + 2);
         let folder = tempfile::tempdir().expect("a folder");
         let mut hosts = Self { folder, processes: Vec::new(), network };
         let (path, root) =

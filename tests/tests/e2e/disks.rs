@@ -1,7 +1,7 @@
 //! Full and read-only disks. These tests mount file systems, and need the permission to do so.
 
 use std::{
-    env, fs,
+    fs,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -37,27 +37,9 @@ fn mount(options: &[&str], at: &Path) {
     assert!(mounted.is_ok_and(|status| status.success()), "it can be mounted");
 }
 
-/// Whether this process may mount file systems. In a container, even root may not be allowed to. CI must be.
-fn may_mount() -> bool {
-    let folder = tempfile::tempdir().expect("a temporary directory");
-    let mounted = Command::new("mount").args(["-t", "tmpfs", "tmpfs"]).arg(folder.path()).output();
-    if mounted.is_ok_and(|mounted| mounted.status.success()) {
-        drop(Mounted(folder.path().to_owned()));
-        return true;
-    }
-    assert_ne!(env::var("CI").as_deref(), Ok("true"), "CI must be allowed to mount for this test");
-    #[expect(clippy::print_stdout, reason = "what did not run is listed")]
-    {
-        println!("not run: needs the right to mount");
-    }
-    false
-}
-
 #[test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 fn full_disk_ends_the_daemon_without_losing_data() {
-    if !may_mount() {
-        return;
-    }
     let mut daemon = Daemon::idle();
     let mounted = Mounted::new(&daemon.state());
     daemon.launch();
@@ -89,10 +71,8 @@ fn full_disk_ends_the_daemon_without_losing_data() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 fn temporarily_full_disk_stops_no_task() {
-    if !may_mount() {
-        return;
-    }
     const ARGUMENT: &str = "100301";
     let mut daemon = Daemon::idle();
     let mounted = Mounted::new(&daemon.state());
@@ -132,10 +112,8 @@ fn temporarily_full_disk_stops_no_task() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 fn worker_with_a_full_disk_stops_tasks_and_gets_none_until_it_has_space() {
-    if !may_mount() {
-        return;
-    }
     let swarm = Swarm::of(1);
     let (manager, mut worker) = (&swarm.managers[0], Daemon::at(Place::here("w1")));
     let mounted = Mounted::new(&worker.state());
@@ -181,10 +159,8 @@ fn fill(path: &Path) -> std::io::Result<()> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 fn read_only_disk_is_reported() {
-    if !may_mount() {
-        return;
-    }
     let daemon = Daemon::idle();
     let mounted = Mounted::new(&daemon.state());
     mount(&["-o", "remount,ro"], &daemon.state());

@@ -66,7 +66,7 @@ impl Engine {
     /// Starts an engine with a network of its own, to which its bridges, its packet filter and the
     /// ports of its containers belong. It reaches no registry.
     pub(crate) fn isolated() -> Self {
-        Self::on(&Arc::new(Network::of(1).expect("root may create network namespaces")), 0)
+        Self::on(&Arc::new(Network::of(1)), 0)
     }
 
     /// Starts an isolated engine on one machine of a network.

@@ -96,9 +96,10 @@ fn create(manager: &Daemon, folder: &Path, flags: &str) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 fn web_service_answers_on_every_node_during_an_update() {
     // The last machine has the clients.
-    let Some(network) = Network::of(5) else { return };
+    let network = Network::of(5);
     within(&network.file(4), || update_under_load(&network));
 }
 

@@ -2,7 +2,7 @@
 //! Needs root and iproute2.
 
 use std::{
-    env, fs,
+    fs,
     os::{fd::AsFd, unix::fs::MetadataExt},
     path::{Path, PathBuf},
     process::{self, Command},
@@ -23,14 +23,11 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// Creates a network with this number of machines. `None` if this process is not allowed to.
-    pub(crate) fn of(machines: usize) -> Option<Self> {
+    /// Creates a network with this number of machines.
+    pub(crate) fn of(machines: usize) -> Self {
         static NETWORKS: AtomicUsize = AtomicUsize::new(0);
         let number = NETWORKS.fetch_add(1, Ordering::Relaxed);
         let network = Self { prefix: format!("sw{}-{number}", process::id()), machines };
-        if !network.may_be_made() {
-            return None;
-        }
         run(&format!("netns add {}", network.name(None)));
         network.ip(None, &format!("link add {SWITCH} type bridge"));
         network.ip(None, &format!("link set {SWITCH} up"));
@@ -45,7 +42,7 @@ impl Network {
             network.ip(Some(machine), "link set lo up");
             network.plug(machine);
         }
-        Some(network)
+        network
     }
 
     /// The address of a machine.
@@ -128,25 +125,6 @@ impl Network {
 
     fn ip(&self, machine: Option<usize>, line: &str) {
         run(&format!("-n {} {line}", self.name(machine)));
-    }
-
-    /// Whether this process may create network namespaces. CI must be allowed to.
-    fn may_be_made(&self) -> bool {
-        let probe = format!("{}-probe", self.prefix);
-        let made = |verb: &str| {
-            let made = Command::new("ip").args(["netns", verb, &probe]).output();
-            made.is_ok_and(|made| made.status.success())
-        };
-        if made("add") && made("del") {
-            return true;
-        }
-        let is_ci = env::var("CI").as_deref() == Ok("true");
-        assert!(!is_ci, "CI needs root and iproute2 for this test");
-        #[expect(clippy::print_stdout, reason = "what did not run is listed")]
-        {
-            println!("not run: needs root and iproute2");
-        }
-        false
     }
 }
 

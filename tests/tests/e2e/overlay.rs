@@ -38,7 +38,7 @@ fn await_answer(engine: &Engine, container: &str, service: &str) {
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn containers_of_two_engines_reach_each_other_by_name() {
-    let network = Arc::new(Network::of(3).expect("root may create network namespaces"));
+    let network = Arc::new(Network::of(3));
     let address = format!("{}:0", network.host(0));
     let swarm =
         Swarm::on(vec![Place { address, network: Some(network.file(0)), ..Place::here("m1") }]);

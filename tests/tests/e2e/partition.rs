@@ -12,8 +12,9 @@ use crate::{
 };
 
 #[test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 fn isolated_leader_acknowledges_nothing_and_rejoins_as_follower() {
-    let Some(network) = Network::of(3) else { return };
+    let network = Network::of(3);
     let places = (0..3).map(|machine| Place {
         address: format!("{}:0", network.host(machine)),
         network: Some(network.file(machine)),

@@ -22,9 +22,10 @@ use crate::{
 };
 
 #[test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 fn isolated_worker_is_replaced_and_stops_its_tasks_when_it_reconnects() {
     let argument = 100_611;
-    let Some(network) = Network::of(3) else { return };
+    let network = Network::of(3);
     let place = |machine, hostname: &str| Place {
         address: format!("{}:0", network.host(machine)),
         network: Some(network.file(machine)),

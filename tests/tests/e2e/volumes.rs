@@ -1,13 +1,11 @@
 //! Local volumes and cluster volumes of processes. Only root can mount them.
 
 use std::{
-    env, fs,
+    fs,
     os::unix::fs::{MetadataExt, chown},
     path::Path,
     process::Command,
 };
-
-use nix::unistd::geteuid;
 
 use crate::{
     csi_plugin::{PASSWORD, Storage},
@@ -16,16 +14,6 @@ use crate::{
     fleet,
     swarm::{Swarm, nodes},
 };
-
-#[expect(clippy::print_stderr, reason = "the output of the test says what it has left out")]
-fn is_root() -> bool {
-    let is_root = geteuid().is_root();
-    if !is_root {
-        assert_ne!(env::var("CI").as_deref(), Ok("true"), "CI needs root for this test");
-        eprintln!("not checked: only root can mount volumes");
-    }
-    is_root
-}
 
 /// Creates a service that runs a script.
 #[track_caller]
@@ -74,10 +62,8 @@ pub(crate) fn create_volume(manager: &Daemon) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 fn local_volumes_outlive_their_tasks_until_they_are_removed() {
-    if !is_root() {
-        return;
-    }
     let swarm = Swarm::of(1);
     let (manager, mut worker) = (&swarm.managers[0], swarm.worker(Place::here("w1")));
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -143,10 +129,8 @@ fn local_volumes_outlive_their_tasks_until_they_are_removed() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 fn cluster_volume_follows_its_task_while_plugins_and_daemons_are_killed() {
-    if !is_root() {
-        return;
-    }
     let storage = Storage::new();
     let place = |name| Place { csi_plugin: Some(storage.flag(name)), ..fleet::lasting(name) };
     let _manager_plugins = ["m1", "m2", "m3"].map(|node| storage.serve(node));
@@ -216,10 +200,8 @@ fn cluster_volume_follows_its_task_while_plugins_and_daemons_are_killed() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 fn removed_node_unmounts_its_cluster_volumes_and_keeps_its_local_ones() {
-    if !is_root() {
-        return;
-    }
     let storage = Storage::new();
     let place = |name| Place { csi_plugin: Some(storage.flag(name)), ..Place::here(name) };
     let (manager_plugin, _worker_plugin) = (storage.serve("m1"), storage.serve("w1"));
@@ -246,10 +228,8 @@ fn removed_node_unmounts_its_cluster_volumes_and_keeps_its_local_ones() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 fn only_writers_get_an_empty_volume_and_inner_mounts_come_along() {
-    if !is_root() {
-        return;
-    }
     let manager = Daemon::start();
     let [read, empty, disk] =
         ["read", "empty", "outer/disk"].map(|name| manager.state().join("volumes").join(name));

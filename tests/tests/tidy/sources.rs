@@ -9,7 +9,11 @@ use crate::{assert_none, root};
 
 const LINES_MAX: usize = 500;
 
-/// The only attribute that can leave out a test: not every machine can run a Docker Engine, or has a browser.
+/// Leaves out a test that an ordinary user cannot run.
+const NEEDS_ROOT: &str =
+    r#"#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]"#;
+
+/// The only other attribute that can leave out a test: not every machine can run a Docker Engine, or has a browser.
 const NEEDS_ENGINE: &str = r#"#[cfg_attr(not(feature = "engine"), ignore = "needs "#;
 
 /// What such a test may need. CI installs all of them.
@@ -107,6 +111,7 @@ fn sources_contain_no_open_work() {
         let attribute = line.trim_start();
         attribute.starts_with("#[cfg_attr(")
             && attribute.contains(" ignore")
+            && attribute != NEEDS_ROOT
             && !PREREQUISITES
                 .iter()
                 .any(|it| attribute.starts_with(&format!("{NEEDS_ENGINE}{it}: ")))

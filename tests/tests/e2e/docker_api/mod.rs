@@ -107,7 +107,7 @@ struct Hosts {
 
 impl Hosts {
     fn with_engines(count: usize) -> Self {
-        let network = Arc::new(Network::of(count).expect("root may create network namespaces"));
+        let network = Arc::new(Network::of(count));
         let engines = Vec::from_iter((0..count).map(|host| Engine::on(&network, host)));
         Self { nodes: Vec::new(), engines, network }
     }

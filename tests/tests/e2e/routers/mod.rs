@@ -29,8 +29,7 @@ struct Hosts {
 
 impl Hosts {
     fn start() -> Self {
-        let network =
-            Arc::new(Network::of(CLIENT + 1).expect("root may create network namespaces"));
+        let network = Arc::new(Network::of(CLIENT + 1));
         let engines = Vec::from_iter((0..CLIENT).map(|host| Engine::on(&network, host)));
         let place = |host: usize| Place {
             address: "0.0.0.0:4242".to_owned(),

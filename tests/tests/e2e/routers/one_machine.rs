@@ -31,7 +31,7 @@ fn await_explanation(manager: &Daemon, service: &str, text: &str) {
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn nodes_share_the_routers_of_their_machine() {
-    let network = Arc::new(Network::of(1).expect("root may create network namespaces"));
+    let network = Arc::new(Network::of(1));
     let engine = Engine::on(&network, 0);
     let swarm = Swarm::on(vec![place(&engine, "h0")]);
     let (manager, mut worker) = (&swarm.managers[0], swarm.worker(place(&engine, "h1")));
@@ -121,7 +121,7 @@ fn node_without_nft_says_so_and_opens_ports_with_the_next_update() {
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn container_runs_without_an_ingress_router_that_would_harm_another_program() {
-    let network = Arc::new(Network::of(1).expect("root may create network namespaces"));
+    let network = Arc::new(Network::of(1));
     let engine = Engine::on(&network, 0);
     network.run(0, "ip link add other type vxlan id 4096 dstport 4789");
     let swarm = Swarm::on(vec![place(&engine, "h0")]);
