@@ -38,7 +38,7 @@ fn await_new_data_key(daemon: &Daemon, before: &KeyFile) -> KeyFile {
     })
 }
 
-fn unlock(daemon: &Daemon, key: &str) -> Result<(), String> {
+pub(crate) fn unlock(daemon: &Daemon, key: &str) -> Result<(), String> {
     let mut command = swarmctl(&daemon.socket(), &["cluster", "unlock"]);
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("swarmctl starts");
@@ -52,7 +52,7 @@ fn unlock(daemon: &Daemon, key: &str) -> Result<(), String> {
 }
 
 #[track_caller]
-fn start_locked(daemon: &mut Daemon) {
+pub(crate) fn start_locked(daemon: &mut Daemon) {
     daemon.spawn();
     eventually("a locked manager", || match daemon.try_swarmctl("node ls") {
         Err(error) if error.contains("this manager is locked") => Ok(()),

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Runs `swarmd` in a folder, and returns all that it prints.
-fn swarmd(folder: &Path, line: &str) -> Result<String, String> {
+pub(crate) fn swarmd(folder: &Path, line: &str) -> Result<String, String> {
     let output =
         Command::new(binary("swarmd")).args(line.split_whitespace()).current_dir(folder).output();
     let output = output.expect("swarmd starts");

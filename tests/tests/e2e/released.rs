@@ -1,9 +1,15 @@
-//! This version opens the state directories of releases, with all data.
+//! This version opens the state directories, backups and operator files of releases, with all data.
 
-use crate::autolock::lock_and_restart;
-use std::{fs, path::Path, process::Command};
+use std::{fs, io::Write, path::Path, process::Command};
 
-use crate::daemon::{Daemon, Place};
+use crate::{
+    autolock::{await_key, lock_and_restart, start_locked, unlock},
+    backup::swarmd,
+    daemon::{Daemon, Place},
+    operators::Context,
+    swarm,
+    volumes::await_output,
+};
 
 /// A manager that was demoted and promoted again. Its log holds a snapshot and entries after it, the
 /// member with the lower ID was removed, and its certificate is valid until 2036.
@@ -11,6 +17,10 @@ const VERSION_1: &str = "state-version-1.tar.gz";
 /// The second manager of a cluster whose first was removed. It has a network, a published port, a secret,
 /// a config, a volume and a resource, and its certificate is valid until 2036.
 const DA33446: &str = "state-da33446.tar.gz";
+/// A locked manager with a stack and an operator. Its certificate is valid until 2036.
+const A536225: &str = "state-a536225.tar.gz";
+/// Its unlock key, the file of its operator, and its backup with the passphrase.
+const A536225_FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/a536225");
 
 /// A daemon that is not started yet, with the state directory in this archive.
 fn unpacked(archive: &str) -> Daemon {
@@ -79,4 +89,47 @@ fn state_directory_of_da33446_opens_with_all_data() {
     daemon.await_replicas("web", "2/2");
     lock_and_restart(&mut daemon);
     daemon.await_replicas("web", "2/2");
+}
+
+fn file_of_a536225(name: &str) -> String {
+    fs::read_to_string(Path::new(A536225_FILES).join(name)).expect("test data")
+}
+
+#[test]
+fn locked_state_directory_of_a536225_opens_with_all_data() {
+    let mut daemon = unpacked(A536225);
+    start_locked(&mut daemon);
+    assert_eq!(unlock(&daemon, &file_of_a536225("unlock-key")), Ok(()));
+    check_cluster_of_a536225(&daemon);
+}
+
+#[test]
+fn backup_of_a536225_is_restored_with_all_data() {
+    let mut daemon = Daemon::at(Place::here("old-1"));
+    let state = daemon.state();
+    let restore = format!("restore -d {} --passphrase-file passphrase backup.age", state.display());
+    swarmd(Path::new(A536225_FILES), &restore).expect("it is restored");
+    daemon.launch();
+    check_cluster_of_a536225(&daemon);
+}
+
+fn check_cluster_of_a536225(daemon: &Daemon) {
+    for (command, text) in [
+        ("node ls -q", "kyufj491euptmk4h5up345065"),
+        ("cluster inspect default", "binpack"),
+        ("stack ls", "shop"),
+        ("service history shop_web", r#"["N=1"] -> ["N=2"]"#),
+    ] {
+        await_output(daemon, command, text);
+    }
+    await_key(daemon, &file_of_a536225("unlock-key"));
+    let credentials =
+        file_of_a536225("operator.json").replace("127.0.0.1:24242", &swarm::address(daemon));
+    let mut file = tempfile::NamedTempFile::new().expect("a file");
+    file.write_all(credentials.as_bytes()).expect("written");
+    let deployer = Context(file.path().to_owned());
+    assert!(deployer.ok("service ls").contains("shop_web"));
+    deployer.denied("cluster unlock-key", "deployer");
+    daemon.swarmctl("service scale shop_web=1");
+    await_output(daemon, "service logs shop_web", "planted-secret color=blue");
 }
