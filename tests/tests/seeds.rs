@@ -101,8 +101,12 @@ fn invariants_of_overlay_networks_hold() {
 
 #[test]
 fn same_seed_gives_the_same_run() {
-    let twice = [7, 7].map(|seed| run(seed, Duration::from_secs(20)));
-    assert_eq!(twice[0].hash, twice[1].hash);
-    assert_eq!(twice[0].counts, twice[1].counts);
-    assert_ne!(twice[0].hash, run(8, Duration::from_secs(20)).hash);
+    use ClusterSetup::{Loops, Members, Networks, Swarm};
+    for setup in [Members, Loops, Swarm, Networks] {
+        let [first, other, second] =
+            [7, 8, 7].map(|seed| RunPlan::drawn(setup, seed, Duration::from_secs(20), &[]).hold());
+        assert_eq!(first.hash, second.hash, "{setup:?}");
+        assert_eq!(first.counts, second.counts, "{setup:?}");
+        assert_ne!(first.hash, other.hash, "{setup:?}");
+    }
 }
