@@ -22,7 +22,7 @@ test:
 
 # The simulated world: `just sim 4711`, `just sim --seeds 1000 --faults partition,crash`.
 sim *arguments:
-    cargo run --profile test --quiet -p tests --bin sim -- {{arguments}}
+    cargo run --quiet -p tests --bin sim -- {{arguments}}
 
 # Random seeds of all families for some minutes; shows all failures by checker: `just hunt 30 --swarm`.
 hunt minutes='10' *arguments:
@@ -30,7 +30,7 @@ hunt minutes='10' *arguments:
 
 # Take faults away from a seed that fails, as long as it fails: `just shrink 4711`.
 shrink seed *arguments:
-    cargo run --profile test --quiet -p tests --bin sim -- {{seed}} --shrink {{arguments}}
+    cargo run --quiet -p tests --bin sim -- {{seed}} --shrink {{arguments}}
 
 # The recorded traces, by a release build: they must be those of a debug build.
 sim-check:
@@ -43,6 +43,10 @@ sim-record:
 # The long runs: 200 fixed seeds of each setup, then a busy worker and many kills.
 soak: && busy (churn '20')
     for setup in '' --loops --swarm --networks; do cargo run --release --quiet -p tests --bin sim -- --seeds 200 $setup || exit; done
+
+# What breaks programs that use `protocol` or the simulator of the last release. Needs cargo-semver-checks.
+api-check release='a536225':
+    cargo semver-checks --release-type minor --baseline-rev {{release}} --default-features -p protocol -p tests
 
 # A Debian package and a tarball in target/package. Needs debhelper.
 package:

@@ -45,7 +45,7 @@ pub(crate) fn binary(name: &str) -> &'static Path {
             .args(["build", "--workspace", "--bins", "--locked", "--message-format=json"])
             // With other features, cargo would compile many crates again. A test among the targets turns on
             // those of the dev-dependencies.
-            .args(["--test", "tidy", "--profile", "test"])
+            .args(["--test", "tidy"])
             .args(cfg!(feature = "injected-bugs").then_some("--features=tests/injected-bugs"))
             .args(cfg!(feature = "engine").then_some("--features=tests/engine"))
             .current_dir(env!("CARGO_MANIFEST_DIR"))
