@@ -92,7 +92,7 @@ impl ClusterSetup {
     }
 
     /// The flag of `sim` that selects this setup, with a leading space.
-    pub(crate) fn flag(self) -> &'static str {
+    pub fn flag(self) -> &'static str {
         match self {
             Self::Members => "",
             Self::Loops => " --loops",
@@ -204,8 +204,8 @@ impl RunPlan {
         self.attempt(&Filter::default()).unwrap_or_else(|failure| {
             eprintln!("{failure}");
             eprintln!(
-                "replay it with `just sim {0}`, shorten it with `just shrink {0}`",
-                self.seed
+                "replay it with `just sim {0}{1}`, shorten it with `just shrink {0}{1}`",
+                self.seed, self.family.flag()
             );
             panic!("seed {}: {}", self.seed, failure.text)
         })

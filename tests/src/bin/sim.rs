@@ -128,6 +128,14 @@ impl Options {
         }
     }
 
+    /// The flags that a run of the same plan needs, each with a leading space.
+    fn flags(&self, family: ClusterSetup) -> String {
+        let kinds = self.faults.iter().filter_map(ValueEnum::to_possible_value);
+        let faults = kinds.map(|kind| format!(" --faults {}", kind.get_name()));
+        let minutes = (self.minutes != 1).then(|| format!(" --minutes {}", self.minutes));
+        [family.flag().to_owned()].into_iter().chain(minutes).chain(faults).collect()
+    }
+
     fn plan(&self, family: ClusterSetup, seed: u64) -> RunPlan {
         let time = Duration::from_secs(60 * self.minutes);
         RunPlan::drawn(family, seed, time, &self.faults)
@@ -165,7 +173,7 @@ fn replay(options: &Options, seed: u64) -> Result<()> {
             println!("{}", shrunk.scenario());
             anyhow::bail!("seed {seed} has failed")
         }
-        Err(failure) => Err(report_failure(seed, &failure)),
+        Err(failure) => Err(report_failure(seed, &options.flags(plan.family), &failure)),
     }
 }
 
@@ -180,7 +188,7 @@ fn run_all(options: &Options) -> Result<()> {
     };
     let mut catch = run_seeds(options, &hunt);
     match catch.failed.pop() {
-        Some(failed) => Err(report_failure(failed.seed, &failed.failure)),
+        Some(failed) => Err(report_failure(failed.seed, &options.flags(failed.family), &failed.failure)),
         None => Ok(()),
     }
 }
@@ -226,9 +234,9 @@ fn timing(lasted: Duration, took: Duration) -> String {
 
 /// Prints a failure and the events before it, and returns the error of the command.
 #[expect(clippy::print_stdout, reason = "this is a tool")]
-fn report_failure(seed: u64, failure: &Failure) -> anyhow::Error {
+fn report_failure(seed: u64, flags: &str, failure: &Failure) -> anyhow::Error {
     println!("{failure}");
-    anyhow::anyhow!("seed {seed} has failed; `just sim {seed} --shrink` makes it shorter")
+    anyhow::anyhow!("seed {seed} has failed; `just sim {seed}{flags} --shrink` makes it shorter")
 }
 
 /// Prints the lines of a file for `--check`.
@@ -257,7 +265,7 @@ fn check(file: &str) -> Result<()> {
 fn trace_of(seed: u64) -> Result<u64> {
     let plan = RunPlan::drawn(ClusterSetup::Members, seed, Duration::from_secs(60), &[]);
     let report = plan.attempt(&Filter::default());
-    report.map(|report| report.hash).map_err(|failure| report_failure(seed, &failure))
+    report.map(|report| report.hash).map_err(|failure| report_failure(seed, "", &failure))
 }
 
 #[cfg(test)]
@@ -282,5 +290,17 @@ mod options_tests {
                 refused.map(|name| format!("--faults {name} does not come up in these runs"));
             assert_eq!(checked.err().map(|error| error.to_string()), expected, "{line}");
         }
+    }
+}
+
+#[cfg(test)]
+mod hint_tests {
+    use super::*;
+
+    #[test]
+    fn hint_for_shrinking_selects_the_same_plan() {
+        let flags = " --networks --minutes 2 --faults crash";
+        let options = Options::parse_from(format!("sim 7{flags}").split(' '));
+        assert_eq!(options.flags(options.family()), flags);
     }
 }

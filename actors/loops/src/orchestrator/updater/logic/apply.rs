@@ -179,7 +179,7 @@ fn change<'i>(
     let phase = classify(view, service, policy, instance, &tasks)?.phase;
     let (mut old, new): (Vec<_>, Vec<_>) =
         updatable(&tasks).into_iter().partition(|task| is_outdated(view, service, task));
-    old.sort_by_key(|task| (!is_running(task), creation_order(task)));
+    old.sort_by_key(|task| (!is_running(task), only_pulls(task), creation_order(task)));
     let runs = old.first().is_some_and(|task| is_wanted(task) && is_running(task));
     let pulls_first = runs && needs_image(service) && !injected_bug!(StopsWithoutImage);
     let with_state = |tasks: &[&Arc<Task>], to| -> Vec<_> {
@@ -189,7 +189,9 @@ fn change<'i>(
         UpdatePhase::Outdated(_) if !is_paused(service) => {
             let starts_first = policy.order == UpdateOrder::StartFirst;
             // One old task stays until the new one runs or has its image, if possible one that runs.
-            let kept = (starts_first || pulls_first) && !injected_bug!(OldTaskStopsFirst);
+            // One that only pulls serves nothing, and would later start with its outdated spec.
+            let can_serve = old.first().is_some_and(|task| !only_pulls(task));
+            let kept = (starts_first || pulls_first) && can_serve && !injected_bug!(OldTaskStopsFirst);
             let desired_state =
                 if pulls_first && !starts_first { PULLING } else { TaskState::READY };
             let stopped = with_state(&old[usize::from(kept)..], TaskState::SHUTDOWN);

@@ -257,3 +257,14 @@ fn explanation_names_the_task_that_runs_during_the_pull_and_a_full_disk() {
         assert_eq!(reason(), "the disk of its node is full or not writable: full");
     });
 }
+
+#[test]
+fn outdated_task_that_only_pulls_is_not_kept_beside_its_successor() {
+    run(async |tree| {
+        let start_first = UpdateConfig { order: UpdateOrder::StartFirst.into(), ..one_by_one() };
+        let tasks = "1!:running>shutdown@n1 1!:assigned>preparing@n2";
+        let cluster = start(tree, &updated(start_first, &container()), tasks).await;
+        sleep(Duration::from_secs(1)).await;
+        assert!(!is_wanted(cluster.store.view().task(&"t2".into()).unwrap()));
+    });
+}
