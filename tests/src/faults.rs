@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::{
     cluster::{Cluster, FOUNDERS, MACHINES, start},
-    fault_plan::{CutDirection, Fault, FaultCategory, FaultKind, Targets},
+    fault_plan::{CutDirection, Fault, FaultCategory, FaultKind, HUNG_SYNC_MILLIS, Targets},
     fleet::{AGENTS, agent_id},
     machine::MachineRole,
     membership,
@@ -156,11 +156,21 @@ pub async fn inject(cluster: Cluster, oracle: Oracle, plan: Vec<Fault>, end: Ins
             }
         }
     }
+    // A run waits for its clients before it ends the faults, and a client may wait for such a disk.
+    if active.kinds().any(is_hung_disk) {
+        sleep_until(end).await;
+        active.faults.retain(|_, fault| !is_hung_disk(&fault.kind));
+        active.apply(&cluster);
+    }
     for change in changes {
         if let Err(failed) = change.await {
             panic::resume_unwind(failed.into_panic());
         }
     }
+}
+
+fn is_hung_disk(kind: &FaultKind) -> bool {
+    matches!(kind, FaultKind::SlowDisk { sync_millis, .. } if sync_millis.start >= HUNG_SYNC_MILLIS)
 }
 
 /// Ends every fault and restarts crashed machines.
@@ -238,6 +248,9 @@ impl Active {
             }
             FaultKind::Partition { direction: CutDirection::In | CutDirection::Out, .. } => {
                 cluster.counts.count("fault: partition in one direction");
+            }
+            FaultKind::SlowDisk { .. } if is_hung_disk(&fault.kind) => {
+                cluster.counts.count("fault: hung disk");
             }
             FaultKind::SlowDisk { .. } => cluster.counts.count("fault: slow disk"),
             FaultKind::Silence { .. } => cluster.counts.count("fault: agents fall silent"),

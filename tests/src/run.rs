@@ -205,7 +205,8 @@ impl RunPlan {
             eprintln!("{failure}");
             eprintln!(
                 "replay it with `just sim {0}{1}`, shorten it with `just shrink {0}{1}`",
-                self.seed, self.family.flag()
+                self.seed,
+                self.family.flag()
             );
             panic!("seed {}: {}", self.seed, failure.text)
         })
@@ -271,6 +272,11 @@ async fn inject_and_heal(cluster: &Cluster, plan: &RunPlan) {
     if plan.family == ClusterSetup::Loops && plan.seed.is_multiple_of(SUSPECTED_PARTITION_INTERVAL)
     {
         fall_silent(cluster, &oracle, &mut checkers).await;
+        converge(cluster, &oracle, &mut checkers).await;
+    }
+    let slows_disk = |fault: &Fault| matches!(fault.kind, fault_plan::FaultKind::SlowDisk { .. });
+    if plan.family == ClusterSetup::Members && plan.faults.iter().any(slows_disk) {
+        crate::checkers::progress::check(cluster, &oracle, &mut checkers, plan.seed).await;
         converge(cluster, &oracle, &mut checkers).await;
     }
     checkers.finish(cluster, &oracle).await;

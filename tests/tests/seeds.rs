@@ -17,6 +17,8 @@ use tests::{
 const SEEDS: u64 = 60;
 /// The number of seeds with control loops over an agent.
 const SEEDS_WITH_LOOPS: u64 = 30;
+/// Further such seeds in which the deadline of a drain passes, which is rare.
+const SEEDS_WITH_DRAIN_DEADLINES: [u64; 2] = [52, 58];
 /// The number of seeds whose machines have certificates, too.
 const SEEDS_OF_SWARMS: u64 = 30;
 /// The number of seeds with containers in overlay networks.
@@ -61,7 +63,8 @@ fn all_invariants_hold() {
     let swarms = run_all(SEEDS_OF_SWARMS, |seed| hold(ClusterSetup::Swarm, seed));
     assert_eq!(swarms.len() as u64, SEEDS_OF_SWARMS);
     let mut total = Total::default();
-    let all = reports.iter().chain(&with_loops).chain(&swarms);
+    let rare = SEEDS_WITH_DRAIN_DEADLINES.map(|seed| hold(ClusterSetup::Loops, seed));
+    let all = reports.iter().chain(&with_loops).chain(&swarms).chain(&rare);
     all.for_each(|report| total.add(&report.counts));
     println!("{total}");
     assert_eq!(total.missing(), Vec::<&str>::new(), "never fired, or never compared");

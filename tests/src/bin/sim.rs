@@ -188,7 +188,9 @@ fn run_all(options: &Options) -> Result<()> {
     };
     let mut catch = run_seeds(options, &hunt);
     match catch.failed.pop() {
-        Some(failed) => Err(report_failure(failed.seed, &options.flags(failed.family), &failed.failure)),
+        Some(failed) => {
+            Err(report_failure(failed.seed, &options.flags(failed.family), &failed.failure))
+        }
         None => Ok(()),
     }
 }

@@ -25,6 +25,7 @@ pub mod panics;
 pub mod parallelism;
 pub mod permits;
 pub mod placements;
+pub(crate) mod progress;
 pub mod reads;
 pub mod removed;
 pub mod replicas;

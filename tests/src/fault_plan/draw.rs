@@ -85,7 +85,10 @@ impl Group {
             }
             FaultCategory::SlowDisk => {
                 let sync_millis = random.gen_range(10..200)..random.gen_range(300..1_500);
-                at.lasting(random.gen_range(500..6_000)).slow_disk(member, sync_millis)
+                match random.gen_range(500..6_000) {
+                    millis if millis % 8 == 0 => at.lasting(3 * millis).hung_disk(member),
+                    millis => at.lasting(millis).slow_disk(member, sync_millis),
+                }
             }
             FaultCategory::BrokenDisk => {
                 let operations = [

@@ -11,6 +11,9 @@ pub use actors::{
 };
 pub use draw::draw;
 
+/// The duration of a sync that outlasts every run.
+pub(crate) const HUNG_SYNC_MILLIS: u64 = 1_000_000_000;
+
 /// One fault: when it begins, how long it lasts, and what it does. All times are whole virtual milliseconds.
 /// [`at`] creates a fault, and its text is the Rust code that does so.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -143,7 +146,7 @@ pub enum FaultCategory {
     Partition,
     /// The network delays, loses and repeats messages.
     Weather,
-    /// Syncs take long.
+    /// Syncs take long, or hang.
     SlowDisk,
     /// Reads, writes or syncs fail.
     BrokenDisk,
@@ -271,6 +274,11 @@ impl FaultWindow {
     /// See [`FaultKind::SlowDisk`].
     pub fn slow_disk(self, member: u64, sync_millis: Range<u64>) -> Fault {
         self.of(FaultKind::SlowDisk { member, sync_millis })
+    }
+
+    /// A [`FaultKind::SlowDisk`] whose syncs return only after the fault has ended.
+    pub fn hung_disk(self, member: u64) -> Fault {
+        self.slow_disk(member, HUNG_SYNC_MILLIS..HUNG_SYNC_MILLIS + 1)
     }
 
     /// See [`FaultKind::BrokenDisk`].

@@ -265,3 +265,36 @@ fn leader_whose_log_fails_recovers_or_is_replaced() {
     let died = ["fault: actor died after handling", "fault: actor died before handling"];
     assert_eq!(died.map(|what| report.counts[what]), [3, 3]);
 }
+
+#[test]
+fn follower_with_a_hung_disk_takes_no_more_entries_and_catches_up_later() {
+    simulate(async || {
+        let mut world = World::new(44).await;
+        let hung = world.followers().await[0];
+        world.slow_disk(hung, 1_000 * SECOND);
+        world.write(1).await;
+        world.watch(35 * SECOND).await;
+        world.write(5).await;
+        let peer = world.cluster.member(hung).borrow().peer().unwrap();
+        let own = peer.send(GetStatus).await.unwrap().unwrap();
+        let leader = world.cluster.leader_status().await.unwrap();
+        assert_eq!((own.leader, own.last + 5), (leader.leader, leader.last));
+        assert!(!leader.reachable.contains(&hung));
+        world.end().await;
+    });
+}
+
+#[test]
+fn member_that_receives_nothing_is_never_reachable() {
+    simulate(async || {
+        let mut world = World::new(45).await;
+        let deaf = world.followers().await[0];
+        world.cut_off(deaf, CutDirection::In);
+        world.watch(2 * SECOND).await;
+        for _ in 0..20 {
+            world.watch(SECOND / 2).await;
+            assert!(!world.cluster.leader_status().await.unwrap().reachable.contains(&deaf));
+        }
+        world.end().await;
+    });
+}

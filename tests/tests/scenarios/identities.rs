@@ -83,7 +83,7 @@ fn certificate_is_rejected_once_the_leader_has_applied_the_demotion() {
         let (leader, follower) = (world.leader().await, world.followers().await[0]);
         let identity = world.cluster.member(follower).borrow().identity().expect("it has one");
         let id = identity.subject.node_id.clone();
-        world.slow_disk(leader, 2 * SECOND);
+        world.slow_disk(leader, SECOND);
         let demoted = id.clone();
         let written = world.store(leader).transact(move |tx: &mut Transaction| {
             let node = tx.node(&demoted).expect("it exists").as_ref().clone();

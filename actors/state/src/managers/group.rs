@@ -1,10 +1,20 @@
 //! The leader and the members, for readers on any thread that must not wait for the raft actor.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use arc_swap::ArcSwap;
 use protocol::raftpb::{self, MessageType};
 use tokio::sync::watch;
+
+/// How long a write of the log may take before its disk counts as stalled.
+pub(crate) const DISK_STALL_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The last published state of the raft group. Clones share it, and it survives restarts of the raft actor.
 #[derive(Clone, Default)]
@@ -15,6 +25,7 @@ struct SharedStatus {
     group: watch::Sender<Arc<GroupStatus>>,
     /// The raft IDs of SwarmKit's managers.
     swarmkit_members: ArcSwap<BTreeSet<u64>>,
+    disk_wait_millis: AtomicU64,
 }
 
 /// The state of the raft group as one member knows it.
@@ -98,6 +109,20 @@ impl RaftGroup {
     /// Whether a member is known to be a SwarmKit manager.
     pub fn is_swarmkit(&self, raft_id: u64) -> bool {
         self.0.swarmkit_members.load().contains(&raft_id)
+    }
+
+    /// How long the current write of this member's log has taken so far.
+    pub fn disk_wait(&self) -> Duration {
+        Duration::from_millis(self.0.disk_wait_millis.load(Ordering::Relaxed))
+    }
+
+    /// Whether that is longer than a working disk needs.
+    pub fn is_disk_stalled(&self) -> bool {
+        self.disk_wait() >= DISK_STALL_TIMEOUT
+    }
+
+    pub(crate) fn set_disk_wait(&self, wait: Duration) {
+        self.0.disk_wait_millis.store(wait.as_millis() as u64, Ordering::Relaxed);
     }
 
     /// Publishes the state that a test needs.

@@ -1,6 +1,6 @@
 //! The disk as one incarnation of its member uses it, until the next crash.
 
-use std::{cell::RefCell, io, ops::Range, rc::Rc};
+use std::{cell::RefCell, io, ops::Range, rc::Rc, time::Duration};
 
 use futures_util::{FutureExt, future::LocalBoxFuture};
 use rand::Rng;
@@ -9,6 +9,8 @@ use super::{
     super::{Disk, File},
     DirectoryChange, DiskOperation, DiskState, FileState,
 };
+
+const HUNG_SYNC_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The disk as one incarnation of its member uses it.
 #[derive(Clone)]
@@ -51,8 +53,15 @@ impl Mount {
                 let Range { start, end } = state.behavior.sync_time;
                 Ok(if start < end { state.random.gen_range(start..end) } else { start })
             })?;
-            if !time.is_zero() {
-                tokio::time::sleep(time).await;
+            // A sync that hangs ends soon after the disk has become faster.
+            let (mut waited, mut time) = (Duration::ZERO, time);
+            while waited < time {
+                let step = (time - waited).min(HUNG_SYNC_POLL_INTERVAL);
+                tokio::time::sleep(step).await;
+                waited += step;
+                time = time.min(mount.if_mounted(|state| {
+                    Ok(state.behavior.sync_time.end.max(state.behavior.sync_time.start))
+                })?);
             }
             mount.change(then)
         }

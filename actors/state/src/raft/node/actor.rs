@@ -255,6 +255,7 @@ impl RaftNode {
             return;
         };
         let Some((number, messages)) = running.pending_writes.complete_write() else { return };
+        running.disk_wait = Default::default();
         running.node.on_persist_ready(number);
         running.advance();
         for message in messages {

@@ -12,6 +12,9 @@ use crate::raft::{RaftNode, logic, node::raft_core::RaftCore};
 /// to avoid split votes.
 const CAMPAIGNS_PER_TICK: u32 = 4;
 
+/// The longest election timeout, as a multiple of the configured one.
+const TIMEOUT_FACTOR_MAX: u32 = 8;
+
 /// What a member remembers for its campaigns.
 #[derive(Default)]
 pub(super) struct CampaignState {
@@ -21,6 +24,17 @@ pub(super) struct CampaignState {
     last_leader: Option<(u64, u64)>,
     /// Whether a campaign to replace that leader is scheduled.
     is_scheduled: bool,
+    /// The latest term, and how many have begun since this member last knew a leader.
+    term: Option<u64>,
+    elections: u32,
+}
+
+impl CampaignState {
+    /// Each election without a result makes the next one longer, because voters sync before they answer. A term
+    /// begins only after a majority has granted a pre-vote, so a partition does not count.
+    pub(super) fn timeout_factor(&self) -> u32 {
+        self.elections.clamp(1, TIMEOUT_FACTOR_MAX)
+    }
 }
 
 impl RaftNode {
@@ -112,10 +126,15 @@ impl RaftCore {
         can_campaign && waits && self.campaign.last_leader == Some((raft.term, leader))
     }
 
-    /// Records the current leader, for the time after it is cleared.
+    /// Records the current leader, for the time after it is cleared, and counts the elections without one.
     pub(super) fn record_leader(&mut self) {
+        let term = self.node.raft.term;
+        if self.campaign.term.replace(term).is_some_and(|before| before != term) {
+            self.campaign.elections += 1;
+        }
         if let Some(leader) = self.leader() {
-            self.campaign.last_leader = Some((self.node.raft.term, leader));
+            self.campaign.elections = 0;
+            self.campaign.last_leader = Some((term, leader));
         }
     }
 }

@@ -156,7 +156,7 @@ impl RaftNode {
 
 impl RaftCore {
     /// Returns the state of the group as this leader knows it.
-    fn progress(&self, heard_within: u64) -> GroupProgress {
+    pub(super) fn progress(&self, heard_within: u64) -> GroupProgress {
         let (raft, members) = (&self.node.raft, self.node.store().members());
         let matched = raft.prs().iter().map(|(member, progress)| (*member, progress.matched));
         GroupProgress {

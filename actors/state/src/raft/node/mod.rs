@@ -2,6 +2,7 @@
 
 pub(super) mod actor;
 mod campaign;
+mod disk_stall;
 mod leadership;
 mod membership_changes;
 pub(super) mod offline;

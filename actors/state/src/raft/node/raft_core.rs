@@ -11,6 +11,7 @@ use raft::{
 
 use super::{
     campaign::CampaignState,
+    disk_stall::DiskWait,
     leadership::LocalLeadership,
     read_index::ReadIndexQueue,
     snapshot_policy::SavedSnapshot,
@@ -41,6 +42,7 @@ pub(in crate::raft) struct RaftCore {
     pub(in crate::raft) saved_snapshot: SavedSnapshot,
     pub(in crate::raft) snapshot_receiver: SnapshotReceiver,
     pub(super) pending_writes: PendingWrites,
+    pub(super) disk_wait: DiskWait,
     pub(super) campaign: CampaignState,
     pub(super) reads: ReadIndexQueue,
     /// Committed entries from the removal of this member on. They are withheld while the other
@@ -69,6 +71,7 @@ impl RaftCore {
             leadership,
             membership_queue: MembershipQueue::default(),
             snapshot_receiver: SnapshotReceiver::default(),
+            disk_wait: DiskWait::default(),
             campaign: CampaignState::default(),
             reads: ReadIndexQueue::default(),
             withheld_entries: VecDeque::new(),
@@ -132,6 +135,12 @@ impl RaftCore {
         let checked = logic::from_wire(message)
             .and_then(|message| logic::validate(&message, &ours, committed_term).map(|()| message));
         match checked {
+            Ok(message) if self.only_listens() => {
+                if message.get_msg_type() == MessageType::MsgHeartbeat {
+                    self.node.step(message).ok();
+                    self.node.raft.msgs.clear();
+                }
+            }
             Ok(message)
                 if !may_campaign && message.get_msg_type() == MessageType::MsgTimeoutNow =>
             {
@@ -146,7 +155,12 @@ impl RaftCore {
                     message.get_msg_type(),
                     MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
                 );
-                self.membership_queue.record_contact(message.get_from(), leads);
+                // A member that asks its leader for a vote does not receive the leader's messages.
+                let is_deaf = raft.state == StateRole::Leader
+                    && message.get_msg_type() == MessageType::MsgRequestPreVote;
+                if !is_deaf {
+                    self.membership_queue.record_contact(message.get_from(), leads);
+                }
                 if leads {
                     self.leader_commit = self.leader_commit.max(message.get_commit());
                 }
@@ -162,12 +176,18 @@ impl RaftCore {
     pub(super) fn tick(&mut self, group: &RaftGroup, tick: Duration) {
         self.membership_queue.tick();
         self.tick_sending();
-        if !self.may_campaign() {
+        self.tick_disk(group, tick);
+        // The requests and votes of an election leave only when its term is durable.
+        let awaits_disk = self.leader().is_none()
+            && (self.pending_writes.changes_term_or_vote() || group.is_disk_stalled());
+        if !self.may_campaign() || awaits_disk {
             return;
         }
         self.skipped_ticks += 1;
         let is_swarmkit = group.is_swarmkit(self.node.raft.leader_id);
-        if logic::is_tick_counted(self.skipped_ticks, tick, is_swarmkit) {
+        if self.skipped_ticks >= self.campaign.timeout_factor()
+            && logic::is_tick_counted(self.skipped_ticks, tick, is_swarmkit)
+        {
             self.skipped_ticks = 0;
             self.node.tick();
         }
