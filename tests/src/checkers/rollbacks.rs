@@ -6,14 +6,14 @@ use std::{collections::BTreeMap, sync::Arc};
 use actors::store::View;
 use protocol::{
     id::ServiceId,
-    objects::Service,
+    objects::{Service, TaskState},
     wire::{ServiceSpec, update_status::UpdateState},
 };
 
 use crate::{
     counts::Counts,
     replay::Transition,
-    services::{is_outdated, is_wanted, update_state},
+    services::{is_of_update, is_outdated, is_wanted, update_state},
 };
 
 /// The specs that a rollback of each service may restore. There are several after changes of which
@@ -42,7 +42,16 @@ impl Rollbacks {
                 counts.count("check: rollbacks restore the stable spec");
                 *stable = vec![new.spec.clone()];
             } else if is_over.contains(&update_state(new)) {
-                *stable = vec![new.spec.clone()];
+                // Without a task that runs, the spec is stable only if one has worked before or does later.
+                let mut tasks = before.tasks_of_service(id).peekable();
+                if (tasks.peek().is_none() && !is_over.contains(&update_state(old)))
+                    || tasks.any(|task| {
+                        is_of_update(new, task) && task.status.state == TaskState::RUNNING
+                    })
+                {
+                    stable.clear();
+                }
+                stable.push(new.spec.clone());
             } else if old.spec != new.spec {
                 let is_same = |spec: &Arc<ServiceSpec>| has_same_tasks(spec, &new.spec);
                 if stable.iter().all(is_same) {

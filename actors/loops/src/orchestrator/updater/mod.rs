@@ -41,7 +41,7 @@ pub use self::logic::{
     moves::is_moving,
     outdated, outdated_state,
     policy::{UpdatePolicy, is_in_progress, next_iteration},
-    stable::{continues_update, rollback_target, stable_after},
+    stable::{amends_update, continues_update, rollback_target, stable_after, with_proven_spec},
 };
 use super::instance::Instance;
 

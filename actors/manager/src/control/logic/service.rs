@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use actors_loops::orchestrator::{
     task::{is_job, job_iteration},
-    updater::{continues_update, next_iteration, stable_after},
+    updater::{amends_update, continues_update, next_iteration, stable_after, with_proven_spec},
 };
 use actors_placement::spec::history_up_to;
 use actors_state::store::{Transaction, View};
@@ -96,7 +96,7 @@ pub fn update(
     now: Timestamp,
 ) -> Result<(), Error> {
     check_attachments(transaction, valid.spec())?;
-    let stored = get(transaction, id)?.clone();
+    let stored = with_proven_spec(transaction, get(transaction, id)?, now);
     let (old, new) = (&stored.spec, valid.spec());
     if old.endpoint != new.endpoint {
         check_ports(transaction, &stored.id, new)?;
@@ -120,8 +120,15 @@ pub fn update(
             if old.task != new.task {
                 readonly_devices::check(transaction, new)?;
             }
-            service.previous_spec = Some(service.spec);
-            service.previous_spec_version = service.spec_version;
+            if !amends_update(&stored, new) {
+                service.previous_spec = Some(service.spec);
+                service.previous_spec_version = service.spec_version;
+            } else if let Some(previous) =
+                service.previous_spec.as_mut().filter(|_| old.mode != new.mode)
+            {
+                // A rollback of the update does not undo the scaling.
+                Arc::make_mut(previous).mode = new.mode;
+            }
             service.spec = new.clone();
             service.spec_version = Some(version);
             service.update_status = service.update_status.filter(|_| continues);

@@ -270,7 +270,7 @@ fn a_rollback_swaps_the_specs() {
     let status = service.update_status.clone().expect("a rollback has begun");
     assert_eq!((status.state(), status.started_at), (UpdateState::RollbackStarted, Some(NOW)));
     assert_eq!(status.message, "manually requested rollback");
-    let third = update(&back, 4, spec(|_| {})).unwrap();
+    let third = update(&back, 4, container(|container| container.image = "c".into())).unwrap();
     assert_eq!(stored(&third).update_status, None, "a new spec resets the status");
 }
 

@@ -29,7 +29,7 @@ use super::{
         next_iteration, update_state,
     },
     service_update::{PlannedStep, UpdateStep},
-    stable::{current_as_stable, removed_reference, rollback_target},
+    stable::{current_as_stable, removed_reference, rollback_target, stable_at_end},
 };
 use crate::orchestrator::{
     instance::{Instance, updatable},
@@ -81,7 +81,7 @@ pub(crate) fn apply(
         }
         UpdateStep::Pause(message) => paused(&service, message),
         UpdateStep::RollBack(message) => rolled_back(tx, &service, message, now),
-        UpdateStep::Complete => completed(&service, now),
+        UpdateStep::Complete => completed(tx, &service, now),
     };
     write_service(tx, next, capacity)
 }
@@ -191,7 +191,8 @@ fn change<'i>(
             // One old task stays until the new one runs or has its image, if possible one that runs.
             // One that only pulls serves nothing, and would later start with its outdated spec.
             let can_serve = old.first().is_some_and(|task| !only_pulls(task));
-            let kept = (starts_first || pulls_first) && can_serve && !injected_bug!(OldTaskStopsFirst);
+            let kept =
+                (starts_first || pulls_first) && can_serve && !injected_bug!(OldTaskStopsFirst);
             let desired_state =
                 if pulls_first && !starts_first { PULLING } else { TaskState::READY };
             let stopped = with_state(&old[usize::from(kept)..], TaskState::SHUTDOWN);
@@ -263,7 +264,8 @@ fn paused(service: &Service, message: &str) -> Service {
     with_status(service, state, message)
 }
 
-fn completed(service: &Service, now: Timestamp) -> Service {
+fn completed(view: &View, service: &Service, now: Timestamp) -> Service {
+    let stable = Some(stable_at_end(view, service, now));
     let mut service = if is_rollback(service) {
         with_status(service, UpdateState::RollbackCompleted, "rollback completed")
     } else {
@@ -272,7 +274,7 @@ fn completed(service: &Service, now: Timestamp) -> Service {
     if let Some(status) = &mut service.update_status {
         status.completed_at = Some(now);
     }
-    Service { stable: Some(current_as_stable(&service)), ..service }
+    Service { stable, ..service }
 }
 
 /// The service with its stable spec.

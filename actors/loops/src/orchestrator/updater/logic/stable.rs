@@ -1,32 +1,83 @@
 //! The stable spec of a service, which an automatic rollback restores: the last one whose update has
-//! completed, else the first one. The previous spec may be as broken as the current one, because
-//! every scaling replaces it.
+//! completed with a task that works, else the first one. The previous spec may be as broken as the current one.
 
 use std::sync::Arc;
 
 use actors_placement::spec::free_bytes;
 use actors_state::store::View;
 use prost::Message;
+use prost_types::Timestamp;
 use protocol::docker_api::has_same_role;
 use protocol::{
-    objects::{Service, Task},
+    objects::{Service, Task, unix_nanos},
     swarm::StableSpec,
     wire::{ServiceSpec, service_spec::Mode, task_spec::Runtime, update_status::UpdateState},
 };
 
 use super::{
-    is_outdated,
-    policy::{has_updates, update_state},
+    ended_at, is_of_update, is_outdated, is_running, nanoseconds,
+    policy::{UpdatePolicy, has_updates, is_in_progress, is_paused, is_rollback, update_state},
 };
 use crate::orchestrator::instance::{tasks_beside, updatable};
 
 /// How many tasks a change of a service reads to find that none is outdated.
 const TASKS_READ_MAX: usize = 10_000;
 
-/// Whether a new spec leaves the tasks of an update in progress as they are, as scaling does. That
-/// update then goes on, and keeps counting its failures.
+/// Whether a new spec leaves the tasks of an update as they are, as scaling does, before that update has
+/// succeeded. A rollback then still returns to the spec from before the update.
+pub fn amends_update(service: &Service, new: &ServiceSpec) -> bool {
+    (is_in_progress(service) || is_paused(service) || is_completed_unproven(service))
+        && has_same_tasks(&service.spec, new)
+}
+
+/// Whether the update also keeps its state and its failures. A pause ends with other rules for failures or, as in
+/// Docker, with a spec that changes nothing.
 pub fn continues_update(service: &Service, new: &ServiceSpec) -> bool {
-    update_state(service) == UpdateState::Updating && has_same_tasks(&service.spec, new)
+    let rules = |spec: &ServiceSpec| {
+        let config =
+            if is_rollback(service) { spec.rollback } else { spec.update }.unwrap_or_default();
+        (config.failure_action, config.max_failure_ratio)
+    };
+    let resumes = *service.spec == *new || rules(&service.spec) != rules(new);
+    amends_update(service, new) && !(is_paused(service) && resumes)
+}
+
+fn is_completed_unproven(service: &Service) -> bool {
+    matches!(update_state(service), UpdateState::Completed | UpdateState::RollbackCompleted)
+        && stable_version(service) != service.spec_version.unwrap_or_default()
+}
+
+/// The service with its current spec as the stable one, if its update has completed and a task has since worked.
+pub fn with_proven_spec(view: &View, service: &Service, now: Timestamp) -> Service {
+    let mut service = service.clone();
+    if is_completed_unproven(&service) && is_proven(view, &service, now) {
+        service.stable = Some(current_as_stable(&service));
+    }
+    service
+}
+
+/// The stable spec at the end of an update. With the failure action CONTINUE, all its tasks may have failed.
+pub(super) fn stable_at_end(view: &View, service: &Service, now: Timestamp) -> Arc<StableSpec> {
+    if view.tasks_of_service(&service.id).next().is_none() || is_proven(view, service, now) {
+        return current_as_stable(service);
+    }
+    let previous = || Arc::new(StableSpec { spec: None, version: stable_version(service) });
+    service.stable.clone().unwrap_or_else(previous)
+}
+
+/// Whether a task of the current spec has outlasted the monitor period.
+fn is_proven(view: &View, service: &Service, now: Timestamp) -> bool {
+    let monitor = nanoseconds(UpdatePolicy::of(service).monitor);
+    let has_worked = |task: &Arc<Task>| {
+        let has_lasted = |until: i64| until.saturating_sub(task.running_since) > monitor;
+        let has_lasted = match is_running(task) {
+            // The update has watched its own tasks for that long.
+            true => is_of_update(service, task) || has_lasted(unix_nanos(&now)),
+            false => task.running_since != 0 && has_lasted(ended_at(task)),
+        };
+        has_lasted && !is_outdated(view, service, task)
+    };
+    view.tasks_of_service(&service.id).take(TASKS_READ_MAX).any(has_worked)
 }
 
 /// The stable spec of a service whose spec changes. A spec that replaces no task needs no update,

@@ -101,7 +101,11 @@ fn scaling_during_an_update_neither_hides_its_failures_nor_is_undone() {
             cluster.act(1, RUNS).await;
             cluster.scale(4).await;
             let previous = cluster.service().previous_spec.unwrap();
-            assert_eq!(previous.task.as_ref().unwrap().force_update, BAD, "as in Docker");
+            assert_eq!(
+                previous.task.as_ref().unwrap().force_update,
+                0,
+                "the spec from before the update"
+            );
             cluster.check_rollback(0, 4).await;
         });
     }
@@ -174,4 +178,51 @@ fn update_pauses_if_the_stable_spec_needs_a_removed_network() {
         let status = cluster.status();
         assert!(status.starts_with("Paused") && status.ends_with("network gone"), "{status}");
     });
+}
+
+impl Cluster {
+    async fn revise_with(&self, revision: u64, action: FailureAction) {
+        self.request(move |spec| {
+            spec.task.as_mut().unwrap().force_update = revision;
+            spec.update.as_mut().unwrap().set_failure_action(action);
+        })
+        .await;
+    }
+}
+
+#[test]
+fn scaling_and_labels_keep_the_pause_and_the_previous_spec() {
+    run(async |tree| {
+        let cluster = start(tree, 1, THREE).await;
+        cluster.revise_with(BAD, FailureAction::Pause).await;
+        cluster.act(5, BAD_FAILS).await;
+        let paused = cluster.status();
+        assert!(paused.starts_with("Paused"), "{paused}");
+        cluster.scale(4).await;
+        let labels = [("a".to_owned(), "b".to_owned())].into();
+        cluster.request(|spec| spec.annotations.as_mut().unwrap().labels = labels).await;
+        cluster.act(5, BAD_FAILS).await;
+        assert_eq!(cluster.status(), paused);
+        let Service { spec, previous_spec, .. } = cluster.service();
+        let previous = previous_spec.unwrap();
+        assert_eq!((previous.task.as_ref().unwrap().force_update, previous.mode), (0, spec.mode));
+        cluster.request(|_| {}).await;
+        assert_ne!(cluster.status(), paused, "Docker's way to resume an update");
+    });
+}
+
+#[test]
+fn update_whose_tasks_have_all_failed_is_stable_only_after_one_has_worked() {
+    for (fate, expected) in [(BAD_FAILS, 0), (RUNS, BAD)] {
+        run(async |tree| {
+            let cluster = start(tree, 0, THREE).await;
+            cluster.revise_with(BAD, FailureAction::Continue).await;
+            cluster.act(20, BAD_FAILS).await;
+            assert_eq!(cluster.status(), "Completed: update completed");
+            cluster.act(20, fate).await;
+            cluster.revise_with(3, FailureAction::Rollback).await;
+            let (_, target) = rollback_target(&cluster.service()).unwrap();
+            assert_eq!(target.task.unwrap().force_update, expected);
+        });
+    }
 }
