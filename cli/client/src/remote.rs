@@ -2,15 +2,15 @@
 
 use std::{io, path::Path, sync::Arc, time::Duration};
 
-use futures_util::{StreamExt, stream::FuturesUnordered};
-use protocol::wire::ListClustersRequest;
+use futures_util::{FutureExt, StreamExt, future::select_ok, stream::FuturesUnordered};
+use protocol::{swarm::HistoryRequest, wire::ListClustersRequest};
 use rustls::{
     ClientConfig, RootCertStore,
     crypto::ring,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
 };
 use tokio::{
-    net::TcpStream,
+    net::{TcpStream, lookup_host},
     time::{sleep, timeout},
 };
 use tonic::Code;
@@ -36,6 +36,18 @@ impl Client {
     /// this writes the new root into the file.
     pub async fn open_context(path: &Path, resolve: bool) -> Result<Self, Error> {
         Self::open_remote(path, OperatorContext::read(path)?, resolve).await
+    }
+
+    /// Fails for a viewer. It reads specs without their values, so a comparison with them would be wrong.
+    pub async fn check_reads_values(&mut self) -> Result<(), Error> {
+        if matches!(self.target, Target::Socket(_)) {
+            return Ok(());
+        }
+        // The roles that may read histories are those that see values. No service has the empty ID.
+        match self.updates.history(HistoryRequest::default()).await {
+            Err(status) if status.code() == Code::PermissionDenied => Err(status.into()),
+            Ok(_) | Err(_) => Ok(()),
+        }
     }
 
     pub(crate) async fn open_remote(
@@ -102,7 +114,7 @@ async fn attempt(
     resolve: bool,
 ) -> Result<(Client, String), Error> {
     let failed = |error: io::Error| Error::Connection(reason(&error));
-    let stream = TcpStream::connect(address).await.map_err(failed)?;
+    let stream = connect(address).await.map_err(failed)?;
     stream.set_nodelay(true).map_err(failed)?;
     let stream = secure(stream, tls).await.map_err(|error| {
         Error::Connection(format!("it is no manager of this cluster, or the context is older than its last root rotations ({error})"))
@@ -120,6 +132,18 @@ async fn attempt(
     })?;
     let root = clusters.into_inner().clusters.into_iter().find_map(|cluster| cluster.root_ca);
     Ok((client, String::from_utf8_lossy(&root.unwrap_or_default().ca_cert).into_owned()))
+}
+
+/// Connects to the first IP of a name that answers.
+async fn connect(address: &str) -> io::Result<TcpStream> {
+    let attempts = (0..).zip(lookup_host(address).await?).map(|(position, ip)| {
+        Box::pin(sleep(HEAD_START * position).then(move |()| TcpStream::connect(ip)))
+    });
+    let attempts = Vec::from_iter(attempts);
+    if attempts.is_empty() {
+        return Err(io::ErrorKind::NotFound.into());
+    }
+    Ok(select_ok(attempts).await?.0)
 }
 
 fn tls_config(context: &OperatorContext) -> Result<ClientConfig, Box<dyn std::error::Error>> {

@@ -17,7 +17,7 @@ use swarm_client::{
 
 use super::{
     change::ApplyOptions,
-    flags::{References, ServiceChanges, keep_lockstep},
+    flags::{References, ServiceChanges},
     node_failures, pinning, updates,
     warnings::warnings,
 };
@@ -72,7 +72,6 @@ impl SpecChange<'_> {
             }
             Self::Earlier(earlier) => spec.clone_from(earlier),
         }
-        keep_lockstep(service.spec.as_ref().unwrap_or(&ServiceSpec::default()), &mut spec);
         Ok(spec)
     }
 
@@ -192,6 +191,9 @@ async fn write(
     change: &SpecChange<'_>,
     manner: ApplyOptions,
 ) -> Result<Option<(String, Option<Version>)>, Error> {
+    if matches!(change, SpecChange::Flags(changes, _) if !changes.is_empty()) {
+        client.check_reads_values().await?;
+    }
     let service = client.service(name).await?;
     let before = service.spec.clone().unwrap_or_default();
     let mut spec = before.clone();
@@ -297,12 +299,12 @@ mod tests {
     }
 
     #[test]
-    fn earlier_spec_without_settings_also_replaces_all_tasks_at_once() {
+    fn earlier_spec_without_settings_gets_none() {
         let present = created("--env A=2").unwrap();
         let of_others = ServiceSpec { update: None, ..created("--env A=1").unwrap() };
         let change = SpecChange::Earlier(Box::new(of_others));
-        let spec = change.apply(&service(present.clone()), present.clone()).unwrap();
-        assert_eq!(spec.update, present.update);
+        let spec = change.apply(&service(present.clone()), present).unwrap();
+        assert_eq!(spec.update, None);
     }
 
     #[test]

@@ -65,6 +65,7 @@ pub(super) async fn deploy(flags: DeployStack, connection: &Connection) -> Resul
         add_credentials(&mut stack)?;
     }
     let mut client = connection.open().await?;
+    client.check_reads_values().await?;
     let specs: Vec<_> = stack.services.iter().map(|service| &service.spec).collect();
     text::warn(&node_failures::of_stack(&mut client, &specs).await);
     let mut plan = Box::pin(StackPlan::new(

@@ -104,6 +104,7 @@ fn roles_limit_what_operators_read_and_change_also_through_a_follower() {
         deployer.denied(line, "needs the role admin");
     }
     viewer.denied("service rm shop_web", "needs the role deployer");
+    viewer.denied("service update missing --env-add A= --wait", "needs the role deployer");
     for (context, has_token, has_value) in
         [(&admin, true, true), (&deployer, false, true), (&viewer, false, false)]
     {

@@ -8,9 +8,7 @@ use super::{
     flag::{Flag, contains},
     health, hosts, mounts,
     parts::{container, task},
-    placement, resources,
-    restart::{self, restart_policy},
-    rollout, security, service, tasks,
+    placement, resources, restart, rollout, security, service, tasks,
 };
 use crate::input::FileCache;
 
@@ -109,7 +107,7 @@ impl ServiceChanges {
     }
 
     /// Whether there is nothing to change.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         !self.force_update && !self.no_args && !flags().any(|flag| flag.is_given(&self.given))
     }
 
@@ -142,12 +140,10 @@ impl ServiceChanges {
 
     fn change(&self, spec: &mut ServiceSpec, is_stored: bool) -> Result<(), Error> {
         container(spec)?;
-        // Without a restart policy, tasks would never be restarted.
-        restart_policy(spec);
         if self.force_update {
             task(spec).force_update += 1;
         }
-        rollout::remove_implicit(&self.given, spec);
+        rollout::make_explicit(&self.given, spec);
         flags().try_for_each(|flag| flag.clear(&self.given, spec))?;
         flags().try_for_each(|flag| flag.apply(&self.given, spec, &self.files, is_stored))?;
         if self.no_args {

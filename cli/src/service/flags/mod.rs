@@ -31,7 +31,7 @@ use protocol::wire::{
 use swarm_client::Error;
 
 pub(crate) use self::placement::strategy;
-pub(super) use self::{changes::ServiceChanges, references::References, rollout::keep_lockstep};
+pub(super) use self::{changes::ServiceChanges, references::References};
 use self::{
     changes::UpdateChanges,
     references::{ChangedReferences, NewReferences},
@@ -84,11 +84,12 @@ impl CreateService {
             spec.annotations.get_or_insert_default().name = name::random();
         }
         set_image(&mut spec, &self.words, &changes)?;
+        restart::restart_policy(&mut spec);
+        rollout::set_implicit(&mut spec);
         changes.apply(&mut spec)?;
         if let Some(service_spec::Mode::ReplicatedJob(job)) = &mut spec.mode {
             complete_job(job, changes.has("replicas") || changes.has("total-completions"));
         }
-        keep_lockstep(&ServiceSpec::default(), &mut spec);
         let references = References::of_new(&self.references, &changes)?;
         Ok((spec, changes, references))
     }

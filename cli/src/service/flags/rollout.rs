@@ -110,22 +110,23 @@ pub(super) fn implicit() -> UpdateConfig {
     }
 }
 
-/// Lets an update that changes tasks, and its rollback, replace them all at once, unless the spec
-/// says otherwise. Managers replace one task at a time if a spec has no settings.
-pub(crate) fn keep_lockstep(before: &ServiceSpec, after: &mut ServiceSpec) {
-    let changes_tasks = before.task != after.task || before.endpoint != after.endpoint;
-    if changes_tasks && !is_job(after) {
-        after.update.get_or_insert_with(implicit);
-        after.rollback.get_or_insert_with(implicit);
+/// Lets the updates of a new service, and their rollbacks, replace all tasks at once. Managers replace one task at
+/// a time if a spec has no settings.
+pub(super) fn set_implicit(spec: &mut ServiceSpec) {
+    if !is_job(spec) {
+        (spec.update, spec.rollback) = (Some(implicit()), Some(implicit()));
     }
 }
 
-/// Removes the implicit settings if a flag changes them: those of a user begin with the defaults.
-pub(super) fn remove_implicit(given: &ArgMatches, spec: &mut ServiceSpec) {
+/// Prepares the settings that a flag changes. They keep the parallelism that was in effect, and implicit ones
+/// otherwise give way to the defaults.
+pub(super) fn make_explicit(given: &ArgMatches, spec: &mut ServiceSpec) {
     let configs = [(UPDATE_FLAGS, &mut spec.update), (ROLLBACK_FLAGS, &mut spec.rollback)];
     for (flags, config) in configs {
-        if *config == Some(implicit()) && flags.iter().any(|flag| flag.is_given(given)) {
-            *config = None;
+        if config.is_none_or(|it| it == implicit()) && flags.iter().any(|flag| flag.is_given(given))
+        {
+            let parallelism = config.map_or(1, |it| it.parallelism);
+            *config = Some(UpdateConfig { parallelism, ..UpdateConfig::default() });
         }
     }
 }

@@ -10,7 +10,7 @@ use protocol::wire::{
 };
 use serde_json::{Value, json};
 
-use super::{changes::flags, keep_lockstep, rollout::implicit, security::set_credentials};
+use super::{changes::flags, rollout::implicit, security::set_credentials};
 use crate::{
     output,
     service::tests::{created, update, updated},
@@ -407,17 +407,15 @@ fn updates_replace_all_tasks_at_once_by_default() {
     assert_eq!(configs(&created("").unwrap()), at_once);
     assert_eq!(configs(&created("--mode global").unwrap()), at_once);
     assert_eq!(configs(&created("--mode replicated-job").unwrap()), none);
-    let of_others = ServiceSpec { update: None, rollback: None, ..created("").unwrap() };
-    let after = |flags: &str| {
-        let mut after = updated(&of_others, flags);
-        keep_lockstep(&of_others, &mut after);
-        configs(&after)
-    };
-    assert_eq!(after("--env A=1"), at_once);
-    assert_eq!(after("--publish 80"), at_once);
-    assert_eq!(after("--replicas 2"), none, "no task changes");
-    let two = Some(UpdateConfig { parallelism: 2, ..UpdateConfig::default() });
-    assert_eq!(after("--env A=1 --update-parallelism 2"), (two, at_once.1));
+}
+
+#[test]
+fn service_of_another_client_keeps_the_settings_that_no_flag_names() {
+    let mut before = ServiceSpec { update: None, rollback: None, ..created("").unwrap() };
+    before.task.as_mut().unwrap().restart = None;
+    let after = updated(&before, "--update-on-failure rollback");
+    assert_eq!((after.update.unwrap().parallelism, after.rollback), (1, None));
+    assert_eq!(after.task, before.task, "no task is replaced");
 }
 
 #[test]
