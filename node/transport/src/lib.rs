@@ -7,3 +7,4 @@ pub mod listen_addresses;
 pub mod managers;
 pub mod remote;
 pub mod socket;
+mod staggered;

@@ -38,23 +38,30 @@ pub enum Observation {
 
 /// The known managers. The weight of each one determines how likely it is selected.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Remotes(BTreeMap<Remote, f64>);
+pub struct Remotes {
+    weights: BTreeMap<Remote, f64>,
+    /// Those that have failed since the last success of any, the latest failure last.
+    failed: Vec<Remote>,
+}
 
 impl Remotes {
     /// Creates the remotes with initial weights.
     pub fn new(known: impl IntoIterator<Item = Remote>) -> Self {
-        Self(known.into_iter().map(|remote| (remote, WEIGHT)).collect())
+        Self {
+            weights: known.into_iter().map(|remote| (remote, WEIGHT)).collect(),
+            failed: Vec::new(),
+        }
     }
 
     /// Returns the known managers, ordered by node ID.
     pub fn known(&self) -> impl Iterator<Item = &Remote> {
-        self.0.keys()
+        self.weights.keys()
     }
 
     /// Selects a manager; the probability grows with its weight. `draw` is uniform in [0, 1). The
     /// node itself is never selected: if its own manager could answer, no other one would be needed.
     pub fn select(&self, own: &NodeId, draw: f64) -> Option<&Remote> {
-        let others = || self.0.iter().filter(|(remote, _)| remote.node_id != *own);
+        let others = || self.weights.iter().filter(|(remote, _)| remote.node_id != *own);
         let all: f64 = others().map(|(_, weight)| share(*weight)).sum();
         let mut left = draw * all;
         let chosen = others().find(|(_, weight)| {
@@ -65,12 +72,37 @@ impl Remotes {
         chosen.or_else(|| others().next_back()).map(|(remote, _)| remote)
     }
 
+    /// Returns all other managers in the order of their next attempts: first the selected one, and last those that
+    /// have failed, so that none is tried twice before each has had its turn.
+    pub fn in_order(&self, own: &NodeId, draw: f64) -> Vec<Remote> {
+        let mut all = Vec::from_iter(self.known().filter(|it| it.node_id != *own).cloned());
+        let selected = self.select(own, draw);
+        let first = all.iter().position(|it| Some(it) == selected).unwrap_or_default();
+        all.rotate_left(first);
+        all.sort_by_key(|remote| self.failed.iter().position(|failed| failed == remote));
+        all
+    }
+
+    /// Adds a manager of which only the address is known.
+    pub fn add_address(&mut self, addr: &str) {
+        if !self.known().any(|remote| remote.addr == addr) {
+            self.observe(Remote { node_id: NodeId::default(), addr: addr.to_owned() }, WEIGHT);
+        }
+    }
+
     /// Records an observation of a manager, unless it is no longer known.
     pub fn observe_if_known(&mut self, remote: &Remote, outcome: Observation) {
-        if self.0.contains_key(remote) {
+        if self.weights.contains_key(remote) {
             let weight = match outcome {
-                Observation::Success => SUCCESS,
-                Observation::Failure => FAILURE,
+                Observation::Success => {
+                    self.failed.clear();
+                    SUCCESS
+                }
+                Observation::Failure => {
+                    self.failed.retain(|failed| failed != remote);
+                    self.failed.push(remote.clone());
+                    FAILURE
+                }
             };
             self.observe(remote.clone(), weight);
         }
@@ -98,7 +130,7 @@ impl Remotes {
             let mut peers = managers.iter().filter_map(|manager| manager.peer.as_ref());
             peers.any(|peer| peer.node_id == node_id && !is_reachable(&peer.addr))
         };
-        self.0.retain(|remote, _| {
+        self.weights.retain(|remote, _| {
             let node_id = remote.node_id.as_str();
             let by_address = node_id.is_empty() && !is_named(&remote.addr);
             by_address || named.contains_key(remote) || is_unreachable(node_id)
@@ -112,8 +144,8 @@ impl Remotes {
     fn observe(&mut self, remote: Remote, weight: f64) {
         let weight = clip(weight);
         let smoothed = |old: &f64| clip(SMOOTHING_FACTOR * weight + (1.0 - SMOOTHING_FACTOR) * old);
-        let weight = self.0.get(&remote).map_or(weight, smoothed);
-        self.0.insert(remote, weight);
+        let weight = self.weights.get(&remote).map_or(weight, smoothed);
+        self.weights.insert(remote, weight);
     }
 }
 
@@ -145,7 +177,7 @@ mod tests {
     }
 
     fn weight(remotes: &Remotes, id: &str) -> Option<f64> {
-        remotes.0.get(&remote(id)).copied()
+        remotes.weights.get(&remote(id)).copied()
     }
 
     fn chosen(remotes: &Remotes, draw: f64) -> &str {
@@ -181,6 +213,17 @@ mod tests {
         );
         assert_eq!(chosen(&Remotes::default(), 0.5), "", "no manager is known");
         assert_eq!(chosen(&Remotes::new([remote("self")]), 0.5), "", "a node does not ask itself");
+    }
+
+    #[test]
+    fn managers_that_fail_take_turns_whatever_is_drawn() {
+        let mut remotes = Remotes::new(["a", "b", "c", "self"].map(remote));
+        let attempt = |_| {
+            let next = remotes.in_order(&"self".into(), 0.0).remove(0);
+            remotes.observe_if_known(&next, Observation::Failure);
+            next.node_id.to_string()
+        };
+        assert_eq!(String::from_iter((0..9).map(attempt)), "abcabcabc");
     }
 
     #[test]

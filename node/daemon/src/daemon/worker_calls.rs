@@ -4,12 +4,17 @@ use std::sync::{
     Arc,
     atomic::{AtomicUsize, Ordering},
 };
+use std::{pin::pin, time::Duration};
 
 use node_api::service::GrpcCalls;
 use node_transport::remote::{ConnectionKind, LeaderConnections, PersistentRemotes, error_chain};
 use rustls::ClientConfig;
+use tokio::time::timeout;
 use tonic::{Code, Status, body::Body};
 use tower::{ServiceExt, service_fn};
+
+/// After this time without an answer, later calls go to another manager: a frozen one keeps its connection.
+const SLOW_ANSWER: Duration = Duration::from_secs(5);
 
 struct WorkerClient {
     remotes: PersistentRemotes,
@@ -36,7 +41,14 @@ impl WorkerClient {
             let address = &addresses[turn % addresses.len()];
             match self.connections.get(address, ConnectionKind::Unary).await {
                 Ok((channel, _)) => {
-                    let answer = channel.oneshot(request).await;
+                    let mut answer = pin!(channel.oneshot(request));
+                    let answer = match timeout(SLOW_ANSWER, &mut answer).await {
+                        Ok(answer) => answer,
+                        Err(_) => {
+                            give_up();
+                            answer.await
+                        }
+                    };
                     let status = answer.as_ref().map(|it| Status::from_header_map(it.headers()));
                     if status.map_or(true, |it| it.is_some_and(|it| it.code() == Code::Unavailable))
                     {

@@ -102,7 +102,7 @@ impl ExternalCas {
         let host = uri.host().filter(|_| uri.scheme_str() == Some("https"));
         let host = host.ok_or("its URL must begin with https://")?.trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
-        let stream = TcpStream::connect((host, uri.port_u16().unwrap_or(443))).await;
+        let stream = crate::staggered::connect_any((host, uri.port_u16().unwrap_or(443))).await;
         let stream = stream.map_err(|error| error.to_string())?;
         let stream = self.tls.connect(name, stream).await.map_err(|error| {
             format!("TLS failed: {error}; it needs a certificate for {host} from the root that it signs with")

@@ -38,6 +38,7 @@ pub use self::{
 use crate::{
     identity::{Identity, PendingIdentity, anonymous_config, certificates, root_digest},
     remote::{ADDRESS, ExpectedPeer, ManagerConnection, dial},
+    staggered::first_success,
 };
 
 /// Number of tries to download the root certificate, their timeout, and the delay between them.
@@ -110,6 +111,20 @@ pub async fn join(
     };
     let identity = pair.join(folder, &root_pem, &issued, &clock.now());
     identity.map_err(|error| Error::Identity(error).with(skew))
+}
+
+/// Moves the first manager that answers to the front. Each dead one before it would cost half a minute.
+pub async fn prefer_reachable(managers: &mut [String], clock: &dyn Clock) {
+    if managers.len() < 2 {
+        return;
+    }
+    let mut attempts = Vec::new();
+    for (position, address) in managers.iter().enumerate() {
+        attempts.push(async move { download_root(address, clock).await.map(|_| position) });
+    }
+    if let Ok(Some(Ok(position))) = timeout(JOIN_TIMEOUT, first_success(attempts)).await {
+        managers[..=position].rotate_right(1);
+    }
 }
 
 /// Returns the root certificate that the token pins, and the clock skew.

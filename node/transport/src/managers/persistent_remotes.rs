@@ -76,9 +76,20 @@ impl PersistentRemotes {
         self.0.remotes.load().known().map(peer).collect()
     }
 
-    /// Selects a manager other than this node, at random by weight. `draw` is uniform in [0, 1).
-    pub(crate) fn select(&self, own: &NodeId, draw: f64) -> Option<Remote> {
-        self.0.remotes.load().select(own, draw).cloned()
+    /// Returns the other managers in the order in which they are tried. `draw` is uniform in [0, 1).
+    pub(crate) fn in_order(&self, own: &NodeId, draw: f64) -> Vec<Remote> {
+        self.0.remotes.load().in_order(own, draw)
+    }
+
+    /// Adds and saves the address of a manager.
+    pub fn add_address(&self, address: &str) {
+        self.0.remotes.rcu(|remotes| {
+            let mut remotes = Remotes::clone(remotes);
+            remotes.add_address(address);
+            remotes
+        });
+        self.0.is_stale.store(true, Ordering::SeqCst);
+        self.write();
     }
 
     fn observe(&self, remote: &Remote, outcome: Observation) {

@@ -25,7 +25,7 @@ use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
 use super::PresentedCertificate;
-use crate::identity::CertificateChain;
+use crate::{identity::CertificateChain, staggered::connect_any};
 
 /// The time limit for connecting, the TLS handshake and the start of HTTP/2.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -185,7 +185,7 @@ fn validity_error(error: &io::Error) -> Option<String> {
 /// Opens a TCP connection with keep-alive.
 async fn connect(address: &str) -> Result<TcpStream, Error> {
     let owned = || address.to_owned();
-    let stream = TcpStream::connect(address).await.map_err(|source| {
+    let stream = connect_any(address).await.map_err(|source| {
         let (address, kind) = (owned(), source.kind());
         if kind == io::ErrorKind::ConnectionRefused {
             Error::Refused { address }

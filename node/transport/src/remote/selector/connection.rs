@@ -158,16 +158,19 @@ impl Manager for RemoteDispatcherConnection {
 
     fn session(&self, request: SessionRequest) -> ManagerStream<SessionMessage> {
         let (mut client, attempt) = (self.streams.clone(), self.attempt.clone());
-        let removal = self.removal.clone();
+        let (removal, registered) = (self.removal.clone(), self.removal.clone());
         let mut is_first = true;
         let messages = messages(async move { client.session(request).await });
         let noted = messages.inspect(move |message| {
             if std::mem::take(&mut is_first) && message.is_ok() {
                 attempt.succeeded();
+                registered.observe_registration();
             }
         });
         let judged = noted.map_err(move |error| match error {
-            ManagerError::Failed(text) if removal.observe(&text) => ManagerError::Removed(text),
+            ManagerError::Failed(text) if removal.observe_session(&text) => {
+                ManagerError::Removed(text)
+            }
             error @ (ManagerError::Refused(_)
             | ManagerError::Removed(_)
             | ManagerError::Duplicate(_)

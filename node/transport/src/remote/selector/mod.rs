@@ -1,5 +1,5 @@
 //! The manager selector of this node's agent. It selects the manager in this process while that is the
-//! leader, and otherwise a remote manager at random by weight. Managers that are not the leader forward the
+//! leader, and otherwise the first remote manager that answers. Managers that are not the leader forward the
 //! calls.
 
 mod connection;
@@ -27,8 +27,8 @@ use rustls::ClientConfig;
 
 use self::connection::RemoteDispatcherConnection;
 pub use self::{dedicated_thread::DedicatedThread, removal::Removal};
-use crate::managers::persistent_remotes::ObservedAttempt;
 pub use crate::managers::persistent_remotes::PersistentRemotes;
+use crate::{managers::persistent_remotes::ObservedAttempt, staggered::first_success};
 
 /// Receives what managers report about this node. The agent calls it on its own thread, so it must not block.
 pub trait NodeUpdateHandler: 'static {
@@ -116,16 +116,20 @@ impl traits::ManagerSelector for WeightedSelector {
             return Box::pin(ready(Err(ManagerError::Removed(refusal))));
         }
         let draw = self.random.borrow_mut().r#gen();
-        let Some(remote) = self.remotes.select(&self.own, draw) else {
-            let error = ManagerError::Failed("no remote hosts provided".to_owned());
-            return Box::pin(ready(Err(error)));
+        let connect = |remote| {
+            let (remotes, tls) = (self.remotes.clone(), self.tls.clone());
+            let (thread, removal) = (self.heartbeat_thread.clone(), self.removal.clone());
+            async move {
+                // A slow attempt that is cancelled also counts as a failure of the manager.
+                let attempt = ObservedAttempt::new(remotes, remote);
+                RemoteDispatcherConnection::connect(attempt, tls, thread, removal).await
+            }
         };
-        // If the agent cancels a slow connection attempt, that also counts as a failure of the manager.
-        let attempt = ObservedAttempt::new(self.remotes.clone(), remote);
-        let (tls, thread, removal) =
-            (self.tls.clone(), self.heartbeat_thread.clone(), self.removal.clone());
-        let connected = RemoteDispatcherConnection::connect(attempt, tls, thread, removal);
-        Box::pin(async move { Ok(Arc::new(connected.await?) as Arc<dyn Manager>) })
+        let attempts = self.remotes.in_order(&self.own, draw).into_iter().map(connect).collect();
+        Box::pin(async move {
+            let none = || ManagerError::Failed("no remote hosts provided".to_owned());
+            Ok(Arc::new(first_success(attempts).await.ok_or_else(none)??) as Arc<dyn Manager>)
+        })
     }
 
     fn apply_update(&self, update: SessionUpdate) {

@@ -2,10 +2,14 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicBool, Ordering},
+    atomic::{AtomicBool, AtomicU32, Ordering},
 };
 
+use actors_sessions::dispatcher;
 use protocol::id::NodeId;
+
+/// How many registrations in a row must find no such node. A new leader of SwarmKit may be behind for a moment.
+const NOT_FOUND_MAX: u32 = 5;
 
 /// Detects from the errors of managers that this node was removed. Clones share the result.
 ///
@@ -16,13 +20,46 @@ use protocol::id::NodeId;
 pub struct Removal {
     sentence: Arc<str>,
     is_known: Arc<AtomicBool>,
+    not_found: Arc<AtomicU32>,
+    can_join: bool,
 }
 
 impl Removal {
     /// Creates the state of a node that is not known to be removed.
     pub fn new(node_id: &NodeId) -> Self {
         let sentence = format!("node {node_id} was removed from swarm").into();
-        Self { sentence, is_known: Arc::default() }
+        Self { sentence, is_known: Arc::default(), not_found: Arc::default(), can_join: false }
+    }
+
+    /// A node that has an address and a token also counts as removed if its cluster has no record of it.
+    pub fn with_can_join(self, can_join: bool) -> Self {
+        Self { can_join, ..self }
+    }
+
+    /// Whether the cluster has no record of this node, as after the restore of an earlier backup.
+    pub fn is_forgotten(&self) -> bool {
+        self.not_found.load(Ordering::Relaxed) >= NOT_FOUND_MAX
+    }
+
+    pub(super) fn observe_registration(&self) {
+        self.not_found.store(0, Ordering::Relaxed);
+    }
+
+    /// As `observe`, for the error of a session.
+    pub(super) fn observe_session(&self, refusal: &str) -> bool {
+        if !refusal.ends_with(&dispatcher::Error::NodeNotFound.to_string()) {
+            return self.observe(refusal);
+        }
+        let count = self.not_found.fetch_add(1, Ordering::Relaxed) + 1;
+        if count % (10 * NOT_FOUND_MAX) == NOT_FOUND_MAX && !self.can_join {
+            tracing::error!(
+                "the cluster has no record of this node, as after the restore of an earlier backup: restart swarmd \
+                 with --join-addr and --join-token or, if it runs with --idle, run `swarmctl cluster leave` and join \
+                 again. Both stop its tasks"
+            );
+        }
+        self.is_known.fetch_or(self.can_join && self.is_forgotten(), Ordering::Relaxed);
+        self.is_known()
     }
 
     /// Returns whether the text of an error says that this node was removed. That is final, because IDs are
