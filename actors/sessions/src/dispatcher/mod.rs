@@ -58,6 +58,7 @@ use logic::{
     delivery_queue::DeliveryQueue,
     duplicates::Duplicates,
     network_keys::ROTATION_INTERVAL,
+    openings::AssignmentOpenings,
     pending_updates::{NodeUpdate, PendingUpdates},
     registry::{NodeRegistry, Registration},
 };
@@ -98,6 +99,7 @@ pub struct Dispatcher {
     deliveries: DeliveryQueue,
     is_delivery_scheduled: bool,
     duplicates: Duplicates,
+    openings: AssignmentOpenings,
     /// When the network keys are created or rotated next; `None` while they are written.
     network_keys_due: Option<Instant>,
     /// Registrations whose node status is not committed yet.
@@ -201,6 +203,7 @@ impl Dispatcher {
             deliveries: DeliveryQueue::new(now()),
             is_delivery_scheduled: false,
             duplicates: Duplicates::default(),
+            openings: AssignmentOpenings::default(),
             network_keys_due: Some(now() + ROTATION_INTERVAL),
             pending_registrations: Vec::new(),
             writing: WriterState::Idle(now()),
@@ -345,6 +348,9 @@ impl Handler<OpenAssignments> for Dispatcher {
         let OpenAssignments { node, session } = message;
         self.registry.check(&node, &session)?;
         let connection = self.connections.get_mut(&node).ok_or(Error::SessionInvalid)?;
+        if !self.openings.admit(&node, now()) {
+            return Err(Error::TooManyRegistrations(node));
+        }
         let stream = connection.open_assignments(node.clone());
         self.deliver_on_open(node, ctx);
         Ok(stream)

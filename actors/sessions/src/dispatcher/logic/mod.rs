@@ -5,6 +5,7 @@ pub(super) mod delivery_queue;
 pub(super) mod duplicates;
 pub(super) mod network_keys;
 mod node_entry;
+pub(super) mod openings;
 pub(super) mod partition;
 mod payload_users;
 pub(super) mod pending_updates;
