@@ -16,6 +16,7 @@ pub trait Redact {
 macro_rules! redact_fields {
     ($($message:ident: $($field:ident),*;)*) => {$(
         impl Redact for wire::$message {
+            #[allow(deprecated, reason = "old clients still fill such fields")]
             fn redact(&mut self) {
                 $(self.$field.redact();)*
             }
@@ -26,7 +27,7 @@ macro_rules! redact_fields {
 redact_fields! {
     GetClusterResponse: cluster;
     GetConfigResponse: config;
-    GetNetworkResponse: ;
+    GetNetworkResponse: network;
     GetNodeResponse: node;
     GetSecretResponse: secret;
     GetServiceResponse: service;
@@ -34,7 +35,7 @@ redact_fields! {
     GetVolumeResponse: volume;
     ListClustersResponse: clusters;
     ListConfigsResponse: configs;
-    ListNetworksResponse: ;
+    ListNetworksResponse: networks;
     ListNodesResponse: nodes;
     ListSecretsResponse: secrets;
     ListServiceStatusesResponse: ;
@@ -45,12 +46,17 @@ redact_fields! {
     ConfigSpec: data;
     Driver: options;
     ExternalCa: options;
+    IpamOptions: driver;
     Mount: volume_options;
+    Network: spec, driver_state, ipam;
+    NetworkAttachment: network, driver_attachment_opts;
+    NetworkAttachmentConfig: driver_attachment_opts;
+    NetworkSpec: driver_config, ipam;
     Secret: spec;
     SecretSpec: data, driver;
     Service: spec, previous_spec;
-    ServiceSpec: task;
-    Task: spec, log_driver, status;
+    ServiceSpec: task, networks;
+    Task: spec, log_driver, status, networks;
     TaskDefaults: log_driver;
     Volume: spec, publish_status, volume_info;
     VolumeInfo: volume_context;
@@ -118,14 +124,23 @@ impl Redact for wire::TaskStatus {
 }
 
 impl Redact for wire::Node {
+    #[expect(deprecated, reason = "old managers still fill `attachment`")]
     fn redact(&mut self) {
-        self.certificate = None;
+        // The status tells how far a root rotation is.
+        let status = self.certificate.take().and_then(|certificate| certificate.status);
+        self.certificate = status.map(|mut status| {
+            redact_error(&mut status.err);
+            wire::Certificate { status: Some(status), ..Default::default() }
+        });
+        self.attachment.redact();
+        self.attachments.redact();
     }
 }
 
 impl Redact for wire::TaskSpec {
     fn redact(&mut self) {
         self.log_driver.redact();
+        self.networks.redact();
         match &mut self.runtime {
             Some(Runtime::Container(container)) => {
                 container.pull_options = None;
@@ -188,7 +203,8 @@ pub fn redact_changes(message: &mut wire::WatchMessage, role: OperatorRole) {
             Object::Secret(secret) => secret.redact(),
             Object::Task(task) => task.redact(),
             Object::Volume(volume) => volume.redact(),
-            Object::Network(_) | Object::Resource(_) | Object::Extension(_) => {}
+            Object::Network(network) => network.redact(),
+            Object::Resource(_) | Object::Extension(_) => {}
         }
     }
 }
@@ -289,5 +305,32 @@ mod tests {
                 |it: &Event| String::from_utf8_lossy(&it.encode_to_vec()).contains(SECRET);
             assert_eq!(Vec::from_iter(changes.events.iter().map(has_secret)), expected, "{role}");
         }
+    }
+
+    #[test]
+    fn options_of_networks_have_no_values_wherever_they_appear() {
+        let options = BTreeMap::from([("key".to_owned(), "planted".to_owned())]);
+        let driver = Some(wire::Driver { options: options.clone(), ..Default::default() });
+        let ipam = Some(wire::IpamOptions { driver: driver.clone(), ..Default::default() });
+        let spec = Some(wire::NetworkSpec {
+            driver_config: driver.clone(),
+            ipam: ipam.clone(),
+            ..Default::default()
+        });
+        let network =
+            Some(wire::Network { spec, ipam, driver_state: driver, ..Default::default() });
+        let mut response = wire::GetNetworkResponse { network: network.clone() };
+        let attachments = vec![wire::NetworkAttachment {
+            network,
+            driver_attachment_opts: options,
+            ..Default::default()
+        }];
+        let mut task = wire::Task { networks: attachments.clone(), ..Default::default() };
+        let mut node = wire::Node { attachments, ..Default::default() };
+        response.redact();
+        task.redact();
+        node.redact();
+        let shown = format!("{response:?}{task:?}{node:?}");
+        assert!(shown.contains("\"key\"") && !shown.contains("planted"), "{shown}");
     }
 }

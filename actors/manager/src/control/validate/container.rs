@@ -27,6 +27,18 @@ pub(super) fn check_container(container: &wire::ContainerSpec) -> Result<(), Err
             return Err(Error::invalid(format!("ContainerSpec: duplicate mount point: {target}")));
         }
         targets.push(&mount.target);
+        let driver = mount.volume_options.as_ref().and_then(|it| it.driver_config.as_ref());
+        let is_local = driver.is_none_or(|driver| ["", "local"].contains(&&*driver.name));
+        if mount.r#type() == wire::mount::Type::Volume
+            && is_local
+            && mount.source.starts_with(['/', '.', '~'])
+        {
+            return Err(Error::invalid(format!(
+                "ContainerSpec: the source {:?} of a volume is a path: name a volume, or mount an absolute path \
+                 of the node with type=bind",
+                mount.source
+            )));
+        }
     }
     container.healthcheck.as_ref().map_or(Ok(()), check_health)
 }
