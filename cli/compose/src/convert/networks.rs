@@ -178,15 +178,8 @@ fn spec(
     if let Some(encrypted) = options.0.and_then(|options| options.get("encrypted")) {
         scope.warn(encrypted, ENCRYPTION_WARNING);
     }
-    let engines_only = [
-        (ipv6, "on swarmd nodes, the tasks in an overlay get only IPv4 addresses"),
-        (attachable, "on swarmd nodes, `docker run` cannot join an overlay; services can"),
-    ];
-    for (field, text) in engines_only {
-        if let (Some(node), true) = (field.0, field.flag()? && name.eq_ignore_ascii_case("overlay"))
-        {
-            scope.warn(node, text);
-        }
+    if let (Some(node), true) = (ipv6.0, ipv6.flag()? && name.eq_ignore_ascii_case("overlay")) {
+        scope.warn(node, "on swarmd nodes, the tasks in an overlay get only IPv4 addresses");
     }
     if ipv4.read(Node::flag)? == Some(false) {
         scope.ignore(ipv4, "every network has IPv4 addresses");
