@@ -21,6 +21,7 @@ mod payload;
 mod resource;
 mod service;
 mod several;
+mod signals;
 mod stack;
 mod task;
 mod text;

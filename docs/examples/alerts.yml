@@ -16,13 +16,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is locked or has no cluster. Its /readyz says which."
       - alert: SwarmNoLeader
-        expr: max by (job) (swarm_manager_leader) < 1
+        expr: count by (job) (up{job="swarm"} or swarm_manager_leader) unless on (job) swarm_manager_leader == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The cluster has no leader. Start more than half of the managers."
+          summary: "The cluster has no leader. Start and unlock more than half of the managers."
       - alert: SwarmManagerUnreachable
-        expr: swarm_raft_reachable + 1 < swarm_raft_voters and swarm_manager_leader == 1
+        expr: min_over_time(swarm_raft_reachable[2m]) + 1 < swarm_raft_voters and swarm_manager_leader == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -39,6 +39,30 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The raft log on {{ $labels.instance }} is slow. Move it to a faster disk."
+      - alert: SwarmDiskStalled
+        expr: swarm_raft_disk_wait_seconds > 10
+        for: 0m
+        labels: {severity: critical}
+        annotations:
+          summary: "A write of the raft log on {{ $labels.instance }} does not complete. Check its disk."
+      - alert: SwarmDiskFull
+        expr: swarm_disk_full == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The state directory of {{ $labels.instance }} is full or read-only. Free some space."
+      - alert: SwarmDiskNearlyFull
+        expr: swarm_disk_available_bytes / swarm_disk_size_bytes < 0.05
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The state directory of {{ $labels.instance }} has less than 5 % of its disk left."
+      - alert: SwarmAuditLinesLost
+        expr: increase(swarm_audit_lost_lines_total[10m]) > 0
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: "The audit log of {{ $labels.instance }} lacks lines. Check its disk, and look for refused calls."
       - alert: SwarmServiceDown
         expr: >
           max by (job, service) (swarm_service_running_tasks{mode!~".*-job"} == 0

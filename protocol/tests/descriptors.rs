@@ -233,6 +233,7 @@ fn raft_health_and_watch_are_not_forwarded_to_the_leader() {
     let ours = [
         "swarm.v1.Diagnostics",
         "swarm.v1.Images",
+        "swarm.v1.LocalManager",
         "swarm.v1.LocalNode",
         "swarm.v1.Replication",
         "swarm.v1.Summaries",
@@ -247,9 +248,12 @@ fn only_methods_that_read_are_marked_as_read_only() {
     let verbs = ["Get", "List", "Explain", "Plan"];
     let others = [
         "Assignments",
+        "AwaitKeyFiles",
         "Check",
         "CheckNetwork",
+        "DescribeManager",
         "Export",
+        "ExportLocal",
         "History",
         "NodeCertificateStatus",
         "ResolveAddress",

@@ -34,3 +34,51 @@ tests:
         exp_samples:
           - {labels: '{alertname="SwarmServiceDown"}', value: 1}
           - {labels: '{alertname="SwarmServiceRestarting"}', value: 1}
+  # One manager is dead, and the other is locked.
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="swarm",instance="m1"}', values: 0+0x70}
+      - {series: 'up{job="swarm",instance="m2"}', values: 1+0x70}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 65m
+        exp_samples:
+          - {labels: '{alertname="SwarmDaemonDown"}', value: 1}
+          - {labels: '{alertname="SwarmNodeWithoutCluster"}', value: 1}
+          - {labels: '{alertname="SwarmNoLeader"}', value: 1}
+  # A leader with every other problem. It reaches one manager only now and then.
+  - interval: 1m
+    input_series:
+      - {series: 'swarm_manager_leader', values: 1+0x70}
+      - {series: 'swarm_raft_voters', values: 3+0x70}
+      - {series: 'swarm_raft_reachable', values: 2+0x55 1 2 1 2 1 2 1 2 1 2 1 2 1 2}
+      - {series: 'swarm_node_manager', values: 1+0x70}
+      - {series: 'swarm_raft_sync_duration_seconds_bucket{le="1"}', values: 0+9x70}
+      - {series: 'swarm_raft_sync_duration_seconds_bucket{le="+Inf"}', values: 0+9x70}
+      - {series: 'swarm_raft_disk_wait_seconds', values: 60+0x70}
+      - {series: 'swarm_disk_full', values: 1+0x70}
+      - {series: 'swarm_disk_available_bytes', values: 0+0x70}
+      - {series: 'swarm_disk_size_bytes', values: 100+0x70}
+      - {series: 'swarm_audit_lost_lines_total', values: 0+1x70}
+      - {series: 'swarm_service_update_state{service="web",state="paused"}', values: 1+0x70}
+      - {series: 'swarm_node_ready{node="w1"}', values: 0+0x70}
+      - {series: 'swarm_network_used_addresses{network="n"}', values: 250+0x70}
+      - {series: 'swarm_network_addresses{network="n"}', values: 254+0x70}
+      - {series: 'swarm_certificate_expiry_days{certificate="node"}', values: 3+0x70}
+      - {series: 'swarm_metrics_omitted_objects{kind="service"}', values: 1+0x70}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 65m
+        exp_samples:
+          - {labels: '{alertname="SwarmManagerUnreachable"}', value: 1}
+          - {labels: '{alertname="SwarmManagerHangs"}', value: 1}
+          - {labels: '{alertname="SwarmSlowDisk"}', value: 1}
+          - {labels: '{alertname="SwarmDiskStalled"}', value: 1}
+          - {labels: '{alertname="SwarmDiskFull"}', value: 1}
+          - {labels: '{alertname="SwarmDiskNearlyFull"}', value: 1}
+          - {labels: '{alertname="SwarmAuditLinesLost"}', value: 1}
+          - {labels: '{alertname="SwarmUpdatePaused"}', value: 1}
+          - {labels: '{alertname="SwarmNodeDown"}', value: 1}
+          - {labels: '{alertname="SwarmSubnetNearlyFull"}', value: 1}
+          - {labels: '{alertname="SwarmCertificateExpires"}', value: 1}
+          - {labels: '{alertname="SwarmMetricsIncomplete"}', value: 1}

@@ -8,7 +8,9 @@ use std::{
 
 use backup::{BackupWriter, PART_BYTES_MAX, Passphrase};
 use clap::Args;
-use protocol::swarm::{ExportRequest, backups_client::BackupsClient};
+use protocol::swarm::{
+    ExportRequest, backups_client::BackupsClient, local_manager_client::LocalManagerClient,
+};
 use swarm_client::{Error, context::file_beside, error::reason};
 
 use crate::{connection::Connection, text};
@@ -39,9 +41,16 @@ pub(super) async fn run(arguments: BackupArguments, connection: &Connection) -> 
     }
     let file = file_beside(&path).map_err(failed)?;
     let mut writer = BackupWriter::new(file, &passphrase).map_err(failed)?;
-    let mut backups = BackupsClient::new(connection.open().await?.channel)
-        .max_decoding_message_size(PART_BYTES_MAX);
-    let parts = backups.export(ExportRequest {}).await;
+    let channel = connection.open().await?.channel;
+    let mut backups = BackupsClient::new(channel.clone()).max_decoding_message_size(PART_BYTES_MAX);
+    let parts = match backups.export(ExportRequest {}).await {
+        Err(status) if status.code() == tonic::Code::Unavailable => {
+            let mut manager =
+                LocalManagerClient::new(channel).max_decoding_message_size(PART_BYTES_MAX);
+            manager.export_local(ExportRequest {}).await.map_err(|_| status)
+        }
+        parts => parts,
+    };
     let mut parts = parts.map_err(|status| Error::of_call("online backups", status))?.into_inner();
     while let Some(part) = parts.message().await? {
         writer.write(&part).map_err(failed)?;
@@ -56,6 +65,12 @@ pub(super) async fn run(arguments: BackupArguments, connection: &Connection) -> 
     file.persist_noclobber(&path).map_err(|error| failed(error.error))?;
     // A folder that cannot be read cannot be synced.
     folder.into_iter().flatten().try_for_each(|folder| folder.sync_all()).map_err(failed)?;
+    if header.may_be_behind {
+        text::warn(&[
+            "there is no leader: the backup has the data of this manager, which is possibly behind"
+                .to_owned(),
+        ]);
+    }
     text::print_line(format!(
         "{}: {} objects at index {}, verified",
         path.display(),

@@ -2,6 +2,10 @@
 
 use clap::{Args, ValueEnum};
 use protocol::wire::{Cluster, KeyRotation, ListClustersRequest, UpdateClusterRequest};
+use protocol::{
+    address::Address,
+    swarm::{DescribeManagerRequest, local_manager_client::LocalManagerClient},
+};
 use swarm_client::{Client, Error, resolve::only, retry::retry_on_conflict};
 
 use crate::text;
@@ -41,9 +45,16 @@ pub(super) async fn print(client: &mut Client, arguments: JoinTokenArguments) ->
         return text::print_line(token);
     }
     let node_id = client.node_id.clone();
-    let address = client.node(&node_id).await?.manager_status.unwrap_or_default().addr;
+    let mut address = client.node(&node_id).await?.manager_status.unwrap_or_default().addr;
+    if address.parse::<Address>().is_ok_and(|address| address.is_unspecified()) {
+        let mut manager = LocalManagerClient::new(client.channel.clone());
+        let described = manager.describe_manager(DescribeManagerRequest {}).await;
+        address = described.map_or(address, |it| it.into_inner().address);
+    }
     text::print(&text::Page::of_document(format!(
-        "To add a {role} to this cluster, run the following command on its machine:\n\n    \
+        "To add a {role} to this cluster on a machine with the package, run:\n\n    \
+         swarmctl cluster join {address} --token {token}\n\n\
+         On a machine where swarmd does not run yet:\n\n    \
          swarmd --join-addr {address} --join-token {token}\n"
     )))
 }

@@ -4,16 +4,22 @@ use std::io::{self, BufRead, IsTerminal, Read};
 
 use clap::Args;
 use protocol::{
-    swarm::{UnlockManagerRequest, local_node_client::LocalNodeClient},
+    swarm::{
+        AwaitKeyFilesRequest, UnlockManagerRequest, local_manager_client::LocalManagerClient,
+        local_node_client::LocalNodeClient,
+    },
     unlock_key::UnlockKey,
-    wire::{GetUnlockKeyRequest, KeyRotation},
+    wire::{GetUnlockKeyRequest, GetUnlockKeyResponse, KeyRotation},
 };
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use swarm_client::{Client, Error, retry::retry_on_conflict};
-use tonic::Code;
+use tonic::{Code, Status};
 
 use super::join_token::rotated;
-use crate::text;
+use crate::{
+    signals::{CaughtSignal, Signals},
+    text,
+};
 
 const LINE_BYTES_MAX: u64 = 1024;
 
@@ -38,24 +44,63 @@ pub(super) async fn print_key(
         let rotation = KeyRotation { manager_unlock_key: true, ..KeyRotation::default() };
         retry_on_conflict(async || rotated(client, Some(rotation)).await).await?;
     }
-    if !arguments.quiet {
-        return text::print_line(key_line(client).await?);
-    }
+    let answer = match cluster_key(client).await {
+        Err(status) if status.code() == Code::Unavailable && !arguments.rotate => {
+            let mut manager = LocalManagerClient::new(client.channel.clone());
+            let local =
+                manager.get_local_unlock_key(GetUnlockKeyRequest {}).await.map_err(|_| status)?;
+            text::warn(&[
+                "there is no leader: this is the key of this manager, which is possibly behind"
+                    .to_owned(),
+            ]);
+            local.into_inner()
+        }
+        answer => answer.map_err(|status| Error::of_call("unlock keys", status))?,
+    };
     let missing = || Error::Failed("the cluster has no unlock key: turn autolock on".to_owned());
-    text::print_line(key(client).await?.ok_or_else(missing)?.to_string())
+    text::print_line(match arguments.quiet {
+        true => key(&answer)?.ok_or_else(missing)?.to_string(),
+        false => key_line(&answer)?,
+    })?;
+    if arguments.rotate { await_key_files(client, &answer).await } else { Ok(()) }
 }
 
-pub(super) async fn key_line(client: &mut Client) -> Result<String, Error> {
-    Ok(match key(client).await? {
+/// Follows a change of autolock or of its key. The key is printed first, because some managers may need it even
+/// if others fail.
+pub(super) async fn confirm_change(client: &mut Client, prints_key: bool) -> Result<(), Error> {
+    let answer =
+        cluster_key(client).await.map_err(|status| Error::of_call("unlock keys", status))?;
+    if prints_key {
+        text::print_line(key_line(&answer)?)?;
+    }
+    await_key_files(client, &answer).await
+}
+
+async fn await_key_files(client: &Client, key: &GetUnlockKeyResponse) -> Result<(), Error> {
+    let request = AwaitKeyFilesRequest { cluster_version: key.version.unwrap_or_default().index };
+    let found = match LocalManagerClient::new(client.channel.clone()).await_key_files(request).await
+    {
+        Err(status) if status.code() == Code::Unimplemented => return Ok(()),
+        found => found?.into_inner(),
+    };
+    text::warn(&found.warnings);
+    Error::combined(found.failures.into_iter().map(Error::Failed).collect())
+}
+
+async fn cluster_key(client: &mut Client) -> Result<GetUnlockKeyResponse, Status> {
+    Ok(client.authority.get_unlock_key(GetUnlockKeyRequest {}).await?.into_inner())
+}
+
+fn key_line(answer: &GetUnlockKeyResponse) -> Result<String, Error> {
+    Ok(match key(answer)? {
         Some(key) => format!("Managers auto-locked.  Unlock key: {key}"),
         None => "Managers not auto-locked".to_owned(),
     })
 }
 
-async fn key(client: &mut Client) -> Result<Option<UnlockKey>, Error> {
-    let answer = client.authority.get_unlock_key(GetUnlockKeyRequest {}).await;
-    let key =
-        answer.map_err(|status| Error::of_call("unlock keys", status))?.into_inner().unlock_key;
+fn key(
+    GetUnlockKeyResponse { unlock_key: key, .. }: &GetUnlockKeyResponse,
+) -> Result<Option<UnlockKey>, Error> {
     let invalid = |_| Error::Failed(format!("an unlock key has 32 bytes, not {}", key.len()));
     (!key.is_empty()).then(|| key[..].try_into().map(UnlockKey).map_err(invalid)).transpose()
 }
@@ -63,8 +108,11 @@ async fn key(client: &mut Client) -> Result<Option<UnlockKey>, Error> {
 pub(super) async fn unlock(client: Client) -> Result<(), Error> {
     let unreadable =
         |error| Error::Failed(format!("cannot read the key from standard input: {error}"));
-    let request = UnlockManagerRequest { unlock_key: read_hidden_line().map_err(unreadable)? };
-    match LocalNodeClient::new(client.channel).unlock_manager(request).await {
+    let signals = &mut Signals::catch().map_err(unreadable)?;
+    let request =
+        UnlockManagerRequest { unlock_key: read_hidden_line(signals).await.map_err(unreadable)? };
+    let mut node = LocalNodeClient::new(client.channel);
+    match unless_interrupted(signals, node.unlock_manager(request)).await.unwrap_or_else(exit_for) {
         Ok(_) => text::print_line("Manager unlocked"),
         // Only a daemon that has started locked or idle has the service on this socket.
         Err(status) if status.code() == Code::Unimplemented => {
@@ -75,15 +123,39 @@ pub(super) async fn unlock(client: Client) -> Result<(), Error> {
 }
 
 /// A terminal does not show what is typed.
-fn read_hidden_line() -> io::Result<String> {
-    let (input, mut line) = (io::stdin(), String::new());
+async fn read_hidden_line(signals: &mut Signals) -> io::Result<String> {
+    let input = io::stdin();
     let before = input.is_terminal().then(|| tcgetattr(&input)).transpose()?;
     if let Some(mut hidden) = before.clone() {
         hidden.local_modes = (hidden.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
         tcsetattr(&input, OptionalActions::Now, &hidden)?;
         text::report_line("Enter the unlock key:");
     }
-    let read = input.lock().take(LINE_BYTES_MAX).read_line(&mut line);
+    let reading = tokio::task::spawn_blocking(|| {
+        let mut line = String::new();
+        io::stdin().lock().take(LINE_BYTES_MAX).read_line(&mut line).map(|_| line)
+    });
+    let read = unless_interrupted(signals, reading).await;
     before.map(|before| tcsetattr(&input, OptionalActions::Now, &before)).transpose()?;
-    read.map(|_| line)
+    read.unwrap_or_else(exit_for)?
+}
+
+/// Returns the number of a signal that comes before the end of `work`.
+async fn unless_interrupted<T>(
+    signals: &mut Signals,
+    work: impl Future<Output = T>,
+) -> Result<T, i32> {
+    let mut work = Box::pin(work);
+    loop {
+        tokio::select! {
+            biased;
+            done = &mut work => return Ok(done),
+            caught = signals.next() => if let CaughtSignal::Ending(number) = caught { return Err(number) },
+        }
+    }
+}
+
+/// A return from `main` would wait for the thread that reads.
+fn exit_for<T>(signal: i32) -> T {
+    std::process::exit(128 + signal)
 }

@@ -1,10 +1,10 @@
-//! `cluster init`, `join` and `leave`, for a daemon that was started with `--idle`.
+//! `cluster init`, `join`, `reconnect` and `leave`, for a daemon that was started with `--idle`.
 
 use clap::{Args, ValueEnum};
 use protocol::{
     swarm::{
-        InitClusterRequest, JoinClusterRequest, LeaveClusterRequest, NodeAddresses,
-        local_node_client::LocalNodeClient,
+        AddManagerAddressRequest, InitClusterRequest, JoinClusterRequest, LeaveClusterRequest,
+        NodeAddresses, local_node_client::LocalNodeClient,
     },
     wire::{NodeRole, node_spec::Availability},
 };
@@ -136,4 +136,15 @@ pub(super) async fn leave(client: Client, force: bool) -> Result<(), Error> {
         .await
         .map_err(failed)?;
     text::print_line("This node left the cluster.")
+}
+
+pub(super) async fn reconnect(client: Client, address: String) -> Result<(), Error> {
+    let request = AddManagerAddressRequest { address: address.clone() };
+    match LocalNodeClient::new(client.channel).add_manager_address(request).await {
+        Ok(_) => text::print_line(format!("This node now also uses the manager at {address}.")),
+        Err(status) if status.code() == Code::Unimplemented => Err(Error::Failed(format!(
+            "this swarmd takes no address while it runs: restart it with --join-addr {address}"
+        ))),
+        Err(status) => Err(status.into()),
+    }
 }

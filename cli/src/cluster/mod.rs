@@ -59,6 +59,12 @@ pub(crate) enum Command {
     /// Manage operators, who use swarmctl from other machines
     #[command(subcommand, arg_required_else_help = true)]
     Operator(operator::OperatorCommand),
+    /// Tell this node a new address of a manager of its cluster (swarmd --idle)
+    Reconnect {
+        /// Address of the manager
+        #[arg(value_name = "HOST:PORT")]
+        manager: String,
+    },
     /// Start a locked manager with the key on standard input
     Unlock,
     /// Print the unlock key of the managers
@@ -111,6 +117,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         Command::Join(flags) => membership::join(client.await?, flags).await,
         Command::Leave { force } => membership::leave(client.await?, force).await,
         Command::JoinToken(arguments) => join_token::print(&mut client.await?, arguments).await,
+        Command::Reconnect { manager } => membership::reconnect(client.await?, manager).await,
         Command::Unlock => lock::unlock(client.await?).await,
         Command::UnlockKey(arguments) => lock::print_key(&mut client.await?, arguments).await,
         Command::Update(flags) => {
@@ -162,8 +169,9 @@ async fn update(client: &mut Client, name: &str, changes: &ClusterChanges) -> Re
         ended.map_err(|status| Error::of_call("suspected partitions", status))?;
     }
     text::print_line(id)?;
-    if changes.rotation.manager_unlock_key || changes.autolock == Some(true) {
-        text::print_line(lock::key_line(client).await?)?;
+    let rotates = changes.rotation.manager_unlock_key;
+    if rotates || changes.autolock.is_some() {
+        lock::confirm_change(client, rotates || changes.autolock == Some(true)).await?;
     }
     Ok(())
 }

@@ -51,6 +51,7 @@ impl Health {
             Some(update) if update.0 == Severity::Busy => update,
             _ if running < desired && !is_starting => Self(Severity::Warning, "degraded"),
             Some(update) if update.is_problem() => update,
+            _ if service.keeps_restarting => Self(Severity::Warning, "restarting"),
             _ if running < desired => Self(Severity::Busy, "starting"),
             _ => Self(Severity::Good, "healthy"),
         }
@@ -107,6 +108,13 @@ mod tests {
     use protocol::wire::UpdateStatus;
 
     use super::*;
+
+    #[test]
+    fn service_that_runs_between_its_crashes_is_a_problem() {
+        let service =
+            ServiceSummary { desired: 1, running: 1, keeps_restarting: true, ..Default::default() };
+        assert_eq!(Health::of_service(&service), Health(Severity::Warning, "restarting"));
+    }
 
     #[test]
     fn service_is_named_by_what_matters_most() {

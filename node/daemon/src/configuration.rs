@@ -74,7 +74,7 @@ pub struct Configuration {
     #[arg(long)]
     pub data_path_addr: Option<Ipv4Addr>,
     /// Without a cluster, wait for `swarmctl cluster init` or `join`, or for `docker swarm init` or `join`
-    #[arg(long, conflicts_with_all = ["join_addr", "join_token"])]
+    #[arg(long, conflicts_with = "join_token")]
     pub idle: bool,
     /// Join the cluster of the manager at this address [default port: 4242]
     #[arg(long, value_parser = manager_address)]
@@ -82,7 +82,7 @@ pub struct Configuration {
     /// Token that lets this node join
     #[arg(long, value_parser = JoinTokenParser)]
     pub join_token: Option<JoinToken>,
-    /// Force a new raft group with this manager as its only member, keeping its data
+    /// Force a new raft group with this manager as its only member, keeping its data; acts only once
     #[arg(long)]
     pub force_new_cluster: bool,
     /// Raft heartbeat interval in ticks
@@ -144,6 +144,11 @@ pub struct InvalidRaftTiming {
 }
 
 impl Configuration {
+    /// Whether the flags suffice to join a cluster.
+    pub(crate) fn can_join(&self) -> bool {
+        self.join_addr.is_some() && self.join_token.is_some()
+    }
+
     /// Returns the raft timing. Fails if an election could start before the first heartbeat arrives.
     pub fn raft_timing(&self) -> Result<RaftTiming, InvalidRaftTiming> {
         let Self { heartbeat_tick: heartbeat, election_tick: election, raft_tick, .. } = *self;

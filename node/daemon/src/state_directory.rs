@@ -16,11 +16,15 @@ pub(crate) const CERTIFICATES: &str = "certificates";
 pub(crate) const RAFT: &str = "raft";
 /// The raft folder while it is deleted.
 pub(crate) const RAFT_GONE: &str = "raft.gone";
+/// With a number, a folder with a log that was set aside.
+pub(crate) const FORMER_MANAGER: &str = "former-manager.";
 pub(crate) const WORKER: &str = "worker";
 pub const TASKS: &str = "worker/processes";
 pub const CONTAINERS: &str = "worker/containers";
 pub(crate) const NETWORK: &str = "worker/network";
 pub(crate) const SOCKETS: &str = "worker/sockets";
+/// Exists from a start with `--force-new-cluster` until one without it.
+pub(crate) const FORCED: &str = "force-new-cluster.done";
 /// The audit log.
 pub(crate) const AUDIT: &str = "audit.log";
 /// The settings of `cluster init` or `cluster join`.

@@ -12,10 +12,7 @@ use node_os::audit::AuditClient;
 use prost_types::Timestamp;
 use protocol::{docker_api::SocketRole, wire::Version};
 use serde_json::Value;
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    time::timeout,
-};
+use tokio::time::timeout;
 use tower::ServiceExt;
 
 use crate::{
@@ -26,11 +23,15 @@ use crate::{
     filters::{self, Filters},
     json::{self, Json},
     node::{ClusterMember, Config, GrpcCalls, NodeState},
+    quota::{Quota, QuotaPermit},
 };
 
 /// The minor numbers of the API versions that are served.
 pub(crate) const VERSION_MIN: u32 = 24;
 pub(crate) const VERSION_MAX: u32 = 53;
+
+/// The open connections of one socket. Tools that collect logs have one for each container.
+pub(crate) const CONNECTIONS_MAX: usize = 1_024;
 
 /// The size of a body that this API reads itself. Managers accept no larger request.
 pub(crate) const BODY_BYTES_MAX: usize = 4 << 20;
@@ -69,18 +70,37 @@ pub(crate) struct ApiSocket {
     /// The ID of the task that has it.
     pub(crate) task: Option<String>,
     pub(crate) lists: ListLimits,
-    bodies: Semaphore,
-    streams: Arc<Semaphore>,
+    pub(crate) connections: Quota,
+    bodies: Quota,
+    streams: Quota,
 }
 
 impl ApiSocket {
     pub(crate) fn new(api: Arc<Api>, is_viewer: bool) -> Self {
-        let (bodies, streams) = (Semaphore::new(BODIES_MAX), Semaphore::new(STREAMS_MAX).into());
-        Self { api, is_viewer, task: None, lists: ListLimits::default(), bodies, streams }
+        let [connections, bodies, streams] =
+            [CONNECTIONS_MAX, BODIES_MAX, STREAMS_MAX].map(Quota::new);
+        Self {
+            api,
+            is_viewer,
+            task: None,
+            lists: ListLimits::default(),
+            connections,
+            bodies,
+            streams,
+        }
     }
 
-    pub(crate) fn of_task(api: Arc<Api>, task: String, role: SocketRole) -> Self {
-        Self { task: Some(task), ..Self::new(api, role != SocketRole::Full) }
+    /// The socket of a task. All that are made from this one share its totals.
+    pub(crate) fn for_task(&self, task: String, role: SocketRole) -> Self {
+        Self {
+            api: self.api.clone(),
+            is_viewer: role != SocketRole::Full,
+            task: Some(task),
+            lists: self.lists.sibling(),
+            connections: self.connections.sibling(),
+            bodies: self.bodies.sibling(),
+            streams: self.streams.sibling(),
+        }
     }
 }
 
@@ -186,10 +206,10 @@ impl Call {
     }
 
     /// Counts a stream until the permit is dropped.
-    pub(crate) fn begin_stream(&self) -> Result<OwnedSemaphorePermit> {
-        self.socket.streams.clone().try_acquire_owned().map_err(|_| {
+    pub(crate) fn begin_stream(&self) -> Result<QuotaPermit> {
+        self.socket.streams.try_take(1).ok_or_else(|| {
             Error::unavailable(format!(
-                "this socket has {STREAMS_MAX} streams of events and service logs, the limit: end some"
+                "this socket has {STREAMS_MAX} streams of events and service logs, the limit, or all tasks have too many: end some"
             ))
         })
     }
@@ -263,7 +283,7 @@ impl<S: Send + Sync> FromRequest<S> for JsonBody {
 
     async fn from_request(request: Request<Body>, _: &S) -> Result<Self> {
         let socket = origin(request.extensions()).socket;
-        let _turn = socket.bodies.acquire().await;
+        let _turn = socket.bodies.take().await;
         let read = axum::body::to_bytes(request.into_body(), BODY_BYTES_MAX);
         match timeout(BODY_TIMEOUT, read).await.map(|read| read.map_err(axum::Error::into_inner)) {
             Ok(Ok(text)) => Self::parse(&text),

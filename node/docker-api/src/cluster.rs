@@ -5,16 +5,14 @@ use std::{marker::PhantomData, sync::Arc, time::Duration};
 use bytes::Bytes;
 use prost::Message;
 use protocol::wire::{self, ListClustersRequest, list_clusters_request::Filters};
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit},
-    time::timeout,
-};
+use tokio::time::timeout;
 use tonic::{Request, Status, Streaming, client::Grpc};
 use tonic_prost::ProstCodec;
 
 use crate::{
     error::{Error, Result, found},
     node::{ClusterMember, GrpcCalls},
+    quota::{Quota, QuotaPermit},
 };
 
 /// The longest wait for a response. A manager that forwards a call gives up earlier.
@@ -83,7 +81,7 @@ struct EncodedObjects {
 /// The objects of a list. Each is decoded when it is needed.
 pub(crate) struct ObjectList<T> {
     objects: std::vec::IntoIter<Bytes>,
-    _memory: OwnedSemaphorePermit,
+    _memory: QuotaPermit,
     kind: PhantomData<T>,
 }
 
@@ -113,27 +111,30 @@ impl<T: StoredObject> Iterator for ObjectList<T> {
 /// What the lists of one socket may use. Clones share it.
 #[derive(Clone)]
 pub(crate) struct ListLimits {
-    calls: Arc<Semaphore>,
-    bytes: Arc<Semaphore>,
+    calls: Quota,
+    bytes: Quota,
 }
 
 impl Default for ListLimits {
     fn default() -> Self {
-        let [calls, bytes] = [LIST_CALLS_MAX, LIST_BYTES_MAX].map(|it| Semaphore::new(it).into());
-        Self { calls, bytes }
+        Self { calls: Quota::new(LIST_CALLS_MAX), bytes: Quota::new(LIST_BYTES_MAX) }
     }
 }
 
 impl ListLimits {
-    /// Waits until another list may be requested.
-    pub(crate) async fn turn(&self) -> SemaphorePermit<'_> {
-        self.calls.acquire().await.expect("it is never closed")
+    pub(crate) fn sibling(&self) -> Self {
+        Self { calls: self.calls.sibling(), bytes: self.bytes.sibling() }
     }
 
-    /// Counts an answer until the permit is dropped. One that exceeds the limit takes all of it.
-    pub(crate) fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit> {
-        self.bytes.clone().try_acquire_many_owned(bytes.min(LIST_BYTES_MAX) as u32).map_err(|_| {
-            Error::unavailable("the clients of this socket have too many unread lists: try again")
+    /// Waits until another list may be requested.
+    pub(crate) async fn turn(&self) -> QuotaPermit {
+        self.calls.take().await
+    }
+
+    /// Counts an answer until the permit is dropped.
+    pub(crate) fn reserve(&self, bytes: usize) -> Result<QuotaPermit> {
+        self.bytes.try_take(bytes).ok_or_else(|| {
+            Error::unavailable("the clients of this socket, or of all tasks, have too many unread lists: try again")
         })
     }
 }

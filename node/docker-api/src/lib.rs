@@ -13,6 +13,7 @@ mod events;
 mod filters;
 mod json;
 mod node;
+mod quota;
 mod response;
 mod routes;
 mod server;

@@ -18,10 +18,10 @@ use tower::service_fn;
 
 use crate::{
     Config, GrpcCalls, NodeState,
-    call::{Api, ApiSocket, BODY_BYTES_MAX, STREAMS_MAX},
+    call::{Api, ApiSocket, BODY_BYTES_MAX, CONNECTIONS_MAX, STREAMS_MAX},
     engine::{EngineProxy, PING_VALIDITY},
     events::{EventFeed, SwarmEvent},
-    server::{CONNECTIONS_MAX, STALL_TIMEOUT, accept},
+    server::{STALL_TIMEOUT, accept},
 };
 
 struct Rig {

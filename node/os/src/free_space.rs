@@ -34,3 +34,10 @@ pub fn check(folder: &Path) -> io::Result<()> {
     let kinds = [ErrorKind::StorageFull, ErrorKind::QuotaExceeded, ErrorKind::ReadOnlyFilesystem];
     allocated.or_else(|error| if kinds.contains(&error.kind()) { Err(error) } else { Ok(()) })
 }
+
+/// Returns the bytes that every user can still write to the file system of `folder`, and its size.
+pub fn available_and_size(folder: &Path) -> Option<[u64; 2]> {
+    let found = statvfs(folder).ok()?;
+    let bytes = |blocks| (u128::from(blocks) * u128::from(found.fragment_size())) as u64;
+    Some([found.blocks_available(), found.blocks()].map(bytes))
+}

@@ -16,7 +16,7 @@ const PLANTED: &str = "planted-secret";
 
 /// Waits for a line with these fields.
 #[track_caller]
-fn await_line(daemon: &Daemon, fields: &Value) -> Value {
+pub(crate) fn await_line(daemon: &Daemon, fields: &Value) -> Value {
     eventually(&format!("a line with {fields}"), || {
         let text = fs::read_to_string(daemon.state().join("audit.log")).unwrap_or_default();
         let has_fields = |line: &Value| {
@@ -92,7 +92,7 @@ fn audit_log_names_who_changed_what_and_no_disk_has_a_secret() {
     );
     await_line(leader, &json!({ "name": "operator.viewer", "detail": "viewer" }));
     await_line(leader, &json!({ "call": "Control/UpdateCluster", "detail": "manager-token" }));
-    assert!(!contains(&leader.state().join("audit.log"), b"List"), "reads have no line");
+    assert!(!contains(&leader.state().join("audit.log"), b"ListServices"), "reads have no line");
 
     let token = swarm::token(leader, "worker");
     for daemon in [leader, &follower, &worker] {
@@ -102,4 +102,15 @@ fn audit_log_names_who_changed_what_and_no_disk_has_a_secret() {
             assert!(!contains(&disk, secret.as_bytes()), "{secret} on {}", daemon.hostname());
         }
     }
+}
+
+#[test]
+fn reads_of_the_join_tokens_have_a_line() {
+    let mut daemon = Daemon::idle();
+    let docker = daemon.state().with_file_name("docker.sock");
+    daemon.launch_with(&["--listen-docker-api".as_ref(), docker.as_os_str()]);
+    daemon.swarmctl("cluster join-token worker");
+    await_line(&daemon, &json!({ "from": "control-socket", "call": "Control/ListClusters" }));
+    request(&docker, "GET /v1.41/swarm", "").expect("an answer");
+    await_line(&daemon, &json!({ "call": "GET /swarm" }));
 }

@@ -7,8 +7,11 @@ use std::{
 };
 
 use crate::{
+    audit::await_line,
     daemon::{Daemon, Place, ends, error_line, eventually},
     fleet::{await_nodes, processes_on},
+    metrics::value,
+    monitoring::await_text,
     swarm::{Swarm, invitation},
     volumes::await_output,
 };
@@ -170,4 +173,39 @@ fn read_only_disk_is_reported() {
     assert!(line.contains(&daemon.state().display().to_string()), "{line}");
     assert!(line.contains("Read-only file system"), "{line}");
     drop(mounted);
+}
+
+#[test]
+#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
+fn manager_with_a_full_disk_fails_autolock_and_counts_lost_audit_lines() {
+    let (mut swarm, mut full) =
+        (Swarm::of(1), Daemon::at(Place { metrics: true, ..Place::here("m2") }));
+    let _mounted = Mounted::new(&full.state());
+    full.launch_with(&invitation(&swarm.managers[0], "manager"));
+    swarm.managers.push(full);
+    swarm.await_reachable(2);
+    let (leader, full) = (&swarm.managers[0], &swarm.managers[1]);
+    full.swarmctl("cluster unlock-key");
+    await_line(full, &serde_json::json!({ "call": "CA/GetUnlockKey" }));
+    let filler = full.state().join("filler");
+    fill(&filler).expect_err("the disk is full");
+    let error =
+        leader.try_swarmctl("cluster update default --autolock").expect_err("a key is in clear");
+    assert!(
+        error.contains("manager m2 is unchanged") && error.contains("No space left"),
+        "{error}"
+    );
+    eventually("a lost line", || {
+        full.swarmctl("cluster unlock-key");
+        let page = await_text(full, "/metrics", "swarm_disk_full 1");
+        (value(&page, "swarm_audit_lost_lines_total") > Some(2.0)).then_some(()).ok_or(page)
+    });
+    fs::remove_file(&filler).expect("the filler can be removed");
+    eventually("a line with the count", || {
+        let text = fs::read_to_string(full.state().join("audit.log")).expect("it exists");
+        let is_whole =
+            text.lines().all(|line| serde_json::from_str::<serde_json::Value>(line).is_ok());
+        (is_whole && text.contains("\"lost\":")).then_some(()).ok_or(text)
+    });
+    leader.swarmctl("cluster update default --autolock");
 }

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Waits until a manager reports that there is no leader.
-fn await_no_leader(manager: &Daemon) {
+pub(crate) fn await_no_leader(manager: &Daemon) {
     eventually("a manager without a leader", || match manager.try_swarmctl("service ls") {
         Err(said) if said.contains("The swarm does not have a leader") => Ok(()),
         other => Err(format!("{other:?}")),
@@ -72,10 +72,14 @@ fn last_manager_continues_alone_with_all_acknowledged_writes() {
     let before = node_ids(&swarm.managers[0]);
     assert_eq!(before.len(), 3, "the lost ones are gone from the list: {before:?}");
 
-    // Without the flag, it starts as a normal member of the group.
+    // The flag has acted, so it starts as a normal member of the group.
     swarm.managers[0].kill();
     swarm.await_reachable(2);
-    swarm.managers[0].launch();
+    swarm.managers[1].swarmctl("service create --name missed --replicas 0 host true");
+    swarm.managers[0].launch_with(&["--force-new-cluster"]);
+    swarm.managers[0].swarmctl("service inspect missed");
+    assert!(swarm.managers[0].log().contains("To force again, delete "));
+    swarm.managers[0].swarmctl("service rm missed");
     swarm.await_reachable(3);
     assert_eq!(node_ids(&swarm.managers[0]), before);
     write_through_each(&swarm, "again");

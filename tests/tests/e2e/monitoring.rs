@@ -2,10 +2,11 @@
 
 use std::process::Command;
 
+use protocol::swarm::{GetSummaryRequest, summaries_client::SummariesClient};
 use serde_json::Value;
 
 use crate::{
-    daemon::{Daemon, Place, eventually},
+    daemon::{Daemon, Place, connect, eventually},
     metrics::{addresses, ask, value},
     swarm::Swarm,
 };
@@ -15,7 +16,7 @@ fn get(daemon: &Daemon, path: &str) -> String {
 }
 
 #[track_caller]
-fn await_text(daemon: &Daemon, path: &str, text: &str) -> String {
+pub(crate) fn await_text(daemon: &Daemon, path: &str, text: &str) -> String {
     eventually(text, || {
         let page = get(daemon, path);
         if page.contains(text) { Ok(page) } else { Err(page) }
@@ -126,4 +127,39 @@ fn alert_rules_are_valid_and_fire() {
             .expect("it starts");
         assert!(output.status.success(), "{output:?}");
     }
+}
+
+#[test]
+fn every_alert_rule_fires_in_the_tests_of_the_rules() {
+    let tests = include_str!("../../data/alerts-test.yml");
+    let rules = include_str!("../../../docs/examples/alerts.yml").lines();
+    let names = Vec::from_iter(rules.filter_map(|line| line.trim().strip_prefix("- alert: ")));
+    assert!(names.len() > 10);
+    for name in names {
+        assert!(tests.contains(&format!("{{alertname=\"{name}\"}}")), "{name}");
+    }
+}
+
+#[test]
+fn service_keeps_restarting_until_its_spec_changes() {
+    let daemon = Daemon::start();
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let await_restarting = |expected: bool| {
+        eventually("the summary of the service", || {
+            let ask = async {
+                SummariesClient::new(connect(daemon.socket()))
+                    .get_summary(GetSummaryRequest::default())
+                    .await
+            };
+            let services =
+                runtime.block_on(ask).map_err(|it| it.to_string())?.into_inner().services;
+            (services[0].keeps_restarting == expected).then_some(()).ok_or(format!("{services:?}"))
+        });
+    };
+    daemon.swarmctl(
+        "service create --name s --restart-delay 100ms --image host --command sleep --args 0.3",
+    );
+    await_restarting(true);
+    daemon.swarmctl("service update s --args 104701");
+    await_restarting(false);
 }

@@ -1,6 +1,5 @@
 //! `task exec`: runs a command in a task, connected to the standard streams of this process.
 
-mod signals;
 mod terminal;
 
 use std::{
@@ -26,10 +25,8 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, transport::Channel};
 
-use self::{
-    signals::{CaughtSignal, Signals},
-    terminal::RawMode,
-};
+use self::terminal::RawMode;
+use crate::signals::{CaughtSignal, Signals};
 use crate::text;
 
 /// The exit code of a process that SIGPIPE ends.

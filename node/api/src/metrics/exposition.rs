@@ -1,6 +1,6 @@
 //! The page for Prometheus: its metric families and their values.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use actors_manager::monitor::logic::restarts::RestartCounts;
 use actors_runtime::supervision::ActorReport;
@@ -75,6 +75,7 @@ pub(super) struct ManagerMetrics {
     pub(super) counts: Option<Arc<ObjectCounts>>,
     pub(super) clients: ControlClients,
     pub(super) restarts: Arc<RestartCounts>,
+    pub(super) disk_wait: Duration,
 }
 
 /// Returns the page with these metrics.
@@ -84,6 +85,11 @@ pub(super) fn text(moment: &NodeMetrics) -> String {
     if let Some(manager) = &moment.manager {
         if let Some(status) = &manager.status {
             raft(&mut page, status);
+            page.gauges(
+                "swarm_raft_disk_wait_seconds",
+                "How long the current write of the log has taken so far",
+                [gauge(&[], manager.disk_wait.as_secs_f64())],
+            );
         }
         if let Some(counts) = &manager.counts {
             store(&mut page, counts);

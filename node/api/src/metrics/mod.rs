@@ -11,6 +11,7 @@ pub mod latency;
 mod objects;
 mod process;
 mod server;
+mod storage;
 #[cfg(test)]
 mod tests;
 
@@ -39,6 +40,7 @@ pub(crate) use self::counts::Counter;
 pub use self::{
     counts::ObjectCounts,
     server::{Error, NodeHealth, Observable, Server},
+    storage::storage_page,
 };
 use self::{
     exposition::{ManagerMetrics, NodeMetrics},
@@ -108,7 +110,14 @@ impl Manager {
         let (status, sessions, counts) =
             tokio::join!(self.status(), sessions, self.counter.count(&self.store));
         let (clients, restarts) = (self.clients.clone(), self.restarts.load_full());
-        ManagerMetrics { status, sessions: sessions.ok().flatten(), counts, clients, restarts }
+        ManagerMetrics {
+            status,
+            sessions: sessions.ok().flatten(),
+            counts,
+            clients,
+            restarts,
+            disk_wait: self.dispatcher.raft_group().disk_wait(),
+        }
     }
 
     async fn status(&self) -> Option<Status> {
@@ -121,6 +130,9 @@ impl Observable for MetricSources {
     async fn health(&self) -> NodeHealth {
         let Some(manager) = self.manager.load_full() else { return NodeHealth::Ready };
         match timeout(RESPONSE_TIMEOUT, manager.status.send(GetStatus)).await {
+            Ok(_) if manager.dispatcher.raft_group().is_disk_stalled() => {
+                NodeHealth::Stalled("the disk of the raft log is stalled")
+            }
             Ok(Ok(Some(Status { leader: Some(_), .. }))) => NodeHealth::Ready,
             Ok(_) => NodeHealth::NotReady("this manager knows no leader"),
             Err(_) if manager.is_reading_log() => {

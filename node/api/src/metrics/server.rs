@@ -39,6 +39,8 @@ pub enum NodeHealth {
     NotReady(&'static str),
     /// A part of it hangs.
     Unresponsive(&'static str),
+    /// Its disk hangs, which a restart would not mend.
+    Stalled(&'static str),
 }
 
 /// The path of the page.
@@ -137,7 +139,7 @@ async fn answer<T>(request: &Request<T>, sources: &dyn Observable) -> Response<F
         (path @ ("/healthz" | "/readyz"), &Method::GET | &Method::HEAD) => {
             match (path, sources.health().await) {
                 ("/readyz", NodeHealth::NotReady(reason))
-                | (_, NodeHealth::Unresponsive(reason)) => {
+                | (_, NodeHealth::Unresponsive(reason) | NodeHealth::Stalled(reason)) => {
                     (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n"))
                 }
                 (_, NodeHealth::Ready | NodeHealth::NotReady(_)) => {

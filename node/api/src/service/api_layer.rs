@@ -22,7 +22,7 @@ use tower::{Layer, Service, ServiceExt, util::BoxCloneSyncService};
 
 use super::{
     access::{Access, IncomingCall},
-    audit::{CallRecord, code_of, is_audited, local_client},
+    audit::{CallRecord, code_of, is_audited, local_client, reveals_tokens},
     operators::restrict,
     proxy::{Proxy, ProxyOutcome},
     status::not_leader,
@@ -75,7 +75,7 @@ impl ApiState {
             Err(status) => return Ok(status.into_http()),
         };
         let (mut record, mut anonymous) = (None, None);
-        if is_audited(arrival.rpc) {
+        if is_audited(arrival.rpc) || reveals_tokens(&arrival, &request) {
             let view = (self.access.view)();
             let client = arrival
                 .remote_client(&view, &self.access.own)

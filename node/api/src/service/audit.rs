@@ -9,7 +9,7 @@ use prost::Message;
 use protocol::{
     id::Id,
     objects::Kind,
-    operator::Operator,
+    operator::{Operator, OperatorRole},
     rpc::{self, Rpc},
     swarm::{ExecInput, RemoveLocalVolumeRequest, exec_input::Input},
     wire::{
@@ -21,7 +21,11 @@ use tokio::sync::oneshot;
 use tonic::{Code, Status, body::Body};
 use tower::{ServiceExt, service_fn};
 
-use super::{GrpcCalls, access::CONTROL_SOCKET, first_message::FirstMessage};
+use super::{
+    GrpcCalls,
+    access::{CONTROL_SOCKET, IncomingCall},
+    first_message::FirstMessage,
+};
 
 /// Where a request names its object.
 #[derive(Clone, Copy)]
@@ -68,7 +72,10 @@ fn target_field(rpc: &Rpc) -> Option<TargetField> {
         "Control/RemoveNetwork" => Network,
         "LocalVolumes/RemoveLocalVolume" => LocalVolume,
         "Exec/Run" => Exec,
-        "Backups/Export" | "CA/GetUnlockKey" => Nowhere,
+        "Backups/Export"
+        | "CA/GetUnlockKey"
+        | "LocalManager/ExportLocal"
+        | "LocalManager/GetLocalUnlockKey" => Nowhere,
         "Dispatcher/Heartbeat"
         | "Dispatcher/Session"
         | "Dispatcher/UpdateTaskStatus"
@@ -92,6 +99,19 @@ fn call_name(rpc: &Rpc) -> &'static str {
 /// Whether the calls of a method get a line.
 pub(super) fn is_audited(rpc: &Rpc) -> bool {
     target_field(rpc).is_some()
+}
+
+/// Whether a call returns the join tokens to a client of this manager. The Docker API also reads the cluster for
+/// other purposes, and writes a line itself when it passes them on.
+pub(super) fn reveals_tokens<B>(arrival: &IncomingCall, request: &Request<B>) -> bool {
+    let gets_them = || match arrival.operator() {
+        Some(connection) => {
+            connection.known.as_ref().is_some_and(|it| it.operator.role == OperatorRole::Admin)
+        }
+        None if arrival.is_own() => request.extensions().get::<ControlClient>().is_some(),
+        None => !arrival.is_forwarded(),
+    };
+    matches!(call_name(arrival.rpc), "Control/GetCluster" | "Control/ListClusters") && gets_them()
 }
 
 #[derive(Message)]

@@ -3,6 +3,7 @@
 use std::{iter, sync::Arc, time::Duration};
 
 use actors_runtime::environment::Clock;
+use actors_state::store::View;
 use node_transport::identity::Identity;
 use protocol::{
     objects::Kind,
@@ -63,23 +64,38 @@ impl Backups for BackupService {
         &self,
         _: Request<ExportRequest>,
     ) -> Result<Response<Self::ExportStream>, Status> {
+        let view = self.leadership.linearizable_view().await.map_err(not_leader)?;
+        self.stream(view, false).await
+    }
+}
+
+impl BackupService {
+    pub(super) async fn identity(&self) -> Result<Identity, Status> {
+        let read = self.identity.clone();
+        let identity =
+            spawn_blocking(move || read()).await.unwrap_or_else(|error| Err(error.into()));
+        identity.map_err(|error| Status::internal(format!("{error:#}")))
+    }
+
+    pub(super) async fn stream(
+        &self,
+        view: View,
+        may_be_behind: bool,
+    ) -> Result<Response<ResponseStream<BackupPart>>, Status> {
         let permit = self.running.clone().try_acquire_owned().map_err(|_| {
             Status::resource_exhausted(format!(
                 "{BACKUPS_MAX} backups are in progress: try again later"
             ))
         })?;
-        let view = self.leadership.linearizable_view().await.map_err(not_leader)?;
         // After the view: a later certificate still verifies against its root.
-        let read = self.identity.clone();
-        let identity =
-            spawn_blocking(move || read()).await.unwrap_or_else(|error| Err(error.into()));
-        let identity = identity.map_err(|error| Status::internal(format!("{error:#}")))?;
+        let identity = self.identity().await?;
         if view.default_cluster().is_none() {
             return Err(Status::unavailable("the cluster is not created yet: try again"));
         }
         let header = BackupHeader {
             cluster_id: identity.cluster_id().to_string(),
             index: view.index(),
+            may_be_behind,
             created_at: Some(self.clock.now()),
             object_count: Kind::ALL.iter().map(|kind| view.count(*kind) as u64).sum(),
             certificate: identity.chain.pem().into(),

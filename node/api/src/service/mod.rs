@@ -18,11 +18,13 @@ mod first_message;
 mod health;
 mod ingress;
 mod listing;
+mod local_manager;
 mod local_volumes;
 mod log_broker;
 mod membership;
 mod monitor;
 mod networks;
+mod operator_turns;
 mod operators;
 mod partition;
 mod proxy;
@@ -87,6 +89,7 @@ pub use self::{
     exec::ExecService,
     health::Health,
     ingress::IngressService,
+    local_manager::LocalManagerService,
     log_broker::LogBroker,
     membership::Membership,
     monitor::MonitorService,

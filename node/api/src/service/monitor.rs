@@ -9,7 +9,9 @@ use actors_manager::{
         logic::{summary, tasks},
     },
 };
+use actors_runtime::environment::Clock;
 use actors_sessions::exec::ExecBrokerHandle;
+use node_os::clock::SystemClock;
 use protocol::{
     objects::TaskState,
     operator::OperatorRole,
@@ -27,6 +29,7 @@ use super::{
     RaftReader,
     access::operator_role,
     exec,
+    operator_turns::OperatorTurns,
     status::{not_leader, stopping},
 };
 use crate::metrics::Counter;
@@ -47,6 +50,9 @@ pub struct MonitorService {
     counter: Counter,
     scans: Arc<Semaphore>,
     usage_calls: Arc<Semaphore>,
+    table_turns: OperatorTurns,
+    /// Apart from those of tables, because these calls also wait for agents.
+    usage_turns: OperatorTurns,
 }
 
 impl MonitorService {
@@ -54,7 +60,16 @@ impl MonitorService {
     pub fn new(raft: RaftReader, broker: ExecBrokerHandle, restarts: SharedRestarts) -> Self {
         let [scans, usage_calls] =
             [1, USAGE_CALLS_MAX].map(|count| Arc::new(Semaphore::new(count)));
-        Self { raft, broker, restarts, counter: Counter::default(), scans, usage_calls }
+        Self {
+            raft,
+            broker,
+            restarts,
+            counter: Counter::default(),
+            scans,
+            usage_calls,
+            table_turns: Default::default(),
+            usage_turns: Default::default(),
+        }
     }
 
     /// Runs work that reads many tasks on another thread, one at a time.
@@ -85,7 +100,11 @@ impl Summaries for MonitorService {
         let (mut cluster, restarts) = (counts.summary.clone(), self.restarts.load());
         cluster.raft = Some(summary::of_raft(&status));
         cluster.operator_role = role.map_or("", OperatorRole::name).to_owned();
-        cluster.services.iter_mut().for_each(|it| it.restarts = restarts.of_service(&it.id));
+        let now = SystemClock.now();
+        for service in &mut cluster.services {
+            service.restarts = restarts.of_service(&service.id);
+            service.keeps_restarting = restarts.keeps_restarting(&service.id, now);
+        }
         redact(role, cluster.services.iter_mut().map(|service| &mut service.error));
         Ok(Response::new(cluster))
     }
@@ -94,6 +113,7 @@ impl Summaries for MonitorService {
         &self,
         request: Request<ListTaskSummariesRequest>,
     ) -> Result<Response<ListTaskSummariesResponse>, Status> {
+        let _own_turn = self.table_turns.take(request.extensions().get()).await?;
         let (role, request) = (operator_role(request.extensions()), request.into_inner());
         let ListTaskSummariesRequest { service_id, node_ids, limit, .. } = &request;
         let has_one_subject =
@@ -116,6 +136,7 @@ impl Usage for MonitorService {
         &self,
         request: Request<GetUsageRequest>,
     ) -> Result<Response<GetUsageResponse>, Status> {
+        let _own_turn = self.usage_turns.take(request.extensions().get()).await?;
         let (role, request) = (operator_role(request.extensions()), request.into_inner());
         if request.limit > TASKS_MAX {
             return Err(Status::invalid_argument(format!("the limit must be at most {TASKS_MAX}")));

@@ -20,6 +20,9 @@ use super::{
     streams::{ResponseStream, until_shutdown},
 };
 
+/// How much one stream may have in the mailbox of raft, besides one message.
+const UNCONFIRMED_BYTES_MAX: usize = 8 << 20;
+
 /// Passes messages to the raft actor of this process.
 #[derive(Clone)]
 pub struct Raft {
@@ -56,15 +59,20 @@ impl Raft {
     }
 
     /// Passes on the messages of a stream. A reply of raft would wake this thread once more for each message, so it
-    /// waits for one only if the mailbox is full, or the sender may have been removed.
+    /// waits for one only if the mailbox is full, has too many bytes, or the sender may have been removed.
     async fn process_stream(
         self,
         caller: Caller,
         mut requests: Streaming<ProcessRaftMessageRequest>,
     ) -> Result<(), Status> {
+        let mut unconfirmed_bytes = 0;
         while let Some(ProcessRaftMessageRequest { message }) = requests.message().await? {
             let Some(message) = message else { continue };
-            if self.directory.group().status().member(message.from()).is_none() {
+            unconfirmed_bytes += prost::Message::encoded_len(&message);
+            if unconfirmed_bytes > UNCONFIRMED_BYTES_MAX
+                || self.directory.group().status().member(message.from()).is_none()
+            {
+                unconfirmed_bytes = 0;
                 self.process_message(&caller, message).await?;
             } else if self.admit(&caller, &message)?
                 && let Err(TrySendError::Full(back) | TrySendError::Closed(back)) =

@@ -53,7 +53,8 @@ impl AddressAnnouncer {
                     managers = ?self.others(),
                     "no leader, and no other manager answers at a known address: if all managers have \
                      new addresses, restart each with --join-addr and the new address of another one; \
-                     if the others are lost, restart this one with --force-new-cluster, once"
+                     if the others are lost, restart this one with --force-new-cluster. With --idle, as in the \
+                     package, `swarmctl cluster reconnect` and `swarmctl cluster init --force-new-cluster` do the same"
                 );
             }
             sleep(POLL_INTERVAL).await;

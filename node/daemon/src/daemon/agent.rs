@@ -30,7 +30,7 @@ use node_executor::{
 use node_os::{background::supervise, thread::ActorThread};
 use node_transport::{
     identity::{NodeUpdated, Renew, Renewer, RenewerDependencies, UpdateRoots},
-    remote::{DedicatedThread, NodeUpdateHandler, SelectorConfig, WeightedSelector},
+    remote::{DedicatedThread, NodeUpdateHandler, Removal, SelectorConfig, WeightedSelector},
 };
 use protocol::{
     id::NodeId,
@@ -94,6 +94,7 @@ pub(super) async fn start_agent(
             renewer: renewer.clone(),
             node_id: node_id.clone(),
             state: folder,
+            removal: removal.clone(),
             fatal_errors: last_words,
             is_registered,
         };
@@ -285,6 +286,7 @@ struct RenewerNotifier {
     renewer: Address<Renewer>,
     node_id: NodeId,
     state: PathBuf,
+    removal: Removal,
     fatal_errors: mpsc::Sender<anyhow::Error>,
     is_registered: watch::Sender<bool>,
 }
@@ -305,7 +307,11 @@ impl NodeUpdateHandler for RenewerNotifier {
         if let Err(error) = mark(&self.state, &self.node_id) {
             tracing::warn!(%error, "removal of the node was not written to the state directory");
         }
-        self.fatal_errors.try_send(Rejected::Removed(self.node_id.to_string()).into()).ok();
+        let rejected = match self.removal.is_forgotten() && self.removal.is_known() {
+            true => Rejected::Forgotten,
+            false => Rejected::Removed(self.node_id.to_string()),
+        };
+        self.fatal_errors.try_send(rejected.into()).ok();
     }
 
     fn on_duplicate(&self, error: String) {

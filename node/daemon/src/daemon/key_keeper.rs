@@ -12,7 +12,7 @@ use actors_state::{
 use anyhow::{Context, Result, anyhow};
 use node_os::atomic_file::sync_folder;
 use node_transport::identity::{self, DataKey, KeyFile, KeyFileAccess};
-use protocol::wire::GetUnlockKeyResponse;
+use protocol::{swarm::ManagerDescription, wire::GetUnlockKeyResponse};
 use tokio::{sync::watch, task::spawn_blocking, time::sleep};
 
 use super::NodeContext;
@@ -41,6 +41,7 @@ pub(super) struct KeyKeeper {
     /// The keys of the log's cipher.
     data_keys: watch::Sender<Vec<DataKey>>,
     needs_new_private_key: watch::Sender<bool>,
+    description: watch::Sender<ManagerDescription>,
 }
 
 impl NodeContext {
@@ -76,6 +77,7 @@ impl KeyKeeper {
             log,
             data_keys,
             needs_new_private_key: node.needs_new_private_key.clone(),
+            description: node.manager_description.clone(),
         }
     }
 
@@ -122,12 +124,18 @@ impl KeyKeeper {
 
     /// Applies the inputs, and takes one step of a rotation. `has_asked` is for the new private key.
     async fn step(&self, inputs: KeyInputs, has_asked: &mut bool) -> Result<()> {
+        let version = inputs.unlock_key.version.unwrap_or_default().index;
         let follow = move |file: &mut KeyFile| {
             file.follow_unlock_key(&inputs.unlock_key);
             file.follow_request(inputs.request);
             file.follow_peers(inputs.peers.into_iter());
         };
-        let file = self.edit(follow).await?;
+        let file = self.edit(follow).await;
+        self.description.send_modify(|own| match &file {
+            Ok(_) => (own.key_version, own.key_error) = (version, String::new()),
+            Err(error) => own.key_error = format!("{error:#}"),
+        });
+        let file = file?;
         if !std::mem::replace(has_asked, file.needs_new_private_key()) && *has_asked {
             self.needs_new_private_key.send_replace(true);
         }

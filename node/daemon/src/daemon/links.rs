@@ -19,6 +19,7 @@ use node_os::audit::AuditLog;
 use node_transport::{
     identity::{Credentials, Identity, KeyFileAccess},
     join::arguments::trimmed,
+    remote::{ExpectedPeer, PersistentRemotes, dial},
     socket::ControlClients,
 };
 use protocol::{unlock_key::UnlockKey, wire::NodeRole};
@@ -61,6 +62,8 @@ pub(crate) struct RunningNode {
     pub(crate) sources: MetricSources,
     pub(crate) agent: AgentHandle,
     pub(crate) role: watch::Receiver<NodeRole>,
+    pub(super) remotes: PersistentRemotes,
+    pub(super) tls: Arc<rustls::ClientConfig>,
 }
 
 #[derive(Clone)]
@@ -99,6 +102,16 @@ impl ProcessLinks {
     /// Whether the node cannot start without an unlock key.
     pub(crate) fn is_locked(&self) -> bool {
         self.key_access.is_locked(&self.state.path().join(CERTIFICATES))
+    }
+
+    /// Lets the node also use this address, if a manager of its cluster answers there.
+    pub(crate) async fn add_manager_address(&self, address: &str) -> Result<()> {
+        let node =
+            self.running.load_full().context("this node is starting or stopping: try again")?;
+        let reached = dial(address, ExpectedPeer::Manager, node.tls.clone()).await;
+        reached.context("no manager of this node's cluster answers")?;
+        node.remotes.add_address(address);
+        Ok(())
     }
 
     /// Prepares for a node that starts.

@@ -3,6 +3,7 @@
 
 mod address_announcer;
 mod agent;
+mod former_log;
 mod issuer_selector;
 mod key_keeper;
 mod links;
@@ -14,10 +15,12 @@ mod tests;
 mod worker_calls;
 
 use std::{
-    fs, io,
     path::Path,
     pin::Pin,
-    sync::{Arc, atomic::AtomicBool},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -29,7 +32,7 @@ use actors_runtime::{
 };
 use actors_security::bootstrap::InitialSettings;
 use actors_sessions::dispatcher::DispatcherHandle;
-use actors_state::raft::RaftGroup;
+use actors_state::raft::{GetStatus, RaftGroup};
 use anyhow::{Context, Result};
 use arc_swap::ArcSwapOption;
 use node_api::metrics;
@@ -44,7 +47,7 @@ use node_transport::{
     listen_addresses::ListenAddresses,
     remote::{PersistentRemotes, Removal},
 };
-use protocol::wire::NodeRole;
+use protocol::{swarm::ManagerDescription, wire::NodeRole};
 use rand::{
     Rng, SeedableRng,
     rngs::{OsRng, StdRng},
@@ -67,7 +70,7 @@ use self::{
 };
 use crate::{
     configuration::{Configuration, RaftTiming},
-    state_directory::{CERTIFICATES, RAFT, RAFT_GONE, StateDirectory},
+    state_directory::{CERTIFICATES, StateDirectory},
 };
 
 /// How long the parts may take to stop. A disk write can take seconds. If it is interrupted, it was
@@ -120,6 +123,9 @@ struct NodeContext {
     restarts: SharedRestarts,
     /// Whether the next start of a manager forces a new cluster. That start resets it.
     force_new_cluster: AtomicBool,
+    /// Whether the log is that of a member which the raft group has removed.
+    has_former_log: AtomicBool,
+    manager_description: watch::Sender<ManagerDescription>,
     needs_new_private_key: watch::Sender<bool>,
     /// The settings of the cluster, if this node creates one.
     initial_settings: InitialSettings,
@@ -143,7 +149,7 @@ impl Daemon {
     ) -> Result<Self> {
         let (timing, state) = (configuration.raft_timing()?, links.state.clone());
         ListenAddresses::clear(state.path())?;
-        remove_old_raft_state(state.path())?;
+        former_log::finish_deletion(state.path())?;
         removal::prepare(state.path(), configuration)?;
         let environment = environment();
         let folder = state.folder(CERTIFICATES)?;
@@ -165,7 +171,7 @@ impl Daemon {
             credentials.client_config()?,
             context.environment.clock.clone(),
         ));
-        let removal = Removal::new(identity.node_id());
+        let removal = Removal::new(identity.node_id()).with_can_join(configuration.can_join());
         let dispatcher_handle = DispatcherHandle::new(RaftGroup::default());
         let renewal = RenewerDependencies {
             folder,
@@ -194,6 +200,8 @@ impl Daemon {
             sources,
             restarts: SharedRestarts::default(),
             force_new_cluster: configuration.force_new_cluster.into(),
+            has_former_log: false.into(),
+            manager_description: watch::Sender::default(),
             needs_new_private_key: watch::Sender::default(),
             initial_settings,
             state,
@@ -236,6 +244,8 @@ impl Daemon {
             sources: node.sources.clone(),
             agent: agent.clone(),
             role: role.clone(),
+            remotes: node.remotes.clone(),
+            tls: node.credentials.client_config()?,
         })));
         Ok(Self { node, manager, renewer, agent, threads, fatal_errors, role })
     }
@@ -243,6 +253,12 @@ impl Daemon {
     /// Returns the ID and the role of this node.
     pub(crate) fn subject(&self) -> (String, watch::Receiver<NodeRole>) {
         (self.node.sources.node_id.to_string(), self.role.clone())
+    }
+
+    /// Waits until raft has read its log, and returns whether it runs. A worker has none to wait for.
+    pub(crate) async fn has_started_raft(&self) -> bool {
+        let Some(manager) = &self.manager else { return true };
+        matches!(manager.raft.send(GetStatus).await, Ok(Some(_)))
     }
 
     /// Runs the node until `shutdown` resolves or a part fails. Tasks keep running afterwards.
@@ -347,11 +363,15 @@ impl NodeContext {
     async fn start_manager(&self, identity: Identity) -> Result<Option<ManagerRuntime>> {
         let role = identity.subject().role;
         if role == NodeRole::Worker {
-            self.remove_raft_state()?;
+            former_log::delete(self.state.path())?;
             let metrics = self.links.metrics;
             let control_api = self.links.control.as_ref().map(|control| control.path.clone());
             ListenAddresses { metrics, control_api, remote_api: None }.write(self.state.path())?;
             return Ok(None);
+        }
+        if self.has_former_log.load(Ordering::Relaxed) {
+            former_log::set_aside(self.state.path())?;
+            self.has_former_log.store(false, Ordering::Relaxed);
         }
         Box::pin(ManagerRuntime::start(self, identity)).await.map(Some)
     }
@@ -399,24 +419,20 @@ impl NodeContext {
         manager: ManagerRuntime,
         until: impl Future<Output = ManagerExit>,
     ) -> Result<ManagerExit> {
+        let store = manager.store.clone();
         let end = manager.serve(self, until).await?;
+        let role = store.view().node(&self.sources.node_id).map(|node| node.spec.desired_role());
         match end {
             ManagerExit::Shutdown | ManagerExit::Failed(_) => {}
-            ManagerExit::RoleChanged | ManagerExit::Removed => self.remove_raft_state()?,
+            // Its next certificate shows whether it was demoted while it was away.
+            ManagerExit::Removed if role != Some(NodeRole::Worker) => {
+                self.has_former_log.store(true, Ordering::Relaxed)
+            }
+            ManagerExit::RoleChanged | ManagerExit::Removed => {
+                former_log::delete(self.state.path())?
+            }
         }
         Ok(end)
-    }
-
-    /// Deletes the raft state. With it, a removed member would be refused forever.
-    fn remove_raft_state(&self) -> Result<()> {
-        let folder = self.state.path().join(RAFT);
-        if folder.exists() {
-            tracing::info!("node is no longer a manager, removing raft state");
-            // Renamed first: a partly deleted log would count as damaged.
-            let renamed = fs::rename(&folder, self.state.path().join(RAFT_GONE));
-            renamed.context("cannot remove old raft state")?;
-        }
-        remove_old_raft_state(self.state.path())
     }
 }
 
@@ -424,16 +440,6 @@ impl NodeContext {
 fn environment() -> Environment {
     let entropy = Entropy::new(OsRng.r#gen()).with_keys_from(StdRng::from_entropy);
     Environment { clock: Arc::new(SystemClock), entropy }
-}
-
-/// Deletes a raft folder that has been renamed for deletion.
-fn remove_old_raft_state(state: &Path) -> Result<()> {
-    match fs::remove_dir_all(state.join(RAFT_GONE)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(error).context("cannot remove old raft state")
-        }
-        Ok(()) | Err(_) => Ok(()),
-    }
 }
 
 /// Returns an identity from the cluster that this node joins, or that of the first manager of a new cluster.

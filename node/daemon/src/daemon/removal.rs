@@ -37,6 +37,9 @@ pub enum Rejected {
          --join-addr and --join-token to join again"
     )]
     Removed(String),
+    /// The cluster has no record of it, and it has the flags to join again.
+    #[error("the cluster has no record of this node")]
+    Forgotten,
     /// Another machine has the same identity.
     #[error("{0}")]
     Duplicate(String),
@@ -77,9 +80,11 @@ pub(crate) fn prepare(state: &Path, configuration: &Configuration) -> Result<()>
         // The node has joined again, and was killed before it deleted the marker file.
         return Ok(());
     }
-    let joins = configuration.join_addr.is_some() && configuration.join_token.is_some();
-    if !joins && !configuration.idle {
+    if !configuration.can_join() && !configuration.idle {
         return Err(Rejected::Removed(removed).into());
+    }
+    if !is_leaving(state) && state.join(CERTIFICATES).exists() {
+        super::former_log::set_aside(state)?;
     }
     tracing::info!(node_id = removed, "deleting the state of the removed node");
     for folder in [CERTIFICATES, RAFT, RAFT_GONE, WORKER] {

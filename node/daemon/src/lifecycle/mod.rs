@@ -1,6 +1,7 @@
 //! The process of `swarmd`: its node, and the sockets that also answer while that has no cluster. Requests
 //! unlock it, and with `--idle` create, join and leave a cluster.
 
+mod force_once;
 mod probes;
 mod service;
 mod settings;
@@ -9,7 +10,7 @@ mod sockets;
 use std::{fs, future::pending, io, os::unix::fs::OpenOptionsExt, pin::pin, time::Duration};
 
 use actors_manager::tree;
-use actors_runtime::supervision::Tree;
+use actors_runtime::{environment::Clock, supervision::Tree};
 use anyhow::{Context, Result, anyhow, ensure};
 use node_api::service::audited;
 use node_docker_api::NodeState;
@@ -45,7 +46,7 @@ const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the end of the process waits for the audit log.
 const AUDIT_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
-const HAS_CLUSTER: &str = "this node is already part of a cluster: run `swarmctl cluster leave` before it joins another one";
+const HAS_CLUSTER: &str = "this node is already part of a cluster: run `swarmctl cluster leave` before it joins another one, or `swarmctl cluster reconnect` if its managers have moved";
 const WRONG_KEY: &str = "swarm could not be unlocked: invalid key provided; a manager that was off during a \
                          rotation needs the key from before";
 const IS_MANAGER: &str = "You are attempting to leave the swarm on a node that is participating as a \
@@ -58,12 +59,15 @@ pub async fn run(
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<()> {
     let mut links = ProcessLinks::open(configuration)?;
+    let force_new_cluster =
+        force_once::is_due(links.state.path(), configuration.force_new_cluster)?;
+    let flags = Configuration { force_new_cluster, ..configuration.clone() };
     let (sender, requests) = mpsc::channel(1);
-    let probes = probes::start(configuration, &mut links).await?;
     let audit_thread = start_audit_log(configuration, &mut links).await?;
+    let probes = probes::start(configuration, &mut links).await?;
     let local_node = audited(service::local_node(sender, configuration.idle), links.audit.clone());
     let mut sockets = ProcessSockets::open(configuration, &mut links, local_node).await?;
-    let mut node = NodeLifecycle { flags: configuration.clone(), links, requests, left: None };
+    let mut node = NodeLifecycle { flags, links, requests, left: None };
     let mut failure = Ok(());
     let until = async {
         tokio::select! {
@@ -131,7 +135,10 @@ impl NodeLifecycle {
                     continue;
                 }
             };
-            self.flags.force_new_cluster = false;
+            if std::mem::take(&mut self.flags.force_new_cluster) && daemon.has_started_raft().await
+            {
+                force_once::mark_done(self.links.state.path())?;
+            }
             let served = self.serve(&daemon, reply);
             let until = async {
                 tokio::select! {
@@ -148,11 +155,24 @@ impl NodeLifecycle {
         }
     }
 
-    /// Only a node that can wait for its next cluster survives the end of its membership.
-    fn continue_if_removed(&self, error: anyhow::Error) -> Result<()> {
-        match self.flags.idle && matches!(error.downcast_ref(), Some(Rejected::Removed(_))) {
-            true => removal::abandon(self.links.state.path()),
-            false => Err(error),
+    /// Only a node that can wait for its next cluster, or that a restore has dropped, survives the end of its membership.
+    fn continue_if_removed(&mut self, error: anyhow::Error) -> Result<()> {
+        match error.downcast_ref() {
+            Some(Rejected::Removed(_)) if !self.flags.idle => {
+                if let Some(reply) = self.left.take() {
+                    // A locked manager has left, and keeps as little as an idle one.
+                    removal::prepare(
+                        self.links.state.path(),
+                        &Configuration { idle: true, ..self.flags.clone() },
+                    )?;
+                    reply.send(Ok(Default::default())).ok();
+                }
+                Err(error)
+            }
+            Some(Rejected::Removed(_) | Rejected::Forgotten) => {
+                removal::abandon(self.links.state.path())
+            }
+            Some(Rejected::Duplicate(_)) | None => Err(error),
         }
     }
 
@@ -172,8 +192,11 @@ impl NodeLifecycle {
         let state = self.links.state.clone();
         loop {
             removal::prepare(state.path(), &self.flags)?;
-            if self.links.is_locked() {
+            if self.links.is_locked() && !removal::is_leaving(state.path()) {
                 self.wait_for_key().await?;
+            }
+            if removal::is_leaving(state.path()) && self.links.is_locked() {
+                Identity::discard_locked(&state.path().join(CERTIFICATES), &SystemClock.now())?;
             }
             let has_cluster =
                 Identity::may_exist(&state.path().join(CERTIFICATES)) || self.has_files(RAFT);
@@ -200,6 +223,8 @@ impl NodeLifecycle {
                         saved.save(state.path())?;
                     } else if !is_accepted && !removal::is_leaving(state.path()) {
                         removal::abandon(state.path())?;
+                        // Its log has nothing to set aside.
+                        removal::mark_leaving(state.path())?;
                     }
                     reply.send(Err(status)).ok();
                 }
@@ -221,7 +246,7 @@ impl NodeLifecycle {
         .await
     }
 
-    /// Returns when a client has unlocked the node. Nothing else runs until then, so its tasks stay as they are.
+    /// Returns when a client has unlocked the node or told it to leave. Nothing else runs until then, so its tasks stay as they are.
     async fn wait_for_key(&mut self) -> Result<()> {
         let ProcessLinks { state, key_access, node_state, .. } = &self.links;
         self.announce(NodeState::Locked)?;
@@ -240,9 +265,18 @@ impl NodeLifecycle {
                     tracing::warn!("wrong unlock key refused");
                     Status::unauthenticated(WRONG_KEY)
                 }
-                ClusterChange::Init(_) | ClusterChange::Join(_) | ClusterChange::Leave { .. } => {
-                    Status::unavailable(LOCKED)
+                ClusterChange::Leave { force: true } => {
+                    removal::mark_leaving(state.path())?;
+                    node_state.send_replace(NodeState::Changing);
+                    self.left = Some(request.reply);
+                    return Ok(());
                 }
+                ClusterChange::Leave { force: false } => {
+                    Status::unavailable(format!("{LOCKED}, or leave with --force"))
+                }
+                ClusterChange::Init(_)
+                | ClusterChange::Join(_)
+                | ClusterChange::AddManagerAddress(_) => Status::unavailable(LOCKED),
             };
             request.reply.send(Err(refusal)).ok();
         }
@@ -263,6 +297,9 @@ impl NodeLifecycle {
         executor.sockets.send_replace(Default::default());
         executor.attachments.send_replace(Default::default());
         self.announce(NodeState::Idle)?;
+        if self.flags.join_addr.take().is_some() {
+            tracing::warn!("--join-addr ignored, because this idle node has no cluster");
+        }
         tracing::info!("node has no cluster, waiting for init or join");
         if let Some(reply) = self.left.take() {
             reply.send(Ok(Default::default())).ok();
@@ -278,7 +315,9 @@ impl NodeLifecycle {
         let failed = |error: anyhow::Error| Status::unknown(refusal(&error));
         let is_join = matches!(change, ClusterChange::Join(_));
         let (settings, is_forced) = match change {
-            ClusterChange::Leave { .. } | ClusterChange::Unlock(_) => {
+            ClusterChange::Leave { .. }
+            | ClusterChange::Unlock(_)
+            | ClusterChange::AddManagerAddress(_) => {
                 return Err(Status::unavailable("this node is not part of a cluster"));
             }
             ClusterChange::Init(request) => {
@@ -287,7 +326,9 @@ impl NodeLifecycle {
                 (settings, request.force_new_cluster && self.has_files(RAFT))
             }
             ClusterChange::Join(request) => {
-                let (settings, managers, token) = ClusterSettings::of_join(&request, &self.flags)?;
+                let (settings, mut managers, token) =
+                    ClusterSettings::of_join(&request, &self.flags)?;
+                join::prefer_reachable(&mut managers, &SystemClock).await;
                 let mut joined = Err(anyhow!("no address of a manager is given"));
                 for address in managers {
                     let config = JoinConfig {
@@ -351,6 +392,15 @@ impl NodeLifecycle {
                         Status::unavailable(HAS_CLUSTER)
                     }
                     ClusterChange::Unlock(_) => Status::already_exists("swarm is not locked"),
+                    ClusterChange::AddManagerAddress(address) => {
+                        let added = self.links.add_manager_address(address).await;
+                        let added = added.map_err(|error| Status::unavailable(refusal(&error)));
+                        request.reply.send(added.map(|()| Default::default())).ok();
+                        continue;
+                    }
+                    ClusterChange::Leave { .. } if !self.flags.idle => {
+                        Status::unimplemented(service::NOT_IDLE)
+                    }
                     ClusterChange::Leave { force: false } if is_manager => {
                         Status::unavailable(IS_MANAGER)
                     }

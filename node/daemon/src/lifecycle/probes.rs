@@ -5,7 +5,7 @@ use std::{env, future::pending, rc::Rc, time::Duration};
 use actors_manager::tree;
 use actors_runtime::supervision::Tree;
 use anyhow::{Context, Result};
-use node_api::metrics::{NodeHealth, Observable, Server};
+use node_api::metrics::{NodeHealth, Observable, Server, storage_page};
 use node_docker_api::NodeState;
 use node_os::{background::supervise, thread::ActorThread};
 use protocol::wire::NodeRole;
@@ -27,14 +27,17 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 impl Observable for ProcessLinks {
     async fn page(&self) -> String {
         match self.running.load_full().as_deref() {
-            Some(node) => node.sources.page().await,
+            Some(node) => {
+                node.sources.page().await
+                    + &storage_page(self.state.path().to_owned(), &self.audit).await
+            }
             None => String::new(),
         }
     }
 
     async fn health(&self) -> NodeHealth {
         let running = self.running.load_full();
-        let Some(RunningNode { sources, agent, role }) = running.as_deref() else {
+        let Some(RunningNode { sources, agent, role, .. }) = running.as_deref() else {
             return NodeHealth::NotReady(match *self.node_state.borrow() {
                 NodeState::Idle => "this node has no cluster",
                 NodeState::Locked => "this manager is locked",
@@ -43,6 +46,8 @@ impl Observable for ProcessLinks {
         };
         let lacks_manager = *role.borrow() == NodeRole::Manager && sources.manager.load().is_none();
         match (sources.health().await, timeout(AGENT_TIMEOUT, agent.has_session()).await) {
+            // The agent may wait for the same disk.
+            (stalled @ NodeHealth::Stalled(_), _) => stalled,
             (_, Err(_)) => NodeHealth::Unresponsive("the agent does not respond"),
             (NodeHealth::Ready, Ok(false)) => {
                 NodeHealth::NotReady("this node has no session with a leader")
@@ -106,7 +111,9 @@ async fn report_to_systemd(links: ProcessLinks) {
 fn notification(health: NodeHealth) -> Vec<NotifyState<'static>> {
     match health {
         NodeHealth::Ready => vec![NotifyState::Status("ready"), NotifyState::Watchdog],
-        NodeHealth::NotReady(reason) => vec![NotifyState::Status(reason), NotifyState::Watchdog],
+        NodeHealth::NotReady(reason) | NodeHealth::Stalled(reason) => {
+            vec![NotifyState::Status(reason), NotifyState::Watchdog]
+        }
         NodeHealth::Unresponsive(reason) => vec![NotifyState::Status(reason)],
     }
 }
@@ -119,7 +126,12 @@ mod tests {
     fn only_an_unresponsive_node_lets_the_watchdog_expire() {
         let feeds =
             |health| notification(health).iter().any(|it| matches!(it, NotifyState::Watchdog));
-        let states = [NodeHealth::Ready, NodeHealth::NotReady(""), NodeHealth::Unresponsive("")];
-        assert_eq!(states.map(feeds), [true, true, false]);
+        let states = [
+            NodeHealth::Ready,
+            NodeHealth::NotReady(""),
+            NodeHealth::Stalled(""),
+            NodeHealth::Unresponsive(""),
+        ];
+        assert_eq!(states.map(feeds), [true, true, true, false]);
     }
 }

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use node_api::service::GrpcCalls;
-use node_transport::join::arguments::trimmed;
+use node_transport::join::arguments::{manager_address, trimmed};
 use protocol::{
     swarm::{
-        InitClusterRequest, InitClusterResponse, JoinClusterRequest, JoinClusterResponse,
-        LeaveClusterRequest, LeaveClusterResponse, UnlockManagerRequest, UnlockManagerResponse,
+        AddManagerAddressRequest, AddManagerAddressResponse, InitClusterRequest,
+        InitClusterResponse, JoinClusterRequest, JoinClusterResponse, LeaveClusterRequest,
+        LeaveClusterResponse, UnlockManagerRequest, UnlockManagerResponse,
         local_node_server::{LocalNode, LocalNodeServer},
     },
     unlock_key::UnlockKey,
@@ -25,7 +26,7 @@ use tonic::{Request, Response, Status};
 /// How long a client waits. The change continues afterwards.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(180);
 
-const NOT_IDLE: &str = "this swarmd keeps the cluster that it has started with: restart it with --idle to \
+pub(super) const NOT_IDLE: &str = "this swarmd keeps the cluster that it has started with: restart it with --idle to \
                         create, join and leave clusters";
 
 /// The ID and the role of the node.
@@ -38,6 +39,7 @@ pub(super) enum ClusterChange {
     Join(JoinClusterRequest),
     Leave { force: bool },
     Unlock(UnlockKey),
+    AddManagerAddress(String),
 }
 
 pub(super) struct ClusterRequest {
@@ -52,7 +54,7 @@ struct LocalNodeService {
     last: Mutex<Option<oneshot::Receiver<ChangeResult>>>,
 }
 
-/// `accepts_cluster_changes` is the flag `--idle`. Without it, the node can only be unlocked.
+/// `accepts_cluster_changes` is the flag `--idle`. Without it, the node enters no other cluster.
 pub(super) fn local_node(
     requests: mpsc::Sender<ClusterRequest>,
     accepts_cluster_changes: bool,
@@ -66,7 +68,9 @@ pub(super) fn local_node(
 
 impl LocalNodeService {
     async fn change(&self, change: ClusterChange) -> ChangeResult {
-        if !self.accepts_cluster_changes && !matches!(change, ClusterChange::Unlock(_)) {
+        if !self.accepts_cluster_changes
+            && matches!(change, ClusterChange::Init(_) | ClusterChange::Join(_))
+        {
             return Err(Status::unimplemented(NOT_IDLE));
         }
         // A request that waited for its turn could take effect long after its client has given up.
@@ -110,6 +114,16 @@ impl LocalNode for LocalNodeService {
     ) -> Result<Response<LeaveClusterResponse>, Status> {
         self.change(ClusterChange::Leave { force: request.get_ref().force }).await?;
         Ok(Response::new(LeaveClusterResponse {}))
+    }
+
+    async fn add_manager_address(
+        &self,
+        request: Request<AddManagerAddressRequest>,
+    ) -> Result<Response<AddManagerAddressResponse>, Status> {
+        let address =
+            manager_address(&request.get_ref().address).map_err(Status::invalid_argument)?;
+        self.change(ClusterChange::AddManagerAddress(address)).await?;
+        Ok(Response::new(AddManagerAddressResponse {}))
     }
 
     async fn unlock_manager(

@@ -13,7 +13,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use node_os::clock::SystemClock;
 use node_transport::identity::KeyFileAccess;
-use protocol::objects::Object;
+use protocol::{objects::Object, swarm::BackupHeader};
 
 use super::{read_backup, with_log};
 use crate::{
@@ -37,16 +37,16 @@ pub struct InspectOptions {
 /// Prints one line for each object.
 pub async fn inspect(options: InspectOptions) -> Result<()> {
     let InspectOptions { passphrase_file, unlock_key_file, path } = options;
-    let (view, time) = if path.is_dir() {
+    let (view, header) = if path.is_dir() {
         let view = read_directory(&path, unlock_key_file.as_deref()).await;
         (view.with_context(|| format!("cannot inspect {}", path.display()))?, None)
     } else {
         fs::metadata(&path).with_context(|| format!("cannot inspect {}", path.display()))?;
         let passphrase_file = passphrase_file.context("a backup needs --passphrase-file")?;
         let (header, view) = read_backup(&path, &passphrase_file, |_| {}, |index| index)?;
-        (view, header.created_at)
+        (view, Some(header))
     };
-    match print(&view, time) {
+    match print(&view, &header.unwrap_or_default()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         printed => printed.context("cannot write to standard output"),
     }
@@ -93,12 +93,15 @@ fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn print(view: &View, time: Option<prost_types::Timestamp>) -> io::Result<()> {
+fn print(view: &View, header: &BackupHeader) -> io::Result<()> {
     let mut out = BufWriter::new(io::stdout().lock());
     let cluster = view.default_cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default();
     write!(out, "Cluster {} at index {}", cluster.escape_debug(), view.index())?;
-    if let Some(time) = time {
+    if let Some(time) = header.created_at {
         write!(out, ", backed up at {}", prost_types::Timestamp { nanos: 0, ..time })?;
+    }
+    if header.may_be_behind {
+        write!(out, " without a leader, possibly behind")?;
     }
     writeln!(out, "\n\n{:9}  {:25}  NAME", "KIND", "ID")?;
     for object in view.objects() {

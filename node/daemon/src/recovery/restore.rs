@@ -11,7 +11,7 @@ use actors_state::{log::LogIdentity, raft::write_log, store::View};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use node_os::clock::SystemClock;
-use node_transport::identity::RestoredIdentity;
+use node_transport::{identity::RestoredIdentity, listen_addresses};
 use protocol::{
     restore::{RESTORED_NODE_MESSAGE, RETURN_TIMEOUT},
     swarm::BackupHeader,
@@ -22,7 +22,10 @@ use rand::{Rng, rngs::OsRng};
 use super::{read_backup, with_log};
 use crate::{
     configuration::Configuration,
-    state_directory::{CERTIFICATES, LOCK, RAFT, StateDirectory},
+    state_directory::{
+        AUDIT, CERTIFICATES, CLUSTER_VOLUMES, FORCED, FORMER_MANAGER, LOCAL_VOLUMES, LOCK, RAFT,
+        StateDirectory,
+    },
 };
 
 /// How far the restored log begins after the backup. Clients may hold versions of the lost cluster from after
@@ -32,7 +35,7 @@ const INDEX_GAP: u64 = 1_000_000_000;
 /// The flags of `swarmd restore`.
 #[derive(Clone, Debug, Args)]
 pub struct RestoreOptions {
-    /// State directory of the new manager; it must be empty or missing
+    /// State directory of the new manager; it must be missing, empty or without a cluster
     #[arg(short = 'd', long)]
     state_dir: PathBuf,
     /// File with the passphrase of the backup
@@ -46,7 +49,7 @@ pub struct RestoreOptions {
 /// the one in `configuration` only fills the log until then.
 pub async fn restore(options: RestoreOptions, configuration: &Configuration) -> Result<()> {
     let RestoreOptions { state_dir, passphrase_file, file } = options;
-    check_empty(&state_dir, &[])?;
+    check_empty(&state_dir)?;
     let (header, view) = read_backup(&file, &passphrase_file, await_workers, |index| {
         index.saturating_add(INDEX_GAP)
     })?;
@@ -65,7 +68,7 @@ pub async fn restore(options: RestoreOptions, configuration: &Configuration) -> 
     };
     let report = report(&header, &view, &member.node_id, &state_dir);
     let state = StateDirectory::open(&state_dir)?;
-    check_empty(&state_dir, &[LOCK])?;
+    check_empty(&state_dir)?;
     let address = configuration.advertised(configuration.listen_remote_api);
     let written = async {
         // The log comes first: a daemon refuses a log without its key, but would join with a key alone.
@@ -89,13 +92,18 @@ pub async fn restore(options: RestoreOptions, configuration: &Configuration) -> 
     Ok(())
 }
 
-fn check_empty(folder: &Path, own: &[&str]) -> Result<()> {
+/// What a daemon without a cluster leaves behind does not count, and stays.
+fn check_empty(folder: &Path) -> Result<()> {
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries.with_context(|| format!("cannot read {}", folder.display()))?,
     };
-    let is_ignored =
-        |entry: fs::DirEntry| own.iter().chain(&["lost+found"]).any(|it| entry.file_name() == *it);
+    let is_ignored = |entry: fs::DirEntry| {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        [LOCK, FORCED, listen_addresses::FILE, LOCAL_VOLUMES, CLUSTER_VOLUMES, "lost+found"]
+            .contains(&&*name)
+            || [AUDIT, FORMER_MANAGER].iter().any(|prefix| name.starts_with(prefix))
+    };
     ensure!(
         entries.into_iter().all(|entry| entry.is_ok_and(is_ignored)),
         "state directory {} is not empty: choose another one, so that nothing is lost",
@@ -122,7 +130,8 @@ fn report(header: &BackupHeader, view: &View, node_id: &str, state_dir: &Path) -
     let result = format!(
         "Restored {object_count} objects of cluster {} as of {time}, with node {} as its only manager.\n\
          Start swarmd with --state-dir {}. If its address is new, restart each worker with --join-addr within \
-         {} minutes after that, or its tasks are replaced.",
+         {} minutes after that, or its tasks are replaced. With --idle, as in the package, run \
+         `swarmctl cluster reconnect HOST:PORT` there instead.",
         cluster_id.escape_debug(),
         node_id.escape_debug(),
         state_dir.display(),
@@ -133,6 +142,9 @@ fn report(header: &BackupHeader, view: &View, node_id: &str, state_dir: &Path) -
         Warning: tasks that are newer than the backup stop, and nodes that joined after it must join again; after a root rotation since, all must.\n\
         Warning: operators and nodes that were removed after the backup return, and so do its join tokens."
         .to_owned();
+    if header.may_be_behind {
+        warnings += "\nWarning: a manager without a leader wrote this backup, so it may lack the last writes.";
+    }
     if view.default_cluster().is_some_and(|cluster| !cluster.rest.unlock_keys.is_empty()) {
         warnings += "\nWarning: the manager locks itself at its first start, with the unlock key of the backup: \
                      run `swarmctl cluster unlock-key` then.";

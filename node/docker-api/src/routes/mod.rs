@@ -115,7 +115,8 @@ pub(crate) async fn answer(
     // Queries have the build arguments of images. A WebSocket that attaches to a container begins with GET.
     let is_read = [Method::GET, Method::HEAD].contains(request.method())
         && !request.headers().contains_key(UPGRADE);
-    let line = (!is_read).then(|| {
+    let reveals_tokens = request.uri().path() == "/swarm" && !socket.is_viewer;
+    let line = (!is_read || reveals_tokens).then(|| {
         let call = format!("{} {}", request.method(), request.uri().path());
         socket.api.config.audit.begin(AuditClient::clone(&client), &call)
     });

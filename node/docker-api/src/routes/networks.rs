@@ -16,6 +16,7 @@ use protocol::{
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use super::viewer::visible_network;
 use super::{check_is_create, network_users};
 use crate::{
     call::{Call, JsonBody},
@@ -98,13 +99,17 @@ pub(super) async fn list(call: Call) -> Result<Response> {
         None => of_engine(&call, "/networks").await?.into_iter().filter_map(carried).collect(),
     };
     networks.extend(shared.into_iter().filter(|network| matches(network, &filters)));
-    Ok(response::value(StatusCode::OK, &networks.into()))
+    Ok(response::value(
+        StatusCode::OK,
+        &networks.into_iter().map(|it| visible_network(&call, it)).collect(),
+    ))
 }
 
 /// Finds a network of the engine, also a helper.
 pub(super) async fn find_local(call: &Call, name: &str) -> Result<Option<Value>> {
     let target = format!("/networks/{}", escaped(name));
-    Ok(found(call.engine().get_if_present(call.version, &target).await)?.flatten())
+    let network = found(call.engine().get_if_present(call.version, &target).await)?.flatten();
+    Ok(network.map(|it| visible_network(call, it)))
 }
 
 /// Finds the helper of a network of the cluster by the name of that network, or a prefix of its ID.

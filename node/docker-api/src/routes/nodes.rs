@@ -29,7 +29,15 @@ pub(super) async fn list(call: Call) -> Result<Response> {
 }
 
 pub(super) async fn inspect(call: Call) -> Result<Response> {
-    Ok(response::object(call.control().await?.find::<Node>(&call.id).await?))
+    let control = call.control().await?;
+    let mut node = control.find::<Node>(&call.id).await?;
+    // `docker swarm join-token` prints this address.
+    if let Some(status) = node.manager_status.as_mut().filter(|_| node.id == control.member.node_id)
+        && let Some(("0.0.0.0" | "[::]", port)) = status.addr.rsplit_once(':')
+    {
+        status.addr = format!("{}:{port}", (control.member.address)());
+    }
+    Ok(response::object(node))
 }
 
 pub(super) async fn update(call: Call, body: JsonBody) -> Result<()> {

@@ -5,11 +5,14 @@ use http::StatusCode;
 use prost::Message;
 use protocol::{
     swarm::{
-        InitClusterRequest, InitClusterResponse, JoinClusterRequest, LeaveClusterRequest,
-        UnlockManagerRequest,
+        AwaitKeyFilesRequest, AwaitKeyFilesResponse, InitClusterRequest, InitClusterResponse,
+        JoinClusterRequest, LeaveClusterRequest, UnlockManagerRequest,
     },
     unlock_key::UnlockKey,
-    wire::{GetUnlockKeyRequest, GetUnlockKeyResponse, KeyRotation, UpdateClusterRequest},
+    wire::{
+        ClusterSpec, GetUnlockKeyRequest, GetUnlockKeyResponse, KeyRotation, UpdateClusterRequest,
+        UpdateClusterResponse,
+    },
 };
 use serde_json::json;
 
@@ -41,9 +44,30 @@ pub(super) async fn update(call: Call, body: JsonBody) -> Result<()> {
     let control = call.control().await?;
     let cluster = control.cluster().await?;
     let mut spec = cluster.spec;
+    let is_locked = |spec: &Option<ClusterSpec>| {
+        spec.as_ref().and_then(|it| it.encryption_config).is_some_and(|it| it.auto_lock_managers)
+    };
+    let was_locked = is_locked(&spec);
     spec.read(&body.0)?;
+    let changes_key =
+        was_locked != is_locked(&spec) || rotation.is_some_and(|it| it.manager_unlock_key);
     let request = UpdateClusterRequest { cluster_id: cluster.id, cluster_version, spec, rotation };
-    control.write("UpdateCluster", request).await
+    let updated: UpdateClusterResponse = control.call("UpdateCluster", request).await?;
+    let Some(version) = updated.cluster.and_then(|it| it.meta?.version).filter(|_| changes_key)
+    else {
+        return Ok(());
+    };
+    let path = "/swarm.v1.LocalManager/AwaitKeyFiles".to_owned();
+    let AwaitKeyFilesResponse { failures, .. } =
+        unary(&control.calls, path, AwaitKeyFilesRequest { cluster_version: version.index })
+            .await?;
+    if failures.is_empty() {
+        return Ok(());
+    }
+    Err(Error::unavailable(format!(
+        "{}; `docker swarm unlock-key` prints the key",
+        failures.join("; ")
+    )))
 }
 
 async fn change<R: Message + Default + 'static>(
@@ -101,9 +125,14 @@ pub(super) async fn leave(call: Call) -> Result<()> {
 }
 
 pub(super) async fn unlock_key(call: Call) -> Result<Response> {
-    let path = "/docker.swarmkit.v1.CA/GetUnlockKey".to_owned();
-    let answer: GetUnlockKeyResponse =
-        unary(&call.control().await?.calls, path, GetUnlockKeyRequest {}).await?;
+    let calls = call.control().await?.calls;
+    let ask = |path: &str| unary(&calls, path.to_owned(), GetUnlockKeyRequest {});
+    let answer: GetUnlockKeyResponse = match ask("/docker.swarmkit.v1.CA/GetUnlockKey").await {
+        Err(status) if status.code() == tonic::Code::Unavailable && call.socket.task.is_none() => {
+            ask("/swarm.v1.LocalManager/GetLocalUnlockKey").await.map_err(|_| status)?
+        }
+        answer => answer?,
+    };
     let key = answer.unlock_key[..].try_into().map(|key| UnlockKey(key).to_string());
     Ok(response::value(StatusCode::OK, &json!({ "UnlockKey": key.unwrap_or_default() })))
 }

@@ -64,6 +64,15 @@ fn redact_container(container: &mut Value) {
     }
 }
 
+/// Returns a network of the engine as the client of a call may see it.
+pub(super) fn visible_network(call: &Call, mut network: Value) -> Value {
+    if call.socket.is_viewer {
+        clear_values(&mut network, "/Options");
+        clear_values(&mut network, "/IPAM/Options");
+    }
+    network
+}
+
 pub(super) fn redact_volume(volume: &mut Value) {
     clear_values(volume, "/Options");
     clear_values(volume, "/Status");

@@ -23,15 +23,17 @@ use tokio::{
     io::AsyncWrite,
     net::{UnixListener, UnixStream},
     runtime::Handle,
-    sync::{OwnedSemaphorePermit, Semaphore},
     task::JoinSet,
     time::{Sleep, sleep, timeout},
 };
 
-use crate::{call::ApiSocket, engine::FromEngine, error::Error, routes};
-
-/// The open connections of one socket. Tools that collect logs have one for each container.
-pub(crate) const CONNECTIONS_MAX: usize = 1_024;
+use crate::{
+    call::{ApiSocket, CONNECTIONS_MAX},
+    engine::FromEngine,
+    error::Error,
+    quota::{Quota, QuotaPermit},
+    routes,
+};
 
 /// How many further connections get an error at once, and how long each may take to ask. Others are closed.
 const REFUSALS_MAX: usize = 32;
@@ -62,7 +64,7 @@ pub(crate) async fn accept(
             Err(error) => retry_later(&error).await,
         }
     };
-    let [places, refusals] = [CONNECTIONS_MAX, REFUSALS_MAX].map(|it| Arc::new(Semaphore::new(it)));
+    let refusals = Quota::new(REFUSALS_MAX);
     let (socket, mut connections) = (Arc::new(socket), JoinSet::new());
     loop {
         let stream = tokio::select! {
@@ -77,9 +79,9 @@ pub(crate) async fn accept(
                 continue;
             }
         };
-        let place = places.clone().try_acquire_owned().map(|place| (place, Some(socket.clone())));
-        let place = place.or_else(|_| refusals.clone().try_acquire_owned().map(|it| (it, None)));
-        if let Ok((place, socket)) = place {
+        let place = socket.connections.try_take(1).map(|place| (place, Some(socket.clone())));
+        let place = place.or_else(|| refusals.try_take(1).map(|it| (it, None)));
+        if let Some((place, socket)) = place {
             connections.spawn_on(serve(stream, place, socket), &pool);
         }
     }
@@ -93,7 +95,7 @@ async fn retry_later(error: &io::Error) {
 /// Answers the requests of a connection. Without a socket, it refuses the first one.
 async fn serve(
     stream: std::os::unix::net::UnixStream,
-    place: OwnedSemaphorePermit,
+    place: QuotaPermit,
     socket: Option<Arc<ApiSocket>>,
 ) {
     let Ok(stream) = UnixStream::from_std(stream) else { return };
@@ -110,7 +112,9 @@ async fn serve(
             let response = match socket {
                 Some(socket) => routes::answer(socket, client, request.map(Body::new)).await,
                 None => {
-                    let text = format!("this socket has {CONNECTIONS_MAX} connections, the limit");
+                    let text = format!(
+                        "this socket has {CONNECTIONS_MAX} connections, the limit, or all tasks have too many"
+                    );
                     Error::unavailable(text).into_response()
                 }
             };
@@ -139,7 +143,7 @@ struct ClientStream {
     may_stall: Arc<AtomicBool>,
     stalled: Option<Pin<Box<Sleep>>>,
     /// Also counts a connection that has switched to another protocol.
-    _place: OwnedSemaphorePermit,
+    _place: QuotaPermit,
 }
 
 delegate_async_read!([] ClientStream, stream);

@@ -15,9 +15,9 @@ use node_os::background::supervise;
 use protocol::docker_api::SocketRole;
 use tokio::runtime::Handle;
 
-pub(crate) use self::connection::accept;
 #[cfg(test)]
-pub(crate) use self::connection::{CONNECTIONS_MAX, STALL_TIMEOUT};
+pub(crate) use self::connection::STALL_TIMEOUT;
+pub(crate) use self::connection::accept;
 use crate::{
     attachments::detach_unused,
     call::{Api, ApiSocket},
@@ -94,6 +94,7 @@ async fn follow_events(api: &Api, member: &ClusterMember, has_listener: bool) {
 async fn serve_tasks(api: Arc<Api>, pool: Handle) {
     let mut wanted = api.config.executor.sockets.subscribe();
     let mut served = Vec::<(Arc<UnixListener>, AbortHandle)>::new();
+    let all_tasks = ApiSocket::new(api.clone(), true);
     let mut servers = FuturesUnordered::new();
     loop {
         let mut sockets = wanted.borrow_and_update().clone();
@@ -107,7 +108,7 @@ async fn serve_tasks(api: Arc<Api>, pool: Handle) {
             is_wanted
         });
         for (task, TaskSocket { listener, role }) in sockets {
-            let socket = ApiSocket::of_task(api.clone(), task, role);
+            let socket = all_tasks.for_task(task, role);
             let (server, handle) = abortable(accept(listener.clone(), socket, pool.clone()));
             servers.push(server);
             served.push((listener, handle));

@@ -140,6 +140,11 @@ impl AuditLog {
         }
     }
 
+    /// How many lines were not written since the start of the process.
+    pub fn lost_lines(&self) -> u64 {
+        self.lost.load(Ordering::Relaxed)
+    }
+
     /// Resolves when the lines of all calls that have ended are written.
     pub async fn flush(&self) {
         if let Some(writer) = &self.writer {

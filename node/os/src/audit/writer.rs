@@ -12,25 +12,31 @@ use std::{
     time::Duration,
 };
 
-use actix::{Actor, AsyncContext, Context, Handler, Message, fut::wrap_future};
-use actors_runtime::supervised;
+use actix::{Actor, AsyncContext, Context, Handler, Message, SpawnHandle, fut::wrap_future};
+use actors_runtime::{environment::Clock, supervised};
 use nix::unistd::{Uid, User};
 use tokio::time::sleep;
 
-use super::AuditEntry;
-use crate::atomic_file::MODE_PRIVATE;
+use super::{AuditClient, AuditEntry};
+use crate::{atomic_file::MODE_PRIVATE, clock::SystemClock};
 
 /// The size at which the file replaces its predecessor, `.1`: about 150,000 lines.
 const FILE_BYTES_MAX: u64 = 32 << 20;
 /// The pause after a write. The lines that arrive meanwhile are written together, and do not wake the thread.
 const PAUSE: Duration = Duration::from_millis(10);
+/// The delay until the number of lost lines is written after a failure, if no call brings a line sooner.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+
 /// The most lines in one write.
 const LINES_MAX: usize = 1024;
 
 pub(super) struct AuditWriter {
     path: PathBuf,
     bytes_max: u64,
+    /// All lost lines, and how many of them the file mentions.
     lost: Arc<AtomicU64>,
+    reported: u64,
+    retry: Option<SpawnHandle>,
     /// The user of the last line, with its name.
     last_user: Option<(u32, Option<String>)>,
     has_failed: bool,
@@ -54,6 +60,8 @@ impl AuditWriter {
             path,
             bytes_max: FILE_BYTES_MAX,
             lost,
+            reported: 0,
+            retry: None,
             last_user: None,
             has_failed: false,
             waiting: Vec::new(),
@@ -70,8 +78,18 @@ impl AuditWriter {
     /// Writes the waiting entries.
     fn write(&mut self) {
         let mut entries = std::mem::take(&mut self.waiting);
+        let (calls, lost) =
+            (entries.len() as u64, self.lost.load(Ordering::Relaxed) - self.reported);
+        if entries.is_empty() && self.has_failed {
+            entries.push(AuditEntry {
+                time: SystemClock.now().to_string(),
+                client: AuditClient { from: "swarmd".to_owned(), ..Default::default() },
+                call: "Audit/Resume".to_owned(),
+                outcome: "OK".to_owned(),
+                ..Default::default()
+            });
+        }
         let Some(first) = entries.first_mut() else { return };
-        let lost = self.lost.swap(0, Ordering::Relaxed);
         first.lost = (lost > 0).then_some(lost);
         let line = |entry: &mut AuditEntry| {
             entry.user = entry.client.process.and_then(|process| self.user_name(process.uid));
@@ -80,10 +98,14 @@ impl AuditWriter {
         let lines: String = entries.iter_mut().map(line).collect();
         let written = self.append(&lines);
         if let Err(error) = &written {
-            self.lost.fetch_add(lost + entries.len() as u64, Ordering::Relaxed);
-            if !self.has_failed {
-                tracing::error!(path = %self.path.display(), %error, "audit log not written");
+            self.lost.fetch_add(calls, Ordering::Relaxed);
+            // A line whenever the number has doubled.
+            if !self.has_failed || (lost + calls).checked_ilog2() != lost.checked_ilog2() {
+                let lost = lost + calls;
+                tracing::error!(path = %self.path.display(), %error, lost, "audit log not written");
             }
+        } else {
+            self.reported += lost;
         }
         self.has_failed = written.is_err();
     }
@@ -106,11 +128,13 @@ impl AuditWriter {
         } else if length > 0 {
             file.read_exact_at(&mut last, length - 1)?;
         }
-        // A full disk or a power failure may have cut the last line.
+        // A power failure may have cut the last line.
         if last != [b'\n'] {
             file.write_all(b"\n")?;
         }
-        file.write_all(lines.as_bytes())
+        // A full disk takes a part of the lines.
+        let whole = file.metadata()?.len();
+        file.write_all(lines.as_bytes()).inspect_err(|_| drop(file.set_len(whole)))
     }
 }
 
@@ -136,8 +160,14 @@ impl Handler<FlushAudit> for AuditWriter {
     type Result = ();
 
     fn handle(&mut self, _: FlushAudit, ctx: &mut Self::Context) {
-        if !self.waiting.is_empty() {
+        if !self.waiting.is_empty() || self.has_failed {
             self.write();
+            if let Some(earlier) = self.retry.take() {
+                ctx.cancel_future(earlier);
+            }
+            self.retry = self
+                .has_failed
+                .then(|| ctx.run_later(RETRY_DELAY, |_, ctx| ctx.notify(FlushAudit)));
             ctx.wait(wrap_future(sleep(PAUSE)));
         }
     }

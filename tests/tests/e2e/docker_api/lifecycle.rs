@@ -128,7 +128,7 @@ fn locked_manager_is_unlocked_through_the_docker_api() {
     assert_eq!(state(&node), "locked");
     assert!(await_status(&socket, "GET /nodes", 503).contains("needs to be unlocked"));
     let wrong = json!({ "UnlockKey": format!("SWMKEY-1-{}", "A".repeat(43)) });
-    assert_eq!([post("unlock", wrong), post("leave?force=1", json!({}))], [401, 503]);
+    assert_eq!([post("unlock", wrong), post("leave", json!({}))], [401, 503]);
     assert_eq!([post("unlock", key.clone()), post("unlock", key)], [200, 409]);
     assert_eq!(get(&socket, "/swarm")["Spec"]["EncryptionConfig"]["AutoLockManagers"], true);
 }

@@ -15,6 +15,9 @@ use protocol::{
 
 use super::is_lost;
 
+/// A service keeps restarting while one of its instances has had two restarts within this time.
+const RECENT_SECONDS: i64 = 600;
+
 /// The restarts of each service. A clone is cheap.
 #[derive(Clone, Default)]
 pub struct RestartCounts(OrdMap<ServiceId, ServiceRestarts>);
@@ -23,12 +26,22 @@ pub struct RestartCounts(OrdMap<ServiceId, ServiceRestarts>);
 struct ServiceRestarts {
     total: u64,
     instances: OrdMap<Instance, u64>,
+    /// The time of each instance's last restart with the current spec, in seconds since 1970.
+    last_at: OrdMap<Instance, i64>,
+    /// The latest of these times that another restart has followed.
+    repeated_after: Option<i64>,
 }
 
 impl RestartCounts {
     /// The restarts of all tasks of a service.
     pub fn of_service(&self, id: &str) -> u64 {
         self.0.get(&ServiceId::from(id)).map_or(0, |restarts| restarts.total)
+    }
+
+    /// Whether the tasks of a service end again and again, even if they run at the moment.
+    pub fn keeps_restarting(&self, id: &str, now: Timestamp) -> bool {
+        let since = self.0.get(&ServiceId::from(id)).and_then(|restarts| restarts.repeated_after);
+        since.is_some_and(|since| now.seconds - since < RECENT_SECONDS)
     }
 
     /// The restarts in the slot of a task, or on its node.
@@ -46,8 +59,14 @@ impl RestartCounts {
             self.0 = counts.filter(|(id, _)| event.view().service(id).is_some()).collect();
             return;
         };
-        for (id, _) in changes.services.iter().filter(|(_, change)| change.after.is_none()) {
-            self.0.remove(id);
+        for (id, change) in &changes.services {
+            if change.after.is_none() {
+                self.0.remove(id);
+            } else if let Some(restarts) = self.0.get_mut(id)
+                && change.may_have_changed(|service| service.spec.task.clone())
+            {
+                (restarts.last_at, restarts.repeated_after) = Default::default();
+            }
         }
         let is_new = |task: &Task| task.meta.created_at.unwrap_or(since).seconds >= since.seconds;
         for change in changes.tasks.values().filter(|change| change.is_creation_or_removal()) {
@@ -57,6 +76,7 @@ impl RestartCounts {
             let tasks = instance.tasks(view, &service.id);
             if let Some(restarts) = self.0.get_mut(&service.id).filter(|_| tasks.is_empty()) {
                 restarts.instances.remove(&instance);
+                restarts.last_at.remove(&instance);
             }
             let earlier = tasks.into_iter().filter(|it| creation_order(it) < creation_order(task));
             let previous = earlier.max_by_key(|it| creation_order(it));
@@ -66,6 +86,9 @@ impl RestartCounts {
             {
                 let restarts = self.0.entry(service.id.clone()).or_default();
                 restarts.total += 1;
+                let at = task.meta.created_at.unwrap_or(since).seconds;
+                restarts.repeated_after =
+                    restarts.repeated_after.max(restarts.last_at.insert(instance.clone(), at));
                 *restarts.instances.entry(instance).or_default() += 1;
             }
         }

@@ -135,6 +135,7 @@ fn of_service(view: &View, service: &Service, tally: &TaskTally<'_>) -> ServiceS
         waiting: tally.waiting,
         completed: tally.completed,
         restarts: 0,
+        keeps_restarting: false,
         update: service.update_status.clone(),
         outdated: if is_updating { outdated(view, &service.id).count() as u64 } else { 0 },
         error: shortened(error),

@@ -15,7 +15,7 @@ use actors_manager::{
 };
 use actors_runtime::supervision::{Address, Tree};
 use actors_state::{
-    log::{self, Disk as _},
+    log,
     raft::{self, RaftDependencies, RaftGroup, RaftNode},
     store::Store,
 };
@@ -37,16 +37,21 @@ use node_transport::{
     remote::{MemberAddresses, PeerConnections, RaftTransport, RemoteListener, TransportConfig},
     socket::ControlSocket,
 };
-use protocol::wire::NodeRole;
+use protocol::{swarm::ManagerDescription, wire::NodeRole};
 use rand::{Rng, rngs::OsRng};
 use rustls::ClientConfig;
 use tokio::sync::watch;
 use tokio::sync::{mpsc, oneshot};
 
-use self::services::{committed_view, later_view, routes};
+use self::services::{committed_view, later_view};
 use super::{
-    DaemonContext, NodeContext, STOP_TIMEOUT, address_announcer::AddressAnnouncer,
-    key_keeper::KeyKeeper, on_lost, peer_tasks::PeerTasks,
+    DaemonContext, NodeContext, STOP_TIMEOUT,
+    address_announcer::AddressAnnouncer,
+    agent::{address_sources, ip_of},
+    former_log::has_log,
+    key_keeper::KeyKeeper,
+    on_lost,
+    peer_tasks::PeerTasks,
 };
 use crate::{cipher::RotatingCipher, disk::FileDisk, state_directory::RAFT};
 
@@ -66,7 +71,7 @@ pub(super) enum ManagerExit {
 pub(super) struct ManagerRuntime {
     listeners: ManagerListeners,
     pub(super) store: Store,
-    raft: Address<RaftNode>,
+    pub(super) raft: Address<RaftNode>,
     tls: Arc<ClientConfig>,
     directory: MemberAddresses,
     /// Resolves when the raft group has removed this manager.
@@ -190,6 +195,7 @@ impl ManagerRuntime {
             node.restarts.clone(),
         );
         sources.manager.store(Some(Arc::new(source)));
+        let [on_socket, on_port] = self.routes(node, &services, stopped.clone());
         let Self {
             listeners: ManagerListeners { socket, port, connections },
             directory,
@@ -198,7 +204,6 @@ impl ManagerRuntime {
             background,
             ..
         } = self;
-        let [on_socket, on_port] = routes(node, &services, stopped.clone());
         let calls = at_socket.around(on_socket);
         node.publish_manager(calls.clone());
         let tls = credentials.control_config()?;
@@ -258,6 +263,13 @@ async fn bind_listeners(node: &NodeContext) -> Result<(Option<ControlSocket>, Re
         metrics: node.links.metrics,
     };
     addresses.write(state.path())?;
+    let mut address = configuration.advertised(port.address());
+    if let Some((_, port)) =
+        address.rsplit_once(':').filter(|_| ip_of(&address).is_some_and(|ip| ip.is_unspecified()))
+    {
+        address = format!("{}:{port}", address_sources(node)().address());
+    }
+    node.manager_description.send_replace(ManagerDescription { address, ..Default::default() });
     Ok((socket, port))
 }
 
@@ -268,13 +280,6 @@ fn member(identity: &Identity) -> log::LogIdentity {
         node_id: identity.node_id().to_string(),
         cluster_id: identity.cluster_id().to_string(),
     }
-}
-
-/// Whether a folder contains a log. A log whose creation was interrupted by a crash does not count,
-/// because its raft ID is unknown.
-fn has_log(folder: &Path) -> Result<bool> {
-    let names = FileDisk::new(folder).list().context("cannot read raft directory")?;
-    Ok(!log::is_uninitialized(names))
 }
 
 /// Serves the leader, which connects to a joining manager, until `joining` resolves.
@@ -397,6 +402,8 @@ fn on_fatal(context: &DaemonContext, on_removed: mpsc::Sender<()>) -> OnFatal {
 
 #[cfg(test)]
 mod tests {
+    use actors_state::log::Disk as _;
+
     use super::*;
 
     #[tokio::test]

@@ -17,7 +17,10 @@ use node_transport::{
 };
 use protocol::{
     id::NodeId,
-    swarm::{backups_server::BackupsServer, images_server::ImagesServer},
+    swarm::{
+        backups_server::BackupsServer, images_server::ImagesServer,
+        local_manager_server::LocalManagerServer,
+    },
 };
 use tonic::service::Routes;
 
@@ -35,25 +38,39 @@ pub(super) fn later_view() -> (Arc<OnceLock<CommittedView>>, CommittedView) {
     (later.clone(), Arc::new(move || later.get().map(|view| view()).unwrap_or_default()))
 }
 
-/// Returns the services of the control socket and of the remote API, with those that need the files or the
-/// engine of this node.
-pub(super) fn routes(
-    node: &NodeContext,
-    services: &Services,
-    end: service::ShutdownSignal,
-) -> [Routes; 2] {
-    let (access, clock) = (node.links.key_access.clone(), node.context.environment.clock.clone());
-    let (folder, now) = (node.state.path().join(CERTIFICATES), clock.clone());
-    let identity =
-        move || access.identity(&folder, &now.now())?.context("the leader has no node key");
-    let backups = BackupService::new(services.leadership.clone(), Arc::new(identity), clock, end);
-    let backups = BackupsServer::new(backups);
-    let images = ImagesServer::new(ImageService::new(node.configuration.engine_addr.clone()));
-    [services.socket_routes(), services.remote_routes()]
-        .map(|routes| routes.add_service(backups.clone()).add_service(images.clone()))
-}
-
 impl ManagerRuntime {
+    /// Returns the services of the control socket and of the remote API, with those that need the files or the
+    /// engine of this node.
+    pub(super) fn routes(
+        &self,
+        node: &NodeContext,
+        services: &Services,
+        end: service::ShutdownSignal,
+    ) -> [Routes; 2] {
+        let (access, clock) =
+            (node.links.key_access.clone(), node.context.environment.clock.clone());
+        let (folder, now) = (node.state.path().join(CERTIFICATES), clock.clone());
+        let identity =
+            move || access.identity(&folder, &now.now())?.context("this manager has no node key");
+        let backups =
+            BackupService::new(services.leadership.clone(), Arc::new(identity), clock, end);
+        let local = LocalManagerServer::new(service::LocalManagerService {
+            description: node.manager_description.subscribe(),
+            store: self.store.clone(),
+            backups: backups.clone(),
+            directory: self.directory.clone(),
+            tls: self.tls.clone(),
+        });
+        let backups = BackupsServer::new(backups);
+        let images = ImagesServer::new(ImageService::new(node.configuration.engine_addr.clone()));
+        [services.socket_routes(), services.remote_routes()].map(|routes| {
+            routes
+                .add_service(backups.clone())
+                .add_service(images.clone())
+                .add_service(local.clone())
+        })
+    }
+
     /// Returns the layers that check calls and forward them to the leader: for the control socket
     /// and for the remote API.
     pub(super) fn api_layers(

@@ -302,3 +302,18 @@ fn stream_ends_at_a_message_in_another_name_or_of_a_removed_member() {
         }
     });
 }
+
+/// The answer of raft reaches the sender only if the stream has waited for it.
+#[test]
+fn stream_waits_for_raft_after_some_mebibytes() {
+    run(&Answers { receives: Err(MemberRemoved), ..Answers::default() }, async |world| {
+        let member = GroupMember { raft_id: 2, node_id: "n2".into(), address: "n2:1".into() };
+        world.directory.group().set_for_test(1, None, vec![member]);
+        let mut client = ReplicationClient::new(world.called_by(&world.node("n2")).await);
+        for (count, has_waited) in [(2, false), (3, true)] {
+            let request = ProcessRaftMessageRequest { message: Some(snapshot(3 << 20)) };
+            let mut answers = client.send(stream::iter(vec![request; count])).await.unwrap();
+            assert_eq!(answers.get_mut().message().await.is_err(), has_waited);
+        }
+    });
+}

@@ -1,4 +1,4 @@
-//! The signals that `task exec` catches, so that it can pass them on and restore the terminal.
+//! The signals that a command catches, so that it can pass them on and restore the terminal.
 
 use std::{fs, future::poll_fn, io, task::Poll};
 
@@ -6,7 +6,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// A signal that this process has received.
 #[derive(Clone, Copy)]
-pub(super) enum CaughtSignal {
+pub(crate) enum CaughtSignal {
     /// The size of the terminal has changed.
     Resized,
     /// A signal that would end this process, with its number.
@@ -14,10 +14,10 @@ pub(super) enum CaughtSignal {
 }
 
 /// Catches signals for the rest of this process, except those that it ignores, as under `nohup`.
-pub(super) struct Signals(Vec<(Signal, CaughtSignal)>);
+pub(crate) struct Signals(Vec<(Signal, CaughtSignal)>);
 
 impl Signals {
-    pub(super) fn catch() -> io::Result<Self> {
+    pub(crate) fn catch() -> io::Result<Self> {
         let mut signals = vec![(signal(SignalKind::window_change())?, CaughtSignal::Resized)];
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         for kind in [
@@ -33,7 +33,7 @@ impl Signals {
         Ok(Self(signals))
     }
 
-    pub(super) async fn next(&mut self) -> CaughtSignal {
+    pub(crate) async fn next(&mut self) -> CaughtSignal {
         poll_fn(|context| {
             let mut all = self.0.iter_mut();
             let caught =

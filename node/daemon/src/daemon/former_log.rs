@@ -1,0 +1,86 @@
+//! The log of a node that is no longer a member of its raft group. A demotion deletes it. After a forced recovery
+//! elsewhere it may have the only copy of some writes, so it is set aside.
+
+use std::{
+    fs::{self, DirBuilder},
+    io,
+    os::unix::fs::DirBuilderExt,
+    path::Path,
+};
+
+use actors_state::log::{self, Disk as _};
+use anyhow::{Context, Result};
+use node_os::atomic_file::{MODE_PRIVATE, sync_folder, write_durable};
+
+use crate::{
+    disk::FileDisk,
+    state_directory::{CERTIFICATES, FORMER_MANAGER, RAFT, RAFT_GONE},
+};
+
+/// Whether a folder contains a log. A log whose creation was interrupted by a crash does not count,
+/// because its raft ID is unknown.
+pub(super) fn has_log(folder: &Path) -> Result<bool> {
+    let names = FileDisk::new(folder).list().context("cannot read raft directory")?;
+    Ok(!log::is_uninitialized(names))
+}
+
+/// Deletes the raft state. With it, a removed member would be refused forever.
+pub(super) fn delete(state: &Path) -> Result<()> {
+    let folder = state.join(RAFT);
+    if folder.exists() {
+        tracing::info!("node is no longer a manager, removing raft state");
+        // Renamed first: a partly deleted log would count as damaged.
+        fs::rename(&folder, state.join(RAFT_GONE)).context("cannot remove old raft state")?;
+    }
+    finish_deletion(state)
+}
+
+/// Deletes a raft folder that has been renamed for deletion.
+pub(super) fn finish_deletion(state: &Path) -> Result<()> {
+    match fs::remove_dir_all(state.join(RAFT_GONE)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(error).context("cannot remove old raft state")
+        }
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+/// Moves the log, if there is one, into a state directory of its own with a copy of the node's key file.
+pub(super) fn set_aside(state: &Path) -> Result<()> {
+    let raft = state.join(RAFT);
+    if !raft.exists() || !has_log(&raft)? {
+        return Ok(());
+    }
+    // A folder without a log is from an attempt that was interrupted.
+    let mut folders = (1..u32::MAX).map(|number| state.join(format!("{FORMER_MANAGER}{number}")));
+    let folder = folders.find(|folder| !folder.join(RAFT).exists()).expect("one is free");
+    move_into(state, &folder)
+        .with_context(|| format!("cannot move the raft log to {}", folder.display()))?;
+    let folder = folder.display();
+    tracing::warn!(
+        "manager was removed and has seen no demotion, raft log set aside: after a forced recovery it may have writes \
+         that the cluster lacks. `swarmd inspect {folder}` lists its objects; a locked one needs --unlock-key-file. To \
+         continue with it, stop all managers, swap certificates/ and raft/ of this one with those in that folder, start \
+         it with --force-new-cluster, and let the others join with new state directories. It has the secrets of the \
+         cluster: delete it with `rm -r {folder}`"
+    );
+    Ok(())
+}
+
+fn move_into(state: &Path, folder: &Path) -> io::Result<()> {
+    let certificates = folder.join(CERTIFICATES);
+    DirBuilder::new().recursive(true).mode(0o700).create(&certificates)?;
+    for file in fs::read_dir(state.join(CERTIFICATES))? {
+        let file = file?;
+        write_durable(
+            &certificates,
+            &file.file_name().to_string_lossy(),
+            &fs::read(file.path())?,
+            MODE_PRIVATE,
+        )?;
+    }
+    let sync = || [folder, state].into_iter().try_for_each(sync_folder);
+    sync()?;
+    fs::rename(state.join(RAFT), folder.join(RAFT))?;
+    sync()
+}

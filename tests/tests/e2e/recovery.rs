@@ -1,0 +1,161 @@
+//! Recoveries that need no leader, lose nothing, and work as they are printed.
+
+use std::{fs, net::TcpListener, process::Command};
+
+use serde_json::json;
+
+use crate::{
+    autolock::start_locked,
+    backup::swarmd,
+    daemon::{Daemon, Place, binary, eventually},
+    fleet::{await_nodes, lasting},
+    force_new_cluster::await_no_leader,
+    swarm::{self, Swarm, invitation},
+};
+
+#[track_caller]
+fn await_log(daemon: &Daemon, text: &str) {
+    eventually(text, || daemon.log().contains(text).then_some(()).ok_or_else(|| daemon.log()));
+}
+
+/// A daemon without a cluster, as the package starts it.
+fn packaged(place: Place) -> Daemon {
+    let mut daemon = Daemon::at(place);
+    daemon.spawn_with_words(&["--idle"]);
+    await_log(&daemon, "waiting for init or join");
+    daemon
+}
+
+#[test]
+fn managers_that_a_forced_recovery_removes_set_their_locked_logs_aside() {
+    let mut swarm = Swarm::on(["m1", "m2", "m3"].map(lasting).into());
+    let folder = tempfile::tempdir().expect("a folder");
+    let key = folder.path().join("key");
+    swarm.managers[0].swarmctl("cluster update default --autolock");
+    fs::write(&key, swarm.managers[0].swarmctl("cluster unlock-key -q")).expect("a file");
+    let unlock = format!("--unlock-key-file={}", key.display());
+    swarm.managers[0].kill();
+    swarm.await_reachable(2);
+    swarm.managers[1].swarmctl("service create --name newer --replicas 0 host true");
+    swarm.managers[1..].iter_mut().for_each(Daemon::kill);
+    swarm.managers[0].launch_with(&[&unlock, "--force-new-cluster"]);
+    swarm::persist(&swarm.managers[0], "node rm --force m3");
+    for removed in &mut swarm.managers[1..] {
+        removed.spawn_with_words(&[&unlock, "--idle"]);
+        await_log(removed, "raft log set aside");
+        let inspect = format!("inspect {}", removed.state().join("former-manager.1").display());
+        assert!(swarmd(folder.path(), &inspect).is_err_and(|error| error.contains("is locked")));
+        let listing = swarmd(folder.path(), &format!("{inspect} {unlock}")).expect("a listing");
+        assert!(listing.contains(" newer\n"), "{listing}");
+    }
+}
+
+#[test]
+fn manager_without_a_leader_gives_its_key_and_a_backup_and_leaves_while_locked() {
+    let mut swarm = Swarm::of(2);
+    let (other, mut manager) = (swarm.managers.remove(0), swarm.managers.remove(0));
+    manager.swarmctl("service create --name kept --constraint node.hostname==m2 host sleep 104702");
+    manager.await_processes("104702", 1);
+    manager.swarmctl("cluster update default --autolock");
+    let key = manager.swarmctl("cluster unlock-key -q");
+    drop(other);
+    await_no_leader(&manager);
+    assert_eq!(manager.swarmctl("cluster unlock-key -q"), key);
+    let folder = manager.state().with_file_name("");
+    fs::write(folder.join("pass"), "a passphrase").expect("a file");
+    manager.swarmctl(&format!(
+        "cluster backup --passphrase-file {0}/pass {0}/backup",
+        folder.display()
+    ));
+    let listing = swarmd(&folder, "inspect --passphrase-file pass backup").expect("a listing");
+    assert!(listing.contains("possibly behind") && listing.contains(" kept\n"), "{listing}");
+
+    manager.kill();
+    start_locked(&mut manager);
+    assert!(manager.refused("cluster leave").contains("--force"));
+    manager.swarmctl("cluster leave --force");
+    manager.await_processes("104702", 0);
+    manager.wait();
+    swarmd(&folder, "restore -d state --passphrase-file pass backup").expect("no cluster is left");
+    manager.launch();
+    manager.swarmctl("service rm kept");
+}
+
+#[test]
+fn packaged_nodes_follow_a_restore_and_a_newer_worker_joins_again() {
+    let swarm = Swarm::of(1);
+    let (old, known) = (&swarm.managers[0], packaged(Place::here("known")));
+    let printed = old.swarmctl("cluster join-token worker");
+    known.swarmctl(
+        printed.lines().find_map(|line| line.trim().strip_prefix("swarmctl ")).expect("a command"),
+    );
+    let mut restored = packaged(Place::here("m1"));
+    let folder = restored.state().with_file_name("");
+    fs::write(folder.join("pass"), "a passphrase").expect("a file");
+    old.swarmctl(&format!(
+        "cluster backup --passphrase-file {0}/pass {0}/backup",
+        folder.display()
+    ));
+    let mut newer = swarm.worker(Place::here("newer"));
+    drop(swarm);
+
+    restored.kill();
+    swarmd(&folder, "restore -d state --passphrase-file pass backup").expect("it is restored");
+    restored.launch_with(&["--idle"]);
+    let address = swarm::address(&restored);
+    known.swarmctl(&format!("cluster reconnect {address}"));
+    newer.kill();
+    newer.spawn_with_words(&["--idle", "--join-addr", &address]);
+    await_log(&newer, "the cluster has no record of this node");
+    newer.kill();
+    newer.spawn_with_words(&invitation(&restored, "worker"));
+    await_nodes(&restored, &[("known", "READY"), ("m1", "READY"), ("newer", "READY")]);
+}
+
+#[test]
+fn silent_managers_do_not_hide_one_that_answers() {
+    let (swarm, mut worker) = (Swarm::of(1), packaged(Place::here("w1")));
+    let silent = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
+    let mut addresses =
+        Vec::from_iter(silent.iter().map(|it| it.local_addr().expect("bound").to_string()));
+    addresses.push(swarm::address(&swarm.managers[0]));
+    let token = swarm::token(&swarm.managers[0], "worker");
+    worker.swarmctl(&format!("cluster join --token {token} {}", addresses.join(" ")));
+    assert!(!worker.log().contains("root certificate download"), "{}", worker.log());
+    worker.kill();
+    let known = Vec::from_iter(addresses.iter().map(|addr| json!({ "node_id": "", "addr": addr })));
+    fs::write(worker.state().join("state.json"), json!(known).to_string()).expect("a file");
+    fs::remove_file(worker.state().with_file_name("swarmd.log")).expect("it exists");
+    worker.spawn();
+    await_log(&worker, "registered with dispatcher");
+}
+
+#[test]
+fn join_command_has_an_address_and_a_path_is_no_volume() {
+    let mut daemon = Daemon::at(Place { address: "0.0.0.0:0".to_owned(), ..Place::here("m1") });
+    daemon.launch();
+    let printed = daemon.swarmctl("cluster join-token worker");
+    assert!(!printed.contains(" 0.0.0.0"), "{printed}");
+    assert!(
+        daemon
+            .refused("service create --mount source=/srv,target=/data redis")
+            .contains("type=bind")
+    );
+}
+
+#[test]
+fn interrupted_unlock_prompt_turns_echo_on_again() {
+    const TERMINAL: &str = "
+import os, pty, signal, subprocess, sys, termios
+outer, inner = pty.openpty()
+child = subprocess.Popen(sys.argv[1:], stdin=inner, stderr=inner)
+os.read(outer, 1)
+assert not termios.tcgetattr(inner)[3] & termios.ECHO
+child.send_signal(signal.SIGTERM)
+child.wait()
+assert termios.tcgetattr(inner)[3] & termios.ECHO
+";
+    let (daemon, mut python) = (Daemon::start(), Command::new("python3"));
+    python.args(["-c", TERMINAL]).arg(binary("swarmctl")).args(["cluster", "unlock"]);
+    assert!(python.env("SWARM_SOCKET", daemon.socket()).status().expect("it starts").success());
+}
