@@ -83,7 +83,8 @@ fn certificate_is_rejected_once_the_leader_has_applied_the_demotion() {
         let (leader, follower) = (world.leader().await, world.followers().await[0]);
         let identity = world.cluster.member(follower).borrow().identity().expect("it has one");
         let id = identity.subject.node_id.clone();
-        world.slow_disk(leader, SECOND);
+        // This write waits for four syncs, which together must not count as a stalled disk.
+        world.slow_disk(leader, SECOND / 2);
         let demoted = id.clone();
         let written = world.store(leader).transact(move |tx: &mut Transaction| {
             let node = tx.node(&demoted).expect("it exists").as_ref().clone();
