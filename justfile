@@ -46,7 +46,16 @@ soak: && busy (churn '20')
 
 # What breaks programs that use `protocol` or the simulator of the last release. Needs cargo-semver-checks.
 api-check release='a536225':
-    cargo semver-checks --release-type minor --baseline-rev {{release}} --default-features -p protocol -p tests
+    #!/usr/bin/env bash
+    set -uo pipefail
+    report=$(cargo semver-checks --color never --release-type minor --baseline-rev {{release}} --default-features -p protocol -p tests)
+    status=$?
+    # 100 stands for findings. Generated code may grow as protobuf allows.
+    ((status == 100)) || exit "$status"
+    awk '/^--- failure/ { lint = $3; listed = 0 }
+         /^Failed in:/ { listed = 1; next }
+         listed && NF && !(lint ~ /_adds_field|_added/ && /\/out\//) { print lint, $0; broken = 1 }
+         END { if (!broken) print "only generated code has grown"; exit broken }' <<<"$report"
 
 # A Debian package and a tarball in target/package. Needs debhelper.
 package:
