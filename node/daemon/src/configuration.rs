@@ -10,10 +10,9 @@ use std::{
 
 use actors_state::raft;
 use clap::{Parser, ValueEnum};
-use node_executor::{
-    csi::CsiPlugin,
-    executor::{ExecutorKind, docker::EngineAddress},
-};
+use node_containers::EngineAddress;
+use node_csi::CsiPlugin;
+use node_executor::ExecutorKind;
 use node_transport::join::arguments::{DEFAULT_PORT, JoinTokenParser, manager_address, trimmed};
 use protocol::{
     address::{Address, InvalidAddress},

@@ -7,3 +7,4 @@ pub mod disk;
 pub mod lifecycle;
 pub mod recovery;
 pub mod state_directory;
+pub mod task_database;

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use node_executor::shim::Stat;
+use node_shim::Stat;
 
 /// Folders of the state directory.
 pub(crate) const CERTIFICATES: &str = "certificates";

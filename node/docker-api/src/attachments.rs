@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use node_executor::executor::docker::{AttachedNetwork, AttachmentState};
+use node_containers::{AttachedNetwork, AttachmentState};
 use protocol::wire::{
     AttachNetworkRequest, AttachNetworkResponse, DetachNetworkRequest, NetworkAttachmentConfig,
 };

@@ -10,7 +10,7 @@ use http::{
 };
 use hyper::{client::conn::http1, upgrade};
 use hyper_util::rt::TokioIo;
-use node_executor::executor::docker::EngineAddress;
+use node_containers::EngineAddress;
 use node_os::error_chain::root_cause;
 use serde_json::Value;
 use tokio::{

@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, sync::Arc};
 
-use node_executor::executor::docker::{ApiChannels, EngineAddress};
+use node_containers::{ApiChannels, EngineAddress};
 use node_os::audit::AuditLog;
 use protocol::wire::{NodeTlsInfo, Peer};
 use tokio::sync::watch;

@@ -2,7 +2,8 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use node_executor::executor::{docker::EngineAddress, raise_open_files};
+use node_containers::EngineAddress;
+use node_processes::raise_open_files;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::{

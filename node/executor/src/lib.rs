@@ -1,7 +1,177 @@
-//! Runs tasks as processes or containers, with their volumes and published ports.
+//! Runs the tasks of this node: as processes of the machine, or as containers of a Docker engine.
 
-pub mod csi;
-pub mod executor;
-pub mod ingress;
-pub mod shim;
-pub mod task_database;
+mod cluster_volumes;
+mod description;
+#[cfg(test)]
+mod tests;
+mod usage;
+mod volumes;
+
+use std::{collections::BTreeSet, rc::Rc};
+
+use actors_agent::{
+    agent::traits::{
+        Controller, Executor, ExecutorError, MeteredTask, NetworkChannels, NodeStorage, Payloads,
+        UsageFuture,
+    },
+    published_ports::{callers::RelayCallers, table::RouteTable},
+};
+use futures_util::future::{LocalBoxFuture, join, join_all};
+use network::NodeNetwork;
+use protocol::{
+    id::TaskId,
+    image::is_host,
+    wire::{self, task_spec::Runtime},
+};
+use tokio::sync::watch;
+
+use self::docker::EngineObstacle;
+
+pub use cluster_volumes::ClusterVolumes;
+pub use node_containers::{self as docker, ExecutorKind};
+pub use node_processes as process;
+pub use process::{Config, ProcessExecutor, raise_open_files};
+pub use volumes::NodeVolumes;
+
+/// Passes each task to the executor that can run it.
+pub struct NodeExecutor {
+    kind: ExecutorKind,
+    processes: Box<dyn Executor>,
+    containers: Box<dyn Executor>,
+    volumes: Option<Rc<NodeVolumes>>,
+    /// The container network, and what keeps the containers of the engine from it.
+    network: Option<(NodeNetwork, EngineObstacle)>,
+}
+
+impl NodeExecutor {
+    /// Creates an executor from the one for processes and the one for containers.
+    pub fn new(kind: ExecutorKind, processes: impl Executor, containers: impl Executor) -> Self {
+        Self {
+            kind,
+            processes: Box::new(processes),
+            containers: Box::new(containers),
+            volumes: None,
+            network: None,
+        }
+    }
+
+    /// Adds the volumes of the node.
+    pub fn with_volumes(self, volumes: NodeVolumes) -> Self {
+        Self { volumes: Some(Rc::new(volumes)), ..self }
+    }
+
+    /// Adds the container network of the node. It forwards published ports even without an engine.
+    pub fn with_network(self, network: NodeNetwork, engine: EngineObstacle) -> Self {
+        Self { network: Some((network, engine)), ..self }
+    }
+
+    /// Describes the machine with the labels of its data path.
+    fn describe_network(
+        &self,
+    ) -> LocalBoxFuture<'static, Result<wire::NodeDescription, ExecutorError>> {
+        let (kind, machine) = (self.kind, self.describe_machine());
+        let Some((network, obstacle)) = self.network.clone() else { return machine };
+        Box::pin(async move {
+            let mut machine = machine.await?;
+            let labels = &mut machine.engine.get_or_insert_default().labels;
+            let obstacle = match kind {
+                ExecutorKind::Process => None,
+                ExecutorKind::Auto | ExecutorKind::Docker => obstacle.get().await,
+            };
+            labels.extend(network.describe(obstacle).await.labels());
+            Ok(machine)
+        })
+    }
+
+    fn describe_machine(
+        &self,
+    ) -> LocalBoxFuture<'static, Result<wire::NodeDescription, ExecutorError>> {
+        let (kind, machine) = (self.kind, self.processes.describe());
+        if kind == ExecutorKind::Process {
+            return machine;
+        }
+        let engine = self.containers.describe();
+        Box::pin(async move { Ok(description::combined(machine.await?, engine.await?, kind)) })
+    }
+}
+
+impl Executor for NodeExecutor {
+    fn describe(&self) -> LocalBoxFuture<'static, Result<wire::NodeDescription, ExecutorError>> {
+        let machine = self.describe_network();
+        let Some(volumes) = self.volumes.clone() else { return machine };
+        Box::pin(async move {
+            let (machine, csi_info) = join(machine, volumes.cluster.describe()).await;
+            Ok(wire::NodeDescription { csi_info, ..machine? })
+        })
+    }
+
+    fn measure(&self, tasks: Vec<MeteredTask>) -> Option<UsageFuture> {
+        Some(Box::pin(usage::measure(tasks)))
+    }
+
+    fn storage(&self) -> Option<Rc<dyn NodeStorage>> {
+        Some(self.volumes.clone()?)
+    }
+
+    fn routes(&self) -> Option<watch::Sender<RouteTable>> {
+        self.processes.routes()
+    }
+
+    fn relay_callers(&self) -> watch::Sender<RelayCallers> {
+        self.processes.relay_callers()
+    }
+
+    fn networks(&self) -> Option<NetworkChannels> {
+        self.network.as_ref().map(|(network, _)| network.channels())
+    }
+
+    fn leave(&self) -> LocalBoxFuture<'static, ()> {
+        let network = self.network.clone();
+        Box::pin(async move {
+            if let Some((network, _)) = network {
+                network.leave().await;
+            }
+        })
+    }
+
+    /// The selected executor refuses what it cannot run.
+    fn controller(
+        &self,
+        task: &wire::Task,
+        payloads: &Payloads,
+    ) -> Result<Rc<dyn Controller>, ExecutorError> {
+        let executor = match (self.kind, is_container(task)) {
+            (ExecutorKind::Auto, true) | (ExecutorKind::Docker, _) => &self.containers,
+            (ExecutorKind::Auto, false) | (ExecutorKind::Process, _) => &self.processes,
+        };
+        match &self.volumes {
+            Some(volumes) => executor.controller(&volumes.cluster.with_paths(task), payloads),
+            None => executor.controller(task, payloads),
+        }
+    }
+
+    /// Also removes the known tasks that an earlier daemon has started with another `ExecutorKind`
+    /// and that this daemon does not run.
+    fn retain(
+        &self,
+        known: BTreeSet<TaskId>,
+    ) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let (processes, containers) = match self.kind {
+            ExecutorKind::Auto => (known.clone(), known),
+            ExecutorKind::Docker => (BTreeSet::new(), known),
+            ExecutorKind::Process => (known, BTreeSet::new()),
+        };
+        let removals =
+            join_all([self.processes.retain(processes), self.containers.retain(containers)]);
+        Box::pin(async move { removals.await.into_iter().collect() })
+    }
+}
+
+/// Whether a task has an image other than that of the host, or stands for a container.
+fn is_container(task: &wire::Task) -> bool {
+    match task.spec.as_ref().and_then(|spec| spec.runtime.as_ref()) {
+        Some(Runtime::Container(container)) => !is_host(&container.image),
+        Some(Runtime::Attachment(_)) => true,
+        Some(Runtime::Generic(_)) | None => false,
+    }
+}

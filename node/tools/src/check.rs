@@ -10,8 +10,9 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
+use node_containers::check_engine;
 use node_daemon::configuration::Configuration;
-use node_executor::executor::{Config, ExecutorKind, ProcessExecutor, docker::check_engine};
+use node_executor::{Config, ExecutorKind, ProcessExecutor};
 use node_os::{clock::SystemClock, free_space};
 use node_transport::join::download_root;
 use rustix::process::{PidfdFlags, getpid, pidfd_open};

@@ -16,7 +16,7 @@ const FILES: &[&str] = &[
     "node/transport/src/identity/certificate.rs",
     "node/transport/src/identity/key_file.rs",
     "node/transport/src/socket/mod.rs",
-    "node/executor/src/task_database.rs",
+    "node/daemon/src/task_database.rs",
     "actors/state/src/log/error.rs",
     "actors/state/src/raft/error.rs",
     "actors/state/src/raft/membership/requests.rs",

@@ -18,16 +18,12 @@ use nix::{
     sys::statfs::{TMPFS_MAGIC, statfs},
     unistd::geteuid,
 };
-use node_executor::{
-    executor::{
-        self, ClusterVolumes, NodeExecutor, NodeVolumes, ProcessExecutor,
-        docker::{self, DockerExecutor},
-    },
-    ingress::{self, Ingress},
-    shim::Ulimit,
-    task_database::SledDatabase,
-};
+use node_containers::DockerExecutor;
+use node_executor::{ClusterVolumes, NodeExecutor, NodeVolumes, ProcessExecutor, docker};
+use node_ingress as ingress;
+use node_ingress::Ingress;
 use node_os::{background::supervise, thread::ActorThread};
+use node_shim::Ulimit;
 use node_transport::{
     identity::{NodeUpdated, Renew, Renewer, RenewerDependencies, UpdateRoots},
     remote::{DedicatedThread, NodeUpdateHandler, Removal, SelectorConfig, WeightedSelector},
@@ -47,6 +43,7 @@ use crate::{
     state_directory::{
         CLUSTER_VOLUMES, CONTAINERS, LOCAL_VOLUMES, NETWORK, SOCKETS, TASKS, WORKER,
     },
+    task_database::SledDatabase,
 };
 
 /// The actors of the agent's thread that the daemon talks to.
@@ -64,7 +61,8 @@ pub(super) async fn start_agent(
     let worker = state.folder(WORKER)?;
     let (plugins, csi_folder) =
         (configuration.csi_plugin.clone(), volume_folder(node, CLUSTER_VOLUMES)?);
-    let open_files = executor::raise_open_files().context("cannot raise the open file limit")?;
+    let open_files =
+        node_executor::raise_open_files().context("cannot raise the open file limit")?;
     let payload_folder = payload_folder(&node_id);
     let (proxy_thread, (ingress, network)) = start_ingress(node, &node_id, open_files.hard).await?;
     let processes = process_config(node, &payload_folder, open_files, ingress)?;
@@ -139,10 +137,10 @@ fn process_config(
     payload_folder: &Path,
     open_files: Ulimit,
     ingress: Ingress,
-) -> Result<executor::Config> {
+) -> Result<node_executor::Config> {
     let NodeContext { configuration, state, .. } = node;
     let tasks = state.folder(TASKS)?.canonicalize().context("cannot open task directory")?;
-    Ok(executor::Config {
+    Ok(node_executor::Config {
         payload_folder: payload_folder.with_added_extension("processes"),
         hostname: configuration.hostname.clone(),
         generic_resources: configuration.generic_node_resources.clone().unwrap_or_default().0,
@@ -151,7 +149,7 @@ fn process_config(
         advertised_ip: ip_of(&configuration.advertised(configuration.listen_remote_api))
             .filter(|ip| !ip.is_unspecified()),
         volume_folder: volume_folder(node, LOCAL_VOLUMES)?,
-        ..executor::Config::new(tasks)
+        ..node_executor::Config::new(tasks)
     })
 }
 
@@ -250,8 +248,8 @@ pub(crate) fn check_local_addresses(configuration: &Configuration) -> Result<()>
 
 fn node_executor(
     tree: &Tree,
-    kind: executor::ExecutorKind,
-    processes: executor::Config,
+    kind: node_executor::ExecutorKind,
+    processes: node_executor::Config,
     containers: docker::Config,
     cluster: ClusterVolumes,
     network: NodeNetwork,

@@ -13,8 +13,8 @@ use actors_runtime::supervision::ActorRegistry;
 use anyhow::{Context, Result, ensure};
 use arc_swap::ArcSwapOption;
 use node_api::{metrics::MetricSources, service::GrpcCalls};
+use node_containers::ApiChannels;
 use node_docker_api::{ClusterMember, NodeState};
-use node_executor::executor::docker::ApiChannels;
 use node_os::audit::AuditLog;
 use node_transport::{
     identity::{Credentials, Identity, KeyFileAccess},

@@ -21,8 +21,8 @@ use anyhow::{Context, Result, anyhow, bail};
 use futures_util::{FutureExt, future::BoxFuture};
 use nix::unistd::Group;
 use node_api::service::{GrpcCalls, serve_socket_with};
+use node_containers::EngineAddress;
 use node_docker_api::NodeState;
-use node_executor::executor::docker::EngineAddress;
 use node_os::thread::ActorThread;
 use node_transport::{
     identity::Credentials,

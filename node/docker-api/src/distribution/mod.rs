@@ -8,7 +8,7 @@ mod registry;
 use std::{sync::Arc, time::Duration};
 
 use http::{HeaderValue, Method};
-use node_executor::executor::docker::EngineAddress;
+use node_containers::EngineAddress;
 use protocol::{
     swarm::{GetDistributionRequest, GetDistributionResponse, images_server::Images},
     wire::Platform,

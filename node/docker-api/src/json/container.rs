@@ -1,6 +1,6 @@
 //! The container of a task spec.
 
-use node_executor::executor::docker::tmpfs_flags;
+use node_containers::tmpfs_flags;
 use protocol::wire::{
     self, config_reference,
     container_spec::Ulimit,

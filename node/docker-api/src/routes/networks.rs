@@ -8,7 +8,7 @@ use axum::{
 };
 use http::{Method, StatusCode};
 use network::GATEWAY;
-use node_executor::executor::docker::{NETWORK_LABEL, OWNER, OWNER_LABEL, ROUTER_LABEL};
+use node_containers::{NETWORK_LABEL, OWNER, OWNER_LABEL, ROUTER_LABEL};
 use protocol::{
     overlay::ENCRYPTION_WARNING,
     wire::{CreateNetworkRequest, ListNetworksRequest, Network, RemoveNetworkRequest},
@@ -16,8 +16,7 @@ use protocol::{
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::viewer::visible_network;
-use super::{check_is_create, network_users};
+use super::{check_is_create, network_users, viewer::visible_network};
 use crate::{
     call::{Call, JsonBody},
     cluster::ControlApi,

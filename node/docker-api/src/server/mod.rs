@@ -10,14 +10,11 @@ use futures_util::{
     future::{AbortHandle, abortable},
     stream::FuturesUnordered,
 };
-use node_executor::executor::docker::TaskSocket;
+use node_containers::TaskSocket;
 use node_os::background::supervise;
 use protocol::docker_api::SocketRole;
 use tokio::runtime::Handle;
 
-#[cfg(test)]
-pub(crate) use self::connection::STALL_TIMEOUT;
-pub(crate) use self::connection::accept;
 use crate::{
     attachments::detach_unused,
     call::{Api, ApiSocket},
@@ -25,6 +22,10 @@ use crate::{
     events::EventFeed,
     node::{ClusterMember, Config, NodeState},
 };
+
+#[cfg(test)]
+pub(crate) use self::connection::STALL_TIMEOUT;
+pub(crate) use self::connection::accept;
 
 /// Starts the actors in `tree`. They serve `listener`, and the sockets of tasks as these appear. Connections
 /// run on `pool`, so that a large list delays no other client.

@@ -28,7 +28,6 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, value_parser};
 use futures_util::{TryStreamExt, stream};
-use node_executor::executor;
 use node_os::clock::SystemClock;
 use node_transport::join::{self, JoinConfig};
 use protocol::{
@@ -137,7 +136,7 @@ pub async fn run(options: Options, shutdown: impl Future<Output = ()> + Send) ->
 }
 
 fn raise_open_files(agents: u32) -> Result<()> {
-    let limit = executor::raise_open_files().context("cannot raise the open file limit")?;
+    let limit = node_executor::raise_open_files().context("cannot raise the open file limit")?;
     let needed = 2 * u64::from(agents) + OTHER_FILES;
     ensure!(
         limit.hard >= needed,

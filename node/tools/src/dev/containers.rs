@@ -13,8 +13,9 @@ use bollard::{
     models::{ImageSummary, LocalNodeState},
     query_parameters::ListImagesOptions,
 };
+use node_containers::EngineAddress;
 use node_daemon::{configuration::Configuration, state_directory::CONTAINERS};
-use node_executor::executor::{ExecutorKind, docker::EngineAddress};
+use node_executor::ExecutorKind;
 use node_transport::identity::CertificateChain;
 use protocol::wire::{ContainerSpec, ServiceSpec};
 use tokio::time::{sleep, timeout};

@@ -26,11 +26,9 @@ use node_api::{
     service::{self, Services},
 };
 use node_docker_api::NodeState;
-use node_executor::csi;
 use node_os::thread::{ActorThread, stop_all};
-use node_transport::identity::DataKey;
 use node_transport::{
-    identity::{Credentials, Identity, RootSigner, bootstrap::IdentityBootstrap},
+    identity::{Credentials, DataKey, Identity, RootSigner, bootstrap::IdentityBootstrap},
     join::{self, JoinedMember},
     listen_addresses::ListenAddresses,
     managers::known_managers::record_other_managers,
@@ -40,8 +38,7 @@ use node_transport::{
 use protocol::{swarm::ManagerDescription, wire::NodeRole};
 use rand::{Rng, rngs::OsRng};
 use rustls::ClientConfig;
-use tokio::sync::watch;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use self::services::{committed_view, later_view};
 use super::{
@@ -342,7 +339,7 @@ async fn start_core(
         dispatcher_handle: node.dispatcher_handle.clone(),
         signer: Arc::new(RootSigner::new(node.credentials.clone())),
         raft: bound.clone(),
-        csi: csi::controllers(&node.configuration.csi_plugin),
+        csi: node_csi::controllers(&node.configuration.csi_plugin),
     };
     let (give_store, store) = oneshot::channel::<Store>();
     let (give_leadership, leadership) = oneshot::channel::<Address<Leadership>>();

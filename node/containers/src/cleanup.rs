@@ -1,0 +1,114 @@
+//! Finds containers by their labels, and removes those that no task needs.
+
+use std::collections::BTreeSet;
+
+use actors_agent::agent::traits::ExecutorError;
+use bollard::query_parameters::ListContainersOptions;
+use futures_util::future::join_all;
+use node_task_inputs::payload_files;
+use protocol::id::TaskId;
+
+use super::{
+    NodeEngine,
+    answers::{self, text},
+    engine::{Engine, EngineError},
+    observed_container::ObservedContainer,
+    plan::{NODE_LABEL, OWNER, OWNER_LABEL, TASK_LABEL},
+    read,
+};
+
+/// Returns the labels that mark the containers and networks of a node.
+pub(super) fn own_labels(node_id: &str) -> Vec<String> {
+    vec![format!("{OWNER_LABEL}={OWNER}"), format!("{NODE_LABEL}={node_id}")]
+}
+
+/// Returns the IDs of a task's containers, running or not. There is more than one only if another
+/// program has copied the labels. Without a record of the task, it needs no engine.
+pub(super) async fn containers_of_task(
+    node: &NodeEngine,
+    task_id: &str,
+) -> Result<Vec<String>, EngineError> {
+    if !node.records.contains(task_id) {
+        return Ok(Vec::new());
+    }
+    let mut labels = own_labels(&node.config.node_id);
+    labels.push(format!("{TASK_LABEL}={task_id}"));
+    containers(&node.engine, labels, |_| true).await
+}
+
+/// Removes a container by its ID.
+pub(super) async fn remove_container(engine: &Engine, id: &str) -> Result<(), EngineError> {
+    match ObservedContainer::look(engine, id).await? {
+        Some(container) => container.remove(engine).await,
+        None => Ok(()),
+    }
+}
+
+/// Removes everything of this node that belongs neither to a known task nor to one that runs now.
+/// Tries every step and returns the first error.
+pub(super) async fn remove_unknown(
+    node: &NodeEngine,
+    known: &BTreeSet<TaskId>,
+) -> Result<(), ExecutorError> {
+    let is_known =
+        |task: &str| known.contains(&TaskId::from(task)) || node.tasks.borrow().contains(task);
+    let files = payload_files::remove_unknown(&node.config.payload_folder, is_known);
+    let sockets = node.config.socket_folder.as_ref();
+    let sockets = sockets.map_or(Ok(()), |folder| payload_files::remove_unknown(folder, is_known));
+    remove_unknown_containers(node, is_known).await.and(files).and(sockets)
+}
+
+/// Without any records, it needs no engine.
+async fn remove_unknown_containers(
+    node: &NodeEngine,
+    is_known: impl Fn(&str) -> bool,
+) -> Result<(), ExecutorError> {
+    let NodeEngine { engine, networks, config, records, .. } = node;
+    let recorded = records.tasks()?;
+    if recorded.is_empty() {
+        return Ok(());
+    }
+    let unknown = containers(engine, own_labels(&config.node_id), |task| !is_known(task)).await?;
+    // Concurrently, because each container may use its whole grace period.
+    let removals = join_all(unknown.iter().map(|id| remove_container(engine, id))).await;
+    let unused = networks.remove_unused(engine, &config.node_id, &[]).await;
+    removals.into_iter().chain([unused]).collect::<Result<(), _>>()?;
+    recorded.iter().filter(|task| !is_known(task)).try_for_each(|task| records.remove(task))
+}
+
+/// Returns the IDs of the containers with these labels whose task `is_wanted`.
+async fn containers(
+    engine: &Engine,
+    labels: Vec<String>,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Result<Vec<String>, EngineError> {
+    let options = ListContainersOptions {
+        all: true,
+        filters: Some([("label".to_owned(), labels)].into()),
+        ..ListContainersOptions::default()
+    };
+    let mut found = Vec::new();
+    for container in read(engine, |docker| answers::list_containers(docker, options)).await? {
+        let task = text(&container["Labels"][TASK_LABEL]);
+        if is_wanted(task) && !is_inherited(engine, container["ImageID"].as_str(), task).await? {
+            found.extend(container["Id"].as_str().map(str::to_owned));
+        }
+    }
+    Ok(found)
+}
+
+/// Whether a container has the label of its task from its image. `docker commit` copies the labels
+/// of a container to an image, and what a user starts from that is not ours.
+async fn is_inherited(
+    engine: &Engine,
+    image: Option<&str>,
+    task: &str,
+) -> Result<bool, EngineError> {
+    let Some(image) = image else { return Ok(false) };
+    let target = format!("/images/{image}/json");
+    match read(engine, |docker| answers::get(docker, &target)).await {
+        Ok(image) => Ok(image["Config"]["Labels"][TASK_LABEL] == task),
+        Err(error) if error.is_not_found() => Ok(false),
+        Err(error) => Err(error),
+    }
+}

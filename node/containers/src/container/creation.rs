@@ -1,0 +1,65 @@
+//! The requests that create a container and connect it to its networks.
+
+use actors_agent::agent::traits::ExecutorError;
+use bollard::{
+    Docker, models::NetworkConnectRequest, query_parameters::CreateContainerOptionsBuilder,
+};
+
+use super::TaskContainer;
+use crate::{
+    NodeEngine, answers::accepted, engine::EngineError, networks::NetworkGuard,
+    observed_container::ObservedContainer, plan::ContainerPlan, unfinished_request::CHANGE_TIMEOUT,
+};
+
+impl TaskContainer {
+    /// Connects a container that has yet to start to the networks after its first one. It has not
+    /// used any before, so they may have been removed or replaced. Repetitions change nothing.
+    pub(super) async fn join_networks(
+        &self,
+        id: &str,
+        plan: &ContainerPlan,
+    ) -> Result<Option<NetworkGuard>, ExecutorError> {
+        let NodeEngine { config, engine, networks, .. } = &*self.node;
+        let guard = networks.ensure(engine, &config.node_id, &plan.networks).await?;
+        for (network, endpoint) in &plan.further_endpoints {
+            let endpoint_config = Some(endpoint.clone());
+            let request = NetworkConnectRequest { container: id.to_owned(), endpoint_config };
+            let connect =
+                |docker: Docker| async move { docker.connect_network(network, request).await };
+            engine.call(CHANGE_TIMEOUT, connect).await?;
+        }
+        Ok(guard)
+    }
+
+    pub(super) async fn create(
+        &self,
+        plan: &ContainerPlan,
+        networks: Option<NetworkGuard>,
+    ) -> Result<(), EngineError> {
+        let body = Box::new(plan.body.clone());
+        let options = CreateContainerOptionsBuilder::new().name(&plan.name).build();
+        let create = move |docker: Docker| async move {
+            let created = docker.create_container(Some(options), *body).await;
+            drop(networks);
+            accepted(created)
+        };
+        self.unfinished.send(&self.node.engine, create).await
+    }
+
+    /// Decides what it means that a container has the name already.
+    pub(super) async fn explain_conflict(
+        &self,
+        name: &str,
+        conflict: &EngineError,
+    ) -> Result<(), ExecutorError> {
+        if self.look().await?.is_some() {
+            return Err(ExecutorError::AlreadyPrepared);
+        }
+        match ObservedContainer::look(&self.node.engine, name).await? {
+            // It is not ours. `remove` leaves it alone, too.
+            Some(_) => Err(ExecutorError::Failed(conflict.to_string())),
+            // The engine is still creating it for an earlier daemon, or deleting it.
+            None => Err(ExecutorError::Temporary(conflict.to_string())),
+        }
+    }
+}

@@ -1,0 +1,446 @@
+//! The steps of one task's container. The engine keeps all state: each step first looks at what
+//! exists, so it can be repeated after any interruption.
+
+mod creation;
+
+use std::{
+    cell::{Cell, RefCell},
+    pin::pin,
+    rc::Rc,
+    time::Duration,
+};
+
+use actors_agent::agent::traits::{ExecStreams, ExecutorError, LogLine, LogOptions, Payloads};
+use bollard::Docker;
+use futures_util::{
+    FutureExt,
+    future::{Either, select},
+    stream::LocalBoxStream,
+};
+use network::GATEWAY;
+use node_task_inputs::payload_files::{self, FolderAccess, TaskPayloads};
+use protocol::{swarm::ExecStart, wire};
+use tokio::{sync::watch, time::timeout};
+
+use super::{
+    NodeEngine,
+    answers::accepted,
+    api_socket::SocketMount,
+    cleanup::{containers_of_task, remove_container},
+    confinement::Confinement,
+    devices::pass_block_volumes,
+    engine::EngineError,
+    exec::run_command,
+    images::is_present,
+    logs::read_logs,
+    manual_changes::PAUSED,
+    observed_container::{ContainerPhase, ObservedContainer},
+    overlay::{RESOLV_CONF, TaskOverlays, write_resolv_conf},
+    plan::{ContainerPlan, Routers, container_plan, payload_mounts},
+    stop_guard::StopGuard,
+    unfinished_request::{CHANGE_TIMEOUT, UnfinishedRequest},
+};
+
+/// How often to look at a container without an event, so that a lost one is not missed for ever.
+const LOOK_INTERVAL: Duration = Duration::from_secs(300);
+
+/// The container of one task.
+pub(super) struct TaskContainer {
+    node: Rc<NodeEngine>,
+    task: wire::Task,
+    payloads: Payloads,
+    /// The container at the last look.
+    observed: RefCell<Option<ObservedContainer>>,
+    /// Whether a look has found that the container has started. Followed logs wait for it.
+    has_started: watch::Sender<bool>,
+    unfinished: UnfinishedRequest,
+    /// Whether a shutdown has waited for the connections.
+    is_drained: Cell<bool>,
+    /// Whether `pull` has succeeded.
+    is_pulled: Cell<bool>,
+    /// How the engine confines the container, once a step has asked.
+    confinement: RefCell<Option<Confinement>>,
+    /// The manual changes that the task's status shows. Unknown if an earlier daemon has started it.
+    shown: RefCell<Option<String>>,
+    /// Keeps the container stopped before the start of the task and after its end.
+    guard: RefCell<Option<StopGuard>>,
+    api_socket: SocketMount,
+}
+
+impl TaskContainer {
+    pub(super) fn new(node: Rc<NodeEngine>, task: wire::Task, payloads: Payloads) -> Self {
+        let (observed, has_started, unfinished, is_drained, is_pulled, confinement, shown, guard) =
+            Default::default();
+        Self {
+            api_socket: SocketMount::new(&node.config, &task),
+            node,
+            task,
+            payloads,
+            observed,
+            has_started,
+            unfinished,
+            is_drained,
+            is_pulled,
+            confinement,
+            shown,
+            guard,
+        }
+    }
+
+    fn overlays(&self) -> TaskOverlays<'_> {
+        TaskOverlays { network: self.node.network.as_ref(), task: &self.task }
+    }
+
+    /// Gets the image. A spec that this node cannot run fails here already.
+    pub(super) async fn pull(&self) -> Result<(), ExecutorError> {
+        let plan = self.plan(&self.overlays().routers(None).await?).await?;
+        self.node.images.ensure(&plan.image, &plan.registry_auth).await?;
+        self.is_pulled.set(true);
+        Ok(())
+    }
+
+    /// Creates the container and what it needs.
+    pub(super) async fn prepare(&self) -> Result<(), ExecutorError> {
+        self.unfinished.finish().await;
+        if self.look().await?.is_some() {
+            return Err(ExecutorError::AlreadyPrepared);
+        }
+        let routers = self.overlays().routers(None).await?;
+        let mut plan = self.plan(&routers).await?;
+        let NodeEngine { config, engine, images, networks, records, .. } = &*self.node;
+        // The previous task has stopped, so nothing waits for the registry again.
+        if !(self.is_pulled.get() && is_present(engine, &plan.image).await?) {
+            images.ensure(&plan.image, &plan.registry_auth).await?;
+        }
+        self.write_files(&plan).await?;
+        records.insert(&self.task.id)?;
+        for volume in plan.volumes.clone() {
+            let create =
+                |docker: Docker| async move { accepted(docker.create_volume(volume).await) };
+            engine.call(CHANGE_TIMEOUT, create).await?;
+        }
+        let networks = match networks.ensure(engine, &config.node_id, &plan.networks).await {
+            // The engine may have another network with the name or the subnet of the ingress network.
+            Err(ExecutorError::Failed(error))
+                if !routers.is_empty() && self.overlays().gives_up_ingress(&error) =>
+            {
+                plan = self.plan(&Routers::new()).await?;
+                networks.ensure(engine, &config.node_id, &plan.networks).await?
+            }
+            ensured => ensured?,
+        };
+        let mut mounts = payload_mounts(&config.payload_folder.join(&self.task.id), &plan.payloads);
+        let own = plan.body.host_config.iter().flat_map(|host| host.mounts.iter().flatten());
+        let has_own = own.chain(&mounts).any(|mount| mount.target.as_deref() == Some(RESOLV_CONF));
+        if let Some((server, spec)) = plan.resolver.as_ref().filter(|_| !has_own) {
+            mounts.push(write_resolv_conf(records.path(&self.task.id), *server, spec)?);
+        }
+        if !mounts.is_empty() {
+            self.confinement().await?.mount_files(&mut plan.body, mounts)?;
+        }
+        match self.create(&plan, networks).await {
+            Err(error) if error.is_conflict() => self.explain_conflict(&plan.name, &error).await,
+            created => Ok(created?),
+        }
+    }
+
+    /// Starts the container, and waits until it is healthy if it has a health check.
+    pub(super) async fn start(&self) -> Result<(), ExecutorError> {
+        if self.guard.take().is_some_and(|guard| guard.has_killed()) {
+            return Err(ExecutorError::Failed(
+                "the container was started outside of swarmd".into(),
+            ));
+        }
+        self.shown.replace(Some(String::new()));
+        self.unfinished.finish().await;
+        let container = self.look().await?.ok_or_else(destroyed)?;
+        if container.phase == ContainerPhase::Created {
+            let routers = self.overlays().routers(Some(&container)).await?;
+            let (plan, id) = (self.plan(&routers).await?, container.status.container_id);
+            // A reboot deletes the files.
+            self.write_files(&plan).await?;
+            let networks = self.join_networks(&id, &plan).await?;
+            let start = move |docker: Docker| async move {
+                let started = docker.start_container(&id, None).await;
+                drop(networks);
+                started
+            };
+            if let Err(error) = self.unfinished.send(&self.node.engine, start).await {
+                // The task's status contains the exit code.
+                self.look().await?;
+                return Err(start_error(error));
+            }
+        }
+        if !self.task.networks.is_empty() {
+            self.overlays().complete(&self.look().await?.ok_or_else(destroyed)?).await?;
+        }
+        self.follow(true).await
+    }
+
+    /// Waits for the end of the container, or for a manual change that the task's status must show.
+    /// While the engine is unreachable, the container may run.
+    pub(super) async fn wait(&self) -> Result<(), ExecutorError> {
+        loop {
+            match self.follow(false).await {
+                Err(ExecutorError::Temporary(_)) => self.node.await_engine().await,
+                // The status shows a temporary error until the next report of progress.
+                Err(progress @ ExecutorError::InProgress(_)) => {
+                    let changes = self.shown.borrow().clone().filter(|text| !text.is_empty());
+                    return Err(changes.map_or(progress, ExecutorError::Temporary));
+                }
+                result => {
+                    self.end();
+                    return result;
+                }
+            }
+        }
+    }
+
+    /// Stops the container after its connections have ended.
+    pub(super) async fn shutdown(&self) -> Result<(), ExecutorError> {
+        self.unfinished.finish().await;
+        if !self.task.networks.is_empty()
+            && let Ok(Some(container)) = self.look().await
+            && !self.is_drained.get()
+        {
+            self.overlays().drain(&container).await;
+            self.is_drained.set(true);
+        }
+        self.stop().await
+    }
+
+    /// Stops the container. No failure is final, because the container would run on.
+    async fn stop(&self) -> Result<(), ExecutorError> {
+        let stop = async || {
+            let Some(container) = self.look().await? else { return Ok(()) };
+            container.stop(&self.node.engine).await?;
+            // The task's status contains the exit code.
+            self.look().await.map(drop)
+        };
+        let stopped = self.node.persist(stop).await;
+        stopped.map_err(|error| ExecutorError::Temporary(error.to_string()))?;
+        self.end();
+        Ok(())
+    }
+
+    /// Keeps a new container stopped until its task starts, which may be long after this result.
+    pub(super) fn after_preparation(
+        &self,
+        result: Result<(), ExecutorError>,
+    ) -> Result<(), ExecutorError> {
+        if result.is_ok() {
+            self.guard.replace(Some(StopGuard::new(self.node.clone(), self.task.id.clone(), None)));
+        }
+        self.end_on_failure(result)
+    }
+
+    /// Calls `end` if the result of a step ends the task.
+    pub(super) fn end_on_failure(
+        &self,
+        result: Result<(), ExecutorError>,
+    ) -> Result<(), ExecutorError> {
+        if matches!(result, Err(ExecutorError::Failed(_) | ExecutorError::Exit { .. })) {
+            self.end();
+        }
+        result
+    }
+
+    /// Removes the container and what only it has used. Named volumes stay.
+    pub(super) async fn remove(&self) -> Result<(), ExecutorError> {
+        self.guard.take();
+        self.unfinished.finish().await;
+        let NodeEngine { engine, networks, config, records, tasks, .. } = &*self.node;
+        // If the removal fails, the agent has the rest removed as that of an unknown task.
+        tasks.borrow_mut().remove(&self.task.id);
+        // First, because the engine may need long. A container that still runs keeps its mounts.
+        let files = payload_files::remove(&config.payload_folder, &self.task.id);
+        self.api_socket.remove();
+        if records.contains(&self.task.id) {
+            let attached = self.task.networks.iter().filter_map(|one| one.network.as_ref());
+            let attached_ids: Vec<_> =
+                attached.map(|network| network.id.as_str()).chain([GATEWAY]).collect();
+            let remove = async || {
+                for id in containers_of_task(&self.node, &self.task.id).await? {
+                    remove_container(engine, &id).await?;
+                }
+                networks.remove_unused(engine, &config.node_id, &attached_ids).await
+            };
+            self.node.persist(remove).await?;
+            records.remove(&self.task.id)?;
+        }
+        files
+    }
+
+    pub(super) fn container_status(&self) -> Option<wire::ContainerStatus> {
+        self.observed.borrow().as_ref().map(|container| container.status.clone())
+    }
+
+    pub(super) fn port_status(&self) -> Option<wire::PortStatus> {
+        self.observed.borrow().as_ref().and_then(|container| container.ports.clone())
+    }
+
+    pub(super) fn logs(
+        &self,
+        options: LogOptions,
+    ) -> LocalBoxStream<'static, Result<LogLine, ExecutorError>> {
+        read_logs(self.node.clone(), self.task.id.clone(), options, self.has_started.subscribe())
+    }
+
+    pub(super) async fn exec(
+        &self,
+        start: ExecStart,
+        streams: ExecStreams,
+    ) -> Result<i32, ExecutorError> {
+        run_command(&self.node, &self.task.id, start, streams).await
+    }
+
+    /// Returns how to create the container. Only creation and start need it, because an earlier
+    /// daemon may have started a container that this one would refuse.
+    async fn plan(&self, routers: &Routers) -> Result<ContainerPlan, ExecutorError> {
+        let node = self.node.description().await?;
+        let plan = container_plan(&self.task, &node, self.node.engine.version().await?, routers);
+        let mut plan = plan.map_err(|error| ExecutorError::Failed(error.to_string()))?;
+        pass_block_volumes(&self.task, &mut plan.body, self.confinement()).await?;
+        self.api_socket.substitute(&mut plan.body)?;
+        Ok(plan)
+    }
+
+    /// Asks the engine once per task, because a restart of the engine can change the answer.
+    async fn confinement(&self) -> Result<Confinement, EngineError> {
+        let known = self.confinement.borrow().clone();
+        let confinement = match known {
+            Some(confinement) => confinement,
+            None => Box::pin(Confinement::ask(&self.node.engine)).await?,
+        };
+        self.confinement.replace(Some(confinement.clone()));
+        Ok(confinement)
+    }
+
+    async fn write_files(&self, plan: &ContainerPlan) -> Result<(), ExecutorError> {
+        self.api_socket.provide(&plan.body).await?;
+        if plan.payloads.is_empty() {
+            return Ok(());
+        }
+        let files = self.confinement().await?.with_host_owners(&plan.payloads)?;
+        let node = &self.node.description().await?;
+        let payloads = TaskPayloads { task: &self.task, node, payloads: &self.payloads };
+        let folder = &self.node.config.payload_folder;
+        payloads.write(folder, FolderAccess::Daemon, &files)
+    }
+
+    /// Keeps the container of a task that has ended stopped, and deletes its secrets and configs.
+    /// `remove` repeats the deletion.
+    fn end(&self) {
+        let task_id = &self.task.id;
+        let id = self.container_status().map(|status| status.container_id);
+        self.guard
+            .replace(id.map(|id| StopGuard::new(self.node.clone(), task_id.clone(), Some(id))));
+        self.api_socket.remove();
+        if let Err(error) = payload_files::remove(&self.node.config.payload_folder, task_id) {
+            tracing::warn!(task_id, %error, "deletion of secrets and configs failed");
+        }
+    }
+
+    /// Looks at the container. Finds it by its labels the first time, since its name may be that of
+    /// another version of this daemon.
+    async fn look(&self) -> Result<Option<ObservedContainer>, EngineError> {
+        let known = self.observed.borrow().as_ref().map(|seen| seen.status.container_id.clone());
+        let id = match known {
+            Some(id) => Some(id),
+            None => containers_of_task(&self.node, &self.task.id).await?.pop(),
+        };
+        let Some(id) = id else { return Ok(None) };
+        let container = ObservedContainer::look(&self.node.engine, &id).await?;
+        if container.is_some() {
+            self.observed.borrow_mut().clone_from(&container);
+        }
+        if container.as_ref().is_some_and(|found| found.phase != ContainerPhase::Created) {
+            self.has_started.send_if_modified(|had| !std::mem::replace(had, true));
+        }
+        Ok(container)
+    }
+
+    /// Waits until the container has ended or, if `until_running`, until it runs and is healthy.
+    async fn follow(&self, until_running: bool) -> Result<(), ExecutorError> {
+        let mut events = None;
+        loop {
+            let container = self.look().await?.ok_or_else(destroyed)?;
+            match container.phase {
+                ContainerPhase::Running | ContainerPhase::Starting => {
+                    Box::pin(self.check_manual_changes(&container, until_running)).await?;
+                    if until_running && container.phase == ContainerPhase::Running {
+                        return Ok(());
+                    }
+                }
+                ContainerPhase::Unhealthy(ref error) => {
+                    return self.fail(&container, error.clone()).await;
+                }
+                // Without a health check, it has been running.
+                ContainerPhase::Ended(_) if until_running && !container.has_health_check => {
+                    return Ok(());
+                }
+                ContainerPhase::Ended(ref result) => return result.clone(),
+                // An engine that crashes can forget that it has started a container.
+                ContainerPhase::Created | ContainerPhase::Removing => return Err(destroyed()),
+            }
+            let subscribe = || self.node.events.subscribe(&container.status.container_id);
+            let changed =
+                pin!(timeout(LOOK_INTERVAL, events.get_or_insert_with(subscribe).changed()));
+            let overlays = self.overlays();
+            let lost = (pin!(overlays.disconnection(&container)), pin!(self.api_socket.loss()));
+            let lost = select(lost.0, lost.1).map(|lost| lost.factor_first().0);
+            if let Either::Right((error, _)) = select(changed, lost).await
+                // An engine also removes the interfaces of a container that has ended.
+                && self.look().await?.is_some_and(|now| now.status.pid != 0)
+            {
+                return self.fail(&container, error).await;
+            }
+        }
+    }
+
+    /// Corrects what an operator has changed in a running container, or fails it. Returns `InProgress`
+    /// if the task's status shows other changes than the container has.
+    async fn check_manual_changes(
+        &self,
+        container: &ObservedContainer,
+        is_starting: bool,
+    ) -> Result<(), ExecutorError> {
+        let (settings, has_ingress) = (&container.settings, container.has_ingress);
+        if let Some(error) = settings.disconnection(&self.task, has_ingress) {
+            return self.fail(container, error).await;
+        }
+        container.remove_restart_policy(&self.node.engine).await;
+        if is_starting {
+            let paused = ExecutorError::Temporary(PAUSED.to_owned());
+            return if settings.is_paused { Err(paused) } else { Ok(()) };
+        }
+        let node = self.node.description().await.unwrap_or_default();
+        let changes = settings.describe(&self.task, &node, has_ingress);
+        match self.shown.replace(Some(changes.clone())) {
+            Some(shown) if shown == changes => Ok(()),
+            Some(_) | None => Err(ExecutorError::InProgress("started".to_owned())),
+        }
+    }
+
+    /// Stops a container that runs and does not work, and returns the error.
+    async fn fail(
+        &self,
+        container: &ObservedContainer,
+        error: ExecutorError,
+    ) -> Result<(), ExecutorError> {
+        self.overlays().withdraw(container).await;
+        self.stop().await.and(Err(error))
+    }
+}
+
+fn start_error(error: EngineError) -> ExecutorError {
+    let error = ExecutorError::from(error);
+    if let ExecutorError::Failed(text) = &error {
+        return ExecutorError::Failed(format!("starting container failed: {text}"));
+    }
+    error
+}
+
+fn destroyed() -> ExecutorError {
+    ExecutorError::Failed("dockerexec: container destroyed".to_owned())
+}

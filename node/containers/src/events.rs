@@ -1,0 +1,279 @@
+//! One stream of events per executor, which wakes the containers that the events name.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    future::ready,
+    io,
+    rc::Rc,
+    time::Duration,
+};
+
+use actors_runtime::supervision::ExponentialBackoff;
+use bollard::{Docker, errors::Error};
+use futures_util::TryStreamExt;
+use http::Method;
+use node_os::background::OnDemandTask;
+use serde_json::{Value, json};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+
+use super::{
+    answers,
+    engine::{Engine, EngineError},
+};
+
+/// The events after which a container has another state. Health checks alone cause many others.
+const ACTIONS: [&str; 12] = [
+    "connect",
+    "destroy",
+    "die",
+    "disconnect",
+    "health_status",
+    "oom",
+    "pause",
+    "rename",
+    "start",
+    "stop",
+    "unpause",
+    "update",
+];
+
+/// How long the engine may take to answer a ping.
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
+
+const RECONNECT_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff { first: Duration::from_secs(1), max: Duration::from_secs(10) };
+
+/// The events of the engine's containers.
+#[derive(Debug)]
+pub(super) struct ContainerEvents {
+    engine: Rc<Engine>,
+    /// The subscribed containers, by ID. A change without a value is enough, because subscribers
+    /// look at the container themselves.
+    subscribed: RefCell<BTreeMap<String, watch::Sender<()>>>,
+    is_open: Cell<bool>,
+    /// The task that reads the stream, while there are subscriptions.
+    pub(super) reader: OnDemandTask,
+}
+
+/// Follows one container until it is dropped.
+#[derive(Debug)]
+pub(super) struct EventSubscription {
+    events: Rc<ContainerEvents>,
+    container: String,
+    changes: watch::Receiver<()>,
+}
+
+impl ContainerEvents {
+    /// Begins to read with the first subscription.
+    pub(super) fn new(engine: Rc<Engine>) -> Self {
+        Self {
+            engine,
+            subscribed: RefCell::default(),
+            is_open: Cell::default(),
+            reader: OnDemandTask::default(),
+        }
+    }
+
+    /// Subscribes to the events of the container with this ID.
+    pub(super) fn subscribe(self: &Rc<Self>, container: &str) -> EventSubscription {
+        let mut subscribed = self.subscribed.borrow_mut();
+        if subscribed.is_empty() {
+            self.is_open.set(false);
+            let events = self.clone();
+            self.reader.start(move || events.clone().read());
+        }
+        let sender = subscribed.entry(container.to_owned());
+        let mut changes = sender.or_insert_with(|| watch::Sender::new(())).subscribe();
+        if self.is_open.get() {
+            changes.mark_changed();
+        }
+        EventSubscription { events: self.clone(), container: container.to_owned(), changes }
+    }
+
+    /// Reads events until the task is aborted.
+    async fn read(self: Rc<Self>) {
+        let mut failures = 0_u32;
+        loop {
+            let ping = |docker: Docker| async move { docker.ping().await };
+            if self.engine.call_at_once(PING_TIMEOUT, ping).await.is_ok() {
+                let begun = Instant::now();
+                // What happens before the stream begins is in its first events.
+                self.is_open.set(true);
+                self.wake_all();
+                let end = self.forward().await;
+                self.is_open.set(false);
+                tracing::warn!(reason = %end, "Docker event stream interrupted, reconnecting");
+                if begun.elapsed() > RECONNECT_BACKOFF.max {
+                    failures = 0;
+                }
+            }
+            failures = failures.saturating_add(1);
+            sleep(RECONNECT_BACKOFF.delay(failures)).await;
+        }
+    }
+
+    /// Wakes subscribers until the stream ends, and returns why it did.
+    async fn forward(&self) -> EngineError {
+        // A filter for the label of this node would drop the events of networks, which have none.
+        let filters = json!({ "type": ["container", "network"], "event": ACTIONS }).to_string();
+        let stream = self.engine.call_at_once(Duration::MAX, |docker| async move {
+            // With `since`, the engine also sends the latest events that it remembers.
+            let query = serde_urlencoded::to_string([("since", "0"), ("filters", &*filters)])?;
+            let events = answers::lines(docker, Method::GET, &format!("/events?{query}"), None);
+            let forwarded = events.try_for_each(|event| {
+                self.wake(&event);
+                ready(Ok(()))
+            });
+            forwarded.await?;
+            Err::<(), Error>(io::Error::other("the event stream ended").into())
+        });
+        stream.await.expect_err("the end of the stream is an error")
+    }
+
+    fn wake(&self, event: &Value) {
+        let container = match event["Type"] == "network" {
+            true => &event["Actor"]["Attributes"]["container"],
+            false => &event["Actor"]["ID"],
+        };
+        match container.as_str() {
+            Some(id) => {
+                if let Some(sender) = self.subscribed.borrow().get(id) {
+                    sender.send_replace(());
+                }
+            }
+            None if event["Type"] == "network" => {}
+            // An event that cannot be read may be about any container.
+            None => self.wake_all(),
+        }
+    }
+
+    fn wake_all(&self) {
+        for sender in self.subscribed.borrow().values() {
+            sender.send_replace(());
+        }
+    }
+}
+
+impl EventSubscription {
+    /// Waits until the container may have changed since the last call: an event named it, or the
+    /// stream was interrupted and is back. The first call returns when the engine is reachable, and
+    /// the caller then misses no later change. Can be cancelled.
+    pub(super) async fn changed(&mut self) {
+        self.changes.changed().await.expect("the sender stays while there are subscriptions");
+    }
+}
+
+impl Drop for EventSubscription {
+    fn drop(&mut self) {
+        let mut subscribed = self.events.subscribed.borrow_mut();
+        // This subscription still counts.
+        let receivers = subscribed.get(&self.container).map_or(0, watch::Sender::receiver_count);
+        if receivers <= 1 {
+            subscribed.remove(&self.container);
+        }
+        if subscribed.is_empty() {
+            self.events.reader.stop();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::tests::fake_engine::{FakeEngine, run};
+
+    /// Whether a subscriber is woken within a minute.
+    async fn is_woken(subscription: &mut EventSubscription) -> bool {
+        timeout(Duration::from_secs(60), subscription.changed()).await.is_ok()
+    }
+
+    /// Adds containers and returns their events.
+    fn events(fake: &FakeEngine, containers: &[&str]) -> Rc<ContainerEvents> {
+        for container in containers {
+            fake.add_container(container, json!({}));
+        }
+        let engine = Rc::new(Engine::new(fake.address()));
+        Rc::new(ContainerEvents::new(engine))
+    }
+
+    fn streams(fake: &FakeEngine) -> usize {
+        fake.calls().iter().filter(|call| call.starts_with("GET /events")).count()
+    }
+
+    #[test]
+    fn events_wake_the_container_that_they_name() {
+        run(async |fake: FakeEngine| {
+            let events = events(&fake, &["a", "b"]);
+            let (mut a, mut b) = (events.subscribe("id-of-a"), events.subscribe("id-of-b"));
+            assert!(is_woken(&mut a).await && is_woken(&mut b).await, "the stream is open");
+            assert!(!is_woken(&mut a).await && !is_woken(&mut b).await);
+            for action in ["start", "health_status: healthy", "oom", "die", "stop", "destroy"] {
+                fake.emit("a", action);
+                assert!(is_woken(&mut a).await, "{action}");
+                assert!(!is_woken(&mut b).await, "{action}");
+            }
+            for action in ["exec_start: true", "exec_die", "top", "attach", "create"] {
+                fake.emit("a", action);
+                assert!(!is_woken(&mut a).await, "{action}");
+            }
+            assert_eq!(streams(&fake), 1);
+        });
+    }
+
+    #[test]
+    fn events_that_cannot_be_read_do_not_end_the_stream() {
+        run(async |fake: FakeEngine| {
+            let events = events(&fake, &["a", "b"]);
+            let (mut a, mut b) = (events.subscribe("id-of-a"), events.subscribe("id-of-b"));
+            assert!(is_woken(&mut a).await && is_woken(&mut b).await, "the stream is open");
+            assert!(!is_woken(&mut a).await);
+            let actor = json!({ "ID": "id-of-a", "Attributes": { "name": null } });
+            fake.send_event(&json!({ "Type": "new", "scope": 7, "Actor": actor }));
+            assert!(is_woken(&mut a).await && !is_woken(&mut b).await);
+            fake.send_event(&json!("nonsense"));
+            assert!(is_woken(&mut a).await && is_woken(&mut b).await);
+            assert_eq!(streams(&fake), 1);
+        });
+    }
+
+    #[test]
+    fn every_subscriber_looks_again_after_an_interruption() {
+        run(async |fake: FakeEngine| {
+            let events = events(&fake, &["a", "b"]);
+            let mut a = events.subscribe("id-of-a");
+            assert!(is_woken(&mut a).await);
+            fake.stop();
+            assert!(!is_woken(&mut a).await, "the engine is gone");
+            let mut b = events.subscribe("id-of-b");
+            assert!(!is_woken(&mut b).await, "the engine is gone");
+            fake.exit("a", 137);
+            fake.restart();
+            assert!(is_woken(&mut a).await && is_woken(&mut b).await);
+            let mut late = events.subscribe("id-of-b");
+            assert!(is_woken(&mut late).await, "the stream is open");
+        });
+    }
+
+    #[test]
+    fn last_subscription_ends_the_stream() {
+        run(async |fake: FakeEngine| {
+            let events = events(&fake, &["a"]);
+            let (mut first, second) = (events.subscribe("id-of-a"), events.subscribe("id-of-a"));
+            assert!(is_woken(&mut first).await);
+            drop(second);
+            fake.emit("a", "die");
+            assert!(is_woken(&mut first).await);
+            assert_eq!((streams(&fake), fake.followers()), (1, 1));
+            drop(first);
+            sleep(Duration::from_secs(1)).await;
+            assert_eq!(fake.followers(), 0);
+            assert!(is_woken(&mut events.subscribe("id-of-a")).await);
+        });
+    }
+}

@@ -1,0 +1,444 @@
+//! Runs tasks as containers of a Docker engine on this machine (`docs/internals/design/docker-executor.md`).
+
+mod answers;
+mod api_socket;
+mod attachment;
+mod cleanup;
+mod confinement;
+mod container;
+mod credentials;
+mod description;
+mod devices;
+mod engine;
+mod events;
+mod exec;
+mod images;
+mod kind;
+mod logs;
+mod manual_changes;
+mod network_step;
+mod networks;
+mod observed_container;
+mod overlay;
+mod plan;
+mod pull_error;
+mod records;
+pub mod socket_keeper;
+mod stop_guard;
+#[cfg(test)]
+mod tests;
+mod unfinished_request;
+mod volumes;
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, BTreeSet},
+    ffi::OsStr,
+    future::Future,
+    path::{Path, PathBuf},
+    rc::Rc,
+    time::Duration,
+};
+
+use actors_agent::agent::traits::{
+    Controller, ExecStreams, Executor, ExecutorError, LogLine, LogOptions, Payloads,
+};
+use bollard::{Docker, errors::Error};
+use futures_util::{
+    FutureExt,
+    future::{LocalBoxFuture, Shared},
+    stream::LocalBoxStream,
+};
+use network::NodeNetwork;
+use protocol::{
+    id::TaskId,
+    swarm::ExecStart,
+    wire::{self, task_spec::Runtime},
+};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
+
+use self::{
+    attachment::{AttachedContainers, AttachmentController},
+    container::TaskContainer,
+    engine::{Engine, EngineError},
+    events::ContainerEvents,
+    images::Images,
+    networks::EngineNetworks,
+    records::ContainerRecords,
+};
+
+pub use self::{
+    api_socket::TaskSocket,
+    attachment::{AttachedNetwork, AttachmentState},
+    engine::{EngineAddress, InvalidEngineAddress},
+    kind::{ENGINE, ExecutorKind},
+    plan::{NETWORK_LABEL, OWNER, OWNER_LABEL, ROUTER_LABEL, tmpfs_flags},
+};
+pub use volumes::EngineVolumes;
+
+/// How long the engine may take to describe the machine. The agent waits for five seconds.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long the engine may take for a call that does not wait for a container.
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long the last description stays valid while the engine needs too long for another one.
+const DESCRIPTION_VALIDITY: Duration = Duration::from_secs(60);
+
+/// The delay before an operation is repeated on an engine that did not answer.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Settings of the executor.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// The address of the engine.
+    pub engine: EngineAddress,
+    /// The ID of this node. It marks the containers of this node on the engine.
+    pub node_id: String,
+    /// The hostname of this node, if it is not that of the machine.
+    pub hostname: Option<String>,
+    /// The folder that remembers which tasks may have a container. It must survive a restart of the
+    /// machine.
+    pub record_folder: PathBuf,
+    /// The folder for the secrets and configs of tasks. It must be on a tmpfs.
+    pub payload_folder: PathBuf,
+    /// The folder for the sockets that tasks get in place of the engine's. Without one, they get the engine's.
+    pub socket_folder: Option<PathBuf>,
+    /// The connection to the Docker API of this node.
+    pub api: ApiChannels,
+}
+
+/// What the executor shares with the Docker API of its node, by the ID of a task.
+#[derive(Clone, Debug, Default)]
+pub struct ApiChannels {
+    /// The sockets that the API has to serve.
+    pub sockets: watch::Sender<BTreeMap<String, TaskSocket>>,
+    /// The network attachments of containers that are no tasks.
+    pub attachments: watch::Sender<BTreeMap<String, AttachmentState>>,
+}
+
+/// The engine's answer, for which several operations can wait.
+type SharedDescription =
+    Shared<LocalBoxFuture<'static, Result<wire::NodeDescription, EngineError>>>;
+
+/// What the containers of this node share.
+struct NodeEngine {
+    config: Config,
+    engine: Rc<Engine>,
+    events: Rc<ContainerEvents>,
+    images: Images,
+    networks: EngineNetworks,
+    network: Option<NodeNetwork>,
+    records: ContainerRecords,
+    attached: AttachedContainers,
+    /// The tasks that have a controller and are not being removed.
+    tasks: RefCell<BTreeSet<String>>,
+    /// The question for a description that the engine has yet to answer.
+    asked: RefCell<Option<SharedDescription>>,
+    /// The last description of the machine, and when the engine sent it.
+    described: RefCell<Option<(Instant, wire::NodeDescription)>>,
+    /// Whether the engine was reachable when it was last asked for a description.
+    was_reachable: Cell<Option<bool>>,
+}
+
+/// Runs tasks as containers. Requires a tokio `LocalSet` with I/O and time enabled.
+pub struct DockerExecutor {
+    node: Rc<NodeEngine>,
+}
+
+impl DockerExecutor {
+    /// Creates an executor without overlay networks. This connects to nothing.
+    pub fn new(config: Config) -> Self {
+        Self::with_network(config, None)
+    }
+
+    /// Creates an executor whose containers can join the routers of `network`.
+    pub fn with_network(config: Config, network: Option<NodeNetwork>) -> Self {
+        let engine = Rc::new(Engine::new(config.engine.clone()));
+        let node = NodeEngine {
+            events: Rc::new(ContainerEvents::new(engine.clone())),
+            images: Images::new(engine.clone()),
+            engine,
+            networks: EngineNetworks::new(network.clone()),
+            network,
+            records: ContainerRecords(config.record_folder.clone()),
+            config,
+            attached: AttachedContainers::default(),
+            tasks: RefCell::default(),
+            asked: RefCell::default(),
+            described: RefCell::default(),
+            was_reachable: Cell::default(),
+        };
+        Self { node: Rc::new(node) }
+    }
+
+    /// Makes the reader of the engine's events a child of `tree`.
+    pub fn supervise(&self, tree: &actors_runtime::supervision::Tree) {
+        self.node.events.reader.attach(tree, "docker-events");
+    }
+
+    /// Returns what tells whether the engine can use the routers of this daemon.
+    pub fn obstacle(&self) -> EngineObstacle {
+        EngineObstacle(self.node.clone())
+    }
+
+    /// Returns the named volumes that tasks have created in the engine.
+    pub fn volumes(&self, kind: ExecutorKind) -> EngineVolumes {
+        EngineVolumes { node: self.node.clone(), kind }
+    }
+}
+
+impl Executor for DockerExecutor {
+    fn describe(&self) -> LocalBoxFuture<'static, Result<wire::NodeDescription, ExecutorError>> {
+        let node = self.node.clone();
+        Box::pin(async move { Ok(node.describe().await) })
+    }
+
+    /// Accepts every task, because an earlier daemon may have started a container for one that this
+    /// daemon refuses. `prepare` refuses it.
+    fn controller(
+        &self,
+        task: &wire::Task,
+        payloads: &Payloads,
+    ) -> Result<Rc<dyn Controller>, ExecutorError> {
+        // It becomes the name of a folder.
+        if Path::new(&task.id).file_name() != Some(OsStr::new(&task.id)) {
+            return Err(ExecutorError::Failed(format!("invalid task ID {:?}", task.id)));
+        }
+        self.node.tasks.borrow_mut().insert(task.id.clone());
+        if matches!(
+            task.spec.as_ref().and_then(|it| it.runtime.as_ref()),
+            Some(Runtime::Attachment(_))
+        ) {
+            return Ok(Rc::new(AttachmentController::new(self.node.clone(), task.clone())));
+        }
+        let container = TaskContainer::new(self.node.clone(), task.clone(), payloads.clone());
+        Ok(Rc::new(DockerController(Rc::new(container))))
+    }
+
+    fn retain(
+        &self,
+        known: BTreeSet<TaskId>,
+    ) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let node = self.node.clone();
+        Box::pin(async move { cleanup::remove_unknown(&node, &known).await })
+    }
+}
+
+/// Tells why the containers of an engine cannot join the routers of this daemon.
+#[derive(Clone)]
+pub struct EngineObstacle(Rc<NodeEngine>);
+
+impl EngineObstacle {
+    /// An engine that does not answer is as it was last.
+    pub async fn get(&self) -> Option<String> {
+        let is_node =
+            self.0.described.borrow().as_ref().is_some_and(|(_, it)| description::is_node(it));
+        obstacle(is_node, &self.0.config.engine).await
+    }
+}
+
+/// Returns the version of an engine, and why its containers cannot have overlay networks.
+pub async fn check_engine(address: &EngineAddress) -> Result<(String, Option<String>), String> {
+    let description = ask_description(Rc::new(Engine::new(address.clone())))
+        .await
+        .map_err(|error| error.to_string())?;
+    let obstacle = obstacle(description::is_node(&description), address).await;
+    Ok((description.engine.unwrap_or_default().engine_version, obstacle))
+}
+
+async fn obstacle(is_node: bool, address: &EngineAddress) -> Option<String> {
+    match is_node {
+        // Its own overlay networks have the same VXLAN IDs.
+        true => Some("its Docker engine is in swarm mode".to_owned()),
+        false => overlay::engine_obstacle(address).await,
+    }
+}
+
+/// The agent's handle on one task.
+struct DockerController(Rc<TaskContainer>);
+
+impl Controller for DockerController {
+    fn update(&self, _: &wire::Task) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        // A task's spec never changes, and its other fields do not affect a container.
+        Box::pin(async { Ok(()) })
+    }
+
+    fn pull(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let container = self.0.clone();
+        Box::pin(async move { container.pull().await })
+    }
+
+    fn prepare(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let container = self.0.clone();
+        Box::pin(async move { container.after_preparation(container.prepare().await) })
+    }
+
+    fn start(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let container = self.0.clone();
+        Box::pin(async move { container.end_on_failure(container.start().await) })
+    }
+
+    fn wait(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let container = self.0.clone();
+        Box::pin(async move { container.wait().await })
+    }
+
+    fn shutdown(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let container = self.0.clone();
+        Box::pin(async move { container.shutdown().await })
+    }
+
+    fn remove(&self) -> LocalBoxFuture<'static, Result<(), ExecutorError>> {
+        let container = self.0.clone();
+        Box::pin(async move { container.remove().await })
+    }
+
+    fn container_status(&self) -> Option<wire::ContainerStatus> {
+        self.0.container_status()
+    }
+
+    fn port_status(&self) -> Option<wire::PortStatus> {
+        self.0.port_status()
+    }
+
+    fn logs(&self, options: LogOptions) -> LocalBoxStream<'static, Result<LogLine, ExecutorError>> {
+        self.0.logs(options)
+    }
+
+    fn exec(
+        &self,
+        start: ExecStart,
+        streams: ExecStreams,
+    ) -> LocalBoxFuture<'static, Result<i32, ExecutorError>> {
+        let container = self.0.clone();
+        Box::pin(async move { container.exec(start, streams).await })
+    }
+}
+
+/// Runs a call that only reads.
+async fn read<T, F>(engine: &Engine, call: impl FnOnce(Docker) -> F) -> Result<T, EngineError>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    engine.call(CALL_TIMEOUT, call).await.map_err(|error| unread(engine, error))
+}
+
+/// Returns the error of a call that only reads. One of the engine counts as no answer, because it
+/// says nothing about the object, unless that does not exist.
+fn unread(engine: &Engine, error: EngineError) -> EngineError {
+    match error {
+        EngineError::Refused { message: reason, status } if status != 404 => {
+            EngineError::Unreachable { address: engine.address().to_string(), reason }
+        }
+        EngineError::Refused { .. } | EngineError::Unreachable { .. } => error,
+    }
+}
+
+/// Asks the engine for a description of the machine, however busy it is with containers.
+async fn ask_description(engine: Rc<Engine>) -> Result<wire::NodeDescription, EngineError> {
+    let ask = |docker: Docker| answers::get(docker, "/info");
+    let info = engine.call_at_once(CALL_TIMEOUT, ask).await;
+    let info = info.map_err(|error| unread(&engine, error))?;
+    let ask = |docker: Docker| answers::list(docker, "/plugins");
+    // Not every engine has plugins, and containers run without them.
+    let plugins = engine.call_at_once(CALL_TIMEOUT, ask).await.unwrap_or_default();
+    Ok(description::description(&info, &plugins))
+}
+
+impl NodeEngine {
+    /// Describes the machine as the engine sees it, or at least with the labels that it had.
+    async fn describe(&self) -> wire::NodeDescription {
+        let answer = timeout(DESCRIBE_TIMEOUT, self.new_description()).await;
+        let described = answer.unwrap_or_else(|_| self.last_description());
+        self.log_change(described.as_ref().err());
+        described.unwrap_or_else(|error| {
+            let last = self.described.borrow().as_ref().map(|(_, last)| last.clone());
+            description::unreachable(last.unwrap_or_default(), &error)
+        })
+    }
+
+    /// Returns a description of the machine for the templates of a task.
+    async fn description(&self) -> Result<wire::NodeDescription, EngineError> {
+        let last = self.described.borrow().as_ref().map(|(_, description)| description.clone());
+        match last {
+            Some(description) => Ok(description),
+            None => self.new_description().await,
+        }
+    }
+
+    /// Waits for a description by the engine. If this is cancelled, the next call gets the answer.
+    async fn new_description(&self) -> Result<wire::NodeDescription, EngineError> {
+        let ask = || ask_description(self.engine.clone()).boxed_local().shared();
+        let answer = self.asked.borrow_mut().get_or_insert_with(ask).clone();
+        let answer = answer.await;
+        self.asked.take();
+        let mut description = answer?;
+        if let Some(hostname) = &self.config.hostname {
+            description.hostname.clone_from(hostname);
+        }
+        description.engine.get_or_insert_default().plugins.extend(api_socket::plugin(&self.config));
+        *self.described.borrow_mut() = Some((Instant::now(), description.clone()));
+        Ok(description)
+    }
+
+    fn last_description(&self) -> Result<wire::NodeDescription, EngineError> {
+        match &*self.described.borrow() {
+            Some((time, description)) if time.elapsed() < DESCRIPTION_VALIDITY => {
+                Ok(description.clone())
+            }
+            Some(_) | None => Err(EngineError::Unreachable {
+                address: self.engine.address().to_string(),
+                reason: format!("no answer within {DESCRIBE_TIMEOUT:?}"),
+            }),
+        }
+    }
+
+    /// Logs that the engine has become unreachable or is back. The calls of tasks do not log that.
+    fn log_change(&self, error: Option<&EngineError>) {
+        let before = self.was_reachable.replace(Some(error.is_none()));
+        match (before, error) {
+            (None, Some(_)) if !self.has_socket() => {
+                tracing::info!("no Docker engine on this machine, containers cannot run");
+            }
+            (None | Some(true), Some(error)) => {
+                tracing::warn!(%error, "Docker engine unreachable");
+            }
+            (Some(false), None) => tracing::info!("Docker engine reachable"),
+            (Some(false), Some(_)) | (None | Some(true), None) => {}
+        }
+    }
+
+    fn has_socket(&self) -> bool {
+        match &self.config.engine {
+            EngineAddress::Unix(path) => path.try_exists().unwrap_or(true),
+            EngineAddress::Tcp(_) => true,
+        }
+    }
+
+    /// Ends a container, even if the engine has to return first. An error although the engine is
+    /// reachable is that of the container: the agent reports it and tries again.
+    async fn persist(
+        &self,
+        operation: impl AsyncFn() -> Result<(), EngineError>,
+    ) -> Result<(), ExecutorError> {
+        match operation().await.map_err(ExecutorError::from) {
+            Err(ExecutorError::Temporary(_)) => {
+                self.await_engine().await;
+                Ok(operation().await?)
+            }
+            result => result,
+        }
+    }
+
+    /// Waits until the engine is reachable.
+    async fn await_engine(&self) {
+        // Some calls may fail although the engine is reachable.
+        sleep(RETRY_DELAY).await;
+        // No container has this ID, but the first event is that of the connection.
+        self.events.subscribe("").changed().await;
+    }
+}

@@ -1,0 +1,232 @@
+//! Translates the network attachments of a task.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, Ipv4Addr},
+};
+
+use bollard::models::{
+    ConfigReference, EndpointIpamConfig, EndpointSettings, Ipam, IpamConfig, NetworkCreateRequest,
+};
+use network::{GATEWAY, RouterLink, TaskAddress};
+use protocol::wire::{self, network_spec::ConfigFrom};
+
+use super::{
+    NETWORK_LABEL, NODE_LABEL, OWNER, OWNER_LABEL, UnsupportedContainer, flag, list, map,
+    overlays::{gateway_request, router_request},
+    ports::port_bindings,
+    text,
+};
+
+/// The routers that a container joins, by the ID of their network.
+pub(crate) type Routers = BTreeMap<String, RouterLink>;
+
+/// The networks of a container.
+#[derive(Default)]
+pub(crate) struct ContainerNetworks {
+    /// The networks that must exist on the engine.
+    pub(crate) created: Vec<NetworkCreateRequest>,
+    /// The first network; `None` leaves the container in the engine's default one.
+    pub(super) mode: Option<String>,
+    /// The settings in each network, by its name.
+    pub(super) endpoints: BTreeMap<String, EndpointSettings>,
+    /// The router of the first overlay network other than the ingress network.
+    pub(super) name_server: Option<Ipv4Addr>,
+    /// The address in the ingress network.
+    pub(super) ingress: Option<Ipv4Addr>,
+}
+
+fn attached(task: &wire::Task) -> impl Iterator<Item = (&wire::NetworkAttachment, &wire::Network)> {
+    task.networks.iter().filter_map(|attachment| Some((attachment, attachment.network.as_ref()?)))
+}
+
+/// Whether a task has an overlay network other than the ingress network.
+pub(crate) fn has_overlays(task: &wire::Task) -> bool {
+    attached(task).any(|(_, network)| network.is_overlay() && !network.is_ingress())
+}
+
+/// Whether a task uses the network of its host, and can therefore join no other.
+pub(crate) fn joins_host(task: &wire::Task) -> bool {
+    attached(task)
+        .any(|(_, it)| it.driver_state.as_ref().is_some_and(|driver| driver.name == "host"))
+}
+
+/// Returns the names of the engine's networks in which the container of a task is.
+pub(crate) fn network_names(task: &wire::Task, has_ingress: bool) -> BTreeSet<String> {
+    let joined = attached(task).filter(|(_, network)| has_ingress || !network.is_ingress());
+    let mut names: BTreeSet<_> = joined.map(|(_, network)| name(network).clone()).collect();
+    let others = attached(task).map(|(_, network)| network).filter(|it| !it.is_ingress());
+    if (has_ingress || has_overlays(task)) && needs_gateway(task, &Vec::from_iter(others)) {
+        names.insert(GATEWAY.to_owned());
+    }
+    if names.is_empty() {
+        names.insert("bridge".to_owned());
+    }
+    names
+}
+
+fn name(network: &wire::Network) -> &String {
+    let annotations = network.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
+    annotations.map_or(&network.id, |annotations| &annotations.name)
+}
+
+/// Returns the networks of a task. Without a router for the ingress network, that one is left out.
+pub(crate) fn container_networks(
+    task: &wire::Task,
+    routers: &Routers,
+) -> Result<ContainerNetworks, UnsupportedContainer> {
+    let mut networks = ContainerNetworks::default();
+    let (ingress, others): (Vec<_>, Vec<_>) = attached(task).partition(|(_, it)| it.is_ingress());
+    let ingress = ingress.into_iter().filter(|(_, network)| routers.contains_key(&network.id));
+    for (attachment, network) in others.iter().copied().chain(ingress) {
+        let spec = network.spec.clone().unwrap_or_default();
+        let name = name(network);
+        if network.is_overlay() {
+            let joined = TaskAddress::of(attachment).zip(routers.get(&network.id));
+            let (address, link) =
+                joined.ok_or_else(|| UnsupportedContainer::Overlay(name.clone()))?;
+            networks.created.push(router_request(name, &address, link, &task.node_id));
+            networks.join_router(name, &address, network.is_ingress());
+            continue;
+        }
+        let driver = network.driver_state.as_ref().or(spec.driver_config.as_ref());
+        let driver = driver.map_or("", |driver| &driver.name);
+        let mut endpoint = EndpointSettings {
+            ipam_config: addresses(task, attachment, &network.id),
+            driver_opts: map(attachment.driver_attachment_opts.clone()),
+            ..EndpointSettings::default()
+        };
+        let name = if let Some(name) = predefined(name, driver) {
+            name.to_owned()
+        } else {
+            // Engines refuse aliases in their predefined networks.
+            endpoint.aliases = list(aliases(task, attachment));
+            networks.created.push(create_request(task, &network.id, name, driver, &spec));
+            name.clone()
+        };
+        networks.mode.get_or_insert_with(|| name.clone());
+        networks.endpoints.insert(name, endpoint);
+    }
+    let others = Vec::from_iter(others.into_iter().map(|(_, network)| network));
+    if let Some(link) = routers.values().next().filter(|_| needs_gateway(task, &others)) {
+        networks.created.push(gateway_request(link, &task.node_id));
+        networks.endpoints.insert(GATEWAY.to_owned(), EndpointSettings::default());
+    }
+    Ok(networks)
+}
+
+impl ContainerNetworks {
+    /// The engine gets no aliases: our resolver has the names.
+    fn join_router(&mut self, name: &str, address: &TaskAddress, is_ingress: bool) {
+        let ipv4_address = Some(address.address.to_string());
+        let ipam_config =
+            Some(EndpointIpamConfig { ipv4_address, ..EndpointIpamConfig::default() });
+        let endpoint = EndpointSettings { ipam_config, ..EndpointSettings::default() };
+        self.endpoints.insert(name.to_owned(), endpoint);
+        self.mode.get_or_insert_with(|| name.to_owned());
+        match is_ingress {
+            true => self.ingress = Some(address.address),
+            false => self.name_server = self.name_server.or(Some(address.gateway)),
+        }
+    }
+}
+
+/// Whether a container with routers and these other networks than ingress needs the gateway bridge: for a
+/// way out that no network of the node gives it, or for its ports in host mode.
+fn needs_gateway(task: &wire::Task, networks: &[&wire::Network]) -> bool {
+    let is_open =
+        |network: &&&wire::Network| network.spec.as_ref().is_none_or(|spec| !spec.internal);
+    let mut open = networks.iter().filter(is_open).peekable();
+    let needs_way_out =
+        networks.is_empty() || open.peek().is_some() || !port_bindings(task).is_empty();
+    needs_way_out && open.all(|network| network.is_overlay())
+}
+
+/// Returns the network that every engine has already and that stands for this one. An engine has
+/// exactly one network with the driver `host`.
+fn predefined(name: &str, driver: &str) -> Option<&'static str> {
+    match (name, driver) {
+        (_, "host") => Some("host"),
+        ("bridge", "bridge") => Some("bridge"),
+        _ => None,
+    }
+}
+
+/// The names by which other containers in the network find this one.
+fn aliases(task: &wire::Task, attachment: &wire::NetworkAttachment) -> Vec<String> {
+    let service = task.service_annotations.iter().map(|service| &service.name);
+    let service = service.filter(|name| !name.is_empty() && !attachment.aliases.contains(name));
+    attachment.aliases.iter().chain(service).cloned().collect()
+}
+
+/// Returns the address of each family. Managers allocate none in a network of a single node, where
+/// those that the spec asks for count.
+fn addresses(
+    task: &wire::Task,
+    attachment: &wire::NetworkAttachment,
+    network_id: &str,
+) -> Option<EndpointIpamConfig> {
+    let wishes = task.spec.iter().flat_map(|spec| &spec.networks);
+    let wishes = wishes.filter(|wish| wish.target == network_id).flat_map(|wish| &wish.addresses);
+    let mut config = EndpointIpamConfig::default();
+    for text in wishes.chain(&attachment.addresses) {
+        let address = text.split('/').next().unwrap_or_default();
+        match address.parse::<IpAddr>() {
+            Ok(IpAddr::V4(address)) => config.ipv4_address = Some(address.to_string()),
+            Ok(IpAddr::V6(address)) => config.ipv6_address = Some(address.to_string()),
+            Err(_) => {}
+        }
+    }
+    (config != EndpointIpamConfig::default()).then_some(config)
+}
+
+/// Describes a network of this node to the engine. Managers only keep the driver's name for such a
+/// network, so its settings are those of the spec.
+fn create_request(
+    task: &wire::Task,
+    id: &str,
+    name: &str,
+    driver: &str,
+    spec: &wire::NetworkSpec,
+) -> NetworkCreateRequest {
+    let request = NetworkCreateRequest {
+        name: name.to_owned(),
+        driver: text(driver),
+        internal: flag(spec.internal),
+        ..NetworkCreateRequest::default()
+    };
+    if let Some(ConfigFrom::Network(source)) = &spec.config_from
+        && !source.is_empty()
+    {
+        // The engine copies all other settings from that network, even labels, and refuses our own.
+        let config_from = Some(ConfigReference { network: text(source) });
+        return NetworkCreateRequest { config_from, ..request };
+    }
+    let mut labels = spec.annotations.clone().unwrap_or_default().labels;
+    labels.insert(OWNER_LABEL.to_owned(), OWNER.to_owned());
+    labels.insert(NODE_LABEL.to_owned(), task.node_id.clone());
+    labels.insert(NETWORK_LABEL.to_owned(), id.to_owned());
+    let driver = spec.driver_config.clone().unwrap_or_default();
+    NetworkCreateRequest {
+        enable_ipv6: flag(spec.ipv6_enabled),
+        ipam: spec.ipam.clone().map(ipam),
+        options: map(driver.options),
+        labels: map(labels),
+        ..request
+    }
+}
+
+fn ipam(options: wire::IpamOptions) -> Ipam {
+    let driver = options.driver.unwrap_or_default();
+    let config = |config: wire::IpamConfig| IpamConfig {
+        subnet: text(&config.subnet),
+        ip_range: text(&config.range),
+        gateway: text(&config.gateway),
+        auxiliary_addresses: map(config.reserved),
+    };
+    Ipam {
+        driver: text(&driver.name),
+        config: list(options.configs.into_iter().map(config).collect()),
+        options: map(driver.options),
+    }
+}

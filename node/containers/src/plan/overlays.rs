@@ -1,0 +1,69 @@
+//! Translates overlay networks into the engine's networks that lead to their routers.
+
+use std::collections::BTreeMap;
+
+use bollard::models::{Ipam, IpamConfig, NetworkCreateRequest};
+use network::{GATEWAY, RouterLink, TaskAddress};
+use protocol::overlay::{MTU_OPTION, TUNNEL_BYTES};
+
+use super::{NETWORK_LABEL, NODE_LABEL, OWNER, OWNER_LABEL, map, text};
+
+/// The label with the identity of the link through which a network reaches its router.
+pub const ROUTER_LABEL: &str = "swarm.network.router";
+
+/// The label with the address of a container in the ingress network.
+pub(crate) const INGRESS_LABEL: &str = "swarm.ingress.addr";
+
+const ETHERNET_MTU: u32 = 1500;
+
+fn labels(id: &str, node_id: &str) -> BTreeMap<String, String> {
+    let labels = [(OWNER_LABEL, OWNER), (NODE_LABEL, node_id), (NETWORK_LABEL, id)];
+    labels.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
+}
+
+fn options<const N: usize>(pairs: [(&str, &str); N]) -> BTreeMap<String, String> {
+    pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
+}
+
+/// In the mode `private`, even neighbours talk through the router. The range of each subnet is its gateway
+/// alone, so that the engine cannot hand out an address of the cluster.
+pub(super) fn router_request(
+    name: &str,
+    address: &TaskAddress,
+    link: &RouterLink,
+    node_id: &str,
+) -> NetworkCreateRequest {
+    let subnets = address.gateways.iter().map(|gateway| IpamConfig {
+        subnet: Some(gateway.trunc().to_string()),
+        ip_range: Some(format!("{}/32", gateway.addr())),
+        gateway: Some(gateway.addr().to_string()),
+        auxiliary_addresses: None,
+    });
+    let mut labels = labels(&address.network_id, node_id);
+    labels.insert(ROUTER_LABEL.to_owned(), link.identity.clone());
+    NetworkCreateRequest {
+        name: name.to_owned(),
+        driver: text("macvlan"),
+        internal: Some(true),
+        ipam: Some(Ipam { config: Some(subnets.collect()), ..Ipam::default() }),
+        options: map(options([("parent", &link.name), ("macvlan_mode", "private")])),
+        labels: map(labels),
+        ..NetworkCreateRequest::default()
+    }
+}
+
+/// Containers on the bridge cannot reach each other. Its name is also its ID.
+pub(super) fn gateway_request(link: &RouterLink, node_id: &str) -> NetworkCreateRequest {
+    let mtu = (link.mtu + TUNNEL_BYTES).min(ETHERNET_MTU).to_string();
+    NetworkCreateRequest {
+        name: GATEWAY.to_owned(),
+        driver: text("bridge"),
+        options: map(options([
+            ("com.docker.network.bridge.enable_icc", "false"),
+            ("com.docker.network.bridge.name", GATEWAY),
+            (MTU_OPTION, &mtu),
+        ])),
+        labels: map(labels(GATEWAY, node_id)),
+        ..NetworkCreateRequest::default()
+    }
+}

@@ -1,0 +1,5 @@
+//! What processes and containers both get from their task: files, variables and times.
+
+pub mod payload_files;
+pub mod payloads;
+pub mod values;
