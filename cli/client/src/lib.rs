@@ -13,13 +13,15 @@ pub mod image;
 pub mod json;
 pub mod listing;
 pub mod logs;
-pub mod object;
 pub mod payload;
 mod remote;
 pub mod resolve;
 pub mod retry;
+pub mod spec_warnings;
 pub mod task_name;
 pub mod time;
 mod volumes;
+
+pub use rollout::object;
 
 pub use self::{connect::Client, error::Error};

@@ -18,8 +18,8 @@ mod yaml;
 pub use self::{
     context::{FileReader, read_file},
     convert::{
-        Condition, Declared, IMAGE_LABEL, NAMESPACE_LABEL, PAYLOAD_NAME_BYTES_MAX, PayloadSet,
-        Stack, StackService, convert, overlay_subnets,
+        Condition, Declared, NAMESPACE_LABEL, PAYLOAD_NAME_BYTES_MAX, PayloadSet, Stack,
+        StackService, convert, overlay_subnets,
     },
     diagnostic::{Diagnostic, Place},
     load::{Options, Project, load},

@@ -4,12 +4,12 @@ use protocol::{
     swarm::PlanRequest,
     wire::{CreateServiceRequest, ServiceSpec},
 };
-use swarm_client::{Client, Error};
+use swarm_client::{Client, Error, spec_warnings};
 
 use super::{
     change::ApplyOptions,
     flags::{References, ServiceChanges},
-    node_failures, pinning,
+    pinning,
     warnings::warnings,
 };
 use crate::{explain, text};
@@ -25,8 +25,8 @@ pub(super) async fn create(
     pinning::apply(client, changes, &mut spec, None).await;
     let before = ServiceSpec::default();
     let mut warnings = warnings(changes, &before, &spec);
-    warnings.extend(node_failures::warnings(&spec));
-    warnings.extend(node_failures::taken_targets(client, &[&spec]).await);
+    warnings.extend(spec_warnings::warnings(&spec));
+    warnings.extend(spec_warnings::taken_targets(client, &[&spec]).await);
     if manner.dry_run {
         let request = PlanRequest { spec: Some(spec), ..PlanRequest::default() };
         explain::plan(client, &before, request, None, manner.format).await?;

@@ -4,7 +4,6 @@ mod change;
 mod create;
 mod flags;
 mod history;
-pub(crate) mod node_failures;
 pub(crate) mod page;
 pub(crate) mod pinning;
 mod rebalance;

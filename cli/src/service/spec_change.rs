@@ -13,12 +13,13 @@ use swarm_client::{
     Client, Error,
     object::mode::{is_job, scale_spec},
     retry::retry_on_conflict,
+    spec_warnings,
 };
 
 use super::{
     change::ApplyOptions,
     flags::{References, ServiceChanges},
-    node_failures, pinning, updates,
+    pinning, updates,
     warnings::warnings,
 };
 use crate::{explain, text, value::Invalid};
@@ -62,7 +63,7 @@ impl SpecChange<'_> {
     fn apply(&self, service: &Service, mut spec: ServiceSpec) -> Result<ServiceSpec, Error> {
         match self {
             Self::Flags(changes, _) => changes.apply(&mut spec)?,
-            Self::Scale(replicas) => scale_spec(&mut spec, *replicas)?,
+            Self::Scale(replicas) => scale_spec(&mut spec, *replicas).map_err(Error::usage)?,
             // The manager restores this spec, whatever the request contains.
             Self::Previous => {
                 return service.previous_spec.clone().ok_or_else(|| {
@@ -210,9 +211,9 @@ async fn write(
         return Err(Error::usage("no changes detected"));
     }
     warnings.extend(change.warnings(&service, &spec));
-    warnings.extend(node_failures::new_warnings(&before, &spec));
+    warnings.extend(spec_warnings::new_warnings(&before, &spec));
     if before.task != spec.task {
-        warnings.extend(node_failures::taken_targets(client, &[&spec]).await);
+        warnings.extend(spec_warnings::taken_targets(client, &[&spec]).await);
     }
     let service_version = service.meta.and_then(|meta| meta.version);
     if manner.dry_run {

@@ -1,5 +1,6 @@
 //! Shows what a deployment changes: the result of `--dry-run`, and of `--format json`.
 
+use rollout::compare::canonical;
 use serde::Serialize;
 use serde_json::json;
 use swarm_client::{
@@ -9,10 +10,7 @@ use swarm_client::{
     payload::versions,
 };
 
-use super::{
-    compare::canonical,
-    plan::{PayloadWrite, PlannedService, StackPlan},
-};
+use super::plan::{PayloadWrite, PlannedService, StackPlan};
 use crate::{
     annotations,
     output::{Format, json},

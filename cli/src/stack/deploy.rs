@@ -8,18 +8,19 @@ use protocol::wire::{
     CreateNetworkRequest, CreateServiceRequest, RemoveServiceRequest, Service, ServiceSpec,
     UpdateServiceRequest, container_spec::PullOptions, port_config::PublishMode,
 };
+use rollout::compare::container_mut;
 use swarm_client::{
     Client, Error,
     convergence::{POLL_TIMEOUT, ServiceWaits, Stage},
     object::{mode::is_job, service::name},
     payload::versions,
     retry::retry_on_conflict,
+    spec_warnings,
 };
 use tokio::time::{sleep, timeout};
 
 use super::{
     changes,
-    compare::container_mut,
     files::ComposeFiles,
     images::ImageResolution,
     objects,
@@ -27,11 +28,7 @@ use super::{
     references::PayloadVersion,
 };
 use crate::{
-    annotations,
-    connection::Connection,
-    output::Format,
-    service::{ApplyOptions, node_failures},
-    text, value,
+    annotations, connection::Connection, output::Format, service::ApplyOptions, text, value,
     wait::ServiceBars,
 };
 
@@ -67,7 +64,7 @@ pub(super) async fn deploy(flags: DeployStack, connection: &Connection) -> Resul
     let mut client = connection.open().await?;
     client.check_reads_values().await?;
     let specs: Vec<_> = stack.services.iter().map(|service| &service.spec).collect();
-    text::warn(&node_failures::of_stack(&mut client, &specs).await);
+    text::warn(&spec_warnings::of_stack(&mut client, &specs).await);
     let mut plan = Box::pin(StackPlan::new(
         &mut client,
         stack,

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use clap::ValueEnum;
-use compose::{IMAGE_LABEL, StackService};
+use compose::StackService;
 use futures_util::{StreamExt, stream};
 use protocol::wire::{Service, ServiceSpec};
+use rollout::compare::named_image;
 use swarm_client::{Client, object::task::image};
 
 use crate::{
@@ -24,11 +25,6 @@ pub(super) enum ImageResolution {
     Changed,
     /// Never; services keep the digests that they have
     Never,
-}
-
-/// The image as the files have named it.
-pub(super) fn named_image(spec: &ServiceSpec) -> Option<&String> {
-    spec.annotations.as_ref()?.labels.get(IMAGE_LABEL)
 }
 
 /// Looks up each tag once. A service whose tag has not moved, or cannot be looked up, stays as it is, and

@@ -1,7 +1,6 @@
 //! `swarmctl stack`: applications from compose files. A stack is only a label on its objects.
 
 mod changes;
-mod compare;
 mod deploy;
 mod files;
 mod images;

@@ -11,20 +11,21 @@ use protocol::{
     swarm::PlanRequest,
     wire::{Network, NetworkSpec, Secret, SecretSpec, Service, ServiceSpec, list_secrets_request},
 };
+use rollout::compare;
 use swarm_client::{
     Client, Error,
+    diff::{FieldDiff, diff},
     object::service::name,
     payload::{PayloadKind, versions},
 };
 use tonic::Code;
 
 use super::{
-    compare,
     images::{self, ImageResolution},
     objects::{self, is_of_stack},
     references::{self, PayloadVersion, StackReferences},
 };
-use crate::{annotations, text};
+use crate::{annotations, output::json, text};
 
 /// What a deployment writes, in this order.
 #[derive(Default)]
@@ -137,7 +138,7 @@ impl StackPlan {
                     .diagnostic(describe_name_conflict("network", name))
                     .into());
             }
-            if let Some(difference) = compare::network_difference(spec, &network.value) {
+            if let Some(difference) = network_difference(spec, &network.value) {
                 let text = format!(
                     "the network {name} exists with other settings and keeps them ({difference}): \
                      rename it, or remove the stack first"
@@ -350,4 +351,23 @@ async fn check(
         error if is_unknown || error.is_conflict() => Ok(()),
         error => Err(place.diagnostic(error).into()),
     }
+}
+
+/// Returns a setting in which a network differs from that in a file.
+fn network_difference(present: &NetworkSpec, wanted: &NetworkSpec) -> Option<FieldDiff> {
+    let given = wanted.ipam.as_ref().map_or(&[][..], |ipam| &ipam.configs);
+    let [present, wanted] = [present, wanted].map(|spec| {
+        let mut spec = spec.clone();
+        let ipam = spec.ipam.get_or_insert_default();
+        ipam.driver = None;
+        for (config, given) in ipam.configs.iter_mut().zip(given) {
+            config.family = 0;
+            // SwarmKit writes the gateway that it has selected into the spec.
+            if given.gateway.is_empty() {
+                config.gateway.clear();
+            }
+        }
+        json::of("NetworkSpec", &spec)
+    });
+    diff(&present, &wanted).into_iter().next()
 }

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use protocol::wire::{ServiceSpec, privileges::credential_spec::Source};
+use rollout::compare::container_mut;
 use swarm_client::payload::PayloadKind;
-
-use super::compare::container_mut;
 
 /// The version of a secret or config that services get.
 #[derive(Clone, Debug)]

@@ -7,10 +7,10 @@ use protocol::wire::{
     IpamConfig, IpamOptions, Network, Platform, Secret, Service, ServiceSpec,
     container_spec::PullOptions, privileges::credential_spec::Source,
 };
+use rollout::compare::{container_mut, updated};
 use swarm_client::payload::{PayloadKind, versions};
 
 use super::{
-    compare::{container_mut, updated},
     deploy::{is_networked, warning_lines},
     plan,
     references::{PayloadVersion, StackReferences, remove_unresolved},

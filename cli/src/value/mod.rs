@@ -31,7 +31,7 @@ pub(crate) use mount::{bind, mount, npipe, volume};
 pub(crate) use network::{address, attachment, host};
 pub(crate) use port::{port, published};
 pub(crate) use reference::{Authority, Reference, reference};
-pub(crate) use registry::{registry, registry_auth};
+pub(crate) use registry::registry_auth;
 pub(crate) use removal::{dropped_warning, remove, remove_labels};
 pub(crate) use resource::{generic_resources, ulimit};
 pub(crate) use security::{add_security_option, credential_spec};

@@ -33,7 +33,7 @@ pub(crate) fn registry_auth(image: &str) -> Result<String, Invalid> {
 }
 
 /// The registry in the name of an image; none if the image is not known yet.
-pub(crate) fn registry(image: &str) -> Option<&str> {
+fn registry(image: &str) -> Option<&str> {
     (!image.is_empty()).then(|| registry_of(image))
 }
 

@@ -64,6 +64,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("protocol", &[]),
     ("backup", &[]),
     ("logins", &[]),
+    ("rollout", &["logins"]),
     ("actors-runtime", &[]),
     ("actors-agent", &["actors-runtime"]),
     ("actors-state", &["actors-runtime"]),
@@ -105,10 +106,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("node-daemon", &["actors-*", "backup", "network", "node-*"]),
     ("node-tools", &["actors-*", "network", "node-*", "swarm-*"]),
     ("swarmd", &["actors*", "network", "node-*"]),
-    ("compose", &[]),
-    ("swarm-client", &["compose"]),
+    ("compose", &["rollout"]),
+    ("swarm-client", &["compose", "rollout"]),
     ("swarm-ui", &["swarm-client"]),
-    ("swarmctl", &["backup", "compose", "logins", "swarm-*"]),
+    ("swarmctl", &["backup", "compose", "logins", "rollout", "swarm-*"]),
     ("tests", &["actors", "network", "swarmd"]),
 ];
 

@@ -1,26 +1,19 @@
 //! Waits until a service has converged to its spec.
 
-mod evaluate;
 mod group;
 mod poll;
-mod progress;
-mod task_exits;
 #[cfg(test)]
 mod tests;
-mod update;
 
 use std::{pin::pin, time::Duration};
 
+use rollout::convergence::{ProgressTracker, ServiceSnapshot, Step};
+pub use rollout::convergence::{Slot, Stage};
 use tokio::time::{Instant, sleep, timeout};
 
-use self::{
-    evaluate::ServiceSnapshot,
-    poll::ServicePoller,
-    progress::{ProgressTracker, Step},
-};
+use self::poll::ServicePoller;
 pub use self::{
-    evaluate::Slot,
-    group::{ServiceWaits, Stage},
+    group::ServiceWaits,
     poll::{ChangeSignal, POLL_TIMEOUT, Unreachable, lost, unreachable, watch, within},
 };
 use crate::{connect::Client, error::Error};
@@ -63,7 +56,7 @@ async fn follow(
         let polled = poll().await?;
         let (step, took) = match &polled {
             Ok((seen, _)) => {
-                slots = evaluate::slots(seen);
+                slots = rollout::convergence::slots(seen);
                 (tracker.update(seen, start.elapsed()), poll_start.elapsed())
             }
             Err(why) => (tracker.update_unreachable(why, start.elapsed()), Duration::ZERO),

@@ -12,10 +12,10 @@ use protocol::wire::{
     GetServiceRequest, Service, Task, TaskState, Version, list_tasks_request,
     node_spec::Availability, select_by::By,
 };
+use rollout::convergence::ServiceSnapshot;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
-use super::evaluate::ServiceSnapshot;
 use crate::{
     connect::Client,
     error::Error,

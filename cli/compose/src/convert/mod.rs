@@ -21,7 +21,6 @@ pub use self::{
     networks::overlay_subnets,
     order::Condition,
     scope::{NAMESPACE_LABEL, PAYLOAD_NAME_BYTES_MAX},
-    service::IMAGE_LABEL,
 };
 use crate::{
     diagnostic::{Diagnostic, Place},

@@ -4,6 +4,7 @@ use protocol::{
     image::is_host,
     wire::{ContainerSpec, Driver, Mount, ServiceSpec, TaskSpec, task_spec::Runtime},
 };
+use rollout::compare::IMAGE_LABEL;
 
 use super::{
     container, deploy, ignored, mounts, networks, payloads, ports, resources, scope::StackScope,
@@ -12,9 +13,6 @@ use crate::{
     diagnostic::Result,
     tree::{Field, Keys, Mapping, Node, Value},
 };
-
-/// The label with the image of a service as the file names it.
-pub const IMAGE_LABEL: &str = "com.docker.stack.image";
 
 /// The keys that only containers obey.
 const FOR_CONTAINERS: [&str; 7] =

@@ -108,7 +108,9 @@ fn check_compose_reading(stack: &Stack, reading: &str) -> Result<(), String> {
     }
     for (key, service) in theirs {
         let own = &ours["services"][format!("demo_{key}")];
-        if service["image"].is_string() && own["Labels"][compose::IMAGE_LABEL] != service["image"] {
+        if service["image"].is_string()
+            && own["Labels"][rollout::compare::IMAGE_LABEL] != service["image"]
+        {
             return Err(format!("{key}: another image than {}", service["image"]));
         }
         let variables =

@@ -32,7 +32,7 @@ fn requested(visit: &Visit, service: &Service) -> Result<(&'static str, ServiceA
         ("pause", _) => ("Pause the update of", ServiceAction::Pause),
         ("resume", _) => ("Resume the update of", ServiceAction::Resume),
         ("scale", Some(replicas)) => {
-            scale_spec(&mut spec, replicas)?;
+            scale_spec(&mut spec, replicas).map_err(Error::usage)?;
             ("Scale", ServiceAction::Update(spec, Rollback::None))
         }
         ("restart", _) => {

@@ -10,8 +10,8 @@ use protocol::wire::{
 use super::{
     super::{
         evaluate::ServiceSnapshot,
-        group::{ServiceWait, Stage, has_started},
         progress::Step,
+        wait::{ServiceWait, Stage, has_started},
     },
     restarting, seen, task,
 };
@@ -26,7 +26,7 @@ fn snapshot(condition: RestartCondition, states: [TaskState; 2]) -> ServiceSnaps
 
 /// The step of a service without restarts whose tasks reach these states after the first poll.
 fn step(states: [TaskState; 2]) -> Step {
-    let mut wait = ServiceWait::new("s", None, Stage::Converged);
+    let mut wait = ServiceWait::new(None, Stage::Converged);
     wait.update(snapshot(RestartCondition::None, [Preparing; 2]), Duration::ZERO);
     let mut seen = snapshot(RestartCondition::None, states);
     seen.up_to_date.retain(|id| states[usize::from(id == "b")] <= Running);
@@ -48,7 +48,7 @@ fn completed_task_has_started() {
 
 #[test]
 fn failure_after_the_goal_is_ignored() {
-    let mut wait = ServiceWait::new("s", None, Stage::Started);
+    let mut wait = ServiceWait::new(None, Stage::Started);
     wait.update(snapshot(RestartCondition::None, [Running; 2]), Duration::ZERO);
     let step = wait.update(snapshot(RestartCondition::None, [Failed; 2]), Duration::ZERO);
     assert!(matches!(step, Step::Wait(_)), "{step:?}");

@@ -9,17 +9,13 @@ use protocol::wire::{
     restart_policy::RestartCondition,
 };
 
-use tonic::{Code, Status};
-
 use super::{
     super::{
         evaluate::{ENDS_MAX, ServiceSnapshot, WAIT_TIMEOUT},
-        poll::{POLL_TIMEOUT, Unreachable, unreachable, within},
         progress::{ProgressTracker, SILENCE_MAX, STABLE_PERIOD, Step},
     },
     restarting, seen, task,
 };
-use crate::error::Error;
 
 /// Polls a service with one replica four times a second. Returns the number of the poll that ended the wait,
 /// and its result.
@@ -251,34 +247,4 @@ fn each_kind_of_blocker_has_its_own_timeout() {
         assert!(!is_over(tracker.update_unreachable("no leader", second * 20 * beat)));
         assert!(!is_over(tracker.update(&one(vec![]), second * (20 * beat + 1))), "it answered");
     }
-}
-
-#[test]
-fn only_unreachable_managers_are_a_temporary_error() {
-    let classify =
-        |error: Error| unreachable(error).ok().map(|Unreachable { why, is_cut }| (why, is_cut));
-    let passes = |error: Error, why: &str, is_cut| {
-        assert_eq!(classify(error), Some((why.to_owned(), is_cut)));
-    };
-    passes(Status::unavailable("no leader").into(), "no leader", false);
-    passes(Status::deadline_exceeded("no answer").into(), "no answer", false);
-    passes(Error::Connection("refused".to_owned()), "refused", true);
-    for code in [Code::Unavailable, Code::Unknown, Code::Cancelled, Code::Internal] {
-        let mut broken = Status::new(code, "h2");
-        broken.set_source(std::sync::Arc::new(std::io::Error::other("broken pipe")));
-        passes(broken.into(), "the connection was lost", true);
-    }
-    for code in [Code::NotFound, Code::Unknown, Code::Internal, Code::ResourceExhausted] {
-        assert_eq!(classify(Status::new(code, "final").into()), None, "{code:?}");
-    }
-    assert_eq!(classify(Error::Failed("final".to_owned())), None);
-}
-
-#[tokio::test(start_paused = true)]
-async fn manager_that_never_answers_is_unreachable() {
-    let never = std::future::pending::<Result<(), Error>>();
-    let error = within(POLL_TIMEOUT, never).await.unwrap_err();
-    let why = "no answer within 10 s".to_owned();
-    assert_eq!(unreachable(error).unwrap(), Unreachable { why, is_cut: false });
-    assert_eq!(within(POLL_TIMEOUT, async { Ok(7) }).await.unwrap(), 7);
 }

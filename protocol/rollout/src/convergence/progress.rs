@@ -18,7 +18,7 @@ pub(super) const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// The next step after a poll.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub enum Step {
     /// Every task runs and is stable, or has completed.
     Done,
     /// The wait has failed.
@@ -29,7 +29,7 @@ pub(super) enum Step {
 
 /// The state that a wait keeps between polls.
 #[derive(Debug, Default)]
-pub(super) struct ProgressTracker {
+pub struct ProgressTracker {
     ends: TaskExits,
     /// The spec version that the wait is for: the written one, else that of the first poll.
     awaited: Option<u64>,
@@ -44,12 +44,12 @@ pub(super) struct ProgressTracker {
 
 impl ProgressTracker {
     /// Begins a wait. `written` is the spec version that was written right before it, if any.
-    pub(super) fn since(written: Option<u64>) -> Self {
+    pub fn since(written: Option<u64>) -> Self {
         Self { ends: TaskExits::since(written), awaited: written, ..Self::default() }
     }
 
     /// Evaluates a snapshot. `now` is the time since the start of the wait.
-    pub(super) fn update(&mut self, seen: &ServiceSnapshot, now: Duration) -> Step {
+    pub fn update(&mut self, seen: &ServiceSnapshot, now: Duration) -> Step {
         self.ends.count(seen);
         if let Some(silent) = self.silent.take()
             && let Some((_, since)) = &mut self.stuck
@@ -93,7 +93,7 @@ impl ProgressTracker {
     }
 
     /// Handles a poll without a response. `now` is the time since the start of the wait.
-    pub(super) fn update_unreachable(&mut self, why: &str, now: Duration) -> Step {
+    pub fn update_unreachable(&mut self, why: &str, now: Duration) -> Step {
         let since = *self.silent.get_or_insert(now);
         wait_or_fail(
             format!("cluster not available: {why}"),

@@ -1,16 +1,20 @@
 //! Compares the spec from a file with that of a running service. Docker's engines write the same
 //! settings in several ways, and a manager replaces tasks for any difference.
 
-use protocol::wire::{ContainerSpec, NetworkSpec, ServiceSpec, task_spec::Runtime};
-use swarm_client::{
-    diff::{FieldDiff, diff},
-    object::task::container,
-};
+use logins::registry_of;
+use protocol::wire::{ContainerSpec, ServiceSpec, task_spec::Runtime};
 
-use super::images::named_image;
-use crate::{output::json, value::registry};
+use crate::object::task::container;
 
-pub(super) fn container_mut(spec: &mut ServiceSpec) -> Option<&mut ContainerSpec> {
+/// The label with the image of a service as the file names it.
+pub const IMAGE_LABEL: &str = "com.docker.stack.image";
+
+/// The image as the files have named it.
+pub fn named_image(spec: &ServiceSpec) -> Option<&String> {
+    spec.annotations.as_ref()?.labels.get(IMAGE_LABEL)
+}
+
+pub fn container_mut(spec: &mut ServiceSpec) -> Option<&mut ContainerSpec> {
     match spec.task.as_mut()?.runtime.as_mut()? {
         Runtime::Container(container) => Some(container),
         Runtime::Attachment(_) | Runtime::Generic(_) => None,
@@ -19,7 +23,7 @@ pub(super) fn container_mut(spec: &mut ServiceSpec) -> Option<&mut ContainerSpec
 
 /// Returns the spec that a running service gets; none if it has these settings already. Parts that
 /// mean the same stay as they are, so that their tasks stay, too.
-pub(super) fn updated(running: &ServiceSpec, mut wanted: ServiceSpec) -> Option<ServiceSpec> {
+pub fn updated(running: &ServiceSpec, mut wanted: ServiceSpec) -> Option<ServiceSpec> {
     inherit(running, &mut wanted);
     let (mut before, mut after) = (canonical(running), canonical(&wanted));
     if before == after {
@@ -45,7 +49,7 @@ fn inherit(running: &ServiceSpec, wanted: &mut ServiceSpec) -> Option<()> {
     let keeps_digest = named_image(running) == named_image(wanted);
     let old_task = running.task.as_ref()?;
     let (old, new) = (container(old_task)?, container_mut(wanted)?);
-    if new.pull_options.is_none() && registry(&old.image) == registry(&new.image) {
+    if new.pull_options.is_none() && registry_of(&old.image) == registry_of(&new.image) {
         new.pull_options.clone_from(&old.pull_options);
     }
     let name = old.image.split_once('@').map_or(&*old.image, |(name, _)| name);
@@ -62,32 +66,13 @@ fn inherit(running: &ServiceSpec, wanted: &mut ServiceSpec) -> Option<()> {
     Some(())
 }
 
-/// Returns a setting in which a network differs from that in a file.
-pub(super) fn network_difference(present: &NetworkSpec, wanted: &NetworkSpec) -> Option<FieldDiff> {
-    let given = wanted.ipam.as_ref().map_or(&[][..], |ipam| &ipam.configs);
-    let [present, wanted] = [present, wanted].map(|spec| {
-        let mut spec = spec.clone();
-        let ipam = spec.ipam.get_or_insert_default();
-        ipam.driver = None;
-        for (config, given) in ipam.configs.iter_mut().zip(given) {
-            config.family = 0;
-            // SwarmKit writes the gateway that it has selected into the spec.
-            if given.gateway.is_empty() {
-                config.gateway.clear();
-            }
-        }
-        json::of("NetworkSpec", &spec)
-    });
-    diff(&present, &wanted).into_iter().next()
-}
-
 /// Unsets a message that has no content.
 fn unset_empty<M: Default + PartialEq>(message: &mut Option<M>) {
     message.take_if(|message| *message == M::default());
 }
 
 /// Returns one form for all specs that mean the same.
-pub(super) fn canonical(spec: &ServiceSpec) -> ServiceSpec {
+pub fn canonical(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = spec.clone();
     for config in spec.update.iter_mut().chain(&mut spec.rollback) {
         unset_empty(&mut config.delay);

@@ -4,8 +4,6 @@ use protocol::wire::{
     Service, ServiceSpec, list_service_statuses_response::ServiceStatus, service_spec::Mode,
 };
 
-use crate::Error;
-
 /// The mode of a service; a service without one is replicated.
 pub fn mode(service: &Service) -> Option<&Mode> {
     service.spec.as_ref()?.mode.as_ref()
@@ -65,13 +63,13 @@ pub fn replicas(service: &Service, status: &ServiceStatus) -> String {
 }
 
 /// Sets the number of replicas, for a job that of completions.
-pub fn scale_spec(spec: &mut ServiceSpec, replicas: u64) -> Result<(), Error> {
+pub fn scale_spec(spec: &mut ServiceSpec, replicas: u64) -> Result<(), &'static str> {
     match &mut spec.mode {
         Some(Mode::Replicated(mode)) => mode.replicas = replicas,
         Some(Mode::ReplicatedJob(job)) => job.total_completions = replicas,
         Some(Mode::Global(_) | Mode::GlobalJob(_)) | None => {
             let text = "scale can only be used with replicated or replicated-job mode";
-            return Err(Error::usage(text));
+            return Err(text);
         }
     }
     Ok(())

@@ -9,7 +9,8 @@ use protocol::{
         mount::Type, secret_reference, service_spec::Mode, update_config::UpdateOrder,
     },
 };
-use swarm_client::{Client, object::task};
+
+use crate::{Client, object::task};
 
 /// The names of signals without `SIG`. Real-time signals begin with `RTMIN` or `RTMAX`.
 const SIGNALS: &str = "ABRT ALRM BUS CHLD CLD CONT FPE HUP ILL INT IO IOT KILL PIPE POLL PROF PWR \
@@ -19,12 +20,12 @@ const RELATIVE_TARGET: &str =
     "or use a target without a leading /, which is in $SWARM_SECRETS_DIR or $SWARM_CONFIGS_DIR";
 
 /// Returns the warnings that a spec has and the one before it had not.
-pub(super) fn new_warnings(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
+pub fn new_warnings(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
     let known = warnings(before);
     warnings(after).into_iter().filter(|warning| !known.contains(warning)).collect()
 }
 
-pub(super) fn warnings(spec: &ServiceSpec) -> Vec<String> {
+pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
     let Some(container) = container(spec) else { return Vec::new() };
     let mut reasons = faults(container);
     if is_host(&container.image) {
@@ -35,7 +36,7 @@ pub(super) fn warnings(spec: &ServiceSpec) -> Vec<String> {
 }
 
 /// Returns all warnings for the services of a stack.
-pub(crate) async fn of_stack(client: &mut Client, specs: &[&ServiceSpec]) -> Vec<String> {
+pub async fn of_stack(client: &mut Client, specs: &[&ServiceSpec]) -> Vec<String> {
     let mut found = Vec::new();
     for spec in specs {
         found.extend(warnings(spec).iter().map(|text| format!("service {}: {text}", name(spec))));
@@ -46,7 +47,7 @@ pub(crate) async fn of_stack(client: &mut Client, specs: &[&ServiceSpec]) -> Vec
 
 /// Warns of other services whose processes have one of the absolute targets of these specs. Stored
 /// services with their names are about to be replaced.
-pub(super) async fn taken_targets(client: &mut Client, specs: &[&ServiceSpec]) -> Vec<String> {
+pub async fn taken_targets(client: &mut Client, specs: &[&ServiceSpec]) -> Vec<String> {
     if specs.iter().all(|spec| absolute_targets(spec).is_empty()) {
         return Vec::new();
     }

@@ -2,7 +2,6 @@
 
 mod group;
 mod modes;
-mod polls;
 mod updates;
 mod waits;
 
@@ -217,7 +216,7 @@ fn task_with_a_health_check_has_started_before_it_runs() {
             ContainerSpec { healthcheck: has_check.then(Default::default), ..Default::default() };
         let task = TaskSpec { runtime: Some(Runtime::Container(container)), ..TaskSpec::default() };
         seen.service.spec = Some(ServiceSpec { task: Some(task), ..ServiceSpec::default() });
-        super::group::has_started(&seen)
+        super::wait::has_started(&seen)
     };
     assert!(check(true, "b", Starting) && check(false, "b", Running));
     assert!(!check(false, "b", Starting) && !check(true, "b", Preparing));

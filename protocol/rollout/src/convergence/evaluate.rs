@@ -25,27 +25,27 @@ pub(super) const ENDS_MAX: usize = 3;
 
 /// A service and its tasks, as the manager returned them in one poll.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ServiceSnapshot {
-    pub(super) service: Service,
+pub struct ServiceSnapshot {
+    pub service: Service,
     /// How many tasks should run.
-    pub(super) desired: u64,
-    pub(super) tasks: Vec<Task>,
+    pub desired: u64,
+    pub tasks: Vec<Task>,
     /// The IDs of the tasks that match the current spec. Tasks that should stop are included only in the
     /// first poll of a spec version.
-    pub(super) up_to_date: BTreeSet<String>,
+    pub up_to_date: BTreeSet<String>,
     /// The nodes that have tasks to stop and are down or removed: they will not report whether the tasks have
     /// stopped. Filled in once all other tasks run.
-    pub(super) lost_nodes: BTreeSet<String>,
+    pub lost_nodes: BTreeSet<String>,
 }
 
 impl ServiceSnapshot {
     /// Returns the tasks that should stop and have not stopped on their nodes.
-    pub(super) fn leaving(&self) -> impl Iterator<Item = &Task> {
+    pub fn leaving(&self) -> impl Iterator<Item = &Task> {
         self.tasks.iter().filter(|task| is_stopping(task))
     }
 
     /// Whether every task that should run is running.
-    pub(super) fn is_settled(&self) -> bool {
+    pub fn is_settled(&self) -> bool {
         self.tasks.iter().filter(|task| is_wanted(task)).all(is_running)
     }
 
@@ -117,7 +117,7 @@ pub struct Slot {
 }
 
 /// Returns the state of each instance whose newest task should run and has not completed.
-pub(super) fn slots(seen: &ServiceSnapshot) -> Vec<Slot> {
+pub fn slots(seen: &ServiceSnapshot) -> Vec<Slot> {
     let instances = seen.instances();
     let slot = |(instance, tasks): (&Instance, &Vec<&Task>), position: u64| {
         let task = tasks.first()?;

@@ -1,0 +1,138 @@
+//! The wait for one service of a stack.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use protocol::wire::{Task, TaskState, restart_policy::RestartCondition, service_spec::Mode};
+
+use super::{
+    evaluate::{self, ServiceSnapshot, Slot},
+    progress::{ProgressTracker, Step},
+};
+use crate::object::{
+    mode::{is_global, is_job, mode},
+    task::{Instance, container, created, is_wanted, state},
+};
+
+/// How far the tasks of a service have come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Stage {
+    Written,
+    /// All tasks have started, or one of a job. They may still wait for their health check.
+    Started,
+    /// All tasks run, which includes that they have passed their health check.
+    Running,
+    /// All tasks are stable, or have completed.
+    Converged,
+}
+
+/// The wait for one of the services.
+pub struct ServiceWait {
+    pub tracker: ProgressTracker,
+    pub reached: Stage,
+    pub goal: Stage,
+    /// How many tasks are done, and how many should be.
+    pub count: String,
+    /// The task that is furthest behind.
+    pub slowest: Slot,
+    pub status: String,
+    /// The IDs of the tasks that have matched the spec in any poll. Later polls omit those that have ended.
+    current: BTreeSet<String>,
+}
+
+impl ServiceWait {
+    pub fn new(version: Option<u64>, goal: Stage) -> Self {
+        Self {
+            tracker: ProgressTracker::since(version),
+            reached: Stage::Written,
+            goal,
+            count: String::new(),
+            slowest: no_slot(),
+            status: "no response from a manager yet".to_owned(),
+            current: BTreeSet::new(),
+        }
+    }
+
+    /// Evaluates a snapshot. A failure does not count once the service has reached its goal.
+    pub fn update(&mut self, mut seen: ServiceSnapshot, now: Duration) -> Step {
+        self.current.extend(seen.up_to_date.iter().cloned());
+        let has_completed = is_one_shot(&seen) && self.count_completed_as_running(&mut seen);
+        let step = self.tracker.update(&seen, now);
+        self.record(&seen);
+        match step {
+            _ if has_completed => Step::Done,
+            Step::Failed(why) if self.reached >= self.goal => Step::Wait(why),
+            Step::Done | Step::Wait(_) | Step::Failed(_) => step,
+        }
+    }
+
+    /// Rewrites the current tasks that have exited with 0 as running ones, so that their end is no
+    /// failure. Returns whether every instance has such a task.
+    fn count_completed_as_running(&self, seen: &mut ServiceSnapshot) -> bool {
+        let (is_global, version) = (is_global(&seen.service), seen.service.spec_version);
+        let (mut instances, mut completed) = (BTreeSet::new(), 0);
+        seen.tasks.sort_by_key(created);
+        for task in seen.tasks.iter_mut().filter(|task| !evaluate::is_to_go(task)) {
+            let is_newest = instances.insert(Instance::of(task, is_global));
+            let is_current = self.current.contains(&task.id)
+                || version.is_some() && task.spec_version == version;
+            if is_newest && is_current && state(task) == TaskState::Complete {
+                task.desired_state = TaskState::Running.into();
+                task.status.get_or_insert_default().state = TaskState::Running.into();
+                seen.up_to_date.insert(task.id.clone());
+                completed += 1;
+            }
+        }
+        completed > 0 && completed == instances.len() && completed as u64 >= seen.desired
+    }
+
+    fn record(&mut self, seen: &ServiceSnapshot) {
+        let done = seen.tasks.iter().filter(|task| seen.is_done(task)).count() as u64;
+        let all = match mode(&seen.service) {
+            Some(Mode::ReplicatedJob(job)) => job.total_completions,
+            // Tasks that have completed are not desired any more.
+            Some(Mode::GlobalJob(_)) => done + seen.desired,
+            Some(Mode::Replicated(_) | Mode::Global(_)) | None => seen.desired,
+        };
+        self.count = format!("{done}/{all}");
+        let ended = if is_job(&seen.service) { TaskState::Complete } else { TaskState::Running };
+        let idle = Slot { state: if done > 0 { ended } else { TaskState::New }, ..no_slot() };
+        self.slowest =
+            evaluate::slots(seen).into_iter().min_by_key(|slot| slot.state).unwrap_or(idle);
+        if has_started(seen) {
+            self.reached = self.reached.max(Stage::Started);
+        }
+        if self.tracker.has_all_running() {
+            self.reached = self.reached.max(Stage::Running);
+        }
+    }
+}
+
+fn no_slot() -> Slot {
+    Slot { number: 0, state: TaskState::New, error: String::new() }
+}
+
+/// Whether a service is no job, and its tasks are not replaced after they exit with 0.
+fn is_one_shot(seen: &ServiceSnapshot) -> bool {
+    let restart = seen.service.spec.as_ref().and_then(|spec| spec.task.as_ref()?.restart);
+    !is_job(&seen.service)
+        && restart.is_some_and(|restart| restart.condition() != RestartCondition::Any)
+}
+
+/// Whether the tasks of the current spec have started. One with a health check is `STARTING` until it passes.
+pub(super) fn has_started(seen: &ServiceSnapshot) -> bool {
+    let task = seen.service.spec.as_ref().and_then(|spec| spec.task.as_ref());
+    let has_check =
+        task.and_then(container).is_some_and(|container| container.healthcheck.is_some());
+    let first = if has_check { TaskState::Starting } else { TaskState::Running };
+    let is_started = |task: &&Task| {
+        let is_current = seen.up_to_date.contains(&task.id)
+            || task.spec_version.is_some() && task.spec_version == seen.service.spec_version;
+        let is_up = is_wanted(task) && (first..=TaskState::Running).contains(&state(task));
+        let has_completed = state(task) == TaskState::Complete && !evaluate::is_to_go(task);
+        seen.is_done(task) || is_current && (is_up || has_completed)
+    };
+    let instance = |task| Instance::of(task, is_global(&seen.service));
+    let started: BTreeSet<_> = seen.tasks.iter().filter(is_started).map(instance).collect();
+    let started = started.len() as u64;
+    started > 0 && (is_job(&seen.service) || started >= seen.desired)
+}
