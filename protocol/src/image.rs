@@ -1,4 +1,4 @@
-//! The image name `host`: the task runs in the file system of its machine, without a container.
+//! Names of images. With the name `host`, a task runs in the file system of its machine, without a container.
 
 /// The message of the state PREPARING of a task that only pulls, when the image is on its node.
 pub const PULLED: &str = "image pulled";
@@ -14,6 +14,30 @@ pub fn is_host(image: &str) -> bool {
 
 /// Whether an image, with or without a digest, names a tag.
 pub fn has_tag(image: &str) -> bool {
-    let name = image.split('@').next().unwrap_or_default();
-    name.rsplit('/').next().is_some_and(|last| last.contains(':'))
+    ImageReference::of(image).tag.is_some()
+}
+
+/// The parts of `NAME:TAG@DIGEST`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ImageReference<'a> {
+    /// The repository, with its registry if the text names one.
+    pub name: &'a str,
+    /// The tag.
+    pub tag: Option<&'a str>,
+    /// The digest, with its algorithm.
+    pub digest: Option<&'a str>,
+    /// The name and the tag.
+    pub without_digest: &'a str,
+}
+
+impl<'a> ImageReference<'a> {
+    /// Splits a text without checking its parts.
+    pub fn of(image: &'a str) -> Self {
+        let (without_digest, digest) = image.split_once('@').unzip();
+        let without_digest = without_digest.unwrap_or(image);
+        let (name, tag) =
+            without_digest.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).unzip();
+        Self { name: name.unwrap_or(without_digest), tag, digest, without_digest }
+    }
 }

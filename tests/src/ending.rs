@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use protocol::wire::{TaskSpec, task_spec::Runtime};
+use protocol::wire::TaskSpec;
 
 /// The tasks of one of this many revisions of a service fail.
 const FAILING_REVISION_INTERVAL: u64 = 6;
@@ -58,7 +58,7 @@ pub fn variable(revision: u64) -> String {
 }
 
 fn revision(spec: &TaskSpec) -> u64 {
-    let Some(Runtime::Container(container)) = &spec.runtime else { return 0 };
+    let Some(container) = spec.container() else { return 0 };
     let revision = container.env.first().and_then(|variable| variable.strip_prefix(REVISION));
     revision.and_then(|revision| revision.parse().ok()).unwrap_or_default()
 }
@@ -66,6 +66,7 @@ fn revision(spec: &TaskSpec) -> u64 {
 #[cfg(test)]
 mod tests {
     use protocol::wire::ContainerSpec;
+    use protocol::wire::task_spec::Runtime;
 
     use super::*;
 

@@ -101,6 +101,7 @@ impl Node {
         let dependencies = AgentDependencies {
             managers: Rc::new(LocalSelector::new(NODE.into(), dispatcher)),
             executor: Rc::new(machine.clone()),
+            facilities: Default::default(),
             database: Rc::new(MemoryDatabase::default()),
             tls_info: no_certificate(),
         };

@@ -63,6 +63,7 @@ impl Worker {
         let dependencies = AgentDependencies {
             managers: Rc::new(Leading(cluster.clone())),
             executor: Rc::new(machine.clone()),
+            facilities: Default::default(),
             database: Rc::new(MemoryDatabase::default()),
             tls_info: no_certificate(),
         };

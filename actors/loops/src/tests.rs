@@ -30,7 +30,7 @@ fn placed(constraint: &str) -> impl FnOnce(&mut TaskSpec) {
 }
 
 fn authorized(spec: &mut TaskSpec) {
-    let Some(Runtime::Container(container)) = &mut spec.runtime else { return };
+    let Some(container) = spec.container_mut() else { return };
     let registry_auth = "secret".to_owned();
     container.pull_options = Some(PullOptions { registry_auth });
 }

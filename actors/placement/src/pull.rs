@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use actors_state::store::View;
 use protocol::{
-    image::{PULLED, is_host},
+    image::is_host,
     objects::{Service, Task, TaskState},
-    wire::task_spec::Runtime,
+    reason::Reason,
 };
 
 /// The desired state of such a task. Agents that know nothing of this prepare it and report READY.
@@ -16,8 +16,7 @@ pub const PULLING: TaskState = TaskState::PREPARING;
 
 /// Whether the tasks of a service are containers.
 pub fn needs_image(service: &Service) -> bool {
-    let runtime = service.task_spec().and_then(|spec| spec.runtime.as_ref());
-    matches!(runtime, Some(Runtime::Container(container)) if !is_host(&container.image))
+    service.spec.container().is_some_and(|container| !is_host(&container.image))
 }
 
 /// Whether a task may do nothing but pull its image.
@@ -30,7 +29,7 @@ pub fn has_image(task: &Task) -> bool {
     let status = &task.status;
     only_pulls(task)
         && (status.state == TaskState::READY
-            || (status.state == TaskState::PREPARING && *status.message == *PULLED))
+            || (status.state == TaskState::PREPARING && task.reason() == Some(Reason::Pulled)))
 }
 
 /// The task that should keep running while this one only pulls.

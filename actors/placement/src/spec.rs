@@ -10,7 +10,7 @@ use protocol::{
     constraint::Constraint,
     docker_api::has_same_role,
     objects::{EarlierSpec, List, Node, Service, Task, TaskState},
-    wire::{ServiceSpec, TaskSpec, task_spec::Runtime},
+    wire::{ServiceSpec, TaskSpec},
 };
 
 /// The maximum encoded size of a spec. Its endpoint and its log driver count twice, because
@@ -73,7 +73,7 @@ pub fn is_dirty(task: &Task, service: &Service, node: Option<&Arc<Node>>) -> boo
 
 fn comparable(spec: &TaskSpec, has_image: bool) -> TaskSpec {
     let mut spec = spec.clone();
-    if let Some(Runtime::Container(container)) = &mut spec.runtime
+    if let Some(container) = spec.container_mut()
         && has_image
     {
         container.pull_options = None;

@@ -10,7 +10,7 @@ use protocol::{
     },
 };
 
-use crate::{Client, object::task};
+use crate::Client;
 
 /// The names of signals without `SIG`. Real-time signals begin with `RTMIN` or `RTMAX`.
 const SIGNALS: &str = "ABRT ALRM BUS CHLD CLD CONT FPE HUP ILL INT IO IOT KILL PIPE POLL PROF PWR \
@@ -26,7 +26,7 @@ pub fn new_warnings(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
 }
 
 pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
-    let Some(container) = container(spec) else { return Vec::new() };
+    let Some(container) = spec.container() else { return Vec::new() };
     let mut reasons = faults(container);
     if is_host(&container.image) {
         reasons.extend(faults_of_process(container));
@@ -39,7 +39,7 @@ pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
 pub async fn of_stack(client: &mut Client, specs: &[&ServiceSpec]) -> Vec<String> {
     let mut found = Vec::new();
     for spec in specs {
-        found.extend(warnings(spec).iter().map(|text| format!("service {}: {text}", name(spec))));
+        found.extend(warnings(spec).iter().map(|text| format!("service {}: {text}", spec.name())));
     }
     found.extend(taken_targets(client, specs).await);
     found
@@ -59,19 +59,19 @@ pub async fn taken_targets(client: &mut Client, specs: &[&ServiceSpec]) -> Vec<S
 }
 
 fn conflicts(specs: &[&ServiceSpec], stored: &[ServiceSpec]) -> Vec<String> {
-    let is_kept = |old: &&ServiceSpec| specs.iter().all(|spec| name(spec) != name(old));
+    let is_kept = |old: &&ServiceSpec| specs.iter().all(|spec| spec.name() != old.name());
     let mut others: Vec<_> = stored.iter().filter(is_kept).collect();
     let mut warnings = Vec::new();
     for spec in specs {
         let targets = absolute_targets(spec);
         let shared = others.iter().find_map(|other| {
-            Some((name(other), *absolute_targets(other).intersection(&targets).next()?))
+            Some((other.name(), *absolute_targets(other).intersection(&targets).next()?))
         });
         warnings.extend(shared.map(|(other, target)| {
             format!(
                 "tasks of {} fail on nodes that run {other}, because only one process of a node can \
                  have a file at {}: keep them apart with constraints, {RELATIVE_TARGET}",
-                name(spec),
+                spec.name(),
                 target.display()
             )
         }));
@@ -178,17 +178,9 @@ fn is_template(text: &str) -> bool {
     text.contains("{{")
 }
 
-fn name(spec: &ServiceSpec) -> &str {
-    spec.annotations.as_ref().map_or("", |annotations| &annotations.name)
-}
-
-fn container(spec: &ServiceSpec) -> Option<&ContainerSpec> {
-    task::container(spec.task.as_ref()?)
-}
-
 /// The paths of the machine at which the processes of a service have secrets and configs.
 fn absolute_targets(spec: &ServiceSpec) -> BTreeSet<&Path> {
-    let process = container(spec).filter(|container| is_host(&container.image));
+    let process = spec.container().filter(|container| is_host(&container.image));
     let targets = process.into_iter().flat_map(files).map(|file| Path::new(&file.name));
     targets.filter(|target| target.is_absolute()).collect()
 }

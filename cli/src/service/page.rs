@@ -7,7 +7,7 @@ use protocol::{
         UpdateStatus, generic_resource::Resource, mount,
     },
 };
-use swarm_client::object::{mode, task::container};
+use swarm_client::object::mode;
 
 use crate::{
     task::container_page::{container_lines, reference_lines},
@@ -42,7 +42,7 @@ pub(super) fn page(service: &Service, replicas: &str, failures: &Page) -> Page {
         page.field("Allocation Error", &service.allocation_error);
     }
     page.heading("Template");
-    if let Some(container) = container(&task) {
+    if let Some(container) = task.container() {
         page.heading(" Container");
         page.append(&container_lines(container, "  "));
         page.append(&placement_lines(task.placement.as_ref()));

@@ -1,14 +1,10 @@
 //! `--resolve-image`.
 
 use protocol::{
-    image::{has_tag, is_host},
+    image::{ImageReference, has_tag, is_host},
     wire::ServiceSpec,
 };
-use swarm_client::{
-    Client,
-    image::PinnedImage,
-    object::task::{container, image},
-};
+use swarm_client::{Client, image::PinnedImage, object::task::image};
 
 use super::flags::ServiceChanges;
 use crate::{text, value};
@@ -16,8 +12,8 @@ use crate::{text, value};
 /// Looks up the tag of a spec, with its credentials or else with those of `docker login`. Warns if that
 /// fails.
 pub(crate) async fn resolve(client: &Client, spec: &ServiceSpec) -> Option<PinnedImage> {
-    let container = container(spec.task.as_ref()?).filter(|it| !is_host(&it.image))?;
-    let image = container.image.split('@').next()?;
+    let container = spec.container().filter(|it| !is_host(&it.image))?;
+    let image = ImageReference::of(&container.image).without_digest;
     let auth = container.pull_options.clone().map(|options| options.registry_auth);
     let auth = auth.or_else(|| value::registry_auth(image).ok()).unwrap_or_default();
     let warn = |error: &swarm_client::Error| {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use protocol::defaults;
 use protocol::{
+    defaults,
     image::is_host,
     wire::{
         ContainerSpec, Mount, RestartPolicy, ServiceSpec, TaskSpec,
@@ -11,7 +11,6 @@ use protocol::{
         restart_policy::RestartCondition,
     },
 };
-use swarm_client::object::task;
 
 use super::flags::ServiceChanges;
 use crate::text::human;
@@ -49,7 +48,7 @@ pub(super) fn warnings(
         }
     }
     let task = after.task.clone().unwrap_or_default();
-    let container = task::container(&task);
+    let container = task.container();
     if let Some(container) = container.filter(|container| is_host(&container.image)) {
         let flags = FOR_CONTAINERS.iter().filter(|flag| changes.has(flag));
         let flags: Vec<_> = flags.map(|flag| format!("--{flag}")).collect();
@@ -78,7 +77,7 @@ pub(super) fn warnings(
 /// Warns of new variables that have no value, because the environment of this process has none.
 fn unset_variables(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
     let unset = |spec: &ServiceSpec| -> Vec<String> {
-        let container = spec.task.as_ref().and_then(task::container);
+        let container = spec.task.as_ref().and_then(|task| task.container());
         let variables = container.iter().flat_map(|container| &container.env);
         variables.filter(|variable| !variable.contains('=')).cloned().collect()
     };
@@ -92,7 +91,7 @@ fn unset_variables(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> 
 
 /// Warns of `--bind SOURCE:TARGET:ro`, which mounts a writable directory with `:ro` in its name.
 fn options_in_target(spec: &ServiceSpec) -> Option<String> {
-    let container = spec.task.as_ref().and_then(task::container)?;
+    let container = spec.task.as_ref().and_then(|task| task.container())?;
     container.mounts.iter().find_map(|Mount { source, target, .. }| {
         let path = target.strip_suffix(":ro")?;
         Some(format!(

@@ -8,7 +8,6 @@ use protocol::wire::{
     CreateNetworkRequest, CreateServiceRequest, RemoveServiceRequest, Service, ServiceSpec,
     UpdateServiceRequest, container_spec::PullOptions, port_config::PublishMode,
 };
-use rollout::compare::container_mut;
 use swarm_client::{
     Client, Error,
     convergence::{POLL_TIMEOUT, ServiceWaits, Stage},
@@ -107,9 +106,7 @@ pub(super) async fn deploy(flags: DeployStack, connection: &Connection) -> Resul
 
 fn add_credentials(stack: &mut Stack) -> Result<(), Error> {
     let mut has_any = false;
-    for container in
-        stack.services.iter_mut().filter_map(|service| container_mut(&mut service.spec))
-    {
+    for container in stack.services.iter_mut().filter_map(|service| service.spec.container_mut()) {
         let registry_auth = match protocol::image::is_host(&container.image) {
             true => String::new(),
             false => value::registry_auth(&container.image)?,

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use protocol::wire::{ServiceSpec, privileges::credential_spec::Source};
-use rollout::compare::container_mut;
 use swarm_client::payload::PayloadKind;
 
 /// The version of a secret or config that services get.
@@ -38,7 +37,7 @@ impl StackReferences {
         for network in spec.task.iter_mut().flat_map(|task| &mut task.networks) {
             network.target = self.networks.get(&network.target).unwrap_or(&network.target).clone();
         }
-        let Some(container) = container_mut(&mut spec) else { return spec };
+        let Some(container) = spec.container_mut() else { return spec };
         let secrets = container
             .secrets
             .iter_mut()
@@ -65,7 +64,7 @@ impl StackReferences {
 
 /// Removes the references to secrets and configs that do not exist yet, so that a manager can check the rest.
 pub(super) fn remove_unresolved(spec: &mut ServiceSpec) {
-    let Some(container) = container_mut(spec) else { return };
+    let Some(container) = spec.container_mut() else { return };
     container.secrets.retain(|secret| !secret.secret_id.is_empty());
     container.configs.retain(|config| !config.config_id.is_empty());
     if let Some(privileges) = &mut container.privileges {

@@ -8,10 +8,7 @@ use protocol::wire::{
 };
 use swarm_client::{
     Client, Error, convergence,
-    object::{
-        service::name,
-        task::{container, state},
-    },
+    object::{service::name, task::state},
     payload::{PayloadKind, versions},
 };
 use tokio::time::{Instant, sleep};
@@ -81,7 +78,7 @@ pub(super) async fn remove(client: &mut Client, stack: &str, waits: bool) -> Res
 /// Waits until no node that is up has a task of the services. Such tasks hold ports, addresses and volumes.
 async fn await_stopped(client: &mut Client, services: &[Service]) -> Result<(), Error> {
     let grace = |service: &Service| {
-        let period = container(service.spec.as_ref()?.task.as_ref()?)?.stop_grace_period?;
+        let period = service.spec.as_ref()?.container()?.stop_grace_period?;
         Duration::try_from(period).ok()
     };
     let limit =

@@ -7,7 +7,7 @@ use protocol::wire::{
     IpamConfig, IpamOptions, Network, Platform, Secret, Service, ServiceSpec,
     container_spec::PullOptions, privileges::credential_spec::Source,
 };
-use rollout::compare::{container_mut, updated};
+use rollout::compare::updated;
 use swarm_client::payload::{PayloadKind, versions};
 
 use super::{
@@ -43,7 +43,7 @@ fn of_docker() -> ServiceSpec {
     let task = spec.task.as_mut().unwrap();
     task.force_update = 3;
     task.placement.as_mut().unwrap().platforms = vec![Platform::default()];
-    let container = container_mut(&mut spec).unwrap();
+    let container = spec.container_mut().unwrap();
     container.image = "web:latest@sha256:1".to_owned();
     container.pull_options = Some(PullOptions { registry_auth: "old".to_owned() });
     container.healthcheck.as_mut().unwrap().interval = Some(Default::default());
@@ -70,7 +70,7 @@ fn digest_stays_unless_the_image_changes() {
     let image = |keys: &str| {
         let mut spec = updated(&of_docker(), spec(keys)).unwrap();
         assert_eq!(spec.task.as_ref().unwrap().force_update, 3);
-        container_mut(&mut spec).unwrap().image.clone()
+        spec.container_mut().unwrap().image.clone()
     };
     assert_eq!(image("image: web"), "web:latest@sha256:1");
     assert_eq!(image("image: 'web:2'"), "web:2");
@@ -78,12 +78,12 @@ fn digest_stays_unless_the_image_changes() {
 
 #[test]
 fn credentials_stay_for_the_same_registry_and_new_ones_change_nothing_else() {
-    let credentials = |mut spec: ServiceSpec| container_mut(&mut spec).unwrap().pull_options.take();
+    let credentials = |mut spec: ServiceSpec| spec.container_mut().unwrap().pull_options.take();
     let after = |keys: &str| credentials(updated(&of_docker(), spec(keys)).unwrap());
     assert_eq!(after("image: other"), credentials(of_docker()));
     assert_eq!(after("image: localhost/web"), None);
     let [wanted, expected] = [spec(KEYS), of_docker()].map(|mut spec| {
-        container_mut(&mut spec).unwrap().pull_options =
+        spec.container_mut().unwrap().pull_options =
             Some(PullOptions { registry_auth: "new".to_owned() });
         spec
     });
@@ -101,7 +101,7 @@ fn references_get_the_ids_of_objects_that_exist() {
         let mut spec = references.resolve(&wanted);
         assert_eq!(spec.task.as_ref().unwrap().networks[0].target, "n1");
         remove_unresolved(&mut spec);
-        let container = container_mut(&mut spec).unwrap().clone();
+        let container = spec.container_mut().unwrap().clone();
         let configs =
             container.configs.iter().map(|one| format!("{} {}", one.config_id, one.config_name));
         (

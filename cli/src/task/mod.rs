@@ -11,11 +11,11 @@ use protocol::wire::{
     list_tasks_request, task_status::RuntimeStatus,
 };
 use serde_json::json;
-use swarm_client::task_name;
 use swarm_client::{
     Client, Error,
-    object::task::{Instance, container, created, image, is_wanted, service_name, states},
+    object::task::{Instance, created, image, is_wanted, service_name, states},
     resolve::NodeNames,
+    task_name,
 };
 
 use self::container_page::{container_lines, reference_lines};
@@ -245,7 +245,7 @@ fn page(task: &Task, service: &str, node: &str) -> Page {
         page.field("Node", node);
     }
     page.heading("Spec");
-    if let Some(container) = task.spec.as_ref().and_then(container) {
+    if let Some(container) = task.spec.as_ref().and_then(|task| task.container()) {
         page.append(&container_lines(container, "  "));
         page.append(&reference_lines(container, false));
     }

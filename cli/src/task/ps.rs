@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use protocol::wire::{Task, list_tasks_request};
+use protocol::{
+    image::ImageReference,
+    wire::{Task, list_tasks_request},
+};
 use serde_json::json;
 use swarm_client::{
     Client, Error,
@@ -90,7 +93,7 @@ fn table<'t>(
             false => name,
         };
         let image = image(task.spec.as_ref());
-        let tag = image.split('@').next().unwrap_or_default();
+        let tag = ImageReference::of(image).without_digest;
         let error = failure(task);
         let error = if is_whole { error } else { human::shortened(&error, ERROR_CHARS_MAX) };
         let error = if error.is_empty() { error } else { format!("\"{error}\"") };

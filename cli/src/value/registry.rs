@@ -33,7 +33,7 @@ pub(crate) fn registry_auth(image: &str) -> Result<String, Invalid> {
 }
 
 /// The registry in the name of an image; none if the image is not known yet.
-fn registry(image: &str) -> Option<&str> {
+pub(super) fn registry(image: &str) -> Option<&str> {
     (!image.is_empty()).then(|| registry_of(image))
 }
 

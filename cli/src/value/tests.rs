@@ -381,8 +381,8 @@ fn security_options_restrict_containers() {
 #[test]
 fn registry_is_named_as_in_the_configuration_of_docker() {
     for image in ["nginx", "acme/app", "docker.io/acme/app", "index.docker.io/acme/app"] {
-        assert_eq!(registry(image), Some("https://index.docker.io/v1/"), "{image}");
+        assert_eq!(registry::registry(image), Some("https://index.docker.io/v1/"), "{image}");
     }
-    assert_eq!(registry("example.com/team/web:1"), Some("example.com"));
-    assert_eq!(registry(""), None, "an update checks its flags before it has the image");
+    assert_eq!(registry::registry("example.com/team/web:1"), Some("example.com"));
+    assert_eq!(registry::registry(""), None, "an update checks its flags before it has the image");
 }

@@ -5,7 +5,7 @@ use std::{os::unix::fs::FileTypeExt, time::Duration};
 
 use actors_agent::agent::traits::ExecutorError;
 use bollard::models::{ContainerCreateBody, DeviceMapping};
-use protocol::wire::{self, mount::Type, task_spec::Runtime};
+use protocol::wire::{self, mount::Type};
 use tokio::{fs, time::timeout};
 
 use super::{confinement::Confinement, engine::EngineError};
@@ -19,8 +19,7 @@ pub(super) async fn pass_block_volumes(
     body: &mut ContainerCreateBody,
     confinement: impl Future<Output = Result<Confinement, EngineError>>,
 ) -> Result<(), ExecutorError> {
-    let runtime = task.spec.as_ref().and_then(|spec| spec.runtime.as_ref());
-    let Some(Runtime::Container(container)) = runtime else { return Ok(()) };
+    let Some(container) = task.container() else { return Ok(()) };
     let mut paths = Vec::new();
     for mount in container.mounts.iter().filter(|mount| mount.r#type() == Type::Cluster) {
         let path = mount.source.as_str();

@@ -9,12 +9,8 @@ mod volumes;
 
 use std::{collections::BTreeSet, rc::Rc};
 
-use actors_agent::{
-    agent::traits::{
-        Controller, Executor, ExecutorError, MeteredTask, NetworkChannels, NodeStorage, Payloads,
-        UsageFuture,
-    },
-    published_ports::{callers::RelayCallers, table::RouteTable},
+use actors_agent::agent::traits::{
+    Controller, Executor, ExecutorError, MeteredTask, Payloads, UsageFuture,
 };
 use futures_util::future::{LocalBoxFuture, join, join_all};
 use network::NodeNetwork;
@@ -23,7 +19,6 @@ use protocol::{
     image::is_host,
     wire::{self, task_spec::Runtime},
 };
-use tokio::sync::watch;
 
 use self::docker::EngineObstacle;
 
@@ -56,8 +51,8 @@ impl NodeExecutor {
     }
 
     /// Adds the volumes of the node.
-    pub fn with_volumes(self, volumes: NodeVolumes) -> Self {
-        Self { volumes: Some(Rc::new(volumes)), ..self }
+    pub fn with_volumes(self, volumes: Rc<NodeVolumes>) -> Self {
+        Self { volumes: Some(volumes), ..self }
     }
 
     /// Adds the container network of the node. It forwards published ports even without an engine.
@@ -107,22 +102,6 @@ impl Executor for NodeExecutor {
 
     fn measure(&self, tasks: Vec<MeteredTask>) -> Option<UsageFuture> {
         Some(Box::pin(usage::measure(tasks)))
-    }
-
-    fn storage(&self) -> Option<Rc<dyn NodeStorage>> {
-        Some(self.volumes.clone()?)
-    }
-
-    fn routes(&self) -> Option<watch::Sender<RouteTable>> {
-        self.processes.routes()
-    }
-
-    fn relay_callers(&self) -> watch::Sender<RelayCallers> {
-        self.processes.relay_callers()
-    }
-
-    fn networks(&self) -> Option<NetworkChannels> {
-        self.network.as_ref().map(|(network, _)| network.channels())
     }
 
     fn leave(&self) -> LocalBoxFuture<'static, ()> {

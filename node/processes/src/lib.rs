@@ -32,16 +32,12 @@ mod volumes;
 
 use std::{cell::OnceCell, collections::BTreeSet, fs, io, net::IpAddr, path::PathBuf, rc::Rc};
 
-use actors_agent::{
-    agent::traits::{Controller, Executor, ExecutorError, Payloads},
-    published_ports::{callers::RelayCallers, table::RouteTable},
-};
+use actors_agent::agent::traits::{Controller, Executor, ExecutorError, Payloads};
 use futures_util::future::{LocalBoxFuture, join_all};
 use node_ingress::Ingress;
 use node_os::{error_chain::error_chain, interfaces::source_addresses};
 use node_shim::{ProcessSpec, TaskDirectory, Ulimit};
 use protocol::{id::TaskId, wire};
-use tokio::sync::watch;
 
 use self::{
     cgroup_hierarchies::CgroupHierarchies,
@@ -231,14 +227,6 @@ impl Executor for ProcessExecutor {
                 ..machine
             })
         })
-    }
-
-    fn routes(&self) -> Option<watch::Sender<RouteTable>> {
-        self.shared.config.ingress.as_ref().map(Ingress::routes)
-    }
-
-    fn relay_callers(&self) -> watch::Sender<RelayCallers> {
-        self.shared.config.ingress.as_ref().map(Ingress::callers).unwrap_or_default()
     }
 
     fn controller(

@@ -16,7 +16,7 @@ use node_task_inputs::{
     payload_files::{self, FolderAccess, TaskPayloads},
     payloads::{PayloadFile, find_payload_files},
 };
-use protocol::wire::{self, task_spec::Runtime};
+use protocol::wire;
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -137,8 +137,7 @@ fn pin_folder(target: &str) -> io::Result<(OpenPath, PathBuf)> {
 
 /// Returns the files of a task. Those without an absolute target are in `folder` under their names.
 fn task_files(task: &wire::Task, folder: &Path) -> Result<Vec<PayloadFile>, UnsupportedSpec> {
-    let runtime = task.spec.as_ref().and_then(|spec| spec.runtime.as_ref());
-    let Some(Runtime::Container(container)) = runtime else { return Ok(Vec::new()) };
+    let Some(container) = task.container() else { return Ok(Vec::new()) };
     let [secrets, configs] = [SECRETS, CONFIGS].map(|name| format!("{}/{name}/", folder.display()));
     let mut files = find_payload_files(container, &secrets, &configs)?;
     for file in &mut files {
@@ -198,6 +197,7 @@ fn create_link(file: &PayloadFile, folder: &Path) -> Result<(), ExecutorError> {
 
 #[cfg(test)]
 mod tests {
+    use protocol::wire::task_spec::Runtime;
     use std::os::unix::fs::PermissionsExt;
 
     use protocol::wire::{config_reference, secret_reference};

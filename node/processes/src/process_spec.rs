@@ -7,7 +7,6 @@ use protocol::{
     template::{Context, expand_container},
     wire,
 };
-use wire::task_spec::Runtime;
 
 use super::{
     Config,
@@ -30,7 +29,7 @@ pub(super) fn process_spec(
     config: &Config,
 ) -> Result<ProcessSpec, UnsupportedSpec> {
     let spec = task.spec.as_ref().ok_or(UnsupportedSpec::Runtime)?;
-    let Some(Runtime::Container(container)) = &spec.runtime else {
+    let Some(container) = spec.container() else {
         return Err(UnsupportedSpec::Runtime);
     };
     refuse_unsupported(task, container)?;
@@ -64,6 +63,7 @@ pub(super) fn process_spec(
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use wire::task_spec::Runtime;
 
     use super::{super::environment::PATH, *};
     use node_shim::Ulimit;

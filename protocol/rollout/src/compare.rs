@@ -2,9 +2,10 @@
 //! settings in several ways, and a manager replaces tasks for any difference.
 
 use logins::registry_of;
-use protocol::wire::{ContainerSpec, ServiceSpec, task_spec::Runtime};
-
-use crate::object::task::container;
+use protocol::{
+    image::ImageReference,
+    wire::{ContainerSpec, ServiceSpec},
+};
 
 /// The label with the image of a service as the file names it.
 pub const IMAGE_LABEL: &str = "com.docker.stack.image";
@@ -12,13 +13,6 @@ pub const IMAGE_LABEL: &str = "com.docker.stack.image";
 /// The image as the files have named it.
 pub fn named_image(spec: &ServiceSpec) -> Option<&String> {
     spec.annotations.as_ref()?.labels.get(IMAGE_LABEL)
-}
-
-pub fn container_mut(spec: &mut ServiceSpec) -> Option<&mut ContainerSpec> {
-    match spec.task.as_mut()?.runtime.as_mut()? {
-        Runtime::Container(container) => Some(container),
-        Runtime::Attachment(_) | Runtime::Generic(_) => None,
-    }
 }
 
 /// Returns the spec that a running service gets; none if it has these settings already. Parts that
@@ -34,10 +28,11 @@ pub fn updated(running: &ServiceSpec, mut wanted: ServiceSpec) -> Option<Service
     }
     // New credentials replace no task that has its image.
     let [_, credentials] =
-        [&mut before, &mut after].map(|spec| container_mut(spec)?.pull_options.take());
+        [&mut before, &mut after].map(|spec| spec.container_mut()?.pull_options.take());
     if before.task == after.task {
         wanted.task.clone_from(&running.task);
-        container_mut(&mut wanted)
+        wanted
+            .container_mut()
             .into_iter()
             .for_each(|own| own.pull_options.clone_from(&credentials));
     }
@@ -48,13 +43,12 @@ pub fn updated(running: &ServiceSpec, mut wanted: ServiceSpec) -> Option<Service
 fn inherit(running: &ServiceSpec, wanted: &mut ServiceSpec) -> Option<()> {
     let keeps_digest = named_image(running) == named_image(wanted);
     let old_task = running.task.as_ref()?;
-    let (old, new) = (container(old_task)?, container_mut(wanted)?);
+    let (old, new) = (old_task.container()?, wanted.container_mut()?);
     if new.pull_options.is_none() && registry_of(&old.image) == registry_of(&new.image) {
         new.pull_options.clone_from(&old.pull_options);
     }
-    let name = old.image.split_once('@').map_or(&*old.image, |(name, _)| name);
-    let is_pinned =
-        keeps_digest && old.image.contains('@') && [name, &old.image].contains(&&*new.image);
+    let ImageReference { without_digest: name, digest, .. } = ImageReference::of(&old.image);
+    let is_pinned = keeps_digest && digest.is_some() && [name, &old.image].contains(&&*new.image);
     if is_pinned {
         new.image.clone_from(&old.image);
     }
@@ -81,7 +75,7 @@ pub fn canonical(spec: &ServiceSpec) -> ServiceSpec {
     ports.sort_by_key(|port| {
         (port.target_port, port.published_port, port.protocol, port.publish_mode)
     });
-    container_mut(&mut spec).into_iter().for_each(make_canonical);
+    spec.container_mut().into_iter().for_each(make_canonical);
     let task = spec.task.get_or_insert_default();
     task.networks.sort_by(|one, other| one.target.cmp(&other.target));
     task.placement.get_or_insert_default();

@@ -8,7 +8,7 @@ use protocol::{
     id::NetworkId,
     wire::{
         Annotations, NetworkAttachmentConfig, NetworkSpec, PortConfig, ServiceSpec,
-        endpoint_spec::ResolutionMode, task_spec::Runtime,
+        endpoint_spec::ResolutionMode,
     },
 };
 use rand::{Rng, rngs::StdRng};
@@ -25,7 +25,7 @@ pub(super) fn draw(random: &mut StdRng, spec: &mut ServiceSpec) {
         return;
     }
     let task = spec.task.get_or_insert_default();
-    if let Some(Runtime::Container(container)) = &mut task.runtime {
+    if let Some(container) = task.container_mut() {
         "web".clone_into(&mut container.image);
     }
     let networks = NETWORKS.into_iter().filter(|_| random.gen_bool(0.4));

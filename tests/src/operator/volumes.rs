@@ -6,7 +6,6 @@ use actors::{
 };
 use protocol::wire::{
     Annotations, Driver, Mount, ServiceSpec, VolumeAccessMode, VolumeSpec, mount,
-    task_spec::Runtime,
     volume_access_mode::{AccessType, MountVolume, Scope, Sharing},
 };
 
@@ -39,7 +38,7 @@ pub(super) fn mount(spec: &mut ServiceSpec, revision: u64) {
     let Some(source) = [Some(SINGLE), Some(SHARED), None][revision as usize % 3] else { return };
     let task = spec.task.get_or_insert_default();
     task.placement.get_or_insert_default().constraints.push(format!("node.id != {WORKER}"));
-    if let Some(Runtime::Container(container)) = &mut task.runtime {
+    if let Some(container) = task.container_mut() {
         container.mounts.push(Mount {
             r#type: mount::Type::Cluster.into(),
             source: source.to_owned(),

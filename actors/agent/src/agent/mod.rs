@@ -74,6 +74,8 @@ pub struct AgentDependencies {
     pub managers: Rc<dyn ManagerSelector>,
     /// Runs the tasks.
     pub executor: Rc<dyn Executor>,
+    /// Published ports, networks and volumes.
+    pub facilities: traits::NodeFacilities,
     /// Stores the tasks and their statuses across restarts of the daemon.
     pub database: Rc<dyn TaskDatabase>,
     /// What the node reports about its certificate. A root rotation waits for these reports.
@@ -397,8 +399,9 @@ impl Agent {
         let is_idle = self.saving.is_none() && self.cleanup.is_none() && self.task_table.is_empty();
         if self.is_removed && self.has_complete_set && is_idle {
             self.is_removed = false;
-            let executor = &self.shared.dependencies.executor;
-            let released = join(volumes::unpublish_all(executor.storage()), executor.leave());
+            let AgentDependencies { executor, facilities, .. } = &self.shared.dependencies;
+            let released =
+                join(volumes::unpublish_all(facilities.storage.clone()), executor.leave());
             ctx.spawn(wrap_future::<_, Self>(released).map(|_, agent, _| {
                 agent.shared.dependencies.managers.apply_update(SessionUpdate::Removed);
             }));

@@ -179,21 +179,6 @@ pub trait Executor: 'static {
     /// Returns the node description, without the parts that the agent adds (certificate, FIPS).
     fn describe(&self) -> LocalBoxFuture<'static, Result<wire::NodeDescription, ExecutorError>>;
 
-    /// Returns the table that gets the routes of published ports, if this node forwards them.
-    fn routes(&self) -> Option<watch::Sender<RouteTable>> {
-        None
-    }
-
-    /// Returns where the addresses go that may call the relay of this node.
-    fn relay_callers(&self) -> watch::Sender<RelayCallers> {
-        watch::Sender::default()
-    }
-
-    /// Returns the channels for overlay networks, if this node carries them.
-    fn networks(&self) -> Option<NetworkChannels> {
-        None
-    }
-
     /// Removes what a node that has left its cluster keeps on the machine, after all its tasks.
     fn leave(&self) -> LocalBoxFuture<'static, ()> {
         Box::pin(ready(()))
@@ -219,11 +204,17 @@ pub trait Executor: 'static {
     fn measure(&self, _: Vec<MeteredTask>) -> Option<UsageFuture> {
         None
     }
+}
 
-    /// Returns the volumes that its tasks can mount, if it has any.
-    fn storage(&self) -> Option<Rc<dyn NodeStorage>> {
-        None
-    }
+/// What a node has beside its executor.
+#[derive(Clone, Default)]
+pub struct NodeFacilities {
+    /// Get the routes of published ports, and the addresses that may call the relay.
+    pub ingress: Option<(watch::Sender<RouteTable>, watch::Sender<RelayCallers>)>,
+    /// The channels for overlay networks.
+    pub networks: Option<NetworkChannels>,
+    /// The volumes that its tasks can mount.
+    pub storage: Option<Rc<dyn NodeStorage>>,
 }
 
 /// Runs one task. Every method can be called again after it succeeded, failed or was cancelled. The

@@ -2,10 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use protocol::defaults;
 use protocol::{
+    defaults,
     objects::{Task, TaskState},
-    wire::{TaskSpec, restart_policy::RestartCondition, task_spec::Runtime},
+    wire::{TaskSpec, restart_policy::RestartCondition},
 };
 
 use super::{
@@ -22,10 +22,7 @@ pub(super) fn restart_delay(spec: &TaskSpec) -> Duration {
 
 /// How long a task may take to stop before its node kills it.
 pub(super) fn stop_grace_period(spec: &TaskSpec) -> Duration {
-    let configured = match &spec.runtime {
-        Some(Runtime::Container(container)) => container.stop_grace_period.as_ref(),
-        Some(Runtime::Attachment(_) | Runtime::Generic(_)) | None => None,
-    };
+    let configured = spec.container().and_then(|container| container.stop_grace_period.as_ref());
     time::duration(configured).unwrap_or(defaults::STOP_GRACE_PERIOD)
 }
 

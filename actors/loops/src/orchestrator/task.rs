@@ -10,6 +10,7 @@ use protocol::{
     docker_api::{DEFAULT_ROLE_LABEL, SocketRole},
     id::{NodeId, TaskId},
     objects::{Node, Service, Task, TaskState, TaskStatus},
+    reason::Reason,
     wire::{
         Annotations, Driver, Endpoint, TaskSpec, node_spec::Availability, node_status,
         restart_policy::RestartCondition, service_spec::Mode, update_config::UpdateOrder,
@@ -162,22 +163,19 @@ pub fn is_stopping(view: &View, task: &Task) -> bool {
         && node.is_some_and(|node| !is_down(node))
 }
 
-/// The message of the tasks that the constraint enforcer has rejected.
-pub(super) const EVICTED: &str = "task rejected by constraint enforcer";
-
 /// Whether a task was rejected although it had run. Agents reject tasks only before their start, so
 /// this was the constraint enforcer. Released managers do not store since when a task runs, but its
 /// process.
 pub(super) fn is_evicted(task: &Task) -> bool {
     let status = &task.status;
-    let had_process = status.container.is_some() && *status.message == *EVICTED;
+    let had_process = status.container.is_some() && task.reason() == Some(Reason::Evicted);
     status.state == TaskState::REJECTED && (task.running_since != 0 || had_process)
 }
 
 /// Whether a node has rejected a task before its start because of its own disk. That is no failure
 /// of the task, and no attempt.
 pub(super) fn is_rejected_for_disk(task: &Task) -> bool {
-    *task.status.message == *protocol::disk::REJECTED
+    task.reason() == Some(Reason::DiskFailed)
 }
 
 /// Whether a task should run, complete, or wait for its start.

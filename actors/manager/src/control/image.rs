@@ -1,5 +1,7 @@
 //! Validation of image references, by the grammar of container registries.
 
+use protocol::image::ImageReference;
+
 /// Returns whether `text` is a reference that can be completed to `registry/path:tag@digest`.
 ///
 /// Short names (`redis`), tags, digests, registries with a port and nested paths are accepted. A bare
@@ -8,14 +10,7 @@ pub fn is_reference(text: &str) -> bool {
     if text.is_empty() || is_identifier(text) {
         return false;
     }
-    let (name, digest) = match text.split_once('@') {
-        Some((name, digest)) => (name, Some(digest)),
-        None => (text, None),
-    };
-    let (name, tag) = match name.rsplit_once(':') {
-        Some((rest, tag)) if !tag.contains('/') => (rest, Some(tag)),
-        _ => (name, None),
-    };
+    let ImageReference { name, tag, digest, .. } = ImageReference::of(text);
     let path = match name.split_once('/') {
         Some((first, rest)) if is_registry(first) => {
             if !is_domain(first) {

@@ -90,6 +90,7 @@ fn run(
         let dependencies = AgentDependencies {
             managers: Rc::new(LocalSelector::new("n".into(), handle)),
             executor: Rc::new(machine.clone()),
+            facilities: Default::default(),
             database: Rc::new(MemoryDatabase::default()),
             tls_info: no_certificate(),
         };

@@ -1,7 +1,7 @@
 //! Assembles the spec of one service.
 
 use protocol::{
-    image::is_host,
+    image::{ImageReference, is_host},
     wire::{ContainerSpec, Driver, Mount, ServiceSpec, TaskSpec, task_spec::Runtime},
 };
 use rollout::compare::IMAGE_LABEL;
@@ -96,8 +96,7 @@ fn tagged(image: &str) -> String {
     let name = name.strip_prefix("library/").filter(|rest| !rest.contains('/')).unwrap_or(name);
     // The short name of the registry's image `host` would mean a process.
     let name = if is_host(name) { image } else { name };
-    let last = name.rsplit('/').next().unwrap_or(name);
-    if last.contains([':', '@']) { name.to_owned() } else { format!("{name}:latest") }
+    if ImageReference::of(name).name != name { name.to_owned() } else { format!("{name}:latest") }
 }
 
 /// Names the keys that a process cannot have, and those that have no effect on it.

@@ -7,7 +7,7 @@ use prost_types::Duration;
 use protocol::wire::{
     ContainerSpec, FileTarget, Mount, NetworkSpec, Resources, SecretSpec, ServiceSpec, TaskSpec,
     UpdateConfig, config_reference, generic_resource::Resource, placement_preference::Preference,
-    secret_reference, service_spec::Mode, task_spec::Runtime,
+    secret_reference, service_spec::Mode,
 };
 use serde_json::{Value, json};
 
@@ -155,7 +155,7 @@ fn update(config: UpdateConfig) -> Value {
 }
 
 fn task(task: &TaskSpec) -> Value {
-    let Some(Runtime::Container(spec)) = &task.runtime else { panic!("no container") };
+    let Some(spec) = task.container() else { panic!("no container") };
     let (placement, resources) =
         (task.placement.clone().unwrap_or_default(), task.resources.clone().unwrap_or_default());
     let amounts = |amounts: Option<Resources>, pids| {

@@ -3,7 +3,6 @@
 use clap::ArgMatches;
 use protocol::wire::{
     ServiceSpec, UpdateConfig,
-    service_spec::Mode,
     update_config::{FailureAction, UpdateOrder},
 };
 use swarm_client::Error;
@@ -81,19 +80,15 @@ rollout_flags!(
 );
 rollout_flags!(ROLLBACK_FLAGS, "rollback", rollback_config, "pause or continue", &[]);
 
-fn is_job(spec: &ServiceSpec) -> bool {
-    matches!(spec.mode, Some(Mode::ReplicatedJob(_) | Mode::GlobalJob(_)))
-}
-
 fn update_config(spec: &mut ServiceSpec) -> Result<&mut UpdateConfig, Error> {
-    if is_job(spec) {
+    if spec.is_job() {
         return Err(only_in("--update-* flags", "replicated or global"));
     }
     Ok(spec.update.get_or_insert_default())
 }
 
 fn rollback_config(spec: &mut ServiceSpec) -> Result<&mut UpdateConfig, Error> {
-    if is_job(spec) {
+    if spec.is_job() {
         return Err(only_in("--rollback-* flags", "replicated or global"));
     }
     Ok(spec.rollback.get_or_insert_default())
@@ -113,7 +108,7 @@ pub(super) fn implicit() -> UpdateConfig {
 /// Lets the updates of a new service, and their rollbacks, replace all tasks at once. Managers replace one task at
 /// a time if a spec has no settings.
 pub(super) fn set_implicit(spec: &mut ServiceSpec) {
-    if !is_job(spec) {
+    if !spec.is_job() {
         (spec.update, spec.rollback) = (Some(implicit()), Some(implicit()));
     }
 }

@@ -6,7 +6,7 @@ use protocol::wire::{
     container_spec::Isolation,
     privileges::{CredentialSpec, credential_spec::Source},
 };
-use swarm_client::{Error, object::task};
+use swarm_client::Error;
 
 use super::{
     edit::{add, content},
@@ -116,7 +116,7 @@ pub(super) fn set_credentials(
 
 /// The security options that a spec has.
 fn option_keys(spec: &ServiceSpec) -> Vec<String> {
-    let container = spec.task.as_ref().and_then(task::container);
+    let container = spec.task.as_ref().and_then(|task| task.container());
     let privileges = container.and_then(|one| one.privileges.clone()).unwrap_or_default();
     let label = privileges.selinux_context.unwrap_or_default();
     let options = [

@@ -2,6 +2,7 @@
 
 use maud::{Markup, html};
 use protocol::{
+    image::ImageReference,
     swarm::{GetUsageResponse, ServiceSummary, TaskSummary},
     wire::ServiceSpec,
 };
@@ -44,7 +45,7 @@ pub(crate) fn service_table(services: &[&ServiceSummary]) -> Markup {
                 td { (task_counts(service)) @if service.is_global { " " span.tag { "global" } } }
                 td { (service.restarts) }
                 td { (link("stacks", &service.stack)) }
-                td { code { (human::shortened(service.image.split('@').next().unwrap_or_default(), 60)) } }
+                td { code { (human::shortened(ImageReference::of(&service.image).without_digest, 60)) } }
                 td {
                     @for one in service.ports.iter().take(PORTS_MAX) { span.tag { (port(one)) } " " }
                     @if service.ports.len() > PORTS_MAX { "…" }

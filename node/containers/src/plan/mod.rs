@@ -32,7 +32,6 @@ use protocol::{
     wire::{
         self,
         container_spec::{DnsConfig, Isolation},
-        task_spec::Runtime,
     },
 };
 
@@ -100,7 +99,7 @@ pub(super) fn container_plan(
     routers: &Routers,
 ) -> Result<ContainerPlan, UnsupportedContainer> {
     let spec = task.spec.as_ref().ok_or(UnsupportedContainer::Runtime)?;
-    let Some(Runtime::Container(container)) = &spec.runtime else {
+    let Some(container) = spec.container() else {
         return Err(UnsupportedContainer::Runtime);
     };
     if is_host(&container.image) {

@@ -7,7 +7,7 @@ use std::{
     rc::Rc,
 };
 
-use actors_agent::agent;
+use actors_agent::agent::{self, traits::NodeFacilities};
 use actors_manager::tree;
 use actors_runtime::supervision::{Address, Tree};
 use actors_sessions::dispatcher::LocalSelector;
@@ -107,9 +107,12 @@ pub(super) async fn start_agent(
             environment: environment.clone(),
             listener: Rc::new(listener),
         };
+        let (executor, facilities) =
+            node_executor(&tree, kind, processes, containers, cluster, network);
         let dependencies = agent::AgentDependencies {
             managers: Rc::new(WeightedSelector::new(config)),
-            executor: Rc::new(node_executor(&tree, kind, processes, containers, cluster, network)),
+            executor: Rc::new(executor),
+            facilities,
             database: Rc::new(database),
             tls_info,
         };
@@ -253,15 +256,20 @@ fn node_executor(
     containers: docker::Config,
     cluster: ClusterVolumes,
     network: NodeNetwork,
-) -> NodeExecutor {
+) -> (NodeExecutor, NodeFacilities) {
+    let ingress = processes.ingress.as_ref().map(|it| (it.routes(), it.callers()));
     let processes = ProcessExecutor::new(processes);
     let containers = DockerExecutor::with_network(containers, Some(network.clone()));
     containers.supervise(tree);
     let engine = containers.obstacle();
-    let volumes = NodeVolumes::new(kind, cluster, &processes, &containers);
-    NodeExecutor::new(kind, processes, containers)
-        .with_volumes(volumes)
-        .with_network(network, engine)
+    let volumes = Rc::new(NodeVolumes::new(kind, cluster, &processes, &containers));
+    let facilities = NodeFacilities {
+        ingress,
+        networks: Some(network.channels()),
+        storage: Some(volumes.clone()),
+    };
+    let executor = NodeExecutor::new(kind, processes, containers).with_volumes(volumes);
+    (executor.with_network(network, engine), facilities)
 }
 
 /// Returns the folder for the secrets and configs of this node's containers, on a file system that

@@ -8,6 +8,7 @@ use base64::{
 };
 use http::{StatusCode, Uri};
 use logins::{DOCKER_HUB, registry_of};
+use protocol::image::ImageReference;
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use ureq::{
@@ -43,10 +44,8 @@ impl<'a> ImageName<'a> {
         {
             return Err(Error::invalid(format!("invalid reference format: {image:?}")));
         }
-        let (name, digest) = image.split_once('@').unzip();
-        let name = name.unwrap_or(image);
-        let tagged = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
-        let (name, tag) = tagged.unwrap_or((name, "latest"));
+        let ImageReference { name, tag, digest, .. } = ImageReference::of(image);
+        let tag = tag.unwrap_or("latest");
         let (host, repository) = match registry_of(name) {
             DOCKER_HUB => {
                 let path =

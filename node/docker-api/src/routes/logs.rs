@@ -7,10 +7,7 @@ use protocol::wire::{
     LogMessage, LogSelector, LogStream, LogSubscriptionOptions, Service, SubscribeLogsMessage,
     SubscribeLogsRequest, Task, TaskSpec,
 };
-use swarm_client::{
-    logs::{LogReader, LogSource},
-    object::task::container,
-};
+use swarm_client::logs::{LogReader, LogSource};
 use time::OffsetDateTime;
 use tonic::{Status, Streaming};
 
@@ -126,7 +123,10 @@ fn logs(
     spec: Option<TaskSpec>,
 ) -> Result<Response> {
     let format = LogFormat {
-        has_frames: !spec.as_ref().and_then(container).is_some_and(|container| container.tty),
+        has_frames: !spec
+            .as_ref()
+            .and_then(|task| task.container())
+            .is_some_and(|container| container.tty),
         has_timestamps: call.flag("timestamps"),
         has_details: call.flag("details"),
     };

@@ -16,7 +16,7 @@ use protocol::{
 };
 use rand::rngs::OsRng;
 use serde_json::json;
-use swarm_client::object::{mode, task::container};
+use swarm_client::object::mode;
 
 use super::{check_is_create, networks, tasks::runtimes};
 use crate::{
@@ -89,7 +89,7 @@ fn set_credentials(call: &Call, spec: &mut ServiceSpec, earlier: Option<&Service
     let Some(Runtime::Container(ContainerSpec { image, pull_options, .. })) = runtime else {
         return;
     };
-    let earlier = earlier.and_then(|spec| container(spec.task.as_ref()?));
+    let earlier = earlier.and_then(|spec| spec.container());
     let earlier = earlier.filter(|earlier| registry_of(&earlier.image) == registry_of(image));
     *pull_options = match call.registry_auth() {
         registry_auth if registry_auth.is_empty() => earlier.and_then(|it| it.pull_options.clone()),

@@ -17,7 +17,10 @@ use node_containers::EngineAddress;
 use node_daemon::{configuration::Configuration, state_directory::CONTAINERS};
 use node_executor::ExecutorKind;
 use node_transport::identity::CertificateChain;
-use protocol::wire::{ContainerSpec, ServiceSpec};
+use protocol::{
+    image::ImageReference,
+    wire::{ContainerSpec, ServiceSpec},
+};
 use tokio::time::{sleep, timeout};
 
 use super::{has_entries, sample, states};
@@ -52,14 +55,14 @@ impl ContainerSample {
 
     fn select(images: &[ImageSummary]) -> Option<Self> {
         SERVERS.iter().find_map(|server| {
-            let is_server = |name: &&String| name.split([':', '@']).next() == Some(*server);
+            let is_server = |name: &&String| ImageReference::of(name).name == *server;
             images.iter().find_map(|image| {
                 let tag = image.repo_tags.iter().find(is_server)?;
                 // Nodes do not pull an image again if its name has a digest. Those that were built
                 // here have none.
                 let pulled = image.repo_digests.iter().find(is_server);
-                let digest = pulled.and_then(|name| name.split_once('@'));
-                let digest = digest.map(|(_, digest)| format!("@{digest}")).unwrap_or_default();
+                let digest = pulled.and_then(|name| ImageReference::of(name).digest);
+                let digest = digest.map(|digest| format!("@{digest}")).unwrap_or_default();
                 let name = format!("{}-{server}", sample::NAME);
                 Some(Self { name, image: format!("{tag}{digest}") })
             })

@@ -6,15 +6,15 @@ use std::{
     time::Duration,
 };
 
-use protocol::defaults;
-use protocol::wire::{
-    Service, Task, TaskState, restart_policy::RestartCondition, service_spec::Mode,
+use protocol::{
+    defaults,
+    wire::{Service, Task, TaskState, restart_policy::RestartCondition, service_spec::Mode},
 };
 
 use super::task_exits::{InstanceExits, TaskExits};
 use crate::object::{
     mode::{is_global, is_job, mode},
-    task::{Instance, container, created, is_running, is_wanted, state},
+    task::{Instance, created, is_running, is_wanted, state},
 };
 
 /// How long a blocker may last before the wait fails.
@@ -275,7 +275,7 @@ fn leaving(seen: &ServiceSnapshot) -> Option<Verdict> {
 
 /// Returns how long to wait for a task to stop. Its process may take the whole stop grace period.
 fn stop_patience(task: &Task) -> Duration {
-    let container = task.spec.as_ref().and_then(container);
+    let container = task.spec.as_ref().and_then(|task| task.container());
     let given = container.and_then(|container| container.stop_grace_period);
     WAIT_TIMEOUT.saturating_add(given.map_or(defaults::STOP_GRACE_PERIOD, duration))
 }

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::object::{
     mode::{is_global, is_job, mode},
-    task::{Instance, container, created, is_wanted, state},
+    task::{Instance, created, is_wanted, state},
 };
 
 /// How far the tasks of a service have come.
@@ -121,8 +121,9 @@ fn is_one_shot(seen: &ServiceSnapshot) -> bool {
 /// Whether the tasks of the current spec have started. One with a health check is `STARTING` until it passes.
 pub(super) fn has_started(seen: &ServiceSnapshot) -> bool {
     let task = seen.service.spec.as_ref().and_then(|spec| spec.task.as_ref());
-    let has_check =
-        task.and_then(container).is_some_and(|container| container.healthcheck.is_some());
+    let has_check = task
+        .and_then(|task| task.container())
+        .is_some_and(|container| container.healthcheck.is_some());
     let first = if has_check { TaskState::Starting } else { TaskState::Running };
     let is_started = |task: &&Task| {
         let is_current = seen.up_to_date.contains(&task.id)

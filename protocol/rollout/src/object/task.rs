@@ -2,9 +2,7 @@
 
 use std::cmp::Reverse;
 
-use protocol::wire::{
-    ContainerSpec, Task, TaskSpec, TaskState, task_spec::Runtime, task_status::RuntimeStatus,
-};
+use protocol::wire::{Task, TaskSpec, TaskState, task_status::RuntimeStatus};
 
 pub use super::instance::Instance;
 
@@ -29,17 +27,9 @@ pub fn state(task: &Task) -> TaskState {
     task.status.as_ref().map(|status| status.state()).unwrap_or_default()
 }
 
-/// The container that tasks run, if their runtime is one.
-pub fn container(spec: &TaskSpec) -> Option<&ContainerSpec> {
-    match spec.runtime.as_ref()? {
-        Runtime::Container(container) => Some(container),
-        Runtime::Attachment(_) | Runtime::Generic(_) => None,
-    }
-}
-
 /// The image that tasks run, or an empty text.
 pub fn image(spec: Option<&TaskSpec>) -> &str {
-    spec.and_then(container).map_or("", |container| &container.image)
+    spec.and_then(|task| task.container()).map_or("", |container| &container.image)
 }
 
 /// The name of a task's service. The task has a copy, which stays valid because no service can be renamed.

@@ -222,7 +222,7 @@ impl Session {
             }
             Command::FollowExecs => {
                 let tasks = self.shared.controllers.clone();
-                let storage = self.shared.dependencies.executor.storage();
+                let storage = self.shared.dependencies.facilities.storage.clone();
                 let usage = self.shared.usage.clone();
                 let followed = follow_execs(self.active().manager.clone(), tasks, storage, usage);
                 let work = AbortOnDrop::spawn(ctx, followed, |_: &mut Self, (), _| {});
@@ -369,7 +369,7 @@ impl Session {
     fn register(&mut self, id: String, ctx: &mut Context<Self>) {
         let session_number = self.session_number;
         let manager = self.active().manager.clone();
-        if let Some(storage) = self.shared.dependencies.executor.storage() {
+        if let Some(storage) = self.shared.dependencies.facilities.storage.clone() {
             let (shared, manager, session_id) = (self.shared.clone(), manager.clone(), id.clone());
             let published = VolumePublisher { shared, storage, manager, session_id }.run();
             let work = AbortOnDrop::spawn(ctx, published, |_: &mut Self, (), _| {});
@@ -416,15 +416,16 @@ impl Session {
     }
 
     fn read_routes(&mut self, ctx: &mut Context<Self>) {
-        let Some(table) = self.shared.dependencies.executor.routes() else { return };
+        let Some((table, callers)) = self.shared.dependencies.facilities.ingress.clone() else {
+            return;
+        };
         let manager = self.active().manager.clone();
-        let callers = self.shared.dependencies.executor.relay_callers();
         let followed = follow_routes(move || manager.listen_routes(), table, callers);
         self.active().routing = Some(AbortOnDrop::spawn(ctx, followed, |_: &mut Self, (), _| {}));
     }
 
     fn read_networks(&mut self, ctx: &mut Context<Self>) {
-        let Some(channels) = self.shared.dependencies.executor.networks() else { return };
+        let Some(channels) = self.shared.dependencies.facilities.networks.clone() else { return };
         let manager = self.active().manager.clone();
         let followed = follow_networks(move |reports| manager.listen_networks(reports), channels);
         let work = AbortOnDrop::spawn(ctx, followed, |_: &mut Self, (), _| {});

@@ -312,6 +312,7 @@ impl Node {
         let dependencies = AgentDependencies {
             managers: Rc::new(self.manager.clone()),
             executor: Rc::new(self.machine.clone()),
+            facilities: Default::default(),
             database: Rc::new(self.database.clone()),
             tls_info: self.tls_info.subscribe(),
         };

@@ -14,12 +14,13 @@ use prost_types::Timestamp;
 use protocol::{
     id::NodeId,
     objects::{Node, Service, Task, TaskState, TaskStatus},
+    reason::EVICTED,
     wire::{
         GenericResource, Placement, TaskSpec, generic_resource::Resource, node_spec::Availability,
     },
 };
 
-use super::super::task::{EVICTED, is_other_node, is_wanted};
+use super::super::task::{is_other_node, is_wanted};
 
 const ERROR: &str = "assigned node no longer meets constraints";
 

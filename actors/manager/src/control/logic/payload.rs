@@ -12,7 +12,6 @@ use protocol::{
 };
 use subtle::ConstantTimeEq;
 
-use super::service::container;
 use crate::control::Error;
 
 /// Replaces the labels. `data` is stored and `new_data` is in the request, which may leave it out.
@@ -37,7 +36,7 @@ pub(super) fn check_unused(
     name: &str,
     uses: impl Fn(&ContainerSpec) -> bool,
 ) -> Result<(), Error> {
-    let is_user = |spec: &ServiceSpec| container(spec).is_some_and(&uses);
+    let is_user = |spec: &ServiceSpec| spec.container().is_some_and(&uses);
     let users = view.services();
     let users = users
         .filter(|user| is_user(&user.spec) || fallback(user).is_some_and(|spec| is_user(&spec)));

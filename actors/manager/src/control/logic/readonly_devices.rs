@@ -12,11 +12,10 @@ use protocol::{
     },
 };
 
-use super::service::container;
 use crate::control::Error;
 
 pub(super) fn check(view: &View, spec: &ServiceSpec) -> Result<(), Error> {
-    let process = container(spec).filter(|container| is_host(&container.image));
+    let process = spec.container().filter(|container| is_host(&container.image));
     let mounts = process.into_iter().flat_map(|process| &process.mounts);
     for mount in mounts.filter(|mount| mount.readonly && mount.r#type() == Type::Cluster) {
         let named = view.volumes_after(None).find(|volume| volume.name() == mount.source);

@@ -13,9 +13,8 @@ use protocol::{
     id::{ConfigId, SecretId, ServiceId},
     objects::{Kind, List, Meta, Network, Service},
     wire::{
-        self, ContainerSpec, JobStatus, PortConfig, ServiceSpec, UpdateStatus, Version,
-        port_config::PublishMode, service_spec::Mode, task_spec::Runtime,
-        update_status::UpdateState,
+        self, JobStatus, PortConfig, ServiceSpec, UpdateStatus, Version, port_config::PublishMode,
+        service_spec::Mode, update_status::UpdateState,
     },
 };
 
@@ -189,17 +188,9 @@ fn check_networks(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Error> {
     Ok(())
 }
 
-/// The container that the tasks of a service run.
-pub(super) fn container(spec: &ServiceSpec) -> Option<&ContainerSpec> {
-    match spec.task.as_ref()?.runtime.as_ref()? {
-        Runtime::Container(container) => Some(container),
-        Runtime::Attachment(_) | Runtime::Generic(_) => None,
-    }
-}
-
 /// Checks that every secret and config exists under the ID and the name in its reference.
 fn check_references(view: &View, spec: &ServiceSpec) -> Result<(), Error> {
-    let Some(container) = container(spec) else { return Ok(()) };
+    let Some(container) = spec.container() else { return Ok(()) };
     let secrets = container.secrets.iter().filter(|reference| {
         let secret = view.secret(&SecretId::from(&*reference.secret_id));
         secret.is_none_or(|secret| secret.name() != reference.secret_name)
@@ -220,20 +211,16 @@ fn missing(kind: &str, names: Vec<&str>) -> Result<(), Error> {
     }
 }
 
-fn ports(spec: &ServiceSpec) -> &[PortConfig] {
-    spec.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports)
-}
-
 /// Checks that no other service uses the published ports. Only host ports can be shared.
 fn check_ports(view: &View, id: &ServiceId, spec: &ServiceSpec) -> Result<(), Error> {
-    let wanted: Vec<_> = ports(spec).iter().filter(|port| port.published_port != 0).collect();
+    let wanted: Vec<_> = spec.ports().iter().filter(|port| port.published_port != 0).collect();
     if wanted.is_empty() {
         // Most services publish no port and need no comparison with all others.
         return Ok(());
     }
     for other in view.services().filter(|other| other.id != *id) {
         let allocated = other.endpoint.as_ref().map_or(&[][..], |endpoint| &endpoint.ports);
-        for taken in ports(&other.spec).iter().chain(allocated) {
+        for taken in other.spec.ports().iter().chain(allocated) {
             let conflict = wanted.iter().find(|port| {
                 (port.published_port, port.protocol) == (taken.published_port, taken.protocol)
                     && (is_ingress(port) || is_ingress(taken))
@@ -264,7 +251,7 @@ pub(super) fn ingress_network(view: &View) -> Option<&Arc<Network>> {
 
 /// Whether a service needs the ingress network.
 pub(super) fn publishes_ingress(spec: &ServiceSpec) -> bool {
-    ports(spec).iter().any(is_ingress)
+    spec.ports().iter().any(is_ingress)
 }
 
 fn check_ingress(view: &View, spec: &ServiceSpec) -> Result<(), Error> {

@@ -1,14 +1,15 @@
 //! The defaults of a service spec, for `GetService` with `insert_defaults`.
 
 use prost_types::Duration;
-use protocol::defaults;
-use protocol::wire::{
-    ContainerSpec, Placement, ResourceRequirements, RestartPolicy, ServiceSpec, TaskSpec,
-    UpdateConfig,
-    container_spec::{DnsConfig, PullOptions},
-    restart_policy::RestartCondition,
-    task_spec::Runtime,
-    update_config::{FailureAction, UpdateOrder},
+use protocol::{
+    defaults,
+    wire::{
+        ContainerSpec, Placement, ResourceRequirements, RestartPolicy, ServiceSpec, TaskSpec,
+        UpdateConfig,
+        container_spec::{DnsConfig, PullOptions},
+        restart_policy::RestartCondition,
+        update_config::{FailureAction, UpdateOrder},
+    },
 };
 
 fn stored(default: std::time::Duration) -> Duration {
@@ -24,7 +25,7 @@ pub fn with_defaults(mut spec: ServiceSpec) -> ServiceSpec {
 }
 
 fn fill_task(task: &mut TaskSpec) {
-    if let Some(Runtime::Container(container)) = &mut task.runtime {
+    if let Some(container) = task.container_mut() {
         fill_container(container);
     }
     task.resources.get_or_insert_with(ResourceRequirements::default);

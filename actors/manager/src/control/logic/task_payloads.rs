@@ -9,7 +9,6 @@ use protocol::{
     wire::{ConfigReference, Driver, SecretReference, ServiceSpec, config_reference::Target},
 };
 
-use super::service::container;
 use crate::control::{
     Error,
     validate::{ValidService, sample_context},
@@ -37,7 +36,7 @@ pub fn check(view: &View, id: &str, valid: &ValidService) -> Result<(), Error> {
 /// Only a change that reaches the tasks is checked, so that a service can always be scaled.
 fn check_change(view: &View, old: Option<&ServiceSpec>, spec: &ServiceSpec) -> Result<(), Error> {
     let is_same = |old: &ServiceSpec| old.task == spec.task && old.annotations == spec.annotations;
-    let Some(container) = container(spec).filter(|_| !old.is_some_and(is_same)) else {
+    let Some(container) = spec.container().filter(|_| !old.is_some_and(is_same)) else {
         return Ok(());
     };
     let labels = spec.annotations.as_ref().map(|annotations| annotations.labels.clone());

@@ -281,7 +281,7 @@ fn task_with_irrelevant_differences_is_up_to_date() {
         change(service.spec.as_mut().unwrap().task.as_mut().unwrap());
     };
     let pull = |task: &mut TaskSpec| {
-        if let Some(Runtime::Container(container)) = &mut task.runtime {
+        if let Some(container) = task.container_mut() {
             container.pull_options = Some(wire::container_spec::PullOptions::default());
         }
     };

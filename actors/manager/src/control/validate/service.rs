@@ -7,7 +7,7 @@ use actors_placement::spec::{SPEC_BYTES_MAX, spec_bytes};
 use protocol::{
     docker_api::{DEFAULT_ROLE_LABEL, ROLE_LABEL, SocketRole},
     image::is_host,
-    wire::{ServiceSpec, UpdateConfig, service_spec::Mode, task_spec::Runtime},
+    wire::{ServiceSpec, UpdateConfig, service_spec::Mode},
 };
 
 use super::{
@@ -54,10 +54,7 @@ impl TryFrom<Option<ServiceSpec>> for ValidService {
 
 fn check_socket_role(spec: &ServiceSpec) -> Result<(), Error> {
     let label = |name| spec.annotations.as_ref()?.labels.get(name);
-    let container = match spec.task.as_ref().and_then(|task| task.runtime.as_ref()) {
-        Some(Runtime::Container(container)) => Some(container),
-        Some(Runtime::Attachment(_) | Runtime::Generic(_)) | None => None,
-    };
+    let container = spec.container();
     let misplaced = container.and_then(|container| container.labels.get(ROLE_LABEL));
     if misplaced.is_some() && misplaced != label(ROLE_LABEL) {
         return Err(Error::invalid(format!(

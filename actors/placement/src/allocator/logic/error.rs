@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
-use protocol::id::{NetworkId, ServiceId};
-use protocol::objects::Task;
+use protocol::{
+    id::{NetworkId, ServiceId},
+    reason::NO_ADDRESS,
+};
 
 /// Why an allocation failed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
@@ -90,13 +92,4 @@ impl AllocationError {
     pub(crate) fn is_reported(&self) -> bool {
         !matches!(self, Self::Pending(_) | Self::Service(_))
     }
-}
-
-/// How the error for a full subnet begins.
-const NO_ADDRESS: &str = "could not find an available IP in network";
-
-/// The network in which a task says that it gets no address.
-pub fn full_network(task: &Task) -> Option<&str> {
-    let (network, _) = task.status.err.strip_prefix(NO_ADDRESS)?.split_once(':')?;
-    Some(network.trim())
 }

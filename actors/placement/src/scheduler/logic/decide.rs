@@ -7,10 +7,9 @@ use actors_state::reconciler::{encoded_bytes, weight};
 use protocol::{
     id::TaskId,
     objects::{List, Task},
+    reason::NO_VOLUME,
     wire::VolumeAttachment,
 };
-
-use crate::{pull::predecessor, spec::is_dirty};
 
 use super::{
     candidates::EvaluationContext,
@@ -22,8 +21,8 @@ use super::{
     reason::Reason,
     state::{InFlightAssignment, SchedulerState},
     strategy::is_packed,
-    substitution::NO_VOLUME,
 };
+use crate::{pull::predecessor, spec::is_dirty};
 
 /// What one pass may still do.
 struct PassBudget {

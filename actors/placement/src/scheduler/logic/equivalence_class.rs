@@ -150,10 +150,7 @@ pub(crate) fn reserved(spec: &TaskSpec) -> Option<&wire::Resources> {
 }
 
 fn mounts(spec: &TaskSpec) -> &[wire::Mount] {
-    match &spec.runtime {
-        Some(Runtime::Container(container)) => &container.mounts,
-        Some(Runtime::Attachment(_) | Runtime::Generic(_)) | None => &[],
-    }
+    spec.container().map_or(&[], |container| &container.mounts)
 }
 
 fn volume_driver(mount: &wire::Mount) -> Option<String> {
@@ -194,10 +191,8 @@ pub(crate) fn host_ports(task: &Task) -> Vec<HostPort> {
 
 /// Whether a task is a container with ports in ingress mode. A process listens on its ports itself.
 pub(crate) fn uses_ingress(task: &Task) -> bool {
-    let is_container = match &task.spec.runtime {
-        Some(Runtime::Container(container)) => !image::is_host(&container.image),
-        Some(Runtime::Attachment(_) | Runtime::Generic(_)) | None => false,
-    };
+    let is_container =
+        task.spec.container().is_some_and(|container| !image::is_host(&container.image));
     let mut ports = task.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let ingress = i32::from(PublishMode::Ingress);
     is_container && ports.any(|port| port.publish_mode == ingress)

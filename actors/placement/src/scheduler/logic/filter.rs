@@ -91,7 +91,7 @@ impl Filter {
             Self::Platform => "unsupported platform",
             Self::HostPort => "host-mode port already in use",
             Self::MaxReplicas => "max replicas per node limit exceed",
-            Self::Volumes => "cannot fulfill requested CSI volume mounts",
+            Self::Volumes => protocol::reason::NO_NODE_WITH_VOLUME,
         }
     }
 }

@@ -11,15 +11,7 @@ use super::{
     side::{NetworkSide, can_route},
 };
 
-/// How the error of a preassigned task begins that lacks a cluster volume.
-pub(super) const NO_VOLUME: &str = "cannot find volume to satisfy mount with source";
-
 impl Filter {
-    /// Whether a pending task says that a cluster volume keeps it from a node.
-    pub fn lacks_volume(task: &Task) -> bool {
-        [Self::Volumes.phrase(), NO_VOLUME].iter().any(|text| task.status.err.contains(text))
-    }
-
     /// Whether the node of `old` could run `task` if `old` were gone. Reads the tasks of that node.
     pub fn all_pass_without(view: &View, task: &Task, old: &Task) -> bool {
         let Some(node) = view.node(&old.node_id) else { return false };

@@ -8,7 +8,7 @@ use protocol::{
     objects::{Secret, Task, TaskState},
     wire::{
         self, ResourceReference, ResourceType, assignment::Item,
-        assignment_change::AssignmentAction, task_spec::Runtime,
+        assignment_change::AssignmentAction,
     },
 };
 
@@ -77,7 +77,7 @@ fn needed(task: &Task) -> BTreeSet<PayloadId> {
     }
     let mut needed: BTreeSet<_> =
         task.spec.resource_references.iter().filter_map(referenced).collect();
-    if let Some(Runtime::Container(container)) = &task.spec.runtime {
+    if let Some(container) = task.spec.container() {
         let secrets = container.secrets.iter().map(|secret| secret.secret_id.as_str().into());
         needed.extend(secrets.map(PayloadId::Secret));
         let configs = container.configs.iter().map(|config| config.config_id.as_str().into());

@@ -114,10 +114,7 @@ pub(super) fn services(service: &Service) -> BTreeMap<String, OverlayService> {
 
 /// Returns the spec of a task that is a container.
 pub(super) fn container(spec: &wire::TaskSpec) -> Option<&wire::ContainerSpec> {
-    match &spec.runtime {
-        Some(Runtime::Container(container)) if !is_host(&container.image) => Some(container),
-        Some(Runtime::Container(_) | Runtime::Attachment(_) | Runtime::Generic(_)) | None => None,
-    }
+    spec.container().filter(|container| !is_host(&container.image))
 }
 
 /// Whether a task has a node and has not ended.

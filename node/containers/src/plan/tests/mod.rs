@@ -7,6 +7,7 @@ mod overlays;
 
 use bollard::API_DEFAULT_VERSION;
 use proptest::prelude::*;
+use protocol::wire::task_spec::Runtime;
 use serde_json::{Value, json};
 
 use super::*;

@@ -13,7 +13,6 @@ pub(super) mod stable;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use actors_placement::{
-    allocator::full_network,
     pull::{has_image, needs_image, only_pulls},
     scheduler::Filter,
     spec::is_dirty,
@@ -22,6 +21,7 @@ use actors_state::store::View;
 use protocol::{
     id::{ServiceId, TaskId},
     objects::{Service, Task, TaskState, unix_nanos},
+    reason::Reason,
     wire::update_config::UpdateOrder,
 };
 
@@ -33,8 +33,7 @@ use super::super::{
     instance::{Instance, updatable},
     restart_policy::{should_restart, stop_grace_period},
     task::{
-        EVICTED, accepts_global_tasks, creation_order, is_node_invalid, is_rejected_for_disk,
-        is_stopping, is_wanted, last_updated,
+        accepts_global_tasks, creation_order, is_node_invalid, is_stopping, is_wanted, last_updated,
     },
 };
 
@@ -220,8 +219,8 @@ fn overlapping_phase(
 /// address or its cluster volume.
 fn holds_up(view: &View, old: &Task, new: &Task) -> bool {
     let mut networks = old.networks.iter().filter_map(|attachment| attachment.network.as_ref());
-    let lacks_volume = is_unplaced(new) && Filter::lacks_volume(new);
-    full_network(new).is_some_and(|id| networks.any(|network| network.id == id))
+    let lacks_volume = is_unplaced(new) && new.reason() == Some(Reason::NoVolume);
+    networks.any(|network| new.reason() == Some(Reason::NoAddress(&network.id)))
         || (lacks_volume && !old.volumes.is_empty() && !Filter::all_pass_without(view, new, old))
 }
 
@@ -283,7 +282,7 @@ fn has_ended_itself(task: &Task) -> bool {
 /// Whether the constraint enforcer has rejected a task, before or after its start, or a node
 /// whose disk is full. Tasks that a node rejects for their own sake have other messages.
 fn is_rejected_for_node(task: &Task) -> bool {
-    *task.status.message == *EVICTED || is_rejected_for_disk(task)
+    matches!(task.reason(), Some(Reason::Evicted | Reason::DiskFailed))
 }
 
 /// Whether a task has ended before it ran, or within `monitor` after that. Both times are those of

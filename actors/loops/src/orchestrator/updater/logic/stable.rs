@@ -7,11 +7,11 @@ use actors_placement::spec::free_bytes;
 use actors_state::store::View;
 use prost::Message;
 use prost_types::Timestamp;
-use protocol::docker_api::has_same_role;
 use protocol::{
+    docker_api::has_same_role,
     objects::{Service, Task, unix_nanos},
     swarm::StableSpec,
-    wire::{ServiceSpec, service_spec::Mode, task_spec::Runtime, update_status::UpdateState},
+    wire::{ServiceSpec, service_spec::Mode, update_status::UpdateState},
 };
 
 use super::{
@@ -121,7 +121,7 @@ pub fn rollback_target(service: &Service) -> Option<(u64, ServiceSpec)> {
 /// Names a secret, config or network of a spec that no longer exists.
 pub(super) fn removed_reference(view: &View, spec: &ServiceSpec) -> Option<String> {
     let task = spec.task.as_ref()?;
-    let Some(Runtime::Container(container)) = &task.runtime else { return None };
+    let container = task.container()?;
     let (secrets, configs) = (container.secrets.iter(), container.configs.iter());
     let secrets = secrets.filter(|one| view.secret(&one.secret_id.as_str().into()).is_none());
     let configs = configs.filter(|one| view.config(&one.config_id.as_str().into()).is_none());

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use protocol::{
     objects::{EarlierSpec, Service, Task, TaskState},
+    reason::EVICTED,
     wire::{
         UpdateConfig,
         restart_policy::RestartCondition,
@@ -12,10 +13,7 @@ use protocol::{
 };
 
 use super::{Cluster, Fate, RUNS, one_by_one, restarted, running, seconds, updated};
-use crate::orchestrator::{
-    task::EVICTED,
-    testing::{run, spec},
-};
+use crate::orchestrator::testing::{run, spec};
 
 const FIVE: &str = "1!:running@n1 2!:running@n1 3!:running@n1 4!:running@n1 5!:running@n1";
 

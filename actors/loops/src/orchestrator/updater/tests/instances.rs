@@ -3,6 +3,7 @@
 use actors_state::store::{Transaction, View};
 use protocol::{
     objects::{Service, TaskState, unix_nanos},
+    reason::EVICTED,
     wire::{
         UpdateConfig, node_spec::Availability, restart_policy::RestartCondition,
         update_config::UpdateOrder,
@@ -12,7 +13,6 @@ use protocol::{
 use super::{one_by_one, restarted, updated};
 use crate::orchestrator::{
     instance::Instance,
-    task::EVICTED,
     testing::{
         GLOBAL, at, change, change_node, commit, merged, served, service_in, set_availability, spec,
     },

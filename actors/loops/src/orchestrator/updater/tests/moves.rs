@@ -7,6 +7,7 @@ use actors_runtime::{environment::Environment, supervision::RestartBudget};
 use actors_state::reconciler::TransactionCapacity;
 use protocol::{
     objects::{Node, Service, TaskState},
+    reason::EVICTED,
     wire::{
         UpdateConfig, UpdateStatus,
         node_spec::Availability,
@@ -24,7 +25,6 @@ use super::{
 use crate::orchestrator::{
     instance::Instance,
     replicated::{Planned, plan},
-    task::EVICTED,
     testing::{
         at, change, change_node, commit, run, served, service, set_availability, spec,
         starting_first,

@@ -11,7 +11,6 @@ use protocol::{
         self, ContainerSpec, Mount, Privileges, ServiceSpec, TaskSpec,
         config_reference::Target,
         mount::{Type, VolumeOptions},
-        task_spec::Runtime,
     },
 };
 
@@ -47,9 +46,7 @@ impl<'a> SharedVolumes<'a> {
                 [Some(&*it.spec), it.previous_spec.as_deref(), stable].into_iter().flatten()
             });
             let restricted = specs.filter(|spec| check_service(spec, view, &none).is_err());
-            let mounts = restricted
-                .filter_map(|spec| container(spec.task.as_ref()?))
-                .flat_map(|it| &it.mounts);
+            let mounts = restricted.filter_map(|spec| spec.container()).flat_map(|it| &it.mounts);
             mounts
                 .filter(|mount| mount.r#type() != Type::Bind && !mount.source.is_empty())
                 .map(|mount| &*mount.source)
@@ -64,13 +61,6 @@ impl<'a> SharedVolumes<'a> {
                 (None, None) => name == *source,
             }
         })
-    }
-}
-
-fn container(task: &TaskSpec) -> Option<&ContainerSpec> {
-    match task.runtime.as_ref()? {
-        Runtime::Container(container) => Some(container),
-        Runtime::Attachment(_) | Runtime::Generic(_) => None,
     }
 }
 
@@ -148,7 +138,7 @@ pub(super) fn check_task(task: &TaskSpec, view: &View, volumes: &SharedVolumes<'
         networks,
         resource_references,
     } = task;
-    let container = container(task).ok_or("a runtime other than containers")?;
+    let container = task.container().ok_or("a runtime other than containers")?;
     check_container(container)?;
     container.mounts.iter().try_for_each(|mount| check_mount(mount, volumes))?;
     check_networks(networks, view, volumes)?;

@@ -419,6 +419,7 @@ fn agent_runs_assigned_tasks_and_reports_their_statuses() {
         let dependencies = AgentDependencies {
             managers: Rc::new(LocalSelector::new("n".into(), handle.clone())),
             executor: Rc::new(machine.clone()),
+            facilities: Default::default(),
             database: Rc::new(MemoryDatabase::default()),
             tls_info: no_certificate(),
         };

@@ -115,6 +115,7 @@ impl World {
         let dependencies = AgentDependencies {
             managers: Rc::new(self.managers(seeds, None)),
             executor: Rc::new(SimulatedExecutor::default()),
+            facilities: Default::default(),
             database: Rc::new(MemoryDatabase::default()),
             tls_info: no_certificate(),
         };

@@ -1,0 +1,48 @@
+//! Why a task has its status, as a code for programs. Docker's managers and agents drop any field for it, so
+//! the code travels as a fixed text of the status. These texts never change, and only this file reads them.
+
+use crate::{disk, image::PULLED, objects::Task};
+
+/// The message of [`Reason::Evicted`].
+pub const EVICTED: &str = "task rejected by constraint enforcer";
+
+/// How the error of [`Reason::NoAddress`] begins.
+pub const NO_ADDRESS: &str = "could not find an available IP in network";
+
+/// Part of the error of [`Reason::NoVolume`] if the task has its node already.
+pub const NO_VOLUME: &str = "cannot find volume to satisfy mount with source";
+
+/// The same if it has none.
+pub const NO_NODE_WITH_VOLUME: &str = "cannot fulfill requested CSI volume mounts";
+
+/// A reason on which control loops decide.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Reason<'a> {
+    /// Its image is on its node.
+    Pulled,
+    /// It no longer fits its node.
+    Evicted,
+    /// Its node cannot write to its disk.
+    DiskFailed,
+    /// The network with this ID is full.
+    NoAddress(&'a str),
+    /// A cluster volume keeps it from a node.
+    NoVolume,
+}
+
+impl Task {
+    /// The reason for its status, if that has a code.
+    pub fn reason(&self) -> Option<Reason<'_>> {
+        let error = &*self.status.err;
+        Some(match &*self.status.message {
+            PULLED => Reason::Pulled,
+            EVICTED => Reason::Evicted,
+            disk::REJECTED => Reason::DiskFailed,
+            _ if error.contains(NO_VOLUME) || error.contains(NO_NODE_WITH_VOLUME) => {
+                Reason::NoVolume
+            }
+            _ => Reason::NoAddress(error.strip_prefix(NO_ADDRESS)?.split_once(':')?.0.trim()),
+        })
+    }
+}
