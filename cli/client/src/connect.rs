@@ -211,7 +211,8 @@ async fn channel(
         let stream = stream.take();
         async move { stream.ok_or_else(|| io::Error::other("the manager closed the connection")) }
     });
-    let endpoint = Endpoint::from_static("http://swarm-manager");
+    let endpoint = Endpoint::from_static("http://swarm-manager")
+        .user_agent(protocol::settings::user_agent())?;
     let endpoint = match target {
         Target::Socket(_) => endpoint,
         Target::Context(..) => endpoint

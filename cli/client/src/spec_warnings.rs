@@ -1,16 +1,18 @@
-//! Warnings about specs that a manager accepts and whose tasks fail on their node.
+//! Warnings about specs that a manager accepts, but whose tasks fail on their node or whose settings can be lost.
 
 use std::{collections::BTreeSet, path::Path};
 
 use protocol::{
     image::is_host,
+    settings::{SERVICE, Setting},
     wire::{
-        ContainerSpec, FileTarget, ListServicesRequest, Mount, ServiceSpec, config_reference,
-        mount::Type, secret_reference, service_spec::Mode, update_config::UpdateOrder,
+        ContainerSpec, FileTarget, ListNodesRequest, ListServicesRequest, Mount, Node, NodeRole,
+        ServiceSpec, config_reference, list_nodes_request, mount::Type, secret_reference,
+        service_spec::Mode, update_config::UpdateOrder,
     },
 };
 
-use crate::Client;
+use crate::{Client, object::node};
 
 /// The names of signals without `SIG`. Real-time signals begin with `RTMIN` or `RTMAX`.
 const SIGNALS: &str = "ABRT ALRM BUS CHLD CLD CONT FPE HUP ILL INT IO IOT KILL PIPE POLL PROF PWR \
@@ -35,6 +37,43 @@ pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
     reasons.chain(shared_target(spec)).collect()
 }
 
+/// Warns if specs get a setting while a manager is a Docker engine. `list` is called only for a new setting.
+pub async fn lost_setting<S, F: Future<Output = Option<Vec<Node>>>>(
+    table: &[Setting<S>],
+    before: &S,
+    after: &[&S],
+    list: impl FnOnce(ListNodesRequest) -> F,
+) -> Option<String> {
+    let setting = table
+        .iter()
+        .find(|it| it.get(before).is_none() && after.iter().any(|spec| it.get(spec).is_some()))?;
+    let filters =
+        list_nodes_request::Filters { roles: vec![NodeRole::Manager.into()], ..Default::default() };
+    let managers = list(ListNodesRequest { filters: Some(filters) }).await?;
+    let engine =
+        managers.iter().find(|node| node.description.as_ref().is_some_and(|it| it.is_engine()))?;
+    Some(format!(
+        "manager {} is a Docker engine: while it leads, the setting {} has no effect and can be lost",
+        node::name(engine),
+        setting.name
+    ))
+}
+
+impl Client {
+    /// See [`lost_setting`].
+    pub async fn lost_setting<S>(
+        &self,
+        table: &[Setting<S>],
+        before: &S,
+        after: &[&S],
+    ) -> Option<String> {
+        let list = async |request| {
+            Some(self.control.clone().list_nodes(request).await.ok()?.into_inner().nodes)
+        };
+        Box::pin(lost_setting(table, before, after, list)).await
+    }
+}
+
 /// Returns all warnings for the services of a stack.
 pub async fn of_stack(client: &mut Client, specs: &[&ServiceSpec]) -> Vec<String> {
     let mut found = Vec::new();
@@ -42,6 +81,7 @@ pub async fn of_stack(client: &mut Client, specs: &[&ServiceSpec]) -> Vec<String
         found.extend(warnings(spec).iter().map(|text| format!("service {}: {text}", spec.name())));
     }
     found.extend(taken_targets(client, specs).await);
+    found.extend(client.lost_setting(SERVICE, &ServiceSpec::default(), specs).await);
     found
 }
 

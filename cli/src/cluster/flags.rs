@@ -10,10 +10,7 @@ use protocol::{
 };
 use swarm_client::Error;
 
-use crate::{
-    service::strategy,
-    value::{self, Authority, List},
-};
+use crate::value::{self, Authority, List};
 
 /// `cluster update`.
 #[derive(Args)]
@@ -214,4 +211,8 @@ impl ClusterChanges {
             spec.encryption_config.get_or_insert_default().auto_lock_managers = lock;
         }
     }
+}
+
+fn strategy(text: &str) -> Result<PlacementStrategy, String> {
+    protocol::settings::strategy(text).map_err(|why| format!("--strategy value {why}"))
 }

@@ -13,12 +13,12 @@ mod tests;
 
 use clap::Subcommand;
 use protocol::{
+    settings::CLUSTER,
     swarm::{EndDoubtRequest, GetDoubtRequest, GetDoubtResponse},
     wire::{ListClustersRequest, list_clusters_request::Filters},
 };
-use swarm_client::{Client, Error, retry::retry_on_conflict};
-
 use serde_json::json;
+use swarm_client::{Client, Error, retry::retry_on_conflict};
 
 use self::flags::{ClusterChanges, UpdateCluster};
 use crate::{
@@ -142,10 +142,11 @@ async fn update(client: &mut Client, name: &str, changes: &ClusterChanges) -> Re
     let written = async || {
         let cluster = client.cluster(name).await?;
         let spec = cluster.spec.unwrap_or_default();
-        let warnings = changes.dropped_warnings(&spec);
+        let mut warnings = changes.dropped_warnings(&spec);
         let cluster_version = cluster.meta.and_then(|meta| meta.version);
-        if let Some(request) = changes.request(&cluster.id, cluster_version, spec) {
+        if let Some(request) = changes.request(&cluster.id, cluster_version, spec.clone()) {
             let wanted = request.spec.clone().unwrap_or_default();
+            warnings.extend(client.lost_setting(CLUSTER, &spec, &[&wanted]).await);
             let updated = client.control.update_cluster(request).await?.into_inner().cluster;
             let stored = updated.and_then(|cluster| cluster.spec).unwrap_or_default();
             let is_dropped =

@@ -21,6 +21,10 @@ fn manager_status(node: &Node) -> String {
     }
 }
 
+fn version(node: &Node) -> String {
+    node.description.as_ref().map(|it| it.version()).unwrap_or_default()
+}
+
 pub(super) fn listing(nodes: &[Node], quiet: bool) -> Page {
     if quiet {
         return Page::of_lines(nodes.iter().map(|node| &node.id));
@@ -58,6 +62,7 @@ pub(super) fn template_fields(node: &Node, own_id: &str) -> serde_json::Value {
         "Status": human::capitalized(node.status.clone().unwrap_or_default().state().as_str_name()),
         "Availability": human::capitalized(spec.availability().as_str_name()),
         "ManagerStatus": manager,
+        "Version": version(node),
         "EngineVersion": engine.map_or("", |engine| &engine.engine_version),
     })
 }
@@ -73,6 +78,7 @@ pub(super) fn page(node: &Node) -> Page {
         }
     };
     line("Hostname", hostname(node));
+    line("Version", &version(node));
     let labels = spec.annotations.as_ref().map(|annotations| pairs(&annotations.labels));
     line("Node Labels", &labels.unwrap_or_default());
     page.heading("Status:");

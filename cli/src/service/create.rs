@@ -1,6 +1,7 @@
 //! `service create`.
 
 use protocol::{
+    settings::SERVICE,
     swarm::PlanRequest,
     wire::{CreateServiceRequest, ServiceSpec},
 };
@@ -27,6 +28,7 @@ pub(super) async fn create(
     let mut warnings = warnings(changes, &before, &spec);
     warnings.extend(spec_warnings::warnings(&spec));
     warnings.extend(spec_warnings::taken_targets(client, &[&spec]).await);
+    warnings.extend(client.lost_setting(SERVICE, &before, &[&spec]).await);
     if manner.dry_run {
         let request = PlanRequest { spec: Some(spec), ..PlanRequest::default() };
         explain::plan(client, &before, request, None, manner.format).await?;

@@ -32,7 +32,7 @@ use swarm_client::{
 };
 use tonic::Code;
 
-pub(crate) use self::{change::ApplyOptions, flags::strategy};
+pub(crate) use self::change::ApplyOptions;
 use crate::{
     connection::Connection,
     explain,

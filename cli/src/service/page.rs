@@ -1,7 +1,7 @@
 //! The page of `service inspect`.
 
 use protocol::{
-    swarm::PlacementStrategy,
+    settings::SERVICE,
     wire::{
         ContainerSpec, GenericResource, Placement, PortConfig, Resources, Service, TaskSpec,
         UpdateStatus, generic_resource::Resource, mount,
@@ -46,6 +46,14 @@ pub(super) fn page(service: &Service, replicas: &str, failures: &Page) -> Page {
         page.heading(" Container");
         page.append(&container_lines(container, "  "));
         page.append(&placement_lines(task.placement.as_ref()));
+        for setting in SERVICE {
+            if let Some(value) = service.spec.as_ref().and_then(|spec| setting.get(spec)) {
+                page.field(
+                    format!("  {}", human::capitalized(&setting.name.replace('-', " "))),
+                    value,
+                );
+            }
+        }
         page.append(&resource_lines(&task));
         let ports = service.endpoint.as_ref().map_or(&[][..], |endpoint| &endpoint.ports);
         page.append(&port_lines(ports));
@@ -82,10 +90,6 @@ fn placement_lines(placement: Option<&Placement>) -> Page {
     let mut lines = Page::default();
     if !placement.constraints.is_empty() {
         lines.field("  Constraints", placement.constraints.join(", "));
-    }
-    if placement.strategy() != PlacementStrategy::Default {
-        let strategy = placement.strategy().as_str_name().to_lowercase();
-        lines.field("  Strategy", strategy);
     }
     lines
 }

@@ -3,6 +3,7 @@
 use std::str::FromStr;
 
 use protocol::{
+    settings::SERVICE,
     swarm::PlanRequest,
     wire::{
         Service, ServiceSpec, UpdateConfig, UpdateServiceRequest, Version,
@@ -212,6 +213,7 @@ async fn write(
     }
     warnings.extend(change.warnings(&service, &spec));
     warnings.extend(spec_warnings::new_warnings(&before, &spec));
+    warnings.extend(client.lost_setting(SERVICE, &before, &[&spec]).await);
     if before.task != spec.task {
         warnings.extend(spec_warnings::taken_targets(client, &[&spec]).await);
     }

@@ -96,7 +96,9 @@ impl Executor for NodeExecutor {
         let Some(volumes) = self.volumes.clone() else { return machine };
         Box::pin(async move {
             let (machine, csi_info) = join(machine, volumes.cluster.describe()).await;
-            Ok(wire::NodeDescription { csi_info, ..machine? })
+            let mut node = wire::NodeDescription { csi_info, ..machine? };
+            node.set_own_version();
+            Ok(node)
         })
     }
 

@@ -11,6 +11,7 @@ mod ports;
 mod resources;
 mod scope;
 mod service;
+mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 

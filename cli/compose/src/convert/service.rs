@@ -8,6 +8,7 @@ use rollout::compare::IMAGE_LABEL;
 
 use super::{
     container, deploy, ignored, mounts, networks, payloads, ports, resources, scope::StackScope,
+    settings,
 };
 use crate::{
     diagnostic::Result,
@@ -62,7 +63,7 @@ pub(super) fn convert(
         check_process(node, &container, scope);
     }
     task.runtime = Some(Runtime::Container(container));
-    Ok(ServiceSpec { annotations: Some(annotations), task: Some(task), ..spec })
+    settings::add(node, ServiceSpec { annotations: Some(annotations), task: Some(task), ..spec })
 }
 
 fn log_driver(logging: &Node) -> Result<Driver> {

@@ -183,3 +183,22 @@ fn image_host_of_a_registry_is_no_process() {
         assert!(!protocol::image::is_host(&folder.container().image), "{image}");
     }
 }
+
+#[test]
+fn settings_come_from_x_swarm_and_from_labels() {
+    let spec =
+        service("x-swarm: {progress_deadline: 2m}\ndeploy: {labels: {swarm.strategy: binpack}}")
+            .spec();
+    let values = protocol::settings::SERVICE.iter().filter_map(|it| it.get(&spec));
+    assert_eq!(Vec::from_iter(values), ["binpack", "120s"]);
+    assert_eq!(spec.update.unwrap().parallelism, 1);
+    for (lines, expected) in [
+        ("x-swarm: {stratgy: spread}", "did you mean `strategy`?"),
+        ("x-swarm: {strategy: x}", "x-swarm.strategy: must be spread"),
+        ("x-swarm: {progress_deadline: 1s, update_progress_deadline: 2s}", "the same meaning"),
+        ("x-swarm: {progress_deadline: 1s}\ndeploy: {mode: global-job}", "no effect on a job"),
+        ("deploy: {x-swarm: {strategy: spread}}", "out of `deploy`"),
+    ] {
+        assert_has(&service(lines).error(), expected);
+    }
+}

@@ -1,11 +1,16 @@
 //! All flags that change a spec, and their values on one command line.
 
+use std::sync::LazyLock;
+
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use protocol::wire::{ServiceSpec, service_spec::Mode};
+use protocol::{
+    settings::SERVICE,
+    wire::{ServiceSpec, service_spec::Mode},
+};
 use swarm_client::Error;
 
 use super::{
-    flag::{Flag, contains},
+    flag::{Flag, Setter, contains},
     health, hosts, mounts,
     parts::{container, task},
     placement, resources, restart, rollout, security, service, tasks,
@@ -27,9 +32,20 @@ const GROUPS: &[(&str, &[Flag])] = &[
     ("Privileges", security::FLAGS),
 ];
 
+/// The same with the flags of the declared settings.
+static FLAGS: LazyLock<Vec<(&str, Flag)>> = LazyLock::new(|| {
+    let own = GROUPS
+        .iter()
+        .flat_map(|(heading, flags)| flags.iter().map(|flag| (*heading, flag.clone())));
+    let declared = SERVICE.iter().map(|it| {
+        (it.heading, Flag::new(it.name, it.help, Setter::Declared(it)).aliases(it.aliases))
+    });
+    own.chain(declared).collect()
+});
+
 /// All flags.
 pub(super) fn flags() -> impl Iterator<Item = &'static Flag> {
-    GROUPS.iter().flat_map(|(_, flags)| flags.iter())
+    FLAGS.iter().map(|(_, flag)| flag)
 }
 
 /// The changes of a spec that the command line asks for.
@@ -43,9 +59,7 @@ pub(crate) struct ServiceChanges {
 
 impl Args for ServiceChanges {
     fn augment_args(command: Command) -> Command {
-        GROUPS.iter().fold(command, |command, (heading, flags)| {
-            command.args(flags.iter().map(|flag| flag.arg().help_heading(*heading)))
-        })
+        command.args(FLAGS.iter().map(|(heading, flag)| flag.arg().help_heading(*heading)))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -143,7 +157,9 @@ impl ServiceChanges {
         if self.force_update {
             task(spec).force_update += 1;
         }
-        rollout::make_explicit(&self.given, spec);
+        let is_given =
+            |prefix: &str| flags().any(|it| it.name.starts_with(prefix) && self.has(it.name));
+        rollout::make_explicit(is_given, spec);
         flags().try_for_each(|flag| flag.clear(&self.given, spec))?;
         flags().try_for_each(|flag| flag.apply(&self.given, spec, &self.files, is_stored))?;
         if self.no_args {

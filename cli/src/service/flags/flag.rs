@@ -2,7 +2,7 @@
 
 use clap::{Arg, ArgAction, ArgMatches, builder::ValueParser, value_parser};
 use prost_types::Duration;
-use protocol::wire::ServiceSpec;
+use protocol::{settings::Setting, wire::ServiceSpec};
 use swarm_client::Error;
 
 use super::edit::{Edit, ListKeys};
@@ -22,7 +22,10 @@ type ItemParser = fn(&str) -> Result<List, Invalid>;
 type KeyReader = fn(&ServiceSpec) -> Vec<String>;
 
 /// What a flag accepts, and what its value changes in a spec.
+#[derive(Clone)]
 pub(super) enum Setter {
+    /// The text of a setting that SwarmKit does not have.
+    Declared(&'static Setting<ServiceSpec>),
     /// A text, which is the new value of a field.
     Field(fn(&mut ServiceSpec) -> Result<&mut String, Error>),
     /// A text.
@@ -44,6 +47,7 @@ pub(super) enum Setter {
 }
 
 /// A flag.
+#[derive(Clone)]
 pub(super) struct Flag {
     pub(super) name: &'static str,
     help: &'static str,
@@ -91,7 +95,9 @@ impl Flag {
             .value_name(self.name.to_uppercase().replace('-', "_"))
             .help(self.help);
         match self.setter {
-            Setter::Field(_) | Setter::Text(_) | Setter::Time(_) => arg.allow_hyphen_values(true),
+            Setter::Declared(_) | Setter::Field(_) | Setter::Text(_) | Setter::Time(_) => {
+                arg.allow_hyphen_values(true)
+            }
             Setter::Number(_) => arg.value_parser(value_parser!(u64)),
             Setter::Signed(_) => arg.value_parser(value_parser!(i64)).allow_hyphen_values(true),
             Setter::Switch(_) => arg
@@ -168,6 +174,9 @@ impl Flag {
                     field(spec)?.clone_from(text);
                 }
             }
+            Setter::Declared(setting) => text()
+                .map_or(Ok(()), |text| setting.set_with_label(spec, text))
+                .map_err(|why| Error::usage(format!("--{} value {why}", self.name)))?,
             Setter::Text(set) => text().map_or(Ok(()), |text| set(spec, text))?,
             Setter::Number(set) => {
                 given.get_one::<u64>(self.name).map_or(Ok(()), |number| set(spec, *number))?;

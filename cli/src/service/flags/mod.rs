@@ -30,7 +30,6 @@ use protocol::wire::{
 };
 use swarm_client::Error;
 
-pub(crate) use self::placement::strategy;
 pub(super) use self::{changes::ServiceChanges, references::References};
 use self::{
     changes::UpdateChanges,

@@ -1,10 +1,7 @@
 //! The flags that select the nodes for tasks.
 
-use protocol::{
-    swarm::PlacementStrategy,
-    wire::{
-        Placement, PlacementPreference, Platform, ServiceSpec, placement_preference::Preference,
-    },
+use protocol::wire::{
+    Placement, PlacementPreference, Platform, ServiceSpec, placement_preference::Preference,
 };
 use swarm_client::Error;
 
@@ -13,7 +10,7 @@ use super::{
     flag::{Flag, Setter},
     parts::{change_part, task},
 };
-use crate::value::{self, Invalid, List};
+use crate::value::{self, List};
 
 pub(super) const FLAGS: &[Flag] = &[
     Flag::new(
@@ -45,17 +42,6 @@ pub(super) const FLAGS: &[Flag] = &[
             })
         }),
     ),
-    Flag::new(
-        "strategy",
-        "Placement strategy: spread (fewest tasks), binpack (most tasks) or default (of the cluster)",
-        Setter::Text(|spec, text| {
-            let strategy = strategy(text)?;
-            placement(spec, |placement| {
-                placement.set_strategy(strategy);
-                Ok(())
-            })
-        }),
-    ),
 ];
 
 /// A constraint without the spaces around its key and its value.
@@ -74,16 +60,6 @@ fn preference_key(preference: &PlacementPreference) -> String {
 
 fn platform_key(Platform { os, architecture }: &Platform) -> String {
     if architecture.is_empty() { os.clone() } else { format!("{os}/{architecture}") }
-}
-
-/// Parses a strategy of a service or a cluster.
-pub(crate) fn strategy(text: &str) -> Result<PlacementStrategy, Invalid> {
-    match text {
-        "spread" => Ok(PlacementStrategy::Spread),
-        "binpack" => Ok(PlacementStrategy::Binpack),
-        "default" => Ok(PlacementStrategy::Default),
-        _ => Err(Invalid::new("--strategy value must be spread, binpack or default")),
-    }
 }
 
 fn placement<T>(

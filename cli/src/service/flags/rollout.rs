@@ -1,6 +1,5 @@
 //! The flags for updates and rollbacks of a service.
 
-use clap::ArgMatches;
 use protocol::wire::{
     ServiceSpec, UpdateConfig,
     update_config::{FailureAction, UpdateOrder},
@@ -13,10 +12,9 @@ use super::{
 };
 use crate::value::Invalid;
 
-/// Defines the flags of an update or a rollback, whose names begin with `$prefix`. `$short` has the
-/// other names of the progress deadline.
+/// Defines the flags of an update or a rollback, whose names begin with `$prefix`.
 macro_rules! rollout_flags {
-    ($name:ident, $prefix:literal, $config:ident, $actions:literal, $short:expr) => {
+    ($name:ident, $prefix:literal, $config:ident, $actions:literal) => {
         pub(super) const $name: &[Flag] = &[
             Flag::new(
                 concat!($prefix, "-parallelism"),
@@ -61,24 +59,12 @@ macro_rules! rollout_flags {
                     Ok(())
                 }),
             ),
-            Flag::new(
-                concat!($prefix, "-progress-deadline"),
-                "Maximum time without progress before it fails",
-                Setter::Time(|spec| Ok(&mut $config(spec)?.progress_deadline)),
-            )
-            .aliases($short),
         ];
     };
 }
 
-rollout_flags!(
-    UPDATE_FLAGS,
-    "update",
-    update_config,
-    "pause, continue or rollback",
-    &["progress-deadline"]
-);
-rollout_flags!(ROLLBACK_FLAGS, "rollback", rollback_config, "pause or continue", &[]);
+rollout_flags!(UPDATE_FLAGS, "update", update_config, "pause, continue or rollback");
+rollout_flags!(ROLLBACK_FLAGS, "rollback", rollback_config, "pause or continue");
 
 fn update_config(spec: &mut ServiceSpec) -> Result<&mut UpdateConfig, Error> {
     if spec.is_job() {
@@ -115,11 +101,10 @@ pub(super) fn set_implicit(spec: &mut ServiceSpec) {
 
 /// Prepares the settings that a flag changes. They keep the parallelism that was in effect, and implicit ones
 /// otherwise give way to the defaults.
-pub(super) fn make_explicit(given: &ArgMatches, spec: &mut ServiceSpec) {
-    let configs = [(UPDATE_FLAGS, &mut spec.update), (ROLLBACK_FLAGS, &mut spec.rollback)];
-    for (flags, config) in configs {
-        if config.is_none_or(|it| it == implicit()) && flags.iter().any(|flag| flag.is_given(given))
-        {
+pub(super) fn make_explicit(is_given: impl Fn(&str) -> bool, spec: &mut ServiceSpec) {
+    let configs = [("update-", &mut spec.update), ("rollback-", &mut spec.rollback)];
+    for (prefix, config) in configs {
+        if config.is_none_or(|it| it == implicit()) && is_given(prefix) {
             let parallelism = config.map_or(1, |it| it.parallelism);
             *config = Some(UpdateConfig { parallelism, ..UpdateConfig::default() });
         }

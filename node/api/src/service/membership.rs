@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use actors_loops::roles::{Admission, AdmissionError, Candidate};
+use actors_manager::control::logic::features::check_manager;
 use actors_runtime::supervision::Recipient;
 use actors_state::{
     raft::{AddMember, GroupMember, RemoveMember},
@@ -13,6 +14,7 @@ use node_transport::{
     remote::{ADDRESS, ExpectedPeer, MemberAddresses, dial, error_chain},
 };
 use protocol::{
+    features,
     id::NodeId,
     wire::{
         HealthCheckRequest, JoinRequest, JoinResponse, LeaveRequest, LeaveResponse, RaftMember,
@@ -25,6 +27,7 @@ use tonic::{Request, Response, Status, metadata::MetadataMap};
 
 use super::{
     access::{calling_address, calling_node},
+    control::checked,
     health::RAFT,
     status::membership_error,
 };
@@ -100,6 +103,16 @@ fn member(GroupMember { raft_id, node_id, address }: GroupMember) -> RaftMember 
 impl raft_membership_server::RaftMembership for Membership {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         let node_id = &calling_node(&request)?;
+        // A member that only announces its address is in the group already.
+        if self.directory.group().status().members.iter().all(|it| it.node_id != node_id.as_str()) {
+            let features =
+                request.metadata().get(features::METADATA_KEY).and_then(|it| it.to_str().ok());
+            checked(check_manager(
+                &self.admission.store.view(),
+                node_id.as_str(),
+                features.unwrap_or_default(),
+            ))?;
+        }
         let candidate = Candidate {
             node_id: node_id.clone(),
             address: request.get_ref().addr.clone(),

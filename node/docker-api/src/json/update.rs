@@ -1,11 +1,14 @@
 //! Keeps in an update what Docker's JSON cannot express. A client reads a spec, changes one setting and sends
 //! all of it back: that must neither drop the settings of `swarmctl` nor replace tasks.
 
-use protocol::wire::{NodeSpec, ServiceSpec, TaskSpec, task_spec::Runtime};
+use protocol::{
+    settings,
+    wire::{NodeSpec, ServiceSpec, TaskSpec, task_spec::Runtime},
+};
 
 /// Returns the spec that replaces `stored` if a client sends `sent`.
 pub(crate) fn updated_service(stored: &ServiceSpec, mut sent: ServiceSpec) -> ServiceSpec {
-    let stored = stored.clone();
+    let (whole, stored) = (stored, stored.clone());
     let seen: ServiceSpec = super::read(&super::to_value(stored.clone())).unwrap_or_default();
     if sent.task == seen.task {
         sent.task = stored.task;
@@ -22,8 +25,6 @@ pub(crate) fn updated_service(stored: &ServiceSpec, mut sent: ServiceSpec) -> Se
     ] {
         if *sent == seen {
             *sent = stored;
-        } else if let Some((sent, stored)) = sent.as_mut().zip(stored) {
-            sent.progress_deadline = stored.progress_deadline;
         }
     }
     if let Some((sent, stored)) = sent.annotations.as_mut().zip(stored.annotations) {
@@ -32,14 +33,12 @@ pub(crate) fn updated_service(stored: &ServiceSpec, mut sent: ServiceSpec) -> Se
             sent.name = stored.name;
         }
     }
+    settings::keep(settings::SERVICE, whole, &mut sent, 0);
     sent
 }
 
 fn keep_hidden(sent: &mut TaskSpec, stored: TaskSpec) {
     sent.resource_references = stored.resource_references;
-    if let Some(placement) = stored.placement.filter(|placement| placement.strategy != 0) {
-        sent.placement.get_or_insert_default().strategy = placement.strategy;
-    }
     for network in &mut sent.networks {
         let before = stored.networks.iter().find(|before| before.target == network.target);
         network.addresses = before.map(|before| before.addresses.clone()).unwrap_or_default();

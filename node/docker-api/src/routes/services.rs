@@ -7,16 +7,17 @@ use http::StatusCode;
 use logins::registry_of;
 use protocol::{
     id::Id,
+    settings,
     wire::{
         ContainerSpec, CreateServiceRequest, GetServiceRequest, ListServiceStatusesRequest,
-        ListServiceStatusesResponse, ListServicesRequest, RemoveServiceRequest, Service,
+        ListServiceStatusesResponse, ListServicesRequest, Node, RemoveServiceRequest, Service,
         ServiceSpec, UpdateServiceRequest, container_spec::PullOptions, list_services_request,
         task_spec::Runtime, update_service_request::Rollback,
     },
 };
 use rand::rngs::OsRng;
 use serde_json::json;
-use swarm_client::object::mode;
+use swarm_client::{object::mode, spec_warnings};
 
 use super::{check_is_create, networks, tasks::runtimes};
 use crate::{
@@ -97,6 +98,18 @@ fn set_credentials(call: &Call, spec: &mut ServiceSpec, earlier: Option<&Service
     };
 }
 
+/// The warnings that `swarmctl` prints for the same change, if there are any.
+async fn warnings(
+    control: &ControlApi,
+    before: &ServiceSpec,
+    after: &ServiceSpec,
+) -> Option<Vec<String>> {
+    let mut found = spec_warnings::new_warnings(before, after);
+    let managers = async |request| Some(control.list::<Node>(request).await.ok()?.collect());
+    found.extend(spec_warnings::lost_setting(settings::SERVICE, before, &[after], managers).await);
+    Some(found).filter(|found| !found.is_empty())
+}
+
 pub(super) async fn create(call: Call, body: JsonBody) -> Result<Response> {
     check_is_create(&call)?;
     let mut spec: ServiceSpec = body.read()?;
@@ -107,8 +120,15 @@ pub(super) async fn create(call: Call, body: JsonBody) -> Result<Response> {
     let control = call.control().await?;
     resolve_networks(&call, &control, &mut spec).await?;
     set_credentials(&call, &mut spec, None);
+    // An older leader would ignore the labels.
+    settings::resolve(None, &mut spec, 0).map_err(Error::invalid)?;
+    let warnings = warnings(&control, &ServiceSpec::default(), &spec).await;
     let service: Service = control.one("Create", CreateServiceRequest { spec: Some(spec) }).await?;
-    Ok(response::value(StatusCode::CREATED, &json!({ "ID": service.id })))
+    let mut answer = json!({ "ID": service.id });
+    if warnings.is_some() {
+        answer["Warnings"] = json!(warnings);
+    }
+    Ok(response::value(StatusCode::CREATED, &answer))
 }
 
 pub(super) async fn update(call: Call, body: JsonBody) -> Result<Response> {
@@ -129,15 +149,17 @@ pub(super) async fn update(call: Call, body: JsonBody) -> Result<Response> {
             resolve_networks(&call, &control, &mut sent).await?;
             let mut spec = updated_service(&stored, sent);
             set_credentials(&call, &mut spec, credentials);
+            settings::resolve(Some(&stored), &mut spec, 0).map_err(Error::invalid)?;
             (spec, Rollback::None)
         }
-        "previous" => (stored, Rollback::Previous),
+        "previous" => (stored.clone(), Rollback::Previous),
         other => return Err(Error::invalid(format!("unrecognized rollback option {other}"))),
     };
+    let warnings = warnings(&control, &stored, &spec).await;
     let (spec, rollback) = (Some(spec), rollback.into());
     let request = UpdateServiceRequest { service_id, service_version, spec, rollback };
     control.write("UpdateService", request).await?;
-    Ok(response::value(StatusCode::OK, &json!({ "Warnings": null })))
+    Ok(response::value(StatusCode::OK, &json!({ "Warnings": warnings })))
 }
 
 pub(super) async fn remove(call: Call) -> Result<()> {

@@ -16,6 +16,7 @@ use actors_state::raft::GroupMember;
 use bytes::Bytes;
 use node_os::error_chain::error_chain;
 use protocol::{
+    features,
     id::NodeId,
     token::JoinToken,
     wire::{
@@ -29,16 +30,17 @@ use tokio::time::{sleep, timeout};
 use tonic::{Request, metadata::AsciiMetadataValue};
 
 use self::{clock_skew::ClockSkew, remote_authority::CertificateRequest};
+use crate::{
+    identity::{Identity, PendingIdentity, anonymous_config, certificates, root_digest},
+    remote::{ADDRESS, ExpectedPeer, ManagerConnection, dial},
+    staggered::first_success,
+};
+
 pub use self::{
     ephemeral::TrustedCluster,
     error::Error,
     remote_authority::{ManagerAddressesFn, RemoteAuthority},
     saved_response::remove_saved_response,
-};
-use crate::{
-    identity::{Identity, PendingIdentity, anonymous_config, certificates, root_digest},
-    remote::{ADDRESS, ExpectedPeer, ManagerConnection, dial},
-    staggered::first_success,
 };
 
 /// Number of tries to download the root certificate, their timeout, and the delay between them.
@@ -259,6 +261,8 @@ fn join_request(own_address: &str) -> Request<JoinRequest> {
     if let Ok(address) = AsciiMetadataValue::try_from(own_address) {
         request.metadata_mut().insert(ADDRESS, address);
     }
+    let own = features::own().try_into().expect("names of features are ASCII");
+    request.metadata_mut().insert(features::METADATA_KEY, own);
     request
 }
 

@@ -9,14 +9,16 @@ use prost_types::Timestamp;
 use protocol::{
     id::ClusterId,
     objects::{Cluster, Node},
+    settings::CLUSTER,
     token::{InvalidToken, JoinToken},
-    wire::{ClusterSpec, KeyRotation, NodeRole, RootCa},
+    unlock_key::UnlockKey,
+    wire::{ClusterSpec, EncryptionKey, KeyRotation, NodeRole, RootCa},
 };
-use protocol::{unlock_key::UnlockKey, wire::EncryptionKey};
 use rand::{CryptoRng, RngCore};
 
-use super::node;
+use super::{features::check_settings, node};
 use crate::control::{Error, validate::ValidCluster};
+
 pub use actors_state::redaction::cluster as to_response;
 
 /// The shortest certificate validity that SwarmKit's managers accept, in seconds.
@@ -45,6 +47,7 @@ pub fn update(
     let stored = get(transaction, id)?.clone();
     let (mut spec, root) = valid.into_parts(&stored.root_ca)?;
     check_expiry(transaction, &stored.spec, &spec)?;
+    check_settings(transaction, CLUSTER, Some(&stored.spec), &spec)?;
     // A client that does not know these settings must not switch them on.
     spec.exec = spec.exec.or(stored.spec.exec);
     spec.task_docker_api = spec.task_docker_api.or(stored.spec.task_docker_api);

@@ -5,6 +5,7 @@ pub mod cluster;
 pub mod config;
 pub mod explain;
 pub mod extension;
+pub mod features;
 pub mod network;
 pub mod node;
 mod payload;

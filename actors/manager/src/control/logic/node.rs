@@ -18,6 +18,7 @@ use protocol::{
     },
 };
 
+use super::features::{check_manager, features};
 use crate::control::Error;
 
 /// How long the cluster object lists a removed node after its last certificate has expired.
@@ -92,6 +93,8 @@ pub fn update(
         stored.spec.desired_role() == NodeRole::Manager && spec.desired_role() == NodeRole::Worker;
     if demoted {
         check_demotion(transaction, &stored, managers)?;
+    } else if stored.spec.desired_role() != spec.desired_role() {
+        check_manager(transaction, id, features(&stored))?;
     }
     let mut node = Node::clone(&stored);
     node.meta.version = version;

@@ -12,13 +12,14 @@ use prost_types::Timestamp;
 use protocol::{
     id::{ConfigId, SecretId, ServiceId},
     objects::{Kind, List, Meta, Network, Service},
+    settings::SERVICE,
     wire::{
         self, JobStatus, PortConfig, ServiceSpec, UpdateStatus, Version, port_config::PublishMode,
         service_spec::Mode, update_status::UpdateState,
     },
 };
 
-use super::{readonly_devices, updates};
+use super::{features::check_settings, readonly_devices, updates};
 use crate::control::{Error, validate::ValidService};
 
 /// Returns a service by its id.
@@ -46,6 +47,7 @@ pub fn create(
     check_attachments(transaction, spec)?;
     check_ports(transaction, &id, spec)?;
     check_ingress(transaction, spec)?;
+    check_settings(transaction, SERVICE, None, spec)?;
     check_references(transaction, spec)?;
     readonly_devices::check(transaction, spec)?;
     let name = valid.name();
@@ -138,6 +140,7 @@ pub fn update(
             check_references(transaction, &service.spec)?;
         }
     }
+    check_settings(transaction, SERVICE, Some(&stored.spec), &service.spec)?;
     service.stable = stable_after(transaction, &stored, &service);
     let specs_max = updates::specs_max(transaction);
     service.history = history_up_to(specs_max, &stored, &service, now);

@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use actors_loops::orchestrator::replicated::REPLICAS_MAX;
 use actors_placement::spec::{SPEC_BYTES_MAX, spec_bytes};
+use actors_state::store::View;
 use protocol::{
     docker_api::{DEFAULT_ROLE_LABEL, ROLE_LABEL, SocketRole},
     image::is_host,
+    settings,
     wire::{ServiceSpec, UpdateConfig, service_spec::Mode},
 };
 
@@ -21,6 +23,13 @@ use crate::control::Error;
 pub struct ValidService(Arc<ServiceSpec>);
 
 impl ValidService {
+    /// Adds the settings of its labels, and those of the service `id` that a client of this level cannot know.
+    pub fn with_settings(mut self, view: &View, id: &str, level: u32) -> Result<Self, Error> {
+        let stored = view.service(&id.into()).map(|service| &*service.spec);
+        settings::resolve(stored, Arc::make_mut(&mut self.0), level).map_err(Error::invalid)?;
+        Ok(self)
+    }
+
     /// The spec.
     pub fn spec(&self) -> &Arc<ServiceSpec> {
         &self.0

@@ -5,9 +5,11 @@ use std::{collections::BTreeMap, sync::Arc};
 use protocol::{
     constraint::{Constraint, Label},
     docker_api::SocketRole,
+    features,
     id::ServiceId,
     image,
     objects::Task,
+    settings,
     swarm::PlacementStrategy,
     wire::{
         self, TaskSpec, generic_resource::Resource, mount, placement_preference::Preference,
@@ -68,6 +70,8 @@ pub(crate) struct Requirements {
     pub(crate) mounts: Vec<ClusterMount>,
     pub(crate) spread_over: Vec<Label>,
     pub(crate) strategy: PlacementStrategy,
+    /// The features for the settings that the node applies.
+    pub(crate) features: Vec<&'static str>,
 }
 
 /// Tasks with the same requirements, either of one version of a service or without a service.
@@ -117,6 +121,7 @@ impl Requirements {
             mounts: mounts.iter().filter_map(cluster_mount).collect(),
             spread_over: placement.preferences.iter().filter_map(label).collect(),
             strategy: placement.strategy(),
+            features: features::of_task(settings::SERVICE, spec),
         }
     }
 

@@ -3,6 +3,7 @@
 
 use protocol::{
     docker_api::VIEWER_PLUGIN,
+    features,
     image::is_host,
     objects::Node,
     wire::{PluginDescription, node_spec::Availability, node_status::State},
@@ -186,7 +187,7 @@ pub(crate) fn runs(image: &str, node: &Node) -> bool {
 /// Whether a node describes itself as a Docker engine or as SwarmKit's own daemon. A node of this
 /// project that runs containers in an engine is neither.
 pub fn is_engine(node: &Node) -> bool {
-    plugins(node).is_some_and(|plugins| runtimes(plugins).next().is_none())
+    node.description.as_ref().is_some_and(|it| it.is_engine())
 }
 
 fn runtimes(plugins: &[PluginDescription]) -> impl Iterator<Item = &PluginDescription> {
@@ -194,11 +195,17 @@ fn runtimes(plugins: &[PluginDescription]) -> impl Iterator<Item = &PluginDescri
 }
 
 /// The type and name of the first required plugin that a node lacks. A node without an engine
-/// description passes, except for a viewer.
+/// description passes, except for a viewer and for features.
 pub(crate) fn missing_plugin<'k>(
     kind: &'k EquivalenceClass,
     node: &Node,
 ) -> Option<(&'static str, &'k str)> {
+    let offered = || node.description.as_ref().map_or("", |it| it.features());
+    if let Some(name) =
+        kind.requirements.features.iter().find(|it| !features::contains(offered(), it))
+    {
+        return Some(("Feature", name));
+    }
     let is_for_viewers = |plugin| is_plugin(plugin, VIEWER_PLUGIN.0, VIEWER_PLUGIN.1);
     if kind.is_viewer && !plugins(node).unwrap_or_default().iter().any(is_for_viewers) {
         return Some(VIEWER_PLUGIN);
@@ -295,5 +302,38 @@ fn describe_one(filter: Filter, count: usize, image: &str) -> String {
         | Filter::Platform
         | Filter::HostPort
         | Filter::Volumes => format!("{phrase} on {count} {nodes}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::{settings::Setting, wire};
+
+    use super::{
+        super::{equivalence_class::Requirements, spread::Draw},
+        *,
+    };
+
+    #[test]
+    fn task_with_a_later_setting_needs_a_node_with_its_feature() {
+        let mut setting = Setting::new("stacks", 2, |_| Some(String::new()), |_, _| Ok(()));
+        setting.needs_node = true;
+        let features = features::of_task(&[setting], &Default::default());
+        let class = EquivalenceClass {
+            requirements: Requirements { features, ..Default::default() }.into(),
+            is_alone: false,
+            service: Default::default(),
+            version: None,
+            ports: Vec::new(),
+            is_viewer: false,
+            network_drivers: Vec::new(),
+            overlays: Vec::new(),
+            side_keys: Vec::new(),
+            draw: Draw::default(),
+        };
+        let mut node = wire::Node::default();
+        assert_eq!(missing_plugin(&class, &node.clone().into()), Some(("Feature", "stacks")));
+        node.description.get_or_insert_default().set_own_version();
+        assert_eq!(missing_plugin(&class, &node.into()), None);
     }
 }

@@ -25,6 +25,7 @@ use node_transport::identity::RootSigner;
 use prost_types::Timestamp;
 use protocol::{
     id::{ExtensionId, ResourceId, ServiceId},
+    settings,
     wire::{self, control_server, update_service_request::Rollback},
 };
 use rand::rngs::OsRng;
@@ -96,7 +97,16 @@ fn answer<'a, T: 'a, W, R>(
     Ok(Response::new(place(Some(shown(found)))))
 }
 
-fn checked<T>(verdict: Result<T, Error>) -> Result<T, Status> {
+/// The level of the settings that the client of a call knows.
+fn settings_level<T>(request: &Request<T>) -> u32 {
+    request
+        .metadata()
+        .get("user-agent")
+        .and_then(|it| it.to_str().ok())
+        .map_or(0, settings::level_of)
+}
+
+pub(super) fn checked<T>(verdict: Result<T, Error>) -> Result<T, Status> {
     verdict.map_err(|error| control_error(&error))
 }
 
@@ -125,12 +135,16 @@ impl control_server::Control for Control {
         &self,
         request: Request<wire::UpdateClusterRequest>,
     ) -> ControlResult<wire::UpdateClusterResponse> {
-        let wire::UpdateClusterRequest { cluster_id: id, cluster_version, spec, rotation } =
+        let level = settings_level(&request);
+        let wire::UpdateClusterRequest { cluster_id: id, cluster_version, mut spec, rotation } =
             request.into_inner();
         let version = checked(validate::version(&id, cluster_version))?;
+        let (view, now) = (self.read().await?, self.now());
+        if let (Ok(stored), Some(sent)) = (cluster::get(&view, &id), &mut spec) {
+            settings::keep(settings::CLUSTER, &stored.spec, sent, level);
+        }
         let valid = checked(ValidCluster::try_from(spec))?;
         let (updated, rotation) = (id.clone(), rotation.unwrap_or_default());
-        let (view, now) = (self.read().await?, self.now());
         let stored = checked(cluster::get(&view, &id))?;
         let valid = checked(valid.with_root_of(stored, &self.signer, &now).await)?;
         let change = move |transaction: &mut Transaction| {
@@ -211,8 +225,10 @@ impl control_server::Control for Control {
         let (id, now) = (ServiceId::random(&mut OsRng), self.now());
         checked(task_payloads::check(&self.leadership.store.view(), id.as_str(), &valid))?;
         let created = id.clone();
-        let change =
-            move |transaction: &mut Transaction| service::create(transaction, id, &valid, now);
+        let change = move |transaction: &mut Transaction| {
+            let valid = valid.with_settings(transaction, id.as_str(), 0)?;
+            service::create(transaction, id, &valid, now)
+        };
         let view = self.write(change).await?;
         let found = service::get(&view, created.as_str());
         answer(found, service::to_response, |service| wire::CreateServiceResponse { service })
@@ -259,6 +275,7 @@ impl control_server::Control for Control {
         &self,
         request: Request<wire::UpdateServiceRequest>,
     ) -> ControlResult<wire::UpdateServiceResponse> {
+        let level = settings_level(&request);
         let direction = match request.get_ref().rollback() {
             Rollback::None => UpdateKind::Update,
             Rollback::Previous => UpdateKind::Rollback,
@@ -272,6 +289,7 @@ impl control_server::Control for Control {
         }
         let (updated, now) = (id.clone(), self.now());
         let change = move |transaction: &mut Transaction| {
+            let valid = valid.with_settings(transaction, &id, level)?;
             service::update(transaction, &id, version, &valid, direction, now)
         };
         let view = self.write(change).await?;

@@ -15,6 +15,7 @@ use actors_state::store::{Transaction, View};
 use protocol::{
     id::ServiceId,
     objects::Service,
+    settings::own_level,
     swarm::{PlanRequest, PlanResponse, PlannedTask, planned_task::Action},
 };
 use rand::RngCore;
@@ -47,13 +48,16 @@ pub fn answer(
     let PlanRequest { spec, service_id, service_version } = request;
     let (mut tx, id) = (Transaction::begin(view), ServiceId::from(&*service_id));
     let id = if service_id.is_empty() {
-        let (valid, id) = (ValidService::try_from(spec)?, ServiceId::random(random));
+        let (valid, id) = (
+            ValidService::try_from(spec)?.with_settings(view, &service_id, own_level())?,
+            ServiceId::random(random),
+        );
         task_payloads::check(view, id.as_str(), &valid)?;
         service::create(&mut tx, id.clone(), &valid, now.wall)?;
         id
     } else {
         let version = validate::version(&service_id, service_version)?;
-        let valid = ValidService::try_from(spec)?;
+        let valid = ValidService::try_from(spec)?.with_settings(view, &service_id, own_level())?;
         task_payloads::check(view, &service_id, &valid)?;
         service::update(&mut tx, &service_id, version, &valid, UpdateKind::Update, now.wall)?;
         id

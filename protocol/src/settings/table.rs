@@ -1,0 +1,124 @@
+//! The declaration of every setting.
+
+use prost_types::Duration;
+
+use super::{DEFAULT, RELEASED_LEVEL, Setting};
+use crate::{
+    duration,
+    swarm::PlacementStrategy,
+    wire::{ClusterSpec, ServiceSpec, UpdateConfig},
+};
+
+/// The settings of services.
+pub const SERVICE: &[Setting<ServiceSpec>] = &[
+    Setting {
+        name: "strategy",
+        aliases: &[],
+        heading: "Placement",
+        help: "Placement strategy: spread (fewest tasks), binpack (most tasks) or default (of the cluster)",
+        level: RELEASED_LEVEL,
+        needs_node: false,
+        get: |spec| strategy_name(spec.task.as_ref()?.placement.as_ref()?.strategy()),
+        set: |spec, text| {
+            let strategy = strategy(text)?;
+            spec.task
+                .get_or_insert_default()
+                .placement
+                .get_or_insert_default()
+                .set_strategy(strategy);
+            Ok(())
+        },
+    },
+    Setting {
+        name: "update-progress-deadline",
+        aliases: &["progress-deadline"],
+        heading: "Updates",
+        help: "Maximum time without progress before it fails",
+        level: RELEASED_LEVEL,
+        needs_node: false,
+        get: |spec| Some(spec.update?.progress_deadline?.to_string()),
+        set: |spec, text| set_deadline(spec.is_job(), &mut spec.update, text),
+    },
+    Setting {
+        name: "rollback-progress-deadline",
+        aliases: &[],
+        heading: "Rollbacks",
+        help: "Maximum time without progress before it fails",
+        level: RELEASED_LEVEL,
+        needs_node: false,
+        get: |spec| Some(spec.rollback?.progress_deadline?.to_string()),
+        set: |spec, text| set_deadline(spec.is_job(), &mut spec.rollback, text),
+    },
+];
+
+/// The settings of the cluster. Those whose field means "keep it" when it is unset need no entry.
+pub const CLUSTER: &[Setting<ClusterSpec>] = &[
+    Setting::new(
+        "strategy",
+        RELEASED_LEVEL,
+        |spec| strategy_name(spec.orchestration?.strategy()),
+        |spec, text| {
+            strategy(text).map(|it| spec.orchestration.get_or_insert_default().set_strategy(it))
+        },
+    ),
+    Setting::new(
+        "rebalance-per-minute",
+        RELEASED_LEVEL,
+        |spec| {
+            Some(spec.orchestration?.rebalance_per_minute)
+                .filter(|it| *it > 0)
+                .map(|it| it.to_string())
+        },
+        |spec, text| {
+            spec.orchestration.get_or_insert_default().rebalance_per_minute =
+                count(text)?.unwrap_or_default();
+            Ok(())
+        },
+    ),
+    Setting::new(
+        "service-history",
+        RELEASED_LEVEL,
+        |spec| Some(spec.orchestration?.service_history?.to_string()),
+        |spec, text| {
+            count(text).map(|it| spec.orchestration.get_or_insert_default().service_history = it)
+        },
+    ),
+];
+
+/// Parses a placement strategy.
+pub fn strategy(text: &str) -> Result<PlacementStrategy, &'static str> {
+    match text {
+        "spread" => Ok(PlacementStrategy::Spread),
+        "binpack" => Ok(PlacementStrategy::Binpack),
+        DEFAULT => Ok(PlacementStrategy::Default),
+        _ => Err("must be spread, binpack or default"),
+    }
+}
+
+fn strategy_name(strategy: PlacementStrategy) -> Option<String> {
+    (strategy != PlacementStrategy::Default).then(|| strategy.as_str_name().to_lowercase())
+}
+
+fn count(text: &str) -> Result<Option<u32>, &'static str> {
+    (text != DEFAULT).then(|| text.parse().map_err(|_| "must be a number")).transpose()
+}
+
+fn set_deadline(
+    is_job: bool,
+    config: &mut Option<UpdateConfig>,
+    text: &str,
+) -> Result<(), &'static str> {
+    let parse = || {
+        let nanos = u64::try_from(duration::nanoseconds(text)?).ok()?;
+        Duration::try_from(std::time::Duration::from_nanos(nanos)).ok()
+    };
+    let deadline = match text {
+        DEFAULT => None,
+        _ if is_job => return Err("has no effect on a job: remove it"),
+        _ => Some(parse().ok_or("must be a duration that is not negative, such as 90s or 5m")?),
+    };
+    // A service without settings replaces one task at a time.
+    config.get_or_insert(UpdateConfig { parallelism: 1, ..Default::default() }).progress_deadline =
+        deadline;
+    Ok(())
+}
