@@ -3,7 +3,7 @@
 
 pub use actors_agent::agent;
 pub use actors_loops::{orchestrator, roles, volumes};
-pub use actors_manager::{control, leadership, monitor, tree};
+pub use actors_manager::{control, leadership, monitor, stacks, tree};
 pub use actors_placement::{allocator, scheduler};
 pub use actors_runtime::{csi, environment, injected_bug, injected_bugs, supervised, supervision};
 pub use actors_security::{access, ca};

@@ -24,6 +24,7 @@ pub mod restore;
 pub mod rpc;
 pub mod settings;
 mod spec;
+pub mod state;
 pub mod swarm;
 pub mod template;
 pub mod token;

@@ -9,4 +9,5 @@ pub mod control;
 mod corruption;
 pub mod leadership;
 pub mod monitor;
+pub mod stacks;
 pub mod tree;

@@ -67,6 +67,8 @@ mod bugs {
         AnyTokenLetsIn,
         /// A root rotation does not wait for the nodes.
         RootReplacedEarly,
+        /// A rollout goes on with the specs of a superseded revision.
+        SupersededSpecsWritten,
         /// A node is DOWN after one period without a heartbeat.
         GraceTooShort,
         /// The leader never suspects a partition.

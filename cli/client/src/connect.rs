@@ -14,7 +14,7 @@ use hyper_util::rt::TokioIo;
 use protocol::{
     swarm::{
         advisor_client::AdvisorClient, diagnostics_client::DiagnosticsClient,
-        doubt_client::DoubtClient, networks_client::NetworksClient,
+        doubt_client::DoubtClient, networks_client::NetworksClient, stacks_client::StacksClient,
         summaries_client::SummariesClient, updates_client::UpdatesClient,
         usage_client::UsageClient,
     },
@@ -71,6 +71,7 @@ pub struct Client {
     pub doubt: DoubtClient<Channel>,
     pub logs: LogsClient<Channel>,
     pub networks: NetworksClient<Channel>,
+    pub stacks: StacksClient<Channel>,
     pub summaries: SummariesClient<Channel>,
     pub updates: UpdatesClient<Channel>,
     pub usage: UsageClient<Channel>,
@@ -124,6 +125,7 @@ impl Client {
             networks: NetworksClient::new(channel.clone()),
             updates: UpdatesClient::new(channel.clone())
                 .max_decoding_message_size(ANSWER_BYTES_MAX),
+            stacks: StacksClient::new(channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX),
             summaries: SummariesClient::new(channel.clone())
                 .max_decoding_message_size(ANSWER_BYTES_MAX),
             usage: UsageClient::new(channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX),

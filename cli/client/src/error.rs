@@ -75,6 +75,11 @@ impl Error {
         }
     }
 
+    /// Whether a manager has answered with this code.
+    pub fn has_code(&self, code: tonic::Code) -> bool {
+        matches!(self, Self::Status(status) if status.code() == code)
+    }
+
     /// Whether another update changed the object first, so that a retry with its new version may succeed.
     pub fn is_conflict(&self) -> bool {
         match self {

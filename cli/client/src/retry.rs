@@ -3,9 +3,14 @@
 
 use std::time::Duration;
 
+use protocol::error_code::ErrorCode;
 use tokio::time::sleep;
 
-use crate::error::Error;
+use crate::{
+    connect::Client,
+    convergence::{Unreachable, unreachable},
+    error::Error,
+};
 
 /// The maximum number of attempts.
 const TRIES: u32 = 5;
@@ -26,6 +31,32 @@ pub async fn wait_for_manager(retries: &mut u32, why: &str) -> Result<(), Error>
     *retries += 1;
     sleep(RECONNECT_DELAY).await;
     Ok(())
+}
+
+impl Client {
+    /// Repeats `call` while no leader answers. A repetition must do no harm.
+    pub async fn until_answered<T>(
+        &mut self,
+        mut call: impl AsyncFnMut(&mut Self) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let mut retries = 0;
+        loop {
+            let Unreachable { why, is_cut } = match Box::pin(call(self)).await {
+                Ok(answer) => return Ok(answer),
+                Err(Error::Status(status))
+                    if ErrorCode::of(&status) == Some(ErrorCode::OutcomeUnknown) =>
+                {
+                    Unreachable { why: status.message().to_owned(), is_cut: false }
+                }
+                Err(error) => unreachable(error)?,
+            };
+            wait_for_manager(&mut retries, &why).await?;
+            if is_cut {
+                // If this fails, so does the next call.
+                self.reopen().await.ok();
+            }
+        }
+    }
 }
 
 /// Runs `change`, which reads an object and updates it. If another update came in between, `change` runs

@@ -1,5 +1,6 @@
 //! Shows what a deployment changes: the result of `--dry-run`, and of `--format json`.
 
+use protocol::wire::ServiceSpec;
 use rollout::compare::canonical;
 use serde::Serialize;
 use serde_json::json;
@@ -21,21 +22,35 @@ use crate::{
 #[derive(Serialize)]
 pub(super) struct ObjectChange {
     /// One of create, update, remove and keep.
-    action: &'static str,
+    pub(super) action: &'static str,
     kind: &'static str,
-    name: String,
+    pub(super) name: String,
     /// The differences in the spec of a service that is updated.
-    fields: Vec<FieldDiff>,
+    pub(super) fields: Vec<FieldDiff>,
+}
+
+impl ObjectChange {
+    pub(super) fn new(action: &'static str, kind: &'static str, name: &str) -> Self {
+        Self { action, kind, name: name.to_owned(), fields: Vec::new() }
+    }
+
+    pub(super) fn of_service(before: Option<&ServiceSpec>, after: Option<&ServiceSpec>) -> Self {
+        let name = before.or(after).map_or("", ServiceSpec::name);
+        let shown = |spec| json::of("ServiceSpec", &canonical(spec));
+        match (before, after) {
+            (Some(before), Some(after)) => Self {
+                fields: diff(&shown(before), &shown(after)),
+                ..Self::new("update", "service", name)
+            },
+            (None, _) => Self::new("create", "service", name),
+            (_, None) => Self::new("remove", "service", name),
+        }
+    }
 }
 
 /// Returns the changes of a plan in their order, and the services that stay.
 pub(super) fn changes(plan: &StackPlan) -> Vec<ObjectChange> {
-    let change = |action, kind, name: &str| ObjectChange {
-        action,
-        kind,
-        name: name.to_owned(),
-        fields: Vec::new(),
-    };
+    let change = ObjectChange::new;
     let pruned = plan.pruned.iter().map(|service| change("remove", "service", name(service)));
     let networks = plan.networks.iter().map(|network| {
         change("create", "network", annotations::name(network.value.annotations.as_ref()))
@@ -48,17 +63,9 @@ pub(super) fn changes(plan: &StackPlan) -> Vec<ObjectChange> {
     });
     let service = |service: &PlannedService| {
         let running = service.running.as_ref().and_then(|running| running.spec.as_ref());
-        match (running, &service.spec) {
-            (_, None) => change("keep", "service", service.name()),
-            (None, Some(_)) => change("create", "service", service.name()),
-            (Some(before), Some(after)) => {
-                let [before, after] =
-                    [before, after].map(|spec| json::of("ServiceSpec", &canonical(spec)));
-                ObjectChange {
-                    fields: diff(&before, &after),
-                    ..change("update", "service", service.name())
-                }
-            }
+        match &service.spec {
+            None => change("keep", "service", service.name()),
+            Some(spec) => ObjectChange::of_service(running, Some(spec)),
         }
     };
     pruned.chain(networks).chain(payloads).chain(plan.services.iter().map(service)).collect()

@@ -1,38 +1,39 @@
-//! `stack deploy`: writes a plan, each service once those that it depends on are ready.
+//! `stack deploy`: writes the networks, secrets and configs of a plan, and passes its services to the leader.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use clap::{Args, builder::NonEmptyStringValueParser};
-use compose::{Condition, Stack};
-use protocol::wire::{
-    CreateNetworkRequest, CreateServiceRequest, RemoveServiceRequest, Service, ServiceSpec,
-    UpdateServiceRequest, container_spec::PullOptions, port_config::PublishMode,
+use compose::{Place, Stack};
+use protocol::{
+    swarm::{self, DeployStackRequest, GetStackRequest, ListUnusedRequest, RolloutOptions},
+    wire::{CreateNetworkRequest, container_spec::PullOptions},
 };
+use rollout::{SERVICE_KEY, planner::Planner};
 use swarm_client::{
     Client, Error,
-    convergence::{POLL_TIMEOUT, ServiceWaits, Stage},
-    object::{mode::is_job, service::name},
-    payload::versions,
-    retry::retry_on_conflict,
+    convergence::POLL_TIMEOUT,
+    object::service::name,
+    payload::{PayloadKind, versions},
     spec_warnings,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
+use tonic::{Code, Status};
 
 use super::{
-    changes,
+    changes::{self, ObjectChange},
     files::ComposeFiles,
+    follow::RolloutView,
     images::ImageResolution,
-    objects,
-    plan::{PayloadWrite, PlannedService, StackPlan},
+    network_warnings,
+    plan::{PayloadWrite, StackPlan},
     references::PayloadVersion,
 };
 use crate::{
     annotations, connection::Connection, output::Format, service::ApplyOptions, text, value,
-    wait::ServiceBars,
 };
 
-/// The maximum number of warnings about networks and ports after a deployment.
-const NETWORK_WARNINGS_MAX: usize = 20;
+/// How often a deployment plans again because another one has just created one of its objects.
+const REPLANS_MAX: u32 = 5;
 
 /// `stack deploy`.
 #[derive(Args)]
@@ -45,6 +46,12 @@ pub(crate) struct DeployStack {
     /// Remove services that are no longer in the compose files
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     prune: Option<bool>,
+    /// Remove the stack's secrets and configs that no revision or service history names
+    #[arg(long)]
+    prune_secrets: bool,
+    /// Return to the last good revision if this one fails or times out; implies --wait
+    #[arg(long)]
+    rollback_on_failure: bool,
     /// Send the credentials of `docker login` to the nodes that pull the images
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     with_registry_auth: Option<bool>,
@@ -60,48 +67,62 @@ pub(super) async fn deploy(flags: DeployStack, connection: &Connection) -> Resul
     if flags.with_registry_auth == Some(true) {
         add_credentials(&mut stack)?;
     }
-    let mut client = connection.open().await?;
+    let (mut client, name) = (connection.open().await?, stack.name.clone());
+    let ticket =
+        match client.stacks.get(GetStackRequest { name: name.clone(), ..Default::default() }).await
+        {
+            Err(status) if status.code() == Code::Unimplemented => None,
+            answer => answer?.into_inner().ticket,
+        };
     client.check_reads_values().await?;
     let specs: Vec<_> = stack.services.iter().map(|service| &service.spec).collect();
     text::warn(&spec_warnings::of_stack(&mut client, &specs).await);
-    let mut plan = Box::pin(StackPlan::new(
-        &mut client,
-        stack,
-        flags.prune == Some(true),
-        flags.resolve_image,
-    ))
-    .await?;
-    let changes = changes::changes(&plan);
-    if manner.dry_run {
-        return changes::print(&changes, manner.format);
-    }
-    // Only a flag ends the wait for dependencies; a missing terminal does not.
-    let limit = manner.wait(true);
-    if limit.is_none() && plan.services.iter().any(|service| !service.wanted.depends_on.is_empty())
+    let view = RolloutView::new(&name, manner, flags.rollback_on_failure);
+    if view.limit.is_none()
+        && !manner.dry_run
+        && stack.services.iter().any(|it| !it.depends_on.is_empty())
     {
         let text = "with --detach, depends_on only orders the writes: no service waits for another";
         text::warn(&[text.to_owned()]);
     }
-    let pending = std::mem::take(&mut plan.services);
-    let (waits, bars) = (ServiceWaits::default(), ServiceBars::new(manner.quiet));
-    let mut rollout = Rollout {
-        client,
-        plan,
-        pending,
-        networked: Vec::new(),
-        waits,
-        bars,
-        format: manner.format,
+    let limit = view.limit.filter(|limit| flags.rollback_on_failure && *limit < Duration::MAX);
+    let options = RolloutOptions {
+        wait: view.wait.into(),
+        rollback_on_failure: flags.rollback_on_failure,
+        timeout_seconds: limit.map_or(0, |limit| limit.as_secs().max(1)),
     };
-    Box::pin(rollout.prune_and_write_resources()).await?;
-    let outcome = Box::pin(rollout.write_services(limit, manner.wait_here().is_some())).await;
-    // Warnings that come later than this are left to `service explain`.
-    let _ = timeout(POLL_TIMEOUT, rollout.warn_of_networks()).await;
-    outcome?;
-    match manner.format {
-        Format::Json => changes::print(&changes, Format::Json),
-        Format::Table | Format::Template(_) => Ok(()),
+    let request = DeployStackRequest {
+        name: name.clone(),
+        ticket,
+        options: Some(options),
+        prune: flags.prune == Some(true),
+        inactive_services: stack.inactive_services.iter().cloned().collect(),
+        service_count: stack.services.len() as u64,
+        ..Default::default()
+    };
+    let needs_revision = flags.rollback_on_failure || flags.prune_secrets;
+    let mut deployment = Deployment {
+        stack,
+        request,
+        view,
+        resolution: flags.resolve_image,
+        needs_revision,
+        changes: None,
+    };
+    if manner.dry_run {
+        Box::pin(deployment.plan(&mut client)).await?;
+    } else {
+        Box::pin(deployment.run(&mut client)).await?;
     }
+    if flags.prune_secrets && !manner.dry_run {
+        deployment.prune_payloads(&mut client).await?;
+    } else if flags.prune_secrets {
+        text::warn(&["--dry-run does not show what --prune-secrets removes".to_owned()]);
+    }
+    if manner.dry_run || manner.format == Format::Json {
+        changes::print(&deployment.changes.unwrap_or_default(), manner.format)?;
+    }
+    Ok(())
 }
 
 fn add_credentials(stack: &mut Stack) -> Result<(), Error> {
@@ -121,225 +142,197 @@ fn add_credentials(stack: &mut Stack) -> Result<(), Error> {
     Ok(())
 }
 
-/// A deployment in progress.
-struct Rollout {
-    client: Client,
-    plan: StackPlan,
-    /// The services that are not written yet, each after those that it depends on.
-    pending: Vec<PlannedService>,
-    /// The names and IDs of the others, if they have networks or ingress ports.
-    networked: Vec<(String, String)>,
-    waits: ServiceWaits,
-    bars: ServiceBars,
-    format: Format,
+struct Deployment {
+    stack: Stack,
+    /// The first message for the leader. Without a ticket, this process rolls the stack out.
+    request: DeployStackRequest,
+    view: RolloutView,
+    resolution: ImageResolution,
+    needs_revision: bool,
+    /// Those of the first plan.
+    changes: Option<Vec<ObjectChange>>,
 }
 
-impl Rollout {
-    fn report(&mut self, line: &str) -> Result<(), Error> {
-        if self.format == Format::Json {
-            return Ok(());
-        }
-        self.bars.erase();
-        text::print_line(line)
+impl Deployment {
+    async fn run(&mut self, client: &mut Client) -> Result<(), Error> {
+        let mut replans = 0;
+        let (plan, stored) = loop {
+            match client.until_answered(async |client| self.submit(client).await).await {
+                Err(error) if is_name_taken(&error) && replans < REPLANS_MAX => replans += 1,
+                submitted => break submitted?,
+            }
+        };
+        let revision = stored.zip(self.request.ticket.as_ref().map(|it| it.id.as_str()));
+        let (planner, pruned) =
+            (Planner::new(plan.messages()), Vec::from_iter(plan.pruned.iter().map(name)));
+        let outcome = Box::pin(self.view.follow(client, revision, Some((&planner, &pruned)))).await;
+        // Warnings that come later than this are left to `service explain`.
+        let _ = timeout(POLL_TIMEOUT, network_warnings::print(client, &self.stack.name)).await;
+        outcome
     }
 
-    /// Prunes services, and writes the networks, secrets and configs.
-    async fn prune_and_write_resources(&mut self) -> Result<(), Error> {
-        for service in std::mem::take(&mut self.plan.pruned) {
-            self.report(&format!("Removing service {}", name(&service)))?;
-            self.client
-                .control
-                .remove_service(RemoveServiceRequest { service_id: service.id })
-                .await?;
+    /// Returns a plan that a manager has checked.
+    async fn plan(&mut self, client: &mut Client) -> Result<StackPlan, Error> {
+        let plan = Box::pin(StackPlan::new(
+            client,
+            self.stack.clone(),
+            self.request.prune,
+            self.resolution,
+        ))
+        .await?;
+        if self.request.ticket.is_some()
+            && let Err(status) = client.stacks.check(self.stream(&plan)).await
+        {
+            self.continue_alone(&plan, status)?;
         }
-        for network in std::mem::take(&mut self.plan.networks) {
+        if self.request.ticket.is_none() {
+            self.check_flags("this manager or its leader stores none")?;
+            plan.check_each(client).await?;
+        }
+        self.changes.get_or_insert_with(|| changes::changes(&plan));
+        Ok(plan)
+    }
+
+    /// Returns the plan, and the stack if the leader has taken it.
+    async fn submit(
+        &mut self,
+        client: &mut Client,
+    ) -> Result<(StackPlan, Option<swarm::Stack>), Error> {
+        let mut plan = Box::pin(self.plan(client)).await?;
+        plan.pruned.iter().try_for_each(|service| self.view.announce_removal(name(service)))?;
+        Box::pin(self.write_resources(client, &mut plan)).await?;
+        if self.request.ticket.is_some() {
+            match client.stacks.deploy(self.stream(&plan)).await {
+                Ok(answer) => {
+                    return Ok((plan, Some(answer.into_inner().stack.unwrap_or_default())));
+                }
+                Err(status) => self.continue_alone(&plan, status)?,
+            }
+        }
+        Ok((plan, None))
+    }
+
+    fn stream(
+        &self,
+        plan: &StackPlan,
+    ) -> tokio_stream::Iter<std::vec::IntoIter<DeployStackRequest>> {
+        let first = DeployStackRequest {
+            payload_ids: plan.references.payload_ids(),
+            ..self.request.clone()
+        };
+        let rest = plan
+            .messages()
+            .into_iter()
+            .map(|it| DeployStackRequest { services: vec![it], ..Default::default() });
+        tokio_stream::iter(Vec::from_iter([first].into_iter().chain(rest)))
+    }
+
+    /// Drops the ticket if the leader cannot store the revision. Returns any other error, with its place.
+    fn continue_alone(&mut self, plan: &StackPlan, status: Status) -> Result<(), Error> {
+        let position = status
+            .metadata()
+            .get(SERVICE_KEY)
+            .and_then(|it| it.to_str().ok()?.parse::<usize>().ok());
+        match (position.and_then(|at| plan.services.get(at)), Error::from(status)) {
+            (Some(service), error) => Err(service.wanted.place.diagnostic(error).into()),
+            (None, error) if error.has_code(Code::Unimplemented) => {
+                self.check_flags(&error.to_string())?;
+                text::warn(&[format!(
+                    "{error}: no revision is stored, and the rollout ends with this command"
+                )]);
+                self.request.ticket = None;
+                Ok(())
+            }
+            (None, error) => Err(error),
+        }
+    }
+
+    fn check_flags(&self, reason: &str) -> Result<(), Error> {
+        if self.needs_revision {
+            return Err(Error::Failed(format!(
+                "--rollback-on-failure and --prune-secrets need revisions, and {reason}: deploy without them"
+            )));
+        }
+        Ok(())
+    }
+
+    async fn write_resources(
+        &mut self,
+        client: &mut Client,
+        plan: &mut StackPlan,
+    ) -> Result<(), Error> {
+        for network in std::mem::take(&mut plan.networks) {
             let name = annotations::name(network.value.annotations.as_ref()).to_owned();
-            self.report(&format!("Creating network {name}"))?;
-            let created = self
-                .client
+            self.view.report(&format!("Creating network {name}"))?;
+            let created = client
                 .control
-                .create_network(CreateNetworkRequest { spec: Some(network.value) });
-            let created =
-                created.await.map_err(|status| network.place.diagnostic(Error::from(status)))?;
-            self.plan
-                .references
+                .create_network(CreateNetworkRequest { spec: Some(network.value) })
+                .await;
+            let created = created.map_err(|status| placed(&network.place, status.into()))?;
+            plan.references
                 .networks
                 .insert(name, created.into_inner().network.unwrap_or_default().id);
         }
-        for (kind, write) in std::mem::take(&mut self.plan.payloads) {
+        for (kind, write) in std::mem::take(&mut plan.payloads) {
             match write {
                 PayloadWrite::Create { name: shared, spec } => {
                     let name = annotations::name(spec.value.annotations.as_ref()).to_owned();
-                    self.report(&format!("Creating {} {name}", kind.noun()))?;
-                    let created = self.client.create_payload(kind, spec.value).await;
-                    let id = created.map_err(|error| spec.place.diagnostic(error))?;
-                    self.plan.references.add(kind, &shared, PayloadVersion { id, name });
+                    self.view.report(&format!("Creating {} {name}", kind.noun()))?;
+                    let id = client
+                        .create_payload(kind, spec.value)
+                        .await
+                        .map_err(|error| placed(&spec.place, error))?;
+                    plan.references.add(kind, &shared, PayloadVersion { id, name });
                 }
                 PayloadWrite::Relabel(object) => {
-                    self.report(&format!("Updating {} {}", kind.noun(), versions::name(&object)))?;
-                    self.client.update_payload(kind, object).await?;
+                    self.view.report(&format!(
+                        "Updating {} {}",
+                        kind.noun(),
+                        versions::name(&object)
+                    ))?;
+                    client.update_payload(kind, object).await?;
                 }
             }
         }
         Ok(())
     }
 
-    /// Writes the services. With a `limit`, it waits that long for their dependencies, and if `converges`,
-    /// for all of them.
-    async fn write_services(
-        &mut self,
-        limit: Option<Duration>,
-        converges: bool,
-    ) -> Result<(), Error> {
-        let longest = limit.unwrap_or(Duration::MAX);
-        let stopped = tokio::select! {
-            biased;
-            _ = tokio::signal::ctrl_c() => "stopped waiting".to_owned(),
-            () = sleep(longest) => format!("timed out after {} s (--wait-timeout)", longest.as_secs_f64()),
-            outcome = Box::pin(self.follow(limit.is_some(), converges)) => {
-                return outcome.map_err(|error| self.with_pending(&error.to_string()));
-            }
-        };
-        let status = self.waits.status().map(|status| format!("; last status of {status}"));
-        let text = format!("{stopped}, written services continue in the background");
-        Err(self.with_pending(&(text + &status.unwrap_or_default())))
-    }
-
-    /// Says where the networks and ports of the services do not work.
-    async fn warn_of_networks(&mut self) {
-        let mut count = 0;
-        for (name, id) in &self.networked {
-            let warnings = self.client.network_warnings(id).await;
-            text::warn(&warning_lines(name, &warnings, count));
-            count += warnings.len();
-            if count > NETWORK_WARNINGS_MAX {
-                break;
+    async fn prune_payloads(&mut self, client: &mut Client) -> Result<(), Error> {
+        let unused = client
+            .stacks
+            .list_unused(ListUnusedRequest { name: self.stack.name.clone() })
+            .await?
+            .into_inner();
+        for (kind, objects) in
+            [(PayloadKind::Secret, unused.secrets), (PayloadKind::Config, unused.configs)]
+        {
+            for (id, name) in objects {
+                self.view.report(&format!("Removing {} {name}", kind.noun()))?;
+                client.remove_payload(kind, &id).await?;
+                self.changes.get_or_insert_default().push(ObjectChange::new(
+                    "remove",
+                    kind.noun(),
+                    &name,
+                ));
             }
         }
-    }
-
-    /// Returns an error that also names the services that a failure has kept from being written.
-    fn with_pending(&self, why: &str) -> Error {
-        let names: Vec<_> = self
-            .pending
-            .iter()
-            .filter(|one| one.spec.is_some())
-            .map(PlannedService::name)
-            .collect();
-        Error::Failed(match names.is_empty() {
-            true => why.to_owned(),
-            false => format!("{why}; not deployed yet: {}", objects::listed(names)),
-        })
-    }
-
-    async fn follow(&mut self, is_ordered: bool, converges: bool) -> Result<(), Error> {
-        // A service that does not change waits for nothing.
-        let awaited = |service: &PlannedService| {
-            let all =
-                service.wanted.depends_on.iter().filter(|_| is_ordered && service.spec.is_some());
-            all.map(|(name, condition)| (name.clone(), stage(*condition))).collect::<Vec<_>>()
-        };
-        let mut goals = BTreeMap::<String, Stage>::new();
-        for (name, stage) in self.pending.iter().flat_map(awaited) {
-            goals.entry(name).and_modify(|goal| *goal = stage.max(*goal)).or_insert(stage);
-        }
-        loop {
-            let mut index = 0;
-            while let Some(next) = self.pending.get(index) {
-                if !awaited(next).iter().all(|(name, stage)| self.waits.has_reached(name, *stage)) {
-                    index += 1;
-                    continue;
-                }
-                let service = self.write(index).await?;
-                if service.spec.as_ref().is_some_and(is_networked) {
-                    self.networked.push((name(&service).to_owned(), service.id.clone()));
-                }
-                let is_changed = self.pending.remove(index).spec.is_some();
-                // Tasks that ran before need not prove that they are stable.
-                let end =
-                    if is_changed || is_job(&service) { Stage::Converged } else { Stage::Running };
-                if let Some(goal) = goals.get(name(&service)).copied().max(converges.then_some(end))
-                {
-                    let version = service.spec_version.map(|version| version.index);
-                    self.waits.add(name(&service), &service.id, version, goal);
-                }
-            }
-            if self.pending.is_empty() && self.waits.status().is_none() {
-                return Ok(());
-            }
-            let polled = self.waits.poll(&mut self.client).await;
-            self.bars.draw(&self.waits);
-            polled?;
-        }
-    }
-
-    /// Creates or updates a pending service unless it is unchanged, and returns it.
-    async fn write(&mut self, index: usize) -> Result<Service, Error> {
-        let PlannedService { running, spec, .. } = &self.pending[index];
-        let name = self.pending[index].name();
-        self.report(&match (running, spec) {
-            (None, _) => format!("Creating service {name}"),
-            (Some(running), Some(_)) => format!("Updating service {name} (id: {})", running.id),
-            (Some(_), None) => format!("Keeping service {name}"),
-        })?;
-        let Self { client, plan, pending, .. } = self;
-        let PlannedService { wanted, running, spec } = &pending[index];
-        let written = retry_on_conflict(async || {
-            let running = match running {
-                Some(running) if spec.is_none() => return Ok(running.clone()),
-                // It may have changed during the wait for its dependencies.
-                Some(running) => client.service(&running.id).await?,
-                None => {
-                    let request = CreateServiceRequest { spec: plan.spec(wanted, None) };
-                    let created = client.control.create_service(request).await?;
-                    return Ok(created.into_inner().service.unwrap_or_default());
-                }
-            };
-            let Some(spec) = plan.spec(wanted, Some(&running)) else { return Ok(running) };
-            let service_version = running.meta.and_then(|meta| meta.version);
-            let request = UpdateServiceRequest {
-                service_id: running.id,
-                service_version,
-                spec: Some(spec),
-                ..UpdateServiceRequest::default()
-            };
-            Ok(client
-                .control
-                .update_service(request)
-                .await?
-                .into_inner()
-                .service
-                .unwrap_or_default())
-        });
-        Box::pin(written).await.map_err(|error| wanted.place.diagnostic(error).into())
+        Ok(())
     }
 }
 
-/// Whether a service has networks or ingress ports.
-pub(super) fn is_networked(spec: &ServiceSpec) -> bool {
-    let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-    spec.task.as_ref().is_some_and(|task| !task.networks.is_empty())
-        || ports.any(|port| port.publish_mode() == PublishMode::Ingress)
+/// For a network, managers have only SwarmKit's text.
+fn is_name_taken(error: &Error) -> bool {
+    error.has_code(Code::AlreadyExists)
+        || error.has_code(Code::Unknown) && error.to_string().contains("name conflicts")
 }
 
-/// Returns the lines for the network warnings of a service, after `shown` warnings of other services.
-pub(super) fn warning_lines(name: &str, warnings: &[String], shown: usize) -> Vec<String> {
-    let room = NETWORK_WARNINGS_MAX.saturating_sub(shown);
-    let mut lines: Vec<_> =
-        warnings.iter().take(room).map(|one| format!("service {name}: {one}")).collect();
-    if warnings.len() > room {
-        lines.push(
-            "more warnings are left out: `swarmctl service explain NAME` shows those of a service"
-                .to_owned(),
-        );
-    }
-    lines
-}
-
-fn stage(condition: Condition) -> Stage {
-    match condition {
-        Condition::Started => Stage::Started,
-        Condition::Healthy => Stage::Running,
-        Condition::Completed => Stage::Converged,
+/// Adds the place in the files to the refusal of an object. Other errors may be temporary.
+fn placed(place: &Place, error: Error) -> Error {
+    let refusals =
+        [Code::InvalidArgument, Code::PermissionDenied, Code::FailedPrecondition, Code::OutOfRange];
+    if refusals.into_iter().any(|code| error.has_code(code)) {
+        place.diagnostic(error).into()
+    } else {
+        error
     }
 }

@@ -1,13 +1,17 @@
-//! `swarmctl stack`: applications from compose files. A stack is only a label on its objects.
+//! `swarmctl stack`: applications from compose files.
 
 mod changes;
 mod deploy;
 mod files;
+mod follow;
 mod images;
+mod local;
+mod network_warnings;
 mod objects;
 mod plan;
 mod references;
 mod remove;
+mod revisions;
 #[cfg(test)]
 mod tests;
 
@@ -24,7 +28,6 @@ use crate::{
     logs::{self, LogFlags},
     output::{self, FORMAT_HELP, Format, Listing, json},
     service,
-    several::for_each,
     task::{self, ps::PsOptions},
     text::{
         self,
@@ -40,6 +43,27 @@ pub(crate) enum Command {
     /// Create or update a stack from compose files
     #[command(visible_alias = "up")]
     Deploy(DeployStack),
+    /// List the revisions of a stack
+    History {
+        /// Stack name
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        stack: String,
+        /// Output format
+        #[arg(long, value_enum, default_value = "table")]
+        format: Format,
+    },
+    /// Show a revision of a stack, and how the cluster differs from it
+    Inspect {
+        /// Stack name
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        stack: String,
+        /// Revision [default: the newest]
+        #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
+        revision: Option<u64>,
+        /// Output format
+        #[arg(long, value_enum, default_value = "table")]
+        format: Format,
+    },
     /// Show the logs of all services of a stack
     Logs {
         /// Stack name
@@ -71,6 +95,17 @@ pub(crate) enum Command {
         #[arg(short, long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         detach: Option<bool>,
     },
+    /// Return a stack to an earlier revision; no job runs again
+    Rollback {
+        /// Stack name
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        stack: String,
+        /// Revision [default: the last good one before the newest]
+        #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
+        to: Option<u64>,
+        #[command(flatten)]
+        manner: service::ApplyOptions,
+    },
     /// List the services of a stack
     Services {
         /// Stack name
@@ -87,6 +122,22 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
     match command {
         Command::Config(files) => files.print(),
         Command::Deploy(flags) => Box::pin(deploy::deploy(flags, connection)).await,
+        Command::History { stack, format } => {
+            revisions::history(&mut client.await?, &stack, format).await
+        }
+        Command::Inspect { stack, revision, format } => {
+            revisions::inspect(&mut client.await?, &stack, revision.unwrap_or_default(), format)
+                .await
+        }
+        Command::Rollback { stack, to, manner } => {
+            Box::pin(revisions::roll_back(
+                &mut client.await?,
+                &stack,
+                to.unwrap_or_default(),
+                manner,
+            ))
+            .await
+        }
         Command::Logs { stack, flags } => {
             let mut client = client.await?;
             let ids = objects::service_ids(&mut client, &stack).await?;
@@ -99,8 +150,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             task::ps::print(&mut client, &options, |filters| filters.service_ids = ids).await
         }
         Command::Remove { stacks, detach } => {
-            let (mut client, waits) = (client.await?, detach != Some(true));
-            for_each(&stacks, async |stack| remove::remove(&mut client, stack, waits).await).await
+            Box::pin(remove::remove(&mut client.await?, &stacks, detach != Some(true))).await
         }
         Command::Services { stack, listing } => {
             let mut filters = output::services(&listing.output.filter)?;

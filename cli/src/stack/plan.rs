@@ -86,24 +86,41 @@ impl StackPlan {
                 "services that are not in the files stay without --prune: {names}"
             )]);
         }
-        let freed = plan.pruned.iter().flat_map(|service| {
-            let wanted =
-                service.spec.iter().flat_map(|spec| &spec.endpoint).flat_map(|one| &one.ports);
-            wanted.chain(service.endpoint.iter().flat_map(|allocated| &allocated.ports))
-        });
-        let freed = freed.map(|port| (port.published_port, port.protocol)).collect();
-        for service in &plan.services {
-            check(client, service, &freed).await?;
-        }
+        plan.services.iter().try_for_each(check_mode)?;
         Ok(plan)
     }
 
+    /// Has a manager without revisions check each service.
+    pub(super) async fn check_each(&self, client: &mut Client) -> Result<(), Error> {
+        // The files have no conflicts of their own, so all present ports of these services are free or stay theirs.
+        let changed =
+            self.services.iter().filter(|it| it.spec.is_some()).flat_map(|it| &it.running);
+        let allocated = self.pruned.iter().flat_map(|it| &it.endpoint).flat_map(|it| &it.ports);
+        let freed =
+            self.pruned.iter().chain(changed).flat_map(|it| &it.spec).flat_map(ServiceSpec::ports);
+        let freed =
+            freed.chain(allocated).map(|port| (port.published_port, port.protocol)).collect();
+        for service in &self.services {
+            check(client, service, &freed).await?;
+        }
+        Ok(())
+    }
+
+    /// The services with the specs that they will have, without secrets and configs that do not exist yet.
+    pub(super) fn messages(&self) -> Vec<protocol::swarm::StackService> {
+        let message = |PlannedService { wanted, running, .. }: &PlannedService| {
+            let mut spec = self
+                .spec(wanted, running.as_ref())
+                .or_else(|| running.as_ref()?.spec.clone())
+                .unwrap_or_default();
+            references::remove_unresolved(&mut spec);
+            wanted.message(spec)
+        };
+        self.services.iter().map(message).collect()
+    }
+
     /// Returns the spec that a service gets with the objects that are known now; none if it has it.
-    pub(super) fn spec(
-        &self,
-        wanted: &StackService,
-        running: Option<&Service>,
-    ) -> Option<ServiceSpec> {
+    fn spec(&self, wanted: &StackService, running: Option<&Service>) -> Option<ServiceSpec> {
         let spec = self.references.resolve(&wanted.spec);
         match running.and_then(|service| service.spec.as_ref()) {
             Some(running) => compare::updated(running, spec),
@@ -322,7 +339,24 @@ fn describe_name_conflict(noun: &str, name: &str) -> String {
     )
 }
 
-/// Has a manager check the spec of a service. `freed` are the ports of the services that are pruned.
+fn check_mode(service: &PlannedService) -> Result<(), Error> {
+    let mode = |spec: &ServiceSpec| spec.mode.as_ref().map(discriminant);
+    if service
+        .running
+        .iter()
+        .flat_map(|it| &it.spec)
+        .any(|it| mode(it) != mode(&service.wanted.spec))
+    {
+        let text = format!(
+            "the mode of a service cannot change: run `swarmctl service rm {}` first",
+            service.name()
+        );
+        return Err(service.wanted.place.diagnostic(text).into());
+    }
+    Ok(())
+}
+
+/// Has a manager check the spec of a service. `freed` are the ports that the deployment makes free.
 async fn check(
     client: &mut Client,
     service: &PlannedService,
@@ -332,13 +366,6 @@ async fn check(
         return Ok(());
     };
     let running = service.running.clone().unwrap_or_default();
-    let mode = |spec: &ServiceSpec| spec.mode.as_ref().map(discriminant);
-    if running.spec.as_ref().is_some_and(|running| mode(running) != mode(&spec)) {
-        let advice = format!("run `swarmctl service rm {}` first", service.name());
-        return Err(place
-            .diagnostic(format!("the mode of a service cannot change: {advice}"))
-            .into());
-    }
     references::remove_unresolved(&mut spec);
     let ports = &mut spec.endpoint.get_or_insert_default().ports;
     ports.retain(|port| !freed.contains(&(port.published_port, port.protocol)));

@@ -31,6 +31,10 @@ impl StackReferences {
         versions.insert(name.to_owned(), version);
     }
 
+    pub(super) fn payload_ids(&self) -> Vec<String> {
+        self.secrets.values().chain(self.configs.values()).map(|it| it.id.clone()).collect()
+    }
+
     /// Returns a spec with the IDs of all objects that exist.
     pub(super) fn resolve(&self, spec: &ServiceSpec) -> ServiceSpec {
         let mut spec = spec.clone();

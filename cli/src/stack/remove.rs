@@ -2,9 +2,12 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use protocol::wire::{
-    ListServicesRequest, RemoveNetworkRequest, RemoveServiceRequest, Service, Task, TaskState,
-    list_secrets_request, list_tasks_request,
+use protocol::{
+    swarm::ForgetStackRequest,
+    wire::{
+        ListServicesRequest, RemoveNetworkRequest, RemoveServiceRequest, Service, Task, TaskState,
+        list_secrets_request, list_tasks_request,
+    },
 };
 use swarm_client::{
     Client, Error, convergence,
@@ -25,32 +28,47 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Removes a stack, and continues after errors. If it `waits`, the tasks stop before their networks go.
-pub(super) async fn remove(client: &mut Client, stack: &str, waits: bool) -> Result<(), Error> {
+/// Removes stacks kind by kind, because they can share objects, and continues after errors.
+/// If it `waits`, the tasks stop before their networks go.
+pub(super) async fn remove(
+    client: &mut Client,
+    stacks: &[String],
+    waits: bool,
+) -> Result<(), Error> {
     let (mut errors, mut removed) = (Vec::new(), Vec::new());
-    let mut is_empty = true;
-    let mut begin = |noun: &str, name: &str| {
-        is_empty = false;
+    let mut empty = BTreeSet::from_iter(stacks);
+    let mut begin = |stack: &String, noun: &str, name: &str| {
+        empty.remove(stack);
         text::print_line(format!("Removing {noun} {name}"))
             .map(|()| format!("cannot remove {noun} {name}"))
     };
     let failed = |what: String, error: Error| Error::Failed(format!("{what}: {error}"));
-    for service in objects::services(client, stack).await? {
-        let what = begin("service", name(&service))?;
-        match client
-            .control
-            .remove_service(RemoveServiceRequest { service_id: service.id.clone() })
-            .await
+    for stack in stacks {
+        // First, so that no rollout creates services again. If it is refused, their removal ends the rollout.
+        if let Err(status) = client.stacks.forget(ForgetStackRequest { name: stack.clone() }).await
+            && ![Code::Unimplemented, Code::PermissionDenied].contains(&status.code())
         {
-            Ok(_) => removed.push(service),
-            Err(status) => errors.push(failed(what, status.into())),
+            return Err(status.into());
+        }
+        for service in objects::services(client, stack).await? {
+            let what = begin(stack, "service", name(&service))?;
+            match client
+                .control
+                .remove_service(RemoveServiceRequest { service_id: service.id.clone() })
+                .await
+            {
+                Ok(_) => removed.push(service),
+                Err(status) => errors.push(failed(what, status.into())),
+            }
         }
     }
-    for kind in [PayloadKind::Secret, PayloadKind::Config] {
+    for (stack, kind) in
+        stacks.iter().flat_map(|it| [(it, PayloadKind::Secret), (it, PayloadKind::Config)])
+    {
         let filters =
             list_secrets_request::Filters { labels: objects::label(stack), ..Default::default() };
         for object in client.payloads(kind, filters).await? {
-            let what = begin(kind.noun(), versions::name(&object))?;
+            let what = begin(stack, kind.noun(), versions::name(&object))?;
             errors.extend(
                 client
                     .remove_payload(kind, &object.id)
@@ -63,13 +81,15 @@ pub(super) async fn remove(client: &mut Client, stack: &str, waits: bool) -> Res
     if waits && !removed.is_empty() {
         errors.extend(await_stopped(client, &removed).await.err());
     }
-    for (name, network) in objects::networks(client, objects::label(stack)).await? {
-        let what = begin("network", &name)?;
-        errors.extend(
-            remove_network(client, &network.id).await.err().map(|error| failed(what, error)),
-        );
+    for stack in stacks {
+        for (name, network) in objects::networks(client, objects::label(stack)).await? {
+            let what = begin(stack, "network", &name)?;
+            errors.extend(
+                remove_network(client, &network.id).await.err().map(|error| failed(what, error)),
+            );
+        }
     }
-    if is_empty {
+    for stack in empty {
         text::report_line(format!("Nothing found in stack: {stack}"));
     }
     Error::combined(errors)

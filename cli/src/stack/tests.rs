@@ -11,7 +11,7 @@ use rollout::compare::updated;
 use swarm_client::payload::{PayloadKind, versions};
 
 use super::{
-    deploy::{is_networked, warning_lines},
+    network_warnings::{is_networked, warning_lines},
     plan,
     references::{PayloadVersion, StackReferences, remove_unresolved},
 };

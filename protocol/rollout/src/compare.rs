@@ -4,6 +4,7 @@
 use logins::registry_of;
 use protocol::{
     image::ImageReference,
+    settings,
     wire::{ContainerSpec, ServiceSpec},
 };
 
@@ -68,6 +69,8 @@ fn unset_empty<M: Default + PartialEq>(message: &mut Option<M>) {
 /// Returns one form for all specs that mean the same.
 pub fn canonical(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = spec.clone();
+    // Leaders that know no settings store only their labels.
+    settings::resolve(None, &mut spec, 0).ok();
     for config in spec.update.iter_mut().chain(&mut spec.rollback) {
         unset_empty(&mut config.delay);
     }

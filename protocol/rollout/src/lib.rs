@@ -4,3 +4,16 @@
 pub mod compare;
 pub mod convergence;
 pub mod object;
+pub mod planner;
+
+/// The label with the name of the stack that an object belongs to.
+pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
+
+/// The metadata key of an error about one service of a deployment, with its position in the request.
+pub const SERVICE_KEY: &str = "swarm-service";
+
+/// The most services of a revision, including those that it removes or leaves alone.
+pub const SERVICES_MAX: usize = 5_000;
+
+/// The largest encoded size of the specs of a revision.
+pub const CONTENT_BYTES_MAX: usize = 16 << 20;

@@ -72,7 +72,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("actors-placement", &["actors-runtime", "actors-state"]),
     ("actors-loops", &["actors-placement", "actors-runtime", "actors-state"]),
     ("actors-sessions", &["actors-agent", "actors-placement", "actors-runtime", "actors-state"]),
-    ("actors-manager", &["actors-*"]),
+    ("actors-manager", &["actors-*", "rollout"]),
     ("actors", &["actors-*"]),
     ("network", &["actors-agent", "actors-runtime"]),
     ("node-os", &["actors-runtime"]),
@@ -90,7 +90,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         &["actors-*", "network", "node-containers", "node-csi", "node-os", "node-processes"],
     ),
     ("node-transport", &["actors-*", "node-os"]),
-    ("node-api", &["actors-*", "network", "node-os", "node-transport"]),
+    ("node-api", &["actors-*", "network", "node-os", "node-transport", "rollout"]),
     (
         "node-docker-api",
         &[
@@ -110,7 +110,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("swarm-client", &["compose", "rollout"]),
     ("swarm-ui", &["swarm-client"]),
     ("swarmctl", &["backup", "compose", "logins", "rollout", "swarm-*"]),
-    ("tests", &["actors", "network", "swarmd"]),
+    ("tests", &["actors", "compose", "network", "rollout", "swarmd"]),
 ];
 
 /// Upward dependencies of tests that make their changes through the control API.

@@ -28,6 +28,8 @@ use actors_sessions::{
 use actors_state::{reconciler::ControlLoop, store::Store};
 use protocol::id::NodeId;
 
+use crate::stacks::StackController;
+
 /// The leadership actor, and the tree with the control loops of a leader.
 pub const LOOPS: RestartBudget = RestartBudget { restarts: 5, window: Duration::from_secs(60) };
 
@@ -85,6 +87,8 @@ pub struct LeaderLoops {
     pub rebalancer: Address<ControlLoop<Rebalancer>>,
     /// Has CSI plugins create, publish and delete cluster volumes.
     pub volumes: Address<ControlLoop<VolumeManager>>,
+    /// Rolls out the revisions of stacks.
+    pub stacks: Address<ControlLoop<StackController>>,
     /// Signs node certificates.
     pub ca: Address<ControlLoop<ca::Server>>,
     /// Moves the nodes to a new root certificate.
@@ -134,13 +138,13 @@ impl LeaderLoops {
         let rebalancer = control_loop!(Rebalancer::new);
         let plugins = csi.clone();
         let volumes = control_loop!(move |_| VolumeManager::new(plugins.clone()));
+        let stacks = control_loop!(StackController::new);
         let (signs, reads) = (signer.clone(), signer.clone());
         let ca = control_loop!(move |it| ca::Server::new(signs.clone(), it));
         let root_rotator = control_loop!(move |it| ca::RootRotator::new(reads.clone(), it));
-        let (for_roles, raft) = (store.clone(), raft.clone());
-        let roles = tree.child_with_address("roles", move |_, own| {
-            RoleManager::new(for_roles.clone(), raft.clone(), own)
-        });
+        let raft = raft.clone();
+        let create = move |store, own: &_| RoleManager::new(store, raft.clone(), own);
+        let roles = store_child(&tree, "roles", store, create);
         let (leader, for_dispatcher) = (node_id.clone(), dispatcher_handle.clone());
         let dispatcher = child!("dispatcher", Dispatcher, leader.clone(), for_dispatcher.clone());
         let log_broker = child!("log-broker", LogBroker);
@@ -167,6 +171,7 @@ impl LeaderLoops {
             reaper,
             rebalancer,
             volumes,
+            stacks,
             ca,
             root_rotator,
             roles,
@@ -194,7 +199,7 @@ fn store_child<A: Supervised>(
     tree: &Tree,
     name: &str,
     store: &Store,
-    create: fn(Store, &Address<A>) -> A,
+    create: impl Fn(Store, &Address<A>) -> A + 'static,
 ) -> Address<A> {
     let store = store.clone();
     tree.child_with_address(name, move |_, own| create(store.clone(), own))

@@ -5,9 +5,10 @@ use std::{collections::BTreeSet, iter};
 use protocol::{
     id::{Id, NodeId, ServiceId, TaskId},
     objects::Task,
+    state::State,
 };
 
-use crate::store::View;
+use crate::store::{View, state_key};
 
 /// The keys of the next objects in the store.
 #[derive(Debug)]
@@ -53,6 +54,17 @@ pub fn service_keys<K: Ord, I: IntoIterator<Item = K>>(
     let first = view.service_after(after.as_ref());
     let services = iter::successors(first, |last| view.service_after(Some(last)));
     key_page(services, count, |id| id.as_id(), keys)
+}
+
+/// Returns the keys for the next `count` values of typed state whose kind begins with that of `T`.
+pub fn state_keys<T: State, K: Ord>(
+    view: &View,
+    after: Option<&Id>,
+    count: usize,
+    key: impl Fn(&str) -> K,
+) -> KeyPage<K> {
+    let resources = view.resources_from(T::KIND.into(), after.cloned());
+    key_page(resources, count, |it| it.id.as_id(), |it| state_key::<T>(&it.id).map(&key))
 }
 
 /// Returns the keys of the first `count` objects, which are ordered by their IDs.

@@ -8,6 +8,7 @@ mod handle;
 mod memory;
 mod snapshot;
 mod speculative;
+mod state;
 mod subscribers;
 mod table;
 #[cfg(any(test, feature = "testing"))]
@@ -19,6 +20,7 @@ mod view;
 mod waiters;
 mod watch_cache;
 
+pub use self::state::state_key;
 pub use apply::{ApplyError, SkippedAction, apply};
 pub use changes::{Changes, ObjectChange};
 pub use error::{Error, NotAllowed};

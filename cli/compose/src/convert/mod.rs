@@ -72,6 +72,15 @@ pub struct StackService {
     pub depends_on: BTreeMap<String, Condition>,
 }
 
+impl StackService {
+    /// The message for a leader, with a spec whose references are resolved.
+    pub fn message(&self, spec: ServiceSpec) -> protocol::swarm::StackService {
+        let depends_on =
+            self.depends_on.iter().map(|(name, it)| (name.clone(), (*it).into())).collect();
+        protocol::swarm::StackService { spec: Some(spec), depends_on }
+    }
+}
+
 /// Converts a project to the stack with a name.
 pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
     let Project { root, mut context, inactive } = project;

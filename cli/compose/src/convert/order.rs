@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use protocol::swarm::DependencyCondition as Condition;
 use protocol::wire::ServiceSpec;
 
 use super::{StackService, scope::StackScope};
@@ -12,14 +13,6 @@ use crate::{
 
 /// The maximum number of missing services for which a warning suggests another name.
 const SUGGESTIONS_MAX: usize = 20;
-
-/// What the tasks of a service must have reached before another service is written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Condition {
-    Started,
-    Healthy,
-    Completed,
-}
 
 const CONDITIONS: [(&str, Condition); 3] = [
     ("service_started", Condition::Started),

@@ -7,14 +7,13 @@ use std::{
 
 use protocol::wire::Annotations;
 
+pub use rollout::NAMESPACE_LABEL;
+
 use crate::{
     context::Context,
     diagnostic::{Diagnostic, Place, Result, suggestion},
     tree::{Field, Node},
 };
-
-/// The label with the name of the stack that an object belongs to.
-pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
 
 /// The maximum length of the name of a service or network.
 const NAME_BYTES_MAX: usize = 63;

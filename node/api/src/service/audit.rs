@@ -36,6 +36,8 @@ enum TargetField {
     /// The first field has the annotations, or a spec that begins with them.
     Annotations,
     Spec,
+    /// The first field is a name.
+    Name,
     Cluster,
     Resource,
     Network,
@@ -46,7 +48,7 @@ enum TargetField {
 /// Returns `None` for reads, and for the calls with which nodes do their work.
 fn target_field(rpc: &Rpc) -> Option<TargetField> {
     use TargetField::{
-        Annotations, Cluster, Exec, Id, LocalVolume, Network, Nowhere, Resource, Spec,
+        Annotations, Cluster, Exec, Id, LocalVolume, Name, Network, Nowhere, Resource, Spec,
     };
     Some(match call_name(rpc) {
         "Control/CreateConfig"
@@ -72,6 +74,7 @@ fn target_field(rpc: &Rpc) -> Option<TargetField> {
         "Control/RemoveNetwork" => Network,
         "LocalVolumes/RemoveLocalVolume" => LocalVolume,
         "Exec/Run" => Exec,
+        "Stacks/Deploy" | "Stacks/Rollback" | "Stacks/Forget" => Name,
         "Backups/Export"
         | "CA/GetUnlockKey"
         | "LocalManager/ExportLocal"
@@ -145,6 +148,7 @@ fn target(field: TargetField, message: &[u8], view: &View) -> Option<AuditTarget
         TargetField::Annotations => {
             named(FirstAnnotations::decode(message).ok()?.annotations?.name)
         }
+        TargetField::Name => named(FirstText::decode(message).ok()?.text),
         TargetField::Spec => named(FirstSpec::decode(message).ok()?.spec?.annotations?.name),
         TargetField::Cluster => {
             let request = UpdateClusterRequest::decode(message).ok()?;

@@ -30,6 +30,7 @@ mod partition;
 mod proxy;
 mod raft;
 mod raft_reader;
+mod stacks;
 mod status;
 mod status_limit;
 mod streams;
@@ -55,8 +56,9 @@ use protocol::{
         doubt_server::DoubtServer, exec_broker_server::ExecBrokerServer, exec_server::ExecServer,
         extensions_server::ExtensionsServer, ingress_server::IngressServer,
         local_volumes_server::LocalVolumesServer, networks_server::NetworksServer,
-        replication_server::ReplicationServer, summaries_server::SummariesServer,
-        updates_server::UpdatesServer, usage_server::UsageServer, viewer_server::ViewerServer,
+        replication_server::ReplicationServer, stacks_server::StacksServer,
+        summaries_server::SummariesServer, updates_server::UpdatesServer,
+        usage_server::UsageServer, viewer_server::ViewerServer,
     },
     wire::{
         ca_server::CaServer, control_server::ControlServer, dispatcher_server::DispatcherServer,
@@ -76,6 +78,7 @@ use self::{
     abortable::abortable, attachments::ATTACHMENT_BYTES_MAX, exec::EXEC_BYTES_MAX,
     local_volumes::LocalVolumeService, raft::Replication, viewer::ViewerService,
 };
+
 pub use self::{
     access::{Access, CallerAddress},
     advisor::Advisor,
@@ -197,6 +200,7 @@ impl Services {
     fn shared_routes(&self) -> Routes {
         let control = ControlServer::new(self.control.clone());
         let updates = UpdatesServer::new(self.control.clone());
+        let stacks = StacksServer::new(stacks::StackCalls::new(self.control.clone()));
         let advisor = AdvisorServer::new(self.advisor.clone());
         let volumes = LocalVolumesServer::new(LocalVolumeService {
             control: self.control.clone(),
@@ -210,6 +214,7 @@ impl Services {
         Routes::new(limited!(control).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(viewer).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(updates))
+            .add_service(limited!(stacks).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(SummariesServer::new(self.monitor.clone())))
             .add_service(limited!(UsageServer::new(self.monitor.clone())))
             .add_service(limited!(ExtensionsServer::new(self.control.clone())))

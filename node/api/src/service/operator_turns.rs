@@ -30,8 +30,9 @@ impl OperatorTurns {
         queues.insert(name.clone(), Arc::downgrade(&queue));
         drop(queues);
         if Arc::strong_count(&queue) > CALLS_MAX {
-            let text =
-                format!("this operator already waits for {CALLS_MAX} tables of tasks: try again");
+            let text = format!(
+                "this operator already waits for {CALLS_MAX} calls of this kind: try again"
+            );
             return Err(Status::resource_exhausted(text));
         }
         Ok(Some(queue.lock_owned().await))

@@ -7,6 +7,7 @@ use actors_state::store::View;
 use protocol::{
     id::{NodeId, ServiceId},
     objects::{Cluster, Config, Network, Node, Resource, Secret, Service, Task, TaskState, Volume},
+    state::is_reserved,
     wire::{
         Annotations, ListClustersRequest, ListConfigsRequest, ListNetworksRequest,
         ListNodesRequest, ListResourcesRequest, ListSecretsRequest, ListServicesRequest,
@@ -138,7 +139,8 @@ pub fn resources<'a>(view: &'a View, request: &ListResourcesRequest) -> Vec<&'a 
         labels: labels(resource.body.annotations.as_ref()),
     };
     select_any(view.resources(), subject, &filters, |resource| {
-        wanted.kind.is_empty() || wanted.kind == resource.body.kind
+        (wanted.kind.is_empty() || wanted.kind == resource.body.kind)
+            && !is_reserved(&resource.body.kind)
     })
 }
 

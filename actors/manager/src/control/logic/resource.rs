@@ -6,6 +6,7 @@ use actors_state::store::{self, Transaction, View};
 use protocol::{
     id::ResourceId,
     objects::{Kind, Resource},
+    state::{PREFIX, is_reserved},
     wire::{self, CreateResourceRequest, UpdateResourceRequest},
 };
 
@@ -16,7 +17,9 @@ pub fn get<'a>(view: &'a View, id: &str) -> Result<&'a Arc<Resource>, Error> {
     if id.is_empty() {
         return Err(Error::invalid("resource ID must be present"));
     }
-    view.resource(&ResourceId::from(id)).ok_or_else(|| Error::not_found("resource", id))
+    view.resource(&ResourceId::from(id))
+        .filter(|it| !is_reserved(&it.body.kind))
+        .ok_or_else(|| Error::not_found("resource", id))
 }
 
 /// Creates a resource under a new id.
@@ -32,6 +35,11 @@ pub fn create(
     }
     if kind.is_empty() {
         return Err(Error::invalid("Resource must belong to an Extension"));
+    }
+    if is_reserved(&kind) || is_reserved(&name) {
+        return Err(Error::invalid(format!(
+            "kinds and names that begin with {PREFIX} are reserved: use another"
+        )));
     }
     let unregistered = Error::invalid(format!("Kind {kind} is not registered"));
     let id = id.as_str().to_owned();

@@ -117,6 +117,20 @@ pub fn redact_error(error: &mut String) {
     error.truncate(error[start..].find([':', '"']).map_or(error.len(), |end| start + end));
 }
 
+impl Redact for protocol::swarm::GetStackResponse {
+    fn redact(&mut self) {
+        self.services.iter_mut().for_each(|it| it.spec.redact());
+        self.differences
+            .iter_mut()
+            .flat_map(|it| [&mut it.deployed, &mut it.running])
+            .for_each(Redact::redact);
+        self.stack
+            .iter_mut()
+            .flat_map(|it| &mut it.revisions)
+            .for_each(|it| redact_error(&mut it.message));
+    }
+}
+
 impl Redact for wire::TaskStatus {
     fn redact(&mut self) {
         redact_error(&mut self.err);

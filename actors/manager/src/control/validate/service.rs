@@ -23,6 +23,11 @@ use crate::control::Error;
 pub struct ValidService(Arc<ServiceSpec>);
 
 impl ValidService {
+    /// For a spec from a revision of a stack, which was checked before it was stored.
+    pub(crate) fn checked_before(spec: ServiceSpec) -> Self {
+        Self(Arc::new(spec))
+    }
+
     /// Adds the settings of its labels, and those of the service `id` that a client of this level cannot know.
     pub fn with_settings(mut self, view: &View, id: &str, level: u32) -> Result<Self, Error> {
         let stored = view.service(&id.into()).map(|service| &*service.spec);

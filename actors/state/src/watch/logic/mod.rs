@@ -5,6 +5,7 @@ pub(super) mod encoded;
 
 use protocol::{
     objects::{self, Kind},
+    state::is_reserved,
     wire::{
         self, StoreActionKind, WatchActionKind, WatchMessage, WatchRequest, object::Object,
         select_by::By, watch_message::Event, watch_request::WatchEntry,
@@ -115,7 +116,10 @@ impl SelectorEntry {
     }
 
     fn matches(&self, action: WatchActionKind, object: &objects::Object) -> bool {
-        includes(self.actions, action)
+        let is_private =
+            matches!(object, objects::Object::Resource(it) if is_reserved(&it.body.kind));
+        !is_private
+            && includes(self.actions, action)
             && match &self.of {
                 SelectorTarget::Kind(kind) => *kind == object.kind(),
                 SelectorTarget::Extension(name) => {

@@ -98,7 +98,7 @@ fn answer<'a, T: 'a, W, R>(
 }
 
 /// The level of the settings that the client of a call knows.
-fn settings_level<T>(request: &Request<T>) -> u32 {
+pub(super) fn settings_level<T>(request: &Request<T>) -> u32 {
     request
         .metadata()
         .get("user-agent")

@@ -34,15 +34,11 @@ pub fn check(rpc: &Rpc, message: &[u8], view: &View) -> Result<(), Error> {
     match rpc.path {
         PLAN => {
             let swarm::PlanRequest { spec, service_id, .. } = decode(message)?;
-            if !service_id.is_empty() {
-                service(&service_id, view)?;
-            }
-            // A stack is checked before its networks are created.
-            let mut spec = spec.unwrap_or_default();
-            if let Some(task) = &mut spec.task {
-                task.networks.retain(|it| view.network(&it.target.as_str().into()).is_some());
-            }
-            check_new(&spec, view)
+            check_planned(&service_id, spec.unwrap_or_default(), view)
+        }
+        // Each service of a revision passes `check_planned` when it is stored, and again when it is written.
+        "/swarm.v1.Stacks/Deploy" | "/swarm.v1.Stacks/Rollback" | "/swarm.v1.Stacks/Forget" => {
+            Ok(())
         }
         "/docker.swarmkit.v1.Control/CreateService" => check_new(
             &decode::<wire::CreateServiceRequest>(message)?.spec.unwrap_or_default(),
@@ -90,6 +86,17 @@ pub fn check(rpc: &Rpc, message: &[u8], view: &View) -> Result<(), Error> {
         | "/docker.swarmkit.v1.Control/RemoveConfig" => Ok(()),
         _ => Err(denied("make this call")),
     }
+}
+
+/// Checks that a service may get a spec. The ID of a new one is empty, and its networks may not exist yet.
+pub fn check_planned(id: &str, mut spec: wire::ServiceSpec, view: &View) -> Result<(), Error> {
+    if !id.is_empty() {
+        service(id, view)?;
+    }
+    if let Some(task) = &mut spec.task {
+        task.networks.retain(|it| view.network(&it.target.as_str().into()).is_some());
+    }
+    check_new(&spec, view)
 }
 
 fn decode<M: Message + Default>(message: &[u8]) -> Result<M, Error> {

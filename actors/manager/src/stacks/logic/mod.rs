@@ -1,0 +1,10 @@
+//! The decisions about stacks: `submit` and `read` for calls, `decide` and `write` for the control loop.
+
+pub mod content;
+pub(super) mod decide;
+mod observe;
+pub mod read;
+mod revisions;
+pub mod rights;
+pub mod submit;
+pub(super) mod write;

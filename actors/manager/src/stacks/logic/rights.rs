@@ -1,0 +1,76 @@
+//! A revision has the rights of its author, and no more than that author has now.
+
+use actors_security::access::logic::deployer::check_planned;
+use actors_state::{api::Caller, store::View};
+use protocol::{
+    objects::Kind,
+    operator::{Operator, OperatorRole, resource_name},
+    swarm::{RevisionAuthor, RolloutStep, Stack, stack_revision::State},
+};
+use rollout::planner::{Planner, is_change};
+
+use super::content;
+use crate::control::Error;
+
+/// Returns the author for a caller.
+pub fn author(view: &View, caller: &Caller) -> Result<RevisionAuthor, Error> {
+    if let Caller::Operator { name, role } = caller {
+        let id = view.named(Kind::Resource, &resource_name(name)).ok_or_else(|| revoked(name))?;
+        let is_deployer = *role < OperatorRole::Admin;
+        return Ok(RevisionAuthor { name: name.clone(), operator_id: id.to_string(), is_deployer });
+    }
+    let id = caller.node().ok_or_else(Error::incomplete)?;
+    let hostname =
+        view.node(id).and_then(|node| Some(node.description.as_ref()?.hostname.as_str()));
+    Ok(RevisionAuthor {
+        name: format!("node {:.64}", hostname.unwrap_or(id.as_str())),
+        ..Default::default()
+    })
+}
+
+fn revoked(name: &str) -> Error {
+    Error::PermissionDenied(format!("Permission denied: operator {name} may no longer deploy"))
+}
+
+/// Checks that an author may take a step.
+pub(super) fn check(
+    view: &View,
+    author: &RevisionAuthor,
+    planner: &Planner,
+    step: &RolloutStep,
+) -> Result<(), Error> {
+    if author.operator_id.is_empty() {
+        return Ok(());
+    }
+    let operator =
+        view.resource(&author.operator_id.as_str().into()).and_then(|it| Operator::of(&it.body));
+    match operator.map(|it| it.role) {
+        None | Some(OperatorRole::Viewer) => Err(revoked(&author.name)),
+        Some(OperatorRole::Admin) if !author.is_deployer => Ok(()),
+        Some(OperatorRole::Admin | OperatorRole::Deployer) => {
+            let id = view.service_named(&step.name).map_or("", |it| it.id.as_str());
+            check_planned(id, planner.spec(&step.name).cloned().unwrap_or_default(), view)
+        }
+    }
+}
+
+/// Checks that an author may end the rollout in progress: a deployer only one that it could have made.
+pub(super) fn check_takeover(
+    view: &View,
+    author: &RevisionAuthor,
+    stack: &Stack,
+) -> Result<(), Error> {
+    let newest =
+        stack.revisions.first().filter(|it| author.is_deployer && it.state() == State::RollingOut);
+    let Some(newest) = newest else { return Ok(()) };
+    let planner = Planner::new(content::load(view, &stack.name, newest)?.services);
+    let may_roll_back = newest.options.unwrap_or_default().rollback_on_failure;
+    let mut open =
+        stack.steps.iter().filter(|step| is_change(step) && (!step.is_done || may_roll_back));
+    open.try_for_each(|step| check(view, author, &planner, step)).map_err(|error| {
+        Error::PermissionDenied(format!(
+            "{error}, or wait until revision {} is rolled out",
+            newest.number
+        ))
+    })
+}

@@ -1,0 +1,43 @@
+//! Says after a deployment where the networks and ports of its services do not work.
+
+use protocol::wire::{ServiceSpec, port_config::PublishMode};
+use swarm_client::{Client, object::service::name};
+
+use super::objects;
+use crate::text;
+
+/// The maximum number of warnings about networks and ports after a deployment.
+const NETWORK_WARNINGS_MAX: usize = 20;
+
+pub(super) async fn print(client: &mut Client, stack: &str) {
+    let (services, mut count) = (objects::services(client, stack).await.unwrap_or_default(), 0);
+    for service in services.iter().filter(|it| it.spec.as_ref().is_some_and(is_networked)) {
+        let warnings = client.network_warnings(&service.id).await;
+        text::warn(&warning_lines(name(service), &warnings, count));
+        count += warnings.len();
+        if count > NETWORK_WARNINGS_MAX {
+            break;
+        }
+    }
+}
+
+/// Whether a service has networks or ingress ports.
+pub(super) fn is_networked(spec: &ServiceSpec) -> bool {
+    let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    spec.task.as_ref().is_some_and(|task| !task.networks.is_empty())
+        || ports.any(|port| port.publish_mode() == PublishMode::Ingress)
+}
+
+/// Returns the lines for the network warnings of a service, after `shown` warnings of other services.
+pub(super) fn warning_lines(name: &str, warnings: &[String], shown: usize) -> Vec<String> {
+    let room = NETWORK_WARNINGS_MAX.saturating_sub(shown);
+    let mut lines: Vec<_> =
+        warnings.iter().take(room).map(|one| format!("service {name}: {one}")).collect();
+    if warnings.len() > room {
+        lines.push(
+            "more warnings are left out: `swarmctl service explain NAME` shows those of a service"
+                .to_owned(),
+        );
+    }
+    lines
+}

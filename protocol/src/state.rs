@@ -1,0 +1,28 @@
+//! Typed state: what this project stores beside SwarmKit's objects. Each value is a resource of a reserved kind,
+//! which older and Docker leaders keep. The calls for resources neither show nor write it.
+
+use prost::Message;
+
+use crate::swarm::{Stack, StackPart};
+
+/// How the kinds, names and IDs of these resources begin.
+pub const PREFIX: &str = "swarm.state.";
+
+/// A message that is stored under a key.
+pub trait State: Message + Default {
+    /// The kind of its resources, which begins with [`PREFIX`].
+    const KIND: &'static str;
+}
+
+impl State for Stack {
+    const KIND: &'static str = "swarm.state.stack";
+}
+
+impl State for StackPart {
+    const KIND: &'static str = "swarm.state.stack-part";
+}
+
+/// Whether a kind or a name is reserved. The store compares both without regard to case.
+pub fn is_reserved(text: &str) -> bool {
+    text.get(..PREFIX.len()).is_some_and(|start| start.eq_ignore_ascii_case(PREFIX))
+}
