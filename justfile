@@ -20,9 +20,10 @@ fix:
 test:
     cargo test --workspace
 
-# The simulated world: `just sim 4711`, `just sim --seeds 1000 --faults partition,crash`.
+# The simulated world: `just sim 4711`, `just sim -c compose.yml --nodes 5`.
+[positional-arguments]
 sim *arguments:
-    cargo run --quiet -p tests --bin sim -- {{arguments}}
+    cargo run --quiet -p tests --bin sim -- "$@"
 
 # Random seeds of all families for some minutes; shows all failures by checker: `just hunt 30 --swarm`.
 hunt minutes='10' *arguments:

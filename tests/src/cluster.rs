@@ -40,6 +40,9 @@ pub type Machines = Vec<RefCell<SimulatedMachine>>;
 /// Certificates, each with the machine that presented it.
 pub type Shown = Vec<(u64, Identity)>;
 
+/// Gets the store after each committed transaction.
+pub(crate) type AddedChecker = Box<dyn FnMut(&View)>;
+
 /// The cluster. Clones share it.
 #[derive(Clone)]
 pub struct Cluster {
@@ -57,6 +60,8 @@ pub struct Cluster {
     pub(crate) routers: Routers,
     /// The roots that the machines trust, and those of their certificates.
     pub(crate) roots: Roots,
+    /// The checkers that a scenario has added.
+    pub(crate) added_checkers: Rc<RefCell<Vec<AddedChecker>>>,
     /// The network between the machines.
     pub network: Network,
     /// All leaders so far, by raft ID and term.
@@ -89,6 +94,7 @@ impl Cluster {
             background: Rc::default(),
             shown: Rc::default(),
             has_set_clocks: Rc::default(),
+            added_checkers: Rc::default(),
             roots: Roots::default(),
             routers: Routers::default(),
             network,

@@ -17,6 +17,9 @@ pub const STEP: Duration = Duration::from_millis(250);
 /// The variable that contains the revision of a service.
 const REVISION: &str = "REVISION=";
 
+/// The variable with which a scenario lets the tasks of a service exit.
+const EXIT_CODE: &str = "SIM_EXIT_CODE=";
+
 /// The end of a task that nothing stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ending {
@@ -33,6 +36,10 @@ impl Ending {
     /// determines how long a task runs, and whether a task of a job fails. Once the faults are
     /// over, no task fails.
     pub fn of(id: &str, is_job: bool, spec: &TaskSpec, has_faults: bool) -> Option<Self> {
+        let mut variables = spec.container().into_iter().flat_map(|it| &it.env);
+        if let Some(exit_code) = variables.find_map(|it| it.strip_prefix(EXIT_CODE)?.parse().ok()) {
+            return Some(Self { steps: 3, exit_code, is_job });
+        }
         let drawn: u32 = id.bytes().map(u32::from).sum();
         let planned = if is_job {
             let fails = drawn.is_multiple_of(FAILING_TASK_INTERVAL);

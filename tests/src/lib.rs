@@ -1,6 +1,9 @@
 //! A simulated cluster: the production actors of raft, log and store on one thread in virtual time. Network
 //! and disks fail as a seed determines, and a checker tests each invariant.
+//!
+//! Begin with [`world::World`] and the examples of [`application`].
 
+pub mod application;
 pub mod cargo;
 pub mod checkers;
 pub mod clock;
@@ -23,8 +26,10 @@ mod routers;
 pub mod run;
 pub mod services;
 pub mod shrink;
+mod stacks;
 mod storage;
 pub mod subscriber;
+pub mod survival;
 pub mod trace;
 pub mod worker;
 pub mod workload;

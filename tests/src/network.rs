@@ -81,6 +81,8 @@ struct NetworkState {
     names: BTreeMap<u64, u64>,
     /// The connections on which no message arrives, as pairs of sender and receiver.
     cut: BTreeSet<(u64, u64)>,
+    /// The connections whose messages wait, with these messages.
+    held: BTreeMap<(u64, u64), Vec<Message>>,
     /// The number of messages sent, and the newest that arrived on each connection: they show which messages
     /// overtake others.
     sent: u64,
@@ -114,6 +116,7 @@ impl Network {
             peers: BTreeMap::new(),
             names: BTreeMap::new(),
             cut: BTreeSet::new(),
+            held: BTreeMap::new(),
             sent: 0,
             arrived: BTreeMap::new(),
             recent: BTreeMap::new(),
@@ -185,7 +188,7 @@ impl Network {
 
     /// Whether no connection is cut off.
     pub fn is_whole(&self) -> bool {
-        self.0.borrow().cut.is_empty()
+        self.0.borrow().cut.is_empty() && self.0.borrow().held.is_empty()
     }
 
     /// Simulates that the process of a member has ended while its machine runs. Connected members notice
@@ -212,6 +215,21 @@ impl Network {
         self.0.borrow().broken.clone()
     }
 
+    /// Keeps the messages from one machine to another until [`Self::release`].
+    pub fn hold(&self, from: u64, to: u64) {
+        self.0.borrow_mut().held.entry((from, to)).or_default();
+    }
+
+    /// Sends the held messages, and holds no more. Returns their number.
+    pub fn release(&self) -> usize {
+        let held = std::mem::take(&mut self.0.borrow_mut().held);
+        let count = held.values().map(Vec::len).sum();
+        for ((from, _), messages) in held {
+            messages.into_iter().for_each(|message| self.carry(from, message));
+        }
+        count
+    }
+
     /// Ends all failures.
     pub fn heal(&self) {
         let mut state = self.0.borrow_mut();
@@ -224,6 +242,9 @@ impl Network {
         let to_id = message.to.expect("raft addresses its messages");
         // A learner that was never started has no machine yet.
         let to = state.names.get(&to_id).copied().unwrap_or_default();
+        if let Some(held) = state.held.get_mut(&(from, to)) {
+            return held.push(message);
+        }
         if let Err(text) = messages::check(&message) {
             state.broken.get_or_insert(text);
         }

@@ -1,12 +1,13 @@
-//! The vocabulary of scenarios: a simulated cluster with clients and all checkers. `docs/internals/simulation.md` has
-//! an example.
+//! The vocabulary of scenarios: a simulated cluster with clients and all checkers. [`crate::application`] adds the
+//! words for applications, with examples.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use actors::{
     agent::simulated::SimulatedExecutor,
     log::simulated::DiskBehavior,
-    store::{self, Store, Transaction},
+    store::{self, Store, Transaction, View},
+    supervision::testing::{PanicPoint, schedule_panic},
 };
 use protocol::{
     objects::Cluster as Settings,
@@ -18,7 +19,6 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-pub use crate::fault_plan::{Change, Crash, CutDirection};
 use crate::{
     checkers::Checkers,
     cluster::{Cluster, FOUNDERS, start},
@@ -28,13 +28,15 @@ use crate::{
     membership,
     operator::worker_node,
     oracle::{ClientResult, Oracle},
-    run::{converge, start_daemons, stay_quiet},
+    run::{converge, hush_wanted_deaths, start_daemons, stay_quiet},
     trace::{Filter, Trace},
     workload,
 };
 
+pub use crate::fault_plan::{Change, Crash, CutDirection};
+
 /// How long a scenario waits for a condition.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How many nodes one transaction creates.
 const NODES_PER_TRANSACTION_MAX: usize = 100;
@@ -45,7 +47,7 @@ pub struct World {
     pub cluster: Cluster,
     /// The results that the clients received.
     pub oracle: Oracle,
-    checkers: Checkers,
+    pub(crate) checkers: Checkers,
     writes: u32,
     clients: Vec<JoinHandle<()>>,
 }
@@ -295,6 +297,57 @@ impl World {
         self.cluster.network.set_cut(faults::ways(&members, &machines, direction));
     }
 
+    /// Keeps the raft messages from one member to another until [`Self::release`].
+    ///
+    /// ```
+    /// # tests::run::simulate(async || {
+    /// let mut world = tests::world::World::new(1).await;
+    /// let (leader, follower) = (world.leader().await, world.followers().await[0]);
+    /// world.hold(leader, follower);
+    /// world.write(3).await;
+    /// assert_eq!(world.store(follower).view().services().count(), 0);
+    /// assert!(world.release() > 0);
+    /// world.end().await;
+    /// # });
+    /// ```
+    pub fn hold(&self, from: u64, to: u64) {
+        self.cluster.network.hold(from, to);
+    }
+
+    /// Sends all held messages, and returns their number.
+    pub fn release(&self) -> usize {
+        self.cluster.network.release()
+    }
+
+    /// Lets an actor of a member panic at its next message: `core/raft`, `leader/scheduler`.
+    ///
+    /// # Panics
+    ///
+    /// If the member has no such actor.
+    pub fn crash_actor(&self, member: u64, actor: &str) {
+        let machine = self.cluster.member(member).borrow();
+        let (path, known) = (machine.path(actor), machine.actors());
+        assert!(known.contains(&path), "there is no actor {path}, only {known:?}");
+        hush_wanted_deaths();
+        schedule_panic(&path, PanicPoint::BeforeHandling);
+    }
+
+    /// Adds a checker, which gets the store after every later transaction, and panics if it is wrong.
+    pub fn add_checker(&self, mut check: impl FnMut(&View) + 'static) {
+        let from = self.view().index();
+        let later = move |view: &View| {
+            if view.index() >= from {
+                check(view)
+            }
+        };
+        self.cluster.added_checkers.borrow_mut().push(Box::new(later));
+    }
+
+    /// The newest committed state.
+    pub fn view(&self) -> View {
+        self.cluster.newest_view().unwrap_or_default()
+    }
+
     /// Ends all faults of the network.
     pub fn mend(&self) {
         self.cluster.network.heal();
@@ -322,6 +375,7 @@ impl World {
             }
             client.await.expect("a client that is done");
         }
+        self.release();
         faults::heal(&self.cluster).await;
         converge(&self.cluster, &self.oracle, &mut self.checkers).await;
         stay_quiet(&self.cluster, &self.oracle, &mut self.checkers).await;

@@ -54,6 +54,7 @@ const FOUND_WITH_LOOPS_BY: &[(Bug, &[&str])] = &[
     (Bug::CompletedSlotIsFree, &["slots"]),
     (Bug::GlobalTaskOnDrainedNode, &["global"]),
     (Bug::AttemptsUnlimited, &["attempts"]),
+    (Bug::SupersededSpecsWritten, &["stacks"]),
     (Bug::HostPortShared, &["assignments"]),
 ];
 

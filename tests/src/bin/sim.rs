@@ -16,6 +16,7 @@ use tests::{
     hunt::{Catch, Hunt},
     run::{ClusterSetup, Failure, Report, RunPlan},
     shrink::shrink,
+    survival::Survival,
     trace::Filter,
 };
 
@@ -25,9 +26,15 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 /// How many runs it may take to shorten a plan.
 const SHRINK_RUNS_MAX: usize = 300;
 
+/// The flags of random runs.
+const FOR_SEEDS: [&str; 12] = [
+    "seeds", "from", "hunt", "minutes", "loops", "swarm", "networks", "faults", "only", "shrink",
+    "record", "check",
+];
+
 /// Runs simulated clusters in virtual time, injects faults, and checks invariants.
 #[derive(Parser)]
-#[command(name = "sim")]
+#[command(name = "sim", mut_arg("compose_file", |it| it.conflicts_with_all(FOR_SEEDS)))]
 struct Options {
     /// Replay this seed.
     #[arg(conflicts_with = "seeds")]
@@ -69,6 +76,8 @@ struct Options {
     /// Compare the traces of a file with those of this build.
     #[arg(long, conflicts_with = "seed")]
     check: Option<String>,
+    #[command(flatten)]
+    survival: Survival,
 }
 
 fn main() -> ExitCode {
@@ -84,7 +93,11 @@ fn main() -> ExitCode {
     }
 }
 
+#[expect(clippy::print_stdout, reason = "this is a tool")]
 fn answer(options: &Options) -> Result<()> {
+    if options.survival.is_requested() {
+        return options.survival.report(options.seed.unwrap_or(1)).map(|report| print!("{report}"));
+    }
     options.check_faults()?;
     if let Some(minutes) = options.hunt {
         return hunt(options, minutes);

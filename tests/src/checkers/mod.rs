@@ -32,6 +32,7 @@ pub mod replicas;
 pub mod restarts;
 pub mod rollbacks;
 pub mod slots;
+mod stacks;
 pub mod states;
 pub mod subscribers;
 pub mod tokens;
@@ -70,6 +71,8 @@ pub struct Checkers {
     rollbacks: rollbacks::Rollbacks,
     drains: drains::Drains,
     networks: networks::Networks,
+    /// Whether only time passes. The checkers know only a part of what specs can ask for.
+    pub(crate) is_off: bool,
 }
 
 impl Checkers {
@@ -84,6 +87,9 @@ impl Checkers {
     /// Checks all machines once.
     pub async fn look(&mut self, cluster: &Cluster, oracle: &Oracle) {
         cluster.check_background().await;
+        if self.is_off {
+            return;
+        }
         self.leaders.check(&cluster.claims.borrow(), &cluster.counts);
         self.logs.check(cluster).await;
         self.members.check(cluster).await;
@@ -92,6 +98,8 @@ impl Checkers {
         subscribers::check(cluster);
         if cluster.worker().is_some() {
             self.look_at_tasks(cluster);
+        } else if !cluster.added_checkers.borrow().is_empty() {
+            self.replay.advance(cluster).iter().for_each(|it| run_added(cluster, it));
         }
         if cluster.has_identities() {
             self.identities.check(cluster);
@@ -121,6 +129,8 @@ impl Checkers {
     /// Checks one committed transaction of the control loops or of a client.
     fn look_at_transaction(&mut self, transition: &Transition, cluster: &Cluster) {
         let counts = &cluster.counts;
+        run_added(cluster, transition);
+        stacks::check(transition, counts);
         states::check(transition, counts);
         placements::check(transition, counts);
         slots::check(transition, counts);
@@ -154,4 +164,8 @@ impl Checkers {
             networks::finish(cluster).await;
         }
     }
+}
+
+fn run_added(cluster: &Cluster, transition: &Transition) {
+    cluster.added_checkers.borrow_mut().iter_mut().for_each(|check| check(&transition.after));
 }

@@ -34,7 +34,8 @@ pub fn unfit_except(cluster: &Cluster, excused: &BTreeSet<ServiceId>) -> Option<
     cluster.worker()?;
     let Some((store, _)) = cluster.leader() else { return Some("no member leads".to_owned()) };
     let view = store.view();
-    let unfit = compare(&view, running(cluster), excused, now(cluster));
+    let unfit = compare(&view, running(cluster), excused, now(cluster))
+        .or_else(|| super::stacks::unfit(&view));
     unfit.or_else(|| volumes::unfit(cluster, &view).filter(|_| excused.is_empty()))
 }
 

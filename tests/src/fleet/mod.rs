@@ -104,16 +104,32 @@ pub fn agent_id(number: u64) -> NodeId {
 impl Fleet {
     /// Starts this number of agents. Each runs until its task is aborted.
     pub fn start(&self, cluster: &Cluster, count: u64, seed: u64) -> Vec<JoinHandle<()>> {
-        let ids = (1..=count).map(agent_id);
-        ids.zip(0..)
-            .map(|(id, number)| {
-                self.agents.borrow_mut().insert(id.clone(), Agent::default());
-                let random = StdRng::seed_from_u64(seed ^ 0xa6e7 ^ (number << 32));
-                let runner =
-                    AgentRunner { fleet: self.clone(), cluster: cluster.clone(), id, random };
-                spawn(runner.run())
+        (0..count)
+            .map(|number| {
+                self.start_one(cluster, agent_id(number + 1), None, seed ^ (number << 32))
             })
             .collect()
+    }
+
+    /// Starts an agent. Without a description, its node has room for few tasks.
+    pub(crate) fn start_one(
+        &self,
+        cluster: &Cluster,
+        id: NodeId,
+        node: Option<wire::NodeDescription>,
+        seed: u64,
+    ) -> JoinHandle<()> {
+        self.agents.borrow_mut().insert(id.clone(), Agent::default());
+        let random = StdRng::seed_from_u64(seed ^ 0xa6e7);
+        spawn(AgentRunner { fleet: self.clone(), cluster: cluster.clone(), id, node, random }.run())
+    }
+
+    /// Lets the running tasks of a node fail.
+    pub(crate) fn kill_tasks(&self, id: &NodeId) {
+        self.change(id, |agent| {
+            let running = agent.tasks.values_mut().filter(|task| task.state == TaskState::RUNNING);
+            running.for_each(|task| task.state = TaskState::FAILED);
+        });
     }
 
     /// All agents, as they are now.
@@ -191,6 +207,7 @@ struct AgentRunner {
     fleet: Fleet,
     cluster: Cluster,
     id: NodeId,
+    node: Option<wire::NodeDescription>,
     random: StdRng,
 }
 
@@ -230,8 +247,8 @@ impl AgentRunner {
     /// Registers the agent, and opens the assignment stream.
     async fn begin(&mut self) -> Result<Session, SessionEnded> {
         let (epoch, handle, dispatcher) = self.leader().ok_or(SessionEnded)?;
-        let request =
-            wire::SessionRequest { description: Some(self.description()), ..Default::default() };
+        let description = self.node.clone().or_else(|| Some(self.description()));
+        let request = wire::SessionRequest { description, ..Default::default() };
         let open = OpenSession { node: self.id.clone(), addr: None, request };
         let mut messages = answer(dispatcher.send(open)).await?;
         let first =

@@ -421,6 +421,15 @@ impl SimulatedMachine {
         live.map(|report| report.path).filter(|path| path.starts_with(&loops)).collect()
     }
 
+    /// The paths of its actors.
+    pub(crate) fn actors(&self) -> Vec<String> {
+        self.alive
+            .iter()
+            .flat_map(|alive| alive.registry.report())
+            .map(|report| report.path)
+            .collect()
+    }
+
     /// Whether one of its actors has failed and waits for its restart.
     pub(crate) fn is_backing_off(&self, actor: &str) -> bool {
         let mut reports = self.alive.iter().flat_map(|alive| alive.registry.report());

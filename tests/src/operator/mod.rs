@@ -3,6 +3,7 @@
 
 mod containers;
 mod specs;
+mod stacks;
 mod volumes;
 
 use std::{ops::Range, sync::Arc, time::Duration};
@@ -11,17 +12,15 @@ use actors::{
     control::{
         self,
         logic::{
-            node::{self as nodes, ManagerStatuses},
-            plan::PlanTime,
-            rebalance,
-            service::{self as services, UpdateKind},
-            updates,
+            node as nodes, node::ManagerStatuses, plan::PlanTime, rebalance, service as services,
+            service::UpdateKind, updates,
         },
         validate::ValidService,
     },
     environment::Clock,
     store::{self, Store, Transaction},
 };
+use futures_util::future::join;
 use prost_types::Timestamp;
 use protocol::{
     id::NodeId,
@@ -32,7 +31,6 @@ use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
 use tokio::time::{Instant, sleep};
 
 use self::specs::ServiceShape;
-pub use self::specs::{resources, spec};
 use crate::{
     cluster::Cluster,
     identity::EXPIRY,
@@ -42,6 +40,8 @@ use crate::{
     worker::WORKER,
     workload::ask,
 };
+
+pub use self::specs::{resources, spec};
 
 /// The maximum number of services.
 const SERVICES_MAX: usize = 6;
@@ -70,6 +70,11 @@ struct ServiceOperator {
 
 /// Runs the operator until `end`.
 pub async fn operate(cluster: Cluster, oracle: Oracle, seed: u64, end: Instant) {
+    let stacks = stacks::operate(cluster.clone(), oracle.clone(), seed, end);
+    join(operate_services(cluster, oracle, seed, end), Box::pin(stacks)).await;
+}
+
+async fn operate_services(cluster: Cluster, oracle: Oracle, seed: u64, end: Instant) {
     let random = StdRng::seed_from_u64(seed ^ 0x0b5e);
     // Few runs create a service of every shape.
     let (services, created, revision) = (Vec::new(), seed as usize % ServiceShape::ALL.len(), 0);
@@ -296,7 +301,7 @@ impl ServiceOperator {
 }
 
 /// The time of the leader's clock.
-fn now(cluster: &Cluster) -> Timestamp {
+pub(crate) fn now(cluster: &Cluster) -> Timestamp {
     cluster.leading().map(|leader| leader.borrow().clock().now()).unwrap_or_default()
 }
 

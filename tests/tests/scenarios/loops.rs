@@ -1,9 +1,6 @@
 //! The control loops of the leader over an agent, while the leader changes.
 
-use actors::{
-    log::simulated::{DiskBehavior, DiskOperation},
-    supervision::testing::schedule_panic,
-};
+use actors::log::simulated::{DiskBehavior, DiskOperation};
 use tests::{
     fault_plan::{PanicPoint, at},
     run::{ClusterSetup, RunPlan, simulate},
@@ -51,10 +48,7 @@ fn control_loops_end_with_a_broken_disk_although_the_leadership_actor_panics() {
         let leader = world.leader().await;
         let has_loops = |world: &World| !world.cluster.member(leader).borrow().loops().is_empty();
         assert!(has_loops(&world));
-        schedule_panic(
-            &world.cluster.member(leader).borrow().path("leadership"),
-            PanicPoint::BeforeHandling,
-        );
+        world.crash_actor(leader, "leadership");
         let broken = DiskBehavior { broken: Some(DiskOperation::Sync), ..DiskBehavior::default() };
         world.cluster.member(leader).borrow_mut().set_disk(broken);
         world.write(1).await;

@@ -7,6 +7,8 @@ mod loops;
 mod members;
 mod regressions;
 mod roles;
+mod stacks;
+mod survival;
 mod updates;
 
 use std::{cell::RefCell, collections::BTreeSet, rc::Rc, time::Duration};

@@ -80,7 +80,16 @@ fn stack_that_docker_has_deployed_keeps_its_tasks() {
     let after = spec();
     assert_eq!([&after["task"], &after["endpoint"]], [&before["task"], &before["endpoint"]]);
     assert_has(&tasks().expect("it has tasks"), &first);
-    assert_has(&project.run("stack rm d"), "Removing network d_front");
+    assert_has(
+        &project.run_with("stack deploy -c a.yml --rollback-on-failure d", 255).1,
+        "need revisions",
+    );
+    for (x, y) in [(70, 71), (71, 70)] {
+        let service = |port| format!("{{image: x, scale: 0, ports: ['{port}:1']}}");
+        project.write("p.yml", &format!("services: {{x: {}, y: {}}}", service(x), service(y)));
+        project.run("stack deploy -c p.yml --resolve-image never p");
+    }
+    assert_has(&project.run("stack rm d p"), "Removing network d_front");
     assert_eq!(engine.docker("stack ls --format {{.Name}}"), "");
 }
 
@@ -108,4 +117,56 @@ fn example_of_containers_answers_on_its_port() {
     });
     project.run("stack rm demo");
     assert_eq!(engine.running("demo_api"), Ok(Vec::new()));
+}
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn engine_that_follows_loses_no_setting_and_its_stack_is_adopted() {
+    let engine = Engine::isolated();
+    let mut manager = Daemon::at(place(&engine));
+    manager.launch();
+    let id = engine.join(&manager, "manager");
+    let project = Project::new(&manager);
+    assert_has(&project.run("node inspect m1"), concat!("swarmd ", env!("CARGO_PKG_VERSION")));
+    eventually("its description", || {
+        let page = manager.try_swarmctl(&format!("node inspect {id}"))?;
+        page.contains(": Docker ").then_some(()).ok_or(page)
+    });
+    let docker = |line: &str| eventually(line, || engine.try_docker(line));
+    let said = project
+        .run_with(
+            "service create --name s --replicas 0 --strategy binpack --progress-deadline 1m x",
+            0,
+        )
+        .1;
+    assert_has(&said, "is a Docker engine: while it leads, the setting strategy");
+    for (label, expected) in [("a=b", "binpack"), ("swarm.strategy=spread", "spread")] {
+        docker(&format!("service update --detach --no-resolve-image --label-add {label} s"));
+        let spec = project.json("service inspect s")["service"]["spec"].take();
+        assert_eq!(spec["task"]["placement"]["strategy"], expected.to_uppercase());
+        assert_eq!(spec["update"]["progress_deadline"], "60s");
+    }
+    project.run("service update s --strategy default");
+    assert!(!project.run("service inspect s").contains("Strategy"));
+    project.run(
+        "cluster update default --strategy binpack --rebalance-per-minute 3 --service-history 4",
+    );
+    let settings =
+        || project.json("cluster inspect default")["cluster"]["spec"]["orchestration"].take();
+    let before = settings();
+    docker("swarm join-token --rotate worker");
+    assert_eq!(settings(), before);
+
+    project.write("a.yml", FILE);
+    project.write("key.txt", "key");
+    docker(&format!("stack deploy --resolve-image never -c {} d", project.path("a.yml").display()));
+    assert_eq!(
+        project.run("stack deploy --resolve-image changed -c a.yml d"),
+        "Keeping service d_web\n"
+    );
+    assert_eq!(project.json("stack history d")[1]["state"], "ADOPTED");
+    docker("stack rm d");
+    eventually("no revision", || {
+        manager.try_swarmctl("stack history d").err().ok_or(String::new())
+    });
 }

@@ -2,6 +2,7 @@
 
 mod docker;
 mod objects;
+mod revisions;
 mod waits;
 
 use std::{
