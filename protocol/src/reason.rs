@@ -3,13 +3,13 @@
 
 use crate::{disk, image::PULLED, objects::Task};
 
-/// The message of [`Reason::Evicted`].
+/// The message of [`StatusReason::Evicted`].
 pub const EVICTED: &str = "task rejected by constraint enforcer";
 
-/// How the error of [`Reason::NoAddress`] begins.
+/// How the error of [`StatusReason::NoAddress`] begins.
 pub const NO_ADDRESS: &str = "could not find an available IP in network";
 
-/// Part of the error of [`Reason::NoVolume`] if the task has its node already.
+/// Part of the error of [`StatusReason::NoVolume`] if the task has its node already.
 pub const NO_VOLUME: &str = "cannot find volume to satisfy mount with source";
 
 /// The same if it has none.
@@ -18,7 +18,7 @@ pub const NO_NODE_WITH_VOLUME: &str = "cannot fulfill requested CSI volume mount
 /// A reason on which control loops decide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Reason<'a> {
+pub enum StatusReason<'a> {
     /// Its image is on its node.
     Pulled,
     /// It no longer fits its node.
@@ -33,16 +33,16 @@ pub enum Reason<'a> {
 
 impl Task {
     /// The reason for its status, if that has a code.
-    pub fn reason(&self) -> Option<Reason<'_>> {
+    pub fn reason(&self) -> Option<StatusReason<'_>> {
         let error = &*self.status.err;
         Some(match &*self.status.message {
-            PULLED => Reason::Pulled,
-            EVICTED => Reason::Evicted,
-            disk::REJECTED => Reason::DiskFailed,
+            PULLED => StatusReason::Pulled,
+            EVICTED => StatusReason::Evicted,
+            disk::REJECTED => StatusReason::DiskFailed,
             _ if error.contains(NO_VOLUME) || error.contains(NO_NODE_WITH_VOLUME) => {
-                Reason::NoVolume
+                StatusReason::NoVolume
             }
-            _ => Reason::NoAddress(error.strip_prefix(NO_ADDRESS)?.split_once(':')?.0.trim()),
+            _ => StatusReason::NoAddress(error.strip_prefix(NO_ADDRESS)?.split_once(':')?.0.trim()),
         })
     }
 }

@@ -8,7 +8,7 @@ use actors_state::store::View;
 use protocol::{
     image::is_host,
     objects::{Service, Task, TaskState},
-    reason::Reason,
+    reason::StatusReason,
 };
 
 /// The desired state of such a task. Agents that know nothing of this prepare it and report READY.
@@ -29,7 +29,8 @@ pub fn has_image(task: &Task) -> bool {
     let status = &task.status;
     only_pulls(task)
         && (status.state == TaskState::READY
-            || (status.state == TaskState::PREPARING && task.reason() == Some(Reason::Pulled)))
+            || (status.state == TaskState::PREPARING
+                && task.reason() == Some(StatusReason::Pulled)))
 }
 
 /// The task that should keep running while this one only pulls.

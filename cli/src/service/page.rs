@@ -49,7 +49,10 @@ pub(super) fn page(service: &Service, replicas: &str, failures: &Page) -> Page {
         for setting in SERVICE {
             if let Some(value) = service.spec.as_ref().and_then(|spec| setting.get(spec)) {
                 page.field(
-                    format!("  {}", human::capitalized(&setting.name.replace('-', " "))),
+                    format!(
+                        "  {}",
+                        human::capitalized(&setting.name.to_uppercase().replace('-', " "))
+                    ),
                     value,
                 );
             }

@@ -159,6 +159,9 @@ impl Deployment {
         let (plan, stored) = loop {
             match client.until_answered(async |client| self.submit(client).await).await {
                 Err(error) if is_name_taken(&error) && replans < REPLANS_MAX => replans += 1,
+                Err(error) if self.changes.iter().flatten().any(|it| it.action == "remove") => {
+                    return Err(Error::Failed(format!("{error}; pruned services may still run")));
+                }
                 submitted => break submitted?,
             }
         };

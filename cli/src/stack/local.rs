@@ -25,7 +25,7 @@ pub(super) async fn write(
     let (step, only_releases) = (&mut steps[position], operation != Operation::Apply(position));
     for holder in step.takes_ports_from.iter().filter(|_| !only_releases) {
         for _ in 0..PORT_POLLS_MAX {
-            if !planner.awaits_port(&step.name, &client.service(holder).await?) {
+            if !planner.lacks_port(&step.name, &client.service(holder).await?) {
                 break;
             }
             sleep(PORT_INTERVAL).await;

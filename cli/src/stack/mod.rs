@@ -100,7 +100,7 @@ pub(crate) enum Command {
         /// Stack name
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         stack: String,
-        /// Revision [default: the last good one before the newest]
+        /// Revision [default: the previous one that has not failed]
         #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
         to: Option<u64>,
         #[command(flatten)]

@@ -23,11 +23,12 @@ use super::{
     Config,
     cgroup_hierarchies::CgroupHierarchies,
     description::describe,
-    refused,
-    task_process::HANG,
-    unable,
+    refused, unable,
     unsupported_spec::{UnsupportedSpec, is_name},
 };
+
+/// How long a shim may exceed the grace period before it is killed.
+pub(super) const HANG: Duration = Duration::from_secs(10);
 
 /// The folders of files without an absolute target.
 const SECRETS: &str = "secrets";

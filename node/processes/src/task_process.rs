@@ -28,12 +28,13 @@ use tokio::{
 };
 
 use super::{
-    Shared, failed, orphans::OrphanProcesses, payloads, shim_handle::ShimHandle,
-    start_signal::StartSignal, unable,
+    Shared, failed,
+    orphans::OrphanProcesses,
+    payloads::{self, HANG},
+    shim_handle::ShimHandle,
+    start_signal::StartSignal,
+    unable,
 };
-
-/// How long a shim may exceed the grace period before it is killed.
-pub(super) const HANG: Duration = Duration::from_secs(10);
 
 /// The exit code of a program whose libraries cannot be loaded, and the number to which the exit
 /// code of a killed program adds the signal.

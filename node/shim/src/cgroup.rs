@@ -15,7 +15,7 @@ use nix::unistd::getpid;
 use prost::Message;
 use rustix::process::{Signal, pidfd_send_signal};
 
-use super::{directory::Error, process::open};
+use super::{error::Error, process::open};
 
 /// The file with the processes of a group, one PID per line.
 const PROCESSES: &str = "cgroup.procs";

@@ -11,7 +11,10 @@ use std::{
 
 use nix::{errno::Errno, sys::stat::Mode, unistd::mkfifo};
 
-use super::record::{self, Claim, Exit, ProcessSpec, Record, RecordError};
+use super::{
+    error::{Error, RecordError},
+    record::{self, Claim, Exit, ProcessSpec, Record},
+};
 
 const STARTING: &str = "starting";
 const OUTPUT: &str = "output";
@@ -40,37 +43,6 @@ pub struct OutputSize {
     pub ended: Option<SystemTime>,
     /// The size of the output.
     pub bytes: u64,
-}
-
-/// Why a file of the directory cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// A file operation failed.
-    #[error("{} cannot be {verb}", path.display())]
-    Failed {
-        /// The operation, as a participle.
-        verb: &'static str,
-        /// The file.
-        path: PathBuf,
-        /// The error of the system.
-        source: io::Error,
-    },
-    /// A record is damaged.
-    #[error("{} is damaged", path.display())]
-    Damaged {
-        /// The file of the record.
-        path: PathBuf,
-        /// The kind of damage.
-        source: RecordError,
-    },
-    /// The shim could not set up its own process.
-    #[error("the shim cannot {verb}")]
-    System {
-        /// The operation, as an infinitive.
-        verb: &'static str,
-        /// The error of the system.
-        source: io::Error,
-    },
 }
 
 impl TaskDirectory {

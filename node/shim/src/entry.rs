@@ -33,13 +33,15 @@ use rustix::process::{Signal, ioctl_tiocsctty, set_parent_process_death_signal};
 use super::{
     CHECK_VARIABLE,
     directory::TaskDirectory,
-    exec::TERM,
     mounts,
     record::{ProcessSpec, StartError},
     report,
     ulimit::Ulimit,
     user::ProcessUser,
 };
+
+/// The variable with the type of a command's terminal.
+pub(super) const TERM: &str = "TERM";
 
 /// The exit codes of a shell: 127 if the program does not exist, 126 for all other failures.
 const NOT_FOUND: i32 = 127;

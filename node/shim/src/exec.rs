@@ -33,14 +33,10 @@ use rustix::{
 use super::{
     EXEC, EXEC_SHIM, STOP_REQUEST, default_signals,
     directory::TaskDirectory,
-    entry,
-    entry::CANNOT_RUN,
+    entry::{CANNOT_RUN, TERM},
     record::{ProcessSpec, Started},
     supervise::{block_signals, close_inherited, exit_code, kill_descendants},
 };
-
-/// The variable with the type of a command's terminal.
-pub(super) const TERM: &str = "TERM";
 
 /// The signals that the shim passes on to the process group of the command.
 const FORWARDED: [Signal; 3] = [Signal::HUP, Signal::INT, Signal::TERM];
@@ -98,7 +94,7 @@ fn supervise(
     let has_ended = || io::Error::other("the task has ended");
     let task = main_process(directory)?.ok_or_else(has_ended)?;
     let spec = directory.read::<ProcessSpec>().map_err(io::Error::other)?.ok_or_else(has_ended)?;
-    let mut entry = entry(directory, &spec.task_id);
+    let mut entry = super::entry(directory, &spec.task_id);
     entry.arg(EXEC).args(command).envs(env::var_os(TERM).map(|term| (TERM, term)));
     let code = follow(Pid::from_child(&entry.spawn()?), &task, &signals);
     kill_descendants(&signals);

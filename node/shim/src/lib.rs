@@ -11,6 +11,7 @@ mod checking;
 mod clock;
 mod directory;
 mod entry;
+mod error;
 mod exec;
 mod health;
 mod health_check;
@@ -47,15 +48,15 @@ use nix::{
 use node_os::error_chain::error_chain;
 
 pub use cgroup::{Cgroup, CgroupSetting};
-pub use directory::{Error, OutputSize, TaskDirectory};
+pub use directory::{OutputSize, TaskDirectory};
+pub use error::Error;
+pub use error::RecordError;
 pub use exec::{main_process, spawn_exec};
 pub use health::HealthCheck;
 pub use mounts::VolumeMount;
 pub use output::{DamagedLine, ENCODED_LINE_BYTES_MAX, LINE_BYTES_MAX, OutputLine, Stream};
 pub use process::{ProcessIdentity, Stat, boot_id, carries, open, processes};
-pub use record::{
-    Claim, Exit, ExitOutcome, Healthy, ProcessSpec, Record, RecordError, StartError, Started,
-};
+pub use record::{Claim, Exit, ExitOutcome, Healthy, ProcessSpec, Record, StartError, Started};
 use rustix::process::Signal;
 pub use ulimit::Ulimit;
 

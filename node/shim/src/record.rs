@@ -7,7 +7,10 @@ use std::collections::BTreeMap;
 
 use prost::{Message, Oneof};
 
-use super::{cgroup::Cgroup, health::HealthCheck, process::ProcessIdentity, ulimit::Ulimit};
+use super::{
+    cgroup::Cgroup, error::RecordError, health::HealthCheck, process::ProcessIdentity,
+    ulimit::Ulimit,
+};
 
 const MAGIC: [u8; 4] = *b"SWR1";
 const FRAME_LEN: usize = 12;
@@ -154,26 +157,6 @@ impl Record for Healthy {
 
 impl Record for Exit {
     const FILE: &'static str = "exit";
-}
-
-/// Why a record cannot be read.
-#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-pub enum RecordError {
-    /// The record does not begin with the magic bytes.
-    #[error("it does not begin like a record")]
-    Foreign,
-    /// The record is larger than the maximum.
-    #[error("it is larger than any record")]
-    TooLarge,
-    /// The record is truncated.
-    #[error("it is shorter than it says")]
-    Short,
-    /// The content does not match its checksum.
-    #[error("its checksum is wrong")]
-    Checksum,
-    /// The content matches its checksum and is not the expected message.
-    #[error("its content cannot be read")]
-    Content(#[source] prost::DecodeError),
 }
 
 /// Returns a message in its frame: magic, length and CRC-32C of the message, the message.

@@ -32,7 +32,7 @@ impl EntryReport {
         Self::parse(&bytes).map_err(io::Error::other)
     }
 
-    fn parse(bytes: &[u8]) -> Result<Self, record::RecordError> {
+    fn parse(bytes: &[u8]) -> Result<Self, super::error::RecordError> {
         match bytes.strip_prefix(&[READY]) {
             Some([]) => Ok(Self::Started),
             None if bytes.is_empty() => Ok(Self::NoReport),

@@ -32,9 +32,9 @@ use super::{
     cgroup::Cgroup,
     checking::Checking,
     clock,
-    directory::{Error, TaskDirectory},
-    entry,
+    directory::TaskDirectory,
     entry::{cannot_run, ended_silently},
+    error::Error,
     limited_log::LimitedLog,
     process::{ProcessIdentity, processes},
     pump::Pump,
@@ -133,7 +133,7 @@ fn start<'signals>(
     let (stdout, stdout_end) = pipe().map_err(refused)?;
     let (stderr, stderr_end) = pipe().map_err(refused)?;
     let (report, report_end) = pipe().map_err(refused)?;
-    let mut child = entry(directory, &instructions.task_id)
+    let mut child = super::entry(directory, &instructions.task_id)
         .stdin(Stdio::from(report_end))
         .stdout(Stdio::from(stdout_end))
         .stderr(Stdio::from(stderr_end))

@@ -195,7 +195,7 @@ impl Planner {
     }
 
     /// Whether the allocator has yet to take a port from `holder` that the service `name` needs.
-    pub fn awaits_port(&self, name: &str, holder: &Service) -> bool {
+    pub fn lacks_port(&self, name: &str, holder: &Service) -> bool {
         let wanted = self.spec(name).map_or(&[][..], ServiceSpec::ports);
         let is_needed = |held: &PortConfig| wanted.iter().any(|port| conflict(port, held));
         holder.allocation_error.is_empty()

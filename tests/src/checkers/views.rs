@@ -47,6 +47,8 @@ impl Views {
             }
             // The last view of this member had all others.
             let written = view.services().filter(|service| service.meta.version > before);
+            // Rollouts remove services without a client that the oracle knows.
+            let written = written.filter(|it| it.spec.label(rollout::NAMESPACE_LABEL).is_none());
             for service in written.filter(|service| service.id.as_str() != COUNTER) {
                 let name = service.id.as_str();
                 if self.seen.insert(name.to_owned()) {

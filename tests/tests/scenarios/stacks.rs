@@ -81,6 +81,23 @@ fn failure_restores_pruned_services_removes_added_ones_and_runs_no_job() {
 }
 
 #[test]
+fn repetition_with_the_flag_rolls_back_but_never_past_a_good_revision() {
+    simulate(async || {
+        let mut world = with_stack(&app(1), 1).await;
+        let broken = "services: {web: {image: 'web:2', environment: [SIM_EXIT_CODE=1]}}";
+        world.deploy("a", broken).await;
+        world.watch(2 * SECOND).await;
+        world.deploy_with("a", broken, ROLLS_BACK).await;
+        assert_eq!((world.rolled_out("a").await, &*images(&world)), (Ok(()), "web:1"));
+        world.deploy("a", &app(3)).await;
+        assert_eq!(world.rolled_out("a").await, Ok(()));
+        world.scale("a_web", 2).await;
+        world.deploy_with("a", &app(3), RolloutOptions { timeout_seconds: 1, ..ROLLS_BACK }).await;
+        assert!(world.rolled_out("a").await.unwrap_err().ends_with("has the same specs"));
+    });
+}
+
+#[test]
 fn timeout_is_a_failure() {
     simulate(async || {
         let mut world = with_stack(&app(1), 1).await;

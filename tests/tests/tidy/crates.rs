@@ -78,7 +78,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("node-os", &["actors-runtime"]),
     ("node-shim", &["node-os"]),
     ("node-ingress", &["actors-agent", "actors-runtime", "network", "node-os"]),
-    ("node-csi", &["actors-agent", "actors-runtime"]),
+    ("node-csi", &["actors-agent", "actors-runtime", "node-os"]),
     ("node-task-inputs", &["actors-agent", "node-os"]),
     ("node-processes", &["actors-*", "node-ingress", "node-os", "node-shim", "node-task-inputs"]),
     (

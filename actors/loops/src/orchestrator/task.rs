@@ -10,7 +10,7 @@ use protocol::{
     docker_api::{DEFAULT_ROLE_LABEL, SocketRole},
     id::{NodeId, TaskId},
     objects::{Node, Service, Task, TaskState, TaskStatus},
-    reason::Reason,
+    reason::StatusReason,
     wire::{
         Annotations, Driver, Endpoint, TaskSpec, node_spec::Availability, node_status,
         restart_policy::RestartCondition, service_spec::Mode, update_config::UpdateOrder,
@@ -168,14 +168,14 @@ pub fn is_stopping(view: &View, task: &Task) -> bool {
 /// process.
 pub(super) fn is_evicted(task: &Task) -> bool {
     let status = &task.status;
-    let had_process = status.container.is_some() && task.reason() == Some(Reason::Evicted);
+    let had_process = status.container.is_some() && task.reason() == Some(StatusReason::Evicted);
     status.state == TaskState::REJECTED && (task.running_since != 0 || had_process)
 }
 
 /// Whether a node has rejected a task before its start because of its own disk. That is no failure
 /// of the task, and no attempt.
 pub(super) fn is_rejected_for_disk(task: &Task) -> bool {
-    task.reason() == Some(Reason::DiskFailed)
+    task.reason() == Some(StatusReason::DiskFailed)
 }
 
 /// Whether a task should run, complete, or wait for its start.

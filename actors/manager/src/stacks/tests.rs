@@ -159,6 +159,14 @@ fn rollout_ends_when_its_author_is_removed() {
 }
 
 #[test]
+fn first_revision_that_no_leader_has_begun_expires() {
+    let mut rig = StackRig::new();
+    rig.deploy("x", &Default::default()).unwrap();
+    assert!(rig.settle(121)[0].message.starts_with("no leader"));
+    assert_eq!(rig.view.count(Kind::Service), 0);
+}
+
+#[test]
 fn parts_of_an_abandoned_upload_are_deleted_after_a_while() {
     let mut rig = StackRig::new();
     rig.write(|tx, _| tx.put_state("a/x/1", &StackPart::default())).unwrap();

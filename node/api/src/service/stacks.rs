@@ -3,11 +3,11 @@
 use std::{mem, sync::Arc, time::Duration};
 
 use actors_manager::{
-    control::logic::viewer::Redact,
+    control::{Error, logic::viewer::Redact},
     stacks::logic::{
         read,
         rights::author,
-        submit::{ServiceRefusal, Submission, check_forget, check_limit},
+        submit::{ServiceRefusal, Submission, check_forget, unsupported_beyond},
     },
 };
 use actors_state::{
@@ -115,8 +115,12 @@ async fn collect(mut stream: Streaming<DeployStackRequest>) -> Result<DeployStac
     while let Some(next) = stream.message().await? {
         bytes += next.encoded_len();
         request.services.extend(next.services);
-        checked(check_limit(bytes, CONTENT_BYTES_MAX, "bytes of specs in a revision"))?;
-        checked(check_limit(request.services.len(), SERVICES_MAX, "services in a revision"))?;
+        checked(unsupported_beyond(bytes, CONTENT_BYTES_MAX, "bytes of specs in a revision"))?;
+        checked(unsupported_beyond(
+            request.services.len(),
+            SERVICES_MAX,
+            "services in a revision",
+        ))?;
     }
     // A client that is killed ends its stream too, and the missing services would be pruned.
     if request.services.len() as u64 != request.service_count {
@@ -194,11 +198,22 @@ impl Stacks for StackCalls {
     ) -> StackResult<ForgetStackResponse> {
         let (caller, name) = (caller(&request)?, request.into_inner().name);
         let (turn, view) = (self.turn(&caller).await?, self.control.read().await?);
+        let ticket = |view: &View, name: &str| view.state::<Stack>(name)?.ticket;
+        let checked = ticket(&view, &name);
         let allowed = run_blocking(move || {
             check_forget(&view, &name, &author(&view, &caller)?).map(|()| (name, turn))
         });
         let (name, _turn) = allowed.await?.into_inner();
-        self.control.write(move |tx| Ok(tx.remove_state::<Stack>(&name)?)).await?;
+        self.control
+            .write(move |tx| match ticket(tx, &name) {
+                Some(newest) if checked.as_ref() != Some(&newest) => {
+                    Err(Error::FailedPrecondition(format!(
+                        "stack {name} has just been deployed: try again"
+                    )))
+                }
+                Some(_) | None => Ok(tx.remove_state::<Stack>(&name)?),
+            })
+            .await?;
         Ok(Response::new(ForgetStackResponse {}))
     }
 

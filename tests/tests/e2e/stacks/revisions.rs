@@ -88,6 +88,11 @@ fn rollback_restores_secrets_and_services_and_inspect_shows_changes_by_hand() {
     );
     assert_has(&project.run("stack inspect a --revision 1"), "No differences");
 
+    // An automatic rollback leaves the services alone that its deployment has left alone.
+    project.run("service update a_old --label-add by=hand");
+    project.run_with(&DEPLOY.replace("--prune", "--rollback-on-failure"), 255);
+    assert_has(&project.run("service inspect a_old"), "hand");
+
     project.run("service update a_web --env-add PW=hunter3");
     assert_has(&project.run("stack inspect a"), r#"["PW=hunter2"] -> ["PW=hunter3"]"#);
     let viewer = Context::create(&manager, project.folder.path(), "viewer", "");

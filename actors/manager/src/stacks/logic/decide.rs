@@ -20,7 +20,7 @@ use rollout::{
 
 use super::{
     content, observe,
-    write::{StackWrite, awaits_port},
+    write::{StackWrite, lacks_port},
 };
 
 /// The pause between two looks at the tasks of a rollout, and what each task adds to it.
@@ -29,6 +29,9 @@ const POLL_INTERVAL_PER_TASK: Duration = Duration::from_micros(100);
 
 /// How long nodes that have not reported to this leader yet keep a rollout from failing.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long the rollout of a stack without any service can wait for its start.
+const BEGIN_SECONDS_MAX: i64 = 120;
 
 /// The rollouts in progress, by the name of their stack.
 #[derive(Default)]
@@ -69,6 +72,13 @@ impl Rollouts {
             .filter(|it| it.revision == key || injected_bug!(SupersededSpecsWritten))
         {
             Some(known) => known,
+            // Its client has given up, or has written the services itself under an older leader.
+            None if is_stale(&stack, revision, now) => {
+                return Some(StackWrite::Finish(
+                    State::Superseded,
+                    "no leader has begun it in time: deploy again".to_owned(),
+                ));
+            }
             None => match content::load(view, name, revision) {
                 Ok(content) => FollowedRollout {
                     revision: key,
@@ -85,6 +95,11 @@ impl Rollouts {
         self.followed.insert(name.to_owned(), rollout);
         write
     }
+}
+
+fn is_stale(stack: &Stack, revision: &StackRevision, now: PlanTime) -> bool {
+    let age = now.wall.seconds.saturating_sub(revision.created_at.unwrap_or_default().seconds);
+    age > BEGIN_SECONDS_MAX && stack.steps.iter().all(|step| step.service_id.is_empty())
 }
 
 impl FollowedRollout {
@@ -110,7 +125,7 @@ impl FollowedRollout {
             self.waits.get(name).map_or(Stage::Written, |it| it.reached) >= stage
         };
         let due = self.planner.due(&stack.steps, options.wait(), has_reached);
-        if due.first().is_some_and(|first| !awaits_port(view, stack, &self.planner, *first)) {
+        if due.first().is_some_and(|first| !lacks_port(view, stack, &self.planner, *first)) {
             return Some(StackWrite::Advance(self.planner.clone(), due));
         }
         let Some(open) =

@@ -62,7 +62,9 @@ pub(super) fn is_removed(view: &View, step: &RolloutStep) -> bool {
 /// Whether another client has created the service of a step, or changed what its tasks run. Scaling does not
 /// count, nor does a rollback, which restores a lower version.
 pub(super) fn is_rewritten(view: &View, step: &RolloutStep) -> bool {
-    let Some(service) = view.service_named(&step.name) else { return false };
+    let Some(service) = view.service_named(&step.name).filter(|it| it.name() == step.name) else {
+        return false;
+    };
     let previous = service.previous_spec_version.zip(service.previous_spec.as_ref());
     let mut earlier = service.history.iter().map(|it| (it.version, &it.spec)).chain(previous);
     service.id.as_str() != step.service_id

@@ -20,7 +20,8 @@ use crate::control::Error;
 /// How many revisions a stack keeps.
 const REVISIONS_MAX: usize = 10;
 
-/// How long the tasks of a failed revision must have run until it counts as recovered, in nanoseconds.
+/// How long the tasks of a revision must have run until it counts as good, in nanoseconds, and how long after a failure.
+const STABLE_AFTER: i64 = 5_000_000_000;
 const RECOVERED_AFTER: i64 = 60_000_000_000;
 
 fn is_good(revision: &StackRevision) -> bool {
@@ -36,9 +37,10 @@ pub(super) fn is_running_well(view: &View, stack: &Stack, now: Timestamp) -> boo
         let mut wait = ServiceWait::new(Some(step.spec_version), Stage::Running);
         let is_done = wait.update(observe::snapshot(view, service), Duration::ZERO) == Step::Done;
         let mut tasks = view.tasks_of_service(&service.id).filter(|task| is_wanted(task));
-        let is_stable = newest.state() == State::RollingOut
-            || tasks
-                .all(|task| unix_nanos(&now).saturating_sub(task.running_since) >= RECOVERED_AFTER);
+        let period =
+            if newest.state() == State::RollingOut { STABLE_AFTER } else { RECOVERED_AFTER };
+        let is_stable =
+            tasks.all(|task| unix_nanos(&now).saturating_sub(task.running_since) >= period);
         service.spec_version.unwrap_or_default() == step.spec_version
             && (is_done || wait.reached >= Stage::Running && is_stable)
     };
@@ -59,16 +61,6 @@ pub(super) fn push(stack: &mut Stack, revision: StackRevision) {
     }
 }
 
-/// The last good revision with other specs than the newest, else the last one that was written without a failure.
-pub(super) fn fallback(stack: &Stack) -> Option<&StackRevision> {
-    let (newest, earlier) = stack.revisions.split_first()?;
-    let mut earlier = earlier.iter().filter(|it| it.content_id != newest.content_id);
-    earlier
-        .clone()
-        .find(|it| is_good(it))
-        .or_else(|| earlier.find(|it| it.is_written && it.state() != State::Failed))
-}
-
 pub(super) fn numbered(stack: &Stack, number: u64) -> Result<&StackRevision, Error> {
     stack.revisions.iter().find(|it| it.number == number).ok_or_else(|| {
         let name = &stack.name;
@@ -84,22 +76,62 @@ pub(super) fn restoration(
     view: &View,
     stack: &Stack,
     target: &StackRevision,
+    may_change: impl Fn(&str) -> bool,
 ) -> Result<(Planner, BTreeSet<String>), Error> {
     let mut services = content::load(view, &stack.name, target)?.services;
-    let mut added = BTreeSet::from_iter(stack.steps.iter().map(|step| step.name.clone()));
+    let mut added = BTreeSet::from_iter(
+        stack.steps.iter().map(|step| step.name.clone()).filter(|it| may_change(it)),
+    );
     for spec in services.iter().flat_map(|it| &it.spec) {
         added.remove(spec.name());
     }
-    services.retain(|it| it.spec.as_ref().is_some_and(|spec| !spec.is_job()));
+    services.retain(|it| {
+        it.spec.as_ref().is_some_and(|spec| !spec.is_job() && may_change(spec.name()))
+    });
     Ok((Planner::new(services), added))
 }
 
-/// Gives a new revision the specs of an earlier one.
-pub(super) fn restoring(target: &StackRevision, new: StackRevision) -> StackRevision {
+/// Whether a revision was written without a known failure.
+fn may_be_good(revision: &StackRevision) -> bool {
+    revision.is_written && revision.state() != State::Failed
+}
+
+/// The target of `stack rollback`: the last revision with other specs that has not failed.
+pub(super) fn previous(stack: &Stack) -> Option<&StackRevision> {
+    let (newest, earlier) = stack.revisions.split_first()?;
+    earlier.iter().find(|it| it.content_id != newest.content_id && may_be_good(it))
+}
+
+/// The target of an automatic rollback: the last good revision, else the last that has not failed.
+pub(super) fn fallback(stack: &Stack) -> Result<&StackRevision, &'static str> {
+    let (newest, earlier) = (&stack.revisions[0], &stack.revisions[1..]);
+    match earlier
+        .iter()
+        .find(|it| is_good(it))
+        .or_else(|| earlier.iter().find(|it| may_be_good(it)))
+    {
+        None => Err("no earlier revision has worked"),
+        Some(target) if target.content_id == newest.content_id => {
+            Err("the last good revision has the same specs")
+        }
+        Some(target) => Ok(target),
+    }
+}
+
+/// Whether a new revision would only repeat the newest one, with the same outcome.
+pub(super) fn is_repetition(stack: &Stack, new: &StackRevision) -> bool {
+    let ending =
+        |it: &StackRevision| it.options.map(|it| (it.rollback_on_failure, it.timeout_seconds));
+    stack.revisions.first().is_some_and(|newest| {
+        let ends_alike = is_good(newest) || may_be_good(newest) && ending(newest) == ending(new);
+        new.restores == 0 && newest.content_id == new.content_id && ends_alike
+    })
+}
+
+pub(super) fn with_content_of(other: &StackRevision, new: StackRevision) -> StackRevision {
     StackRevision {
-        restores: target.number,
-        content_id: target.content_id.clone(),
-        content_bytes: target.content_bytes,
+        content_id: other.content_id.clone(),
+        content_bytes: other.content_bytes,
         ..new
     }
 }

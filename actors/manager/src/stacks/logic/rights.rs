@@ -1,6 +1,6 @@
 //! A revision has the rights of its author, and no more than that author has now.
 
-use actors_security::access::logic::deployer::check_planned;
+use actors_security::access::logic::deployer::DeployerLimits;
 use actors_state::{api::Caller, store::View};
 use protocol::{
     objects::Kind,
@@ -32,25 +32,33 @@ fn revoked(name: &str) -> Error {
     Error::PermissionDenied(format!("Permission denied: operator {name} may no longer deploy"))
 }
 
-/// Checks that an author may take a step.
-pub(super) fn check(
-    view: &View,
-    author: &RevisionAuthor,
-    planner: &Planner,
-    step: &RolloutStep,
-) -> Result<(), Error> {
-    if author.operator_id.is_empty() {
-        return Ok(());
+/// What an author may do in one state of the store.
+pub(super) struct AuthorRights<'v> {
+    view: &'v View,
+    /// None for an admin.
+    limits: Result<Option<DeployerLimits<'v>>, Error>,
+}
+
+impl<'v> AuthorRights<'v> {
+    pub(super) fn new(view: &'v View, author: &RevisionAuthor) -> Self {
+        let operator = view
+            .resource(&author.operator_id.as_str().into())
+            .and_then(|it| Operator::of(&it.body));
+        let limits = match operator.map(|it| it.role) {
+            _ if author.operator_id.is_empty() => Ok(None),
+            None | Some(OperatorRole::Viewer) => Err(revoked(&author.name)),
+            Some(OperatorRole::Admin) if !author.is_deployer => Ok(None),
+            Some(OperatorRole::Admin | OperatorRole::Deployer) => {
+                Ok(Some(DeployerLimits::new(view)))
+            }
+        };
+        Self { view, limits }
     }
-    let operator =
-        view.resource(&author.operator_id.as_str().into()).and_then(|it| Operator::of(&it.body));
-    match operator.map(|it| it.role) {
-        None | Some(OperatorRole::Viewer) => Err(revoked(&author.name)),
-        Some(OperatorRole::Admin) if !author.is_deployer => Ok(()),
-        Some(OperatorRole::Admin | OperatorRole::Deployer) => {
-            let id = view.service_named(&step.name).map_or("", |it| it.id.as_str());
-            check_planned(id, planner.spec(&step.name).cloned().unwrap_or_default(), view)
-        }
+
+    pub(super) fn check(&self, planner: &Planner, step: &RolloutStep) -> Result<(), Error> {
+        let Some(limits) = self.limits.as_ref().map_err(Error::clone)? else { return Ok(()) };
+        let id = self.view.service_named(&step.name).map_or("", |it| it.id.as_str());
+        limits.check_planned(id, planner.spec(&step.name).cloned().unwrap_or_default())
     }
 }
 
@@ -67,7 +75,8 @@ pub(super) fn check_takeover(
     let may_roll_back = newest.options.unwrap_or_default().rollback_on_failure;
     let mut open =
         stack.steps.iter().filter(|step| is_change(step) && (!step.is_done || may_roll_back));
-    open.try_for_each(|step| check(view, author, &planner, step)).map_err(|error| {
+    let rights = AuthorRights::new(view, author);
+    open.try_for_each(|step| rights.check(&planner, step)).map_err(|error| {
         Error::PermissionDenied(format!(
             "{error}, or wait until revision {} is rolled out",
             newest.number

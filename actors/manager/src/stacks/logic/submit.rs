@@ -7,7 +7,7 @@ use prost::Message;
 use prost_types::Timestamp;
 use protocol::{
     id::{ID_CHARS, Id},
-    objects::Service,
+    objects::{Kind, Service},
     settings,
     swarm::{
         DeployStackRequest, DeploymentTicket, RevisionAuthor, RollbackStackRequest, RolloutStep,
@@ -24,7 +24,9 @@ use rollout::{
 
 use super::{
     content::{self, KeyedPart},
-    observe, read, revisions, rights, write,
+    observe, read, revisions,
+    rights::{self, AuthorRights},
+    write,
 };
 use crate::control::{Error, logic::task_payloads, validate::ValidService};
 
@@ -53,6 +55,8 @@ pub struct ServiceRefusal {
 pub struct Submission {
     name: String,
     ticket: DeploymentTicket,
+    /// That of the stack in the view.
+    previous_ticket: Option<DeploymentTicket>,
     revision: StackRevision,
     /// Precedes it if another client has deployed the running services.
     adopted: Option<StackRevision>,
@@ -87,6 +91,7 @@ impl Submission {
                 ..Default::default()
             },
             ticket,
+            previous_ticket: stack.ticket.clone(),
             adopted: None,
             recovered: revisions::is_running_well(view, stack, now)
                 .then(|| stack.revisions[0].number),
@@ -134,6 +139,12 @@ impl Submission {
         services.extend(
             steps.iter().filter(|it| it.action() == Action::Leave).map(|it| as_running(&it.name)),
         );
+        let exists = |id: &String| {
+            [Kind::Secret, Kind::Config]
+                .iter()
+                .any(|kind| view.get(*kind, &id.as_str().into()).is_some())
+        };
+        let payload_ids = BTreeSet::from_iter(payload_ids).into_iter().filter(exists).collect();
         let content = StackContent { services, payload_ids };
         let newest =
             stack.revisions.first().and_then(|it| Some((it, content::load(view, &name, it).ok()?)));
@@ -154,14 +165,16 @@ impl Submission {
             new.adopted = Some(new.add_content(adopted, &found, random)?);
         }
         new.revision = match newest.filter(|(_, old)| *old == content) {
-            Some((same, _)) => {
-                StackRevision { restores: 0, ..revisions::restoring(same, new.revision) }
-            }
+            Some((same, _)) => revisions::with_content_of(same, new.revision),
             None => new.add_content(new.revision.clone(), &content, random)?,
         };
-        check_limit(steps.len(), SERVICES_MAX, "services in a revision")?;
+        unsupported_beyond(steps.len(), SERVICES_MAX, "services in a revision")?;
         if stack.revisions.is_empty() {
-            check_limit(view.states::<Stack>("").count() + 1, STACKS_MAX, "stacks with revisions")?;
+            unsupported_beyond(
+                view.states::<Stack>("").count() + 1,
+                STACKS_MAX,
+                "stacks with revisions",
+            )?;
         }
         Ok(new)
     }
@@ -179,15 +192,16 @@ impl Submission {
             return Ok(new);
         }
         let target = match request.revision {
-            0 => revisions::fallback(&stack).ok_or_else(|| Error::FailedPrecondition(format!(
+            0 => revisions::previous(&stack).ok_or_else(|| Error::FailedPrecondition(format!(
                 "no earlier revision of stack {name} has worked: name one of `swarmctl stack history {name}` with --to"
             )))?,
             number => revisions::numbered(&stack, number)?,
         };
-        let (planner, added) = revisions::restoration(view, &stack, target)?;
+        let (planner, added) = revisions::restoration(view, &stack, target, |_| true)?;
         new.revision = StackRevision {
             options: request.options,
-            ..revisions::restoring(target, new.revision)
+            restores: target.number,
+            ..revisions::with_content_of(target, new.revision)
         };
         Ok(Self { planner, pruning: Pruning::Only(added), ..new })
     }
@@ -199,7 +213,7 @@ impl Submission {
         random: &mut impl RngCore,
     ) -> Result<StackRevision, Error> {
         let bytes = content.encoded_len();
-        check_limit(bytes, CONTENT_BYTES_MAX, "bytes of specs in a revision")?;
+        unsupported_beyond(bytes, CONTENT_BYTES_MAX, "bytes of specs in a revision")?;
         let revision = StackRevision {
             content_id: Id::random(random).to_string(),
             content_bytes: bytes as u64,
@@ -256,9 +270,9 @@ impl Submission {
             tx.update(Service { spec, endpoint: None, ..Service::clone(holder) })
                 .expect("it is in the view");
         }
-        let author = self.revision.author.clone().unwrap_or_default();
+        let rights = AuthorRights::new(view, &self.revision.author.clone().unwrap_or_default());
         let mut check = |step: &RolloutStep| {
-            rights::check(view, &author, &self.planner, step)?;
+            rights.check(&self.planner, step)?;
             let spec =
                 self.planner.change(&step.name, observe::service(view, step).map(|it| &*it.spec));
             let valid = spec.map(|spec| ValidService::try_from(Some(spec))).transpose()?;
@@ -284,13 +298,12 @@ impl Submission {
             return Ok(());
         }
         self.check_order(tx, &stack)?;
+        if stack.ticket != self.previous_ticket {
+            rights::check_takeover(tx, &self.revision.author.clone().unwrap_or_default(), &stack)?;
+        }
         // An older rollout may have written more services since the view.
         let steps = self.steps(&observe::running(tx, &self.name));
-        let is_same =
-            |it: &StackRevision| it.is_written && it.content_id == self.revision.content_id;
-        let is_repetition =
-            self.revision.restores == 0 && stack.revisions.first().is_some_and(is_same);
-        if !is_repetition || steps.iter().any(is_change) {
+        if !revisions::is_repetition(&stack, &self.revision) || steps.iter().any(is_change) {
             if let Some(newest) =
                 stack.revisions.first_mut().filter(|it| Some(it.number) == self.recovered)
             {
@@ -336,7 +349,7 @@ fn is_redeployed(view: &View, stack: &Stack, newest: &StackContent) -> bool {
 }
 
 /// Beyond a limit, the client rolls the stack out itself, as under a leader without these calls.
-pub fn check_limit(count: usize, limit: usize, what: &str) -> Result<(), Error> {
+pub fn unsupported_beyond(count: usize, limit: usize, what: &str) -> Result<(), Error> {
     if count > limit {
         return Err(Error::Unimplemented(format!("managers store at most {limit} {what}")));
     }
@@ -371,5 +384,6 @@ fn check_request(
 pub fn check_forget(view: &View, name: &str, author: &RevisionAuthor) -> Result<(), Error> {
     let stack = stored(view, name);
     rights::check_takeover(view, author, &stack)?;
-    stack.steps.iter().try_for_each(|step| rights::check(view, author, &Planner::default(), step))
+    let rights = AuthorRights::new(view, author);
+    stack.steps.iter().try_for_each(|step| rights.check(&Planner::default(), step))
 }

@@ -1,6 +1,6 @@
 //! The transactions of the control loop. Services and the progress of their rollout are written together.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use actors_state::store::{
     self, CHANGES_PER_TRANSACTION, TRANSACTION_BYTES_MAX, Transaction, View,
@@ -18,7 +18,7 @@ use protocol::{
 use rand::RngCore;
 use rollout::planner::{Operation, Planner, is_change};
 
-use super::{observe, revisions, rights};
+use super::{observe, revisions, rights::AuthorRights};
 use crate::control::{
     Error,
     logic::service::{self, UpdateKind},
@@ -68,7 +68,7 @@ impl StackWrite {
     }
 }
 
-pub(super) fn awaits_port(
+pub(super) fn lacks_port(
     view: &View,
     stack: &Stack,
     planner: &Planner,
@@ -77,7 +77,7 @@ pub(super) fn awaits_port(
     let Operation::Apply(position) = operation else { return false };
     let step = &stack.steps[position];
     let mut holders = step.takes_ports_from.iter().filter_map(|name| view.service_named(name));
-    holders.any(|holder| planner.awaits_port(&step.name, &service::to_response(holder)))
+    holders.any(|holder| planner.lacks_port(&step.name, &service::to_response(holder)))
 }
 
 /// Makes the first of the due writes that fit. Returns their estimated size with that of the stack.
@@ -92,8 +92,10 @@ fn advance(
     observe::interference(tx, stack, planner).map_or(Ok(()), Err)?;
     let (author, mut bytes) =
         (stack.revisions[0].author.clone().unwrap_or_default(), stack.encoded_len());
+    let before = View::clone(tx);
+    let rights = AuthorRights::new(&before, &author);
     for operation in due.iter().copied() {
-        if tx.len() + 1 >= CHANGES_PER_TRANSACTION || awaits_port(tx, stack, planner, operation) {
+        if tx.len() + 1 >= CHANGES_PER_TRANSACTION || lacks_port(tx, stack, planner, operation) {
             break;
         }
         let (Operation::Apply(position) | Operation::ReleasePorts(position)) = operation;
@@ -117,7 +119,7 @@ fn advance(
                 break;
             }
             bytes += size;
-            let written = rights::check(tx, &author, planner, step).and_then(|()| {
+            let written = rights.check(planner, step).and_then(|()| {
                 spec.iter().try_for_each(|spec| check_networks(tx, spec))?;
                 write_service(tx, step, spec.map(ValidService::checked_before), now, random)
             });
@@ -178,9 +180,12 @@ fn roll_back(view: &View, stack: &mut Stack, now: Timestamp) -> Result<(), Strin
     if let Some(step) = stack.steps.iter().find(is_touched) {
         return Err(format!("another client has changed service {}", step.name));
     }
-    let target = revisions::fallback(stack).ok_or("no earlier revision has worked")?;
-    let (planner, added) =
-        revisions::restoration(view, stack, target).map_err(|error| error.to_string())?;
+    let target = revisions::fallback(stack)?;
+    // Services that the failed revision has left alone may have been changed by hand.
+    let own = stack.steps.iter().filter(|it| it.action() != Action::Leave);
+    let own = BTreeSet::from_iter(own.map(|it| it.name.as_str()));
+    let (planner, added) = revisions::restoration(view, stack, target, |it| own.contains(it))
+        .map_err(|error| error.to_string())?;
     let StackRevision { id, author, .. } = stack.revisions[0].clone();
     let steps = planner.steps(&observe::running(view, &stack.name), |name| added.contains(name));
     let (options, is_written) =
@@ -193,7 +198,7 @@ fn roll_back(view: &View, stack: &mut Stack, now: Timestamp) -> Result<(), Strin
         created_at: Some(now),
         ..Default::default()
     };
-    let new = revisions::restoring(target, new);
+    let new = StackRevision { restores: target.number, ..revisions::with_content_of(target, new) };
     revisions::push(stack, new);
     stack.steps = steps;
     Ok(())

@@ -21,7 +21,7 @@ use actors_state::store::View;
 use protocol::{
     id::{ServiceId, TaskId},
     objects::{Service, Task, TaskState, unix_nanos},
-    reason::Reason,
+    reason::StatusReason,
     wire::update_config::UpdateOrder,
 };
 
@@ -219,8 +219,8 @@ fn overlapping_phase(
 /// address or its cluster volume.
 fn holds_up(view: &View, old: &Task, new: &Task) -> bool {
     let mut networks = old.networks.iter().filter_map(|attachment| attachment.network.as_ref());
-    let lacks_volume = is_unplaced(new) && new.reason() == Some(Reason::NoVolume);
-    networks.any(|network| new.reason() == Some(Reason::NoAddress(&network.id)))
+    let lacks_volume = is_unplaced(new) && new.reason() == Some(StatusReason::NoVolume);
+    networks.any(|network| new.reason() == Some(StatusReason::NoAddress(&network.id)))
         || (lacks_volume && !old.volumes.is_empty() && !Filter::all_pass_without(view, new, old))
 }
 
@@ -282,7 +282,7 @@ fn has_ended_itself(task: &Task) -> bool {
 /// Whether the constraint enforcer has rejected a task, before or after its start, or a node
 /// whose disk is full. Tasks that a node rejects for their own sake have other messages.
 fn is_rejected_for_node(task: &Task) -> bool {
-    matches!(task.reason(), Some(Reason::Evicted | Reason::DiskFailed))
+    matches!(task.reason(), Some(StatusReason::Evicted | StatusReason::DiskFailed))
 }
 
 /// Whether a task has ended before it ran, or within `monitor` after that. Both times are those of

@@ -34,7 +34,7 @@ pub fn check(rpc: &Rpc, message: &[u8], view: &View) -> Result<(), Error> {
     match rpc.path {
         PLAN => {
             let swarm::PlanRequest { spec, service_id, .. } = decode(message)?;
-            check_planned(&service_id, spec.unwrap_or_default(), view)
+            DeployerLimits::new(view).check_planned(&service_id, spec.unwrap_or_default())
         }
         // Each service of a revision passes `check_planned` when it is stored, and again when it is written.
         "/swarm.v1.Stacks/Deploy" | "/swarm.v1.Stacks/Rollback" | "/swarm.v1.Stacks/Forget" => {
@@ -88,15 +88,27 @@ pub fn check(rpc: &Rpc, message: &[u8], view: &View) -> Result<(), Error> {
     }
 }
 
-/// Checks that a service may get a spec. The ID of a new one is empty, and its networks may not exist yet.
-pub fn check_planned(id: &str, mut spec: wire::ServiceSpec, view: &View) -> Result<(), Error> {
-    if !id.is_empty() {
-        service(id, view)?;
+/// Checks any number of services, and reads the volumes of the others once.
+pub struct DeployerLimits<'v> {
+    view: &'v View,
+    volumes: SharedVolumes<'v>,
+}
+
+impl<'v> DeployerLimits<'v> {
+    pub fn new(view: &'v View) -> Self {
+        Self { view, volumes: SharedVolumes::of(view) }
     }
-    if let Some(task) = &mut spec.task {
-        task.networks.retain(|it| view.network(&it.target.as_str().into()).is_some());
+
+    /// Checks that a service may get a spec. The ID of a new one is empty, and its networks may not exist yet.
+    pub fn check_planned(&self, id: &str, mut spec: wire::ServiceSpec) -> Result<(), Error> {
+        if !id.is_empty() {
+            service_with(id, self.view, &self.volumes)?;
+        }
+        if let Some(task) = &mut spec.task {
+            task.networks.retain(|it| self.view.network(&it.target.as_str().into()).is_some());
+        }
+        check_service(&spec, self.view, &self.volumes).map_err(|it| denied(&format!("use {it}")))
     }
-    check_new(&spec, view)
 }
 
 fn decode<M: Message + Default>(message: &[u8]) -> Result<M, Error> {
@@ -117,10 +129,17 @@ fn check_new(spec: &wire::ServiceSpec, view: &View) -> Result<(), Error> {
 
 /// Returns a service if a deployer could have created it, and the spec that an automatic rollback restores.
 fn service<'a>(id: &str, view: &'a View) -> Result<&'a Service, Error> {
+    service_with(id, view, &SharedVolumes::of(view))
+}
+
+fn service_with<'a>(
+    id: &str,
+    view: &'a View,
+    volumes: &SharedVolumes<'_>,
+) -> Result<&'a Service, Error> {
     let service = view.service(&id.into()).ok_or_else(|| Error::not_found("service", id))?;
-    let volumes = SharedVolumes::of(view);
     for spec in [&*service.spec].into_iter().chain(stable_spec(service)) {
-        check_service(spec, view, &volumes).map_err(|it| {
+        check_service(spec, view, volumes).map_err(|it| {
             denied(&format!("change or enter service {}, which has {it}", service.name()))
         })?;
     }
