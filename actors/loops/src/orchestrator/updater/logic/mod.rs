@@ -20,7 +20,7 @@ use actors_placement::{
 use actors_state::store::View;
 use protocol::{
     id::{ServiceId, TaskId},
-    objects::{Service, Task, TaskState, unix_nanos},
+    objects::{Service, Task, TaskState, Volume, unix_nanos},
     reason::StatusReason,
     wire::update_config::UpdateOrder,
 };
@@ -221,7 +221,24 @@ fn holds_up(view: &View, old: &Task, new: &Task) -> bool {
     let mut networks = old.networks.iter().filter_map(|attachment| attachment.network.as_ref());
     let lacks_volume = is_unplaced(new) && new.reason() == Some(StatusReason::NoVolume);
     networks.any(|network| new.reason() == Some(StatusReason::NoAddress(&network.id)))
-        || (lacks_volume && !old.volumes.is_empty() && !Filter::all_pass_without(view, new, old))
+        || (lacks_volume
+            && shares_volume(view, old, new)
+            && !Filter::all_pass_without(view, new, old))
+}
+
+/// Whether the new task can mount a volume that the old one has, by its name or its group.
+fn shares_volume(view: &View, old: &Task, new: &Task) -> bool {
+    let mut mounts = new.spec.container().into_iter().flat_map(|container| &container.mounts);
+    mounts.any(|mount| {
+        let is_named = |volume: &Volume| match mount.source.strip_prefix("group:") {
+            Some(group) => volume.body.spec.as_ref().is_some_and(|spec| spec.group == group),
+            None => volume.name() == mount.source,
+        };
+        old.volumes.iter().any(|own| {
+            own.source == mount.source
+                || view.volume(&own.id.as_str().into()).is_some_and(|it| is_named(it))
+        })
+    })
 }
 
 /// The instances whose tasks are all outdated, in the order of slots or node IDs.

@@ -212,6 +212,7 @@ fn old_task_stops_first_if_it_holds_the_address_or_volume_that_the_new_one_needs
         (TaskState::NEW, "could not find an available IP in network b: 6 of 6", false),
         (TaskState::NEW, "network a not allocated yet", false),
         (TaskState::PENDING, "cannot fulfill requested CSI volume mounts on 1 node", true),
+        (TaskState::PENDING, "cannot find volume to satisfy mount with source other", false),
         (TaskState::PENDING, "scheduling constraints not satisfied on 2 nodes", false),
     ] {
         run(async |tree| {
@@ -228,6 +229,13 @@ fn old_task_stops_first_if_it_holds_the_address_or_volume_that_the_new_one_needs
                 });
                 let new = tx.tasks().find(|task| only_pulls(task)).unwrap().id.clone();
                 change(tx, new.as_str(), |new| {
+                    let source = error.split_once("source ").unwrap_or_default().1.into();
+                    let spec = Arc::make_mut(&mut new.spec);
+                    spec.container_mut().unwrap().mounts =
+                        vec![wire::Mount { source, ..Default::default() }];
+                    // The node of the old task does not fit.
+                    spec.placement.get_or_insert_default().constraints =
+                        vec!["node.id==none".into()];
                     (new.status.state, new.status.err) = (state, error.into())
                 });
             };
