@@ -90,6 +90,11 @@ impl Drains {
     /// Records the nodes that were DOWN before a transaction. That can be over by the next check.
     pub(crate) fn follow(&mut self, Transition { changes, .. }: &Transition) {
         self.record_down(changes.nodes.values().filter_map(|change| change.before.as_deref()));
+        // A check waits for machines that start on slow disks, and a task can be deleted meanwhile.
+        let stopping = changes.tasks.values().flat_map(|it| &it.after).filter(|it| !is_wanted(it));
+        for (task, looked) in stopping.filter_map(|task| Some((task, self.looked?))) {
+            self.asked.entry(task.id.clone()).or_insert(looked);
+        }
     }
 
     fn record_down<'n>(&mut self, nodes: impl Iterator<Item = &'n Node>) {

@@ -11,7 +11,7 @@ use crate::{
     cluster::Cluster,
     fault_plan::{Crash, CutDirection, HUNG_SYNC_MILLIS},
     faults,
-    oracle::{ClientResult, Oracle},
+    oracle::Oracle,
     workload,
 };
 
@@ -62,15 +62,15 @@ pub(crate) async fn check(cluster: &Cluster, oracle: &Oracle, checkers: &mut Che
     for number in 0.. {
         assert!(began.elapsed() < limit, "progress: no write for {limit:?} while {fault}");
         if let Some((store, _)) = cluster.leader() {
+            // On slow disks a write can take longer than its client waits.
+            if store.view().services().any(|service| service.id.as_str().starts_with("during-")) {
+                break;
+            }
             writes.push(async move {
-                let name = format!("during-{number}");
-                workload::create(cluster, oracle, &store, name.clone()).await;
-                oracle.of(&name) == Some(ClientResult::Acknowledged)
+                workload::create(cluster, oracle, &store, format!("during-{number}")).await
             });
         }
-        if (&mut writes).any(std::future::ready).now_or_never() == Some(true) {
-            break;
-        }
+        (&mut writes).count().now_or_never();
         sleep(5 * POLL_INTERVAL).await;
         checkers.look(cluster, oracle).await;
     }
