@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use actors::{raft::ReadCommitted, store::CommittedEntry};
+use tokio::time::timeout;
 
+use super::ANSWER_TIMEOUT;
 use crate::cluster::Cluster;
 
 /// Every entry that any member knew to be committed.
@@ -24,7 +26,10 @@ impl Logs {
             };
             let Some(peer) = peer else { continue };
             let from = self.compared.get(&(id, start)).copied().unwrap_or_default() + 1;
-            let Ok(page) = peer.send(ReadCommitted { from }).await else { continue };
+            let Ok(Ok(page)) = timeout(ANSWER_TIMEOUT, peer.send(ReadCommitted { from })).await
+            else {
+                continue;
+            };
             for entry in page.entries {
                 self.compared.insert((id, start), entry.index);
                 self.compare(id, entry);

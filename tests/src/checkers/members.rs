@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use actors::raft::{GetStatus, GroupMember, Status};
+use tokio::time::timeout;
 
+use super::ANSWER_TIMEOUT;
 use crate::{cluster::Cluster, counts::Counts};
 
 /// The members at each index.
@@ -27,7 +29,7 @@ impl Members {
         for machine in cluster.machines() {
             let (id, peer) = (machine.borrow().id, machine.borrow().peer());
             let Some(peer) = peer else { continue };
-            if let Ok(Some(status)) = peer.send(GetStatus).await {
+            if let Ok(Ok(Some(status))) = timeout(ANSWER_TIMEOUT, peer.send(GetStatus)).await {
                 self.compare(id, status, &cluster.counts);
             }
         }

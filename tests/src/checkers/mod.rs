@@ -54,6 +54,9 @@ use crate::{
 /// How often the machines are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// A member that starts on a hung disk does not answer, and the others must be checked meanwhile.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// What the checkers remember between two checks.
 #[derive(Default)]
 pub struct Checkers {

@@ -35,8 +35,15 @@ pub(super) fn unfit(cluster: &Cluster, view: &View) -> Option<String> {
         });
         let needed: BTreeSet<_> = users.map(|task| task.node_id.to_string()).collect();
         let attached = cluster.fleet().storage.nodes(volume);
-        (attached != needed)
-            .then(|| format!("{volume} is attached to {attached:?}, not to {needed:?}"))
+        // A call that has failed is repeated, also for a task that is gone.
+        let statuses =
+            view.volume(&volume.into()).into_iter().flat_map(|it| &it.body.publish_status);
+        let planned = BTreeSet::from_iter(statuses.map(|status| status.node_id.clone()));
+        (attached != needed || !planned.is_subset(&needed)).then(|| {
+            format!(
+                "{volume} is attached to {attached:?} and meant for {planned:?}, not {needed:?}"
+            )
+        })
     })
 }
 
