@@ -6,8 +6,10 @@ use std::{
 };
 
 use ipnet::Ipv4Net;
-use protocol::docker_api::CONTAINER_PREFIX;
-use protocol::swarm::{NetworkUpdate, Overlay, overlay_endpoint::State};
+use protocol::{
+    docker_api::CONTAINER_PREFIX,
+    swarm::{NetworkUpdate, Overlay, OverlayService, overlay_endpoint::State},
+};
 
 use super::router::gateways;
 
@@ -46,6 +48,8 @@ pub(crate) struct Names {
 struct LocalTask {
     networks: Vec<u32>,
     name_servers: Vec<IpAddr>,
+    stack: Option<String>,
+    names: Vec<String>,
 }
 
 #[derive(Debug, Default)]
@@ -54,7 +58,19 @@ struct NetworkNames {
     is_internal: bool,
     subnets: Vec<Ipv4Net>,
     addresses: BTreeMap<String, Vec<Ipv4Addr>>,
+    /// The names of services again, by their stack.
+    of_stacks: BTreeMap<String, BTreeMap<String, Vec<Ipv4Addr>>>,
     names: BTreeMap<Ipv4Addr, String>,
+}
+
+/// The stack of a service that is called `STACK_KEY` and has the alias `KEY`. Every leader sends these names.
+fn stack_of(service: &OverlayService) -> Option<String> {
+    let (name, aliases) = service.names.split_first()?;
+    aliases
+        .iter()
+        .filter_map(|alias| name.strip_suffix(alias)?.strip_suffix('_'))
+        .min()
+        .map(str::to_owned)
 }
 
 impl NetworkNames {
@@ -62,6 +78,7 @@ impl NetworkNames {
         let settings = network.settings.as_ref().filter(|settings| !settings.ingress)?;
         let mut names = BTreeMap::new();
         let (mut of_tasks, mut of_services) = (BTreeMap::new(), BTreeMap::new());
+        let mut of_stacks = BTreeMap::new();
         let mut serving = BTreeMap::<&str, Vec<Ipv4Addr>>::new();
         let add = |table: &mut BTreeMap<_, Vec<_>>, name: &str, addresses: &[Ipv4Addr]| {
             table.entry(name.to_ascii_lowercase()).or_default().extend(addresses);
@@ -79,13 +96,12 @@ impl NetworkNames {
             let virtual_ip =
                 Vec::from_iter((service.virtual_ip != 0).then(|| service.virtual_ip.into()));
             names.extend(virtual_ip.iter().copied().zip(service.names.first().cloned()));
-            for name in &service.names {
-                add(
-                    &mut of_services,
-                    name,
-                    if virtual_ip.is_empty() { &tasks } else { &virtual_ip },
-                );
-                add(&mut of_services, &format!("tasks.{name}"), &tasks);
+            let of_stack = stack_of(service).map(|stack| of_stacks.entry(stack).or_default());
+            for table in of_stack.into_iter().chain([&mut of_services]) {
+                for name in &service.names {
+                    add(table, name, if virtual_ip.is_empty() { &tasks } else { &virtual_ip });
+                    add(table, &format!("tasks.{name}"), &tasks);
+                }
             }
         }
         // A service hides a container with the same host name, once it has an address.
@@ -100,15 +116,18 @@ impl NetworkNames {
             is_internal: settings.internal,
             subnets: gateways(settings),
             addresses: of_tasks,
+            of_stacks,
             names,
         })
     }
 
-    fn answer(&self, question: Question<'_>) -> Option<Answer> {
+    /// With a stack, only the names of its services count.
+    fn answer(&self, question: Question<'_>, stack: Option<&str>) -> Option<Answer> {
+        let table = stack.map_or(Some(&self.addresses), |stack| self.of_stacks.get(stack))?;
         match question {
             Question::Name(name) => {
                 let short = || name.strip_suffix(&self.name)?.strip_suffix('.');
-                let found = self.addresses.get(name).or_else(|| self.addresses.get(short()?))?;
+                let found = table.get(name).or_else(|| table.get(short()?))?;
                 let mut addresses = found.clone();
                 addresses.sort();
                 addresses.dedup();
@@ -138,6 +157,12 @@ impl Names {
                 all.clients.insert((settings.vxlan_id, endpoint.address.into()), id.clone());
                 let task = all.tasks.entry(id.clone()).or_default();
                 task.networks.push(settings.vxlan_id);
+                task.stack = network
+                    .services
+                    .get(&endpoint.service_id)
+                    .and_then(stack_of)
+                    .or(task.stack.take());
+                task.names.clone_from(&endpoint.names);
                 task.name_servers =
                     endpoint.name_servers.iter().flat_map(|it| it.parse()).collect();
             }
@@ -145,15 +170,22 @@ impl Names {
         all
     }
 
-    /// Answers the client with an address in a network. Its other networks follow that one.
+    /// Answers the client with an address in a network. Its own stack comes first, and its other networks follow that one.
     pub(crate) fn answer(&self, vxlan_id: u32, client: Ipv4Addr, question: Question<'_>) -> Answer {
         let Some(task) = self.clients.get(&(vxlan_id, client)).map(|id| &self.tasks[id]) else {
             return Answer::Refused;
         };
         let networks =
             || [&vxlan_id].into_iter().chain(&task.networks).map(|id| &self.networks[id]);
-        let answers = networks().filter_map(|network| network.answer(question));
-        match answers.min_by_key(|answer| *answer == Answer::NotFound) {
+        let find = |stack| {
+            let answers = networks().filter_map(|network| network.answer(question, stack));
+            answers.min_by_key(|answer| *answer == Answer::NotFound)
+        };
+        let own = task.stack.as_deref().and_then(|stack| find(Some(stack)));
+        // A container can have the name of its service as its host name, and ask before it serves.
+        let is_itself = matches!(question, Question::Name(name) if task.names.iter().any(|it| it.eq_ignore_ascii_case(name)));
+        match own.filter(|answer| *answer != Answer::NotFound || !is_itself).or_else(|| find(None))
+        {
             Some(answer) => answer,
             None if networks().all(|network| network.is_internal) => Answer::NotFound,
             None => Answer::Forward(task.name_servers.clone()),

@@ -200,3 +200,33 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn name_of_the_own_stack_hides_that_of_another_one() {
+    let [mut shared, mut own] = [1, 2].map(|number| network(number, &[(9, HERE, State::Routed)]));
+    let add = |network: &mut Overlay, id: &str, name: &str, address: Ipv4Addr| {
+        let names = vec![name.to_owned(), name[2..].to_owned()];
+        network
+            .services
+            .insert(id.to_owned(), OverlayService { names, virtual_ip: address.into() });
+    };
+    add(&mut shared, "s", "a_web", Ipv4Addr::UNSPECIFIED);
+    for (name, last) in [("a_api", 3), ("b_api", 4), ("b_db", 5), ("b_cache", 6), ("b_proxy", 7)] {
+        add(&mut shared, name, name, ip(1, last));
+    }
+    add(&mut own, "db", "a_db", ip(2, 3));
+    add(&mut own, "cache", "a_cache", Ipv4Addr::UNSPECIFIED);
+    let networks = [("1".to_owned(), shared), ("2".to_owned(), own)].into();
+    let names = Names::new(&NetworkUpdate { host: HERE, networks, ..Default::default() });
+    let answer = |name| names.answer(1, ip(1, 9), Question::Name(name));
+    for (name, expected) in [
+        ("api", ip(1, 3)),
+        ("db", ip(2, 3)),
+        ("b_api", ip(1, 4)),
+        ("proxy", ip(1, 7)),
+        ("web", ip(1, 9)),
+    ] {
+        assert_eq!(answer(name), Answer::Addresses(vec![expected]), "{name}");
+    }
+    assert_eq!(answer("cache"), Answer::NotFound);
+}
