@@ -8,10 +8,13 @@ use bollard::{
     models::{ContainerUpdateBody, RestartPolicy, RestartPolicyNameEnum},
     query_parameters::{RemoveContainerOptionsBuilder, StopContainerOptionsBuilder},
 };
-use protocol::defaults;
-use protocol::wire::{
-    self,
-    port_config::{Protocol, PublishMode},
+use node_task_inputs::values::OUT_OF_MEMORY;
+use protocol::{
+    defaults,
+    wire::{
+        self,
+        port_config::{Protocol, PublishMode},
+    },
 };
 use serde_json::Value;
 
@@ -204,6 +207,10 @@ fn has_ended_before(state: &Value) -> bool {
 fn exit(state: &Value) -> Result<(), ExecutorError> {
     match state["ExitCode"].as_i64().unwrap_or_default() {
         0 => Ok(()),
+        // The flag is also set if the kernel only killed a child at some earlier time.
+        137 if state["OOMKilled"] == true => {
+            Err(ExecutorError::Exit { code: 137, reason: Some(OUT_OF_MEMORY.to_owned()) })
+        }
         code => Err(ExecutorError::Exit {
             code: i32::try_from(code).unwrap_or(i32::MAX),
             reason: state["Error"].as_str().filter(|error| !error.is_empty()).map(str::to_owned),
@@ -268,6 +275,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn kill_at_the_memory_limit_is_named() {
+        for (code, is_killed, is_named) in
+            [(137, true, true), (137, false, false), (1, true, false)]
+        {
+            let error = exit(&json!({ "ExitCode": code, "OOMKilled": is_killed })).unwrap_err();
+            assert_eq!(error.to_string().contains("memory limit"), is_named, "{error}");
+        }
+    }
 
     fn observed(state: Value, ports: Value) -> ObservedContainer {
         let container = json!({

@@ -19,7 +19,7 @@ use node_shim::{
     Cgroup, Claim, Exit, ExitOutcome, Healthy, ProcessSpec, Record, StartError, Started,
     TaskDirectory, Ulimit, boot_id,
 };
-use node_task_inputs::values::GRACE_PERIOD_MS;
+use node_task_inputs::values::{GRACE_PERIOD_MS, OUT_OF_MEMORY};
 use protocol::wire;
 use tokio::{
     sync::{Mutex, OwnedSemaphorePermit},
@@ -40,9 +40,6 @@ use super::{
 /// code of a killed program adds the signal.
 const CANNOT_LOAD: i32 = 127;
 const SIGNALS: i32 = 128;
-
-/// The error of a task that was killed at its memory limit.
-const OUT_OF_MEMORY: &str = "out of memory, killed at the memory limit";
 
 /// The process that may start the task.
 enum ClaimOwner {
@@ -163,6 +160,11 @@ impl TaskProcess {
             self.bound_output().await;
         }
         match exit {
+            Some(ExitOutcome::Code(0))
+                if matches!(self.directory.read(), Ok(Some(Exit { interrupted: true, .. }))) =>
+            {
+                Err(ExecutorError::Failed("task: interrupted by a shutdown of its machine".into()))
+            }
             Some(ExitOutcome::Code(0)) => {
                 self.delete_payloads();
                 Ok(())

@@ -4,6 +4,7 @@
 use std::{
     env, fs,
     io::{self, pipe},
+    iter,
     os::fd::AsFd,
     process::{Command, Stdio},
     thread::sleep,
@@ -53,6 +54,9 @@ const END_MS: u16 = 10_000;
 /// How long to wait for children that are in no list of processes, in milliseconds: if their parent ended
 /// while the list was read, the shim adopts them.
 const HANDOVER_MS: u16 = 100;
+
+/// How long after its SIGTERM a shutdown can last; systemd waits 90 seconds. A later end is the task's own.
+const SHUTDOWN_MAX: Duration = Duration::from_secs(120);
 
 /// The delay before a stop signal that could not be sent is tried again.
 const REQUEST_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -221,6 +225,7 @@ struct Task<'signals> {
 impl Task<'_> {
     /// Supervises the task to its end.
     fn supervise(mut self, directory: &TaskDirectory) -> Result<(), Error> {
+        let mut terminated_at = None;
         let code = loop {
             let check = self.checking.step(directory, self.instructions);
             let (ask, end) = match self.stop {
@@ -232,7 +237,10 @@ impl Task<'_> {
             let others = [self.signals.as_fd()].into_iter().chain(self.checking.output());
             self.pump.carry(others, timeout);
             self.checking.read_output();
-            let asked = take_signals(self.signals);
+            let received = take_signals(self.signals);
+            let asked = received.contains(&STOP_REQUEST);
+            terminated_at =
+                received.contains(&Signal::TERM).then(clock::monotonic).or(terminated_at);
             if let Some(code) = self.reap(directory)? {
                 break code;
             }
@@ -246,6 +254,8 @@ impl Task<'_> {
         let groups = &self.instructions.control_groups;
         let exit = Exit {
             outcome: Some(outcome),
+            interrupted: !stopped
+                && terminated_at.is_some_and(|at| clock::monotonic() < at + SHUTDOWN_MAX),
             out_of_memory: groups.iter().any(Cgroup::has_oom_kill),
             failed_check: unhealthy.unwrap_or_default().to_owned(),
         };
@@ -332,13 +342,10 @@ impl Task<'_> {
     }
 }
 
-/// Reads all pending signals. Returns whether one of them asks to stop.
-fn take_signals(signals: &SignalFd) -> bool {
-    let mut requested = false;
-    while let Ok(Some(signal)) = signals.read_signal() {
-        requested |= signal.ssi_signo == STOP_REQUEST.as_raw().unsigned_abs();
-    }
-    requested
+/// Reads all pending signals.
+fn take_signals(signals: &SignalFd) -> Vec<Signal> {
+    let pending = iter::from_fn(|| signals.read_signal().ok()?);
+    pending.filter_map(|signal| Signal::from_named_raw(signal.ssi_signo.cast_signed())).collect()
 }
 
 /// Kills and reaps all descendants of the shim. The shim adopts the children of every process that ends, one

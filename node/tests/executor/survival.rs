@@ -130,6 +130,24 @@ async fn shim_ignores_signals_other_than_stop_requests() {
 }
 
 #[tokio::test]
+async fn exit_with_zero_on_the_signal_of_a_shutdown_is_a_failure() {
+    let (world, folder) = (World::new(), tempfile::tempdir().expect("a folder"));
+    for (id, is_shutdown) in [("a", true), ("b", false)] {
+        let ready = folder.path().join(id);
+        let task = world
+            .run(id, &format!("trap 'exit 0' TERM; : > {}; sleep 1000 & wait", ready.display()))
+            .await;
+        eventually("it traps the signal", || ready.exists()).await;
+        let (shim, main) = world.processes(id);
+        if is_shutdown {
+            send(shim, Signal::SIGTERM);
+        }
+        send(main, Signal::SIGTERM);
+        assert_eq!(end(&task).await.is_err(), is_shutdown);
+    }
+}
+
+#[tokio::test]
 async fn task_killed_before_its_shim_has_failed() {
     let world = World::new();
     drop(world.run("a", "sleep 1000").await);
