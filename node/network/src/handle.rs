@@ -16,7 +16,11 @@ use tokio::{
 use crate::{
     apply::AppliedNetworks,
     data_path,
-    kernel::{conntrack, container, namespace::within, router::link_name},
+    kernel::{
+        conntrack, container,
+        namespace::within,
+        router::{boot_id, link_alias, link_name},
+    },
     logic::container::ContainerSetup,
     programmer::{Config, LeaveMachine, NetworkProgrammer, SharedNetwork, blocking},
 };
@@ -160,7 +164,7 @@ impl NodeNetwork {
         setup: &ContainerSetup,
     ) -> Result<BTreeMap<String, RouterLink>, NotRouted> {
         self.obstacle().map_or(Ok(()), |reason| Err(NotRouted::Unavailable(reason)))?;
-        let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+        let boot = boot_id();
         let applied = self.shared.applied.borrow();
         let link = |id: &String| {
             if let Some(problem) = applied.problems.iter().find(|problem| problem.network_id == *id)
@@ -174,12 +178,13 @@ impl NodeNetwork {
                 applied.networks.networks.get(id).filter(|it| it.endpoints.contains_key(task_id));
             let found = network.and_then(|it| it.settings.as_ref()).zip(applied.routers.get(id));
             let (settings, router) = found.ok_or(NotRouted::Pending)?;
-            let identity =
-                format!("{}/{}/{}", boot.trim(), self.shared.node.machine.number(), router.link);
-            Ok((
-                id.clone(),
-                RouterLink { name: link_name(settings.vxlan_id), identity, mtu: settings.mtu },
-            ))
+            let identity = format!("{boot}/{}/{}", self.shared.node.machine.number(), router.link);
+            let name = if router.has_alias {
+                link_alias(router.link)
+            } else {
+                link_name(settings.vxlan_id)
+            };
+            Ok((id.clone(), RouterLink { name, identity, mtu: settings.mtu }))
         };
         setup.addresses().map(|address| link(&address.network_id)).collect()
     }

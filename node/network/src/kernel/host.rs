@@ -4,26 +4,17 @@ use std::{
     collections::BTreeSet,
     fs, io,
     net::{Ipv4Addr, SocketAddr},
-    process::{Command, Stdio},
+    process::Command,
 };
 
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::{conntrack, nft};
-use crate::logic::{UDP, host::HostPlan, router::PublishedPort, rules::DELETE_TABLE};
+use crate::logic::{UDP, forward, host::HostPlan, router::PublishedPort, rules::DELETE_TABLE};
 
 /// The smallest limits of the neighbour table, which all namespaces share.
 const NEIGHBOUR_LIMITS: [(&str, u32); 3] =
     [("gc_thresh1", 8192), ("gc_thresh2", 49_152), ("gc_thresh3", 65_536)];
-
-/// An accept in our table cannot overrule the policy DROP that engines give iptables' chain `FORWARD`.
-/// The engine has rules for its bridge too, but does not restore them after a flush.
-const FORWARD_RULES: [&str; 4] = [
-    "-o swarm0 -m conntrack --ctstate DNAT",
-    "-i swarm0 -m conntrack --ctstate ESTABLISHED,RELATED",
-    "-i swarm_gateway ! -o swarm_gateway",
-    "-o swarm_gateway -m conntrack --ctstate ESTABLISHED,RELATED",
-];
 
 /// Gives the host a plan. `before` is the last one, and `last_generation` that of nftables after it. Returns
 /// the generation that says that nothing else has changed since.
@@ -78,28 +69,30 @@ pub(crate) fn is_local(address: Ipv4Addr) -> bool {
     std::net::UdpSocket::bind((address, 0)).is_ok()
 }
 
-/// Adds or deletes our rules in iptables. They are appended, so that `DOCKER-USER` comes first.
+/// Adds, moves or deletes our rules in iptables, in one transaction.
 fn allow_forwarding(is_allowed: bool) -> io::Result<()> {
-    for rule in FORWARD_RULES {
-        let run = |verb| {
-            let mut command = Command::new("iptables");
-            command.args(["-w", "5", verb, "FORWARD"]).args(rule.split(' ')).args(["-j", "ACCEPT"]);
-            command.stdin(Stdio::null()).output()
-        };
-        let exists = match run("-C") {
-            // A machine without iptables has no such policy.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            output => output?.status.success(),
-        };
-        if exists != is_allowed {
-            let output = run(if is_allowed { "-A" } else { "-D" })?;
-            if !output.status.success() {
-                let text = String::from_utf8_lossy(&output.stderr);
-                return Err(io::Error::other(format!("iptables failed: {}", text.trim())));
-            }
+    let run = |program: &str, words: &[&str], input: &str| {
+        let output = Command::new(program)
+            .args(["-w", "5"])
+            .args(words)
+            .stdin(nft::input(input)?)
+            .output()?;
+        match output.status.success() {
+            true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+            false => Err(io::Error::other(format!(
+                "{program} failed: {}",
+                String::from_utf8_lossy(&output.stderr).trim()
+            ))),
         }
-    }
-    Ok(())
+    };
+    let listed = match run("iptables", &["-S", "FORWARD"], "") {
+        // A machine without iptables has no such policy.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(_) if !is_allowed => return Ok(()),
+        listed => listed?,
+    };
+    forward::changes(&listed, is_allowed)
+        .map_or(Ok(()), |changes| run("iptables-restore", &["--noflush"], &changes).map(drop))
 }
 
 /// Only the first namespace of a machine has these parameters, and the network works without them.

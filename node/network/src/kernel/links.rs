@@ -5,10 +5,13 @@ use std::{collections::BTreeSet, fs::File, io, net::IpAddr, os::fd::AsRawFd};
 use ipnet::Ipv4Net;
 use netlink_packet_route::{
     AddressFamily,
-    RouteNetlinkMessage::{DelAddress, DelLink, GetAddress, GetLink, NewAddress, NewLink, SetLink},
+    RouteNetlinkMessage::{
+        DelAddress, DelLink, GetAddress, GetLink, NewAddress, NewLink, NewLinkProp, SetLink,
+    },
     address::{AddressAttribute, AddressMessage},
     link::{
         InfoData, InfoKind, InfoVeth, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
+        Prop,
     },
 };
 use nix::errno::Errno;
@@ -89,6 +92,12 @@ impl Netlink {
         let info = [LinkInfo::Kind(kind)].into_iter().chain(data.map(LinkInfo::Data));
         attributes.push(LinkAttribute::LinkInfo(info.collect()));
         self.execute(NewLink(message(name, attributes)), CREATE).describe(what)
+    }
+
+    /// Gives a link a second name, unless it has it.
+    pub(super) fn add_alias(&self, name: &str, alias: &str) -> io::Result<()> {
+        let names = LinkAttribute::PropList(vec![Prop::AltIfName(alias.to_owned())]);
+        self.add(NewLinkProp(message(name, [names])))
     }
 
     /// Creates a pair of links, the second one in another namespace.

@@ -16,12 +16,17 @@ use super::{
     netlink::{Netlink, PLAIN},
 };
 
-/// Runs commands in one transaction.
-pub(crate) fn run(commands: &str) -> io::Result<()> {
-    // With a pipe, `nft` would commit the first part if this process were killed while it writes.
+/// Returns commands as a file. With a pipe, a program would commit the first part if this process were killed while it
+/// writes.
+pub(super) fn input(commands: &str) -> io::Result<std::fs::File> {
     let mut input = std::fs::File::from(memfd_create("rules", MFdFlags::MFD_CLOEXEC)?);
     input.write_all(commands.as_bytes())?;
-    input.rewind()?;
+    input.rewind().map(|()| input)
+}
+
+/// Runs commands in one transaction.
+pub(crate) fn run(commands: &str) -> io::Result<()> {
+    let input = input(commands)?;
     let output = Command::new("nft").args(["-f", "-"]).stdin(input).stdout(Stdio::null()).output();
     let output = output.map_err(|error| match error.kind() == io::ErrorKind::NotFound {
         true => io::Error::other("the program nft is missing, install nftables"),

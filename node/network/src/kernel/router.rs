@@ -54,11 +54,24 @@ pub(crate) struct RouterRecord {
     /// The generation of its nftables.
     #[prost(uint32, tag = "2")]
     pub(crate) generation: u32,
+    /// Whether that link has its [`link_alias`]. Kernels before 5.5 have no second names.
+    #[prost(bool, tag = "3")]
+    pub(crate) has_alias: bool,
 }
 
 /// The name of the host's link through which containers join a router.
 pub(crate) fn link_name(vxlan_id: u32) -> String {
     format!("sw{vxlan_id}")
+}
+
+pub(crate) fn boot_id() -> String {
+    std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned()
+}
+
+/// A name that no earlier link has had. An engine that starts before a link exists keeps a record of its network for
+/// good, and after its next restart refuses any other network on a link of that name.
+pub(crate) fn link_alias(index: u32) -> String {
+    format!("sw-{:.6}{:x}", boot_id(), index & 0xff_ffff)
 }
 
 /// Gives the router in a namespace a plan. Only the difference to `before` is applied, unless `is_repair`
@@ -71,9 +84,12 @@ pub(crate) fn apply(
 ) -> io::Result<RouterRecord> {
     let host = Netlink::route()?;
     let trusted = before.filter(|(before, _)| !is_repair && before.settings == plan.settings);
-    let link = match trusted {
-        Some((_, record)) => record.link,
-        None => connect(&host, namespace, &plan.settings)?,
+    let (link, has_alias) = match trusted {
+        Some((_, record)) => (record.link, record.has_alias),
+        None => {
+            let link = connect(&host, namespace, &plan.settings)?;
+            (link, host.add_alias(&link_name(plan.settings.vxlan_id), &link_alias(link)).is_ok())
+        }
     };
     within(namespace, || {
         let router = Netlink::route()?;
@@ -108,7 +124,7 @@ pub(crate) fn apply(
                 }
             })?;
         }
-        Ok(RouterRecord { link, generation })
+        Ok(RouterRecord { link, generation, has_alias })
     })
 }
 

@@ -14,11 +14,21 @@ use super::{
 use crate::{daemon::eventually, network::within};
 
 pub(super) fn check_all(hosts: &mut Hosts) {
+    rule_of_the_manual_closes_a_port(hosts);
     drift_is_repaired(hosts);
     unhealthy_task_leaves_its_pools_before_it_stops(hosts);
     taken_port_is_reported(hosts);
     check_names_the_port_and_the_mtu(hosts);
     everything_returns_after_a_reboot(hosts);
+}
+
+fn rule_of_the_manual_closes_a_port(hosts: &Hosts) {
+    let rule = "DOCKER-USER -o swarm0 -p tcp --dport 8080 ! -s 192.0.2.0/24 -j REJECT";
+    assert!(include_str!("../../../../docs/guides/published-ports.md").contains(rule));
+    hosts.network.run(2, &format!("iptables -I {rule}"));
+    assert!(hosts.get(2).is_err());
+    hosts.network.run(2, &format!("iptables -D {rule}"));
+    hosts.await_answers();
 }
 
 fn kill_resolver(hosts: &Hosts, host: usize) {
@@ -124,6 +134,8 @@ fn check_names_the_port_and_the_mtu(hosts: &Hosts) {
 
 /// The engine starts before the links of its networks exist.
 fn everything_returns_after_a_reboot(hosts: &mut Hosts) {
+    let first_parent =
+        hosts.engines[1].docker("network inspect app_back --format {{.Options.parent}}");
     hosts.nodes[1].kill();
     hosts.engines[1].end(Signal::SIGTERM);
     kill_resolver(hosts, 1);
@@ -140,9 +152,21 @@ fn everything_returns_after_a_reboot(hosts: &mut Hosts) {
     eventually("a new task of api", || hosts.containers("app_api").pop().ok_or(String::new()));
     hosts.await_answers();
 
+    // The engine now finds the links, and would restore its records from before the reboot.
+    let before = hosts.containers("app_api");
+    hosts.engines[1].end(Signal::SIGTERM);
+    hosts.engines[1].launch();
+    eventually("another task of api", || {
+        hosts.containers("app_api").pop().filter(|new| !before.contains(new)).ok_or(String::new())
+    });
+    hosts.await_answers();
+    let log = hosts.engines[1].log();
+    assert!(!log.contains("already using parent interface"), "{log}");
+    let parent = hosts.engines[1].docker("network inspect app_back --format {{.Options.parent}}");
+    assert_ne!(parent, first_parent);
+
     // A container cannot get a deleted interface back, so its task is replaced.
     let before = hosts.containers("app_api");
-    let parent = hosts.engines[1].docker("network inspect app_back --format {{.Options.parent}}");
     hosts.network.run(1, &format!("ip link delete {parent}"));
     eventually("its replacement", || match hosts.containers("app_api") {
         now if now.is_empty() || now == before => Err(format!("{now:?}")),

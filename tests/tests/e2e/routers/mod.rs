@@ -40,6 +40,7 @@ impl Hosts {
         for host in 0..CLIENT {
             network.run(host, "sysctl -w net.ipv4.conf.all.rp_filter=1");
             network.run(host, "iptables -P FORWARD DROP");
+            network.run(host, "iptables -A FORWARD -j REJECT");
         }
         let swarm =
             Swarm::on(vec![Place { address: format!("{}:4242", network.host(0)), ..place(0) }]);
