@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use actors::store::View;
 use protocol::{
     objects::{Task, TaskState},
-    wire::task_spec::Runtime,
+    wire::{node_status::State, task_spec::Runtime},
 };
 
 use crate::{
@@ -33,7 +33,17 @@ pub(super) fn unfit(cluster: &Cluster, view: &View) -> Option<String> {
             (TaskState::ASSIGNED..=TaskState::RUNNING).contains(&task.status.state)
                 && mounts(task, volume)
         });
-        let needed: BTreeSet<_> = users.map(|task| task.node_id.to_string()).collect();
+        let users = Vec::from_iter(users);
+        let is_reachable = |task: &Task| {
+            view.node(&task.node_id).is_some_and(|node| node.status.state() != State::Down)
+        };
+        if let Some(task) = users
+            .iter()
+            .find(|task| task.desired_state >= TaskState::SHUTDOWN && is_reachable(task))
+        {
+            return Some(format!("task {} has yet to release {volume}", task.id));
+        }
+        let needed: BTreeSet<_> = users.iter().map(|task| task.node_id.to_string()).collect();
         let attached = cluster.fleet().storage.nodes(volume);
         // A call that has failed is repeated, also for a task that is gone.
         let statuses =
