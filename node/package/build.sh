@@ -32,8 +32,8 @@ done
 install -D -m 644 -t "$tree/share/doc/swarmd/examples" docs/examples/*.yml
 install -m 644 LICENSE "$tree/share/doc/swarmd/copyright"
 install -m 644 CHANGELOG.md "$tree/share/doc/swarmd/"
-install -D -m 644 -t "$tree/systemd" node/package/debian/swarmd.{service,default}
-sed -i 's|/usr/bin/|/usr/local/bin/|' "$tree/systemd/swarmd.service"
+install -D -m 644 -t "$tree/systemd" node/package/debian/*.{service,default}
+sed -i 's|/usr/bin/|/usr/local/bin/|' "$tree"/systemd/*.service
 glibc=$(objdump -p "$tree"/bin/* | grep -oP 'GLIBC_\K[0-9.]+' | sort -V | tail -1)
 echo "These binaries need glibc $glibc or newer." | tee "$tree/REQUIREMENTS"
 tar -C "$work" --sort=name --owner=0 --group=0 --mtime="@$SOURCE_DATE_EPOCH" -czf "$work/$name.tar.gz" "$name"

@@ -17,9 +17,14 @@ use node::{
     configuration::{Configuration, LogFormat},
     daemon::Rejected,
     dev::{self, sample},
-    executor::docker::socket_keeper,
+    executor::{
+        ProcessExecutor,
+        docker::{mark_shutdown, socket_keeper},
+    },
     join::arguments::without_tokens,
-    lifecycle, recovery, shim, variables,
+    lifecycle, recovery, shim,
+    state_directory::{CONTAINERS, TASKS},
+    variables,
 };
 use tokio::{
     runtime::Builder,
@@ -110,6 +115,11 @@ fn run(Arguments { configuration, command }: Arguments) -> Result<()> {
             }
             Some(Command::Inspect(options)) => Box::pin(recovery::inspect(options)).await,
             Some(Command::Check(configuration)) => Box::pin(check::run(&configuration)).await,
+            Some(Command::StopProcesses) => {
+                mark_shutdown(&configuration.state_dir.join(CONTAINERS));
+                let config = node::executor::Config::new(configuration.state_dir.join(TASKS));
+                Ok(ProcessExecutor::new(config).interrupt_all().await?)
+            }
             Some(Command::Completion { shell }) => arguments::print_completion(shell),
             Some(Command::Man { directory }) => arguments::write_manual(&directory),
             Some(Command::SampleHttp(options)) => {

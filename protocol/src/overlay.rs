@@ -5,14 +5,30 @@
 
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+
 use crate::wire::{self, port_config::Protocol};
 
 /// The engine label that is `ready`, or `unavailable: ` and the reason.
 const STATUS_LABEL: &str = "swarm.overlay";
 const ADDRESS_LABEL: &str = "swarm.overlay.addr";
 const MTU_LABEL: &str = "swarm.overlay.mtu";
+/// The engine label with the public key of the machine, or `unavailable: ` and the reason.
+const KEY_LABEL: &str = "swarm.overlay.key";
 const READY: &str = "ready";
 const UNAVAILABLE: &str = "unavailable: ";
+
+/// The engine label with the own address of a machine whose data path address is that of its NAT.
+pub const PRIVATE_ADDRESS_LABEL: &str = "swarm.overlay.private-addr";
+
+/// The engine label with the subnets that the machine has routes to, separated by commas.
+pub const SUBNETS_LABEL: &str = "swarm.overlay.subnets";
+
+/// How many of them count.
+pub const SUBNETS_MAX: usize = 64;
+
+/// The prefix length from which a route stands for one network, and not for a range of many.
+pub const NARROW_PREFIX: u8 = 16;
 
 /// The label of a network that gives it to `engines` or to `swarmd` nodes.
 pub const SIDE_LABEL: &str = "swarm.overlay.side";
@@ -23,7 +39,25 @@ pub const MTU_OPTION: &str = "com.docker.network.driver.mtu";
 /// The bytes that the tunnel adds to a packet.
 pub const TUNNEL_BYTES: u32 = 50;
 
-/// The warning for the creation of a network that [`wire::NetworkSpec::is_encrypted`].
+/// The bytes that WireGuard adds to those.
+pub const ENCRYPTION_BYTES: u32 = 60;
+
+/// What the setting `encrypt-networks` does not cover.
+pub const RELAY_WARNING: &str = "connections to the published ports of processes pass between nodes \
+    without encryption: use TLS in these programs, or mode=host";
+
+/// A key of WireGuard.
+pub type TunnelKey = [u8; 32];
+
+/// Returns the engine label with the public key of a machine, or with the reason why it has none.
+pub fn key_label(key: Result<TunnelKey, String>) -> (String, String) {
+    (
+        KEY_LABEL.to_owned(),
+        key.map_or_else(|reason| format!("{UNAVAILABLE}{reason}"), |key| STANDARD.encode(key)),
+    )
+}
+
+/// What holds before 0.3.0 for a network that [`wire::NetworkSpec::is_encrypted`].
 pub const ENCRYPTION_WARNING: &str = "swarmd nodes cannot encrypt a network: its tasks run only on \
     Docker engines that are nodes, and wait without one";
 
@@ -63,6 +97,20 @@ impl DataPath {
 }
 
 impl wire::NodeDescription {
+    /// The public key of its machine, or why it cannot carry the encrypted networks of `swarmd` nodes.
+    pub fn tunnel_key(&self) -> Result<TunnelKey, &str> {
+        let Some(text) = self.engine.as_ref().and_then(|engine| engine.labels.get(KEY_LABEL))
+        else {
+            return Err(if self.is_engine() {
+                "it is a Docker engine"
+            } else {
+                "its swarmd is older than 0.3.0"
+            });
+        };
+        let key = STANDARD.decode(text).ok().and_then(|bytes| bytes.try_into().ok());
+        key.ok_or(text.strip_prefix(UNAVAILABLE).unwrap_or("its key is invalid"))
+    }
+
     /// Whether this is a `swarmd` node that can route containers.
     pub fn can_route(&self) -> bool {
         let status = self.engine.as_ref().and_then(|engine| engine.labels.get(STATUS_LABEL));
@@ -131,6 +179,12 @@ mod tests {
             let description = described(path.labels());
             prop_assert_eq!(description.can_route(), path.obstacle.is_none());
             prop_assert_eq!(DataPath::of(&description), Some(path));
+        }
+
+        #[test]
+        fn key_survives_its_label(key: Result<TunnelKey, String>) {
+            let description = described([key_label(key.clone())].into());
+            prop_assert_eq!(description.tunnel_key().map_err(str::to_owned), key);
         }
 
         #[test]

@@ -139,10 +139,10 @@ engine 0 stack deploy --resolve-image never --compose-file "$work/stack.yml" sho
 eventually in_task 1 "${engine_nodes[1]}" db sh -c "echo $data >/data/rows"
 check_stack "${engine_nodes[@]}"
 
-engine 0 network create --driver overlay --opt encrypted private
+engine 0 network create --driver overlay --ipv6 private
 status=0
 report=$(step 1 0) || status=$?
-prints "1 obstacle: network private is encrypted" echo "$status $report"
+prints "1 obstacle: network private is an overlay network with IPv6" echo "$status $report"
 engine 0 network rm private
 eventually prints "no obstacles" step 1 0
 

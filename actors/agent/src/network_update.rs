@@ -7,6 +7,9 @@ pub fn apply_update(state: &mut NetworkUpdate, update: NetworkUpdate) {
     if update.complete {
         state.networks.clear();
     }
+    if update.complete || update.settings.is_some() {
+        state.settings = update.settings;
+    }
     (state.version, state.complete, state.host) = (update.version, true, update.host);
     for id in &update.removed_networks {
         state.networks.remove(id);

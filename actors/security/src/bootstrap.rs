@@ -81,6 +81,8 @@ pub struct InitialSettings {
     pub address_pools: Vec<String>,
     /// The prefix length of these subnets.
     pub subnet_size: u32,
+    /// The subnet of the ingress network, which is allocated before any node has reported its routes.
+    pub ingress_subnet: Option<String>,
     /// The UDP port of overlay networks.
     pub data_path_port: u32,
     /// The availability of the first manager.
@@ -182,12 +184,15 @@ fn cluster(founding: &BootstrapConfig) -> wire::Cluster {
 }
 
 fn ingress(founding: &BootstrapConfig) -> wire::Network {
+    let family = wire::ipam_config::AddressFamily::Ipv4.into();
+    let config = |subnet| wire::IpamConfig { family, subnet, ..Default::default() };
+    let configs = Vec::from_iter(founding.settings.ingress_subnet.clone().map(config));
     wire::Network {
         id: founding.ingress_id.to_string(),
         spec: Some(NetworkSpec {
             annotations: Some(named(INGRESS_NAME)),
             driver_config: Some(Driver::default()),
-            ipam: Some(IpamOptions { driver: Some(Driver::default()), ..Default::default() }),
+            ipam: Some(IpamOptions { driver: Some(Driver::default()), configs }),
             ingress: true,
             ..Default::default()
         }),

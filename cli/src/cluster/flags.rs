@@ -64,6 +64,12 @@ pub(crate) struct UpdateCluster {
     /// Default placement strategy: spread (fewest tasks) or binpack (most tasks)
     #[arg(long, value_parser = strategy)]
     strategy: Option<PlacementStrategy>,
+    /// Encrypt all overlay networks with WireGuard, ingress included [default: false]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    encrypt_networks: Option<bool>,
+    /// Publish the ingress ports of containers on IPv6 too [default: false]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    publish_ipv6: Option<bool>,
     /// Give new tasks that mount docker.sock the Docker API of their node instead [default: true]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     task_docker_api: Option<bool>,
@@ -88,6 +94,8 @@ pub(crate) struct ClusterChanges {
     service_history: Option<u32>,
     strategy: Option<PlacementStrategy>,
     task_docker_api: Option<bool>,
+    pub(super) encrypt_networks: Option<bool>,
+    publish_ipv6: Option<bool>,
     task_history: Option<i64>,
     pub(super) replace_silent: bool,
 }
@@ -123,6 +131,8 @@ impl UpdateCluster {
             service_history: self.service_history,
             strategy: self.strategy,
             task_docker_api: self.task_docker_api,
+            encrypt_networks: self.encrypt_networks,
+            publish_ipv6: self.publish_ipv6,
             task_history: self.taskhistory,
             replace_silent: self.replace_silent,
         };
@@ -205,6 +215,8 @@ impl ClusterChanges {
             let defaults = spec.task_defaults.get_or_insert_default();
             defaults.log_driver.get_or_insert_default().options.clone_from(options);
         }
+        spec.encrypt_networks = self.encrypt_networks.or(spec.encrypt_networks);
+        spec.publish_ipv6 = self.publish_ipv6.or(spec.publish_ipv6);
         spec.exec = self.exec.or(spec.exec);
         spec.task_docker_api = self.task_docker_api.or(spec.task_docker_api);
         if let Some(lock) = self.autolock {

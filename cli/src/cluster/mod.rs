@@ -13,6 +13,8 @@ mod tests;
 
 use clap::Subcommand;
 use protocol::{
+    defaults,
+    overlay::RELAY_WARNING,
     settings::CLUSTER,
     swarm::{EndDoubtRequest, GetDoubtRequest, GetDoubtResponse},
     wire::{ListClustersRequest, list_clusters_request::Filters},
@@ -151,6 +153,20 @@ async fn update(client: &mut Client, name: &str, changes: &ClusterChanges) -> Re
             let stored = updated.and_then(|cluster| cluster.spec).unwrap_or_default();
             let is_dropped =
                 |wanted, stored: Option<bool>| wanted == Some(false) && stored.is_none();
+            for (flag, wanted, stored) in [
+                ("--encrypt-networks", wanted.encrypt_networks, stored.encrypt_networks),
+                ("--publish-ipv6", wanted.publish_ipv6, stored.publish_ipv6),
+            ] {
+                check_stored(flag, wanted == Some(true) && stored.is_none())?;
+            }
+            if changes.encrypt_networks == Some(true) {
+                let port = Some(cluster.vxlanudp_port)
+                    .filter(|port| *port != 0)
+                    .unwrap_or(defaults::DATA_PATH_PORT)
+                    + 1;
+                warnings.push(format!("nodes now need UDP port {port}: test that with `swarmctl network check ingress`"));
+                warnings.push(RELAY_WARNING.to_owned());
+            }
             check_stored("--exec", is_dropped(wanted.exec, stored.exec))?;
             check_stored(
                 "--task-docker-api",

@@ -62,11 +62,15 @@ pub(super) fn page(cluster: &Cluster, partition: Option<GetDoubtResponse>) -> Pa
     if let Some(count) = settings.service_history {
         page.line(format!("  Service history entries: {count}"));
     }
-    if let Some(is_on) = spec.exec {
-        page.line(format!("  Exec in tasks: {}", if is_on { "on" } else { "off" }));
-    }
-    if let Some(is_on) = spec.task_docker_api {
-        page.line(format!("  Docker API in tasks: {}", if is_on { "on" } else { "off" }));
+    for (name, setting) in [
+        ("Exec in tasks", spec.exec),
+        ("Docker API in tasks", spec.task_docker_api),
+        ("Encryption of all networks", spec.encrypt_networks),
+        ("Ports of containers on IPv6", spec.publish_ipv6),
+    ] {
+        if let Some(is_on) = setting {
+            page.line(format!("  {name}: {}", if is_on { "on" } else { "off" }));
+        }
     }
     page.line("Dispatcher settings:");
     let period = spec.dispatcher.and_then(|settings| settings.heartbeat_period).unwrap_or_default();

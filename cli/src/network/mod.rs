@@ -8,7 +8,6 @@ mod page;
 mod tests;
 
 use clap::Subcommand;
-use protocol::overlay::ENCRYPTION_WARNING;
 use protocol::wire::{
     CreateNetworkRequest, ListNetworksRequest, RemoveNetworkRequest, list_networks_request::Filters,
 };
@@ -64,7 +63,6 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         }
         Command::Create(flags) => {
             let spec = flags.spec()?;
-            text::warn(&Vec::from_iter(spec.is_encrypted().then(|| ENCRYPTION_WARNING.to_owned())));
             let request = CreateNetworkRequest { spec: Some(spec) };
             let answer = client.await?.control.create_network(request).await?.into_inner();
             text::print_line(answer.network.unwrap_or_default().id)

@@ -48,8 +48,8 @@ pub(super) fn plugin(config: &Config) -> Option<wire::PluginDescription> {
     paths(config).map(|_| wire::PluginDescription { r#type, name })
 }
 
-/// The socket of one task, which may need none.
-pub(super) struct SocketMount {
+/// The socket of one task, which may need none, or that of all other containers with a role.
+pub struct SocketMount {
     task_id: String,
     role: SocketRole,
     /// Whether the spec has one of the usual paths.
@@ -69,26 +69,60 @@ impl SocketMount {
         Self { task_id: task.id.clone(), role, is_named, paths, api: config.api.clone() }
     }
 
-    /// Replaces the mounts of the engine's socket. Refuses a viewer that would reach that socket anyway.
-    pub(super) fn substitute(&self, body: &mut ContainerCreateBody) -> Result<(), ExecutorError> {
-        let is_viewer = self.role == SocketRole::Viewer;
-        let Some((folder, engine)) = &self.paths else {
-            let text = "this node cannot enforce the role viewer: its engine has no Unix socket";
-            return if is_viewer { Err(ExecutorError::Failed(text.to_owned())) } else { Ok(()) };
+    /// Returns the socket in `folder` for the containers that are no tasks.
+    pub fn shared(folder: &Path, engine: &Path, role: SocketRole, api: ApiChannels) -> Self {
+        let paths = Some((folder.join(role.name()), engine.to_owned()));
+        Self { task_id: format!("containers/{}", role.name()), role, is_named: false, paths, api }
+    }
+
+    /// Whether the key of a served socket is the ID of a task. The leader answers a worker only for those.
+    pub fn is_of_task(key: &str) -> bool {
+        !key.contains('/')
+    }
+
+    /// The path of the socket.
+    pub fn path(&self) -> Option<PathBuf> {
+        Some(self.paths.as_ref()?.0.join(SOCKET))
+    }
+
+    /// Returns what a container gets if this source is the engine's socket. Refuses a viewer that would reach
+    /// that socket anyway.
+    pub fn substitute_for(&self, source: &str) -> Result<Option<String>, ExecutorError> {
+        let Some((folder, engine)) = &self.paths else { return Ok(None) };
+        let named = wire::Mount { source: source.to_owned(), ..wire::Mount::default() };
+        let found = fs::canonicalize(source).ok().zip(engine.canonicalize().ok());
+        if is_engine_socket(&named) || found.as_ref().is_some_and(|(path, engine)| path == engine) {
+            return Ok(Some(folder.join(SOCKET).to_string_lossy().into_owned()));
+        }
+        if self.role == SocketRole::Viewer
+            && found.is_some_and(|(path, engine)| engine.starts_with(path))
+        {
+            return Err(ExecutorError::Failed(format!(
+                "a viewer cannot mount {source}, which contains the socket of the engine"
+            )));
+        }
+        Ok(None)
+    }
+
+    /// Serves the socket if this daemon or a keeper has it. Returns whether one does.
+    pub async fn adopt(&self) -> io::Result<bool> {
+        let Some((folder, _)) = self.paths.as_ref().filter(|(folder, _)| folder.exists()) else {
+            return Ok(false);
         };
+        Ok(self.reclaim(folder).await?.is_some())
+    }
+
+    /// Replaces the mounts of the engine's socket.
+    pub(super) fn substitute(&self, body: &mut ContainerCreateBody) -> Result<(), ExecutorError> {
+        if self.paths.is_none() && self.role == SocketRole::Viewer {
+            let text = "this node cannot enforce the role viewer: its engine has no Unix socket";
+            return Err(ExecutorError::Failed(text.to_owned()));
+        }
         let mounts = body.host_config.iter_mut().flat_map(|host| host.mounts.iter_mut().flatten());
         let binds = mounts.filter(|mount| mount.typ == Some(MountType::BIND));
         for source in binds.filter_map(|mount| mount.source.as_mut()) {
-            let named = wire::Mount { source: source.clone(), ..wire::Mount::default() };
-            let found = fs::canonicalize(&*source).ok().zip(engine.canonicalize().ok());
-            if is_engine_socket(&named)
-                || found.as_ref().is_some_and(|(path, engine)| path == engine)
-            {
-                *source = folder.join(SOCKET).to_string_lossy().into_owned();
-            } else if is_viewer && found.is_some_and(|(path, engine)| engine.starts_with(path)) {
-                return Err(ExecutorError::Failed(format!(
-                    "a viewer cannot mount {source}, which contains the socket of the engine"
-                )));
+            if let Some(own) = self.substitute_for(source)? {
+                *source = own;
             }
         }
         Ok(())
@@ -96,12 +130,18 @@ impl SocketMount {
 
     /// Creates the socket if a container that has yet to start mounts it.
     pub(super) async fn provide(&self, body: &ContainerCreateBody) -> Result<(), ExecutorError> {
-        let Some((folder, engine)) = &self.paths else { return Ok(()) };
-        let path = folder.join(SOCKET);
+        let Some(path) = self.path() else { return Ok(()) };
         let mut mounts = body.host_config.iter().flat_map(|host| host.mounts.iter().flatten());
         if self.served().is_some() || !mounts.any(|it| it.source.as_deref() == path.to_str()) {
             return Ok(());
         }
+        self.create().await
+    }
+
+    /// Creates the socket in place of an earlier one, and serves it.
+    pub async fn create(&self) -> Result<(), ExecutorError> {
+        let Some((folder, engine)) = &self.paths else { return Ok(()) };
+        let path = folder.join(SOCKET);
         let created = async {
             // The folder above it is private. A container under `userns-remap` has to pass this one.
             DirBuilder::new().recursive(true).mode(0o711).create(folder)?;

@@ -1,17 +1,31 @@
 //! A task that gives a container of a user an address in a network of the cluster. The Docker API of this
-//! node creates it before the container, and removes it when no container has the address any more.
+//! node creates it before the container starts, and removes it when the container has stopped or left the network.
 
 use std::{
-    cell::Cell, collections::BTreeMap, future::pending, net::Ipv4Addr, rc::Rc, time::Duration,
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    fs,
+    future::pending,
+    net::Ipv4Addr,
+    os::unix::fs::FileExt,
+    rc::Rc,
+    time::Duration,
 };
 
 use actors_agent::agent::traits::{Controller, ExecutorError};
-use bollard::{Docker, models::NetworkDisconnectRequest, query_parameters::ListContainersOptions};
+use bollard::{
+    Docker,
+    models::{EndpointSettings, NetworkConnectRequest, NetworkDisconnectRequest},
+    query_parameters::ListContainersOptions,
+};
 use futures_util::future::LocalBoxFuture;
 use network::{ContainerSetup, GATEWAY};
 use protocol::wire;
 use serde_json::Value;
-use tokio::{sync::Mutex, time::Instant};
+use tokio::{
+    sync::Mutex,
+    time::{Instant, sleep},
+};
 
 use super::{
     CALL_TIMEOUT, NodeEngine,
@@ -26,6 +40,16 @@ use super::{
 /// How long an attachment waits for the creation of its container.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// How long a container must stay stopped to lose its address. One that only restarts keeps it.
+const RELEASE_DELAY: Duration = Duration::from_secs(1);
+
+/// The driver option in which the engine keeps what the client has asked for, for the next start. A container
+/// without it is from before 0.3.0 or has a MAC address, and keeps its address while it is stopped.
+pub const REQUEST_OPTION: &str = "swarm.attachment";
+
+/// The container can write to its `hosts`.
+const HOSTS_BYTES_MAX: u64 = 1 << 20;
+
 /// How far an attachment is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AttachmentState {
@@ -34,7 +58,7 @@ pub enum AttachmentState {
     /// A container can be created in its network.
     Ready(AttachedNetwork),
     /// The API has done that for the container with this ID, or has given up.
-    Taken(Option<String>),
+    Taken(String),
     /// It has to be removed, for this reason.
     Unused(String),
 }
@@ -42,6 +66,8 @@ pub enum AttachmentState {
 /// How a container joins a network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AttachedNetwork {
+    /// The ID of the network in the cluster.
+    pub id: String,
     /// The name of the network on the engine.
     pub name: String,
     /// The address of the container in an overlay network.
@@ -59,7 +85,7 @@ pub(super) struct AttachedContainers(Mutex<BTreeMap<String, ContainerList>>);
 type ContainerList = (Instant, Rc<[Value]>);
 
 impl AttachedContainers {
-    /// Returns the containers in a network that are no tasks.
+    /// Returns the containers in a network.
     async fn get(&self, engine: &Engine, name: &str) -> Result<Rc<[Value]>, EngineError> {
         let since = Instant::now();
         let mut lists = self.0.lock().await;
@@ -72,8 +98,7 @@ impl AttachedContainers {
             filters: Some(filters.into()),
             ..Default::default()
         };
-        let mut list = read(engine, |docker| answers::list_containers(docker, options)).await?;
-        list.retain(|container| container["Labels"][TASK_LABEL].is_null());
+        let list = read(engine, |docker| answers::list_containers(docker, options)).await?;
         lists.retain(|_, (requested, _)| requested.elapsed() < CALL_TIMEOUT);
         lists.insert(name.to_owned(), (requested, list.into()));
         Ok(lists[name].1.clone())
@@ -88,19 +113,32 @@ struct Attachment {
     network: AttachedNetwork,
     /// Whether this daemon has prepared it, so that a container is about to be created.
     is_new: Cell<bool>,
+    /// Whether it has let go of its container, which may get the same address again.
+    is_released: Cell<bool>,
+    /// The process and the interface with which the container was last set up.
+    completed: RefCell<Option<(i32, Value)>>,
 }
 
 impl AttachmentController {
     pub(super) fn new(node: Rc<NodeEngine>, task: wire::Task) -> Self {
         let (mut names, setup) = (network_names(&task, false), ContainerSetup::of(&task));
+        node.networks.held.borrow_mut().insert(task.id.clone(), names.clone());
         let (needs_gateway, overlay) = (names.remove(GATEWAY), setup.overlays.first());
         let network = AttachedNetwork {
+            id: overlay.map(|overlay| overlay.network_id.clone()).unwrap_or_default(),
             name: names.pop_first().unwrap_or_default(),
             address: overlay.map(|overlay| overlay.address),
             name_server: overlay.map(|overlay| overlay.gateway),
             needs_gateway,
         };
-        Self(Rc::new(Attachment { node, task, network, is_new: Cell::new(false) }))
+        Self(Rc::new(Attachment {
+            node,
+            task,
+            network,
+            is_new: Cell::new(false),
+            is_released: Cell::new(false),
+            completed: RefCell::default(),
+        }))
     }
 }
 
@@ -111,7 +149,7 @@ impl Attachment {
     }
 
     fn overlays(&self) -> TaskOverlays<'_> {
-        TaskOverlays { network: self.node.network.as_ref(), task: &self.task }
+        TaskOverlays { node: &self.node, task: &self.task }
     }
 
     async fn create_networks(&self) -> Result<(), ExecutorError> {
@@ -119,6 +157,7 @@ impl Attachment {
         let wanted = container_networks(&self.task, &self.overlays().routers(None).await?);
         let wanted = wanted.map_err(|error| ExecutorError::Failed(error.to_string()))?;
         records.insert(&self.task.id)?;
+        self.overlays().set_name_sources(None).await;
         networks.ensure(engine, &config.node_id, &wanted.created).await.map(drop)
     }
 
@@ -131,22 +170,53 @@ impl Attachment {
         })
     }
 
-    /// Returns the container that has the address, and the ID of its interface while it runs.
-    async fn container(&self) -> Result<Option<(String, String)>, EngineError> {
+    fn endpoint<'c>(&self, container: &'c Value) -> &'c Value {
+        &container["NetworkSettings"]["Networks"][&self.network.name]
+    }
+
+    /// Whether a container has stopped, and would get another attachment at its next start.
+    fn has_stopped(&self, container: &Value) -> bool {
+        container["State"]["Running"] == false
+            && self.endpoint(container)["DriverOpts"][REQUEST_OPTION].is_string()
+    }
+
+    /// Inspects the container that has the address.
+    async fn container(&self) -> Result<Option<Value>, EngineError> {
         let AttachedNetwork { name, address, .. } = &self.network;
         let containers = self.node.attached.get(&self.node.engine, name).await?;
         let state = self.node.config.api.attachments.borrow().get(&self.task.id).cloned();
-        // Without an address, and after a restart, any container of the network counts.
-        let is_other =
-            |id: &str| matches!(&state, Some(AttachmentState::Taken(Some(own))) if own != id);
-        Ok(containers.iter().filter(|it| !is_other(text(&it["Id"]))).find_map(|container| {
-            let endpoint = &container["NetworkSettings"]["Networks"][name];
-            let found = text(&endpoint["IPAMConfig"]["IPv4Address"]);
-            let has_it = address.is_none_or(|address| address.to_string() == found);
-            has_it.then(|| {
-                (text(&container["Id"]).to_owned(), text(&endpoint["EndpointID"]).to_owned())
-            })
-        }))
+        let has_it = |container: &Value| {
+            let found = text(&self.endpoint(container)["IPAMConfig"]["IPv4Address"]);
+            address.is_none_or(|address| address.to_string() == found)
+                && match &state {
+                    Some(AttachmentState::Taken(own)) => container["Id"] == **own,
+                    // Without an address, and after a restart, any container of a user in the network counts.
+                    Some(_) | None => {
+                        address.is_some() || container["Labels"][TASK_LABEL].is_null()
+                    }
+                }
+        };
+        let Some(listed) = containers.iter().find(|container| has_it(container)) else {
+            return Ok(None);
+        };
+        let target = format!("/containers/{}/json", text(&listed["Id"]));
+        match read(&self.node.engine, |docker| answers::get(docker, &target)).await {
+            Err(error) if error.is_not_found() => Ok(None),
+            found => Ok(Some(found?).filter(has_it)),
+        }
+    }
+
+    /// Sets up a container that may have started.
+    async fn complete(&self, container: &Value) -> Result<(), ExecutorError> {
+        let observed = ObservedContainer::new(container);
+        self.overlays().set_name_sources(Some(&observed)).await;
+        let current = Some((observed.status.pid, self.endpoint(container)["EndpointID"].clone()));
+        if *self.completed.borrow() != current {
+            hide_gateway_address(container);
+            self.overlays().complete(&observed).await?;
+            self.completed.replace(current);
+        }
+        Ok(())
     }
 
     /// Sets up the container after each start, until it is gone. The task ends only by its removal: that
@@ -160,34 +230,70 @@ impl Attachment {
             !matches!(states.get(&self.task.id), Some(AttachmentState::Ready(_)))
         };
         tokio::time::timeout(CREATION_TIMEOUT, states.wait_for(is_taken)).await.ok();
-        let (mut followed, mut completed) = (None, String::new());
-        while let Some((id, interface)) = self.container().await.map_err(temporary)? {
-            if interface != completed
-                && let Some(container) =
-                    ObservedContainer::look(&self.node.engine, &id).await.map_err(temporary)?
-            {
-                self.overlays().complete(&container).await?;
-                completed = interface;
+        let (mut followed, mut had_stopped) = (None, false);
+        loop {
+            let found = self.container().await.map_err(temporary)?;
+            if let Some(container) = found.as_ref().filter(|_| self.network.address.is_some()) {
+                self.publish(AttachmentState::Taken(text(&container["Id"]).to_owned()));
             }
+            let is_gone = found.is_none() && followed.is_some();
+            let Some(container) = found.filter(|container| !self.has_stopped(container)) else {
+                if is_gone || std::mem::replace(&mut had_stopped, true) {
+                    break;
+                }
+                // One that was only made to create a container keeps the router for its start.
+                sleep(RELEASE_DELAY).await;
+                continue;
+            };
+            had_stopped = false;
+            self.complete(&container).await?;
+            let id = text(&container["Id"]).to_owned();
             followed.take_if(|(earlier, _)| *earlier != id);
             let subscribe = || (id.clone(), self.node.events.subscribe(&id));
             followed.get_or_insert_with(subscribe).1.changed().await;
         }
+        self.disconnect().await.map_err(temporary)?;
         self.publish(AttachmentState::Unused("no container has its address".to_owned()));
         pending().await
     }
 
     /// Takes the address from its container, because another one may get it.
     async fn disconnect(&self) -> Result<(), EngineError> {
-        if !self.node.records.contains(&self.task.id) || self.network.address.is_none() {
+        if !self.node.records.contains(&self.task.id)
+            || self.network.address.is_none()
+            || self.is_released.get()
+        {
             return Ok(());
         }
-        let Some((container, _)) = self.container().await? else { return Ok(()) };
-        let request = NetworkDisconnectRequest { container, force: Some(true) };
-        let name = &self.network.name;
-        let disconnect =
-            |docker: Docker| async move { docker.disconnect_network(name, request).await };
-        self.node.engine.call(CALL_TIMEOUT, disconnect).await
+        if let Some(found) = self.container().await? {
+            let (name, container) = (&self.network.name, text(&found["Id"]).to_owned());
+            let request = self.endpoint(&found)["DriverOpts"][REQUEST_OPTION]
+                .as_str()
+                .filter(|_| self.has_stopped(&found));
+            let kept = request.map(|request| {
+                let driver_opts = Some([(REQUEST_OPTION.to_owned(), request.to_owned())].into());
+                let endpoint_config = Some(EndpointSettings { driver_opts, ..Default::default() });
+                NetworkConnectRequest { container: container.clone(), endpoint_config }
+            });
+            let disconnect = |docker: Docker| {
+                Box::pin(async move {
+                    docker
+                        .disconnect_network(
+                            name,
+                            NetworkDisconnectRequest { container, force: Some(true) },
+                        )
+                        .await?;
+                    let Some(kept) = kept else { return Ok(()) };
+                    docker.connect_network(name, kept).await
+                })
+            };
+            self.node.engine.call(CALL_TIMEOUT, disconnect).await?;
+        }
+        if let Some((pid, _)) = self.completed.take() {
+            self.overlays().detach(pid).await;
+        }
+        self.is_released.set(true);
+        Ok(())
     }
 
     async fn shutdown(&self) -> Result<(), ExecutorError> {
@@ -197,8 +303,8 @@ impl Attachment {
     }
 
     async fn remove(&self) -> Result<(), ExecutorError> {
-        let NodeEngine { config, engine, networks, records, tasks, .. } = &*self.node;
-        tasks.borrow_mut().remove(&self.task.id);
+        let NodeEngine { config, engine, networks, records, .. } = &*self.node;
+        self.node.forget(&self.task.id);
         config.api.attachments.send_modify(|states| drop(states.remove(&self.task.id)));
         if records.contains(&self.task.id) {
             let remove = async || {
@@ -208,6 +314,26 @@ impl Attachment {
             self.node.persist(remove).await?;
         }
         records.remove(&self.task.id)
+    }
+}
+
+/// Takes the address on the gateway bridge from the host name of a container. Others cannot reach it.
+fn hide_gateway_address(container: &Value) {
+    let address = text(&container["NetworkSettings"]["Networks"][GATEWAY]["IPAddress"]);
+    let (path, line) = (text(&container["HostsPath"]), format!("{address}\t"));
+    let is_of_engine = path.ends_with(&format!("/{}/hosts", text(&container["Id"])));
+    if is_of_engine
+        && !address.is_empty()
+        && fs::metadata(path).is_ok_and(|file| file.len() < HOSTS_BYTES_MAX)
+        && let Ok(hosts) = fs::read_to_string(path)
+        && let Some(at) = hosts.find(&format!("\n{line}"))
+    {
+        // It becomes a comment, so that no reader sees an incomplete file.
+        fs::File::options()
+            .write(true)
+            .open(path)
+            .and_then(|file| file.write_at(b"#", at as u64 + 1))
+            .ok();
     }
 }
 

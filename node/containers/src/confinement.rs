@@ -78,7 +78,13 @@ impl Confinement {
         Ok(files)
     }
 
-    /// Adds the read-only mounts of files that belong to this container alone.
+    /// The user and the group on the machine that root has under `userns-remap`.
+    pub(super) fn remapped_root(&self) -> Option<(u32, u32)> {
+        let (users, groups) = self.remapping.as_ref()?;
+        users.on_host(0).zip(groups.on_host(0))
+    }
+
+    /// Adds the mounts of files that belong to this container alone.
     pub(super) fn mount_files(
         &self,
         body: &mut ContainerCreateBody,
@@ -90,14 +96,15 @@ impl Confinement {
             return Ok(());
         }
         // Only this notation has `Z`, with which the engine labels a file for the container.
-        for Mount { source, target, .. } in files {
+        for Mount { source, target, read_only, .. } in files {
             let paths = [source, target].map(Option::unwrap_or_default);
             if let Some(path) = paths.iter().find(|path| path.contains(':')) {
                 return Err(ExecutorError::Failed(format!(
                     "the engine cannot label {path} for SELinux: choose a path without a colon"
                 )));
             }
-            host.binds.get_or_insert_default().push(format!("{}:ro,Z", paths.join(":")));
+            let mode = if read_only == Some(true) { "ro" } else { "rw" };
+            host.binds.get_or_insert_default().push(format!("{}:{mode},Z", paths.join(":")));
         }
         Ok(())
     }

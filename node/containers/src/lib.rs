@@ -10,8 +10,10 @@ mod credentials;
 mod description;
 mod devices;
 mod engine;
+mod engine_settings;
 mod events;
 mod exec;
+mod gateway;
 mod images;
 mod kind;
 mod logs;
@@ -71,12 +73,14 @@ use self::{
 };
 
 pub use self::{
-    api_socket::TaskSocket,
-    attachment::{AttachedNetwork, AttachmentState},
+    api_socket::{SocketMount, TaskSocket},
+    attachment::{AttachedNetwork, AttachmentState, REQUEST_OPTION},
     engine::{EngineAddress, InvalidEngineAddress},
+    engine_settings::SETTINGS_FOLDER,
     kind::{ENGINE, ExecutorKind},
-    plan::{NETWORK_LABEL, OWNER, OWNER_LABEL, ROUTER_LABEL, tmpfs_flags},
+    plan::{NETWORK_LABEL, OWNER, OWNER_LABEL, ROUTER_LABEL, TASK_LABEL, tmpfs_flags},
 };
+pub use records::mark_shutdown;
 pub use volumes::EngineVolumes;
 
 /// How long the engine may take to describe the machine. The agent waits for five seconds.
@@ -107,6 +111,8 @@ pub struct Config {
     pub payload_folder: PathBuf,
     /// The folder for the sockets that tasks get in place of the engine's. Without one, they get the engine's.
     pub socket_folder: Option<PathBuf>,
+    /// The subnet of the gateway bridge, if the operator has set it.
+    pub gateway_subnet: Option<ipnet::Ipv4Net>,
     /// The connection to the Docker API of this node.
     pub api: ApiChannels,
 }
@@ -118,6 +124,20 @@ pub struct ApiChannels {
     pub sockets: watch::Sender<BTreeMap<String, TaskSocket>>,
     /// The network attachments of containers that are no tasks.
     pub attachments: watch::Sender<BTreeMap<String, AttachmentState>>,
+    /// The networks of the tasks. A worker knows no others.
+    pub networks: watch::Sender<BTreeMap<String, Vec<wire::Network>>>,
+    /// The network of the node, which hears the settings of the cluster.
+    pub node_network: watch::Sender<Option<NodeNetwork>>,
+}
+
+impl ApiChannels {
+    /// Returns a network of any task.
+    pub fn find_network(
+        &self,
+        is_wanted: impl Fn(&wire::Network) -> bool,
+    ) -> Option<wire::Network> {
+        self.networks.borrow().values().flatten().find(|network| is_wanted(network)).cloned()
+    }
 }
 
 /// The engine's answer, for which several operations can wait.
@@ -158,11 +178,12 @@ impl DockerExecutor {
     /// Creates an executor whose containers can join the routers of `network`.
     pub fn with_network(config: Config, network: Option<NodeNetwork>) -> Self {
         let engine = Rc::new(Engine::new(config.engine.clone()));
+        config.api.node_network.send_replace(network.clone());
         let node = NodeEngine {
             events: Rc::new(ContainerEvents::new(engine.clone())),
             images: Images::new(engine.clone()),
             engine,
-            networks: EngineNetworks::new(network.clone()),
+            networks: EngineNetworks::new(network.clone(), config.gateway_subnet),
             network,
             records: ContainerRecords(config.record_folder.clone()),
             config,
@@ -209,6 +230,13 @@ impl Executor for DockerExecutor {
             return Err(ExecutorError::Failed(format!("invalid task ID {:?}", task.id)));
         }
         self.node.tasks.borrow_mut().insert(task.id.clone());
+        let networks =
+            task.networks.iter().filter_map(|attachment| attachment.network.clone()).collect();
+        self.node
+            .config
+            .api
+            .networks
+            .send_modify(|all| drop(all.insert(task.id.clone(), networks)));
         if matches!(
             task.spec.as_ref().and_then(|it| it.runtime.as_ref()),
             Some(Runtime::Attachment(_))
@@ -350,6 +378,13 @@ async fn ask_description(engine: Rc<Engine>) -> Result<wire::NodeDescription, En
 }
 
 impl NodeEngine {
+    /// Forgets a task that is being removed.
+    fn forget(&self, task_id: &str) {
+        self.tasks.borrow_mut().remove(task_id);
+        self.networks.held.borrow_mut().remove(task_id);
+        self.config.api.networks.send_modify(|all| drop(all.remove(task_id)));
+    }
+
     /// Describes the machine as the engine sees it, or at least with the labels that it had.
     async fn describe(&self) -> wire::NodeDescription {
         let answer = timeout(DESCRIBE_TIMEOUT, self.new_description()).await;

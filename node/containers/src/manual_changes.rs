@@ -23,7 +23,7 @@ pub(super) struct ChangeableSettings {
     /// Its name, if it was created with another one.
     new_name: Option<String>,
     /// The names of its networks, if the engine lists them.
-    networks: Option<BTreeSet<String>>,
+    pub(super) networks: Option<BTreeSet<String>>,
     memory: Option<i64>,
     memory_reservation: Option<i64>,
     memory_swap: Option<i64>,

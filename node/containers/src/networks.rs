@@ -1,6 +1,11 @@
 //! Creates the networks of containers, and removes them when no container needs them.
 
-use std::{fs::File, sync::Arc};
+use std::{
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, BTreeSet},
+    fs::File,
+    sync::Arc,
+};
 
 use actors_agent::agent::traits::ExecutorError;
 use bollard::{
@@ -8,7 +13,8 @@ use bollard::{
     models::{ConfigReference, Ipam, IpamConfig, Network, NetworkCreateRequest},
     query_parameters::ListContainersOptions,
 };
-use network::NodeNetwork;
+use ipnet::Ipv4Net;
+use network::{GATEWAY, NodeNetwork};
 use serde_json::Value;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
@@ -16,7 +22,9 @@ use super::{
     CALL_TIMEOUT,
     answers::{self, accepted, items, pairs},
     engine::{Engine, EngineError},
+    gateway,
     network_step::{NetworkStep, id_in_cluster, is_created_by, network_step},
+    plan::ROUTER_LABEL,
     read,
 };
 
@@ -34,11 +42,21 @@ pub(super) struct EngineNetworks {
     lock: Arc<RwLock<()>>,
     /// Has the same kind of lock for all nodes of the machine.
     machine: Option<NodeNetwork>,
+    gateway_subnet: Option<Ipv4Net>,
+    has_warned: Cell<bool>,
+    /// The networks of each attachment, whose container may have yet to join them.
+    pub(super) held: RefCell<BTreeMap<String, BTreeSet<String>>>,
 }
 
 impl EngineNetworks {
-    pub(super) fn new(machine: Option<NodeNetwork>) -> Self {
-        Self { lock: Arc::default(), machine }
+    pub(super) fn new(machine: Option<NodeNetwork>, gateway_subnet: Option<Ipv4Net>) -> Self {
+        Self {
+            lock: Arc::default(),
+            machine,
+            gateway_subnet,
+            has_warned: Cell::default(),
+            held: RefCell::default(),
+        }
     }
 
     async fn lock_machine(&self, is_exclusive: bool) -> Option<File> {
@@ -58,18 +76,82 @@ impl EngineNetworks {
         }
         let shared = (self.lock.clone().read_owned().await, self.lock_machine(false).await);
         let present = list(engine).await?;
-        if wanted.iter().all(|one| network_step(one, &present, node_id) == NetworkStep::Join) {
+        let outdated = self.replaceable_gateway(engine, wanted, &present).await;
+        if outdated.is_none()
+            && wanted.iter().all(|one| network_step(one, &present, node_id) == NetworkStep::Join)
+        {
             return Ok(Some(shared));
         }
         drop(shared);
         let exclusive = self.lock.clone().write_owned().await;
         let machine = self.lock_machine(true).await;
         for network in wanted {
-            provide(engine, node_id, network).await?;
+            let mut network = network.clone();
+            if network.name == GATEWAY {
+                network.ipam = Box::pin(self.make_room_for_gateway(engine, outdated)).await?;
+            }
+            provide(engine, node_id, &network).await?;
         }
         // This replaces the exclusive lock.
         let machine = machine.filter(|file| file.try_lock_shared().is_ok());
         Ok(Some((exclusive.downgrade(), machine)))
+    }
+
+    /// Returns the gateway if it is wanted and outdated, and no container runs in it.
+    async fn replaceable_gateway<'n>(
+        &self,
+        engine: &Engine,
+        wanted: &[NetworkCreateRequest],
+        present: &'n [Network],
+    ) -> Option<&'n Network> {
+        wanted.iter().find(|network| network.name == GATEWAY)?;
+        let outdated = present.iter().find(|it| gateway::is_outdated(it, self.gateway_subnet))?;
+        let target = format!("/networks/{}", outdated.id.as_ref()?);
+        let found = read(engine, |docker| answers::get(docker, &target)).await.ok()?;
+        let is_idle = found["Containers"].as_object().is_none_or(|all| all.is_empty());
+        if !is_idle && !self.has_warned.replace(true) {
+            tracing::warn!("swarm_gateway keeps its earlier settings until the node is drained");
+        }
+        is_idle.then_some(outdated)
+    }
+
+    /// Removes an outdated gateway, and returns the addresses for a new one.
+    async fn make_room_for_gateway(
+        &self,
+        engine: &Engine,
+        outdated: Option<&Network>,
+    ) -> Result<Option<Ipam>, EngineError> {
+        remove_one(engine, outdated.and_then(|it| it.id.clone()).as_slice()).await?;
+        let mut subnet = self.gateway_subnet.or_else(|| gateway::subnets(outdated?).next());
+        if subnet.is_none() {
+            let info = read(engine, |docker| answers::get(docker, "/info")).await?;
+            subnet = gateway::select_subnet(&info, &list(engine).await?);
+        }
+        let config =
+            subnet.map(|it| IpamConfig { subnet: Some(it.to_string()), ..IpamConfig::default() });
+        Ok(config.map(|config| Ipam { config: Some(vec![config]), ..Ipam::default() }))
+    }
+
+    /// Returns the IDs of the networks that `remove_unused` removes.
+    async fn unused(
+        &self,
+        engine: &Engine,
+        node_id: &str,
+        attached_ids: &[&str],
+    ) -> Result<Vec<String>, EngineError> {
+        let is_ours = |network: &Network| {
+            is_created_by(network, node_id)
+                || id_in_cluster(network).is_some_and(|id| attached_ids.contains(&id))
+        };
+        let mut unused = Vec::new();
+        for network in list(engine).await?.into_iter().filter(is_ours) {
+            let name = network.name.as_deref().unwrap_or_default();
+            let is_held = self.held.borrow().values().any(|names| names.contains(name));
+            if !is_held && !has_users(engine, &network).await? {
+                unused.extend(network.id);
+            }
+        }
+        Ok(unused)
     }
 
     /// Removes the networks of a node that no container uses, not even one that has yet to start.
@@ -81,11 +163,11 @@ impl EngineNetworks {
         node_id: &str,
         attached_ids: &[&str],
     ) -> Result<(), EngineError> {
-        if unused(engine, node_id, attached_ids).await?.is_empty() {
+        if self.unused(engine, node_id, attached_ids).await?.is_empty() {
             return Ok(());
         }
         let _exclusive = (self.lock.write().await, self.lock_machine(true).await);
-        for id in unused(engine, node_id, attached_ids).await? {
+        for id in self.unused(engine, node_id, attached_ids).await? {
             // If the engine refuses, the next removal of a container tries again.
             remove(engine, &id).await?;
         }
@@ -151,31 +233,25 @@ async fn remove(engine: &Engine, id: &str) -> Result<bool, EngineError> {
     }
 }
 
-/// Returns the IDs of the networks that `remove_unused` removes.
-async fn unused(
-    engine: &Engine,
-    node_id: &str,
-    attached_ids: &[&str],
-) -> Result<Vec<String>, EngineError> {
-    let is_ours = |network: &Network| {
-        is_created_by(network, node_id)
-            || id_in_cluster(network).is_some_and(|id| attached_ids.contains(&id))
+/// A container without an address in an overlay network gets a new attachment when it starts, and does not count.
+async fn has_users(engine: &Engine, network: &Network) -> Result<bool, EngineError> {
+    // A container that has yet to start only knows the name.
+    let name = network.name.clone().unwrap_or_default();
+    let is_overlay =
+        network.labels.as_ref().is_some_and(|labels| labels.contains_key(ROUTER_LABEL));
+    let is_user = |it: &Value| {
+        !is_overlay
+            || it["NetworkSettings"]["Networks"][&name]["IPAMConfig"]["IPv4Address"].is_string()
     };
-    let mut unused = Vec::new();
-    for network in list(engine).await?.into_iter().filter(is_ours) {
-        // A container that has yet to start only knows the name.
-        let filters = [("network".to_owned(), network.name.into_iter().collect())];
-        let options = ListContainersOptions {
-            all: true,
-            limit: Some(1),
-            filters: Some(filters.into()),
-            ..ListContainersOptions::default()
-        };
-        if read(engine, |docker| answers::list_containers(docker, options)).await?.is_empty() {
-            unused.extend(network.id);
+    for limit in [Some(1), None] {
+        let filters = Some([("network".to_owned(), vec![name.clone()])].into());
+        let options = ListContainersOptions { all: true, limit, filters, ..Default::default() };
+        let found = read(engine, |docker| answers::list_containers(docker, options)).await?;
+        if found.is_empty() || found.iter().any(is_user) {
+            return Ok(!found.is_empty());
         }
     }
-    Ok(unused)
+    Ok(false)
 }
 
 async fn list(engine: &Engine) -> Result<Vec<Network>, EngineError> {

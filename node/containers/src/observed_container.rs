@@ -17,6 +17,7 @@ use protocol::{
     },
 };
 use serde_json::Value;
+use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use super::{
     CALL_TIMEOUT,
@@ -46,6 +47,8 @@ const CHECK_OUTPUT_CHARACTERS_MAX: usize = 500;
 #[derive(Clone, Debug)]
 pub(super) struct ObservedContainer {
     pub(super) phase: ContainerPhase,
+    /// When it started and ended, in seconds since 1970.
+    pub(super) lifetime: Option<(i64, i64)>,
     pub(super) has_health_check: bool,
     /// Whether it was created in the ingress network.
     pub(super) has_ingress: bool,
@@ -143,7 +146,7 @@ impl ObservedContainer {
         ignore_missing(engine.call(REMOVE_TIMEOUT, remove).await)
     }
 
-    fn new(container: &Value) -> Self {
+    pub(super) fn new(container: &Value) -> Self {
         let (state, config) = (&container["State"], &container["Config"]);
         let failures = config["Healthcheck"]["Retries"].as_i64();
         let failures = failures.filter(|failures| *failures > 0).unwrap_or(CHECK_FAILURES_MAX);
@@ -157,7 +160,11 @@ impl ObservedContainer {
         if let Some(address) = &ingress {
             ports.get_or_insert_default().relay.clone_from(address);
         }
+        let time = |key: &str| {
+            Some(OffsetDateTime::parse(text(&state[key]), &Rfc3339).ok()?.unix_timestamp())
+        };
         Self {
+            lifetime: time("StartedAt").zip(time("FinishedAt")),
             has_ingress: ingress.is_some(),
             phase: phase(state, failures),
             has_health_check: state["Health"].is_object(),

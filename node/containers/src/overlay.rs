@@ -1,30 +1,22 @@
 //! The steps of a container that concern the routers of its node.
 
-use std::{
-    fs,
-    future::pending,
-    os::unix::fs::PermissionsExt,
-    path::{Path, PathBuf},
-};
+use std::{future::pending, path::Path};
 
 use actors_agent::agent::traits::ExecutorError;
-use bollard::models::{Mount, MountType};
-use network::{ContainerSetup, NodeNetwork, NotRouted, resolv_conf};
-use protocol::wire::{self, container_spec::DnsConfig};
+use network::{ContainerSetup, GATEWAY, NameSources, NodeNetwork, NotRouted};
+use protocol::wire;
 use tokio::net::UnixStream;
 
 use super::{
-    EngineAddress,
+    Config, EngineAddress, NodeEngine,
+    engine_settings::EngineSettings,
     observed_container::ObservedContainer,
-    plan::{Routers, has_overlays, joins_host},
+    plan::{Routers, has_overlays, joins_host, network_name, network_names},
 };
-
-/// The path of the resolver's configuration, on the host and in containers.
-pub(super) const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// One task in the network of its node, which tests of the executor leave out.
 pub(super) struct TaskOverlays<'t> {
-    pub(super) network: Option<&'t NodeNetwork>,
+    pub(super) node: &'t NodeEngine,
     pub(super) task: &'t wire::Task,
 }
 
@@ -45,7 +37,7 @@ impl TaskOverlays<'_> {
     ) -> Option<(&NodeNetwork, i32, ContainerSetup)> {
         let (setup, pid) = (self.setup(Some(container)), container.status.pid);
         let is_routed = pid != 0 && setup.addresses().next().is_some();
-        self.network.filter(|_| is_routed).map(|network| (network, pid, setup))
+        self.node.network.as_ref().filter(|_| is_routed).map(|network| (network, pid, setup))
     }
 
     /// Waits for the routers. A new container that only has ports in ingress mode does without them on a
@@ -55,14 +47,11 @@ impl TaskOverlays<'_> {
         container: Option<&ObservedContainer>,
     ) -> Result<Routers, ExecutorError> {
         let setup = self.setup(container);
-        let Some(network) = self.network.filter(|_| setup.addresses().next().is_some()) else {
+        let Some(network) =
+            self.node.network.as_ref().filter(|_| setup.addresses().next().is_some())
+        else {
             return Ok(Routers::new());
         };
-        let mut attached = self.task.networks.iter().filter_map(|one| one.network.as_ref());
-        if attached.any(|network| network.is_overlay() && network.is_encrypted()) {
-            let text = "a network of the task is encrypted, which swarmd nodes do not support";
-            return Err(ExecutorError::Temporary(text.to_owned()));
-        }
         match network.routers(&self.task.id, &setup).await {
             Ok(routers) => Ok(routers),
             Err(NotRouted::Unavailable(error))
@@ -99,6 +88,37 @@ impl TaskOverlays<'_> {
         })
     }
 
+    /// Reverts that for the container with this process, which has left the networks of an attachment.
+    pub(super) async fn detach(&self, pid: i32) {
+        if let Some(network) = &self.node.network
+            && let Err(error) = network.detach(pid, self.setup(None)).await
+        {
+            tracing::warn!(task_id = self.task.id, %error, "removal of rules from a container failed");
+        }
+    }
+
+    /// Tells the resolver about a container, or about one that is about to start.
+    pub(super) async fn set_name_sources(&self, container: Option<&ObservedContainer>) {
+        let Some(network) = self.node.network.as_ref().filter(|_| has_overlays(self.task)) else {
+            return;
+        };
+        let Config { engine, api, .. } = &self.node.config;
+        let joined = container
+            .and_then(|it| it.settings.networks.clone())
+            .unwrap_or_else(|| network_names(self.task, false));
+        let is_overlay = |name: &str| {
+            api.find_network(|it| it.is_overlay() && network_name(it) == name).is_some()
+        };
+        let sources = NameSources {
+            servers: EngineSettings::read(engine).await.get("dns"),
+            has_engine_names: joined.iter().any(|name| name != GATEWAY && !is_overlay(name)),
+            pid: container.map_or(0, |container| container.status.pid),
+        };
+        if let Err(error) = network.set_name_sources(&self.setup(None), &sources) {
+            tracing::warn!(task_id = self.task.id, %error, "container does not get the names of its engine");
+        }
+    }
+
     /// Returns the error of a container that has lost an interface, once it has.
     pub(super) async fn disconnection(&self, container: &ObservedContainer) -> ExecutorError {
         let Some((network, pid, setup)) = self.running(container) else { return pending().await };
@@ -121,28 +141,6 @@ impl TaskOverlays<'_> {
             network.drain(&self.task.id, container.grace_period).await;
         }
     }
-}
-
-/// Writes the `resolv.conf` of a container, and returns its mount. The engine's own resolver would answer
-/// with the names of all containers on the gateway bridge.
-pub(super) fn write_resolv_conf(
-    path: PathBuf,
-    name_server: std::net::Ipv4Addr,
-    spec: &DnsConfig,
-) -> Result<Mount, ExecutorError> {
-    let text = resolv_conf(name_server, spec, &fs::read_to_string(RESOLV_CONF).unwrap_or_default());
-    let written = fs::write(&path, text)
-        .and_then(|()| fs::set_permissions(&path, PermissionsExt::from_mode(0o644)));
-    let source = written.and_then(|()| path.canonicalize()).map_err(|error| {
-        ExecutorError::Temporary(format!("cannot write {}: {error}", path.display()))
-    })?;
-    Ok(Mount {
-        typ: Some(MountType::BIND),
-        source: Some(source.to_string_lossy().into_owned()),
-        target: Some(RESOLV_CONF.to_owned()),
-        read_only: Some(true),
-        ..Mount::default()
-    })
 }
 
 /// Returns a reason if an engine does not share the network namespace of this daemon.

@@ -1,18 +1,42 @@
 //! Remembers which tasks may have something on the engine, also when the machine restarts. All
 //! others end without the engine.
 
-use std::{fs, io, path::PathBuf};
+use std::{fs, io, os::unix::fs::MetadataExt, path::PathBuf};
 
 use actors_agent::agent::traits::ExecutorError;
 
+const HOSTS_SUFFIX: &str = ".hosts";
+
+/// The extension of the file beside the folder that has the time of the last shutdown.
+const SHUTDOWN: &str = "shutdown";
+
+/// How long the processes and then the engine may take to stop.
+const SHUTDOWN_SECONDS_MAX: i64 = 20 * 60;
+
+/// Records that the machine shuts down, beside the folder of the records.
+pub fn mark_shutdown(folder: &std::path::Path) {
+    fs::write(folder.with_extension(SHUTDOWN), "\n").ok();
+}
+
 /// A folder with a file for each task that may have a container or a network. The file is empty, or the
-/// `resolv.conf` of the container.
+/// `resolv.conf` of the container, whose `hosts` is then beside it.
 #[derive(Debug)]
 pub(super) struct ContainerRecords(pub(super) PathBuf);
 
 impl ContainerRecords {
     pub(super) fn path(&self, task_id: &str) -> PathBuf {
         self.0.join(task_id)
+    }
+
+    pub(super) fn hosts_path(&self, task_id: &str) -> PathBuf {
+        self.0.join(format!("{task_id}{HOSTS_SUFFIX}"))
+    }
+
+    /// Whether a shutdown has stopped a container that ran between these seconds since 1970.
+    pub(super) fn is_interrupted(&self, started: i64, ended: i64) -> bool {
+        let is_meant =
+            |time| (started..=ended).contains(&time) && ended < time + SHUTDOWN_SECONDS_MAX;
+        fs::metadata(self.0.with_extension(SHUTDOWN)).is_ok_and(|mark| is_meant(mark.mtime()))
     }
 
     /// Whether the task may have a container.
@@ -32,6 +56,7 @@ impl ContainerRecords {
 
     /// Forgets a task when nothing of it is left on the engine.
     pub(super) fn remove(&self, task_id: &str) -> Result<(), ExecutorError> {
+        fs::remove_file(self.hosts_path(task_id)).ok();
         match fs::remove_file(self.path(task_id)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.failed(&error)),
             Ok(()) | Err(_) => Ok(()),
@@ -44,7 +69,9 @@ impl ContainerRecords {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries.map_err(|error| self.failed(&error))?,
         };
-        let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+        let names = entries.map(|entry| {
+            Ok(entry?.file_name().to_string_lossy().trim_end_matches(HOSTS_SUFFIX).to_owned())
+        });
         names.collect::<io::Result<_>>().map_err(|error| self.failed(&error))
     }
 

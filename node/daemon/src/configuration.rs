@@ -10,6 +10,7 @@ use std::{
 
 use actors_state::raft;
 use clap::{Parser, ValueEnum};
+use ipnet::Ipv4Net;
 use node_containers::EngineAddress;
 use node_csi::CsiPlugin;
 use node_executor::ExecutorKind;
@@ -68,10 +69,13 @@ pub struct Configuration {
     /// Port at which other nodes reach the processes with published ports; a free one if it is taken
     #[arg(long, default_value_t = 7947)]
     pub ingress_relay_port: u16,
-    /// IPv4 address of this machine for the overlay networks of containers
+    /// IPv4 address at which other nodes reach the overlay networks of this one; behind NAT, the public one
     /// [default: that of the remote API, or of the route to the managers]
     #[arg(long)]
     pub data_path_addr: Option<Ipv4Addr>,
+    /// Subnet of the bridge swarm_gateway, through which containers reach the outside [default: 172.16.240.0/20, if free]
+    #[arg(long, value_name = "CIDR", value_parser = gateway_subnet)]
+    pub gateway_subnet: Option<Ipv4Net>,
     /// Without a cluster, wait for `swarmctl cluster init` or `join`, or for `docker swarm init` or `join`
     #[arg(long, conflicts_with = "join_token")]
     pub idle: bool,
@@ -223,6 +227,14 @@ fn advertised(text: &str) -> Result<String, InvalidAddress> {
 /// Limits of the tick interval. A tick costs a wake-up and, on the leader, a message to each
 /// manager. At the upper limit, the default election timeout is already 100 seconds.
 const TICKS: Range<Duration> = Duration::from_millis(10)..Duration::from_secs(10);
+
+fn gateway_subnet(text: &str) -> Result<Ipv4Net, &'static str> {
+    let subnet = text
+        .parse()
+        .ok()
+        .filter(|it: &Ipv4Net| *it == it.trunc() && (8..=29).contains(&it.prefix_len()));
+    subnet.ok_or("expected an IPv4 subnet from /8 to /29, such as 172.16.240.0/20")
+}
 
 fn tick(text: &str) -> Result<Duration, String> {
     let nanos = nanoseconds(text).and_then(|nanos| u64::try_from(nanos).ok());

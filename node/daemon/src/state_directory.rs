@@ -23,6 +23,8 @@ pub const TASKS: &str = "worker/processes";
 pub const CONTAINERS: &str = "worker/containers";
 pub(crate) const NETWORK: &str = "worker/network";
 pub(crate) const SOCKETS: &str = "worker/sockets";
+/// Containers that are no tasks keep their sockets when the node leaves.
+pub(crate) const CONTAINER_SOCKETS: &str = "sockets";
 /// Exists from a start with `--force-new-cluster` until one without it.
 pub(crate) const FORCED: &str = "force-new-cluster.done";
 /// The audit log.

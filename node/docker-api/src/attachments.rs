@@ -3,13 +3,18 @@
 //! An attachment is a task of this node. Its controller prepares the network on the engine, and reports when
 //! no container has its address any more.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, net::Ipv4Addr, time::Duration};
 
-use node_containers::{AttachedNetwork, AttachmentState};
+use node_containers::{AttachedNetwork, AttachmentState, REQUEST_OPTION};
 use protocol::wire::{
     AttachNetworkRequest, AttachNetworkResponse, DetachNetworkRequest, NetworkAttachmentConfig,
 };
-use tokio::time::{sleep, timeout};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
 use tonic::Code;
 
 use crate::{
@@ -23,12 +28,59 @@ const SERVICE: &str = "/docker.swarmkit.v1.ResourceAllocator";
 /// How long a container waits for its network, as in Docker.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// How long a request waits for the address of a container that has just stopped.
+pub(crate) const RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
+
 /// The delay before a failed removal is repeated.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// What a client has asked for in an overlay network. The engine keeps it with the container.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct EndpointRequest {
+    pub(crate) network_id: String,
+    /// Those that do not describe an earlier start.
+    pub(crate) settings: Value,
+    /// Those of a container that was created with the router as its name server.
+    pub(crate) name_servers: Option<Vec<String>>,
+}
+
+impl EndpointRequest {
+    pub(crate) fn new(
+        network_id: &str,
+        endpoint: &Value,
+        name_servers: Option<Vec<String>>,
+    ) -> Self {
+        let keys = ["Aliases", "DriverOpts", "GwPriority", "IPAMConfig", "Links", "MacAddress"]
+            .into_iter();
+        let settings = keys.filter_map(|key| Some((key, endpoint.get(key)?.clone()))).collect();
+        Self { network_id: network_id.to_owned(), settings, name_servers }
+    }
+
+    /// Reads it from an endpoint of the engine.
+    pub(crate) fn of(endpoint: &Value) -> Option<Self> {
+        serde_json::from_str(endpoint["DriverOpts"][REQUEST_OPTION].as_str()?).ok()
+    }
+
+    /// Returns the endpoint for the engine. It gets no aliases: our resolver has the names.
+    pub(crate) fn endpoint(&self, address: Option<Ipv4Addr>) -> Value {
+        let [mut endpoint, mut options] = [&self.settings, &self.settings["DriverOpts"]]
+            .map(|it| it.as_object().cloned().unwrap_or_default());
+        options.insert(REQUEST_OPTION.into(), json!(self).to_string().into());
+        endpoint.remove("Aliases");
+        endpoint.insert("DriverOpts".into(), options.into());
+        endpoint.insert("IPAMConfig".into(), address.map(|it| json!({ "IPv4Address": it })).into());
+        endpoint.into()
+    }
+}
 
 /// An attachment whose network is ready on the engine.
 pub(crate) struct Attachment {
     id: String,
+    states: watch::Sender<BTreeMap<String, AttachmentState>>,
+    /// The ID of the container that has taken it. Without one, its controller soon gives it up.
+    pub(crate) container: Option<String>,
+    /// Whether that has it from its creation to its removal.
+    pub(crate) is_lasting: bool,
     pub(crate) network: AttachedNetwork,
 }
 
@@ -53,10 +105,18 @@ pub(crate) async fn attach(
     timeout(ATTACH_TIMEOUT, states.wait_for(|states| is_decided(states.get(&id)))).await.ok();
     let state = states.borrow().get(&id).cloned();
     let reason = match state {
-        Some(AttachmentState::Ready(network)) => return Ok(Attachment { id, network }),
+        Some(AttachmentState::Ready(network)) => {
+            return Ok(Attachment {
+                id,
+                states: config.executor.attachments.clone(),
+                container: None,
+                is_lasting: false,
+                network,
+            });
+        }
         Some(AttachmentState::Waiting(reason) | AttachmentState::Unused(reason)) => reason,
         Some(AttachmentState::Taken(_)) | None => {
-            "the leader has not assigned it: the network may have no free address, or belong to \
+            "the leader has not assigned it: the network may lack the address, or belong to \
                  the Docker engines of the cluster"
                 .to_owned()
         }
@@ -65,22 +125,36 @@ pub(crate) async fn attach(
     Err(failed(Error::unavailable(reason)))
 }
 
-impl Attachment {
-    /// Tells the controller to look for the container from now on, or gives the attachment up.
-    pub(crate) async fn finish(
-        self,
-        config: &Config,
-        member: &ClusterMember,
-        container: Option<&str>,
-    ) {
-        let taken = AttachmentState::Taken(container.map(str::to_owned));
-        config.executor.attachments.send_modify(|states| {
+impl Drop for Attachment {
+    /// Tells the controller to look for the container from now on.
+    fn drop(&mut self) {
+        // No container has an empty ID.
+        let taken = AttachmentState::Taken(self.container.take().unwrap_or_default());
+        self.states.send_modify(|states| {
             states.entry(self.id.clone()).and_modify(|state| *state = taken);
         });
-        if container.is_none() {
-            detach(member, self.id).await;
-        }
     }
+}
+
+/// Waits until a container that has stopped has lost its attachments.
+pub(crate) async fn await_release(config: &Config, container: &str) {
+    let (mut states, taken) =
+        (config.executor.attachments.subscribe(), AttachmentState::Taken(container.to_owned()));
+    let is_overlay = |id: &String| {
+        config
+            .executor
+            .networks
+            .borrow()
+            .get(id)
+            .is_some_and(|it| it.iter().any(|it| it.is_overlay()))
+    };
+    timeout(
+        RELEASE_TIMEOUT,
+        states
+            .wait_for(|states| !states.iter().any(|(id, state)| *state == taken && is_overlay(id))),
+    )
+    .await
+    .ok();
 }
 
 async fn detach(member: &ClusterMember, attachment_id: String) {

@@ -8,6 +8,7 @@ use axum::{
 };
 use http::{HeaderMap, StatusCode, Uri, request::Parts};
 use http_body_util::LengthLimitError;
+use node_containers::SocketMount;
 use node_os::audit::AuditClient;
 use prost_types::Timestamp;
 use protocol::{docker_api::SocketRole, wire::Version};
@@ -61,6 +62,8 @@ pub(crate) struct Api {
     pub(crate) config: Config,
     pub(crate) engine: EngineProxy,
     pub(crate) events: EventFeed,
+    /// Locked while a socket for containers that are no tasks is opened.
+    pub(crate) socket_creation: tokio::sync::Mutex<()>,
 }
 
 /// One socket with its limits: that of the operator, or that of a task.
@@ -164,6 +167,13 @@ impl Call {
         self.uri.path_and_query().map_or("/", |target| target.as_str())
     }
 
+    /// The same with another value of a parameter.
+    pub(crate) fn target_with(&self, name: &str, value: String) -> String {
+        let mut query = self.query.clone();
+        query.insert(name.to_owned(), value);
+        format!("{}?{}", self.uri.path(), serde_urlencoded::to_string(query).unwrap_or_default())
+    }
+
     /// A parameter of the query, which is empty if it is missing.
     pub(crate) fn text(&self, name: &str) -> &str {
         self.query.get(name).map_or("", String::as_str)
@@ -231,7 +241,8 @@ impl Call {
     /// Returns the control API if this socket has one.
     pub(crate) fn control_of(&self, member: Arc<ClusterMember>) -> Option<ControlApi> {
         let ApiSocket { is_viewer, lists, .. } = &*self.socket;
-        let has_one = member.is_manager || *is_viewer;
+        let has_one = member.is_manager
+            || *is_viewer && self.socket.task.as_deref().is_none_or(SocketMount::is_of_task);
         has_one.then(|| ControlApi {
             calls: self.as_client(&member.calls),
             member,

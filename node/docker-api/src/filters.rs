@@ -43,6 +43,16 @@ impl Filters {
         self.0.get(key).cloned().unwrap_or_default()
     }
 
+    /// Returns the parameter with further values for a key.
+    pub(crate) fn extended(
+        mut self,
+        key: &str,
+        values: impl IntoIterator<Item = String>,
+    ) -> String {
+        self.0.entry(key.to_owned()).or_default().extend(values);
+        Value::from_iter(self.0).to_string()
+    }
+
     /// Whether a key has no values, or one that `fits`.
     pub(crate) fn accepts(&self, key: &str, fits: impl Fn(&str) -> bool) -> bool {
         let values = self.0.get(key).map_or(&[][..], Vec::as_slice);

@@ -6,6 +6,7 @@
 mod attachments;
 mod call;
 mod cluster;
+mod container_sockets;
 mod distribution;
 mod engine;
 mod error;

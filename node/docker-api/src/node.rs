@@ -1,6 +1,6 @@
 //! What the daemon gives to its Docker API.
 
-use std::{convert::Infallible, sync::Arc};
+use std::{convert::Infallible, path::PathBuf, sync::Arc};
 
 use node_containers::{ApiChannels, EngineAddress};
 use node_os::audit::AuditLog;
@@ -23,6 +23,8 @@ pub struct Config {
     pub local_node: GrpcCalls,
     /// The sockets of tasks, and the network attachments of other containers.
     pub executor: ApiChannels,
+    /// The folder for the sockets of containers that are no tasks.
+    pub socket_folder: PathBuf,
     /// Gets a line for each request that is no read.
     pub audit: AuditLog,
 }

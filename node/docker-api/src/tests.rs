@@ -74,11 +74,13 @@ impl Rig {
                 Ok(Status::unimplemented("no").into_http())
             })),
             executor: Default::default(),
+            socket_folder: folder.path().join("sockets"),
         };
         let api = Arc::new(Api {
             config,
             engine: EngineProxy::new(address),
             events: EventFeed::default(),
+            socket_creation: Default::default(),
         });
         let listener = std::os::unix::net::UnixListener::bind(folder.path().join("api")).unwrap();
         servers.spawn(accept(
@@ -255,4 +257,14 @@ async fn client_that_stops_reading_is_closed() {
     let mut rest = Vec::new();
     tokio::time::timeout(STALL_TIMEOUT, stream.read_to_end(&mut rest)).await.unwrap().unwrap();
     assert!(rest.len() < 5_000_000, "{}", rest.len());
+}
+
+#[tokio::test]
+async fn request_with_plain_quotes_is_answered_after_a_half_close() {
+    let (rig, mut answer) = (Rig::start(true, false), String::new());
+    let (_, mut stream) = rig.begin("HEAD /_ping", "", "").await;
+    stream.write_all(b"GET /images/json?filters={\"a\":[]} HTTP/1.0\r\n\r\n").await.unwrap();
+    stream.shutdown().await.unwrap();
+    stream.read_to_string(&mut answer).await.unwrap();
+    assert!(answer.contains("GET /v1.41/images/json?filters={%22a%22:[]}"), "{answer}");
 }

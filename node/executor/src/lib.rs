@@ -73,7 +73,7 @@ impl NodeExecutor {
                 ExecutorKind::Process => None,
                 ExecutorKind::Auto | ExecutorKind::Docker => obstacle.get().await,
             };
-            labels.extend(network.describe(obstacle).await.labels());
+            labels.extend(network.labels(obstacle).await);
             Ok(machine)
         })
     }

@@ -160,17 +160,29 @@ impl Ingress {
     }
 
     /// Admits no more connections to a task, and waits for the end of the open ones, at most for
-    /// `limit` from the first call.
+    /// `limit` from the first call. The last task of a port does not wait: that would lengthen an outage.
     pub async fn drain(&self, task: &TaskId, limit: Duration) {
         let mut draining = None;
         self.state.tasks.send_modify(|tasks| {
             draining = tasks.get_mut(task).map(|task| {
                 let end = Instant::now() + limit.min(DRAIN_TIMEOUT_MAX);
-                (*task.drain_end.get_or_insert(end), task.connections.clone())
+                (*task.drain_end.get_or_insert(end), task.connections.clone(), task.ports.clone())
             });
         });
-        let Some((end, connections)) = draining else { return };
-        if timeout_at(end, connections.closed()).await.is_err() {
+        let Some((end, connections, ports)) = draining else { return };
+        let mut routes = self.state.routes.subscribe();
+        let is_last = |routes: &RouteTable| {
+            let mut own = ports.iter().filter_map(|port| routes.get(&port.published));
+            own.any(|route| route.tasks.is_empty())
+        };
+        let drained = async {
+            tokio::select! {
+                biased;
+                () = connections.closed() => {}
+                _ = routes.wait_for(is_last) => {}
+            }
+        };
+        if timeout_at(end, drained).await.is_err() {
             let connections = connections.receiver_count();
             tracing::info!(task_id = %task, connections, "task stops with open connections");
         }

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs::File,
+    fs::{self, File},
     io,
     net::Ipv4Addr,
     panic::resume_unwind,
@@ -14,10 +14,12 @@ use protocol::swarm::{NetworkProblem, NetworkUpdate};
 
 use crate::{
     kernel::{
-        host, namespace, nft,
+        host, ignore_absent, namespace, nft,
         router::{self, RouterRecord},
+        wireguard,
     },
     logic::{
+        encryption::{WIREGUARD_ID, WireguardPlan},
         host::HostPlan,
         router::{PublishedPort, RouterPlan, peer_numbers},
     },
@@ -49,7 +51,7 @@ pub(crate) enum ApplyDepth {
     Change,
     /// Everything is compared.
     Repair,
-    /// A resolver of another program is replaced too.
+    /// The rules and the resolver, which may be of another release, are replaced too.
     Start,
 }
 
@@ -77,6 +79,14 @@ fn router_plans(state: &MachineState) -> RouterPlans {
 fn host_plan(state: &MachineState, routers: &RouterPlans) -> HostPlan {
     let address = (state.publish_address != 0).then(|| state.publish_address.into());
     let mut plan = HostPlan::new(state.guarded.iter().filter_map(|id| routers.get(id)), address);
+    plan.peers.extend(
+        state
+            .networks
+            .settings
+            .iter()
+            .flat_map(|it| &it.other_sources)
+            .map(|it| Ipv4Addr::from(*it)),
+    );
     for port in state.taken_ports.iter().filter_map(PublishedPort::of) {
         plan.ports.remove(&port);
     }
@@ -96,6 +106,7 @@ impl MachineNode {
         depth: ApplyDepth,
     ) -> io::Result<AppliedNetworks> {
         let Self { machine, cluster_id, node_id, .. } = self;
+        wanted.as_ref().map_or(Ok(()), |wanted| self.check_encryption(wanted))?;
         let needs_routers = wanted.as_ref().is_some_and(|wanted| !wanted.networks.is_empty());
         if !needs_routers && !machine.has_node(node_id) {
             return Ok(AppliedNetworks {
@@ -104,7 +115,11 @@ impl MachineNode {
             });
         }
         let _lock = machine.lock()?;
-        let before = machine.load().unwrap_or_default();
+        let mut before = machine.load().unwrap_or_default();
+        if depth == ApplyDepth::Start {
+            before.host_generation = 0;
+            before.routers.values_mut().for_each(|router| router.generation = 0);
+        }
         if let Some(reason) = machine.foreign_use(&before, cluster_id) {
             return Err(io::Error::other(reason));
         }
@@ -141,6 +156,21 @@ impl MachineNode {
         Ok(AppliedNetworks { networks, routers, problems, host_generation })
     }
 
+    /// Remembers that all networks are encrypted. A leader that has lost the setting, by a downgrade or with an
+    /// earlier backup, cannot end that.
+    fn check_encryption(&self, wanted: &NetworkUpdate) -> io::Result<()> {
+        let path = self.marker.with_added_extension("encrypted");
+        match wanted.settings.as_ref().and_then(|settings| settings.encrypt_networks) {
+            Some(true) if !path.exists() => fs::write(path, ""),
+            Some(false) => ignore_absent(fs::remove_file(path)),
+            None if path.exists() => Err(io::Error::other(
+                "the leader has lost the setting that encrypts all networks: upgrade it, and run `swarmctl \
+                 cluster update default --encrypt-networks`, or the same with `=false`",
+            )),
+            Some(true) | None => Ok(()),
+        }
+    }
+
     /// Whether the rules of the host have this generation, and the resolver listens in every router.
     pub(crate) fn is_intact(&self, host_generation: u32) -> bool {
         nft::generation().is_ok_and(|generation| generation == host_generation)
@@ -164,16 +194,39 @@ impl MachineNode {
         let mut gone = BTreeSet::from_iter(gone.map(|(_, plan)| plan.settings.vxlan_id));
         if is_repair {
             let is_wanted = |id: &u32| new.values().any(|plan| plan.settings.vxlan_id == *id);
-            gone.extend(self.machine.namespaces().into_iter().filter(|id| !is_wanted(id)));
+            gone.extend(
+                self.machine
+                    .namespaces()
+                    .into_iter()
+                    .filter(|id| !is_wanted(id) && *id != WIREGUARD_ID),
+            );
+            self.machine.retain_name_sources(|client| {
+                new.values().any(|plan| plan.local.contains(&client))
+            });
         }
         gone.into_iter().try_for_each(|vxlan_id| self.remove_router(vxlan_id))?;
 
+        let [old_link, new_link] = [(&old, before), (&new, &*state)]
+            .map(|(plans, it)| WireguardPlan::new(plans.values(), it.networks.settings.as_ref()));
+        let has_failed = before.routers.len() < old.len();
+        let wireguard = self
+            .provide_wireguard(new_link.as_ref(), is_repair || has_failed || old_link != new_link);
+        let link_error =
+            |plan: &RouterPlan| wireguard.as_ref().err().filter(|_| plan.settings.is_encrypted);
+        let link = wireguard.as_ref().ok().and_then(Option::as_ref);
+
         let known = |id: &String| old.get(id).zip(before.routers.get(id).copied());
-        let is_due =
-            |(id, plan): &(&String, _)| is_repair || known(id).is_none_or(|(it, _)| it != *plan);
+        let is_compared = |plan: &RouterPlan| is_repair || link_error(plan).is_some();
+        let is_due = |(id, plan): &(&String, &RouterPlan)| {
+            is_compared(plan) || known(id).is_none_or(|(it, _)| it != *plan)
+        };
         let results = in_parallel(new.iter().filter(is_due).collect(), |(id, plan)| {
             let namespace = self.provide_namespace(plan.settings.vxlan_id);
-            (*id, namespace.and_then(|it| router::apply(&it, known(id), plan, is_repair)))
+            (
+                *id,
+                namespace
+                    .and_then(|it| router::apply(&it, link, known(id), plan, is_compared(plan))),
+            )
         });
         let mut problems = Vec::new();
         state.routers.retain(|id, _| new.contains_key(id));
@@ -181,7 +234,7 @@ impl MachineNode {
             state.routers.remove(id);
             match result {
                 Ok(record) => drop(state.routers.insert(id.clone(), record)),
-                Err(error) => problems.push(problem(id, &error)),
+                Err(error) => problems.push(problem(id, link_error(&new[id]).unwrap_or(&error))),
             }
         }
 
@@ -201,6 +254,22 @@ impl MachineNode {
         Ok(problems)
     }
 
+    /// Returns the namespace for encrypted tunnels, if any router needs it.
+    fn provide_wireguard(
+        &self,
+        plan: Option<&WireguardPlan>,
+        is_due: bool,
+    ) -> io::Result<Option<File>> {
+        let Some(plan) = plan else {
+            return if is_due { self.remove_router(WIREGUARD_ID).map(|()| None) } else { Ok(None) };
+        };
+        let namespace = self.provide_namespace(WIREGUARD_ID)?;
+        if is_due {
+            wireguard::apply(&namespace, plan, self.machine.private_key()?)?;
+        }
+        Ok(Some(namespace))
+    }
+
     /// Makes sure that a resolver listens in every router.
     fn serve_names(&self, state: &MachineState, depth: ApplyDepth) -> Vec<NetworkProblem> {
         let status = control::provide(&self.machine, &self.program, depth == ApplyDepth::Start);
@@ -211,7 +280,7 @@ impl MachineNode {
                 Err(error) => (!settings.ingress).then(|| problem(id, error)),
             }
         });
-        problems.collect()
+        problems.chain(status.iter().flat_map(|status| status.port_problems.clone())).collect()
     }
 
     /// Opens the namespace of a router. If its path is gone, as it is for a daemon in a new mount namespace,
@@ -250,7 +319,7 @@ impl MachineNode {
     fn remove_all(&self) -> io::Result<()> {
         let plans = router_plans(&self.machine.load().unwrap_or_default());
         let mut ids = BTreeSet::from_iter(plans.values().map(|plan| plan.settings.vxlan_id));
-        ids.extend(self.machine.namespaces());
+        ids.extend(self.machine.namespaces().into_iter().chain([WIREGUARD_ID]));
         host::remove()?;
         in_parallel(Vec::from_iter(ids), |id| self.remove_router(*id))
             .into_iter()
@@ -279,4 +348,31 @@ fn in_parallel<T: Sync, R: Send>(items: Vec<T>, work: impl Fn(&T) -> R + Sync) -
             threads.into_iter().map(|it| it.join().unwrap_or_else(|panic| resume_unwind(panic)));
         results.flatten().collect()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::swarm::MachineSettings;
+
+    use super::*;
+
+    #[test]
+    fn only_an_explicit_setting_ends_encryption() {
+        let folder = tempfile::tempdir().unwrap();
+        let (cluster_id, node_id, publish_address, program) = Default::default();
+        let node = MachineNode {
+            machine: Machine::current(),
+            marker: folder.path().join("n"),
+            cluster_id,
+            node_id,
+            publish_address,
+            program,
+        };
+        let is_applied = [None, Some(true), None, Some(false), None].map(|encrypt_networks| {
+            let settings = Some(MachineSettings { encrypt_networks, ..Default::default() });
+            node.apply(Some(NetworkUpdate { settings, ..Default::default() }), ApplyDepth::Change)
+                .is_ok()
+        });
+        assert_eq!(is_applied, [true, true, false, true, true]);
+    }
 }

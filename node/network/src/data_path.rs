@@ -3,11 +3,12 @@
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 
 use nix::{ifaddrs::getifaddrs, net::if_::InterfaceFlags};
+use protocol::overlay::is_data_path_address;
 
 use crate::kernel::links::mtu;
 
 /// An address that only the default route leads to. No packet is sent to it.
-const ELSEWHERE: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 1);
+pub(crate) const ELSEWHERE: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 1);
 
 /// The beginnings of the names of links that lead only to containers.
 const CONTAINER_LINKS: [&str; 3] = ["docker", "br-", "swarm"];
@@ -19,6 +20,8 @@ const USUAL_MTU: u32 = 1500;
 pub struct AddressSources {
     /// The address that the operator has set.
     pub fixed: Option<Ipv4Addr>,
+    /// The advertised address. Behind NAT, the machine does not have it.
+    pub advertised: Option<Ipv4Addr>,
     /// The advertised and the listen address of the node. They count if the machine has them.
     pub own: Vec<IpAddr>,
     /// The addresses of managers. The source address of the route to one of them counts.
@@ -49,12 +52,21 @@ pub(crate) fn select(sources: &AddressSources) -> (Ipv4Addr, u32) {
         });
     let leads_out =
         |(_, name): &&(_, String)| !CONTAINER_LINKS.iter().any(|it| name.starts_with(it));
-    let found = || candidates.next().or_else(|| links.iter().find(leads_out)).map(|link| link.0);
-    let address = sources.fixed.or_else(found).unwrap_or(Ipv4Addr::LOCALHOST);
-    (address, link(address).and_then(|(_, name)| mtu(name)).unwrap_or(USUAL_MTU))
+    let found = candidates.next().or_else(|| links.iter().find(leads_out));
+    let advertised = sources.advertised.filter(|it| is_data_path_address(*it) && !it.is_loopback());
+    let address =
+        sources.fixed.or(advertised).or(found.map(|link| link.0)).unwrap_or(Ipv4Addr::LOCALHOST);
+    let own = link(address).and_then(|(_, name)| mtu(name));
+    // The internet has no jumbo frames.
+    (
+        address,
+        own.unwrap_or_else(|| {
+            found.and_then(|(_, name)| mtu(name)).unwrap_or(USUAL_MTU).min(USUAL_MTU)
+        }),
+    )
 }
 
-fn source_for(destination: IpAddr) -> Option<IpAddr> {
+pub(crate) fn source_for(destination: IpAddr) -> Option<IpAddr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
     socket.connect((destination, 9)).ok()?;
     Some(socket.local_addr().ok()?.ip())

@@ -1,11 +1,18 @@
 //! What the executor of containers asks of the network of its node.
 
-use std::{collections::BTreeMap, fs, io, net::Ipv4Addr, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    net::Ipv4Addr,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use actors_agent::agent::traits::{NetworkChannels, WantedNetworks};
 use actors_runtime::supervision::{Address, Tree};
+use ipnet::Ipv4Net;
 use protocol::{
-    overlay::DataPath,
+    overlay::{DataPath, PRIVATE_ADDRESS_LABEL, SUBNETS_LABEL, key_label},
     swarm::{OverlayEndpoint, overlay_endpoint::State},
 };
 use tokio::{
@@ -15,14 +22,17 @@ use tokio::{
 
 use crate::{
     apply::AppliedNetworks,
-    data_path,
+    data_path::{self, AddressSources},
     kernel::{
         conntrack, container,
+        host::is_local,
         namespace::within,
         router::{boot_id, link_alias, link_name},
     },
-    logic::container::ContainerSetup,
+    logic::{container::ContainerSetup, router::has_outage},
+    machine::NameSources,
     programmer::{Config, LeaveMachine, NetworkProgrammer, SharedNetwork, blocking},
+    surroundings::described_subnets,
 };
 
 /// How long a task waits for its routers before it reports why.
@@ -68,6 +78,8 @@ pub struct NodeNetwork {
     programmer: Address<NetworkProgrammer>,
     /// The last description.
     data_path: watch::Sender<Option<DataPath>>,
+    /// The subnets in the first one.
+    first_subnets: Arc<OnceLock<BTreeSet<Ipv4Net>>>,
     /// One task at a time reads all connections of its routers.
     polls: Arc<Semaphore>,
 }
@@ -92,7 +104,7 @@ impl NodeNetwork {
         let for_actor = shared.clone();
         let programmer = tree.child("network", move |_| NetworkProgrammer::new(for_actor.clone()));
         let (data_path, polls) = (watch::Sender::default(), Arc::new(Semaphore::new(1)));
-        Self { shared, programmer, data_path, polls }
+        Self { shared, programmer, data_path, first_subnets: Arc::default(), polls }
     }
 
     /// Returns the channels for the agent.
@@ -103,14 +115,51 @@ impl NodeNetwork {
         }
     }
 
-    /// Describes how this node reaches others. `of_engine` is why its engine cannot use routers, if so.
+    /// Returns the engine labels of this node. `of_engine` is why its engine cannot use routers, if so.
+    pub async fn labels(&self, of_engine: Option<String>) -> BTreeMap<String, String> {
+        let (path, sources) =
+            (self.describe(of_engine).await, (self.shared.config.address_sources)());
+        let mut labels = path.labels();
+        if !is_local(path.address) {
+            let own = AddressSources { fixed: None, advertised: None, ..sources }.address();
+            labels.insert(PRIVATE_ADDRESS_LABEL.to_owned(), own.to_string());
+        } else if self.first_subnets.get().is_none() && sources.address() != path.address {
+            tracing::warn!(addr = %path.address, "overlay networks keep their private address, see --data-path-addr");
+        }
+        labels
+            .extend([key_label(self.shared.public_key().await.map_err(|error| error.to_string()))]);
+        let subnets = described_subnets(self.first_subnets.get());
+        labels.insert(
+            SUBNETS_LABEL.to_owned(),
+            Vec::from_iter(subnets.iter().map(Ipv4Net::to_string)).join(","),
+        );
+        self.first_subnets.get_or_init(|| subnets);
+        labels
+    }
+
+    /// The setting `task_docker_api` of the cluster, once a leader has told it.
+    pub fn substitutes_engine_socket(&self) -> Option<bool> {
+        match &*self.shared.wanted.borrow() {
+            WantedNetworks::Unknown => None,
+            // Such a leader does not have the setting.
+            WantedNetworks::Unsupported => Some(true),
+            WantedNetworks::Known(known) => Some(known.settings.as_ref()?.task_docker_api),
+        }
+    }
+
+    /// Describes how this node reaches others.
     pub async fn describe(&self, of_engine: Option<String>) -> DataPath {
         let (shared, of_kernel) = (self.shared.clone(), self.shared.probe().await.err());
         let ((mut address, mut mtu), of_machine) = blocking(move || {
             let (machine, config) = (&shared.node.machine, &shared.config);
             let foreign =
                 machine.load().and_then(|state| machine.foreign_use(&state, &config.cluster_id));
-            (data_path::select(&(config.address_sources)()), foreign)
+            let mut sources = (config.address_sources)();
+            // A node that has routed before 0.3.0 keeps its private address, at which its peers may reach it.
+            sources
+                .advertised
+                .take_if(|_| fs::metadata(&shared.node.marker).is_ok_and(|file| file.len() == 0));
+            (data_path::select(&sources), foreign)
         })
         .await;
         let obstacle = of_kernel.map(|error| error.to_string()).or(of_machine).or(of_engine);
@@ -194,6 +243,23 @@ impl NodeNetwork {
         blocking(move || container::complete(pid, &setup)).await
     }
 
+    /// Reverts that for a container that runs on without these networks.
+    pub async fn detach(&self, pid: i32, setup: ContainerSetup) -> io::Result<()> {
+        blocking(move || container::detach(pid, &setup)).await
+    }
+
+    /// Tells the resolver where a container gets the names that the cluster does not have.
+    pub fn set_name_sources(
+        &self,
+        setup: &ContainerSetup,
+        sources: &NameSources,
+    ) -> io::Result<()> {
+        setup
+            .overlays
+            .first()
+            .map_or(Ok(()), |it| self.shared.node.machine.set_name_sources(it.address, sources))
+    }
+
     /// Returns when a container that runs has lost an interface, because its router was deleted.
     pub async fn disconnection(&self, pid: i32, setup: ContainerSetup) {
         let (mut applied, mut checked) = (self.shared.applied.subscribe(), None);
@@ -226,16 +292,19 @@ impl NodeNetwork {
     }
 
     /// Waits until no machine gives a task new connections, and then for the end of its open ones, for
-    /// `limit` at most.
+    /// `limit` at most. That lasts only while another task serves, or it would lengthen an outage.
     pub async fn drain(&self, task_id: &str, limit: Duration) {
         let mut applied = self.shared.applied.subscribe();
         let is_drained = |applied: &AppliedNetworks| {
             endpoints(applied, task_id).all(|endpoint| endpoint.state() == State::Drained)
         };
+        let is_last = |applied: &AppliedNetworks| {
+            applied.networks.networks.values().any(|it| has_outage(it, task_id))
+        };
         timeout(DRAINED_TIMEOUT, applied.wait_for(is_drained)).await.ok();
         let mut connections = 0;
         let ended = async {
-            loop {
+            while !is_last(&applied.borrow()) {
                 let start = Instant::now();
                 connections = self.connections(task_id).await;
                 if connections == 0 {

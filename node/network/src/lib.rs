@@ -14,15 +14,18 @@ mod machine;
 mod ports;
 mod programmer;
 pub mod resolver;
+mod surroundings;
 
 pub use self::{
     data_path::AddressSources,
     handle::{NodeNetwork, NotRouted, RouterLink},
-    kernel::probe::probe,
+    kernel::{probe::probe, wireguard::probe_encryption},
     logic::{
         container::{ContainerSetup, TaskAddress, resolv_conf},
         host::GATEWAY,
     },
+    machine::NameSources,
     ports::PORT_TAKEN,
     programmer::Config,
+    surroundings::{GATEWAY_SUBNETS, firewall_obstacle, free_subnet, ingress_subnet},
 };

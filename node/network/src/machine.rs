@@ -5,19 +5,26 @@ use std::{
     collections::BTreeMap,
     fs::{self, DirBuilder, File, TryLockError},
     io,
-    os::unix::fs::{DirBuilderExt, MetadataExt, symlink},
+    net::Ipv4Addr,
+    os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, symlink},
     path::{Path, PathBuf},
     thread::sleep,
     time::Duration,
 };
 
 use prost::Message;
-use protocol::swarm::{NetworkUpdate, OverlayPort};
+use protocol::{
+    overlay::TunnelKey,
+    swarm::{NetworkUpdate, OverlayPort},
+};
+use rand::{Rng, rngs::OsRng};
 
 use crate::kernel::{Describe, ignore_absent, namespace, router::RouterRecord};
 
 const FOLDERS: &str = "/run/swarmd-network";
 const NAMESPACES: &str = "/run/netns";
+const KEYS: &str = "/run/swarmd-keys";
+const CLIENTS: &str = "clients";
 const STATE: &str = "state";
 const NODES: &str = "nodes";
 
@@ -55,6 +62,30 @@ pub(crate) struct MachineState {
     /// The published ports on which another program has begun to listen.
     #[prost(message, repeated, tag = "10")]
     pub(crate) shadowed_ports: Vec<OverlayPort>,
+    /// The published ports that answer on IPv6 too.
+    #[prost(message, repeated, tag = "11")]
+    pub(crate) ipv6_ports: Vec<OverlayPort>,
+}
+
+/// What only the node of a container knows about the names outside the cluster. The resolver reads it.
+#[derive(Clone, PartialEq, Message)]
+pub struct NameSources {
+    /// The name servers in the settings of the engine.
+    #[prost(string, repeated, tag = "1")]
+    pub servers: Vec<String>,
+    /// Whether the container is in a network whose names the engine has.
+    #[prost(bool, tag = "2")]
+    pub has_engine_names: bool,
+    /// Its process; 0 before its start.
+    #[prost(int32, tag = "3")]
+    pub pid: i32,
+}
+
+/// Replaces a file atomically.
+fn replace(path: &Path, content: &impl Message) -> io::Result<()> {
+    let new = path.with_added_extension("new");
+    let saved = fs::write(&new, content.encode_to_vec()).and_then(|()| fs::rename(new, path));
+    saved.describe(format_args!("cannot write {}", path.display()))
 }
 
 /// The files of one machine. Each network namespace counts as a machine.
@@ -129,12 +160,51 @@ impl Machine {
 
     /// Replaces the state atomically.
     pub(crate) fn save(&self, state: &MachineState) -> io::Result<()> {
-        let (path, new) = (self.state_file(), self.folder().join("state.new"));
-        let saved = fs::write(&new, state.encode_to_vec()).and_then(|()| fs::rename(new, &path));
-        saved.describe(format_args!("cannot write {}", path.display()))
+        replace(&self.state_file(), state)
     }
 
-    /// Lists a node for as long as a file in its state directory exists.
+    pub(crate) fn name_sources(&self, client: Ipv4Addr) -> Option<NameSources> {
+        NameSources::decode(&*fs::read(self.folder().join(CLIENTS).join(client.to_string())).ok()?)
+            .ok()
+    }
+
+    /// Does nothing on a machine without routers.
+    pub(crate) fn set_name_sources(
+        &self,
+        client: Ipv4Addr,
+        sources: &NameSources,
+    ) -> io::Result<()> {
+        let folder = self.folder().join(CLIENTS);
+        fs::create_dir(&folder).ok();
+        ignore_absent(replace(&folder.join(client.to_string()), sources))
+    }
+
+    pub(crate) fn retain_name_sources(&self, is_local: impl Fn(Ipv4Addr) -> bool) {
+        for file in fs::read_dir(self.folder().join(CLIENTS)).into_iter().flatten().flatten() {
+            if file.file_name().to_string_lossy().parse().is_ok_and(|client| !is_local(client)) {
+                fs::remove_file(file.path()).ok();
+            }
+        }
+    }
+
+    /// Returns the key for WireGuard. The first call after a boot creates it.
+    pub(crate) fn private_key(&self) -> io::Result<TunnelKey> {
+        let (path, mut key) = (Path::new(KEYS).join(self.number.to_string()), TunnelKey::default());
+        let mut provide = || {
+            DirBuilder::new().recursive(true).mode(0o700).create(KEYS)?;
+            let file =
+                File::options().read(true).append(true).create(true).mode(0o600).open(&path)?;
+            // If several nodes append one, all read the first.
+            if file.metadata()?.len() == 0 {
+                io::Write::write_all(&mut &file, &OsRng.r#gen::<TunnelKey>())?;
+            }
+            file.read_exact_at(&mut key, 0)
+        };
+        provide().describe(format_args!("cannot create {}", path.display())).map(|()| key)
+    }
+
+    /// Lists a node for as long as a file in its state directory exists. That has the release with which
+    /// the node first routed; it is empty for those before 0.3.0.
     pub(crate) fn add_node(&self, node_id: &str, marker: &Path) -> io::Result<()> {
         if self.has_node(node_id) {
             return Ok(());
@@ -142,7 +212,11 @@ impl Machine {
         self.remove_node(node_id)?;
         let link = self.folder().join(NODES).join(node_id);
         let added = marker.parent().map_or(Ok(()), fs::create_dir_all);
-        let added = added.and_then(|()| fs::write(marker, "")).and_then(|()| symlink(marker, link));
+        let added = added
+            .and_then(|()| {
+                if marker.exists() { Ok(()) } else { fs::write(marker, env!("CARGO_PKG_VERSION")) }
+            })
+            .and_then(|()| symlink(marker, link));
         added.describe(format_args!("cannot write {}", marker.display()))
     }
 

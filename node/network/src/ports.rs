@@ -36,6 +36,13 @@ pub(crate) fn check(
         state.shadowed_ports =
             wanted.intersection(published).filter(is_taken).map(message).collect();
     }
+    let has_ipv6 =
+        address.is_none() && state.networks.settings.as_ref().is_some_and(|it| it.publish_ipv6);
+    state.ipv6_ports = wanted
+        .iter()
+        .map(message)
+        .filter(|port| has_ipv6 && !state.taken_ports.contains(port))
+        .collect();
     let is_local_only = address.is_some_and(|address| address.is_loopback());
     let unforwarded = Some(wanted).filter(|_| !is_local_only && !host::is_forwarding());
     let unforwarded = Vec::from_iter(unforwarded.into_iter().flatten().map(message));

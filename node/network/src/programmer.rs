@@ -16,19 +16,24 @@ use std::{
 use actix::{Actor, Context, Handler, Message, ResponseFuture};
 use actors_agent::agent::{AbortOnDrop, traits::WantedNetworks};
 use actors_runtime::supervised;
-use protocol::swarm::{NetworkCheckResult, NetworkProblem, NetworkReport, OverlayPort};
+use protocol::{
+    overlay::TunnelKey,
+    swarm::{NetworkCheckResult, NetworkProblem, NetworkReport, OverlayPort},
+};
 use tokio::{
-    sync::{Mutex, watch},
+    sync::{Mutex, OnceCell, watch},
     task::spawn_blocking,
     time::{Instant, sleep},
 };
+use x25519_dalek::{X25519_BASEPOINT_BYTES, x25519};
 
 use crate::{
     apply::{AppliedNetworks, ApplyDepth, MachineNode, problem},
     data_path::AddressSources,
-    kernel::{namespace::within, ping::failed_peers, probe::probe},
+    kernel::{namespace::within, ping::failed_peers, probe::probe, wireguard::probe_encryption},
     logic::TCP,
     machine::Machine,
+    surroundings::firewall_obstacle,
 };
 
 /// How often the rules of the host, the resolver and ports that other programs hold are looked at.
@@ -69,6 +74,10 @@ pub(crate) struct SharedNetwork {
     version: AtomicU64,
     /// Whether the kernel and `nft` have everything that routers need.
     is_capable: Mutex<bool>,
+    /// Set once the kernel is known to have WireGuard.
+    can_encrypt: OnceCell<()>,
+    /// What the firewall drops, and the generation of nftables in which it does.
+    firewall: watch::Sender<(u32, Option<String>)>,
     /// Whether the node has left. Locked while the kernel is programmed.
     has_left: Arc<Mutex<bool>>,
 }
@@ -101,6 +110,8 @@ impl SharedNetwork {
             report: watch::Sender::default(),
             version: AtomicU64::new(0),
             is_capable: Mutex::default(),
+            can_encrypt: OnceCell::new(),
+            firewall: watch::Sender::default(),
             has_left: Arc::default(),
         }
     }
@@ -113,6 +124,27 @@ impl SharedNetwork {
             *is_capable = true;
         }
         Ok(())
+    }
+
+    /// Returns the public key of the machine, if it can encrypt.
+    pub(crate) async fn public_key(&self) -> io::Result<TunnelKey> {
+        self.probe().await?;
+        self.can_encrypt.get_or_try_init(|| blocking(probe_encryption)).await?;
+        Ok(x25519(self.node.machine.private_key()?, X25519_BASEPOINT_BYTES))
+    }
+
+    /// Reads the firewall of a machine with routers again if it has changed.
+    async fn inspect_firewall(&self) {
+        let generation = self.applied.borrow().host_generation;
+        if generation == self.firewall.borrow().0 {
+            return;
+        }
+        let found = if generation == 0 { None } else { blocking(firewall_obstacle).await };
+        let (_, known) = self.firewall.send_replace((generation, found.clone()));
+        if let Some(error) = found.filter(|found| known.as_ref() != Some(found)) {
+            tracing::warn!(error, "firewall blocks containers");
+        }
+        self.report_applied();
     }
 
     /// Whether nothing is left to do. This costs the same with any number of services.
@@ -151,13 +183,13 @@ impl SharedNetwork {
             false => node.apply(wanted, depth),
         });
         let applied = result.await.unwrap_or_else(|error| {
-            // An error that concerns no wanted network is only logged.
             let ids = if ids.is_empty() { vec![String::new()] } else { ids };
             let problems = ids.iter().map(|id| problem(id, &error)).collect();
             AppliedNetworks { problems, ..self.applied.borrow().clone() }
         });
         self.version.store(version, Ordering::Relaxed);
         self.publish(applied);
+        self.inspect_firewall().await;
     }
 
     fn publish(&self, applied: AppliedNetworks) {
@@ -181,7 +213,9 @@ impl SharedNetwork {
         });
         let (problems, version) = {
             let applied = self.applied.borrow();
-            let problems = applied.problems.iter().cloned().chain(closed).take(PROBLEMS_MAX);
+            let firewall = self.firewall.borrow().1.as_ref().map(|error| problem("", error));
+            let problems =
+                applied.problems.iter().cloned().chain(firewall).chain(closed).take(PROBLEMS_MAX);
             let is_complete = applied.routers.len() == applied.networks.networks.len();
             (problems.collect(), is_complete.then_some(applied.networks.version))
         };
@@ -291,8 +325,13 @@ impl NetworkProgrammer {
         });
         let work = AbortOnDrop::spawn(ctx, pinged, move |programmer: &mut Self, result, _| {
             let error = result.as_ref().err().map(io::Error::to_string).unwrap_or_default();
-            let result =
-                NetworkCheckResult { check, failed_hosts: result.unwrap_or_default(), error };
+            let firewall = programmer.shared.firewall.borrow().1.clone().unwrap_or_default();
+            let result = NetworkCheckResult {
+                check,
+                failed_hosts: result.unwrap_or_default(),
+                error,
+                firewall,
+            };
             programmer.shared.report.send_modify(|report| report.check = Some(result));
         });
         self.check = Some((check, work));

@@ -36,7 +36,7 @@ use actors_agent::agent::traits::{Controller, Executor, ExecutorError, Payloads}
 use futures_util::future::{LocalBoxFuture, join_all};
 use node_ingress::Ingress;
 use node_os::{error_chain::error_chain, interfaces::source_addresses};
-use node_shim::{ProcessSpec, TaskDirectory, Ulimit};
+use node_shim::{Exit, ProcessSpec, Started, TaskDirectory, Ulimit};
 use protocol::{id::TaskId, wire};
 
 use self::{
@@ -153,6 +153,23 @@ impl ProcessExecutor {
     pub fn volumes(&self) -> ProcessVolumes {
         let Config { folder, volume_folder, .. } = &self.shared.config;
         ProcessVolumes { folder: volume_folder.clone(), tasks: folder.clone() }
+    }
+
+    /// Stops all tasks for a shutdown of the machine, each with its signal and its grace period.
+    pub async fn interrupt_all(&self) -> Result<(), ExecutorError> {
+        let interrupt = async |name: String| {
+            let directory = TaskDirectory::new(self.shared.config.folder.join(name));
+            if matches!(
+                (directory.read::<Started>(), directory.read::<Exit>()),
+                (Ok(None), _) | (_, Ok(Some(_)))
+            ) {
+                return Ok(());
+            }
+            directory.mark_interrupted();
+            TaskProcess::found(directory, self.shared.clone()).shutdown().await
+        };
+        let names = self.folder_names().map_err(|error| self.unreadable(&error))?;
+        join_all(names.into_iter().map(interrupt)).await.into_iter().collect()
     }
 
     fn instructions(&self, task: &wire::Task) -> Result<ProcessSpec, ExecutorError> {

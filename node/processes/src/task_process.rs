@@ -19,7 +19,7 @@ use node_shim::{
     Cgroup, Claim, Exit, ExitOutcome, Healthy, ProcessSpec, Record, StartError, Started,
     TaskDirectory, Ulimit, boot_id,
 };
-use node_task_inputs::values::{GRACE_PERIOD_MS, OUT_OF_MEMORY};
+use node_task_inputs::values::{GRACE_PERIOD_MS, INTERRUPTED, OUT_OF_MEMORY};
 use protocol::wire;
 use tokio::{
     sync::{Mutex, OwnedSemaphorePermit},
@@ -160,10 +160,8 @@ impl TaskProcess {
             self.bound_output().await;
         }
         match exit {
-            Some(ExitOutcome::Code(0))
-                if matches!(self.directory.read(), Ok(Some(Exit { interrupted: true, .. }))) =>
-            {
-                Err(ExecutorError::Failed("task: interrupted by a shutdown of its machine".into()))
+            Some(ExitOutcome::Code(0)) if self.directory.is_interrupted() => {
+                Err(ExecutorError::Failed(INTERRUPTED.into()))
             }
             Some(ExitOutcome::Code(0)) => {
                 self.delete_payloads();

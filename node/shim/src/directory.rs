@@ -20,6 +20,7 @@ const STARTING: &str = "starting";
 const OUTPUT: &str = "output";
 const TROUBLE: &str = "trouble";
 const SWEPT: &str = "swept";
+const INTERRUPTED: &str = "interrupted";
 
 /// The maximum size of a record. The largest contains a spec of at most 1.5 MiB with its templates expanded.
 const RECORD_BYTES_MAX: u64 = 16 << 20;
@@ -171,6 +172,16 @@ impl TaskDirectory {
     /// Returns whether it is recorded that no process of the task remains.
     pub fn is_cleaned(&self) -> bool {
         self.path.join(SWEPT).exists()
+    }
+
+    /// Records that a shutdown of the machine ends the task, which has then failed with any exit code.
+    pub fn mark_interrupted(&self) {
+        File::create(self.path.join(INTERRUPTED)).ok();
+    }
+
+    /// Returns whether that is recorded.
+    pub fn is_interrupted(&self) -> bool {
+        self.path.join(INTERRUPTED).exists()
     }
 
     /// Opens the pipe that is held open until the start has succeeded or failed. It also closes when the

@@ -112,9 +112,6 @@ pub struct Exit {
     /// How the last health check of an unhealthy task failed, and the end of its output.
     #[prost(string, tag = "17")]
     pub failed_check: String,
-    /// Whether it ended soon after its shim got a SIGTERM, which a shutdown sends to all processes.
-    #[prost(bool, tag = "18")]
-    pub interrupted: bool,
 }
 
 /// The outcome of a task.

@@ -254,11 +254,13 @@ impl Task<'_> {
         let groups = &self.instructions.control_groups;
         let exit = Exit {
             outcome: Some(outcome),
-            interrupted: !stopped
-                && terminated_at.is_some_and(|at| clock::monotonic() < at + SHUTDOWN_MAX),
+
             out_of_memory: groups.iter().any(Cgroup::has_oom_kill),
             failed_check: unhealthy.unwrap_or_default().to_owned(),
         };
+        if terminated_at.is_some_and(|at| clock::monotonic() < at + SHUTDOWN_MAX) {
+            directory.mark_interrupted();
+        }
         let recorded = record_exit(directory, &exit);
         self.checking.release_starting();
         clean_up(directory, self.signals, groups);

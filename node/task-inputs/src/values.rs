@@ -16,6 +16,9 @@ pub const GRACE_PERIOD_MS: u64 = defaults::STOP_GRACE_PERIOD.as_secs() * 1_000;
 /// The error of a task that was killed at its memory limit.
 pub const OUT_OF_MEMORY: &str = "out of memory, killed at the memory limit";
 
+/// The error of a task that exited with 0 because its machine shut down.
+pub const INTERRUPTED: &str = "task: interrupted by a shutdown of its machine";
+
 /// Returns one variable per kind, with the names or the number of the assigned resources.
 pub fn generic_resources(resources: &[wire::GenericResource]) -> impl Iterator<Item = String> {
     let mut kinds: BTreeMap<String, Vec<String>> = BTreeMap::new();

@@ -46,6 +46,8 @@ pub enum Command {
     Inspect(InspectOptions),
     /// Test whether this machine is fit to run a node with these flags
     Check(Box<Configuration>),
+    /// Stop the processes of a node whose daemon has stopped, before a shutdown of the machine
+    StopProcesses,
     /// Generate a shell completion script
     Completion {
         /// Shell that runs the script

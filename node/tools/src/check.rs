@@ -68,6 +68,8 @@ pub async fn run(flags: &Configuration) -> Result<()> {
         report("engine", engine(flags).await);
         report("nft", nft());
         report("overlays", overlays());
+        report("wireguard", wireguard());
+        report("firewall", firewall());
     }
     ports(flags).into_iter().for_each(|finding| report("port", finding));
     report("clock", clock());
@@ -128,6 +130,25 @@ fn overlays() -> Finding {
     let remedy = "Overlay networks need root, nft, and the kernel modules vxlan, macvlan, veth, nf_tables and nf_conntrack_netlink.";
     network::probe().map_err(|error| warning(error, remedy))?;
     Ok("the kernel has VXLAN, macvlan, nftables and connection tracking".to_owned())
+}
+
+fn wireguard() -> Finding {
+    network::probe_encryption().map_err(|error| {
+        warning(error, "Encrypted networks need root and the kernel module wireguard.")
+    })?;
+    Ok(format!("networks can be encrypted, over UDP port {}", DATA_PATH_PORT + 1))
+}
+
+fn firewall() -> Finding {
+    output("nft", &["list", "tables"])
+        .ok_or_else(|| warning("unknown", "Run as root, with nftables installed."))?;
+    match network::firewall_obstacle() {
+        Some(text) => Err(warning(
+            text,
+            "Add them where the chain is defined, such as in /etc/nftables.conf.",
+        )),
+        None => Ok("no chain of nftables drops all traffic of containers".to_owned()),
+    }
 }
 
 fn ports(flags: &Configuration) -> Vec<Finding> {

@@ -51,7 +51,7 @@ pub const SERVICE: &[Setting<ServiceSpec>] = &[
     },
 ];
 
-/// The settings of the cluster. Those whose field means "keep it" when it is unset need no entry.
+/// The settings of the cluster. Those whose field means "keep it" when it is unset need an entry only to be a feature.
 pub const CLUSTER: &[Setting<ClusterSpec>] = &[
     Setting::new(
         "strategy",
@@ -83,6 +83,18 @@ pub const CLUSTER: &[Setting<ClusterSpec>] = &[
             count(text).map(|it| spec.orchestration.get_or_insert_default().service_history = it)
         },
     ),
+    Setting::new(
+        "encrypt-networks",
+        2,
+        |spec| spec.encrypt_networks?.then(|| true.to_string()),
+        |spec, text| flag(text).map(|it| spec.encrypt_networks = it),
+    ),
+    Setting::new(
+        "publish-ipv6",
+        2,
+        |spec| spec.publish_ipv6?.then(|| true.to_string()),
+        |spec, text| flag(text).map(|it| spec.publish_ipv6 = it),
+    ),
 ];
 
 /// Parses a placement strategy.
@@ -97,6 +109,10 @@ pub fn strategy(text: &str) -> Result<PlacementStrategy, &'static str> {
 
 fn strategy_name(strategy: PlacementStrategy) -> Option<String> {
     (strategy != PlacementStrategy::Default).then(|| strategy.as_str_name().to_lowercase())
+}
+
+fn flag(text: &str) -> Result<Option<bool>, &'static str> {
+    (text != DEFAULT).then(|| text.parse().map_err(|_| "must be true or false")).transpose()
 }
 
 fn count(text: &str) -> Result<Option<u32>, &'static str> {

@@ -13,7 +13,7 @@ use nix::{
 };
 
 use crate::{
-    daemon::{Daemon, NO_ENGINE, binary, ends},
+    daemon::{Daemon, NO_ENGINE, binary, ends, eventually},
     swarm,
 };
 
@@ -133,6 +133,7 @@ fn packages_have_the_programs_and_their_files() {
     for text in [
         "./usr/bin/swarmd",
         "systemd/system/swarmd.service",
+        "systemd/system/swarmd-processes.service",
         "\n/etc/default/swarmd\n",
         "man1/swarmd.1.gz",
         "man1/swarmctl-ui.1.gz",
@@ -144,4 +145,27 @@ fn packages_have_the_programs_and_their_files() {
     ] {
         assert!(is_built && said.contains(text), "{text}: {said}");
     }
+}
+
+#[test]
+fn shutdown_gives_a_process_its_own_signal_and_counts_as_a_failure() {
+    let mut daemon = Daemon::start();
+    let file = daemon.state().with_file_name("said");
+    let script = format!(
+        "trap 'sleep 0.2; echo done >{0}; exit 0' USR2; : >{0}; sleep 1000 & wait",
+        file.display()
+    );
+    let line =
+        "service create --name job --stop-signal SIGUSR2 --restart-condition none host sh -c";
+    assert!(daemon.run_words(&Vec::from_iter(line.split(' ').chain([&*script]))).status.success());
+    daemon.await_replicas("job", "1/1");
+    eventually("a trap", || fs::read(&file).map_err(|error| error.to_string()));
+    daemon.kill();
+    let stopped = Command::new(binary("swarmd"))
+        .env("SWARMD_STATE_DIR", daemon.state())
+        .arg("stop-processes")
+        .output();
+    assert_eq!(fs::read_to_string(&file).expect("it exists"), "done\n", "{stopped:?}");
+    daemon.launch();
+    crate::containers::await_end(&daemon, "job", "FAILED", "interrupted by a shutdown");
 }

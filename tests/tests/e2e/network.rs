@@ -111,6 +111,7 @@ impl Network {
     /// Deletes what the nodes of a machine keep in `/run`. Their resolver then ends.
     pub(crate) fn remove_routers(&self, machine: usize) {
         fs::remove_dir_all(format!("/run/swarmd-network/{}", self.number(machine))).ok();
+        fs::remove_file(format!("/run/swarmd-keys/{}", self.number(machine))).ok();
         for router in self.routers(machine) {
             Command::new("ip").args(["netns", "del", &router]).status().ok();
         }

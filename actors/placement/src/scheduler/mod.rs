@@ -36,7 +36,8 @@ pub use self::logic::{
     state::SchedulerState,
 };
 pub use self::logic::{
-    filter::is_engine, rebalance::PlannedMove, strategy::is_packed, volumes::lacks_csi_plugin,
+    filter::is_engine, rebalance::PlannedMove, side::encrypts_networks, strategy::is_packed,
+    volumes::lacks_csi_plugin,
 };
 
 /// The number of nodes and tasks that one pass evaluates, which takes a few milliseconds. Other

@@ -320,7 +320,7 @@ fn check_gives_all_machines_the_network_and_names_each_failed_pair_once() {
         let host = |(machine, size)| (Ipv4Addr::new(192, 0, 2, machine).into(), size);
         let failed_hosts = failed.into_iter().map(host).collect();
         let result =
-            NetworkCheckResult { check: check.number(), failed_hosts, error: String::new() };
+            NetworkCheckResult { check: check.number(), failed_hosts, ..Default::default() };
         assert!(!check.record(&node.into(), result));
     }
     let response = check.response();
@@ -374,4 +374,71 @@ fn node_with_an_address_that_kernels_refuse_is_no_peer() {
         assert_eq!((settings.hosts.len(), settings.mtu), (2, 1450), "{address}");
         assert_eq!(Vec::from_iter(ingress.endpoints.keys()), ["t"], "{address}");
     }
+}
+
+fn with_key(mut node: Node, key: u8) -> Node {
+    let engine = Arc::make_mut(node.description.as_mut().unwrap()).engine.as_mut().unwrap();
+    engine.labels.extend([protocol::overlay::key_label(Ok([key; 32]))]);
+    node
+}
+
+#[test]
+fn encrypted_network_reaches_only_nodes_with_a_key_and_a_removed_one_loses_access() {
+    let annotations = Some(wire::Annotations { name: "default".into(), ..Default::default() });
+    let spec =
+        Some(wire::ClusterSpec { annotations, encrypt_networks: Some(true), ..Default::default() });
+    let cluster = protocol::objects::Cluster::from(wire::Cluster {
+        id: "c".into(),
+        spec,
+        ..Default::default()
+    });
+    let mut former = with_key(node("former", 4, 1500, None), 5);
+    former.status.set_state(node_status::State::Down);
+    let tasks = [task("t", "a", &["ingress"]), task("u", "b", &["front"])].map(Object::from);
+    let mut rig = Rig::new(
+        tasks.into_iter().chain([former.into(), with_key(node("e", 5, 1500, None), 5).into()]),
+    );
+    let keyed = with_key(Node::clone(rig.view.node(&"a".into()).unwrap()), 1);
+    rig.commit(|tx| tx.update(keyed).unwrap());
+    let machines = |rig: &Rig| {
+        Vec::from_iter(
+            rig.state("a").settings.as_ref().unwrap().public_keys.keys().map(|host| host & 0xff),
+        )
+    };
+    assert!(machines(&rig).is_empty(), "nothing is encrypted");
+    rig.commit(|tx| tx.create(cluster).unwrap());
+    assert!(rig.networks_of("b").is_empty() && rig.networks_of("a2").is_empty());
+    let ingress = rig.state("a").networks["ingress"].settings.as_ref().unwrap();
+    assert_eq!(
+        (ingress.encrypted, ingress.mtu, ingress.port, machines(&rig)),
+        (true, 1390, 4790, vec![1, 5])
+    );
+    rig.commit(|tx| {
+        ["e", "former"].into_iter().for_each(|id| tx.remove(Kind::Node, &id.into()).unwrap())
+    });
+    assert_eq!(machines(&rig), [1]);
+}
+
+#[test]
+fn task_on_a_node_that_is_down_has_no_names() {
+    let mut down = node("d", 4, 1500, None);
+    down.status.set_state(node_status::State::Down);
+    let rig = Rig::new([
+        down.into(),
+        task("t", "d", &["front"]).into(),
+        task("u", "a", &["front"]).into(),
+    ]);
+    assert!(rig.state("a").networks["front"].endpoints["t"].names.is_empty());
+}
+
+#[test]
+fn machines_accept_private_and_public_sources_while_one_is_behind_nat() {
+    let (mut caller, mut behind) = (node("d", 4, 1500, None), node("e", 5, 1500, None));
+    caller.status.addr = "0.0.0.7".into();
+    let engine = Arc::make_mut(behind.description.as_mut().unwrap()).engine.as_mut().unwrap();
+    engine.labels.insert(protocol::overlay::PRIVATE_ADDRESS_LABEL.into(), "0.0.0.8".into());
+    let mut rig = Rig::new([caller.into()]);
+    assert!(rig.state("a").settings.as_ref().unwrap().other_sources.is_empty());
+    rig.commit(|tx| tx.create(behind).unwrap());
+    assert_eq!(rig.state("a").settings.as_ref().unwrap().other_sources, [7, 8]);
 }

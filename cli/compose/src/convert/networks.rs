@@ -3,12 +3,9 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use protocol::{
-    overlay::ENCRYPTION_WARNING,
-    wire::{
-        Driver, IpamConfig, IpamOptions, NetworkAttachmentConfig, NetworkSpec,
-        ipam_config::AddressFamily,
-    },
+use protocol::wire::{
+    Driver, IpamConfig, IpamOptions, NetworkAttachmentConfig, NetworkSpec,
+    ipam_config::AddressFamily,
 };
 
 use super::{
@@ -174,9 +171,6 @@ fn spec(
             )),
             false => scope.refuse(&driver.place, "network plugins are not supported: use overlay"),
         }
-    }
-    if let Some(encrypted) = options.0.and_then(|options| options.get("encrypted")) {
-        scope.warn(encrypted, ENCRYPTION_WARNING);
     }
     if let (Some(node), true) = (ipv6.0, ipv6.flag()? && name.eq_ignore_ascii_case("overlay")) {
         scope.warn(node, "on swarmd nodes, the tasks in an overlay get only IPv4 addresses");

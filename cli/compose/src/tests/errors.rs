@@ -155,7 +155,6 @@ fn ignored_key_gets_one_warning_that_says_what_happens() {
         ("^networks: {n: }", "no service joins it"),
         ("^networks: {default: {enable_ipv6: true}}", "only IPv4 addresses"),
         ("^networks: {default: {driver: bridge}}", "has no service names"),
-        ("^networks: {default: {driver_opts: {encrypted: ''}}}", "cannot encrypt a network"),
         ("^networks: {default: {external: true, internal: true}}", "used as it is"),
         ("^volumes: {v: }", "no service mounts it"),
         ("^secrets: {s: {external: true}}", "no service uses it"),

@@ -2,6 +2,7 @@
 //! exists, so it can be repeated after any interruption.
 
 mod creation;
+mod name_files;
 
 use std::{
     cell::{Cell, RefCell},
@@ -18,7 +19,10 @@ use futures_util::{
     stream::LocalBoxStream,
 };
 use network::GATEWAY;
-use node_task_inputs::payload_files::{self, FolderAccess, TaskPayloads};
+use node_task_inputs::{
+    payload_files::{self, FolderAccess, TaskPayloads},
+    values::INTERRUPTED,
+};
 use protocol::{swarm::ExecStart, wire};
 use tokio::{sync::watch, time::timeout};
 
@@ -35,7 +39,7 @@ use super::{
     logs::read_logs,
     manual_changes::PAUSED,
     observed_container::{ContainerPhase, ObservedContainer},
-    overlay::{RESOLV_CONF, TaskOverlays, write_resolv_conf},
+    overlay::TaskOverlays,
     plan::{ContainerPlan, Routers, container_plan, payload_mounts},
     stop_guard::StopGuard,
     unfinished_request::{CHANGE_TIMEOUT, UnfinishedRequest},
@@ -88,7 +92,7 @@ impl TaskContainer {
     }
 
     fn overlays(&self) -> TaskOverlays<'_> {
-        TaskOverlays { network: self.node.network.as_ref(), task: &self.task }
+        TaskOverlays { node: &self.node, task: &self.task }
     }
 
     /// Gets the image. A spec that this node cannot run fails here already.
@@ -130,11 +134,7 @@ impl TaskContainer {
             ensured => ensured?,
         };
         let mut mounts = payload_mounts(&config.payload_folder.join(&self.task.id), &plan.payloads);
-        let own = plan.body.host_config.iter().flat_map(|host| host.mounts.iter().flatten());
-        let has_own = own.chain(&mounts).any(|mount| mount.target.as_deref() == Some(RESOLV_CONF));
-        if let Some((server, spec)) = plan.resolver.as_ref().filter(|_| !has_own) {
-            mounts.push(write_resolv_conf(records.path(&self.task.id), *server, spec)?);
-        }
+        mounts.extend(Box::pin(self.name_file_mounts(&plan)).await?);
         if !mounts.is_empty() {
             self.confinement().await?.mount_files(&mut plan.body, mounts)?;
         }
@@ -159,6 +159,8 @@ impl TaskContainer {
             let (plan, id) = (self.plan(&routers).await?, container.status.container_id);
             // A reboot deletes the files.
             self.write_files(&plan).await?;
+            Box::pin(self.write_hosts(&id, &plan.body)).await?;
+            self.overlays().set_name_sources(None).await;
             let networks = self.join_networks(&id, &plan).await?;
             let start = move |docker: Docker| async move {
                 let started = docker.start_container(&id, None).await;
@@ -249,9 +251,9 @@ impl TaskContainer {
     pub(super) async fn remove(&self) -> Result<(), ExecutorError> {
         self.guard.take();
         self.unfinished.finish().await;
-        let NodeEngine { engine, networks, config, records, tasks, .. } = &*self.node;
+        let NodeEngine { engine, networks, config, records, .. } = &*self.node;
         // If the removal fails, the agent has the rest removed as that of an unknown task.
-        tasks.borrow_mut().remove(&self.task.id);
+        self.node.forget(&self.task.id);
         // First, because the engine may need long. A container that still runs keeps its mounts.
         let files = payload_files::remove(&config.payload_folder, &self.task.id);
         self.api_socket.remove();
@@ -379,6 +381,13 @@ impl TaskContainer {
                 ContainerPhase::Ended(_) if until_running && !container.has_health_check => {
                     return Ok(());
                 }
+                ContainerPhase::Ended(Ok(()))
+                    if container
+                        .lifetime
+                        .is_some_and(|(from, to)| self.node.records.is_interrupted(from, to)) =>
+                {
+                    return Err(ExecutorError::Failed(INTERRUPTED.into()));
+                }
                 ContainerPhase::Ended(ref result) => return result.clone(),
                 // An engine that crashes can forget that it has started a container.
                 ContainerPhase::Created | ContainerPhase::Removing => return Err(destroyed()),
@@ -409,6 +418,7 @@ impl TaskContainer {
         if let Some(error) = settings.disconnection(&self.task, has_ingress) {
             return self.fail(container, error).await;
         }
+        self.overlays().set_name_sources(Some(container)).await;
         container.remove_restart_policy(&self.node.engine).await;
         if is_starting {
             let paused = ExecutorError::Temporary(PAUSED.to_owned());

@@ -46,8 +46,10 @@ use self::{
 
 pub use self::{mounts::tmpfs_flags, overlays::ROUTER_LABEL};
 pub(super) use self::{
-    networks::{Routers, container_networks, has_overlays, joins_host, network_names},
-    overlays::INGRESS_LABEL,
+    networks::{
+        Routers, container_networks, has_overlays, joins_host, network_name, network_names,
+    },
+    overlays::{INGRESS_LABEL, PREFIX_OPTION},
     payloads::payload_mounts,
     resources::resources,
     unsupported_container::UnsupportedContainer,
@@ -56,7 +58,7 @@ pub(super) use self::{
 /// The label with the ID of the node that runs a container or has created a network.
 pub(super) const NODE_LABEL: &str = "com.docker.swarm.node.id";
 /// The label with the ID of the task of a container.
-pub(super) const TASK_LABEL: &str = "com.docker.swarm.task.id";
+pub const TASK_LABEL: &str = "com.docker.swarm.task.id";
 /// The label with the name with which a container was created.
 pub(super) const NAME_LABEL: &str = "com.docker.swarm.task.name";
 /// The label with the ID that a network has in its cluster.
@@ -110,6 +112,9 @@ pub(super) fn container_plan(
     let mounts = mounts(&container.mounts)?;
     check_mounts(&mounts, version)?;
     let mut networks = container_networks(task, routers)?;
+    if version >= (ClientVersion { major_version: 1, minor_version: 48 }) {
+        networks.name_interfaces();
+    }
     let first = networks.mode.as_ref().and_then(|mode| networks.endpoints.remove_entry(mode));
     let grace_period = container.stop_grace_period.as_ref().map_or(GRACE_PERIOD_MS, milliseconds);
     // Rounded up, because the engine kills a container at once if it has 0 seconds.

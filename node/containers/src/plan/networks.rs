@@ -54,7 +54,7 @@ pub(crate) fn joins_host(task: &wire::Task) -> bool {
 /// Returns the names of the engine's networks in which the container of a task is.
 pub(crate) fn network_names(task: &wire::Task, has_ingress: bool) -> BTreeSet<String> {
     let joined = attached(task).filter(|(_, network)| has_ingress || !network.is_ingress());
-    let mut names: BTreeSet<_> = joined.map(|(_, network)| name(network).clone()).collect();
+    let mut names: BTreeSet<_> = joined.map(|(_, network)| network_name(network).clone()).collect();
     let others = attached(task).map(|(_, network)| network).filter(|it| !it.is_ingress());
     if (has_ingress || has_overlays(task)) && needs_gateway(task, &Vec::from_iter(others)) {
         names.insert(GATEWAY.to_owned());
@@ -65,7 +65,7 @@ pub(crate) fn network_names(task: &wire::Task, has_ingress: bool) -> BTreeSet<St
     names
 }
 
-fn name(network: &wire::Network) -> &String {
+pub(crate) fn network_name(network: &wire::Network) -> &String {
     let annotations = network.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
     annotations.map_or(&network.id, |annotations| &annotations.name)
 }
@@ -80,7 +80,7 @@ pub(crate) fn container_networks(
     let ingress = ingress.into_iter().filter(|(_, network)| routers.contains_key(&network.id));
     for (attachment, network) in others.iter().copied().chain(ingress) {
         let spec = network.spec.clone().unwrap_or_default();
-        let name = name(network);
+        let name = network_name(network);
         if network.is_overlay() {
             let joined = TaskAddress::of(attachment).zip(routers.get(&network.id));
             let (address, link) =
@@ -116,6 +116,21 @@ pub(crate) fn container_networks(
 }
 
 impl ContainerNetworks {
+    /// Names the interfaces in the order of the spec, for engines from 28 on. Earlier ones sort them by network.
+    pub(super) fn name_interfaces(&mut self) {
+        if self.name_server.is_none()
+            || self.created.len() != self.endpoints.len()
+            || self.endpoints.values().any(|it| it.driver_opts.is_some())
+        {
+            return;
+        }
+        for (number, network) in self.created.iter().enumerate() {
+            let option = ("com.docker.network.endpoint.ifname".to_owned(), format!("eth{number}"));
+            self.endpoints.entry(network.name.clone()).or_default().driver_opts =
+                Some([option].into());
+        }
+    }
+
     /// The engine gets no aliases: our resolver has the names.
     fn join_router(&mut self, name: &str, address: &TaskAddress, is_ingress: bool) {
         let ipv4_address = Some(address.address.to_string());

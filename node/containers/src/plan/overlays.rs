@@ -14,6 +14,9 @@ pub const ROUTER_LABEL: &str = "swarm.network.router";
 /// The label with the address of a container in the ingress network.
 pub(crate) const INGRESS_LABEL: &str = "swarm.ingress.addr";
 
+/// The option that keeps the interface to the gateway from being `eth0`.
+pub(crate) const PREFIX_OPTION: &str = "com.docker.network.container_iface_prefix";
+
 const ETHERNET_MTU: u32 = 1500;
 
 fn labels(id: &str, node_id: &str) -> BTreeMap<String, String> {
@@ -62,6 +65,7 @@ pub(super) fn gateway_request(link: &RouterLink, node_id: &str) -> NetworkCreate
             ("com.docker.network.bridge.enable_icc", "false"),
             ("com.docker.network.bridge.name", GATEWAY),
             (MTU_OPTION, &mtu),
+            (PREFIX_OPTION, "gw"),
         ])),
         labels: map(labels(GATEWAY, node_id)),
         ..NetworkCreateRequest::default()

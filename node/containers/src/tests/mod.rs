@@ -38,6 +38,7 @@ fn run_node(test: impl AsyncFnOnce(DockerNode)) {
             record_folder: folder.path().join("containers"),
             payload_folder: folder.path().join("payloads"),
             socket_folder: None,
+            gateway_subnet: None,
             api: Default::default(),
         };
         let executor = DockerExecutor::new(config.clone());

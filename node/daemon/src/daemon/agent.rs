@@ -168,6 +168,7 @@ fn container_config(
         record_folder: node.state.folder(CONTAINERS)?,
         payload_folder,
         socket_folder: Some(node.state.folder(SOCKETS)?.canonicalize()?),
+        gateway_subnet: node.configuration.gateway_subnet,
         api: node.links.executor.clone(),
     })
 }
@@ -217,13 +218,14 @@ pub(super) fn address_sources(node: &NodeContext) -> impl Fn() -> AddressSources
     let (configuration, remotes) = (&node.configuration, node.remotes.clone());
     let listens = configuration.listen_remote_api;
     let mut own = Vec::from_iter(ip_of(&configuration.advertised(listens)));
+    let advertised = if let [IpAddr::V4(ip)] = own[..] { Some(ip) } else { None };
     own.push(listens.ip());
     own.dedup();
     let fixed = configuration.data_path_addr;
     move || {
         let mut managers = Vec::from_iter(remotes.addresses().iter().filter_map(|it| ip_of(it)));
         managers.sort();
-        AddressSources { fixed, own: own.clone(), managers }
+        AddressSources { fixed, advertised, own: own.clone(), managers }
     }
 }
 
@@ -232,16 +234,12 @@ pub(super) fn ip_of(address: &str) -> Option<IpAddr> {
     address.parse::<SocketAddr>().ok().map(|address| address.ip())
 }
 
-/// Checks that the addresses for published ports and tunnels are those of this machine. They are used much
-/// later.
+/// Checks the addresses for published ports and tunnels, which are used much later. Behind NAT, the machine does
+/// not have the second one.
 pub(crate) fn check_local_addresses(configuration: &Configuration) -> Result<()> {
-    let data_path = configuration.data_path_addr.map(IpAddr::from);
-    for (flag, ip) in
-        [("--ingress-addr", configuration.ingress_addr), ("--data-path-addr", data_path)]
-    {
-        let Some(ip) = ip else { continue };
+    if let Some(ip) = configuration.ingress_addr {
         let bound = TcpListener::bind((ip, 0));
-        bound.with_context(|| format!("{flag} {ip} is not an address of this machine"))?;
+        bound.with_context(|| format!("--ingress-addr {ip} is not an address of this machine"))?;
     }
     let is_specific =
         configuration.data_path_addr.is_none_or(protocol::overlay::is_data_path_address);
@@ -340,7 +338,7 @@ mod tests {
             let flags: Flags = clap::Parser::parse_from(["swarmd", "--data-path-addr", address]);
             check_local_addresses(&flags.configuration).map_err(|error| error.to_string())
         };
-        assert_eq!(check("127.0.0.1"), Ok(()));
+        assert_eq!(["127.0.0.1", "203.0.113.7"].map(check), [Ok(()), Ok(())]);
         for address in ["0.0.0.0", "224.0.0.1", "255.255.255.255"] {
             let error = check(address).unwrap_err();
             assert_eq!(error, "--data-path-addr needs one address of this machine");

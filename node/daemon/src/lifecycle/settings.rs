@@ -217,6 +217,7 @@ impl ClusterSettings {
         InitialSettings {
             address_pools: self.address_pools.clone(),
             subnet_size: self.subnet_size,
+            ingress_subnet: network::ingress_subnet(&self.address_pools, self.subnet_size),
             data_path_port: self.data_path_port,
             availability: self.availability.try_into().unwrap_or_default(),
         }
@@ -283,7 +284,7 @@ mod tests {
             ([":9", "m1.example:8", ""], Ok("0.0.0.0:9 m1.example:8")),
             (["nolink0", "", ""], Err("invalid listen address")),
             (["", "0.0.0.0", ""], Err("invalid advertise address")),
-            (["", "lo", "203.0.113.7"], Err("is not an address of this machine")),
+            (["", "lo", "224.0.0.1"], Err("needs one address of this machine")),
         ] {
             let request =
                 InitClusterRequest { addresses: Some(addresses(given)), ..Default::default() };

@@ -39,6 +39,7 @@ use tower::{ServiceExt, service_fn};
 use crate::{
     configuration::Configuration,
     daemon::{ProcessLinks, SharedControl},
+    state_directory::CONTAINER_SOCKETS,
 };
 
 /// How long a call waits for a node that starts or changes its role.
@@ -76,6 +77,7 @@ impl ProcessSockets {
             state: links.node_state.subscribe(),
             local_node,
             executor: links.executor.clone(),
+            socket_folder: path::absolute(configuration.state_dir.join(CONTAINER_SOCKETS))?,
             audit: links.audit.clone(),
         };
         let ((lost, failures), registry, pool) =

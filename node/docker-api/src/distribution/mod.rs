@@ -1,9 +1,12 @@
 //! Resolves the tag of an image to its digest and its platforms.
 //!
-//! The engine does that if the node has one, because only it knows its mirrors, proxies and insecure
-//! registries.
+//! The engine does that if the node has one. Otherwise this node asks the registry, with the settings in
+//! the files of Docker.
 
 mod registry;
+#[cfg(test)]
+mod tests;
+mod trust;
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,7 +17,7 @@ use protocol::{
     wire::Platform,
 };
 use serde_json::Value;
-use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
+use tokio::{sync::Semaphore, time::timeout};
 use tonic::{Request, Response, Status};
 
 use crate::{
@@ -25,17 +28,15 @@ use crate::{
 /// How long a look-up may take, with all its requests.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The look-ups without an engine, each of which blocks a thread.
+/// The look-ups without an engine.
 static LOOKUPS: Semaphore = Semaphore::const_new(16);
 
 /// Returns the answer of `/distribution`. `auth` has the credentials in Docker's encoding.
 pub(crate) async fn inspect(engine: &EngineProxy, image: &str, auth: &str) -> Result<Value> {
     let lookup = async {
         if engine.ping().await.is_err() {
-            let turn = LOOKUPS.acquire().await;
-            let (image, auth) = (image.to_owned(), auth.to_owned());
-            let found = spawn_blocking(move || (registry::inspect(&image, &auth), turn).0);
-            return found.await.expect("a look-up does not panic");
+            let _turn = LOOKUPS.acquire().await;
+            return registry::inspect(node_containers::SETTINGS_FOLDER.as_ref(), image, auth).await;
         }
         let name = Vec::from_iter(image.split('/').map(engine::escaped)).join("/");
         let mut request =

@@ -1,31 +1,41 @@
-//! Reads a manifest from a registry, for nodes without an engine. Every function blocks.
+//! Reads a manifest from a registry, for nodes without an engine.
 
-use std::{collections::BTreeMap, net::IpAddr, path::Path, sync::Arc};
+use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
 use base64::{
     Engine as _,
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
 };
-use http::{StatusCode, Uri};
+use http::StatusCode;
+use ipnet::IpNet;
 use logins::{DOCKER_HUB, registry_of};
+use node_os::error_chain::error_chain;
 use protocol::image::ImageReference;
+use reqwest::{Client, Response, Url};
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
-use ureq::{
-    Agent, Body, Proxy,
-    tls::{Certificate, RootCerts, TlsConfig},
+use tokio::{net::lookup_host, time::timeout};
+
+use super::trust::client_config;
+use crate::{
+    error::{Error, Result},
+    json::{items, text},
 };
 
-use super::LOOKUP_TIMEOUT;
-use crate::error::{Error, Result};
-
 /// The size of a manifest or of the configuration of an image. Registries accept no larger manifest.
-const ANSWER_BYTES_MAX: u64 = 4 << 20;
+const ANSWER_BYTES_MAX: usize = 4 << 20;
 
 const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, \
     application/vnd.docker.distribution.manifest.list.v2+json, \
     application/vnd.oci.image.manifest.v1+json, \
-    application/vnd.docker.distribution.manifest.v2+json";
+    application/vnd.docker.distribution.manifest.v2+json, application/json";
+
+const REDIRECTIONS_MAX: usize = 10;
+
+const HUB_HOST: &str = "registry-1.docker.io";
+
+/// How long a mirror may take, so that time is left for Docker Hub.
+const MIRROR_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The parts of the name of an image.
 #[derive(Debug, PartialEq, Eq)]
@@ -51,7 +61,7 @@ impl<'a> ImageName<'a> {
                 let path =
                     name.trim_start_matches("index.").strip_prefix("docker.io/").unwrap_or(name);
                 let library = if path.contains('/') { "" } else { "library/" };
-                ("registry-1.docker.io", format!("{library}{path}"))
+                (HUB_HOST, format!("{library}{path}"))
             }
             host => (host, name[host.len() + 1..].to_owned()),
         };
@@ -59,19 +69,37 @@ impl<'a> ImageName<'a> {
     }
 }
 
-/// Whether a URL is on this machine. As for Docker, only such a registry may do without TLS.
-fn is_loopback(url: &str) -> bool {
-    let uri = url.parse::<Uri>().unwrap_or_default();
-    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+/// Returns the parameters of the challenge `Bearer` in a response.
+fn bearer_challenge(response: &Response) -> Option<BTreeMap<String, String>> {
+    let headers = response
+        .headers()
+        .get_all("www-authenticate")
+        .into_iter()
+        .filter_map(|it| it.to_str().ok());
+    headers.into_iter().find_map(|header| {
+        // Some registries leave out the quotes that a URL needs.
+        let quoted = Vec::from_iter(header.split(',').map(|part| match part.split_once('=') {
+            Some((name, value)) if !part.contains('"') => format!("{name}=\"{}\"", value.trim()),
+            Some(_) | None => part.to_owned(),
+        }))
+        .join(",");
+        let challenges = http_auth::parse_challenges(header)
+            .or_else(|_| http_auth::parse_challenges(&quoted))
+            .ok()?;
+        let bearer = challenges.into_iter().find(|it| it.scheme.eq_ignore_ascii_case("bearer"))?;
+        Some(
+            bearer
+                .params
+                .iter()
+                .map(|(name, value)| (name.to_lowercase(), value.to_unescaped()))
+                .collect(),
+        )
+    })
 }
 
-/// Returns the scheme and the parameters of the header `WWW-Authenticate`.
-fn challenge(header: &str) -> (String, BTreeMap<&str, &str>) {
-    let (scheme, rest) = header.split_once(' ').unwrap_or((header, ""));
-    let parts = Vec::from_iter(rest.split('"'));
-    let pairs = parts.chunks_exact(2).map(|pair| (pair[0].trim_matches([',', ' ', '=']), pair[1]));
-    (scheme.to_lowercase(), pairs.collect())
+fn unanswered(error: reqwest::Error) -> Error {
+    // The URL of a redirection can contain a signature.
+    failed(error_chain(&error.without_url()))
 }
 
 fn failed(error: impl std::fmt::Display) -> Error {
@@ -80,68 +108,49 @@ fn failed(error: impl std::fmt::Display) -> Error {
 
 /// One repository.
 struct Registry {
-    agent: Agent,
+    client: Client,
+    /// Whether it may do without TLS or a valid certificate. As for Docker, one on this machine may.
+    is_insecure: bool,
     url: String,
     scope: String,
     /// The credentials of the client.
     login: Value,
-    /// The header that the registry has asked for.
-    authorization: Option<String>,
+    /// The header that has been asked for, and by which URL.
+    authorization: Option<(String, Url)>,
 }
 
-/// Returns the answer of `/distribution`.
-pub(super) fn inspect(image: &str, auth: &str) -> Result<Value> {
+/// Returns the answer of `/distribution`. `folder` has Docker's `daemon.json` and `certs.d`.
+pub(super) async fn inspect(folder: &Path, image: &str, auth: &str) -> Result<Value> {
     let ImageName { host, repository, reference } = ImageName::parse(image)?;
+    let settings = fs::read_to_string(folder.join("daemon.json")).unwrap_or_default();
+    let settings: Value =
+        serde_json::from_str(settings.trim_start_matches('\u{feff}')).unwrap_or_default();
     let login = URL_SAFE_NO_PAD.decode(auth.trim_end_matches('=')).unwrap_or_default();
-    let url = format!("https://{host}/v2/{repository}");
-    let mut registry = Registry {
-        agent: agent(host, is_loopback(&url)),
-        url,
-        scope: format!("repository:{repository}:pull"),
-        login: serde_json::from_slice(&login).unwrap_or_default(),
-        authorization: None,
+    let login: Value = serde_json::from_slice(&login).unwrap_or_default();
+    let ask = async |base: String| {
+        Registry::new(folder, &settings, &base, &repository, login.clone())
+            .await?
+            .describe(reference)
+            .await
     };
-    let (text, media_type) = registry.get(&format!("manifests/{reference}"))?;
-    let manifest: Value = serde_json::from_slice(&text).map_err(failed)?;
-    let platforms = match (manifest["manifests"].as_array(), manifest["config"]["digest"].as_str())
-    {
-        (Some(manifests), _) => {
-            manifests.iter().filter_map(|it| it.get("platform")).cloned().collect()
+    for mirror in items(&settings["registry-mirrors"]) {
+        if host == HUB_HOST
+            && let Ok(Ok(found)) = timeout(MIRROR_TIMEOUT, ask(text(mirror).to_owned())).await
+        {
+            return Ok(found);
         }
-        (None, Some(config)) => {
-            let (config, _) = registry.get(&format!("blobs/{config}"))?;
-            let config: Value = serde_json::from_slice(&config).map_err(failed)?;
-            vec![json!({ "architecture": config["architecture"], "os": config["os"] })]
-        }
-        (None, None) => return Err(failed("its manifest has an unknown format")),
-    };
-    let sum = digest(&SHA256, &text);
-    let sum = String::from_iter(sum.as_ref().iter().map(|byte| format!("{byte:02x}")));
-    let descriptor =
-        json!({ "mediaType": media_type, "digest": format!("sha256:{sum}"), "size": text.len() });
-    Ok(json!({ "Descriptor": descriptor, "Platforms": platforms }))
+    }
+    ask(format!("https://{host}")).await
 }
 
-/// Trusts the roots of the machine, and those that Docker would trust for a host.
-fn agent(host: &str, is_loopback: bool) -> Agent {
-    let own = Path::new("/etc/docker/certs.d").join(host);
-    let mut roots = rustls_native_certs::load_native_certs().certs;
-    roots.extend(rustls_native_certs::load_certs_from_paths(None, Some(&own)).certs);
-    let roots = Vec::from_iter(roots.iter().map(|root| Certificate::from_der(root).to_owned()));
-    let tls = TlsConfig::builder()
-        .root_certs(RootCerts::new_with_certs(&roots))
-        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    let config = Agent::config_builder()
-        .tls_config(tls.build())
-        .proxy(Proxy::try_from_env().filter(|_| !is_loopback))
-        .http_status_as_error(false)
-        .timeout_global(Some(LOOKUP_TIMEOUT));
-    config.build().new_agent()
-}
-
-fn read(mut response: http::Response<Body>) -> Result<Vec<u8>> {
-    let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec();
-    let (status, body) = (response.status(), body.map_err(failed)?);
+async fn read(mut response: Response) -> Result<Vec<u8>> {
+    let (status, mut body) = (response.status(), Vec::new());
+    while let Some(part) = response.chunk().await.map_err(unanswered)? {
+        body.extend_from_slice(&part);
+        if body.len() > ANSWER_BYTES_MAX {
+            return Err(failed("its answer is too large"));
+        }
+    }
     if status.is_success() {
         return Ok(body);
     }
@@ -153,33 +162,127 @@ fn read(mut response: http::Response<Body>) -> Result<Vec<u8>> {
 }
 
 impl Registry {
+    async fn new(
+        folder: &Path,
+        settings: &Value,
+        base: &str,
+        repository: &str,
+        login: Value,
+    ) -> Result<Self> {
+        let parsed = Url::parse(base).map_err(failed)?;
+        let (host, authority) = (
+            parsed.host_str().unwrap_or_default().trim_matches(['[', ']']),
+            base.split('/').nth(2).unwrap_or_default(),
+        );
+        let listed = Vec::from_iter(
+            items(&settings["insecure-registries"]).filter_map(|it| text(it).rsplit("://").next()),
+        );
+        let ranges = Vec::from_iter(listed.iter().flat_map(|it| it.parse::<IpNet>()));
+        let found = if ranges.is_empty() { None } else { lookup_host((host, 0)).await.ok() };
+        let addresses = Vec::from_iter(found.into_iter().flatten().map(|address| address.ip()));
+        let is_loopback =
+            host == "localhost" || host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback());
+        let is_in_range = !addresses.is_empty()
+            && addresses.iter().all(|ip| ranges.iter().any(|range| range.contains(ip)));
+        let is_insecure =
+            is_loopback || is_in_range || listed.contains(&authority) || parsed.scheme() == "http";
+        let tls = client_config(
+            &folder.join("certs.d").join(authority),
+            is_insecure.then(|| host.to_owned()),
+        )
+        .map_err(failed)?;
+        let client = Client::builder()
+            .use_preconfigured_tls(tls)
+            .redirect(reqwest::redirect::Policy::none())
+            .user_agent(concat!("swarmd/", env!("CARGO_PKG_VERSION")));
+        Ok(Self {
+            client: if is_loopback { client.no_proxy() } else { client }
+                .build()
+                .map_err(unanswered)?,
+            is_insecure,
+            url: format!("{}/v2/{repository}", base.trim_end_matches('/')),
+            scope: format!("repository:{repository}:pull"),
+            login,
+            authorization: None,
+        })
+    }
+
+    async fn describe(mut self, reference: &str) -> Result<Value> {
+        let (text, media_type) = self.get(&format!("manifests/{reference}")).await?;
+        let manifest: Value = serde_json::from_slice(&text).map_err(failed)?;
+        let platforms =
+            match (manifest["manifests"].as_array(), manifest["config"]["digest"].as_str()) {
+                (Some(manifests), _) => {
+                    manifests.iter().filter_map(|it| it.get("platform")).cloned().collect()
+                }
+                (None, Some(config)) => {
+                    let (config, _) = self.get(&format!("blobs/{config}")).await?;
+                    let config: Value = serde_json::from_slice(&config).map_err(failed)?;
+                    vec![json!({ "architecture": config["architecture"], "os": config["os"] })]
+                }
+                (None, None) => return Err(failed("its manifest has an unknown format")),
+            };
+        let sum = digest(&SHA256, &text);
+        let sum = String::from_iter(sum.as_ref().iter().map(|byte| format!("{byte:02x}")));
+        let descriptor = json!({ "mediaType": media_type, "digest": format!("sha256:{sum}"), "size": text.len() });
+        Ok(json!({ "Descriptor": descriptor, "Platforms": platforms }))
+    }
+
     /// Returns the body at a path of the repository, and its type.
-    fn get(&mut self, path: &str) -> Result<(Vec<u8>, String)> {
-        let mut response = match self.send(path) {
-            Err(_) if is_loopback(&self.url) && self.url.starts_with("https") => {
+    async fn get(&mut self, path: &str) -> Result<(Vec<u8>, String)> {
+        let mut response = match self.send(&format!("{}/{path}", self.url)).await {
+            Err(error) if self.is_insecure && self.url.starts_with("https") => {
                 self.url = self.url.replacen("https", "http", 1);
-                self.send(path)?
+                self.send(&format!("{}/{path}", self.url)).await.or(Err(error))?
             }
             response => response?,
         };
-        let header = |response: &http::Response<Body>, name: &str| {
-            response.headers().get(name).and_then(|it| it.to_str().ok()).unwrap_or("").to_owned()
-        };
-        if response.status() == StatusCode::UNAUTHORIZED && self.authorization.is_none() {
-            self.authorization = self.authorize(&header(&response, "www-authenticate"))?;
-            response = self.send(path)?;
+        if response.status() == StatusCode::UNAUTHORIZED {
+            // Another host to which the registry has redirected gets only an anonymous token.
+            if Url::parse(&self.url).map_err(failed)?.origin() != response.url().origin() {
+                self.login = Value::Null;
+            }
+            self.authorization = self
+                .authorize(bearer_challenge(&response).unwrap_or_default())
+                .await?
+                .zip(Some(response.url().clone()));
+            response = self.send(response.url().as_str()).await?;
         }
-        let media_type = header(&response, "content-type");
-        Ok((read(response)?, media_type))
+        let media_type = response
+            .headers()
+            .get("content-type")
+            .and_then(|it| it.to_str().ok())
+            .unwrap_or("")
+            .to_owned();
+        Ok((read(response).await?, media_type))
     }
 
-    fn send(&self, path: &str) -> Result<http::Response<Body>> {
-        let mut request =
-            self.agent.get(format!("{}/{path}", self.url)).header("accept", MANIFESTS);
-        if let Some(authorization) = &self.authorization {
-            request = request.header("authorization", authorization);
+    async fn send(&self, url: &str) -> Result<Response> {
+        self.send_as(Url::parse(url).map_err(failed)?, self.authorization.as_ref()).await
+    }
+
+    /// Follows redirections itself, because the library would give the header to another host after the second one.
+    async fn send_as(
+        &self,
+        mut url: Url,
+        authorization: Option<&(String, Url)>,
+    ) -> Result<Response> {
+        for _ in 0..REDIRECTIONS_MAX {
+            let mut request = self.client.get(url.clone()).header("accept", MANIFESTS);
+            if let Some((header, _)) =
+                authorization.filter(|(_, asker)| asker.origin() == url.origin())
+            {
+                request = request.header("authorization", header);
+            }
+            let response = request.send().await.map_err(unanswered)?;
+            match response.headers().get("location").and_then(|it| it.to_str().ok()) {
+                Some(next) if response.status().is_redirection() => {
+                    url = url.join(next).map_err(failed)?
+                }
+                Some(_) | None => return Ok(response),
+            }
         }
-        request.call().map_err(failed)
+        Err(failed("it redirects too often"))
     }
 
     fn login(&self, key: &str) -> Option<&str> {
@@ -188,35 +291,34 @@ impl Registry {
     }
 
     /// Answers a challenge.
-    fn authorize(&self, header: &str) -> Result<Option<String>> {
+    async fn authorize(&self, parameters: BTreeMap<String, String>) -> Result<Option<String>> {
         let password = self.login("username").zip(self.login("password"));
         let basic = password
             .map(|(user, word)| format!("Basic {}", STANDARD.encode(format!("{user}:{word}"))));
-        let (scheme, parameters) = challenge(header);
-        let Some(realm) = parameters.get("realm").filter(|_| scheme == "bearer") else {
+        let Some(realm) = parameters.get("realm") else {
             return Ok(basic);
         };
         if let Some(token) = self.login("registrytoken") {
             return Ok(Some(format!("Bearer {token}")));
         }
-        if !realm.starts_with("https://") && !is_loopback(&self.url) {
+        if !realm.starts_with("https://") && !self.is_insecure {
             return Err(failed(format!("its token service {realm:.200} has no TLS")));
         }
-        let service = parameters.get("service").copied().unwrap_or_default();
-        let mut query = vec![("service", service), ("scope", &self.scope)];
+        let service = parameters.get("service").map_or("", String::as_str);
+        let mut query =
+            vec![("service", service), ("scope", parameters.get("scope").unwrap_or(&self.scope))];
         let response = if let Some(token) = self.login("identitytoken") {
             query.extend([
                 ("grant_type", "refresh_token"),
                 ("refresh_token", token),
                 ("client_id", "swarmd"),
             ]);
-            self.agent.post(*realm).send_form(query)
+            self.client.post(realm).form(&query).send().await.map_err(unanswered)?
         } else {
-            let request = self.agent.get(*realm).query_pairs(query);
-            basic.into_iter().fold(request, |it, basic| it.header("authorization", basic)).call()
+            let url = Url::parse_with_params(realm, query).map_err(failed)?;
+            self.send_as(url.clone(), basic.zip(Some(url)).as_ref()).await?
         };
-        let answer: Value =
-            serde_json::from_slice(&read(response.map_err(failed)?)?).map_err(failed)?;
+        let answer: Value = serde_json::from_slice(&read(response).await?).map_err(failed)?;
         let token = answer["token"].as_str().or(answer["access_token"].as_str());
         Ok(token.map(|token| format!("Bearer {token}")))
     }
@@ -224,12 +326,6 @@ impl Registry {
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        io::{BufRead, BufReader, Write},
-        net::TcpListener,
-        thread,
-    };
-
     use super::*;
 
     #[test]
@@ -247,49 +343,5 @@ mod tests {
         for wrong in ["", "a b", "r.example/../b", "a?b", "r.example/"] {
             ImageName::parse(wrong).expect_err(wrong);
         }
-    }
-
-    /// Serves a list of manifests to clients with a token, which needs the login `me:secret`.
-    fn serve(listener: &TcpListener) {
-        let address = listener.local_addr().unwrap();
-        for client in listener.incoming().map_while(Result::ok) {
-            let mut reader = BufReader::new(&client);
-            if !reader.fill_buf().is_ok_and(|bytes| bytes.starts_with(b"GET")) {
-                continue;
-            }
-            let lines = reader.lines().map_while(Result::ok).take_while(|line| !line.is_empty());
-            let request = Vec::from_iter(lines).join("\n");
-            let has = |parts: [&str; 2]| parts.iter().all(|part| request.contains(part));
-            let (status, body) = if has(["/token?service=s&scope=repository", "Basic bWU6c2VjcmV0"])
-            {
-                ("200 OK", r#"{"token":"t"}"#)
-            } else if has(["/v2/app/manifests/1 ", "Bearer t"]) {
-                ("200 OK", r#"{"manifests":[{"platform":{"architecture":"arm64","os":"linux"}}]}"#)
-            } else {
-                ("401 Unauthorized", r#"{"errors":[{"message":"log in"}]}"#)
-            };
-            let head = format!(
-                "HTTP/1.1 {status}\r\nContent-Type: index\r\nConnection: close\r\n\
-                 WWW-Authenticate: Bearer realm=\"http://{address}/token\",service=\"s\"\r\n\r\n"
-            );
-            (&client).write_all((head + body).as_bytes()).ok();
-        }
-    }
-
-    #[test]
-    fn registry_with_tokens_gives_the_digest_and_the_platforms() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let image = format!("{}/app:1", listener.local_addr().unwrap());
-        thread::spawn(move || serve(&listener));
-        let auth = URL_SAFE_NO_PAD.encode(r#"{"Username":"me","password":"secret"}"#);
-        let found = inspect(&image, &auth).unwrap();
-        assert_eq!(found["Platforms"], json!([{ "architecture": "arm64", "os": "linux" }]));
-        assert_eq!(
-            found["Descriptor"]["digest"],
-            "sha256:e48aca6c1d081f94b7734ae8c5fcf4033e06b06fa9a770a116abc0d802902229"
-        );
-        let refused =
-            Error::new(StatusCode::UNAUTHORIZED, "the registry answers 401 Unauthorized: log in");
-        assert_eq!(inspect(&image, ""), Err(refused));
     }
 }

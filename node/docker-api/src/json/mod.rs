@@ -52,3 +52,15 @@ pub(crate) fn to_value(message: impl Json) -> Value {
 pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
+
+/// The items of a list; none of any other value.
+pub(crate) fn items(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}
+
+pub(crate) fn items_mut<'v>(
+    value: &'v mut Value,
+    pointer: &str,
+) -> impl Iterator<Item = &'v mut Value> + use<'v> {
+    value.pointer_mut(pointer).and_then(Value::as_array_mut).into_iter().flatten()
+}

@@ -6,12 +6,14 @@ use axum::{body::BodyDataStream, response::Response};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::Method;
+use network::GATEWAY;
+use node_containers::NETWORK_LABEL;
 use protocol::objects::unix_nanos;
 use serde_json::Value;
 use swarm_client::time::now;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::networks::is_helper;
+use super::{container_view::engine_target, networks::is_helper};
 use crate::{
     call::Call,
     engine::escaped,
@@ -103,21 +105,26 @@ struct EngineEvents {
     body: Option<BodyDataStream>,
     /// What has arrived of the next events.
     line: Vec<u8>,
-    /// Whether a network is a helper, by its ID. The event of its removal does not say.
-    helpers: BTreeMap<String, bool>,
+    /// What each network carries if it is a helper, by its ID. The event of its removal does not say.
+    helpers: BTreeMap<String, Option<Value>>,
+}
+
+fn carried_id(network: &Value) -> Option<Value> {
+    is_helper(network).then(|| network["Labels"][NETWORK_LABEL].clone())
 }
 
 impl EngineEvents {
     async fn connect(&mut self) {
         let (call, engine) = (&self.call, self.call.engine());
-        let Ok(answer) = engine.ask(call.version, Method::GET, call.target(), None).await else {
+        let Ok(target) = engine_target(call).await else { return };
+        let Ok(answer) = engine.ask(call.version, Method::GET, &target, None).await else {
             return;
         };
         self.body = Some(answer.into_body().into_data_stream());
         let networks = engine.get(call.version, "/networks").await.unwrap_or_default();
         let networks = networks.as_array().into_iter().flatten();
         let id = |network: &Value| network["Id"].as_str().unwrap_or_default().to_owned();
-        self.helpers.extend(networks.map(|network| (id(network), is_helper(network))));
+        self.helpers.extend(networks.map(|network| (id(network), carried_id(network))));
     }
 
     async fn next(&mut self) -> Option<Bytes> {
@@ -133,8 +140,27 @@ impl EngineEvents {
             };
             let line = Vec::from_iter(self.line.drain(..=end));
             let Ok(mut event @ Value::Object(_)) = serde_json::from_slice(&line) else { continue };
-            if event["scope"] == "swarm" || self.is_of_helper(&event).await {
+            if event["scope"] == "swarm" {
                 continue;
+            }
+            if let Some(id) = self.carried_by(&event).await {
+                // The cluster reports the creation and the removal.
+                if id == GATEWAY || !event["Actor"]["Attributes"]["container"].is_string() {
+                    continue;
+                }
+                if self
+                    .call
+                    .socket
+                    .api
+                    .config
+                    .executor
+                    .find_network(|it| id == it.id && it.is_overlay())
+                    .is_some()
+                {
+                    event["Actor"]["Attributes"]["type"] = "overlay".into();
+                }
+                event["Actor"]["ID"] = id;
+                return Some(format!("{event}\n").into());
             }
             if !self.call.socket.is_viewer {
                 return Some(line.into());
@@ -144,20 +170,18 @@ impl EngineEvents {
         }
     }
 
-    async fn is_of_helper(&mut self, event: &Value) -> bool {
-        let Some(id) = event["Actor"]["ID"].as_str().filter(|_| event["Type"] == "network") else {
-            return false;
-        };
+    async fn carried_by(&mut self, event: &Value) -> Option<Value> {
+        let id = event["Actor"]["ID"].as_str().filter(|_| event["Type"] == "network")?;
         if let Some(known) = self.helpers.get(id) {
-            return *known;
+            return known.clone();
         }
         let target = format!("/networks/{}", escaped(id));
         let network = self.call.engine().get(self.call.version, &target).await;
-        let is_helper = network.is_ok_and(|network| is_helper(&network));
+        let carried = network.ok().as_ref().and_then(carried_id);
         if self.helpers.len() >= NETWORKS_MAX {
             self.helpers.clear();
         }
-        self.helpers.insert(id.to_owned(), is_helper);
-        is_helper
+        self.helpers.insert(id.to_owned(), carried.clone());
+        carried
     }
 }

@@ -1,5 +1,6 @@
 //! Selects the handler of a request by its socket, its version and its path.
 
+mod container_view;
 mod containers;
 mod events;
 mod logs;
@@ -7,6 +8,7 @@ mod network_prune;
 mod network_users;
 mod networks;
 mod nodes;
+mod old_engines;
 mod payloads;
 mod services;
 mod swarm;
@@ -100,6 +102,11 @@ static FOR_OTHERS: LazyLock<Router> = LazyLock::new(|| {
         .route("/volumes/{id}", post(volumes::create_or_prune).delete(volumes::remove))
         .route("/volumes/{id}", put(volumes::update))
         .route("/containers/create", post(containers::create))
+        .route("/containers/json", get(container_view::read))
+        .route("/containers/{id}/json", get(container_view::read))
+        .route("/containers/{id}/start", post(containers::start))
+        .route("/containers/{id}/restart", post(containers::start))
+        .route("/system/df", get(old_engines::disk_usage))
         .route("/distribution/{*name}", get(system::distribution))
         .method_not_allowed_fallback(forward)
         .fallback(forward)
@@ -178,8 +185,12 @@ fn check_is_create(call: &Call) -> Result<()> {
     if call.id == "create" { Ok(()) } else { Err(no_page()) }
 }
 
-/// Passes a request to the engine.
 async fn forward(call: Call, request: Request) -> Result<Response> {
+    pass_on(&call, request).await
+}
+
+/// Passes a request to the engine.
+async fn pass_on(call: &Call, request: Request) -> Result<Response> {
     let parts = Vec::from_iter(call.uri.path().split('/').filter(|part| !part.is_empty()));
     if parts.first().is_none_or(|first| SWARM_PATHS.contains(first)) {
         return Err(no_page());
@@ -190,6 +201,9 @@ async fn forward(call: Call, request: Request) -> Result<Response> {
     match call.engine().ping().await {
         Err(error) if is_lookup => Err(Error::not_found(error.message)),
         Err(error) => Err(error),
-        Ok(_) => call.engine().forward(call.version, request).await,
+        Ok(engine) => {
+            old_engines::check_query(call, &parts, engine.version)?;
+            call.engine().forward(call.version, request).await
+        }
     }
 }

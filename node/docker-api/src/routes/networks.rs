@@ -1,7 +1,5 @@
 //! `/networks`: those of the cluster and those of the engine, except the helpers that carry the former.
 
-use std::time::Duration;
-
 use axum::{
     extract::{FromRequest, Request},
     response::{IntoResponse, Response},
@@ -9,15 +7,13 @@ use axum::{
 use http::{Method, StatusCode};
 use network::GATEWAY;
 use node_containers::{NETWORK_LABEL, OWNER, OWNER_LABEL, ROUTER_LABEL};
-use protocol::{
-    overlay::ENCRYPTION_WARNING,
-    wire::{CreateNetworkRequest, ListNetworksRequest, Network, RemoveNetworkRequest},
-};
+use protocol::wire::{CreateNetworkRequest, ListNetworksRequest, Network, RemoveNetworkRequest};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::{check_is_create, network_users, viewer::visible_network};
 use crate::{
+    attachments::RELEASE_TIMEOUT,
     call::{Call, JsonBody},
     cluster::ControlApi,
     engine::escaped,
@@ -33,9 +29,6 @@ const PREDEFINED_LABEL: &str = "com.docker.swarm.predefined";
 /// The API version from which the names of networks are always unique.
 const UNIQUE_NAMES_VERSION: u32 = 44;
 
-/// How long a removal waits for the address of a container that has just been removed.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// Whether a node has created a network of the engine.
 pub(super) fn is_helper(network: &Value) -> bool {
     network["Labels"][OWNER_LABEL] == OWNER
@@ -46,10 +39,16 @@ fn is_predefined(network: &Network) -> bool {
     annotations.is_some_and(|annotations| annotations.labels.contains_key(PREDEFINED_LABEL))
 }
 
-/// Returns the network of the cluster that a helper carries, as far as the helper tells. That is all that
-/// a worker knows of it.
-fn carried(mut helper: Value) -> Option<Value> {
+/// Returns the network of the cluster that a helper carries, as a task of this node has it, or else as far as the
+/// helper tells. That is all that a worker knows of it.
+fn carried(call: &Call, mut helper: Value) -> Option<Value> {
     let id = helper["Labels"][NETWORK_LABEL].as_str().filter(|id| *id != GATEWAY)?.to_owned();
+    if let Some(network) = call.socket.api.config.executor.find_network(|network| network.id == id)
+    {
+        let mut network = json::to_value(NetworkResource(network));
+        network["Containers"] = helper["Containers"].take();
+        return Some(visible_network(call, network));
+    }
     if helper["Labels"][ROUTER_LABEL].is_string() {
         let ranges = helper["IPAM"]["Config"].as_array().into_iter().flatten();
         let ranges = ranges.map(|it| json!({ "Subnet": it["Subnet"], "Gateway": it["Gateway"] }));
@@ -83,11 +82,8 @@ pub(super) async fn of_cluster(
     Ok(control.list(ListNetworksRequest::default()).await?.filter(|it| !is_predefined(it)))
 }
 
-pub(super) async fn list(call: Call) -> Result<Response> {
-    let keys = ["dangling", "driver", "id", "label", "name", "scope", "type"];
-    let filters = call.filters()?.only(&keys)?;
-    let mut networks = of_engine(&call, call.target()).await?;
-    networks.retain(|network| !is_helper(network) && network["Scope"] != "swarm");
+/// Returns the networks of the cluster that this node knows.
+pub(super) async fn shared(call: &Call) -> Result<Vec<Value>> {
     let listed = match call.control_if_any().await {
         Ok(Some(control)) => of_cluster(&control).await.ok(),
         Ok(None) | Err(_) => None,
@@ -95,9 +91,21 @@ pub(super) async fn list(call: Call) -> Result<Response> {
     let shared: Vec<_> = match listed {
         Some(networks) => networks.map(|it| json::to_value(NetworkResource(it))).collect(),
         // The node is a worker, or has no leader.
-        None => of_engine(&call, "/networks").await?.into_iter().filter_map(carried).collect(),
+        None => of_engine(call, "/networks")
+            .await?
+            .into_iter()
+            .filter_map(|it| carried(call, it))
+            .collect(),
     };
-    networks.extend(shared.into_iter().filter(|network| matches(network, &filters)));
+    Ok(shared)
+}
+
+pub(super) async fn list(call: Call) -> Result<Response> {
+    let keys = ["dangling", "driver", "id", "label", "name", "scope", "type"];
+    let filters = call.filters()?.only(&keys)?;
+    let mut networks = of_engine(&call, call.target()).await?;
+    networks.retain(|network| !is_helper(network) && network["Scope"] != "swarm");
+    networks.extend(shared(&call).await?.into_iter().filter(|network| matches(network, &filters)));
     Ok(response::value(
         StatusCode::OK,
         &networks.into_iter().map(|it| visible_network(&call, it)).collect(),
@@ -154,7 +162,7 @@ pub(super) async fn whole_id(call: &Call, name: &str) -> Result<String> {
         Some(control) => found(control.id_of::<Network>(name).await)?,
         None => find_helper(call, name)
             .await?
-            .and_then(carried)
+            .and_then(|it| carried(call, it))
             .filter(|it| it["Name"] != name)
             .map(|it| text(&it["Id"]).to_owned()),
     };
@@ -181,7 +189,9 @@ async fn find(call: &Call) -> Result<FoundNetwork> {
             if let Some(network) = found(control.find(name).await)? {
                 return Ok(FoundNetwork::Shared(control, Box::new(network)));
             }
-        } else if let Some(network) = find_helper(call, name).await?.and_then(carried) {
+        } else if let Some(network) =
+            find_helper(call, name).await?.and_then(|it| carried(call, it))
+        {
             return Ok(FoundNetwork::Carried(network));
         }
     }
@@ -224,7 +234,7 @@ pub(super) async fn remove(call: Call, request: Request) -> Result<Response> {
         if !error.message.contains("in use by task") || Instant::now() > deadline {
             return Err(error);
         }
-        sleep(RELEASE_TIMEOUT / 10).await;
+        sleep(RELEASE_TIMEOUT / 20).await;
     }
     Ok(StatusCode::NO_CONTENT.into_response())
 }
@@ -245,6 +255,14 @@ pub(super) async fn create(call: Call, request: Request) -> Result<Response> {
         {
             return Err(taken());
         }
+        if body.0["EnableIPv4"] == false {
+            super::old_engines::require(
+                "EnableIPv4",
+                48,
+                call.version,
+                call.engine().ping().await?.version,
+            )?;
+        }
         // Later clients rely on the check, which earlier engines make only on request.
         if let Some(request) =
             body.0.as_object_mut().filter(|_| call.version >= UNIQUE_NAMES_VERSION)
@@ -257,12 +275,11 @@ pub(super) async fn create(call: Call, request: Request) -> Result<Response> {
     if find_local(&call, &name).await?.is_some_and(|it| it["Name"] == *name && !is_helper(&it)) {
         return Err(taken());
     }
-    let warning = if request.spec.is_encrypted() { ENCRYPTION_WARNING } else { "" };
     let created = control.one("Create", CreateNetworkRequest { spec: Some(request.spec) }).await;
     let Network { id, .. } =
         created.map_err(|error| match error.message.contains("name conflicts") {
             true => taken(),
             false => error,
         })?;
-    Ok(response::value(StatusCode::CREATED, &json!({ "Id": id, "Warning": warning })))
+    Ok(response::value(StatusCode::CREATED, &json!({ "Id": id, "Warning": "" })))
 }

@@ -5,9 +5,11 @@ use futures_util::stream;
 use http::{Method, StatusCode};
 use serde_json::Value;
 
+use super::container_view::{engine_target, translate};
 use crate::{
     call::Call,
     error::{Error, Result},
+    json::items_mut,
     response::{self, JSON},
 };
 
@@ -21,7 +23,9 @@ fn target(call: &Call) -> Result<&str> {
 /// Answers with a list or with one container.
 pub(super) async fn read(call: Call) -> Result<Response> {
     let _turn = call.socket.lists.turn().await;
-    let mut answer = call.engine().get(call.version, target(&call)?).await?;
+    target(&call)?;
+    let mut answer = call.engine().get(call.version, &engine_target(&call).await?).await?;
+    translate(&call, &mut answer).await?;
     redact_container(&mut answer);
     let text = answer.to_string();
     let memory = call.socket.lists.reserve(text.len())?;
@@ -40,22 +44,18 @@ pub(super) async fn refuse(call: Call, method: Method) -> Error {
     Error::new(StatusCode::FORBIDDEN, text)
 }
 
-fn items<'v>(value: &'v mut Value, pointer: &str) -> impl Iterator<Item = &'v mut Value> + use<'v> {
-    value.pointer_mut(pointer).and_then(Value::as_array_mut).into_iter().flatten()
-}
-
 fn clear_values(value: &mut Value, pointer: &str) {
     let options = value.pointer_mut(pointer).and_then(Value::as_object_mut);
     options.into_iter().flatten().for_each(|(_, value)| *value = "".into());
 }
 
 fn redact_container(container: &mut Value) {
-    for variable in items(container, "/Config/Env") {
+    for variable in items_mut(container, "/Config/Env") {
         let text = variable.as_str().unwrap_or_default();
         *variable = text.split_inclusive('=').next().unwrap_or_default().into();
     }
     clear_values(container, "/HostConfig/LogConfig/Config");
-    for mount in items(container, "/HostConfig/Mounts") {
+    for mount in items_mut(container, "/HostConfig/Mounts") {
         clear_values(mount, "/VolumeOptions/DriverConfig/Options");
     }
     // It is the output of commands in the container, like a log.

@@ -8,25 +8,23 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
 use axum::{body::Body, response::IntoResponse};
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use node_os::{
-    audit::{AuditClient, LocalProcess},
-    io_delegate::delegate_async_read,
-};
+use node_os::audit::{AuditClient, LocalProcess};
 use tokio::{
-    io::AsyncWrite,
+    io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{UnixListener, UnixStream},
     runtime::Handle,
     task::JoinSet,
     time::{Sleep, sleep, timeout},
 };
 
+use super::request_lines::RequestLines;
 use crate::{
     call::{ApiSocket, CONNECTIONS_MAX},
     engine::FromEngine,
@@ -44,6 +42,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// How long a client may read nothing of a response of this API.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long a client that has closed only its sending side, as `nc` does, still gets its answer.
+const HALF_CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The size of the request line and the headers, and of a response that waits for its client.
 const BUFFER_BYTES_MAX: usize = 256 << 10;
@@ -104,8 +105,15 @@ async fn serve(
     let client =
         Arc::new(AuditClient { task, process, from: "docker-api".into(), ..Default::default() });
     let (may_stall, is_refused) = (Arc::new(AtomicBool::new(false)), socket.is_none());
-    let stream =
-        ClientStream { stream, may_stall: may_stall.clone(), stalled: None, _place: place };
+    let stream = ClientStream {
+        stream,
+        may_stall: may_stall.clone(),
+        stalled: None,
+        lines: RequestLines::default(),
+        unread: Vec::new(),
+        half_closed: None,
+        _place: place,
+    };
     let service = service_fn(move |request: http::Request<_>| {
         let (socket, client, may_stall) = (socket.clone(), client.clone(), may_stall.clone());
         async move {
@@ -142,11 +150,43 @@ struct ClientStream {
     /// Whether the current response is the engine's, which waits for its client as long as it likes.
     may_stall: Arc<AtomicBool>,
     stalled: Option<Pin<Box<Sleep>>>,
+    lines: RequestLines,
+    /// What has arrived, and did not fit into the buffer of the last read once it was escaped.
+    unread: Vec<u8>,
+    half_closed: Option<Pin<Box<Sleep>>>,
     /// Also counts a connection that has switched to another protocol.
     _place: QuotaPermit,
 }
 
-delegate_async_read!([] ClientStream, stream);
+impl AsyncRead for ClientStream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let Self { stream, lines, unread, half_closed, .. } = self.get_mut();
+        if unread.is_empty() {
+            let start = buffer.filled().len();
+            ready!(Pin::new(&mut *stream).poll_read(context, buffer))?;
+            lines.escape(&buffer.filled()[start..], unread);
+            buffer.set_filled(start);
+        }
+        if unread.is_empty()
+            && !lines.is_upgraded()
+            && !stream.try_write(&[]).is_err_and(|it| it.kind() == io::ErrorKind::BrokenPipe)
+        {
+            ready!(
+                half_closed
+                    .get_or_insert_with(|| Box::pin(sleep(HALF_CLOSE_TIMEOUT)))
+                    .as_mut()
+                    .poll(context)
+            );
+        }
+        let rest = unread.split_off(unread.len().min(buffer.remaining()));
+        buffer.put_slice(&std::mem::replace(unread, rest));
+        Poll::Ready(Ok(()))
+    }
+}
 
 impl AsyncWrite for ClientStream {
     fn poll_write(

@@ -1,6 +1,8 @@
 //! The actors of the API, and the sockets that it serves.
 
 mod connection;
+mod request_lines;
+mod resume;
 
 use std::{collections::BTreeMap, future::pending, os::unix::net::UnixListener, sync::Arc};
 
@@ -10,7 +12,7 @@ use futures_util::{
     future::{AbortHandle, abortable},
     stream::FuturesUnordered,
 };
-use node_containers::TaskSocket;
+use node_containers::{SocketMount, TaskSocket};
 use node_os::background::supervise;
 use protocol::docker_api::SocketRole;
 use tokio::runtime::Handle;
@@ -31,7 +33,12 @@ pub(crate) use self::connection::accept;
 /// run on `pool`, so that a large list delays no other client.
 pub fn start(tree: &Tree, config: Config, listener: Option<UnixListener>, pool: Handle) {
     let engine = EngineProxy::new(config.engine.clone());
-    let api = Arc::new(Api { config, engine, events: EventFeed::default() });
+    let api = Arc::new(Api {
+        config,
+        engine,
+        events: EventFeed::default(),
+        socket_creation: Default::default(),
+    });
     let has_listener = listener.is_some();
     if let Some(listener) = listener.map(Arc::new) {
         let (api, pool) = (api.clone(), pool.clone());
@@ -50,9 +57,16 @@ pub fn start(tree: &Tree, config: Config, listener: Option<UnixListener>, pool: 
             while_member(&api, follow).await;
         }
     });
+    let own = api.clone();
+    supervise(tree, "container-sockets", move || crate::container_sockets::keep_open(own.clone()));
     supervise(tree, "attachments", move || {
         let api = api.clone();
-        async move { while_member(&api, async |member| detach_unused(&api.config, member).await).await }
+        async move {
+            let follow = async |member: &ClusterMember| {
+                tokio::join!(detach_unused(&api.config, member), resume::resume_containers(&api));
+            };
+            while_member(&api, follow).await;
+        }
     });
 }
 
@@ -80,7 +94,9 @@ async fn follow_events(api: &Api, member: &ClusterMember, has_listener: bool) {
     let mut sockets = api.config.executor.sockets.subscribe();
     let is_needed = |sockets: &BTreeMap<String, TaskSocket>| match member.is_manager {
         true => has_listener || !sockets.is_empty(),
-        false => sockets.values().any(|socket| socket.role == SocketRole::Viewer),
+        false => sockets
+            .iter()
+            .any(|(key, socket)| socket.role == SocketRole::Viewer && SocketMount::is_of_task(key)),
     };
     while sockets.wait_for(is_needed).await.is_ok() {
         tokio::select! {

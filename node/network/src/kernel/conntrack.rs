@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    net::{IpAddr, Ipv4Addr},
+    net::{IpAddr, Ipv4Addr, SocketAddrV4},
 };
 
 use netlink_packet_netfilter::{
@@ -25,8 +25,9 @@ const OPEN_STATES: [u8; 2] = [2, 3];
 #[derive(Debug)]
 pub(crate) struct Flow {
     pub(crate) protocol: u8,
-    /// The port that the client has called.
-    pub(crate) port: u16,
+    pub(crate) client: SocketAddrV4,
+    /// The address that the client has called.
+    pub(crate) called: SocketAddrV4,
     /// The address that replies.
     pub(crate) server: Ipv4Addr,
     pub(crate) is_translated: bool,
@@ -40,7 +41,8 @@ impl Flow {
     fn new(attributes: Vec<ConntrackAttribute>) -> Self {
         let mut flow = Self {
             protocol: 0,
-            port: 0,
+            client: SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0),
+            called: SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0),
             server: Ipv4Addr::UNSPECIFIED,
             is_translated: false,
             is_answered: false,
@@ -68,12 +70,23 @@ impl Flow {
     }
 
     fn read_request(&mut self, tuple: &Tuple) {
+        if let Tuple::Ip(parts) = tuple {
+            for part in parts {
+                if let IPTuple::SourceAddress(IpAddr::V4(address)) = part {
+                    self.client.set_ip(*address);
+                } else if let IPTuple::DestinationAddress(IpAddr::V4(address)) = part {
+                    self.called.set_ip(*address);
+                }
+            }
+        }
         let Tuple::Proto(parts) = tuple else { return };
         for part in parts {
             if let ProtoTuple::Protocol(protocol) = part {
                 self.protocol = (*protocol).into();
             } else if let ProtoTuple::DestinationPort(port) = part {
-                self.port = *port;
+                self.called.set_port(*port);
+            } else if let ProtoTuple::SourcePort(port) = part {
+                self.client.set_port(*port);
             }
         }
     }
@@ -106,14 +119,15 @@ pub(crate) fn find(is_wanted: impl Fn(&Flow) -> bool) -> io::Result<Vec<Flow>> {
     result.describe("cannot list tracked connections").map(|()| flows)
 }
 
-/// Deletes flows, so that their next packet is translated like a first one.
-pub(crate) fn delete(is_wanted: impl Fn(&Flow) -> bool) -> io::Result<()> {
-    let netlink = Netlink::netfilter()?;
+/// Deletes and returns flows, so that their next packet is translated like a first one.
+pub(crate) fn delete(is_wanted: impl Fn(&Flow) -> bool) -> io::Result<Vec<Flow>> {
+    let (netlink, flows) = (Netlink::netfilter()?, find(is_wanted)?);
     // A request without a key would delete all flows.
-    for flow in find(is_wanted)?.into_iter().filter(|flow| !flow.key.is_empty()) {
-        let request = ConntrackMessage::Delete(vec![ConntrackAttribute::CtaTupleOrig(flow.key)]);
+    for flow in flows.iter().filter(|flow| !flow.key.is_empty()) {
+        let request =
+            ConntrackMessage::Delete(vec![ConntrackAttribute::CtaTupleOrig(flow.key.clone())]);
         let result = ignore_absent(netlink.execute(message(request), PLAIN));
         result.describe("cannot delete a tracked connection")?;
     }
-    Ok(())
+    Ok(flows)
 }

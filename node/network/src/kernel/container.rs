@@ -31,7 +31,7 @@ use crate::logic::{
 const INGRESS_TABLE: u32 = 100;
 
 /// Opens the namespace of a process, unless that has ended, and a process of the host has its ID.
-fn open(pid: i32) -> Option<File> {
+pub(crate) fn open(pid: i32) -> Option<File> {
     let namespace = namespace::open(Path::new(&format!("/proc/{pid}/ns/net")))?;
     let is_own = namespace.metadata().ok()?.ino() == fs::metadata(namespace::OWN).ok()?.ino();
     (!is_own).then_some(namespace)
@@ -94,7 +94,7 @@ pub(crate) fn complete(pid: i32, setup: &ContainerSetup) -> io::Result<()> {
             ignore_absent(netlink.execute(request, PLAIN))
                 .describe("cannot delete a route of the container")?;
         }
-        let Some(rules) = setup.rules() else { return Ok(()) };
+        let Some(rules) = setup.rules(true) else { return Ok(()) };
         // Only the link to the name server may carry packets from 127.0.0.1, but engines name it differently.
         for link in nix::ifaddrs::getifaddrs()? {
             let address = link.address.and_then(|it| Some(it.as_sockaddr_in()?.ip()));
@@ -104,4 +104,10 @@ pub(crate) fn complete(pid: i32, setup: &ContainerSetup) -> io::Result<()> {
         }
         nft::run(&rules)
     })
+}
+
+/// Removes the rules of a container that has left these networks.
+pub(crate) fn detach(pid: i32, setup: &ContainerSetup) -> io::Result<()> {
+    let Some((namespace, rules)) = open(pid).zip(setup.rules(false)) else { return Ok(()) };
+    within(&namespace, || nft::run(&rules))
 }

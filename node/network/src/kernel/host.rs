@@ -43,7 +43,7 @@ pub(crate) fn apply(
     };
     if ports.iter().any(|port| port.protocol == UDP) {
         conntrack::delete(|flow| {
-            let port = PublishedPort { protocol: flow.protocol, number: flow.port };
+            let port = PublishedPort { protocol: flow.protocol, number: flow.called.port() };
             port.protocol == UDP
                 && ports.contains(&port)
                 && flow.is_translated != plan.ports.contains(&port)

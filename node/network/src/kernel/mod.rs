@@ -10,8 +10,10 @@ mod netlink;
 pub(crate) mod nft;
 pub(crate) mod ping;
 pub(crate) mod probe;
+mod reset;
 pub(crate) mod router;
 mod routes;
+pub(crate) mod wireguard;
 
 use std::{fmt::Display, fs, io};
 

@@ -8,7 +8,7 @@ use netlink_packet_core::{
 };
 use netlink_sys::{
     Socket,
-    protocols::{NETLINK_NETFILTER, NETLINK_ROUTE},
+    protocols::{NETLINK_GENERIC, NETLINK_NETFILTER, NETLINK_ROUTE},
 };
 
 /// The flags of requests.
@@ -32,6 +32,11 @@ impl Netlink {
     /// Opens a socket for connection tracking and nftables.
     pub(super) fn netfilter() -> io::Result<Self> {
         Socket::new(NETLINK_NETFILTER).map(Self)
+    }
+
+    /// Opens a socket for WireGuard.
+    pub(super) fn generic() -> io::Result<Self> {
+        Socket::new(NETLINK_GENERIC).map(Self)
     }
 
     /// Sends a request that has no answer but its result.

@@ -57,3 +57,12 @@ pub(crate) fn generation() -> io::Result<u32> {
     let result = Netlink::netfilter()?.request(NetfilterMessage::new(header, request), PLAIN, read);
     result.describe("cannot read the state of nftables").map(|()| generation)
 }
+
+/// Returns all tables, without the elements of their sets.
+pub(crate) fn ruleset() -> Option<serde_json::Value> {
+    let output = Command::new("nft")
+        .args(["--json", "--terse", "list", "ruleset"])
+        .stdin(Stdio::null())
+        .output();
+    serde_json::from_slice(&output.ok()?.stdout).ok()
+}

@@ -1,6 +1,6 @@
 //! Builds, changes and removes one router.
 
-use std::{fs::File, io, os::fd::AsRawFd, path::Path};
+use std::{collections::BTreeSet, fs::File, io, os::fd::AsRawFd, path::Path};
 
 use ipnet::Ipv4Net;
 use netlink_packet_route::link::{InfoData, InfoKind, InfoVxlan, LinkAttribute};
@@ -10,7 +10,9 @@ use super::{
     conntrack, ignore_absent,
     namespace::{self, within},
     netlink::Netlink,
-    nft, sysctl,
+    nft,
+    reset::reset,
+    sysctl, wireguard,
 };
 use crate::logic::{
     UDP,
@@ -75,9 +77,10 @@ pub(crate) fn link_alias(index: u32) -> String {
 }
 
 /// Gives the router in a namespace a plan. Only the difference to `before` is applied, unless `is_repair`
-/// asks for a comparison with the kernel.
+/// asks for a comparison with the kernel. `wireguard` is the namespace for an encrypted tunnel.
 pub(crate) fn apply(
     namespace: &File,
+    wireguard: Option<&File>,
     before: Option<(&RouterPlan, RouterRecord)>,
     plan: &RouterPlan,
     is_repair: bool,
@@ -87,7 +90,7 @@ pub(crate) fn apply(
     let (link, has_alias) = match trusted {
         Some((_, record)) => (record.link, record.has_alias),
         None => {
-            let link = connect(&host, namespace, &plan.settings)?;
+            let link = connect(&host, namespace, wireguard, &plan.settings)?;
             (link, host.add_alias(&link_name(plan.settings.vxlan_id), &link_alias(link)).is_ok())
         }
     };
@@ -113,24 +116,41 @@ pub(crate) fn apply(
             nft::run(&rules)?;
             generation = generation.wrapping_add(1);
         }
-        let departed = before.map(|(before, _)| plan.departed_since(before)).unwrap_or_default();
-        if !departed.is_empty() {
-            // A task that still answers gets to send the replies that its clients wait for.
-            conntrack::delete(|flow| {
-                match departed.get(&flow.server).filter(|_| flow.is_translated) {
-                    Some(true) => flow.protocol == UDP && flow.is_answered,
-                    Some(false) => flow.protocol == UDP || !flow.is_answered,
-                    None => false,
-                }
-            })?;
-        }
+        before.map_or(Ok(()), |(before, _)| end_flows(before, plan))?;
         Ok(RouterRecord { link, generation, has_alias })
     })
 }
 
+/// Ends the flows that must find another task.
+fn end_flows(before: &RouterPlan, plan: &RouterPlan) -> io::Result<()> {
+    let departed = plan.departed_since(before);
+    let dead = BTreeSet::from_iter(before.running.difference(&plan.running));
+    if departed.is_empty() && dead.is_empty() {
+        return Ok(());
+    }
+    let is_local = |flow: &conntrack::Flow| plan.local.contains(flow.client.ip());
+    let ended = conntrack::delete(|flow| {
+        match departed.get(&flow.server).filter(|_| flow.is_translated) {
+            _ if flow.is_open && dead.contains(&flow.server) => {
+                flow.is_translated || is_local(flow)
+            }
+            // A task that still answers gets to send the replies that its clients wait for.
+            Some(true) => flow.protocol == UDP && flow.is_answered,
+            Some(false) => flow.protocol == UDP || !flow.is_answered,
+            None => false,
+        }
+    })?;
+    reset(ended.iter().filter(|flow| flow.is_open && is_local(flow)))
+}
+
 /// Creates the links that a router lacks, and corrects the others. Returns the index of the one for
 /// containers. Their interfaces end with that link, so it is never replaced while it works.
-fn connect(host: &Netlink, namespace: &File, settings: &RouterSettings) -> io::Result<u32> {
+fn connect(
+    host: &Netlink,
+    namespace: &File,
+    wireguard: Option<&File>,
+    settings: &RouterSettings,
+) -> io::Result<u32> {
     let RouterSettings { vxlan_id, mtu, gateways, is_ingress, .. } = settings;
     let router = within(namespace, || {
         PARAMETERS.iter().try_for_each(|(name, value)| sysctl(name, value))?;
@@ -144,7 +164,7 @@ fn connect(host: &Netlink, namespace: &File, settings: &RouterSettings) -> io::R
     let link = host.configure(&name, *mtu, &[])?;
     router.configure(LAN, *mtu, gateways)?;
     router.configure("lo", 65_536, &[Ipv4Net::new_assert([127, 0, 0, 1].into(), 8)])?;
-    provide_tunnel(host, &router, namespace, settings)?;
+    provide_tunnel(&router, namespace, wireguard, settings)?;
     if *is_ingress {
         provide_veth(host, TO_INGRESS, &router, TO_HOST, namespace)?;
         ignore_absent(sysctl(&format!("ipv6/conf/{TO_INGRESS}/disable_ipv6"), "1"))?;
@@ -174,25 +194,35 @@ fn provide_veth(
     host.create_veth(name, peer, namespace)
 }
 
-/// The device is created from the namespace of the host, where its UDP socket stays.
+/// The device keeps its UDP socket in the namespace from which it is created. Encryption changes the port, and so
+/// replaces it.
 fn provide_tunnel(
-    host: &Netlink,
     router: &Netlink,
     namespace: &File,
+    wireguard: Option<&File>,
     settings: &RouterSettings,
 ) -> io::Result<()> {
-    let data = vec![
+    let outside = match (settings.is_encrypted, wireguard) {
+        (false, _) => Netlink::route()?,
+        (true, Some(wireguard)) => within(wireguard, Netlink::route)?,
+        (true, None) => {
+            return router.delete_link(TUNNEL).and(Err(io::Error::other("WireGuard is not ready")));
+        }
+    };
+    let mut data = vec![
         InfoVxlan::Id(settings.vxlan_id),
-        InfoVxlan::Local(settings.host),
         InfoVxlan::Port(settings.port),
         InfoVxlan::Learning(false),
     ];
+    // Behind NAT, the machine does not have its address.
+    let is_own = outside.addresses()?.iter().any(|(_, address)| address.addr() == settings.host);
+    data.extend(is_own.then_some(InfoVxlan::Local(settings.host)));
     let mac = LinkAttribute::Address(mac_address(settings.host).to_vec());
     if !router.link(TUNNEL)?.is_some_and(|link| link.is_vxlan(&data) && link.has(&mac)) {
         router.delete_link(TUNNEL)?;
         let attributes = vec![mac, LinkAttribute::NetNsFd(namespace.as_raw_fd())];
         let created =
-            host.create_link(TUNNEL, InfoKind::Vxlan, Some(InfoData::Vxlan(data)), attributes);
+            outside.create_link(TUNNEL, InfoKind::Vxlan, Some(InfoData::Vxlan(data)), attributes);
         created.map_err(|error| explain_tunnel(error, settings))?;
     }
     let address = Ipv4Net::new_assert(tunnel_address(settings.host), 4);
@@ -210,11 +240,13 @@ fn explain_tunnel(error: io::Error, settings: &RouterSettings) -> io::Error {
     io::Error::other(format!("another program on this machine uses {taken}"))
 }
 
-/// Removes a router. Its links go first, because an open socket keeps a namespace and its VXLAN ID.
+/// Removes a router or the namespace of WireGuard. Its links go first, because an open socket keeps a namespace and its VXLAN ID.
 pub(crate) fn remove(namespace: Option<&File>, path: &Path, vxlan_id: u32) -> io::Result<()> {
     if let Some(namespace) = namespace {
         let router = within(namespace, Netlink::route)?;
-        [TUNNEL, TO_HOST].into_iter().try_for_each(|name| router.delete_link(name))?;
+        [TUNNEL, TO_HOST, wireguard::LINK]
+            .into_iter()
+            .try_for_each(|name| router.delete_link(name))?;
     }
     Netlink::route()?.delete_link(&link_name(vxlan_id))?;
     namespace::release(path)

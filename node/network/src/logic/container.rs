@@ -12,7 +12,9 @@ use protocol::{
     },
 };
 
-use super::rules::DELETE_TABLE;
+/// The engine's resolver in a container, and the mark of the packets that reach it and not ours.
+pub(crate) const ENGINE_RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
+pub(crate) const ENGINE_MARK: u32 = 0x5357_0000;
 
 /// The place of a task in one overlay network.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,14 +86,20 @@ impl ContainerSetup {
         runs.map(|run| (run[0], run[run.len() - 1])).collect()
     }
 
-    /// Returns the rules that give programs which ask 127.0.0.11 the answers of our resolver.
-    pub(crate) fn rules(&self) -> Option<String> {
+    /// Returns the rules that give programs which ask 127.0.0.11 the answers of our resolver, or that end this.
+    /// Each attachment of a container has a table of its own.
+    pub(crate) fn rules(&self, is_attached: bool) -> Option<String> {
         let TaskAddress { address, gateway, .. } = self.overlays.first()?;
+        let table = format!("table ip swarm_{address}");
+        let delete = format!("{table}\ndelete {table}\n");
+        if !is_attached {
+            return Some(delete);
+        }
         Some(format!(
-            "{DELETE_TABLE}table ip swarm {{
+            "{delete}{table} {{
 chain names {{
   type nat hook output priority -110;
-  ip daddr 127.0.0.11 meta l4proto {{ tcp, udp }} th dport 53 dnat to {gateway}
+  ip daddr {ENGINE_RESOLVER} meta mark != {ENGINE_MARK} meta l4proto {{ tcp, udp }} th dport 53 dnat to {gateway}
 }}
 chain back {{
   type nat hook postrouting priority 90;

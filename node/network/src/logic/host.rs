@@ -16,9 +16,12 @@ pub const GATEWAY: &str = "swarm_gateway";
 /// What the table of the host depends on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HostPlan {
+    has_routers: bool,
+    /// Those of the tunnels in plain text. The others have no socket on the host.
     tunnel_port: u16,
     vxlan_ids: BTreeSet<u32>,
-    peers: BTreeSet<Ipv4Addr>,
+    /// The addresses that may send to them.
+    pub(crate) peers: BTreeSet<Ipv4Addr>,
     /// The subnets of the ingress network, if it has a router.
     ingress: Vec<Ipv4Net>,
     pub(crate) ports: BTreeSet<PublishedPort>,
@@ -34,9 +37,12 @@ impl HostPlan {
     ) -> Self {
         let mut plan = Self { address, ..Self::default() };
         for router in routers {
-            plan.tunnel_port = router.settings.port;
-            plan.vxlan_ids.insert(router.settings.vxlan_id);
-            plan.peers.extend(router.peers.keys());
+            plan.has_routers = true;
+            if !router.settings.is_encrypted {
+                plan.tunnel_port = router.settings.port;
+                plan.vxlan_ids.insert(router.settings.vxlan_id);
+                plan.peers.extend(router.peers.keys());
+            }
             if router.settings.is_ingress {
                 plan.ingress.extend(router.settings.gateways.iter().map(Ipv4Net::trunc));
                 plan.ports.extend(router.pools.keys().filter_map(|frontend| match frontend {
@@ -50,26 +56,33 @@ impl HostPlan {
 
     /// Returns the commands that replace the table, in one transaction.
     pub(crate) fn rules(&self) -> String {
-        if self.vxlan_ids.is_empty() {
+        if !self.has_routers {
             return DELETE_TABLE.to_owned();
         }
+        let tunnels = if self.vxlan_ids.is_empty() { String::new() } else { self.tunnel_rules() };
+        let ingress = if self.ingress.is_empty() { String::new() } else { self.ingress_rules() };
+        format!(
+            "{DELETE_TABLE}table ip swarm {{
+chain gateway_pass {{ type filter hook forward priority 0; iifname {GATEWAY} oifname {GATEWAY} drop; }}
+chain gateway_out {{ type nat hook postrouting priority 101; iifname {GATEWAY} oifname != {GATEWAY} masquerade; }}
+{tunnels}{ingress}}}
+"
+        )
+    }
+
+    fn tunnel_rules(&self) -> String {
         // The tunnels of other programs may use the same port.
         let tunnel =
             format!("udp dport {} @th,96,24 {{ {} }}", self.tunnel_port, list(&self.vxlan_ids));
         let peers = elements(&list(&self.peers));
-        let ingress = if self.ingress.is_empty() { String::new() } else { self.ingress_rules() };
         format!(
-            "{DELETE_TABLE}table ip swarm {{
-set peers {{ type ipv4_addr; {peers} }}
+"set peers {{ type ipv4_addr; {peers} }}
 chain tunnel_early {{ type filter hook prerouting priority -300; {tunnel} ip saddr @peers notrack; }}
 chain tunnel_out {{ type filter hook output priority -300; {tunnel} ip daddr @peers notrack; }}
 chain tunnel_in {{ type filter hook input priority 0; {tunnel} ip saddr != @peers counter drop; }}
 chain tunnel_pass {{ type filter hook forward priority 0; {tunnel} ip daddr @peers counter drop; }}
-chain gateway_pass {{ type filter hook forward priority 0; iifname {GATEWAY} oifname {GATEWAY} drop; }}
-chain gateway_out {{ type nat hook postrouting priority 101; iifname {GATEWAY} oifname != {GATEWAY} masquerade; }}
-{ingress}}}
 "
-        )
+)
     }
 
     /// Tasks see the address of a client, unless they would not reply to it through the ingress router.

@@ -3,6 +3,8 @@
 //! Rules contain only numbers and addresses, never a text of a user.
 
 pub(crate) mod container;
+pub(crate) mod encryption;
+pub(crate) mod firewall;
 pub(crate) mod forward;
 pub(crate) mod host;
 pub(crate) mod names;

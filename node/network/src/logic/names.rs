@@ -8,10 +8,10 @@ use std::{
 use ipnet::Ipv4Net;
 use protocol::{
     docker_api::CONTAINER_PREFIX,
-    swarm::{NetworkUpdate, Overlay, OverlayService, overlay_endpoint::State},
+    swarm::{NetworkUpdate, Overlay, OverlayEndpoint, OverlayService, overlay_endpoint::State},
 };
 
-use super::router::gateways;
+use super::{container::ENGINE_RESOLVER, router::gateways};
 
 /// What a task asks for.
 #[derive(Clone, Copy, Debug)]
@@ -28,10 +28,19 @@ pub(crate) enum Answer {
     Addresses(Vec<Ipv4Addr>),
     Name(String),
     NotFound,
-    /// The answer of these servers, or of those of the host if there are none.
-    Forward(Vec<IpAddr>),
+    /// The cluster does not have it.
+    Forward(Forwarding),
     /// The client is no task of this machine.
     Refused,
+}
+
+/// What the cluster knows about the other name servers of a task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Forwarding {
+    /// Those of its spec.
+    pub(crate) servers: Vec<IpAddr>,
+    /// Whether all its overlay networks are internal.
+    pub(crate) is_internal: bool,
 }
 
 /// The names of all networks of a machine.
@@ -83,10 +92,20 @@ impl NetworkNames {
         let add = |table: &mut BTreeMap<_, Vec<_>>, name: &str, addresses: &[Ipv4Addr]| {
             table.entry(name.to_ascii_lowercase()).or_default().extend(addresses);
         };
-        for endpoint in network.endpoints.values() {
+        // A host name that a task shares with its replacement leads to the one that serves, or else will.
+        let rank =
+            |it: &OverlayEndpoint| (it.state() != State::Serving, it.state() != State::Routed);
+        let (mut endpoints, mut ranks) =
+            (Vec::from_iter(network.endpoints.values()), BTreeMap::new());
+        endpoints.sort_by_key(|endpoint| rank(endpoint));
+        for endpoint in endpoints {
             let address = Ipv4Addr::from(endpoint.address);
             names.extend(endpoint.names.first().map(|name| (address, name.clone())));
-            endpoint.names.iter().for_each(|name| add(&mut of_tasks, name, &[address]));
+            for name in &endpoint.names {
+                if *ranks.entry(name).or_insert(rank(endpoint)) == rank(endpoint) {
+                    add(&mut of_tasks, name, &[address]);
+                }
+            }
             if endpoint.state() == State::Serving {
                 serving.entry(&endpoint.service_id).or_default().push(address);
             }
@@ -152,19 +171,21 @@ impl Names {
             };
             all.networks.insert(settings.vxlan_id, names);
             for (id, endpoint) in network.endpoints.iter().filter(|(_, it)| it.host == state.host) {
-                let is_attachment = endpoint.service_id.starts_with(CONTAINER_PREFIX);
-                let id = if is_attachment { &endpoint.service_id } else { id };
+                let id =
+                    endpoint.service_id.strip_prefix(CONTAINER_PREFIX).unwrap_or(id).to_owned();
                 all.clients.insert((settings.vxlan_id, endpoint.address.into()), id.clone());
-                let task = all.tasks.entry(id.clone()).or_default();
+                let task = all.tasks.entry(id).or_default();
                 task.networks.push(settings.vxlan_id);
                 task.stack = network
                     .services
                     .get(&endpoint.service_id)
                     .and_then(stack_of)
                     .or(task.stack.take());
-                task.names.clone_from(&endpoint.names);
-                task.name_servers =
-                    endpoint.name_servers.iter().flat_map(|it| it.parse()).collect();
+                task.names.extend_from_slice(&endpoint.names);
+                if task.name_servers.is_empty() {
+                    task.name_servers
+                        .extend(endpoint.name_servers.iter().flat_map(|it| it.parse::<IpAddr>()));
+                }
             }
         }
         all
@@ -187,8 +208,17 @@ impl Names {
         match own.filter(|answer| *answer != Answer::NotFound || !is_itself).or_else(|| find(None))
         {
             Some(answer) => answer,
-            None if networks().all(|network| network.is_internal) => Answer::NotFound,
-            None => Answer::Forward(task.name_servers.clone()),
+            None => {
+                // These lead back here.
+                let own = networks()
+                    .flat_map(|it| &it.subnets)
+                    .map(Ipv4Net::addr)
+                    .chain([ENGINE_RESOLVER]);
+                let servers =
+                    task.name_servers.iter().filter(|server| own.clone().all(|it| it != **server));
+                let is_internal = networks().all(|network| network.is_internal);
+                Answer::Forward(Forwarding { servers: servers.copied().collect(), is_internal })
+            }
         }
     }
 }

@@ -33,6 +33,7 @@ pub(crate) struct RouterSettings {
     /// The address of the router in each subnet.
     pub(crate) gateways: Vec<Ipv4Net>,
     pub(crate) is_ingress: bool,
+    pub(crate) is_encrypted: bool,
 }
 
 /// An entry of the routing, neighbour or forwarding tables.
@@ -89,6 +90,8 @@ pub(crate) struct RouterPlan {
     pub(crate) remote: BTreeMap<Ipv4Addr, Ipv4Addr>,
     /// The tasks that are about to stop, and still answer.
     pub(crate) draining: BTreeSet<Ipv4Addr>,
+    /// Those and the tasks that serve. The others have yet to start, or their node is down.
+    pub(crate) running: BTreeSet<Ipv4Addr>,
     pub(crate) pools: BTreeMap<Frontend, Vec<Backend>>,
     /// The ports of local tasks that other machines may reach in the ingress network, with the protocol.
     pub(crate) targets: BTreeSet<(Backend, u8)>,
@@ -140,6 +143,7 @@ impl RouterPlan {
             host: host.into(),
             gateways: gateways(given),
             is_ingress: given.ingress,
+            is_encrypted: given.encrypted,
         };
         let number = |peer| numbers.get(&peer).copied().filter(|_| given.ingress).unwrap_or(0);
         let peers = hosts(network).filter(|peer| *peer != host);
@@ -149,6 +153,7 @@ impl RouterPlan {
             local: BTreeSet::new(),
             remote: BTreeMap::new(),
             draining: BTreeSet::new(),
+            running: BTreeSet::new(),
             pools: BTreeMap::new(),
             targets: BTreeSet::new(),
         };
@@ -167,6 +172,7 @@ impl RouterPlan {
             if matches!(endpoint.state(), State::Draining | State::Drained) {
                 plan.draining.insert(address);
             }
+            plan.running.extend((endpoint.state() != State::Routed).then_some(address));
             let ports = endpoint.ports.iter().filter_map(|port| {
                 Some((Frontend::Port(PublishedPort::of(port)?), port.target.try_into().ok()?))
             });
@@ -218,4 +224,12 @@ impl RouterPlan {
         let departed = departed.filter(|address| !serves.contains(address));
         departed.map(|address| (*address, self.draining.contains(address))).collect()
     }
+}
+
+/// Whether the service of a task exists, and has no task for new clients.
+pub(crate) fn has_outage(network: &Overlay, task_id: &str) -> bool {
+    let Some(own) = network.endpoints.get(task_id) else { return false };
+    let mut tasks = network.endpoints.values().filter(|task| task.service_id == own.service_id);
+    (network.services.contains_key(&own.service_id) || !own.ports.is_empty())
+        && tasks.all(|task| task.state() != State::Serving)
 }

@@ -20,7 +20,8 @@ chain refuse { meta l4proto tcp reject with tcp reset; reject; }
 chain sources { type filter hook prerouting priority -300; iifname "lan" ip saddr != @local drop; }
 "#;
 
-// A packet that passes while its pool shrinks may count past the end, and then takes the first task.
+// A packet that passes while its pool shrinks may count past the end, and then takes the first task. The rest of a
+// connection that the router has forgotten is refused: see `kernel/reset.rs`.
 const OVERLAY: &str = r#"
 set vips { type ipv4_addr; }
 set hairpin { type ipv4_addr . ipv4_addr; }
@@ -36,8 +37,10 @@ chain balance {
 chain pass {
   type filter hook forward priority 0;
   ip daddr @vips goto refuse
+  iifname "lan" ct state new tcp flags & syn == 0 goto refuse
   iifname "vx" oifname "vx" drop
 }
+chain probes { type filter hook output priority -300; meta mark != 0 notrack; }
 chain back { type nat hook postrouting priority 100; ip saddr . ip daddr @hairpin masquerade; }
 "#;
 
@@ -74,6 +77,7 @@ chain empty {
 chain pass {
   type filter hook forward priority 0; policy drop;
   meta mark set 0
+  iifname "host" oifname "host" drop
   ct state established,related accept
   iifname "host" ct status dnat accept
   iifname "vx" ip daddr . meta l4proto . th dport @targets accept

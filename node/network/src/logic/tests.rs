@@ -5,17 +5,20 @@ use std::net::Ipv4Addr;
 use proptest::prelude::*;
 use protocol::{
     swarm::{
-        NetworkUpdate, Overlay, OverlayEndpoint, OverlayPort, OverlayService, OverlaySettings,
-        OverlaySubnet, overlay_endpoint::State,
+        MachineSettings, NetworkUpdate, Overlay, OverlayEndpoint, OverlayPort, OverlayService,
+        OverlaySettings, OverlaySubnet, overlay_endpoint::State,
     },
     wire::container_spec::DnsConfig,
 };
 
 use super::{
     container::{ContainerSetup, resolv_conf},
+    encryption::WireguardPlan,
     host::HostPlan,
-    names::{Answer, Names, Question},
-    router::{MAIN_TABLE, PeerNumbers, RouterPlan, RoutingEntry, peer_numbers, tunnel_address},
+    names::{Answer, Forwarding, Names, Question},
+    router::{
+        MAIN_TABLE, PeerNumbers, RouterPlan, RoutingEntry, has_outage, peer_numbers, tunnel_address,
+    },
     rules::router_rules,
 };
 
@@ -41,7 +44,7 @@ fn network(number: u8, tasks: &[(u8, u32, State)]) -> Overlay {
             published: 8080,
             target: 80,
         })),
-        name_servers: vec!["192.0.2.53".into(), "none".into()],
+        name_servers: vec!["192.0.2.53".into(), "none".into(), "127.0.0.11".into()],
     };
     let settings = OverlaySettings {
         name: format!("net{number}"),
@@ -146,7 +149,9 @@ fn task_gets_the_names_of_its_networks_only() {
     let networks = [("front".into(), front), ("back".into(), back)].into();
     let names = Names::new(&NetworkUpdate { host: HERE, networks, ..Default::default() });
     let found = |addresses: &[Ipv4Addr]| Answer::Addresses(addresses.to_vec());
-    let forwarded = || Answer::Forward(vec![[192, 0, 2, 53].into()]);
+    let forwarded = |is_internal| {
+        Answer::Forward(Forwarding { servers: vec![[192, 0, 2, 53].into()], is_internal })
+    };
     for (network, client, question, expected) in [
         (1, 3, Question::Name("web"), found(&[ip(1, 2)])),
         (1, 3, Question::Name("tasks.web.net1"), found(&[ip(1, 3), ip(1, 4)])),
@@ -155,9 +160,9 @@ fn task_gets_the_names_of_its_networks_only() {
         (1, 3, Question::Address(ip(2, 6)), Answer::Name("web.6.net2".into())),
         (1, 3, Question::Address(ip(1, 2)), Answer::Name("web.net1".into())),
         (1, 3, Question::Address(ip(1, 99)), Answer::NotFound),
-        (1, 5, Question::Name("db"), forwarded()),
-        (1, 5, Question::Address(ip(2, 6)), forwarded()),
-        (2, 6, Question::Name("example.org"), Answer::NotFound),
+        (1, 5, Question::Name("db"), forwarded(false)),
+        (1, 5, Question::Address(ip(2, 6)), forwarded(false)),
+        (2, 6, Question::Name("example.org"), forwarded(true)),
         (1, 4, Question::Name("web"), Answer::Refused),
     ] {
         assert_eq!(
@@ -229,4 +234,44 @@ fn name_of_the_own_stack_hides_that_of_another_one() {
         assert_eq!(answer(name), Answer::Addresses(vec![expected]), "{name}");
     }
     assert_eq!(answer("cache"), Answer::NotFound);
+}
+
+#[test]
+fn shared_host_name_leads_to_the_task_that_serves_or_will() {
+    for (old, new, expected) in [
+        (State::Serving, State::Routed, &[3][..]),
+        (State::Serving, State::Serving, &[3, 4]),
+        (State::Draining, State::Serving, &[4]),
+        (State::Drained, State::Routed, &[4]),
+    ] {
+        let mut network = network(1, &[(3, HERE, old), (4, THERE, new)]);
+        assert_eq!(has_outage(&network, "t3"), old == State::Drained);
+        network.services.clear();
+        let names = Names::new(&NetworkUpdate {
+            host: HERE,
+            networks: [("n".into(), network)].into(),
+            ..Default::default()
+        });
+        let expected = Answer::Addresses(expected.iter().map(|last| ip(1, *last)).collect());
+        assert_eq!(names.answer(1, ip(1, 3), Question::Name("web")), expected);
+    }
+}
+
+proptest! {
+    #[test]
+    fn wireguard_admits_exactly_the_machines_with_a_key_in_an_encrypted_network(machines: [(bool, bool); 4]) {
+        let (mut settings, mut routers, mut expected) = (MachineSettings::default(), Vec::new(), Vec::new());
+        for (number, (is_encrypted, has_key)) in (1..).zip(machines) {
+            let mut network = network(number, &[(3, number.into(), State::Serving)]);
+            network.settings.as_mut().unwrap().encrypted = is_encrypted;
+            routers.push(plan(&network));
+            settings.public_keys.extend(has_key.then(|| (number.into(), vec![number; 32].into())));
+            expected.extend((is_encrypted && has_key).then(|| ([number; 32], Ipv4Addr::new(0, 0, 0, number))));
+        }
+        let link = WireguardPlan::new(routers.iter(), Some(&settings));
+        prop_assert_eq!(link.is_some(), machines.iter().any(|it| it.0));
+        prop_assert_eq!(Vec::from_iter(link.into_iter().flat_map(|it| it.peers)), expected);
+        let rules = HostPlan::new(routers.iter(), None).rules();
+        prop_assert!(rules.contains("masquerade") && rules.contains("@peers") == machines.iter().any(|it| !it.0));
+    }
 }

@@ -20,6 +20,7 @@ use std::{
 };
 
 use prost::Message;
+use protocol::swarm::NetworkProblem;
 
 use crate::{
     kernel::{Describe, ignore_absent},
@@ -44,6 +45,9 @@ pub(crate) struct ResolverStatus {
     /// Why it does not listen in a router.
     #[prost(btree_map = "uint32, string", tag = "3")]
     pub(crate) errors: BTreeMap<u32, String>,
+    /// The published ports that it cannot open on IPv6.
+    #[prost(message, repeated, tag = "4")]
+    pub(crate) port_problems: Vec<NetworkProblem>,
 }
 
 pub(super) fn socket_path(machine: &Machine) -> PathBuf {

@@ -1,7 +1,5 @@
 //! Decodes the query of a task, and encodes the response to it.
 
-use std::net::IpAddr;
-
 use hickory_proto::{
     op::{Edns, Message, MessageType, OpCode, ResponseCode},
     rr::{
@@ -13,7 +11,7 @@ use hickory_proto::{
 use ipnet::IpNet;
 use rand::{Rng, seq::SliceRandom};
 
-use crate::logic::names::{Answer, Question};
+use crate::logic::names::{Answer, Forwarding, Question};
 
 /// How long clients may keep an answer, in seconds.
 const TTL: u32 = 5;
@@ -33,7 +31,7 @@ pub(super) struct ClientQuery {
 /// What follows a query.
 pub(super) enum Reaction {
     Respond(Vec<u8>),
-    Forward(Vec<IpAddr>),
+    Forward(Forwarding),
 }
 
 impl ClientQuery {
@@ -64,7 +62,7 @@ impl ClientQuery {
             query.query_class == DNSClass::IN && [kind, RecordType::ANY].contains(&query.query_type)
         };
         let (code, data) = match answer(question) {
-            Answer::Forward(servers) => return Reaction::Forward(servers),
+            Answer::Forward(to) => return Reaction::Forward(to),
             Answer::Refused => (ResponseCode::Refused, Vec::new()),
             Answer::NotFound => (ResponseCode::NXDomain, Vec::new()),
             Answer::Addresses(mut addresses) if is_asked(RecordType::A) => {

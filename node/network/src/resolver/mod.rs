@@ -1,9 +1,11 @@
 //! The resolver: one process for each machine, which answers on port 53 of every router. It outlives the
-//! daemon, and reads the state that the daemon has applied.
+//! daemon, and reads the state that the daemon has applied. For that reason it also has the published ports on IPv6.
 
 pub(crate) mod control;
+mod ipv6_relay;
 mod message;
 mod server;
+mod shares;
 mod upstream;
 
 use std::{
@@ -40,7 +42,7 @@ use crate::{kernel::namespace, logic::router::gateways, machine::Machine};
 /// How often the resolver looks whether another one has replaced it.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a replaced resolver waits for a moment without open questions.
+/// How long a replaced resolver waits for a moment without open questions and connections.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns whether this process has been started as the resolver.
@@ -76,17 +78,20 @@ async fn run() -> io::Result<()> {
         (UnixListener::from_std(control)?, Rc::new(NameServer::new(machine.clone())));
     let is_current = |path: &PathBuf| fs::metadata(path).is_ok_and(|socket| socket.ino() == own);
     let (paths, mut routers) = ([first_path, socket_path(&machine)], BTreeMap::new());
+    let mut relay = ipv6_relay::Ipv6Relay::default();
     while paths.iter().any(is_current) {
         if let Ok(Ok((mut daemon, _))) = timeout(WATCH_INTERVAL, control.accept()).await {
-            let status = listen(&server, &machine, &daemon, &mut routers);
+            let mut status = listen(&server, &machine, &daemon, &mut routers);
+            status.port_problems = relay.listen(&server.ipv6_ports());
             timeout(WATCH_INTERVAL, daemon.write_all(&status.encode_to_vec())).await.ok();
             if !machine.state_file().exists() {
                 return Ok(());
             }
         }
     }
+    relay.listen(&[]);
     let idle = async {
-        while server.is_busy() {
+        while server.is_busy() || relay.is_busy() {
             sleep(Duration::from_millis(1)).await;
         }
     };

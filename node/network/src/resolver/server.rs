@@ -2,7 +2,6 @@
 
 use std::{
     cell::{Ref, RefCell},
-    collections::BTreeMap,
     fs::{self, File},
     io,
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -13,7 +12,7 @@ use std::{
 
 use hickory_proto::op::ResponseCode;
 use ipnet::Ipv4Net;
-use protocol::swarm::OverlaySettings;
+use protocol::swarm::{OverlayPort, OverlaySettings};
 use rand::rngs::OsRng;
 use socket2::{Domain, Socket, Type};
 use tokio::{
@@ -24,9 +23,14 @@ use tokio::{
 
 use super::{
     message::{ClientQuery, DATAGRAM_BYTES_MAX, Reaction},
-    upstream::{PORT, forward, read_frame, write_frame},
+    shares::{SharePermit, Shares},
+    upstream::{Forwarder, PORT, read_frame, write_frame},
 };
-use crate::{kernel::namespace::within, logic::names::Names, machine::Machine};
+use crate::{
+    kernel::namespace::within,
+    logic::{encryption::WIREGUARD_ID, names::Names},
+    machine::Machine,
+};
 
 /// How many forwarded queries and TCP connections one task may have open, and all tasks together.
 const OPEN_PER_CLIENT_MAX: usize = 256;
@@ -36,7 +40,7 @@ const OPEN_MAX: usize = 4096;
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The delay after a failed accept, which usually means that no descriptors are left.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+pub(super) const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A task: the VXLAN ID of a network, and its address there.
 type Client = (u32, Ipv4Addr);
@@ -44,8 +48,9 @@ type Client = (u32, Ipv4Addr);
 /// What all listeners share.
 pub(super) struct NameServer {
     machine: Machine,
+    forwarder: Forwarder,
     loaded: RefCell<LoadedState>,
-    open: RefCell<BTreeMap<Client, usize>>,
+    open: Shares<Client>,
 }
 
 #[derive(Default)]
@@ -53,18 +58,8 @@ struct LoadedState {
     /// The inode, the time and the size of the file.
     version: Option<(u64, i64, i64, u64)>,
     settings: Vec<OverlaySettings>,
+    ipv6_ports: Vec<OverlayPort>,
     names: Names,
-}
-
-/// Counts one forwarded query or connection until it is dropped.
-struct ClientPermit(Rc<NameServer>, Client);
-
-impl Drop for ClientPermit {
-    fn drop(&mut self) {
-        let mut open = self.0.open.borrow_mut();
-        *open.entry(self.1).or_insert(1) -= 1;
-        open.retain(|_, count| *count > 0);
-    }
 }
 
 fn client(vxlan_id: u32, address: SocketAddr) -> Client {
@@ -76,7 +71,12 @@ fn client(vxlan_id: u32, address: SocketAddr) -> Client {
 
 impl NameServer {
     pub(super) fn new(machine: Machine) -> Self {
-        Self { machine, loaded: RefCell::default(), open: RefCell::default() }
+        Self {
+            forwarder: Forwarder::new(machine.clone()),
+            machine,
+            loaded: RefCell::default(),
+            open: Shares::default(),
+        }
     }
 
     /// Returns the state of the machine. It is read again when the daemon has replaced its file.
@@ -88,19 +88,32 @@ impl NameServer {
         {
             let names = Names::new(&state.networks);
             let settings = state.networks.networks.into_values().filter_map(|it| it.settings);
-            self.loaded.replace(LoadedState { version, settings: settings.collect(), names });
+            self.loaded.replace(LoadedState {
+                version,
+                settings: settings.collect(),
+                ipv6_ports: state.ipv6_ports,
+                names,
+            });
         }
         self.loaded.borrow()
     }
 
-    /// The settings of all networks.
+    pub(super) fn ipv6_ports(&self) -> Vec<OverlayPort> {
+        self.state().ipv6_ports.clone()
+    }
+
+    /// The settings of all networks. The namespace of WireGuard is held like that of a network without subnets.
     pub(super) fn settings(&self) -> Vec<OverlaySettings> {
-        self.state().settings.clone()
+        let mut settings = self.state().settings.clone();
+        if settings.iter().any(|network| network.encrypted) {
+            settings.push(OverlaySettings { vxlan_id: WIREGUARD_ID, ..Default::default() });
+        }
+        settings
     }
 
     /// Whether a task waits for a response.
     pub(super) fn is_busy(&self) -> bool {
-        !self.open.borrow().is_empty()
+        self.open.is_used()
     }
 
     /// Listens on the addresses of a router until the result is dropped.
@@ -129,14 +142,8 @@ impl NameServer {
         Ok(listeners)
     }
 
-    fn permit(self: &Rc<Self>, client: Client) -> Option<ClientPermit> {
-        let mut open = self.open.borrow_mut();
-        let (own, all) = (open.get(&client).copied().unwrap_or(0), open.values().sum::<usize>());
-        // The more is in use, the less one task may have, so that a few cannot take everything.
-        (own < OPEN_PER_CLIENT_MAX.min(OPEN_MAX.saturating_sub(all).div_ceil(4))).then(|| {
-            open.insert(client, own + 1);
-            ClientPermit(self.clone(), client)
-        })
+    fn permit(&self, client: Client) -> Option<SharePermit<Client>> {
+        self.open.take(client, OPEN_PER_CLIENT_MAX, OPEN_MAX)
     }
 
     fn react(&self, query: &ClientQuery, (vxlan_id, address): Client) -> Reaction {
@@ -152,21 +159,27 @@ impl NameServer {
             let client = client(vxlan_id, source);
             let response = match self.react(&query, client) {
                 Reaction::Respond(response) => response,
-                Reaction::Forward(servers) => match self.permit(client) {
+                Reaction::Forward(to) => match self.permit(client) {
                     Some(permit) => {
-                        let (socket, bytes) = (socket.clone(), buffer[..length].to_vec());
+                        let (server, socket, bytes) =
+                            (self.clone(), socket.clone(), buffer[..length].to_vec());
                         while forwarded.try_join_next().is_some() {}
                         forwarded.spawn_local(async move {
-                            let response = forward(&bytes, servers, false).await;
+                            let response =
+                                server.forwarder.forward(client.1, &bytes, to, false).await;
                             socket
-                                .send_to(&response.unwrap_or_else(|| failure(&query)), source)
+                                .send_to(
+                                    &response
+                                        .unwrap_or_else(|code| query.response(code, Vec::new())),
+                                    source,
+                                )
                                 .await
                                 .ok();
                             drop(permit);
                         });
                         continue;
                     }
-                    None => failure(&query),
+                    None => query.response(ResponseCode::ServFail, Vec::new()),
                 },
             };
             // A client repeats a query without a response.
@@ -181,12 +194,12 @@ impl NameServer {
                 sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             };
-            let Some(permit) = self.permit(client(vxlan_id, source)) else { continue };
+            let (server, client) = (self.clone(), client(vxlan_id, source));
+            let Some(permit) = self.permit(client) else { continue };
             while connections.try_join_next().is_some() {}
             connections.spawn_local(async move {
-                let ClientPermit(server, client) = &permit;
                 while let Ok(Some(())) =
-                    timeout(CONNECTION_TIMEOUT, server.exchange(&mut stream, *client)).await
+                    timeout(CONNECTION_TIMEOUT, server.exchange(&mut stream, client)).await
                 {
                 }
                 drop(permit);
@@ -200,14 +213,11 @@ impl NameServer {
         let query = ClientQuery::decode(&bytes, true)?;
         let response = match self.react(&query, client) {
             Reaction::Respond(response) => response,
-            Reaction::Forward(servers) => {
-                forward(&bytes, servers, true).await.unwrap_or_else(|| failure(&query))
+            Reaction::Forward(to) => {
+                let response = self.forwarder.forward(client.1, &bytes, to, true).await;
+                response.unwrap_or_else(|code| query.response(code, Vec::new()))
             }
         };
         write_frame(stream, &response).await.ok()
     }
-}
-
-fn failure(query: &ClientQuery) -> Vec<u8> {
-    query.response(ResponseCode::ServFail, Vec::new())
 }

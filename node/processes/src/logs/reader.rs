@@ -1,4 +1,4 @@
-//! Reads the output of a task from the files that its shim writes (`shim/rotation.rs`), a part at a
+//! Reads the output of a task from the files that its shim writes (`node/shim/src/rotation.rs`), a part at a
 //! time. Between two parts no file is open.
 
 use std::{

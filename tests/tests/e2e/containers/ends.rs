@@ -61,6 +61,14 @@ fn ends_of_containers_reach_the_managers() {
     await_end(&manager, "fine", "FAILED", "unhealthy container");
     await_stopped(&engine, "fine");
     check_health_settings(&manager, &engine);
+
+    // What a shutdown of the machine does.
+    create("--name interrupted", &["sh", "-c", "trap 'exit 0' TERM; >/fine; sleep 1000000 & wait"]);
+    let name = &await_containers(&manager, &engine, "interrupted", 1)[0];
+    eventually("a trap", || engine.try_shell(name, "cat /fine"));
+    assert!(manager.command().arg("stop-processes").status().expect("it starts").success());
+    engine.docker(&format!("stop {name}"));
+    await_end(&manager, "interrupted", "FAILED", "interrupted by a shutdown");
     clear(&manager, &engine);
 }
 

@@ -4,6 +4,7 @@ mod attachments;
 mod clients;
 mod images;
 mod lifecycle;
+mod rented_servers;
 mod task_sockets;
 mod volumes;
 
@@ -61,8 +62,12 @@ impl IdleNode {
     }
 
     fn launch(&mut self) {
+        self.launch_with(&[]);
+    }
+
+    fn launch_with(&mut self, flags: &[&str]) {
         let socket = self.socket().display().to_string();
-        self.0.spawn_with_words(&["--idle", "--listen-docker-api", &socket]);
+        self.0.spawn_with_words(&[&["--idle", "--listen-docker-api", &socket], flags].concat());
         get(&self.socket(), "/info");
     }
 

@@ -157,3 +157,35 @@ fn seconds() -> u64 {
         .expect("it is after 1970")
         .as_secs()
 }
+
+#[test]
+#[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
+fn other_containers_get_the_api_under_the_same_label_and_setting() {
+    let mut hosts = Hosts::with_nodes(1);
+    let bind = format!("{}:/api", hosts.engines[0].socket().display());
+    let socket = |hosts: &Hosts, id: &str| {
+        PathBuf::from(format!("/proc/{}/root", hosts.engines[0].inspect(id)["State"]["Pid"]))
+            .join("api")
+    };
+    let run = |flags: &str| {
+        socket(&hosts, &hosts.nodes[0].docker(&format!("run -d -v {bind} {flags} {IMAGE}")))
+    };
+    let first = run("--name tool");
+    assert!(is_of_swarmd(&first) && !is_of_swarmd(&run("-l swarm.docker-api=engine")));
+    assert_eq!(get(&first, "/containers/tool/json")["HostConfig"]["Binds"][0], bind);
+    hosts.nodes[0].docker("swarm init");
+    eventually("the API in a cluster", || {
+        is_of_swarmd(&run("")).then_some(()).ok_or(String::new())
+    });
+    hosts.nodes[0].0.swarmctl("cluster update default --task-docker-api=false");
+    eventually("the bare engine", || (!is_of_swarmd(&run(""))).then_some(()).ok_or(String::new()));
+    await_status(&run("-l swarm.docker-api=viewer"), "DELETE /containers/tool", 403);
+
+    hosts.nodes[0].restart();
+    assert!(is_of_swarmd(&first));
+    // As after a reboot.
+    hosts.nodes[0].0.kill();
+    kill_keepers(&hosts, 0);
+    hosts.nodes[0].launch();
+    eventually("a new socket", || request(&socket(&hosts, "tool"), "GET /_ping", ""));
+}

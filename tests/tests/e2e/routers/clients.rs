@@ -3,7 +3,7 @@
 use std::{
     io::{self, Read, Write},
     net::{TcpStream, UdpSocket},
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering},
@@ -13,29 +13,29 @@ use std::{
 };
 
 use hickory_proto::{
-    op::{Message, Query, ResponseCode},
-    rr::{Name, RecordType},
+    op::{Message, OpCode, Query, ResponseCode},
+    rr::{Name, RData, Record, RecordType},
 };
 
 use crate::{daemon::eventually, network::within};
 
 /// Long enough for a busy machine.
-pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long a connection is tried that is expected to be lost.
 const LOSS_TIMEOUT: Duration = Duration::from_millis(500);
 
-fn connect(address: &str, limit: Duration) -> io::Result<TcpStream> {
+pub(crate) fn connect(address: &str, limit: Duration) -> io::Result<TcpStream> {
     let stream = TcpStream::connect_timeout(&address.parse().expect("an address"), limit)?;
     stream.set_read_timeout(Some(ANSWER_TIMEOUT)).map(|()| stream)
 }
 
-pub(super) fn is_reachable(address: &str) -> bool {
+pub(crate) fn is_reachable(address: &str) -> bool {
     connect(address, LOSS_TIMEOUT).is_ok()
 }
 
 /// Returns the body of a page.
-pub(super) fn get(address: &str, path: &str) -> Result<String, String> {
+pub(crate) fn get(address: &str, path: &str) -> Result<String, String> {
     let exchange = || {
         let (mut stream, mut answer) = (connect(address, ANSWER_TIMEOUT)?, String::new());
         stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())?;
@@ -46,7 +46,7 @@ pub(super) fn get(address: &str, path: &str) -> Result<String, String> {
 }
 
 /// Returns the sorted answers of a name server, or its error.
-pub(super) fn look_up(server: &str, name: &str, kind: RecordType, is_tcp: bool) -> Vec<String> {
+pub(crate) fn look_up(server: &str, name: &str, kind: RecordType, is_tcp: bool) -> Vec<String> {
     let mut query = Message::query();
     query.add_query(Query::query(Name::from_ascii(name).expect("a name"), kind));
     let (query, server) = (query.to_vec().expect("it is valid"), format!("{server}:53"));
@@ -72,6 +72,21 @@ pub(super) fn look_up(server: &str, name: &str, kind: RecordType, is_tcp: bool) 
     let mut answers = Vec::from_iter(response.answers.iter().map(|record| record.data.to_string()));
     answers.sort();
     answers
+}
+
+/// Answers one query at an address in a namespace with 198.51.100.7.
+pub(crate) fn serve_name(namespace: &Path, address: &str) -> JoinHandle<()> {
+    let upstream = within(namespace, || UdpSocket::bind((address, 53))).expect("a free port");
+    upstream.set_read_timeout(Some(ANSWER_TIMEOUT)).expect("a timeout");
+    thread::spawn(move || {
+        let mut query = [0; 512];
+        let (length, client) = upstream.recv_from(&mut query).expect("a query");
+        let query = Message::from_vec(&query[..length]).expect("it is valid");
+        let mut response = Message::response(query.metadata.id, OpCode::Query);
+        let address = RData::A(std::net::Ipv4Addr::new(198, 51, 100, 7).into());
+        response.add_answer(Record::from_rdata(query.queries[0].name.clone(), 1, address));
+        upstream.send_to(&response.to_vec().expect("it is valid"), client).expect("it is sent");
+    })
 }
 
 /// Constant requests to the service `web`, each of which must reach `db`.

@@ -3,21 +3,14 @@
 use std::{
     collections::BTreeSet,
     net::{TcpListener, UdpSocket},
-    thread,
 };
 
-use hickory_proto::{
-    op::{Message, OpCode},
-    rr::{
-        RData, Record,
-        RecordType::{A, AAAA, PTR},
-    },
-};
+use hickory_proto::rr::RecordType::{A, AAAA, PTR};
 use serde_json::Value;
 
 use super::{
     CLIENT, Hosts,
-    clients::{ANSWER_TIMEOUT, get, is_reachable, look_up},
+    clients::{ANSWER_TIMEOUT, get, is_reachable, look_up, serve_name},
 };
 use crate::{daemon::eventually, docker_engine::IMAGE, network::within};
 
@@ -86,18 +79,7 @@ fn names_resolve(hosts: &Hosts) {
     assert_eq!(within(&hosts.namespace(&web[0]), own_service), ["web-1", "web-2"]);
 
     // `web` has the client as its name server, which gets the names that the cluster does not have.
-    let upstream = within(&hosts.network.file(CLIENT), || UdpSocket::bind("0.0.0.0:53"));
-    let upstream = upstream.expect("a free port");
-    upstream.set_read_timeout(Some(ANSWER_TIMEOUT)).expect("a timeout");
-    let served = thread::spawn(move || {
-        let mut query = [0; 512];
-        let (length, client) = upstream.recv_from(&mut query).expect("a query");
-        let query = Message::from_vec(&query[..length]).expect("it is valid");
-        let mut response = Message::response(query.metadata.id, OpCode::Query);
-        let address = RData::A(std::net::Ipv4Addr::new(198, 51, 100, 7).into());
-        response.add_answer(Record::from_rdata(query.queries[0].name.clone(), 1, address));
-        upstream.send_to(&response.to_vec().expect("it is valid"), client).expect("it is sent");
-    });
+    let served = serve_name(&hosts.network.file(CLIENT), "0.0.0.0");
     let ask = |container, name| {
         within(&hosts.namespace(container), || look_up("127.0.0.11", name, A, false))
     };

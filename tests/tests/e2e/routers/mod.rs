@@ -1,6 +1,6 @@
 //! Overlay networks, names and published ports of containers on `swarmd` nodes.
 
-mod clients;
+pub(crate) mod clients;
 mod faults;
 mod features;
 mod one_machine;

@@ -111,10 +111,16 @@ fn node_without_nft_says_so_and_opens_ports_with_the_next_update() {
     manager.swarmctl("service update web --force");
     eventually("an open port", page);
 
-    let said = warnings(&manager, "network create --name secret --opts encrypted");
-    assert!(said.contains("swarmd nodes cannot encrypt"), "{said}");
+    manager.swarmctl("network create --name secret --opts encrypted");
     manager.swarmctl(&format!("service create --name hidden --network secret {server}"));
-    await_explanation(&manager, "hidden", "network secret is encrypted");
+    if ::network::probe_encryption().is_ok() {
+        return manager.await_replicas("hidden", "1/1");
+    }
+    await_explanation(
+        &manager,
+        "hidden",
+        "network secret is encrypted, and it cannot encrypt: the kernel has no WireGuard",
+    );
     await_explanation(&manager, "hidden", "encrypted networks not supported on 1 node");
 }
 

@@ -4,15 +4,17 @@ use std::sync::Arc;
 
 use actors_placement::scheduler::is_engine;
 use actors_security::ca::logic::calls::MANAGER_KEYS;
+use actors_sessions::overlay::logic::encryption_obstacle;
 use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
     id::ClusterId,
-    objects::{Cluster, Node},
+    image::is_host,
+    objects::{Cluster, Node, Task, TaskState},
     settings::CLUSTER,
     token::{InvalidToken, JoinToken},
     unlock_key::UnlockKey,
-    wire::{ClusterSpec, EncryptionKey, KeyRotation, NodeRole, RootCa},
+    wire::{ClusterSpec, EncryptionKey, KeyRotation, NodeRole, RootCa, node_status},
 };
 use rand::{CryptoRng, RngCore};
 
@@ -48,9 +50,14 @@ pub fn update(
     let (mut spec, root) = valid.into_parts(&stored.root_ca)?;
     check_expiry(transaction, &stored.spec, &spec)?;
     check_settings(transaction, CLUSTER, Some(&stored.spec), &spec)?;
-    // A client that does not know these settings must not switch them on.
+    // A client that does not know these settings must not change them.
     spec.exec = spec.exec.or(stored.spec.exec);
     spec.task_docker_api = spec.task_docker_api.or(stored.spec.task_docker_api);
+    spec.encrypt_networks = spec.encrypt_networks.or(stored.spec.encrypt_networks);
+    spec.publish_ipv6 = spec.publish_ipv6.or(stored.spec.publish_ipv6);
+    if spec.encrypt_networks == Some(true) && stored.spec.encrypt_networks != Some(true) {
+        check_encryption(transaction)?;
+    }
     spec.data_key_request = spec.data_key_request.min(version).max(stored.spec.data_key_request);
     let mut tokens = stored.root_ca.join_tokens.clone().unwrap_or_default();
     if rotation.worker_join_token {
@@ -67,6 +74,31 @@ pub fn update(
     cluster.spec = Arc::new(spec);
     cluster.root_ca = Arc::new(RootCa { join_tokens: Some(tokens), ..root });
     Ok(transaction.update(cluster)?)
+}
+
+/// Refuses to encrypt all networks while a container would lose one, or keep it in plain text.
+fn check_encryption(view: &View) -> Result<(), Error> {
+    let has_plain_network = |task: &Arc<Task>| {
+        let mut networks =
+            task.networks.iter().filter_map(|attachment| attachment.network.as_ref());
+        (TaskState::ASSIGNED..=TaskState::RUNNING).contains(&task.status.state)
+            && task.spec.container().is_none_or(|container| !is_host(&container.image))
+            && networks.any(|network| network.is_overlay() && !network.is_encrypted())
+    };
+    for node in view.nodes() {
+        let is_down = node.status.state() == node_status::State::Down;
+        if let Some(reason) = is_down
+            .then(|| "it is down, so they may go on in plain text".to_owned())
+            .or_else(|| encryption_obstacle(node))
+            && view.tasks_on_node(&node.id).any(has_plain_network)
+        {
+            return Err(Error::FailedPrecondition(format!(
+                "node {} has containers in overlay networks, and {reason}; correct that, or drain or remove the node",
+                node.id
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Managers lock their keys as long as the cluster has an unlock key.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use actors_state::store::Transaction;
 use prost_types::{Duration, Timestamp};
 use protocol::{
     objects::{Cluster, Node},
@@ -276,4 +277,34 @@ fn update_without_the_exec_setting_keeps_it() {
         view = update(&view, version, spec, KeyRotation::default()).unwrap();
         assert_eq!(cluster::get(&view, "c1").unwrap().spec.exec, Some(expected));
     }
+}
+
+#[test]
+fn encryption_ends_only_on_request_and_takes_no_network_from_a_container() {
+    let set = |view: &View, sent| {
+        update(
+            view,
+            found(view).meta.version,
+            spec(|spec| spec.encrypt_networks = sent),
+            KeyRotation::default(),
+        )
+    };
+    let mut view = stored();
+    for (sent, expected) in [(Some(true), true), (None, true), (Some(false), false)] {
+        view = set(&view, sent).unwrap();
+        assert_eq!(found(&view).spec.encrypt_networks, Some(expected));
+    }
+    let networks = vec![wire::NetworkAttachment {
+        network: Some(wire::Network::default()),
+        ..Default::default()
+    }];
+    let status =
+        Some(wire::TaskStatus { state: wire::TaskState::Running.into(), ..Default::default() });
+    let task =
+        wire::Task { id: "t".into(), node_id: "n".into(), networks, status, ..Default::default() };
+    let mut tx = Transaction::begin(&view);
+    tx.create(Node::from(wire::Node { id: "n".into(), ..Default::default() })).unwrap();
+    tx.create(protocol::objects::Task::from(task)).unwrap();
+    let refusal = set(&tx, Some(true)).unwrap_err().to_string();
+    assert!(refusal.starts_with("node n has containers in overlay networks"), "{refusal}");
 }

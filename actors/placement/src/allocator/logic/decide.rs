@@ -211,7 +211,7 @@ fn network(
     let first = networks.ingress().ok().filter(|first| *first != id);
     let result = match first.filter(|_| network.body.is_ingress()) {
         Some(first) => Err(AllocationError::SecondIngress(first.clone())),
-        None => network::allocated(network, &subnets::pools(view), draft),
+        None => network::allocated(network, &subnets::SubnetSources::of(view), draft),
     };
     match result {
         Ok(network) => {

@@ -13,7 +13,7 @@ use super::{
     error::AllocationError,
     pools::{Pools, Reservation},
     resources::{AllocatedResource, parse_address},
-    subnets::{AddressPool, address, hosts, number, span},
+    subnets::{SubnetSources, address, hosts, number, span},
 };
 
 const OVERLAY: &str = "overlay";
@@ -127,7 +127,7 @@ fn invalid(what: &'static str, text: &str) -> AllocationError {
 /// The network with its driver state and addresses.
 pub(crate) fn allocated(
     network: &Network,
-    pools: &[AddressPool],
+    pools: &SubnetSources,
     draft: &mut Reservation<'_>,
 ) -> Result<Network, AllocationError> {
     let body = &*network.body;
@@ -150,7 +150,7 @@ pub(crate) fn allocated(
 fn ipam(
     id: &NetworkId,
     body: &wire::Network,
-    pools: &[AddressPool],
+    pools: &SubnetSources,
     draft: &mut Reservation<'_>,
 ) -> Result<IpamOptions, AllocationError> {
     let asked = body.spec.as_ref().and_then(|spec| spec.ipam.as_ref());
@@ -173,7 +173,7 @@ fn ipam(
 fn complete(
     id: &NetworkId,
     config: &mut IpamConfig,
-    pools: &[AddressPool],
+    pools: &SubnetSources,
     draft: &mut Reservation<'_>,
 ) -> Result<(), AllocationError> {
     let subnet = if config.subnet.is_empty() {

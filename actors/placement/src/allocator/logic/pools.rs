@@ -9,7 +9,7 @@ use protocol::id::{NetworkId, NodeId};
 use super::{
     numbers::NumberPool,
     resources::{AllocatedResource, AllocatedResources, of_network, of_node, of_service, of_task},
-    subnets::{AddressPool, Subnets, span},
+    subnets::{SubnetSources, Subnets, span},
 };
 
 /// All resources in use (ALLOC-3).
@@ -222,7 +222,7 @@ impl<'p> Reservation<'p> {
     }
 
     /// Takes the next free subnet of an address family.
-    pub(crate) fn next_subnet(&mut self, pools: &[AddressPool], is_ipv4: bool) -> Option<IpNet> {
+    pub(crate) fn next_subnet(&mut self, pools: &SubnetSources, is_ipv4: bool) -> Option<IpNet> {
         let subnet = self.pools.subnets.take_next(pools, is_ipv4)?;
         let block = span(&subnet);
         self.record_choice(AllocatedResource::Subnet(block), block.0);

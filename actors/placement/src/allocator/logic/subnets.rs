@@ -8,7 +8,10 @@ use std::{
 
 use actors_state::store::View;
 use ipnet::IpNet;
-use protocol::defaults;
+use protocol::{
+    defaults,
+    overlay::{NARROW_PREFIX, SUBNETS_LABEL, SUBNETS_MAX},
+};
 
 use super::numbers::RangeSet;
 
@@ -40,7 +43,7 @@ pub(crate) fn hosts(subnet: &IpNet) -> RangeInclusive<u128> {
 
 /// An address range that is divided into subnets of one size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct AddressPool {
+struct AddressPool {
     range: IpNet,
     prefix: u8,
 }
@@ -57,8 +60,36 @@ impl AddressPool {
     }
 }
 
+/// Where automatic subnets come from.
+pub(crate) struct SubnetSources {
+    pools: Vec<AddressPool>,
+    /// The addresses that nodes have routes to, then only those in narrow routes, then none. A route to a whole
+    /// private range can cover every pool.
+    avoided: [RangeSet; 3],
+}
+
+impl SubnetSources {
+    /// Reads all nodes.
+    pub(crate) fn of(view: &View) -> Self {
+        let mut avoided = <[RangeSet; 3]>::default();
+        let lists = view.nodes().filter_map(|node| {
+            node.description.as_ref()?.engine.as_ref()?.labels.get(SUBNETS_LABEL)
+        });
+        for subnet in
+            lists.flat_map(|list| list.split(',').take(SUBNETS_MAX).flat_map(str::parse::<IpNet>))
+        {
+            let (first, last) = span(&subnet);
+            avoided[0].insert(first, last);
+            if subnet.prefix_len() >= NARROW_PREFIX {
+                avoided[1].insert(first, last);
+            }
+        }
+        Self { pools: pools(view), avoided }
+    }
+}
+
 /// The address pools of the cluster. Pools that cannot be parsed or divided are skipped.
-pub(crate) fn pools(view: &View) -> Vec<AddressPool> {
+fn pools(view: &View) -> Vec<AddressPool> {
     let settings = view.default_cluster().map(|cluster| &cluster.rest);
     let prefix = settings.map_or(0, |settings| settings.subnet_size);
     let prefix =
@@ -124,9 +155,9 @@ impl Subnets {
 
     /// Takes the next free subnet of an address family after the last one allocated. The caller records it
     /// with `set_last_allocated`.
-    pub(crate) fn take_next(&mut self, pools: &[AddressPool], is_ipv4: bool) -> Option<IpNet> {
+    pub(crate) fn take_next(&mut self, sources: &SubnetSources, is_ipv4: bool) -> Option<IpNet> {
         let pools: Vec<_> =
-            pools.iter().filter(|pool| pool.range.addr().is_ipv4() == is_ipv4).collect();
+            sources.pools.iter().filter(|pool| pool.range.addr().is_ipv4() == is_ipv4).collect();
         let current = self.last.and_then(|last| {
             let position = pools.iter().position(|pool| {
                 let (first, end) = span(&pool.range);
@@ -139,7 +170,8 @@ impl Subnets {
         let behind = rest.first().map(|pool| (*pool, behind));
         let others = rest.iter().skip(1).chain(before).chain(rest.first());
         let all = behind.into_iter().chain(others.map(|pool| (*pool, 0)));
-        let subnet = all.into_iter().find_map(|(pool, from)| self.free(pool, from))?;
+        let find = |avoided| all.clone().find_map(|(pool, from)| self.free(pool, from, avoided));
+        let subnet = sources.avoided.iter().find_map(find)?;
         self.take(span(&subnet));
         Some(subnet)
     }
@@ -150,7 +182,7 @@ impl Subnets {
     }
 
     /// The first free subnet of a pool whose numbers start at `from` or later.
-    fn free(&self, pool: &AddressPool, from: u128) -> Option<IpNet> {
+    fn free(&self, pool: &AddressPool, from: u128, avoided: &RangeSet) -> Option<IpNet> {
         let ((begin, end), step) = (span(&pool.range), pool.step());
         let mut first = begin.max(from);
         loop {
@@ -159,7 +191,8 @@ impl Subnets {
             if last > end {
                 return None;
             }
-            match self.covered.last_within(first, last) {
+            match self.covered.last_within(first, last).or_else(|| avoided.last_within(first, last))
+            {
                 Some((_, used)) => first = used.checked_add(1)?,
                 None => return IpNet::new(address(first), pool.prefix).ok(),
             }

@@ -255,3 +255,20 @@ fn an_allocated_network_does_not_change() {
     assert_eq!(rig.subnets("b"), ["10.0.1.0/24 10.0.1.1"]);
     assert_eq!(rig.network("a"), before);
 }
+
+#[test]
+fn automatic_subnet_avoids_the_routes_of_nodes_while_it_can() {
+    for (pool, routes, expected) in [
+        ("10.0.0.0/8", "10.0.0.7/32,x,10.0.1.0/24", "10.0.2.0"),
+        ("10.0.0.0/8", "10.0.0.0/12", "10.16.0.0"),
+        ("10.0.0.0/8", "10.0.0.0/8,10.0.0.0/16", "10.1.0.0"),
+        ("10.0.0.0/20", "10.0.0.0/16", "10.0.0.0"),
+    ] {
+        let mut node = wire::Node { id: "n".to_owned(), ..Default::default() };
+        let engine = node.description.get_or_insert_default().engine.get_or_insert_default();
+        engine.labels.insert(protocol::overlay::SUBNETS_LABEL.into(), routes.into());
+        let rig =
+            Rig::new([overlay("a").into(), cluster(&[pool], 24).into(), Node::from(node).into()]);
+        assert!(rig.subnets("a")[0].starts_with(expected), "{routes}: {:?}", rig.subnets("a"));
+    }
+}

@@ -88,9 +88,10 @@ impl Candidates {
         &mut self,
         against: &EvaluationContext<'_>,
         places: &NodeSet,
+        side: NetworkSide,
         steps: &mut usize,
     ) -> bool {
-        let (is_packed, side) = (against.is_packed, places.side(against.kind));
+        let is_packed = against.is_packed;
         let is_same = self.is_packed == is_packed && self.side == side;
         if !is_same || !places.remembers(self.seen) {
             *self = Self { is_packed, side, ..Self::default() };

@@ -130,7 +130,8 @@ impl SchedulerState {
                 continue;
             }
             let kind = self.queue.kind(&task);
-            let static_failure = first_static_failure(&kind, &node, &self.nodes.side(&kind));
+            let static_failure =
+                first_static_failure(&kind, &node, &self.nodes.side(&kind, &self.view));
             let old = predecessor(&self.view, &task);
             let old = old.filter(|old| old.node_id == node.id && counts(old)).cloned();
             if let Some(old) = &old {
@@ -189,7 +190,12 @@ impl SchedulerState {
         }
         let is_packed = is_packed(&self.view, kind.requirements.strategy);
         let against = EvaluationContext::new(kind, &self.failures, is_packed, slice.now);
-        if !line.candidates.evaluate_changed(&against, &self.nodes, &mut slice.steps) {
+        if !line.candidates.evaluate_changed(
+            &against,
+            &self.nodes,
+            self.nodes.side(kind, &self.view),
+            &mut slice.steps,
+        ) {
             return false;
         }
         line.candidates.reevaluate_failures(&against, &self.nodes, &mut slice.steps);

@@ -19,7 +19,7 @@ use protocol::{
 
 use super::{
     filter::architecture,
-    side::{ClassNetwork, class_networks, side_keys},
+    side::{ClassNetwork, class_networks, encrypted_ingress, side_keys},
     spread::Draw,
 };
 
@@ -89,6 +89,9 @@ pub(crate) struct EquivalenceClass {
     pub(crate) network_drivers: Vec<String>,
     /// The overlay networks of a container.
     pub(crate) overlays: Vec<ClassNetwork>,
+    pub(crate) uses_ingress: bool,
+    /// The name of the ingress network, if that asks for encryption.
+    pub(crate) encrypted_ingress: Option<String>,
     /// The IDs under which its tasks hold a side; those of `overlays` if it has any.
     pub(crate) side_keys: Vec<String>,
     /// The part of the pseudo-random order of nodes that depends on the service.
@@ -224,6 +227,8 @@ impl EquivalenceClass {
             is_viewer: is_viewer(task),
             network_drivers: network_drivers(task).map(str::to_owned).collect(),
             overlays: class_networks(task),
+            uses_ingress: uses_ingress(task),
+            encrypted_ingress: encrypted_ingress(task),
             side_keys: side_keys(task),
             draw: Draw::of(task.service_id.as_str()),
         }

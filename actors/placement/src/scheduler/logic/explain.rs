@@ -130,7 +130,7 @@ pub fn explain(view: &View, task: &Task) -> Explanation {
     let (kind, places, volumes) =
         (EquivalenceClass::of(task), build_node_set(view), Volumes::of(view));
     let (mut counts, mut suitable, mut nearest) = (FilterCounts::default(), 0, None);
-    let side = places.side(&kind);
+    let side = places.side(&kind, view);
     for place in places.all() {
         let static_failure = first_static_failure(&kind, &place.node, &side);
         let first = first_failure(&kind, place, static_failure);

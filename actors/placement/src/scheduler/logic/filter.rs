@@ -328,6 +328,8 @@ mod tests {
             is_viewer: false,
             network_drivers: Vec::new(),
             overlays: Vec::new(),
+            uses_ingress: false,
+            encrypted_ingress: None,
             side_keys: Vec::new(),
             draw: Draw::default(),
         };

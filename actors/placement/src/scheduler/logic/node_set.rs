@@ -7,6 +7,7 @@ use std::{
     sync::Arc,
 };
 
+use actors_state::store::View;
 use protocol::{
     id::{NodeId, ServiceId},
     objects::{Node, Task, TaskState},
@@ -211,8 +212,10 @@ impl NodeSet {
     }
 
     /// The nodes that may run the tasks of a class.
-    pub(crate) fn side(&self, kind: &EquivalenceClass) -> NetworkSide {
-        self.sides.side(kind, self.engines > 0, self.all().map(|place| &*place.node))
+    pub(crate) fn side(&self, kind: &EquivalenceClass, view: &View) -> NetworkSide {
+        self.sides
+            .side(kind, self.engines > 0, self.all().map(|place| &*place.node))
+            .with_encryption(kind, view)
     }
 
     /// Adds or replaces a node. Returns whether it is new; nothing counts on a new node yet.

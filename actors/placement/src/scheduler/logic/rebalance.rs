@@ -67,7 +67,12 @@ impl SchedulerState {
         *steps = steps.saturating_sub(self.nodes.len());
         let context = EvaluationContext::new(&kind, &self.failures, false, now);
         let (mut candidates, mut unlimited) = (Candidates::default(), usize::MAX);
-        candidates.evaluate_changed(&context, &self.nodes, &mut unlimited);
+        candidates.evaluate_changed(
+            &context,
+            &self.nodes,
+            self.nodes.side(&kind, &self.view),
+            &mut unlimited,
+        );
         let mut moves = Vec::new();
         while moves.len() < count_max
             && let Some((tasks, from)) = fullest.pop_last()

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use actors_state::store::View;
 use protocol::{
     image::is_host,
     objects::{Node, Task},
@@ -25,7 +26,7 @@ pub enum NetworkSide {
     Engines(Option<String>),
     /// `swarmd` nodes that can route containers, likewise.
     Swarmd(Option<String>),
-    /// Docker engines, because the named network is encrypted.
+    /// Those of them that have WireGuard, because the named network is encrypted.
     Encrypted(String),
     /// None: the first network belongs to engines, and the second to `swarmd` nodes.
     Split(String, String),
@@ -37,6 +38,20 @@ pub(crate) struct ClassNetwork {
     name: String,
     /// The side that its spec demands.
     demanded: NetworkSide,
+    is_encrypted: bool,
+}
+
+/// Whether the cluster encrypts all networks.
+pub fn encrypts_networks(view: &View) -> bool {
+    view.default_cluster().is_some_and(|cluster| cluster.spec.encrypt_networks == Some(true))
+}
+
+/// The name of the ingress network of a container, if it asks for encryption.
+pub(crate) fn encrypted_ingress(task: &Task) -> Option<String> {
+    let mut networks = task.networks.iter().filter_map(|attachment| attachment.network.as_ref());
+    let network = networks
+        .find(|network| network.is_ingress() && network.is_encrypted() && uses_ingress(task))?;
+    Some(network.spec.as_ref()?.annotations.as_ref()?.name.clone())
 }
 
 /// The overlay networks of a container, without the ingress network.
@@ -61,12 +76,11 @@ pub(crate) fn class_networks(task: &Task) -> Vec<ClassNetwork> {
         let name = annotations.map_or(&network.id, |annotations| &annotations.name).clone();
         let label = annotations.and_then(|annotations| annotations.labels.get(SIDE_LABEL));
         let demanded = match label.map(String::as_str) {
-            _ if network.is_encrypted() => NetworkSide::Encrypted(name.clone()),
             Some("engines") => NetworkSide::Engines(Some(name.clone())),
             Some("swarmd") => NetworkSide::Swarmd(Some(name.clone())),
             Some(_) | None => NetworkSide::Any,
         };
-        ClassNetwork { name, demanded }
+        ClassNetwork { name, demanded, is_encrypted: network.is_encrypted() }
     };
     overlays(task).map(convert).collect()
 }
@@ -127,12 +141,11 @@ impl SideUsage {
             let network = kind.overlays.get(position);
             let name = network.map(|network| network.name.clone());
             match network.map_or(&NetworkSide::Any, |network| &network.demanded) {
-                NetworkSide::Encrypted(name) => return NetworkSide::Encrypted(name.clone()),
                 NetworkSide::Engines(_) => engines = Some(name),
                 NetworkSide::Swarmd(_) => swarmd = Some(name),
                 NetworkSide::Any if self.on_engines.contains_key(key) => engines = Some(name),
                 NetworkSide::Any if self.on_swarmd.contains_key(key) => swarmd = Some(name),
-                NetworkSide::Any | NetworkSide::Split(..) => {}
+                NetworkSide::Any | NetworkSide::Encrypted(_) | NetworkSide::Split(..) => {}
             }
         }
         // A node that has yet to report to a new leader counts.
@@ -162,11 +175,39 @@ pub(crate) fn can_route(node: &Node) -> bool {
 }
 
 impl NetworkSide {
+    /// Narrows the side of a class to the nodes that encrypt what it needs. Engines ignore the setting of the cluster.
+    pub(crate) fn with_encryption(self, kind: &EquivalenceClass, view: &View) -> Self {
+        if kind.side_keys.is_empty() {
+            return self;
+        }
+        let named = |is_encrypted| {
+            Some(kind.overlays.iter().find(|it| it.is_encrypted == is_encrypted)?.name.clone())
+        };
+        let plain_ingress = || {
+            (kind.uses_ingress && kind.encrypted_ingress.is_none()).then(|| "ingress".to_owned())
+        };
+        let by_cluster =
+            encrypts_networks(view).then(|| named(false).or_else(plain_ingress)).flatten();
+        match (self, by_cluster) {
+            // The other tasks of that network run on engines.
+            (Self::Engines(Some(engines)), Some(name)) => Self::Split(engines, name),
+            (side @ Self::Split(..), _) | (side @ Self::Engines(_), None) => side,
+            (side, name) => name
+                .or_else(|| named(true))
+                .or(kind.encrypted_ingress.clone())
+                .map_or(side, Self::Encrypted),
+        }
+    }
+
     /// Whether a node is on this side.
     pub(crate) fn admits(&self, node: &Node) -> bool {
         match self {
             Self::Any => true,
-            Self::Engines(_) | Self::Encrypted(_) => is_engine(node),
+            Self::Engines(_) => is_engine(node),
+            Self::Encrypted(_) => node
+                .description
+                .as_ref()
+                .is_some_and(|it| it.can_route() && it.tunnel_key().is_ok()),
             // A node without an engine description passes every filter for plugins.
             Self::Swarmd(_) => {
                 can_route(node) || node.description.as_ref().is_none_or(|it| it.engine.is_none())

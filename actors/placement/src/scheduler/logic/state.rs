@@ -22,6 +22,7 @@ use super::{
     node_set::{Load, NodeSet, TaskUsage, counts, is_active},
     predecessors::Predecessors,
     queue::{SchedulingQueue, is_pending},
+    side::encrypts_networks,
     volumes::Volumes,
 };
 use crate::pull::predecessor;
@@ -80,6 +81,8 @@ impl SchedulerState {
     /// Applies committed changes; `now` is the time of the failures among them.
     pub fn apply_changes(&mut self, view: View, changes: &Changes, now: Instant) {
         self.has_new_room |= !changes.nodes.is_empty() || !changes.volumes.is_empty();
+        self.has_new_room |= !changes.clusters.is_empty()
+            && encrypts_networks(&view) != encrypts_networks(&self.view);
         // After a rollback, superseded tasks are up to date again.
         self.has_new_room |= changes.services.values().any(has_other_spec);
         for (id, touched) in &changes.tasks {

@@ -26,7 +26,7 @@ impl Filter {
         let has_engines = !kind.side_keys.is_empty() && view.nodes().any(|other| is_engine(other));
         let side = match has_engines && !can_route(node) {
             true => NetworkSide::Engines(None),
-            false => nodes.side(&kind),
+            false => nodes.side(&kind, view),
         };
         let static_failure = first_static_failure(&kind, node, &side);
         let passes = nodes.all().all(|place| first_failure(&kind, place, static_failure).is_none());

@@ -2,7 +2,7 @@
 
 use protocol::{
     objects::Kind,
-    overlay::{DataPath, SIDE_LABEL},
+    overlay::{DataPath, SIDE_LABEL, key_label},
 };
 
 use super::*;
@@ -112,7 +112,7 @@ fn network_changes_sides_when_its_last_task_has_ended() {
 }
 
 #[test]
-fn swarmd_node_needs_routers_and_never_gets_an_encrypted_network() {
+fn swarmd_node_needs_routers_and_for_an_encrypted_network_a_key() {
     for (obstacle, network, side) in [
         (Some("no nft"), "a", NetworkSide::Swarmd(None)),
         (None, "encrypted", NetworkSide::Encrypted("encrypted".into())),
@@ -122,4 +122,35 @@ fn swarmd_node_needs_routers_and_never_gets_an_encrypted_network() {
         assert_eq!(explain(&view, &task).closest.unwrap().lacks, [MissingRequirement::Side(side)]);
     }
     assert_eq!(outcome([swarmd(None), attached("t", &["a"], None).into()]), ["t@d"]);
+}
+
+#[test]
+fn encryption_selects_nodes_with_a_key_and_leaves_the_networks_of_engines() {
+    let mut labels = DataPath { address: 2.into(), mtu: 1500, obstacle: None }.labels();
+    labels.extend([key_label(Ok([1; 32]))]);
+    let keyed = described(
+        "k",
+        wire::EngineDescription {
+            labels,
+            plugins: plugin("Runtime", "docker"),
+            ..Default::default()
+        },
+    );
+    let annotations = Some(wire::Annotations { name: "default".into(), ..Default::default() });
+    let spec =
+        Some(wire::ClusterSpec { annotations, encrypt_networks: Some(true), ..Default::default() });
+    let all = Object::from(protocol::objects::Cluster::from(wire::Cluster {
+        id: "c".into(),
+        spec,
+        ..Default::default()
+    }));
+    for (network, objects, expected) in [
+        ("encrypted", vec![keyed.clone()], "t@k"),
+        ("a", vec![all.clone(), engine(), keyed.clone()], "t@k"),
+        ("encrypted", vec![all.clone(), engine(), keyed], "t@e"),
+        ("a", vec![all], "no suitable node (encrypted networks not supported on 1 node)"),
+    ] {
+        let others = [swarmd(None), attached("t", &[network], None).into()];
+        assert_eq!(outcome(objects.into_iter().chain(others)), [expected]);
+    }
 }

@@ -6,7 +6,7 @@ use actors_placement::scheduler::is_engine;
 use actors_state::store::View;
 use protocol::{
     id::NodeId,
-    overlay::{MTU_OPTION, TUNNEL_BYTES},
+    overlay::{ENCRYPTION_BYTES, MTU_OPTION, TUNNEL_BYTES},
     swarm::{CheckNetworkResponse, NetworkCheckResult, OverlaySettings},
 };
 
@@ -14,7 +14,7 @@ use super::{
     cluster::ClusterNetworks,
     error::Error,
     listener::shortened,
-    warnings::{limited, name, obstacle},
+    warnings::{encryption_obstacle, limited, name, obstacle},
 };
 
 /// The most machines in a check. Each sends packets to all others.
@@ -45,6 +45,9 @@ impl NetworkCheck {
         for node in view.nodes() {
             let reason = match cluster.nodes.get(&node.id) {
                 Some(routing) if routing.is_down => "it is down".to_owned(),
+                Some(routing) if settings.encrypted && routing.key.is_none() => {
+                    encryption_obstacle(node).unwrap_or_default()
+                }
                 Some(routing) if routing.can_route => {
                     nodes.insert(node.id.clone(), routing.host);
                     let label = format!("{} ({})", name(node), Ipv4Addr::from(routing.host));
@@ -70,11 +73,16 @@ impl NetworkCheck {
 
     /// Records the result of a node. Returns whether the check is complete.
     pub(in crate::overlay) fn record(&mut self, node: &NodeId, result: NetworkCheckResult) -> bool {
-        let NetworkCheckResult { check, mut failed_hosts, error } = result;
+        let NetworkCheckResult { check, mut failed_hosts, error, firewall } = result;
         failed_hosts.retain(|host, _| self.machines.contains_key(host));
         let machine = self.nodes.get(node).and_then(|host| self.machines.get_mut(host));
         if let Some((_, known)) = machine.filter(|_| check == self.settings.check) {
-            *known = Some(NetworkCheckResult { check, failed_hosts, error: shortened(&error) });
+            *known = Some(NetworkCheckResult {
+                check,
+                failed_hosts,
+                error: shortened(&error),
+                firewall: shortened(&firewall),
+            });
         }
         self.is_complete()
     }
@@ -95,6 +103,10 @@ impl NetworkCheck {
                     failures.push(format!("{name} cannot send packets: {}", result.error));
                 }
                 Some(result) => {
+                    failures.extend(
+                        (!result.firewall.is_empty())
+                            .then(|| format!("on {name}: {}", result.firewall)),
+                    );
                     let failed = result.failed_hosts.iter();
                     for (peer, size) in failed.filter(|(peer, _)| has_taken_part(peer)) {
                         let smallest =
@@ -118,14 +130,17 @@ impl NetworkCheck {
 
     /// Says what it means that packets were answered only up to a size.
     fn cause(&self, size: u32) -> String {
-        let OverlaySettings { port, mtu, .. } = self.settings;
+        let OverlaySettings { port, mtu, encrypted, .. } = self.settings;
+        let headers = TUNNEL_BYTES + if encrypted { ENCRYPTION_BYTES } else { 0 };
         match size {
-            0 => format!("no packet is answered: allow UDP port {port} in both directions"),
+            0 => format!(
+                "no packet is answered: allow UDP port {port} in both directions; behind NAT, set --data-path-addr"
+            ),
             _ => format!(
                 "packets of {size} bytes are answered, but not those of the MTU {mtu}: raise the \
                  MTU of the path to {}, or create the network with the driver option {MTU_OPTION}={}",
-                mtu + TUNNEL_BYTES,
-                size.saturating_add(TUNNEL_BYTES)
+                mtu + headers,
+                size.saturating_add(headers)
             ),
         }
     }

@@ -11,7 +11,10 @@ use actors_state::store::{Changes, View};
 use protocol::{
     id::{NodeId, ServiceId, TaskId},
     objects::{Task, TaskState},
-    swarm::{NetworkReport, Overlay, OverlayEndpoint, OverlaySettings, overlay_endpoint::State},
+    swarm::{
+        MachineSettings, NetworkReport, Overlay, OverlayEndpoint, OverlaySettings,
+        overlay_endpoint::State,
+    },
 };
 
 use super::{
@@ -30,6 +33,9 @@ pub(in crate::overlay) type OverlayChanges = BTreeMap<String, Overlay>;
 #[derive(Debug, Default)]
 pub(in crate::overlay) struct ClusterNetworks {
     pub(super) version: u64,
+    pub(super) settings: MachineSettings,
+    /// The version in which they last changed.
+    pub(super) settings_version: u64,
     pub(super) nodes: BTreeMap<NodeId, RoutingNode>,
     pub(super) networks: BTreeMap<String, CarriedNetwork>,
     /// Those of `networks` that the store no longer has.
@@ -63,6 +69,10 @@ pub(super) struct CarriedNetwork {
 }
 
 impl CarriedNetwork {
+    pub(super) fn is_encrypted(&self) -> bool {
+        self.overlay.settings.as_ref().is_some_and(|settings| settings.encrypted)
+    }
+
     /// Whether a machine needs the network.
     pub(super) fn is_on(&self, host: u32) -> bool {
         self.endpoint_counts.contains_key(&host) || self.other_hosts().binary_search(&host).is_ok()
@@ -234,6 +244,13 @@ impl ClusterNetworks {
                 self.removed.push(id.clone());
                 self.networks.insert(id, network);
             }
+        }
+        let mut settings = common.machines;
+        if !self.networks.values().any(CarriedNetwork::is_encrypted) {
+            settings.public_keys.clear();
+        }
+        if settings != self.settings {
+            (self.settings, self.settings_version) = (settings, self.version);
         }
     }
 

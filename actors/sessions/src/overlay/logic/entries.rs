@@ -1,19 +1,25 @@
 //! Converts networks, services and tasks of the store into the entries that nodes get.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+};
 
 use actors_placement::allocator::{networks_of_service, vxlan_ids};
 use actors_state::store::View;
 use ipnet::Ipv4Net;
-use protocol::defaults;
 use protocol::{
+    defaults,
     docker_api::{CONTAINER_PREFIX, NAME_SERVERS_OPTION},
     image::is_host,
     objects::{Network, Node, Service, Task, TaskState},
-    overlay::{DataPath, MTU_OPTION, TUNNEL_BYTES, ipv4, is_data_path_address},
+    overlay::{
+        DataPath, ENCRYPTION_BYTES, MTU_OPTION, PRIVATE_ADDRESS_LABEL, TUNNEL_BYTES, TunnelKey,
+        ipv4, is_data_path_address,
+    },
     swarm::{
-        OverlayEndpoint, OverlayPort, OverlayService, OverlaySettings, OverlaySubnet,
-        overlay_endpoint::State,
+        MachineSettings, OverlayEndpoint, OverlayPort, OverlayService, OverlaySettings,
+        OverlaySubnet, overlay_endpoint::State,
     },
     template::{Context, expand_hostname},
     wire::{self, node_status, port_config::PublishMode, task_spec::Runtime},
@@ -35,13 +41,34 @@ pub(super) struct RoutingNode {
     mtu: u32,
     pub(super) can_route: bool,
     pub(super) is_down: bool,
+    pub(super) key: Option<TunnelKey>,
+    private_address: Option<Ipv4Addr>,
+    /// From where it calls its manager.
+    seen_address: Option<Ipv4Addr>,
 }
 
 impl RoutingNode {
     pub(super) fn of(node: &Node) -> Option<Self> {
         let DataPath { address, mtu, obstacle } = DataPath::of(node.description.as_ref()?)?;
         let is_down = node.status.state() == node_status::State::Down;
-        let node = Self { host: address.into(), mtu, can_route: obstacle.is_none(), is_down };
+        let private_address = node
+            .description
+            .as_ref()?
+            .engine
+            .as_ref()?
+            .labels
+            .get(PRIVATE_ADDRESS_LABEL)
+            .and_then(|it| ipv4(it));
+        let key = node.description.as_ref()?.tunnel_key().ok();
+        let node = Self {
+            host: address.into(),
+            mtu,
+            can_route: obstacle.is_none(),
+            is_down,
+            key,
+            private_address,
+            seen_address: ipv4(&node.status.addr).filter(|it| !it.is_loopback()),
+        };
         // One route that cannot be added fails a router, on every machine.
         is_data_path_address(address).then_some(node)
     }
@@ -53,6 +80,20 @@ pub(super) struct CommonSettings {
     link_mtu: u32,
     /// The machines that can route.
     hosts: Vec<u32>,
+    pub(super) machines: MachineSettings,
+}
+
+/// Returns one key for each machine, and none twice. A node that is down may have passed its address or its key on.
+fn public_keys<'n>(nodes: impl Iterator<Item = &'n RoutingNode>) -> BTreeMap<u32, TunnelKey> {
+    let claims =
+        BTreeSet::from_iter(nodes.filter_map(|node| Some((node.is_down, node.host, node.key?))));
+    let (mut keys, mut used) = (BTreeMap::new(), BTreeSet::new());
+    for (_, host, key) in claims {
+        if !keys.contains_key(&host) && used.insert(key) {
+            keys.insert(host, key);
+        }
+    }
+    keys
 }
 
 impl CommonSettings {
@@ -60,9 +101,25 @@ impl CommonSettings {
         view: &View,
         nodes: impl Iterator<Item = &'n RoutingNode> + Clone,
     ) -> Self {
+        let spec = view.default_cluster().map(|cluster| cluster.spec.clone()).unwrap_or_default();
+        let keys = public_keys(nodes.clone()).into_iter();
+        // In a private network, a machine behind NAT sends from its private address and is called from public ones.
+        let has_nat = nodes.clone().any(|node| node.private_address.is_some());
+        let sources = nodes
+            .clone()
+            .filter(|_| has_nat)
+            .flat_map(|node| [node.private_address, node.seen_address]);
+        let machines = MachineSettings {
+            public_keys: keys.map(|(host, key)| (host, key.to_vec().into())).collect(),
+            encrypt_networks: spec.encrypt_networks,
+            other_sources: Vec::from_iter(BTreeSet::from_iter(sources.flatten().map(u32::from))),
+            publish_ipv6: spec.publish_ipv6 == Some(true),
+            task_docker_api: spec.task_docker_api != Some(false),
+        };
         let nodes = nodes.filter(|node| node.can_route);
         let port = view.default_cluster().map(|cluster| cluster.rest.vxlanudp_port);
         Self {
+            machines,
             port: port.filter(|port| *port != 0).unwrap_or(defaults::DATA_PATH_PORT),
             link_mtu: nodes.clone().map(|node| node.mtu).min().unwrap_or(1500),
             hosts: Vec::from_iter(BTreeSet::from_iter(nodes.map(|node| node.host))),
@@ -72,7 +129,7 @@ impl CommonSettings {
     /// Returns the settings of a network, or `None` if `swarmd` nodes cannot carry it.
     pub(super) fn for_network(&self, network: &Network, check: u64) -> Option<OverlaySettings> {
         let body = &network.body;
-        if !body.is_overlay() || body.is_encrypted() {
+        if !body.is_overlay() {
             return None;
         }
         let options = &body.driver_state.as_ref()?.options;
@@ -82,16 +139,27 @@ impl CommonSettings {
         });
         let link_mtu = options.get(MTU_OPTION).and_then(|mtu| mtu.parse().ok());
         let ingress = body.is_ingress();
+        let encrypted = body.is_encrypted() || self.machines.encrypt_networks();
+        let link_mtu = link_mtu.unwrap_or(self.link_mtu).saturating_sub(if encrypted {
+            ENCRYPTION_BYTES
+        } else {
+            0
+        });
+        let hosts = self
+            .hosts
+            .iter()
+            .filter(|host| !encrypted || self.machines.public_keys.contains_key(host));
         Some(OverlaySettings {
+            encrypted,
             name: network.name().to_owned(),
             subnets: subnets.collect(),
             // One router serves all subnets of a network.
             vxlan_id: *vxlan_ids(options)?.first()?,
-            port: self.port,
-            mtu: link_mtu.unwrap_or(self.link_mtu).clamp(LINK_MTU_MIN, LINK_MTU_MAX) - TUNNEL_BYTES,
+            port: self.port.saturating_add(encrypted.into()),
+            mtu: link_mtu.clamp(LINK_MTU_MIN, LINK_MTU_MAX) - TUNNEL_BYTES,
             internal: body.spec.as_ref().is_some_and(|spec| spec.internal),
             ingress,
-            hosts: if ingress || check != 0 { self.hosts.clone() } else { Vec::new() },
+            hosts: if ingress || check != 0 { hosts.copied().collect() } else { Vec::new() },
             check,
         })
     }
@@ -163,6 +231,9 @@ pub(super) fn endpoints(
             let servers = attachment.driver_attachment_opts.get(NAME_SERVERS_OPTION);
             let servers = servers.iter().flat_map(|servers| servers.split_whitespace());
             endpoint.name_servers = servers.map(str::to_owned).collect();
+        }
+        if node.is_down {
+            endpoint.names.clear();
         }
         Some((network.id.clone(), endpoint))
     };

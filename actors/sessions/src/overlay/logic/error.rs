@@ -15,7 +15,7 @@ pub enum Error {
     /// No `swarmd` node carries the network.
     #[error(
         "network {0} cannot be checked: swarmd nodes carry only overlay networks that have an IPv4 \
-         subnet and are not encrypted"
+         subnet"
     )]
     NotCarried(String),
     /// The number of machines, and the limit.

@@ -18,8 +18,9 @@ const ERROR_CHARACTERS_MAX: usize = 300;
 /// The stream of one node.
 #[derive(Debug, Default)]
 pub(in crate::overlay) struct NetworkListener {
-    /// The address in the last update.
+    /// The address in the last update, and whether the node had a key.
     host: Option<u32>,
+    had_key: bool,
     networks: BTreeSet<String>,
     problems: Vec<NetworkProblem>,
 }
@@ -32,13 +33,20 @@ impl NetworkListener {
         cluster: &ClusterNetworks,
         changes: &OverlayChanges,
     ) -> Option<NetworkUpdate> {
-        let Some(host) = cluster.nodes.get(node).map(|node| node.host) else {
+        let Some((host, has_key)) =
+            cluster.nodes.get(node).map(|node| (node.host, node.key.is_some()))
+        else {
             self.host = None;
             return None;
         };
-        let complete = self.host.replace(host) != Some(host);
+        let complete = (self.host, self.had_key) != (Some(host), has_key);
+        (self.host, self.had_key) = (Some(host), has_key);
         let version = cluster.version;
-        let mut update = NetworkUpdate { version, complete, host, ..NetworkUpdate::default() };
+
+        let settings =
+            (complete || cluster.settings_version == version).then(|| cluster.settings.clone());
+        let mut update =
+            NetworkUpdate { version, complete, host, settings, ..NetworkUpdate::default() };
         let ids = match complete {
             true => Vec::from_iter(cluster.networks.keys()),
             false => Vec::from_iter(changes.keys()),
@@ -47,7 +55,12 @@ impl NetworkListener {
             self.networks.clear();
         }
         for id in ids {
-            match cluster.networks.get(id).filter(|network| network.is_on(host)) {
+            // An earlier release would carry an encrypted network in plain text.
+            match cluster
+                .networks
+                .get(id)
+                .filter(|it| it.is_on(host) && (has_key || !it.is_encrypted()))
+            {
                 Some(network) => {
                     let is_new = self.networks.insert(id.clone());
                     let entries = if is_new { &network.overlay } else { &changes[id] };
@@ -57,7 +70,7 @@ impl NetworkListener {
             }
         }
         let is_empty = update.networks.is_empty() && update.removed_networks.is_empty();
-        (complete || !is_empty).then_some(update)
+        (update.settings.is_some() || !is_empty).then_some(update)
     }
 
     pub(in crate::overlay) fn set_problems(&mut self, problems: &[NetworkProblem]) {

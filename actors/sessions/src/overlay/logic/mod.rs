@@ -8,6 +8,6 @@ pub(super) mod error;
 pub(super) mod listener;
 pub(super) mod warnings;
 
-pub use warnings::obstacle;
+pub use warnings::{encryption_obstacle, obstacle};
 
 pub use actors_agent::network_update as update;

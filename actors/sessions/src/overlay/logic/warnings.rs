@@ -5,12 +5,15 @@ use std::{
     sync::Arc,
 };
 
-use actors_placement::{allocator::networks_of_service, scheduler::is_engine};
+use actors_placement::{
+    allocator::networks_of_service,
+    scheduler::{encrypts_networks, is_engine},
+};
 use actors_state::store::View;
 use protocol::{
     id::{NodeId, ServiceId},
     objects::{Node, Service, Task, TaskState},
-    overlay::DataPath,
+    overlay::{DataPath, RELAY_WARNING},
     swarm::{NetworkProblem, OverlayPort},
     wire::{
         node_status::State,
@@ -41,7 +44,8 @@ pub(in crate::overlay) fn warnings<'p>(
     let mut findings = Findings::new();
     // A service that was written a moment ago has only its spec.
     let mut requested = service.spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-    if is_container && requested.any(|port| port.publish_mode() == PublishMode::Ingress) {
+    let is_published = requested.any(|port| port.publish_mode() == PublishMode::Ingress);
+    if is_container && is_published {
         find_unreached_tasks(view, service, &mut findings);
     }
     if is_container {
@@ -67,11 +71,12 @@ pub(in crate::overlay) fn warnings<'p>(
             }
         }
     }
-    limited(
-        findings
-            .iter()
-            .map(|((before, after), nodes)| format!("{before} on {}{after}", node_list(nodes))),
-    )
+    let relay = (!is_container && is_published && encrypts_networks(view))
+        .then(|| RELAY_WARNING.to_owned());
+    let findings = findings
+        .iter()
+        .map(|((before, after), nodes)| format!("{before} on {}{after}", node_list(nodes)));
+    limited(relay.into_iter().chain(findings))
 }
 
 /// Finds the running containers that their published ports do not reach, and the nodes that do not
@@ -100,9 +105,12 @@ fn find_unreached_tasks<'v>(view: &'v View, service: &Service, findings: &mut Fi
             add("ports in ingress mode do not reach the tasks", format!(": {reason}"), node);
         }
     }
+    let is_encrypted = encrypts_networks(view)
+        || view.networks().any(|it| it.body.is_ingress() && it.body.is_encrypted());
     let will_be_routed = !is_running && !view.nodes().any(|node| is_engine(node));
     for node in view.nodes().filter(|node| (is_routed || will_be_routed) && !is_engine(node)) {
-        if let Some(reason) = obstacle(node).filter(|_| node.status.state() == State::Ready) {
+        let reason = obstacle(node).or_else(|| encryption_obstacle(node).filter(|_| is_encrypted));
+        if let Some(reason) = reason.filter(|_| node.status.state() == State::Ready) {
             add("ports in ingress mode do not answer", format!(": {reason}"), node);
         }
     }
@@ -121,6 +129,8 @@ fn find_missing_routers<'v>(view: &'v View, service: &Service, findings: &mut Fi
     let is_pending = |task: &Arc<Task>| {
         task.status.state == TaskState::PENDING && task.desired_state < TaskState::SHUTDOWN
     };
+    let is_encrypted =
+        encrypts_networks(view) || networks.clone().any(|network| network.body.is_encrypted());
     if !networks.any(|network| network.body.is_overlay())
         || !view.tasks_of_service(&service.id).any(is_pending)
     {
@@ -128,7 +138,9 @@ fn find_missing_routers<'v>(view: &'v View, service: &Service, findings: &mut Fi
     }
     for node in view.nodes().filter(|node| node.status.state() == State::Ready && !is_engine(node))
     {
-        if let Some(reason) = obstacle(node) {
+        if let Some(reason) =
+            obstacle(node).or_else(|| encryption_obstacle(node).filter(|_| is_encrypted))
+        {
             let texts = ("overlay networks are not available".to_owned(), format!(": {reason}"));
             findings.entry(texts).or_default().insert(name(node));
         }
@@ -141,6 +153,15 @@ pub fn obstacle(node: &Node) -> Option<String> {
         Some(path) => path.obstacle,
         None => Some("its swarmd has no container network, upgrade it".to_owned()),
     }
+}
+
+/// Returns why a node cannot carry the encrypted networks of `swarmd` nodes.
+pub fn encryption_obstacle(node: &Node) -> Option<String> {
+    let reason = node
+        .description
+        .as_ref()
+        .map_or(Some("it has not reported yet"), |it| it.tunnel_key().err())?;
+    Some(format!("it cannot encrypt: {reason}"))
 }
 
 /// Returns what a problem breaks for a service, if anything.
@@ -157,6 +178,11 @@ fn subject(
         let protocol = protocols.into_iter().find(|known| known.ip_number() == protocol)?;
         let protocol = protocol.as_str_name().to_lowercase();
         return Some(format!("port {published}/{protocol} has a problem"));
+    }
+    if problem.network_id.is_empty() {
+        let is_routed = !ports.is_empty() || !networks_of_service(&service.spec).is_empty();
+        return (is_container && is_routed)
+            .then(|| "the traffic of containers has a problem".to_owned());
     }
     let network = view.network(&problem.network_id.as_str().into()).filter(|_| is_container)?;
     let mut attachments = networks_of_service(&service.spec).iter();

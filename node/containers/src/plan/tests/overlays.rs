@@ -35,7 +35,9 @@ fn container_joins_its_routers_with_the_addresses_of_the_cluster() {
     let ingress = overlay("ingress", 0, |spec| spec.ingress = true);
     let plan = routed(vec![ingress, overlay("front", 1, |_| {})], None);
     let (body, networks) = (json!(plan.body), json!(plan.networks));
-    let endpoint = json!({ "front": { "IPAMConfig": { "IPv4Address": "10.0.1.7" } } });
+    let name = json!({ "com.docker.network.endpoint.ifname": "eth0" });
+    let endpoint =
+        json!({ "front": { "DriverOpts": name, "IPAMConfig": { "IPv4Address": "10.0.1.7" } } });
     assert_eq!(body["NetworkingConfig"]["EndpointsConfig"], endpoint, "without aliases");
     assert_eq!(body["HostConfig"]["Dns"], json!(["10.0.1.1"]));
     assert_eq!(body["Labels"][INGRESS_LABEL], "10.0.0.7");

@@ -1,7 +1,7 @@
 //! Explains why a node cannot give a task its overlay networks.
 
 use actors_placement::scheduler::{NetworkSide, is_engine};
-use actors_sessions::overlay::logic::obstacle;
+use actors_sessions::overlay::logic::{encryption_obstacle, obstacle};
 use actors_state::store::View;
 use protocol::{id::NodeId, overlay::SIDE_LABEL};
 
@@ -9,11 +9,13 @@ use protocol::{id::NodeId, overlay::SIDE_LABEL};
 pub(super) fn lack(view: &View, node: &NodeId, side: &NetworkSide) -> (String, String) {
     let change = "a network changes sides when it has no live task".to_owned();
     match (side, view.node(node)) {
-        (NetworkSide::Encrypted(name), _) => (
-            format!("network {name} is encrypted, which swarmd nodes do not support"),
-            "add a Docker engine as a node, or use a network without the option encrypted over a \
-             VPN"
-            .to_owned(),
+        (NetworkSide::Encrypted(name), node) => (
+            format!(
+                "network {name} is encrypted, and {}",
+                node.and_then(|node| encryption_obstacle(node).or_else(|| obstacle(node)))
+                    .unwrap_or_default()
+            ),
+            "run swarmd 0.3.0 or newer as root, on a kernel with WireGuard".to_owned(),
         ),
         (NetworkSide::Split(engines, swarmd), _) => (
             format!("network {engines} belongs to Docker engines, and {swarmd} to swarmd nodes"),

@@ -1,0 +1,97 @@
+//! Shows containers in the networks of the cluster, and not in the helpers that carry them.
+
+use axum::{extract::Request, response::Response};
+use http::StatusCode;
+use network::GATEWAY;
+use node_containers::NETWORK_LABEL;
+use serde_json::Value;
+
+use super::networks::{is_helper, of_engine, shared};
+use crate::{
+    attachments::EndpointRequest,
+    call::Call,
+    container_sockets, engine,
+    error::{Error, Result},
+    json::text,
+    response,
+};
+
+/// Answers with a list or with one container. An answer that needs no change stays as the engine wrote it.
+pub(super) async fn read(call: Call, mut request: Request) -> Result<Response> {
+    *request.uri_mut() = engine_target(&call)
+        .await?
+        .try_into()
+        .map_err(|_| Error::invalid("the filters are too long"))?;
+    let response = super::pass_on(&call, request).await?;
+    if response.status() != StatusCode::OK {
+        return Ok(response);
+    }
+    let _turn = call.socket.lists.turn().await;
+    let mut bytes = engine::read(response).await?;
+    let mut answer: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+    let original = answer.clone();
+    translate(&call, &mut answer).await?;
+    if answer != original {
+        bytes = format!(
+            "{answer}
+"
+        )
+        .into();
+    }
+    let memory = call.socket.lists.reserve(bytes.len())?;
+    Ok(response::streamed(response::JSON, futures_util::stream::iter([bytes]), memory))
+}
+
+/// Returns the path and the query for the engine, which knows the networks of the cluster only by their names.
+pub(super) async fn engine_target(call: &Call) -> Result<String> {
+    let filters = call.filters().unwrap_or_default();
+    let ids = filters.get("network");
+    if ids.is_empty() {
+        return Ok(call.target().to_owned());
+    }
+    let is_meant = |it: &Value| ids.iter().any(|id| text(&it["Id"]).starts_with(id));
+    let names =
+        shared(call).await?.into_iter().filter(is_meant).map(|it| text(&it["Name"]).to_owned());
+    Ok(call.target_with("filters", filters.extended("network", names)))
+}
+
+/// Changes a container of the engine, or a list of them.
+pub(super) async fn translate(call: &Call, answer: &mut Value) -> Result<()> {
+    let containers =
+        if let Value::Array(list) = answer { &mut list[..] } else { std::slice::from_mut(answer) };
+    let mut helpers = Vec::new();
+    if containers.iter().any(|container| container["NetworkSettings"].is_object()) {
+        helpers.extend(of_engine(call, "/networks").await?.into_iter().filter(is_helper));
+    }
+    for container in containers {
+        container_sockets::restore(&call.socket.api.config, container);
+        show_networks(container, &helpers);
+    }
+    Ok(())
+}
+
+fn show_networks(container: &mut Value, helpers: &[Value]) {
+    let Some(Value::Object(endpoints)) = container.pointer_mut("/NetworkSettings/Networks") else {
+        return;
+    };
+    let mut name_servers = None;
+    endpoints.remove(GATEWAY);
+    for (name, endpoint) in endpoints.iter_mut().filter(|(_, endpoint)| endpoint.is_object()) {
+        if let Some(request) = EndpointRequest::of(endpoint) {
+            if let Some(Value::Array(names)) = endpoint.get_mut("DNSNames") {
+                names.extend(crate::json::items(&request.settings["Aliases"]).cloned());
+            }
+            for key in ["Aliases", "IPAMConfig", "DriverOpts"] {
+                endpoint[key] = request.settings[key].clone();
+            }
+            endpoint["NetworkID"] = request.network_id.into();
+            name_servers = name_servers.or(request.name_servers);
+        }
+        if let Some(helper) = helpers.iter().find(|helper| helper["Name"] == **name) {
+            endpoint["NetworkID"] = helper["Labels"][NETWORK_LABEL].clone();
+        }
+    }
+    if let Some((shown, requested)) = container.pointer_mut("/HostConfig/Dns").zip(name_servers) {
+        *shown = requested.into();
+    }
+}
