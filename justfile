@@ -63,6 +63,10 @@ package:
     cargo build --locked --profile dist -p swarmd -p swarmctl
     node/package/build.sh "${CARGO_TARGET_DIR:-target}/dist" target/package
 
+# The package on an emulated server: reboots, firewalls, encryption. Needs root and QEMU (tests/servers/machine.sh).
+server-test: package
+    tests/servers/run.sh "$(ls -t target/package/*.deb | head -1)" target/server
+
 # The speed targets, against etcd, Docker and the last release: `just bench`, `just bench writes`, `just bench size`.
 bench *parts:
     #!/usr/bin/env bash
