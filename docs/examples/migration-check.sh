@@ -23,7 +23,7 @@ node='{{$node := printf "node %s (%s)" .Description.Hostname .ID}}
 {{end}}{{end}}'
 
 network='{{$network := printf "network %s" .Name}}
-{{range $key, $_ := .Options}}{{if eq $key "encrypted"}}obstacle: {{$network}} is encrypted{{end}}{{end}}
+{{range $key, $_ := .Options}}{{if eq $key "encrypted"}}warning: {{$network}} is encrypted: swarmd needs WireGuard and UDP port 4790{{end}}{{end}}
 {{if and .EnableIPv6 (eq .Driver "overlay" "")}}obstacle: {{$network}} is an overlay network with IPv6{{end}}
 {{if not (eq .Driver "overlay" "bridge" "host" "macvlan" "ipvlan" "null" "")}}
 obstacle: {{$network}} needs the network plugin {{.Driver}}{{end}}
