@@ -9,6 +9,7 @@ mod node;
 mod plain;
 mod service;
 mod shared;
+mod stable;
 mod task;
 
 #[cfg(test)]

@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use prost_types::Timestamp;
 
-use super::{List, Meta, name_of};
+use super::{
+    List, Meta, name_of,
+    stable::{StableFields, split_record, take_record},
+};
 use crate::{id::ServiceId, swarm, wire};
 
 /// The desired state of a set of tasks, and the progress towards it.
@@ -37,7 +40,7 @@ pub struct Service {
     /// The specs that the service had before, newest first. Responses leave them out.
     pub history: List<EarlierSpec>,
     /// The spec that an automatic rollback restores; `None` before the first update. Responses leave
-    /// it out. It also carries [`Self::workload`], so a new one comes from [`Self::stable_record`].
+    /// it out. It also carries [`Self::workload`], so change it with [`Self::set_stable`].
     pub stable: Option<Arc<swarm::StableSpec>>,
 }
 
@@ -65,18 +68,8 @@ impl Service {
 }
 
 impl From<wire::Service> for Service {
-    fn from(service: wire::Service) -> Self {
-        let mut stable = service.stable;
-        if service.workload.is_some() {
-            let current = || {
-                swarm::StableSpec {
-                    version: service.spec_version.unwrap_or_default().index,
-                    ..Default::default()
-                }
-                .into()
-            };
-            stable.get_or_insert_with(current).workload = service.workload;
-        }
+    fn from(mut service: wire::Service) -> Self {
+        let stable = take_record(&mut service);
         let history = service.history.unwrap_or_default().specs;
         Self {
             id: service.id.into(),
@@ -92,7 +85,7 @@ impl From<wire::Service> for Service {
             allocation_error: service.allocation_error.into(),
             update_iteration: service.update_iteration,
             history: history.into_iter().map(EarlierSpec::from).collect(),
-            stable: stable.map(Arc::from),
+            stable,
         }
     }
 }
@@ -100,7 +93,7 @@ impl From<wire::Service> for Service {
 impl From<&Service> for wire::Service {
     fn from(service: &Service) -> Self {
         let version = |index: Option<u64>| index.map(|index| wire::Version { index });
-        let mut stable = service.stable.as_deref().cloned().map(Box::new);
+        let StableFields { stable, workload } = split_record(service);
         let specs: Vec<swarm::EarlierSpec> = service.history.iter().map(Into::into).collect();
         Self {
             id: service.id.as_str().to_owned(),
@@ -116,7 +109,7 @@ impl From<&Service> for wire::Service {
             allocation_error: service.allocation_error.to_string(),
             update_iteration: service.update_iteration,
             history: (!specs.is_empty()).then_some(swarm::SpecHistory { specs }),
-            workload: stable.as_mut().and_then(|it| it.workload.take()),
+            workload,
             stable,
         }
     }

@@ -226,6 +226,8 @@ fn history() -> impl Strategy<Value = swarm::SpecHistory> {
     vec(earlier, 1..3).prop_map(|specs| swarm::SpecHistory { specs })
 }
 
+/// Any service as the store writes it. The fields are grouped because tuples of strategies have a
+/// limited length.
 pub(super) fn service() -> impl Strategy<Value = wire::Service> {
     let update =
         (any::<i32>(), option::of(timestamp()), text()).prop_map(|(state, started_at, message)| {
@@ -236,29 +238,38 @@ pub(super) fn service() -> impl Strategy<Value = wire::Service> {
     );
     let stable = (option::of(service_spec()), any::<u64>())
         .prop_map(|(spec, version)| Box::new(swarm::StableSpec { workload: None, spec, version }));
-    (
-        (id(), option::of(meta()), option::of(service_spec()), option::of(endpoint())),
-        (option::of(update), option::of(service_spec()), any::<bool>(), text()),
-        (option::of(version()), option::of(version()), option::of(job)),
-        (any::<u32>(), option::of(history()), option::of(stable)),
-    )
-        .prop_map(|(what, how, more, own)| wire::Service {
-            id: what.0,
-            meta: what.1,
-            spec: what.2,
-            endpoint: what.3,
-            update_status: how.0,
-            previous_spec: how.1,
-            pending_delete: how.2,
-            allocation_error: how.3,
-            spec_version: more.0,
-            previous_spec_version: more.1,
-            job_status: more.2,
-            update_iteration: own.0,
-            history: own.1,
-            workload: own.2.as_ref().map(|_| Box::default()),
-            stable: own.2,
-        })
+
+    let basics = (id(), option::of(meta()), option::of(service_spec()), option::of(endpoint()));
+    let progress = (option::of(update), option::of(service_spec()), any::<bool>(), text());
+    let versions = (option::of(version()), option::of(version()), option::of(job));
+    let additions = (any::<u32>(), option::of(history()), option::of(stable));
+
+    (basics, progress, versions, additions).prop_map(|(basics, progress, versions, additions)| {
+        let (id, meta, spec, endpoint) = basics;
+        let (update_status, previous_spec, pending_delete, allocation_error) = progress;
+        let (spec_version, previous_spec_version, job_status) = versions;
+        let (update_iteration, history, stable) = additions;
+        // A stored service has a workload status only together with a stable spec.
+        let workload = stable.is_some().then(Box::default);
+
+        wire::Service {
+            id,
+            meta,
+            spec,
+            endpoint,
+            update_status,
+            previous_spec,
+            pending_delete,
+            allocation_error,
+            spec_version,
+            previous_spec_version,
+            job_status,
+            update_iteration,
+            history,
+            workload,
+            stable,
+        }
+    })
 }
 
 pub(super) fn node() -> impl Strategy<Value = wire::Node> {

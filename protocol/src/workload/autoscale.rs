@@ -1,11 +1,13 @@
 //! The settings for autoscaling.
 
-use std::time::Duration;
+use std::{ops::RangeInclusive, time::Duration};
 
-use super::options::{OptionGroup, SettingOption, read, span};
+use super::options::{OptionGroup, SettingOption, parse_period, read};
 use crate::wire::{ServiceSpec, service_spec::Mode};
 
 const REPLICAS_MAX: u64 = 100_000;
+const MEMORY_BYTES_MIN: f64 = 1024.0 * 1024.0;
+const DEFAULT_COOLDOWN: Duration = Duration::from_secs(300);
 const COOLDOWN_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The options of autoscaling.
@@ -16,35 +18,35 @@ pub const AUTOSCALE: OptionGroup = OptionGroup {
             key: "replicas",
             flag: "autoscale",
             help: "Range in which the replicas follow the load (MIN-MAX), or none",
-            is_valid: |it| range(it).is_some(),
+            is_valid: |text| parse_range(text).is_some(),
             error: "needs replicas as MIN-MAX, such as 2-10, with a maximum from 1 to 100000",
         },
         SettingOption {
             key: "cpu",
             flag: "autoscale-cpu",
             help: "Target of processors per task, such as 0.5",
-            is_valid: |it| amount(it).is_some(),
+            is_valid: |text| parse_amount(text).is_some(),
             error: "needs cpu as a number of processors per task, such as 0.5",
         },
         SettingOption {
             key: "memory",
             flag: "autoscale-memory",
             help: "Target of memory per task, such as 512M",
-            is_valid: |it| bytes(it).is_some(),
+            is_valid: |text| parse_memory(text).is_some(),
             error: "needs memory per task of at least 1M, such as 512M",
         },
         SettingOption {
             key: "requests",
             flag: "autoscale-requests",
             help: "Target of concurrent HTTP requests per task",
-            is_valid: |it| amount(it).is_some(),
+            is_valid: |text| parse_amount(text).is_some(),
             error: "needs requests as a number above 0",
         },
         SettingOption {
             key: "cooldown",
             flag: "autoscale-cooldown",
             help: "How long the load must be lower before tasks stop [default: 5m]",
-            is_valid: |it| span(it).is_some_and(|it| it <= COOLDOWN_MAX),
+            is_valid: |text| parse_period(text).is_some_and(|cooldown| cooldown <= COOLDOWN_MAX),
             error: "needs a cooldown in whole seconds, from 1s to 168h",
         },
     ],
@@ -57,69 +59,94 @@ pub const AUTOSCALE: OptionGroup = OptionGroup {
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Autoscale {
-    /// With 0, the service sleeps without requests.
+    /// The fewest replicas. With 0, the service sleeps without requests.
     pub min: u64,
-    /// At least `min` and 1.
+    /// The most replicas: at least `min` and 1.
     pub max: u64,
-    /// In processors.
+    /// The target of processors per task.
     pub cpu: Option<f64>,
-    /// In bytes.
+    /// The target of memory per task, in bytes.
     pub memory: Option<f64>,
-    /// In concurrent requests.
+    /// The target of concurrent requests per task.
     pub requests: Option<f64>,
     /// How long a higher load prevents shrinking.
     pub cooldown: Duration,
 }
 
 impl ServiceSpec {
-    /// Its settings for autoscaling.
+    /// Whether the replicas of the service follow its load.
+    pub fn is_autoscaled(&self) -> bool {
+        !self.autoscale.is_empty()
+    }
+
+    /// Decodes the settings for autoscaling; `None` if the service is not autoscaled.
     pub fn autoscale_rules(&self) -> Option<Autoscale> {
-        let (min, max) = read(&self.autoscale, "replicas", range)?;
+        let replicas = read(&self.autoscale, "replicas", parse_range)?;
         Some(Autoscale {
-            min,
-            max,
-            cpu: read(&self.autoscale, "cpu", amount),
-            memory: read(&self.autoscale, "memory", bytes),
-            requests: read(&self.autoscale, "requests", amount),
-            cooldown: read(&self.autoscale, "cooldown", span).unwrap_or(Duration::from_secs(300)),
+            min: *replicas.start(),
+            max: *replicas.end(),
+            cpu: read(&self.autoscale, "cpu", parse_amount),
+            memory: read(&self.autoscale, "memory", parse_memory),
+            requests: read(&self.autoscale, "requests", parse_amount),
+            cooldown: read(&self.autoscale, "cooldown", parse_period).unwrap_or(DEFAULT_COOLDOWN),
         })
     }
 
-    /// Its replicas; `None` in other modes.
+    /// The range of replicas as the user wrote it, such as `2-10`, for display.
+    pub fn autoscale_range_text(&self) -> Option<&str> {
+        self.autoscale.get("replicas").map(String::as_str)
+    }
+
+    /// The number of replicas; `None` if the service is global or a job.
     pub fn replicas(&self) -> Option<u64> {
         if let Some(Mode::Replicated(mode)) = self.mode { Some(mode.replicas) } else { None }
     }
 
-    /// With autoscaling, sets the replicas to the nearest number in its range.
+    /// Sets the replicas to the nearest number in their range. Does nothing without autoscaling.
     pub fn autoscale_to(&mut self, replicas: u64) {
-        if let (Some(rules), Some(Mode::Replicated(mode))) =
-            (self.autoscale_rules(), &mut self.mode)
-        {
+        let Some(rules) = self.autoscale_rules() else { return };
+        if let Some(Mode::Replicated(mode)) = &mut self.mode {
             mode.replicas = replicas.clamp(rules.min, rules.max);
         }
     }
 
-    /// Whether only a request gives it a task.
+    /// Whether the service is autoscaled to zero, and gets a task when a request arrives.
     pub fn is_asleep(&self) -> bool {
-        !self.autoscale.is_empty() && self.replicas() == Some(0)
+        self.is_autoscaled() && self.replicas() == Some(0)
     }
 }
 
-fn range(text: &str) -> Option<(u64, u64)> {
+/// Parses `MIN-MAX`. The range must allow at least one replica.
+fn parse_range(text: &str) -> Option<RangeInclusive<u64>> {
     let (min, max) = text.split_once('-')?;
-    let (min, max): (u64, u64) = (min.parse().ok()?, max.parse().ok()?);
-    (min.max(1)..=REPLICAS_MAX).contains(&max).then_some((min, max))
+    let min: u64 = min.parse().ok()?;
+    let max: u64 = max.parse().ok()?;
+
+    let is_valid = min <= max && (1..=REPLICAS_MAX).contains(&max);
+    is_valid.then_some(min..=max)
 }
 
-fn amount(text: &str) -> Option<f64> {
-    text.parse().ok().filter(|it: &f64| it.is_normal() && *it > 0.0)
+/// Parses a target. Loads are divided by it, so it must be finite and above zero.
+fn parse_amount(text: &str) -> Option<f64> {
+    let amount: f64 = text.parse().ok()?;
+    (amount.is_normal() && amount > 0.0).then_some(amount)
 }
 
-fn bytes(text: &str) -> Option<f64> {
-    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
-    let is_unit = |prefix: &&str| {
-        ["", "b", "i", "ib"].iter().any(|end| unit.eq_ignore_ascii_case(&format!("{prefix}{end}")))
-    };
-    let power = ["", "k", "m", "g", "t"].iter().position(is_unit)?;
-    Some(amount(number)? * 1024_f64.powi(power as i32)).filter(|it| *it >= f64::from(1 << 20))
+/// Parses a target of memory, such as `512M` or `1.5GiB`, to bytes.
+fn parse_memory(text: &str) -> Option<f64> {
+    let unit_start = text.find(char::is_alphabetic).unwrap_or(text.len());
+    let (number, unit) = text.split_at(unit_start);
+
+    let bytes = parse_amount(number)? * bytes_per_unit(unit)?;
+    (bytes >= MEMORY_BYTES_MIN).then_some(bytes)
+}
+
+/// Returns the size of a unit of memory. `M`, `MB`, `Mi` and `MiB` all mean the same power of 1024.
+fn bytes_per_unit(unit: &str) -> Option<f64> {
+    let unit = unit.to_ascii_lowercase();
+    let prefix = unit.strip_suffix('b').unwrap_or(&unit);
+    let prefix = prefix.strip_suffix('i').unwrap_or(prefix);
+
+    let power = ["", "k", "m", "g", "t"].iter().position(|known| *known == prefix)?;
+    Some(1024_f64.powi(power as i32))
 }

@@ -1,5 +1,6 @@
 //! The spec of a one-off job.
 
+use super::{RolloutPhase, TaskRole};
 use crate::{
     container_option::{KEEP_IMAGE_VOLUMES, PORT_ADDRESS},
     docker_api::ROLE_LABEL,
@@ -9,97 +10,164 @@ use crate::{
     template::{Context, expand},
     wire::{
         Annotations, ContainerSpec, EndpointSpec, HealthConfig, ReplicatedJob, RestartPolicy,
-        ServiceSpec, endpoint_spec::ResolutionMode, service_spec::Mode,
+        ServiceSpec, TaskSpec, endpoint_spec::ResolutionMode, service_spec::Mode,
     },
 };
 
+const STACK_LABEL: &str = "com.docker.stack.namespace";
+
+/// The placeholders of templates that have a value only when a task exists and has a node.
+const TASK_PLACEHOLDERS: [&str; 3] = [".Node", ".Task.ID", ".Task.Name"];
+
 impl StartRunRequest {
-    /// The job that runs the command. It has nothing by which traffic for the service could reach it, not even the labels that
-    /// other proxies read.
+    /// Returns the job that runs the command with the data of `service`. The job has nothing by
+    /// which traffic for the service could reach it, not even the labels that other proxies read.
     pub fn job_spec(&self, service: &Service) -> ServiceSpec {
-        let source = if service.is_on_trial() { service.effective_spec().0 } else { &service.spec };
-        let mut task = source.task.clone().unwrap_or_default();
-        (task.restart, task.http_targets) = (Some(RestartPolicy::default()), Vec::new());
+        let source = source_spec(service);
         let name = format!("{:.50}-run-{:.8}", service.name(), self.request_id);
-        // By this alias, the resolver knows the stack whose services the job finds first.
-        let alias = source
-            .label("com.docker.stack.namespace")
-            .and_then(|stack| name.strip_prefix(stack)?.strip_prefix('_'));
-        task.networks.iter_mut().for_each(|it| {
-            (it.aliases, it.addresses) = (Vec::from_iter(alias.map(str::to_owned)), Vec::new())
-        });
-        let binds = task.binding_mounts().next().is_some();
-        let placement = task.placement.get_or_insert_default();
-        placement.singleton = false;
-        // The command must not find an empty volume in place of the data.
-        placement.set_sticky(if binds { Sticky::Require } else { Sticky::Default });
-        placement.platforms.retain(|_| self.image.is_empty());
-        let mut labels = source.annotations.clone().unwrap_or_default().labels;
+
+        let mut task = source.task.clone().unwrap_or_default();
+        // An empty policy has the condition NONE, so the command runs once.
+        task.restart = Some(RestartPolicy::default());
+        isolate_from_traffic(&mut task, alias_in_stack(source, &name));
+        self.adapt_placement(&mut task);
+
         if let Some(container) = task.container_mut() {
-            let context = Context {
-                service_id: service.id.to_string(),
-                service_name: service.name().to_owned(),
-                service_labels: labels.clone(),
-                task_slot: u8::from(!source.is_job()).to_string(),
-                ..Context::default()
-            };
-            let texts =
-                container.mounts.iter_mut().map(|it| &mut it.source).chain(&mut container.env);
-            texts.for_each(|it| expand_as_source(it, &context));
-            self.change(container);
+            expand_templates(container, &first_task_context(service, source));
+            self.override_image(container);
+            self.override_command(container);
+            remove_service_settings(container);
         }
+
+        let mut labels = source.annotations.clone().unwrap_or_default().labels;
         labels.retain(|key, _| key == ROLE_LABEL);
+
+        let single_task = ReplicatedJob { max_concurrent: 1, total_completions: 1 };
         ServiceSpec {
             annotations: Some(Annotations { name, labels, ..Default::default() }),
             task: Some(task),
-            mode: Some(Mode::ReplicatedJob(ReplicatedJob {
-                max_concurrent: 1,
-                total_completions: 1,
-            })),
+            mode: Some(Mode::ReplicatedJob(single_task)),
             endpoint: Some(EndpointSpec { mode: ResolutionMode::Dnsrr.into(), ports: Vec::new() }),
             ..Default::default()
         }
     }
 
-    fn change(&self, container: &mut ContainerSpec) {
+    /// Lets the job run beside the tasks of the service, on the node that has their data.
+    fn adapt_placement(&self, task: &mut TaskSpec) {
+        let has_local_volumes = task.binding_mounts().next().is_some();
+        let placement = task.placement.get_or_insert_default();
+        placement.singleton = false;
+
+        // The command must not find an empty volume in place of the data.
+        placement.set_sticky(if has_local_volumes { Sticky::Require } else { Sticky::Default });
+
+        // The platforms describe the image of the service, not the requested one.
         if !self.image.is_empty() {
-            // The credentials must not go to another registry.
-            container.pull_options.take_if(|_| owner(&container.image) != owner(&self.image));
-            container.image.clone_from(&self.image);
+            placement.platforms.clear();
         }
-        if is_host(&container.image) || !self.entrypoint.is_empty() {
-            container.command =
-                Vec::from_iter(Some(self.entrypoint.clone()).filter(|it| !it.is_empty()));
+    }
+
+    /// Sets the image of the request, if the request names one.
+    fn override_image(&self, container: &mut ContainerSpec) {
+        if self.image.is_empty() {
+            return;
+        }
+
+        // The credentials must not go to another registry.
+        if image_owner(&container.image) != image_owner(&self.image) {
+            container.pull_options = None;
+        }
+        container.image.clone_from(&self.image);
+    }
+
+    /// Sets the entrypoint, the command and the variables of the request.
+    fn override_command(&self, container: &mut ContainerSpec) {
+        if !self.entrypoint.is_empty() {
+            container.command = vec![self.entrypoint.clone()];
+        } else if is_host(&container.image) {
+            // For a process on the host, the requested command names the program itself.
+            container.command.clear();
         }
         container.args.clone_from(&self.command);
-        container.env.retain(|old| self.env.iter().all(|new| key(new) != key(old)));
-        container.env.extend(self.env.iter().map(|it| escaped(it)));
-        container.options.retain(|it| ![KEEP_IMAGE_VOLUMES, PORT_ADDRESS].contains(&key(it)));
-        (container.hostname, container.labels, container.tty, container.open_stdin) =
-            Default::default();
-        container.healthcheck =
-            Some(HealthConfig { test: vec!["NONE".to_owned()], ..Default::default() });
+
+        let is_overridden = |old: &str| self.env.iter().any(|new| key(new) == key(old));
+        container.env.retain(|variable| !is_overridden(variable));
+        container.env.extend(self.env.iter().map(|variable| escape_template(variable)));
     }
 }
 
-/// The registry of an image, or its account at Docker Hub.
-fn owner(image: &str) -> Option<&str> {
-    image.split_once('/').map(|it| it.0)
+/// The spec that the job copies: the current one, unless only canaries have it so far.
+fn source_spec(service: &Service) -> &ServiceSpec {
+    match service.rollout_phase() {
+        RolloutPhase::Trial(_) => service.spec_for(TaskRole::Regular).spec,
+        RolloutPhase::Ordinary | RolloutPhase::Retiring | RolloutPhase::Run => &service.spec,
+    }
 }
 
-fn key(pair: &str) -> &str {
-    pair.split('=').next().unwrap_or_default()
+/// Returns the name of the job without the prefix of its stack. By this alias, the resolver knows
+/// the stack whose services the job finds first.
+fn alias_in_stack<'n>(source: &ServiceSpec, job_name: &'n str) -> Option<&'n str> {
+    let stack = source.label(STACK_LABEL)?;
+    job_name.strip_prefix(stack)?.strip_prefix('_')
 }
 
-fn escaped(text: &str) -> String {
+/// Removes the HTTP targets, aliases and fixed addresses by which clients reach the service.
+fn isolate_from_traffic(task: &mut TaskSpec, own_alias: Option<&str>) {
+    task.http_targets.clear();
+    for network in &mut task.networks {
+        network.aliases = Vec::from_iter(own_alias.map(str::to_owned));
+        network.addresses.clear();
+    }
+}
+
+/// Removes the settings that belong to the program of the service, and not to another command.
+fn remove_service_settings(container: &mut ContainerSpec) {
+    container.options.retain(|option| ![KEEP_IMAGE_VOLUMES, PORT_ADDRESS].contains(&key(option)));
+    container.hostname.clear();
+    container.labels.clear();
+    container.tty = false;
+    container.open_stdin = false;
+
+    // `NONE` also turns off the health check of the image.
+    let disabled = HealthConfig { test: vec!["NONE".to_owned()], ..Default::default() };
+    container.healthcheck = Some(disabled);
+}
+
+/// The values that templates have in the first task of the service.
+fn first_task_context(service: &Service, source: &ServiceSpec) -> Context {
+    let first_slot = if source.is_job() { "0" } else { "1" };
+    Context {
+        service_id: service.id.to_string(),
+        service_name: service.name().to_owned(),
+        service_labels: source.annotations.clone().unwrap_or_default().labels,
+        task_slot: first_slot.to_owned(),
+        ..Context::default()
+    }
+}
+
+/// Expands the templates in mounts and variables now. On its node they would get the name of the
+/// job, so that a volume such as `{{.Service.Name}}-data` would be a new, empty one.
+fn expand_templates(container: &mut ContainerSpec, context: &Context) {
+    let mount_sources = container.mounts.iter_mut().map(|mount| &mut mount.source);
+    for text in mount_sources.chain(&mut container.env) {
+        let needs_task = TASK_PLACEHOLDERS.iter().any(|placeholder| text.contains(placeholder));
+        if !needs_task && let Ok(value) = expand(text, context) {
+            *text = escape_template(&value);
+        }
+    }
+}
+
+/// Returns a template that expands to exactly `text`.
+fn escape_template(text: &str) -> String {
     text.replace("{{", r#"{{"{{"}}"#)
 }
 
-/// Gives a template the value that it has in the first task of the service, unless it needs a node or a task.
-fn expand_as_source(text: &mut String, context: &Context) {
-    if ![".Node", ".Task.ID", ".Task.Name"].iter().any(|it| text.contains(it))
-        && let Ok(value) = expand(text, context)
-    {
-        *text = escaped(&value);
-    }
+/// The registry of an image, or its account at Docker Hub.
+fn image_owner(image: &str) -> Option<&str> {
+    image.split_once('/').map(|(owner, _path)| owner)
+}
+
+/// The key in `KEY=VALUE`, or the whole text if it has no value.
+fn key(pair: &str) -> &str {
+    pair.split('=').next().unwrap_or_default()
 }

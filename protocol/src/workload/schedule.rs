@@ -11,11 +11,16 @@ use jiff::{
     tz::{TimeZone, TimeZoneDatabase},
 };
 
-use super::options::{OptionGroup, SettingOption, read, span};
+use super::options::{OptionGroup, SettingOption, parse_period, read};
 use crate::wire::{ReplicatedJob, ServiceSpec, service_spec::Mode};
 
 /// The variable with the due time of a run.
 pub const SCHEDULED_AT: &str = "SWARM_SCHEDULED_AT";
+
+const DEFAULT_DEADLINE: Duration = Duration::from_secs(3600);
+
+/// How many of the coming due times users are shown.
+const SHOWN_TIMES_MAX: usize = 3;
 
 /// The options of a schedule.
 pub const SCHEDULE: OptionGroup = OptionGroup {
@@ -24,43 +29,45 @@ pub const SCHEDULE: OptionGroup = OptionGroup {
         SettingOption {
             key: "cron",
             flag: "schedule",
-            help: "Run as a job at these times: 5 cron fields, 6 with seconds first, a name such as @daily, or none",
-            is_valid: |it| DueTimes::new(it, TimeZone::UTC).and_then(|it| it.after(0)).is_some(),
-            error: "needs a cron expression for times that exist: minute, hour, day, month and weekday as in '30 2 * * *', or a name such as @daily",
+            help: "Run as a job at these times: 5 cron fields, 6 with seconds first, \
+                   a name such as @daily, or none",
+            is_valid: is_valid_cron,
+            error: "needs a cron expression for times that exist: minute, hour, day, month \
+                    and weekday as in '30 2 * * *', or a name such as @daily",
         },
         SettingOption {
             key: "timezone",
             flag: "schedule-timezone",
             help: "Time zone of the schedule [default: UTC]",
-            is_valid: |it| zone(it).is_some(),
+            is_valid: |text| parse_zone(text).is_some(),
             error: "needs a timezone such as Europe/Berlin or UTC",
         },
         SettingOption {
             key: "overlap",
             flag: "schedule-overlap",
             help: "If the previous run is still active: skip, queue or replace [default: skip]",
-            is_valid: |it| overlap(it).is_some(),
+            is_valid: |text| parse_overlap(text).is_some(),
             error: "needs skip, queue or replace as its overlap",
         },
         SettingOption {
             key: "deadline",
             flag: "schedule-deadline",
             help: "How late a run may start [default: 1h]",
-            is_valid: |it| span(it).is_some(),
+            is_valid: |text| parse_period(text).is_some(),
             error: "needs a deadline in whole seconds, such as 90s or 1h",
         },
         SettingOption {
             key: "timeout",
             flag: "schedule-timeout",
             help: "Stop a run after this time [default: none]",
-            is_valid: |it| span(it).is_some(),
+            is_valid: |text| parse_period(text).is_some(),
             error: "needs a timeout in whole seconds, such as 90s or 1h, or none",
         },
         SettingOption {
             key: "paused",
             flag: "schedule-paused",
             help: "Start no scheduled runs",
-            is_valid: |it| it.parse::<bool>().is_ok(),
+            is_valid: |text| text.parse::<bool>().is_ok(),
             error: "needs true or false for paused",
         },
     ],
@@ -73,11 +80,11 @@ pub const SCHEDULE: OptionGroup = OptionGroup {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Overlap {
-    /// It is dropped.
+    /// The new run is dropped.
     Skip,
-    /// One waits.
+    /// The new run waits, unless another run already does.
     Queue,
-    /// The active one is stopped.
+    /// The active run is stopped.
     Replace,
 }
 
@@ -85,14 +92,24 @@ pub enum Overlap {
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct ScheduleRules {
-    /// See [`Overlap`].
+    /// What happens to a run while another one is active.
     pub overlap: Overlap,
     /// How late a run may begin, and how long it may then be without a started task.
     pub deadline: Duration,
     /// How long a run may take.
     pub timeout: Option<Duration>,
-    /// Whether no time is due.
+    /// Whether the schedule starts no runs. Operators can still request one.
     pub is_paused: bool,
+}
+
+/// The options that determine the due times. Comparing them needs no parsing of the expression.
+/// The default is the timing of a spec without a schedule.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ScheduleTiming<'s> {
+    cron: Option<&'s str>,
+    timezone: Option<&'s str>,
+    is_paused: bool,
 }
 
 /// The times of a schedule.
@@ -103,32 +120,37 @@ pub struct DueTimes {
 }
 
 impl DueTimes {
-    fn new(text: &str, zone: TimeZone) -> Option<Self> {
+    /// Parses a cron expression of five fields, or of six with the seconds first.
+    fn parse(expression: &str, zone: TimeZone) -> Option<Self> {
         let parser = CronParser::builder()
             .seconds(Seconds::Optional)
             .year(Year::Disallowed)
-            .sloppy_ranges(true);
-        Some(Self {
-            cron: parser.fixed_time_rule(FixedTimeRule::NoWildcard).build().parse(text).ok()?,
-            zone,
-        })
+            .sloppy_ranges(true)
+            .fixed_time_rule(FixedTimeRule::NoWildcard)
+            .build();
+
+        Some(Self { cron: parser.parse(expression).ok()?, zone })
     }
 
-    /// The first one after a time.
+    /// Returns the first due time that is later than `time`.
     pub fn after(&self, time: i64) -> Option<i64> {
         let start = Timestamp::from_second(time).ok()?.to_zoned_datetime(self.zone.clone());
-        Some(self.cron.find_next_occurrence(&start, false).ok()?.timestamp().as_second())
-            .filter(|it| *it > time)
+        let includes_start = false;
+        let occurrence = self.cron.find_next_occurrence(&start, includes_start).ok()?;
+
+        let next = occurrence.timestamp().as_second();
+        (next > time).then_some(next)
     }
 
-    /// The last one from `first`, which is one, up to `end`. Any number between them takes a few steps.
-    pub fn last(&self, first: i64, end: i64) -> i64 {
-        let (mut found, mut end) = (first, end);
+    /// Returns the last due time in `first..=end`, where `first` must be a due time. The search is
+    /// a bisection, because any number of times may have been missed.
+    pub fn last(&self, first: i64, mut end: i64) -> i64 {
+        let mut found = first;
         while found < end {
             let middle = found + (end - found) / 2;
-            match self.after(middle).filter(|it| *it <= end) {
-                Some(later) => found = later,
-                None => end = middle,
+            match self.after(middle) {
+                Some(later) if later <= end => found = later,
+                Some(_) | None => end = middle,
             }
         }
         found
@@ -136,60 +158,100 @@ impl DueTimes {
 }
 
 impl ServiceSpec {
-    /// The rules for its runs; the defaults if it has no schedule.
+    /// Whether the spec has a schedule, paused or not.
+    pub fn has_schedule(&self) -> bool {
+        !self.schedule.is_empty()
+    }
+
+    /// Whether two specs agree in every option of their schedules.
+    pub fn has_same_schedule(&self, other: &Self) -> bool {
+        self.schedule == other.schedule
+    }
+
+    /// The cron expression of the schedule, as the user wrote it.
+    pub fn cron_text(&self) -> Option<&str> {
+        self.schedule.get("cron").map(String::as_str)
+    }
+
+    /// Decodes the rules for runs. A one-off job has no schedule, and gets the defaults.
     pub fn schedule_rules(&self) -> ScheduleRules {
         ScheduleRules {
-            overlap: read(&self.schedule, "overlap", overlap).unwrap_or(Overlap::Skip),
-            deadline: read(&self.schedule, "deadline", span).unwrap_or(Duration::from_secs(3600)),
-            timeout: read(&self.schedule, "timeout", span),
-            is_paused: self.schedule.get("paused").is_some_and(|it| it == "true"),
+            overlap: read(&self.schedule, "overlap", parse_overlap).unwrap_or(Overlap::Skip),
+            deadline: read(&self.schedule, "deadline", parse_period).unwrap_or(DEFAULT_DEADLINE),
+            timeout: read(&self.schedule, "timeout", parse_period),
+            is_paused: self.is_schedule_paused(),
         }
     }
 
-    /// The times of its schedule, unless that is paused.
+    /// Returns what the due times depend on, to find out whether an update changes them.
+    pub fn schedule_timing(&self) -> ScheduleTiming<'_> {
+        ScheduleTiming {
+            cron: self.cron_text(),
+            timezone: self.schedule.get("timezone").map(String::as_str),
+            is_paused: self.is_schedule_paused(),
+        }
+    }
+
+    /// Decodes the times of the schedule; `None` if there is no schedule, or it is paused.
     pub fn due_times(&self) -> Option<DueTimes> {
-        DueTimes::new(
-            self.schedule.get("cron").filter(|_| !self.schedule_rules().is_paused)?,
-            self.zone(),
-        )
+        if self.is_schedule_paused() {
+            return None;
+        }
+        DueTimes::parse(self.cron_text()?, self.zone())
     }
 
-    /// A time in the zone of its schedule, for people.
+    /// Formats a time in the zone of the schedule, for people.
     pub fn local_time(&self, time: i64) -> String {
-        Timestamp::from_second(time)
-            .unwrap_or_default()
-            .to_zoned_datetime(self.zone())
-            .strftime("%F %T %Z")
-            .to_string()
+        let timestamp = Timestamp::from_second(time).unwrap_or_default();
+        timestamp.to_zoned_datetime(self.zone()).strftime("%F %T %Z").to_string()
     }
 
-    /// Three due times from `first` on, for people.
+    /// Lists three due times from `first` on, for people.
     pub fn next_runs(&self, first: i64) -> Option<String> {
         let times = self.due_times()?;
-        let next = iter::successors(Some(first), |it| times.after(*it)).take(3);
-        Some(Vec::from_iter(next.map(|it| self.local_time(it))).join(", "))
+        let coming = iter::successors(Some(first), |time| times.after(*time));
+
+        let shown: Vec<_> =
+            coming.take(SHOWN_TIMES_MAX).map(|time| self.local_time(time)).collect();
+        Some(shown.join(", "))
+    }
+
+    fn is_schedule_paused(&self) -> bool {
+        self.schedule.get("paused").is_some_and(|text| text == "true")
     }
 
     fn zone(&self) -> TimeZone {
-        read(&self.schedule, "timezone", zone).unwrap_or(TimeZone::UTC)
+        read(&self.schedule, "timezone", parse_zone).unwrap_or(TimeZone::UTC)
     }
 
-    /// Docker's clients send the mode `replicated` if none is given.
+    /// Turns a replicated service with a schedule into a job with as many tasks. A schedule needs a
+    /// job, but Docker's clients send the mode `replicated` if the user gives none.
     pub(crate) fn apply_default_mode(&mut self) {
-        if let Some(Mode::Replicated(mode)) = self.mode.filter(|_| !self.schedule.is_empty()) {
-            self.mode = Some(Mode::ReplicatedJob(ReplicatedJob {
-                max_concurrent: mode.replicas,
-                total_completions: mode.replicas,
-            }));
+        if self.has_schedule()
+            && let Some(replicas) = self.replicas()
+        {
+            let job = ReplicatedJob { max_concurrent: replicas, total_completions: replicas };
+            self.mode = Some(Mode::ReplicatedJob(job));
         }
     }
 }
 
-fn zone(name: &str) -> Option<TimeZone> {
-    TimeZoneDatabase::bundled().get(name).ok().filter(|it| !it.is_unknown())
+/// Formats a time as in RFC 3339.
+pub fn utc(seconds: i64) -> String {
+    prost_types::Timestamp { seconds, nanos: 0 }.to_string()
 }
 
-fn overlap(text: &str) -> Option<Overlap> {
+/// Whether a cron expression is well-formed and ever due, unlike one for February 30.
+fn is_valid_cron(expression: &str) -> bool {
+    DueTimes::parse(expression, TimeZone::UTC).is_some_and(|times| times.after(0).is_some())
+}
+
+/// Finds a time zone in the bundled database, so that the result does not depend on the machine.
+fn parse_zone(name: &str) -> Option<TimeZone> {
+    TimeZoneDatabase::bundled().get(name).ok().filter(|zone| !zone.is_unknown())
+}
+
+fn parse_overlap(text: &str) -> Option<Overlap> {
     match text {
         "skip" => Some(Overlap::Skip),
         "queue" => Some(Overlap::Queue),

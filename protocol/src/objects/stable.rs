@@ -1,0 +1,113 @@
+//! The only code that reads and writes `Service.stable`.
+//!
+//! The field names the stable spec, which an automatic rollback restores. In memory it also carries
+//! the workload status, because another field in [`Service`] would break programs that build one.
+//! The methods here change either part without losing the other.
+
+use std::sync::Arc;
+
+use super::{List, Service};
+use crate::{
+    swarm::{StableSpec, WorkloadStatus},
+    wire::{self, ServiceSpec},
+};
+
+impl Service {
+    /// The recorded version of the stable spec. There may be none before the first update, and
+    /// after an update by another kind of manager.
+    pub fn stable_version(&self) -> Option<u64> {
+        self.stable.as_ref().map(|record| record.version)
+    }
+
+    /// The stored copy of the stable spec. There is none if the stable spec is the current or the
+    /// previous one, or was too large to be stored beside these.
+    pub fn stable_spec_copy(&self) -> Option<&ServiceSpec> {
+        self.stable.as_ref()?.spec.as_ref()
+    }
+
+    /// Makes the spec of `version` the stable one. The current and the previous spec need no
+    /// `copy`.
+    pub fn set_stable(&mut self, version: u64, copy: Option<ServiceSpec>) {
+        self.stable = Some(self.stable_record(version, copy));
+    }
+
+    /// Makes the current spec the stable one.
+    pub fn mark_current_stable(&mut self) {
+        self.stable = Some(self.current_as_stable());
+    }
+
+    /// Forgets the stable spec. If the record must stay for the workload status, it names the
+    /// current spec.
+    pub fn forget_stable(&mut self) {
+        if self.workload().is_some() {
+            self.mark_current_stable();
+        } else {
+            self.stable = None;
+        }
+    }
+
+    /// Returns the record that [`Self::set_stable`] stores. It keeps the workload status.
+    pub fn stable_record(&self, version: u64, spec: Option<ServiceSpec>) -> Arc<StableSpec> {
+        Arc::new(StableSpec { spec, version, workload: self.workload().cloned().map(Box::new) })
+    }
+
+    /// Returns the record that [`Self::mark_current_stable`] stores.
+    pub fn current_as_stable(&self) -> Arc<StableSpec> {
+        self.stable_record(self.spec_version.unwrap_or_default(), None)
+    }
+
+    /// The state of the runs and canaries of the service, and the last decisions about it.
+    pub fn workload(&self) -> Option<&WorkloadStatus> {
+        self.stable.as_ref()?.workload.as_deref()
+    }
+
+    /// Returns the workload status to change it. The status needs a record to carry it, so a
+    /// service without a stable spec gets its current spec as the stable one.
+    pub fn workload_mut(&mut self) -> &mut WorkloadStatus {
+        let record = self.stable.take().unwrap_or_else(|| self.current_as_stable());
+        let record = Arc::make_mut(self.stable.insert(record));
+        record.workload.get_or_insert_default()
+    }
+
+    /// Converts the service for clients: with its workload status, but without its history and its
+    /// stable spec, which would make every message long.
+    pub fn to_wire_without_history(&self) -> wire::Service {
+        let shown = Self { history: List::default(), stable: None, ..self.clone() };
+        let workload = self.workload().cloned().map(Box::new);
+        wire::Service { workload, ..wire::Service::from(&shown) }
+    }
+}
+
+impl wire::Service {
+    /// Removes the history and the stable spec, which only the store needs.
+    pub fn remove_history(&mut self) {
+        self.history = None;
+        self.stable = None;
+    }
+}
+
+/// The two fields of a message that share one record in memory.
+pub(super) struct StableFields {
+    pub(super) stable: Option<Box<StableSpec>>,
+    pub(super) workload: Option<Box<WorkloadStatus>>,
+}
+
+/// Splits the record of a service into the fields of its message.
+pub(super) fn split_record(service: &Service) -> StableFields {
+    let mut stable = service.stable.as_deref().cloned().map(Box::new);
+    let workload = stable.as_mut().and_then(|record| record.workload.take());
+    StableFields { stable, workload }
+}
+
+/// Moves the stable spec and the workload status out of a message, into one record.
+pub(super) fn take_record(message: &mut wire::Service) -> Option<Arc<StableSpec>> {
+    let stable = message.stable.take();
+    let Some(workload) = message.workload.take() else { return stable.map(Arc::from) };
+
+    // Responses have a workload status but no stable spec. The record then names the current spec.
+    let version = message.spec_version.unwrap_or_default().index;
+    let mut record =
+        stable.unwrap_or_else(|| Box::new(StableSpec { version, ..Default::default() }));
+    record.workload = Some(workload);
+    Some(Arc::from(record))
+}
