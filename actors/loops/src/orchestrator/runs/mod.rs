@@ -1,16 +1,11 @@
-//! Starts and ends the runs of scheduled and one-off jobs. A run is a job iteration, whose tasks the orchestrators create.
+//! Starts and ends the runs of scheduled and one-off jobs. A run is a job iteration, whose tasks
+//! the orchestrators create.
 
 mod logic;
-mod progress;
 #[cfg(test)]
 mod tests;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    mem,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use actors_runtime::environment::{Clock, Environment};
 use actors_state::{
@@ -18,40 +13,41 @@ use actors_state::{
         KeyPage, ReconcileContext, ReconcileFn, ReconcilePlan, Reconciler, TransactionCapacity,
         WorkQueue, service_keys,
     },
-    store::{Changes, Error, Transaction, View},
+    store::{Changes, View},
 };
-use prost::Message;
-use protocol::{
-    id::{Id, ServiceId},
-    objects::{Kind, TaskState},
-    wire,
-};
+use protocol::id::{Id, ServiceId};
 use tokio::time::Instant;
 
-use self::logic::RunStep;
-pub use self::logic::{fail_active, follow_schedule, request, stop};
-use super::{job::logic::affects_use, task::with_desired_state, updater::write_service};
+use self::logic::{agenda::Agenda, apply, has_runs};
+pub use self::logic::{
+    lifecycle::{fail_active, request, stop},
+    schedule::follow_schedule,
+};
+use super::job::logic::affects_use;
 
-/// The loop of runs. It runs only on the leader.
+/// How much of the budget of reads the planning of one job uses up.
+const READS_PER_JOB: usize = 4;
+
+/// The control loop of runs. It runs only on the leader.
 pub struct RunController {
     clock: Arc<dyn Clock>,
-    /// When each job is examined again, by the wall clock, and the same in the order of time.
-    times: BTreeMap<ServiceId, i64>,
-    agenda: BTreeSet<(i64, ServiceId)>,
-    /// The wall clock can be set, so it is read at the start of each second.
-    tick: Instant,
+    agenda: Agenda,
+    /// The wall clock can be set, so the loop reads it at the start of each second.
+    next_tick: Instant,
+    /// The wall clock at the last tick.
     last_second: i64,
 }
 
 impl RunController {
+    /// Creates the controller; for `ControlLoop::start`.
     pub fn new(environment: &Environment) -> Self {
-        let (times, agenda, last_second) = Default::default();
-        Self { clock: environment.clock.clone(), times, agenda, tick: Instant::now(), last_second }
+        Self {
+            clock: environment.clock.clone(),
+            agenda: Agenda::default(),
+            next_tick: Instant::now(),
+            last_second: 0,
+        }
     }
-}
-
-fn has_runs(view: &View, id: &ServiceId) -> bool {
-    view.service(id).is_some_and(|it| it.runs().is_some())
 }
 
 impl Reconciler for RunController {
@@ -60,39 +56,41 @@ impl Reconciler for RunController {
     const NAME: &'static str = "runs";
 
     fn on_changes(&mut self, view: &View, changes: &Changes, queue: &mut WorkQueue<ServiceId>) {
-        let tasks =
-            changes.tasks.values().filter(|it| affects_use(it)).filter_map(|it| it.latest());
-        let ids = tasks
-            .filter(|it| it.job_iteration.is_some())
-            .map(|it| &it.service_id)
-            .chain(changes.services.keys());
-        queue.enqueue(ids.filter(|id| self.times.contains_key(id) || has_runs(view, id)).cloned());
+        let jobs_of_tasks = changes
+            .tasks
+            .values()
+            .filter(|change| affects_use(change))
+            .filter_map(|change| change.latest())
+            .filter(|task| task.job_iteration.is_some())
+            .map(|task| &task.service_id);
+        let changed = jobs_of_tasks.chain(changes.services.keys());
+
+        // A job that is gone or has lost its runs is planned once more, to take it off the agenda.
+        let jobs = changed.filter(|id| self.agenda.contains(id) || has_runs(view, id));
+        queue.enqueue(jobs.cloned());
     }
 
     fn scan(&mut self, view: &View, after: Option<&Id>, count: usize) -> KeyPage<ServiceId> {
         service_keys(view, after, count, |id| has_runs(view, id).then(|| id.clone()))
     }
 
+    /// Notes when to examine a job again, and asks for a transaction only if it needs a write now.
     fn plan(
         &mut self,
         view: &View,
         id: ServiceId,
         reads_left: &mut usize,
     ) -> ReconcilePlan<ServiceId> {
-        *reads_left = reads_left.saturating_sub(4);
-        self.times
-            .remove_entry(&id)
-            .into_iter()
-            .for_each(|(id, time)| _ = self.agenda.remove(&(time, id)));
-        let (job, now) = (view.service(&id), self.clock.now().seconds);
-        if let Some(time) = job.and_then(|it| logic::next_check_at(it, now)) {
-            self.times.insert(id.clone(), time);
-            self.agenda.insert((time, id.clone()));
-        }
-        ReconcilePlan {
-            keys: Vec::from_iter(job.and_then(|it| logic::decide(view, it, now)).map(|_| id)),
-            remaining: None,
-        }
+        *reads_left = reads_left.saturating_sub(READS_PER_JOB);
+        let job = view.service(&id);
+        let now = self.clock.now().seconds;
+
+        let next_check = job.and_then(|job| logic::next_check_at(job, now));
+        self.agenda.set(&id, next_check);
+
+        let needs_write = job.is_some_and(|job| logic::decide(view, job, now).is_some());
+        let keys = if needs_write { vec![id] } else { Vec::new() };
+        ReconcilePlan { keys, remaining: None }
     }
 
     fn reconcile(
@@ -107,46 +105,20 @@ impl Reconciler for RunController {
     }
 
     fn wake_at(&self) -> Option<Instant> {
-        (!self.agenda.is_empty()).then_some(self.tick)
+        (!self.agenda.is_empty()).then_some(self.next_tick)
     }
 
     fn on_timer(&mut self, _: &View, queue: &mut WorkQueue<ServiceId>) {
         let now = self.clock.now();
-        self.tick = Instant::now() + Duration::from_secs(1)
-            - Duration::from_nanos(now.nanos.unsigned_abs().into());
-        if mem::replace(&mut self.last_second, now.seconds) > now.seconds {
+        let past_full_second = Duration::from_nanos(now.nanos.unsigned_abs().into());
+        self.next_tick = Instant::now() + Duration::from_secs(1) - past_full_second;
+
+        // After the clock was set back, any time on the agenda may be too far ahead.
+        if now.seconds < self.last_second {
             queue.enqueue_all();
         }
-        queue.enqueue(
-            self.agenda.iter().take_while(|it| it.0 <= now.seconds).map(|it| it.1.clone()),
-        );
-    }
-}
+        self.last_second = now.seconds;
 
-fn apply(
-    tx: &mut Transaction,
-    id: &ServiceId,
-    capacity: &mut TransactionCapacity,
-    now: i64,
-) -> Result<bool, Error> {
-    let Some(job) = tx.service(id) else { return Ok(true) };
-    match logic::decide(tx, job, now) {
-        None => {}
-        Some(RunStep::Write(job)) => return write_service(tx, *job, capacity),
-        Some(RunStep::Remove)
-            if capacity.reserve_bytes(wire::Service::from(&**job).encoded_len()) =>
-        {
-            tx.remove(Kind::Service, id.as_id())?
-        }
-        Some(RunStep::Remove) => return Ok(false),
-        Some(RunStep::StopTasks(tasks)) => {
-            for task in tasks.iter().filter_map(|it| with_desired_state(it, TaskState::SHUTDOWN)) {
-                if !capacity.reserve([&*task]) {
-                    return Ok(false);
-                }
-                tx.update(task)?;
-            }
-        }
+        queue.enqueue(self.agenda.due(now.seconds).cloned());
     }
-    Ok(true)
 }

@@ -1,4 +1,4 @@
-//! Tests of what becomes of due times. The scenarios of `automation` have the other loops around it.
+//! Tests of what becomes of due times. The simulation tests runs together with the other loops.
 
 use std::sync::Arc;
 
@@ -15,86 +15,319 @@ use protocol::{
 use super::{apply, follow_schedule};
 use crate::orchestrator::task::job_iteration;
 
-/// A job that is due every ten seconds. A step is a time, a result for the task of the active run, or a new option.
-fn job_after(steps: &str) -> Service {
-    let mode =
-        Some(Mode::ReplicatedJob(wire::ReplicatedJob { max_concurrent: 1, total_completions: 1 }));
-    let mut spec = wire::ServiceSpec { mode, ..Default::default() };
-    SCHEDULE.set_text(&mut spec, "*/10 * * * * *").unwrap();
-    let mut job =
-        Service::from(wire::Service { id: "j".into(), spec: Some(spec), ..Default::default() });
-    follow_schedule(None, &mut job, 1);
-    let (mut tx, mut now, id) = (Transaction::begin(&View::default()), 1, job.id.clone());
-    tx.create(job).unwrap();
-    for step in steps.split(' ') {
-        let old = tx.service(&id).unwrap().clone();
-        if let Some((key, value)) = step.split_once('=') {
-            let mut new = Service::clone(&old);
-            Arc::make_mut(&mut new.spec).schedule.insert(key.into(), value.into());
-            follow_schedule(Some(&old), &mut new, now);
-            tx.update(new).unwrap();
-        } else if let Ok(time) = step.parse() {
-            now = time;
-        } else {
-            let (number, spec) = (
-                job_iteration(&old),
-                wire::TaskSpec { restart: Some(Default::default()), ..Default::default() }.into(),
-            );
-            let mut task = Task {
-                id: number.to_string().into(),
-                service_id: id.clone(),
-                job_iteration: Some(number.into()),
-                desired_state: TaskState::SHUTDOWN,
-                spec,
-                ..Default::default()
-            };
-            task.status.state = if step == "ok" { TaskState::COMPLETE } else { TaskState::FAILED };
-            tx.create(task).unwrap();
-        }
-        (0..3).for_each(|_| {
-            assert!(apply(&mut tx, &id, &mut TransactionCapacity::new(), now).unwrap())
+const JOB_ID: &str = "j";
+
+/// The default deadline of a schedule.
+const DEADLINE_SECONDS: i64 = 3600;
+
+/// No change in these tests needs more passes of the loop to take full effect.
+const PASSES: usize = 3;
+
+/// A job in a store of its own. No orchestrator runs, so it has only the tasks that a test ends.
+struct ScheduledJob {
+    tx: Transaction,
+    now: i64,
+}
+
+impl ScheduledJob {
+    /// Creates a job with one task per run, which is first due at second 10.
+    fn every_ten_seconds() -> Self {
+        let single_task = wire::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+        let mut spec = wire::ServiceSpec {
+            mode: Some(Mode::ReplicatedJob(single_task)),
+            ..Default::default()
+        };
+        SCHEDULE.set_text(&mut spec, "*/10 * * * * *").unwrap();
+
+        let now = 1;
+        let mut job = Service::from(wire::Service {
+            id: JOB_ID.into(),
+            spec: Some(spec),
+            ..Default::default()
         });
+        follow_schedule(None, &mut job, now);
+
+        let mut tx = Transaction::begin(&View::default());
+        tx.create(job).unwrap();
+        Self { tx, now }
     }
-    Service::clone(tx.service(&id).unwrap())
+
+    fn stored(&self) -> &Service {
+        self.tx.service(&JOB_ID.into()).unwrap()
+    }
+
+    /// Jumps to a time, forwards or backwards. The loop sees none of the seconds between.
+    fn set_clock(&mut self, now: i64) {
+        self.now = now;
+        self.reconcile();
+    }
+
+    /// Changes one option of the schedule, as the control service does.
+    fn set_option(&mut self, key: &str, value: &str) {
+        let mut changed = self.stored().clone();
+        Arc::make_mut(&mut changed.spec).schedule.insert(key.into(), value.into());
+        follow_schedule(Some(self.stored()), &mut changed, self.now);
+
+        self.tx.update(changed).unwrap();
+        self.reconcile();
+    }
+
+    /// Gives the active run a task that has ended in `state`, and is not restarted.
+    fn end_task(&mut self, state: TaskState) {
+        let run_number = job_iteration(self.stored());
+        let never_restarted =
+            wire::TaskSpec { restart: Some(Default::default()), ..Default::default() };
+        let mut task = Task {
+            id: run_number.to_string().into(),
+            service_id: JOB_ID.into(),
+            job_iteration: Some(run_number.into()),
+            desired_state: TaskState::SHUTDOWN,
+            spec: never_restarted.into(),
+            ..Default::default()
+        };
+        task.status.state = state;
+
+        self.tx.create(task).unwrap();
+        self.reconcile();
+    }
+
+    /// Lets the loop write all that follows from the last change.
+    fn reconcile(&mut self) {
+        for _ in 0..PASSES {
+            let mut capacity = TransactionCapacity::new();
+            let has_fitted = apply(&mut self.tx, &JOB_ID.into(), &mut capacity, self.now).unwrap();
+            assert!(has_fitted);
+        }
+    }
+
+    /// Lists the due times and the state of each run: the open runs, then the newest result first.
+    fn listed_runs(&self) -> Vec<String> {
+        let runs = self.stored().runs().unwrap().all();
+        let described = runs.map(|run| {
+            let is_range = run.due_until != 0;
+            if is_range {
+                format!("{}-{} {}", run.due_at, run.due_until, run.state())
+            } else {
+                format!("{} {}", run.due_at, run.state())
+            }
+        });
+        described.collect()
+    }
+
+    /// From when the schedule counts as failing; 0 for never.
+    fn success_due_at(&self) -> i64 {
+        self.stored().runs().unwrap().success_due_at
+    }
 }
 
 #[test]
-fn each_due_time_gets_one_run_or_a_reason() {
-    for (steps, expected) in [
-        ("9", ""),
-        ("10 ok 10 5 10 20 bad", "20 failed, 10 succeeded"),
-        ("10 20 30 40 ok", "10 succeeded, 20-40 skipped"),
-        ("overlap=queue 10 20 30 ok", "20 running, 10 succeeded, 30 skipped"),
-        ("overlap=replace 10 20", "20 running, 10 failed"),
-        ("1000000005", "1000000000 running, 10-999999990 missed"),
-        ("deadline=3s 24 33", "30 running, 10-20 missed"),
-        ("deadline=3s 10 14", "10 failed"),
-        ("timeout=3s 10 13", "10 running"),
-        ("timeout=3s 10 14", "10 failed"),
-        ("paused=true 35 paused=false 39 40", "40 running"),
-        ("overlap=queue 10 20 paused=true ok", "10 succeeded, 20 skipped"),
-        ("10 ok 5 timezone=Asia/Tokyo 10", "10 succeeded"),
-        ("90000 ok 15 20", "20 running, 90000 succeeded, 10-89990 missed"),
-    ] {
-        let job = job_after(steps);
-        let runs =
-            job.runs().unwrap().all().map(|it| {
-                format!("{}-{} {}", it.due_at, it.due_until, it.state()).replace("-0 ", " ")
-            });
-        assert_eq!(Vec::from_iter(runs).join(", "), expected, "{steps}");
-    }
+fn nothing_runs_before_the_first_due_time() {
+    let mut job = ScheduledJob::every_ten_seconds();
+    job.set_clock(9);
+
+    assert!(job.listed_runs().is_empty());
 }
 
 #[test]
-fn success_is_overdue_from_the_first_failure_or_when_a_run_hangs() {
-    for (steps, expected) in [
-        ("10 20 30", 3620),
-        ("10 11 bad 20 bad", 11),
-        ("10 bad 20 ok", 3640),
-        ("10 bad paused=true", 0),
-        ("10 bad timezone=UTC", 10),
-        ("timeout=1h", 7210),
-    ] {
-        assert_eq!(job_after(steps).runs().unwrap().success_due_at, expected, "{steps}");
-    }
+fn due_time_runs_once_although_the_clock_is_set_back() {
+    let mut job = ScheduledJob::every_ten_seconds();
+    job.set_clock(10);
+    job.end_task(TaskState::COMPLETE);
+    job.set_clock(10);
+    job.set_clock(5);
+    job.set_clock(10);
+    job.set_clock(20);
+    job.end_task(TaskState::FAILED);
+
+    assert_eq!(job.listed_runs(), ["20 failed", "10 succeeded"]);
+}
+
+#[test]
+fn times_during_an_active_run_are_skipped_as_one_result() {
+    let mut job = ScheduledJob::every_ten_seconds();
+    job.set_clock(10);
+    job.set_clock(20);
+    job.set_clock(30);
+    job.set_clock(40);
+    job.end_task(TaskState::COMPLETE);
+
+    assert_eq!(job.listed_runs(), ["10 succeeded", "20-40 skipped"]);
+}
+
+#[test]
+fn overlap_queue_lets_one_run_wait_and_skips_the_next() {
+    let mut job = ScheduledJob::every_ten_seconds();
+    job.set_option("overlap", "queue");
+    job.set_clock(10);
+    job.set_clock(20);
+    job.set_clock(30);
+    job.end_task(TaskState::COMPLETE);
+
+    assert_eq!(job.listed_runs(), ["20 running", "10 succeeded", "30 skipped"]);
+}
+
+#[test]
+fn overlap_replace_fails_the_active_run() {
+    let mut job = ScheduledJob::every_ten_seconds();
+    job.set_option("overlap", "replace");
+    job.set_clock(10);
+    job.set_clock(20);
+
+    assert_eq!(job.listed_runs(), ["20 running", "10 failed"]);
+}
+
+#[test]
+fn only_the_newest_of_many_due_times_runs() {
+    let mut job = ScheduledJob::every_ten_seconds();
+    job.set_clock(1_000_000_005);
+
+    assert_eq!(job.listed_runs(), ["1000000000 running", "10-999999990 missed"]);
+}
+
+#[test]
+fn due_times_past_the_deadline_are_missed() {
+    let mut job = ScheduledJob::every_ten_seconds();
+    job.set_option("deadline", "3s");
+    job.set_clock(24);
+    job.set_clock(33);
+
+    assert_eq!(job.listed_runs(), ["30 running", "10-20 missed"]);
+}
+
+#[test]
+fn run_without_a_task_fails_after_the_deadline() {
+    let mut job = ScheduledJob::every_ten_seconds();
+    job.set_option("deadline", "3s");
+    job.set_clock(10);
+    job.set_clock(14);
+
+    assert_eq!(job.listed_runs(), ["10 failed"]);
+}
+
+#[test]
+fn run_goes_on_in_the_last_second_of_its_timeout() {
+    let mut job = ScheduledJob::every_ten_seconds();
+    job.set_option("timeout", "3s");
+    job.set_clock(10);
+    job.set_clock(13);
+
+    assert_eq!(job.listed_runs(), ["10 running"]);
+}
+
+#[test]
+fn run_fails_after_its_timeout() {
+    let mut job = ScheduledJob::every_ten_seconds();
+    job.set_option("timeout", "3s");
+    job.set_clock(10);
+    job.set_clock(14);
+
+    assert_eq!(job.listed_runs(), ["10 failed"]);
+}
+
+#[test]
+fn times_during_a_pause_never_become_due() {
+    let mut job = ScheduledJob::every_ten_seconds();
+    job.set_option("paused", "true");
+    job.set_clock(35);
+    job.set_option("paused", "false");
+    job.set_clock(39);
+    job.set_clock(40);
+
+    assert_eq!(job.listed_runs(), ["40 running"]);
+}
+
+#[test]
+fn pause_skips_the_waiting_run_and_lets_the_active_one_end() {
+    let mut job = ScheduledJob::every_ten_seconds();
+    job.set_option("overlap", "queue");
+    job.set_clock(10);
+    job.set_clock(20);
+    job.set_option("paused", "true");
+    job.end_task(TaskState::COMPLETE);
+
+    assert_eq!(job.listed_runs(), ["10 succeeded", "20 skipped"]);
+}
+
+#[test]
+fn changed_schedule_repeats_no_time_after_the_clock_is_set_back() {
+    let mut job = ScheduledJob::every_ten_seconds();
+    job.set_clock(10);
+    job.end_task(TaskState::COMPLETE);
+    job.set_clock(5);
+    job.set_option("timezone", "Asia/Tokyo");
+    job.set_clock(10);
+
+    assert_eq!(job.listed_runs(), ["10 succeeded"]);
+}
+
+#[test]
+fn schedule_begins_again_after_a_clock_was_over_a_day_ahead() {
+    let mut job = ScheduledJob::every_ten_seconds();
+    job.set_clock(90_000);
+    job.end_task(TaskState::COMPLETE);
+    job.set_clock(15);
+    job.set_clock(20);
+
+    assert_eq!(job.listed_runs(), ["20 running", "90000 succeeded", "10-89990 missed"]);
+}
+
+#[test]
+fn hanging_run_owes_its_success_a_deadline_after_the_next_due_time() {
+    let mut job = ScheduledJob::every_ten_seconds();
+    job.set_clock(10);
+    job.set_clock(20);
+    job.set_clock(30);
+
+    assert_eq!(job.success_due_at(), 20 + DEADLINE_SECONDS);
+}
+
+#[test]
+fn success_is_overdue_from_the_first_failure() {
+    let mut job = ScheduledJob::every_ten_seconds();
+    job.set_clock(10);
+    job.set_clock(11);
+    job.end_task(TaskState::FAILED);
+    job.set_clock(20);
+    job.end_task(TaskState::FAILED);
+
+    assert_eq!(job.success_due_at(), 11);
+}
+
+#[test]
+fn success_gives_the_next_run_until_the_due_time_after_its_own() {
+    let mut job = ScheduledJob::every_ten_seconds();
+    job.set_clock(10);
+    job.end_task(TaskState::FAILED);
+    job.set_clock(20);
+    job.end_task(TaskState::COMPLETE);
+
+    assert_eq!(job.success_due_at(), 40 + DEADLINE_SECONDS);
+}
+
+#[test]
+fn paused_schedule_owes_no_success() {
+    let mut job = ScheduledJob::every_ten_seconds();
+    job.set_clock(10);
+    job.end_task(TaskState::FAILED);
+    job.set_option("paused", "true");
+
+    assert_eq!(job.success_due_at(), 0);
+}
+
+#[test]
+fn failing_schedule_stays_failing_when_its_options_change() {
+    let mut job = ScheduledJob::every_ten_seconds();
+    job.set_clock(10);
+    job.end_task(TaskState::FAILED);
+    job.set_option("timezone", "UTC");
+
+    assert_eq!(job.success_due_at(), 10);
+}
+
+#[test]
+fn run_with_a_timeout_owes_its_success_a_deadline_after_that_timeout() {
+    let mut job = ScheduledJob::every_ten_seconds();
+    job.set_option("timeout", "1h");
+
+    assert_eq!(job.success_due_at(), 10 + 3600 + DEADLINE_SECONDS);
 }

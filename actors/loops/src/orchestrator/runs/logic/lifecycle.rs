@@ -1,0 +1,219 @@
+//! The steps of one run: it waits, starts, gets an outcome, and ends as a result.
+
+use std::sync::Arc;
+
+use actors_state::store::View;
+use prost_types::Timestamp;
+use protocol::{
+    objects::Service,
+    swarm::{JobRun, job_run::Outcome},
+    wire::{JobStatus, Version},
+    workload::{DecisionEvent, KEPT_MAX, Overlap},
+};
+
+use super::{
+    progress::{RunVerdict, has_recent_eviction, is_quiet, verdict},
+    runs_mut,
+};
+use crate::orchestrator::task::job_iteration;
+
+/// Asks for a run now. The error says why the overlap rule refuses it.
+pub fn request(job: &mut Service, request_id: &str, now: i64) -> Result<(), String> {
+    let run = JobRun { due_at: now, request_id: request_id.to_owned(), ..Default::default() };
+    admit(job, run, now)?;
+
+    // By its ID, a request that a client repeats is recognized, and starts no second run.
+    let request_ids = &mut runs_mut(job).request_ids;
+    request_ids.insert(0, request_id.to_owned());
+    request_ids.truncate(KEPT_MAX);
+    Ok(())
+}
+
+/// Lets a run wait for its start. The error says why the overlap rule refuses that.
+pub(super) fn admit(job: &mut Service, run: JobRun, now: i64) -> Result<(), String> {
+    let overlap = job.spec.schedule_rules().overlap;
+    if overlap == Overlap::Replace {
+        stop(job, |_| true, "a later run has replaced it", now);
+    }
+
+    let runs = runs_mut(job);
+    if overlap == Overlap::Skip
+        && let Some(active) = &runs.active
+    {
+        return Err(format!("run {} had not ended", active.number));
+    }
+    if runs.waiting.is_some() {
+        return Err("another run was waiting".to_owned());
+    }
+
+    runs.waiting = Some(run);
+    Ok(())
+}
+
+/// Starts the waiting run once nothing of an earlier run is left, so that runs never overlap.
+pub(super) fn start_waiting(view: &View, job: &mut Service, now: i64) {
+    let Some(runs) = job.runs() else { return };
+    let Some(waiting) = &runs.waiting else { return };
+    if runs.active.is_some() || !is_quiet(view, job) || has_recent_eviction(view, job, now) {
+        return;
+    }
+
+    // The orchestrators create the tasks for the new job iteration.
+    let run = JobRun { number: job_iteration(job) + 1, started_at: now, ..waiting.clone() };
+    job.job_status = Some(JobStatus {
+        job_iteration: Some(Version { index: run.number }),
+        last_execution: Some(Timestamp { seconds: now, nanos: 0 }),
+    });
+
+    // All tasks of the run get the stable spec, also if the job is updated meanwhile.
+    job.mark_current_stable();
+    record_run(job, &run, now);
+
+    let runs = runs_mut(job);
+    runs.waiting = None;
+    runs.active = Some(run);
+}
+
+/// Gives the active run its outcome, as soon as that is certain.
+pub(super) fn judge_active(view: &View, job: &mut Service, now: i64) {
+    let Some(run) = job.active_run() else { return };
+    if run.has_outcome() {
+        return;
+    }
+
+    match verdict(view, job, run, now) {
+        Some(RunVerdict::Succeeded) => {
+            let succeeded = JobRun { outcome: Outcome::Succeeded.into(), ..run.clone() };
+            runs_mut(job).active = Some(succeeded);
+        }
+        Some(RunVerdict::Failed { reason }) => fail_active(job, &reason),
+        None => {}
+    }
+}
+
+/// Fails the active run, unless it already has an outcome. The loop then stops its tasks.
+pub fn fail_active(job: &mut Service, reason: &str) {
+    if let Some(run) = &mut runs_mut(job).active
+        && !run.has_outcome()
+    {
+        run.set_outcome(Outcome::Failed);
+        run.reason = reason.to_owned();
+    }
+}
+
+/// Skips the waiting run and fails the active run, each only if `is_selected` accepts it.
+pub fn stop(job: &mut Service, is_selected: impl Fn(&JobRun) -> bool, reason: &str, now: i64) {
+    if let Some(waiting) = runs_mut(job).waiting.take_if(|run| is_selected(run)) {
+        skip(job, waiting, reason.to_owned(), now);
+    }
+    if job.active_run().is_some_and(is_selected) {
+        fail_active(job, reason);
+    }
+}
+
+/// Ends the active run once it has an outcome and its tasks have stopped.
+pub(super) fn end_active(view: &View, job: &mut Service, now: i64) {
+    let has_outcome = job.active_run().is_some_and(JobRun::has_outcome);
+    if !has_outcome || !is_quiet(view, job) {
+        return;
+    }
+
+    // No task needs the spec of the run any more.
+    job.mark_current_stable();
+    if let Some(run) = runs_mut(job).active.take() {
+        finish(job, run, now);
+    }
+}
+
+/// Ends a run that has not started, and records why it will not.
+pub(super) fn skip(job: &mut Service, run: JobRun, reason: String, now: i64) {
+    finish(job, JobRun { outcome: Outcome::Skipped.into(), reason, ..run }, now);
+}
+
+/// Turns a run with an outcome into a result of the job.
+pub(super) fn finish(job: &mut Service, mut run: JobRun, now: i64) {
+    run.ended_at = now;
+    record_run(job, &run, now);
+    track_success(job, run.outcome(), now);
+
+    if runs_mut(job).is_one_off() {
+        release_references(job);
+    }
+    add_result(&mut runs_mut(job).results, run);
+}
+
+/// Records the start or the end of a run as a decision, which users see as an event.
+fn record_run(job: &mut Service, run: &JobRun, now: i64) {
+    let event = match run.outcome() {
+        Outcome::Open => DecisionEvent::RunStarted,
+        Outcome::Succeeded => DecisionEvent::RunSucceeded,
+        Outcome::Failed => DecisionEvent::RunFailed,
+        Outcome::Skipped => DecisionEvent::RunSkipped,
+        Outcome::Missed => DecisionEvent::RunMissed,
+    };
+    job.record_decision(now, event, run.summary(&job.spec));
+}
+
+/// Moves the time from which the schedule counts as failing. A success postpones it until the next
+/// run should have ended, and the first failure brings it forward to now.
+fn track_success(job: &mut Service, outcome: Outcome, now: i64) {
+    match outcome {
+        Outcome::Succeeded => {
+            let success_due = next_success_due(job, now);
+            let runs = runs_mut(job);
+            runs.last_success_at = now;
+            runs.success_due_at = success_due.unwrap_or_default();
+        }
+        Outcome::Failed | Outcome::Missed => {
+            let runs = runs_mut(job);
+            runs.success_due_at = runs.success_due_at.min(now);
+        }
+        Outcome::Open | Outcome::Skipped => {}
+    }
+}
+
+/// When the next run should have succeeded, even if it starts as late as its deadline allows.
+/// `None` if no run is scheduled.
+pub(super) fn next_success_due(job: &Service, now: i64) -> Option<i64> {
+    let times = job.spec.due_times()?;
+    let rules = job.spec.schedule_rules();
+
+    let start = times.after(now)?;
+    let end = match rules.timeout {
+        Some(timeout) => start + timeout.as_secs() as i64,
+        // Without a timeout, a run has until the due time after its own.
+        None => times.after(start)?,
+    };
+    Some(end + rules.deadline.as_secs() as i64)
+}
+
+/// Adds the newest result. Due times that are skipped in a row for the same reason share one entry,
+/// so that one long run does not push all other results out.
+fn add_result(results: &mut Vec<JobRun>, run: JobRun) {
+    let is_skipped_time = |run: &JobRun| run.outcome() == Outcome::Skipped && run.is_scheduled();
+
+    if let Some(newest) = results.first_mut()
+        && is_skipped_time(newest)
+        && is_skipped_time(&run)
+        && newest.reason == run.reason
+    {
+        newest.due_until = run.due_at;
+        newest.ended_at = run.ended_at;
+    } else {
+        results.insert(0, run);
+    }
+    results.truncate(KEPT_MAX);
+}
+
+/// Drops the networks, secrets, configs and volumes of a one-off job that has ended. The job stays
+/// for a while, and must not keep users from removing them.
+fn release_references(job: &mut Service) {
+    let task = Arc::make_mut(&mut job.spec).task.get_or_insert_default();
+    task.networks.clear();
+
+    if let Some(container) = task.container_mut() {
+        container.secrets.clear();
+        container.configs.clear();
+        container.mounts.clear();
+    }
+}

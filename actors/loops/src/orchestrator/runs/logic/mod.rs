@@ -1,0 +1,152 @@
+//! What becomes of each due time and request. The due times and the job iteration are both in the
+//! service, so one write changes both. Times are seconds since 1970.
+
+pub(super) mod agenda;
+pub(super) mod lifecycle;
+mod progress;
+pub(super) mod schedule;
+
+use std::sync::Arc;
+
+use actors_state::{
+    reconciler::TransactionCapacity,
+    store::{Error, Transaction, View},
+};
+use prost::Message;
+use protocol::{
+    id::ServiceId,
+    objects::{Kind, Service, Task, TaskState},
+    swarm::{JobRun, JobRuns},
+    wire,
+};
+
+use crate::orchestrator::{task::with_desired_state, updater::write_service};
+
+/// How long a one-off job stays after its end.
+const ONE_OFF_RETENTION_SECONDS: i64 = 3600;
+
+/// How often a waiting or active run is examined. No change of a task says that its node is lost.
+const RUN_CHECK_SECONDS: i64 = 5;
+
+/// The next write for a job.
+pub(super) enum RunStep {
+    /// Stores the job with the new state of its runs.
+    Write(Box<Service>),
+    /// Stops the remaining tasks of a run that has its outcome.
+    StopTasks(Vec<Arc<Task>>),
+    /// Removes a one-off job.
+    Remove,
+}
+
+/// Whether a service is a scheduled or one-off job.
+pub(super) fn has_runs(view: &View, id: &ServiceId) -> bool {
+    view.service(id).is_some_and(|service| service.runs().is_some())
+}
+
+/// Returns the runs of a job to change them. An ordinary job thereby becomes one with runs.
+fn runs_mut(job: &mut Service) -> &mut JobRuns {
+    job.workload_mut().runs.get_or_insert_default()
+}
+
+/// When a one-off job is removed; `None` before its end, and for a scheduled job.
+fn removal_time(runs: &JobRuns) -> Option<i64> {
+    if !runs.is_one_off() {
+        return None;
+    }
+    Some(runs.results.first()?.ended_at + ONE_OFF_RETENTION_SECONDS)
+}
+
+/// The first second in which the active run has exceeded its timeout.
+fn timeout_time(job: &Service) -> Option<i64> {
+    let run = job.active_run()?;
+    let timeout = job.spec.schedule_rules().timeout?;
+    Some(run.started_at + timeout.as_secs() as i64 + 1)
+}
+
+/// When a job may need a step without any change in the store.
+pub(super) fn next_check_at(job: &Service, now: i64) -> Option<i64> {
+    let runs = job.runs()?;
+    let has_run = runs.active.is_some() || runs.waiting.is_some();
+    let run_check = has_run.then_some(now + RUN_CHECK_SECONDS);
+
+    let times = [runs.next_due(), timeout_time(job), run_check, removal_time(runs)];
+    times.into_iter().flatten().min()
+}
+
+/// Returns the next write for a job. Tasks stop only after the outcome of their run is stored,
+/// because the orchestrators would replace them before that.
+pub(super) fn decide(view: &View, stored: &Service, now: i64) -> Option<RunStep> {
+    if removal_time(stored.runs()?).is_some_and(|time| time <= now) {
+        return Some(RunStep::Remove);
+    }
+
+    let job = with_advanced_runs(view, stored, now)?;
+    if job.workload() != stored.workload() {
+        return Some(RunStep::Write(job.into()));
+    }
+
+    let is_stopping = stored.active_run().is_some_and(JobRun::has_outcome);
+    if !is_stopping {
+        return None;
+    }
+    let tasks: Vec<_> = progress::open_tasks(view, stored).cloned().collect();
+    if tasks.is_empty() { None } else { Some(RunStep::StopTasks(tasks)) }
+}
+
+/// Returns the job after all that can happen to its runs now; `None` if a time is due, but its
+/// schedule cannot be read.
+fn with_advanced_runs(view: &View, stored: &Service, now: i64) -> Option<Service> {
+    let mut job = stored.clone();
+    lifecycle::judge_active(view, &mut job, now);
+    lifecycle::end_active(view, &mut job, now);
+    schedule::recover_from_wrong_clock(&mut job, now);
+
+    // A run that already waits starts first, which frees its place for a new due time.
+    lifecycle::start_waiting(view, &mut job, now);
+    if schedule::is_due(&job, now) {
+        schedule::take_due_times(&mut job, &stored.spec.due_times()?, now);
+        lifecycle::start_waiting(view, &mut job, now);
+    }
+    Some(job)
+}
+
+/// Decides on the speculative state, and writes the step. Returns false if the transaction has no
+/// capacity for all of it.
+pub(super) fn apply(
+    tx: &mut Transaction,
+    id: &ServiceId,
+    capacity: &mut TransactionCapacity,
+    now: i64,
+) -> Result<bool, Error> {
+    let Some(job) = tx.service(id) else { return Ok(true) };
+
+    match decide(tx, job, now) {
+        None => Ok(true),
+        Some(RunStep::Write(job)) => write_service(tx, *job, capacity),
+        Some(RunStep::StopTasks(tasks)) => shut_down(tx, &tasks, capacity),
+        Some(RunStep::Remove) => {
+            let fits = capacity.reserve_bytes(wire::Service::from(&**job).encoded_len());
+            if fits {
+                tx.remove(Kind::Service, id.as_id())?;
+            }
+            Ok(fits)
+        }
+    }
+}
+
+/// Stops tasks without removing them, so that their logs stay. Returns false if the transaction has
+/// no capacity for all of them.
+fn shut_down(
+    tx: &mut Transaction,
+    tasks: &[Arc<Task>],
+    capacity: &mut TransactionCapacity,
+) -> Result<bool, Error> {
+    for task in tasks {
+        let Some(stopped) = with_desired_state(task, TaskState::SHUTDOWN) else { continue };
+        if !capacity.reserve([&*stopped]) {
+            return Ok(false);
+        }
+        tx.update(stopped)?;
+    }
+    Ok(true)
+}

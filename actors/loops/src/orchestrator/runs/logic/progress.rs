@@ -1,0 +1,180 @@
+//! How far the tasks of a run have come.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use actors_state::store::View;
+use protocol::{
+    objects::{Service, Task, TaskState},
+    reason::without_cause,
+    swarm::JobRun,
+    wire::service_spec::Mode,
+    workload::TaskRole,
+};
+
+use crate::orchestrator::{
+    instance::Instance,
+    job::logic::{InstanceUse, completed, usage},
+    restart_policy::stop_grace_period,
+    task::{
+        accepts_global_tasks, awaits_its_node, creation_order, is_current, is_evicted, is_stopping,
+        is_wanted, last_updated,
+    },
+};
+
+const NANOS_PER_SECOND: i128 = 1_000_000_000;
+
+/// The tasks of the active run, by their slot or node.
+type RunTasks<'v> = BTreeMap<Instance, Vec<&'v Arc<Task>>>;
+
+/// How a run that has started turns out.
+pub(super) enum RunVerdict {
+    Succeeded,
+    Failed { reason: String },
+}
+
+/// The tasks of any run that run, will run, or may be restarted.
+pub(super) fn open_tasks<'v>(
+    view: &'v View,
+    job: &'v Service,
+) -> impl Iterator<Item = &'v Arc<Task>> {
+    view.tasks_of_service(&job.id).filter(move |task| {
+        let has_ended = task.status.state > TaskState::RUNNING;
+        let may_restart = is_current(job, task) && task.status.state != TaskState::COMPLETE;
+        is_wanted(task) && (!has_ended || may_restart)
+    })
+}
+
+/// Whether no node that can be reached has a task of the job, or will get one.
+pub(super) fn is_quiet(view: &View, job: &Service) -> bool {
+    open_tasks(view, job).next().is_none()
+        && !view.tasks_of_service(&job.id).any(|task| is_stopping(view, task))
+}
+
+/// Whether a task that the constraint enforcer has rejected may still be stopping. Its node reports
+/// no end, so the task counts for its stop grace period.
+pub(super) fn has_recent_eviction(view: &View, job: &Service, now: i64) -> bool {
+    let now_nanos = i128::from(now) * NANOS_PER_SECOND;
+    let is_in_grace_period = |task: &Task| {
+        last_updated(task).abs_diff(now_nanos) <= stop_grace_period(&task.spec).as_nanos()
+    };
+
+    view.tasks_of_service(&job.id).any(|task| is_evicted(task) && is_in_grace_period(task))
+}
+
+/// Judges the active run; `None` while it may go on. The results of its tasks come first, so a run
+/// that has completed does not fail because the leader looks at it late.
+pub(super) fn verdict(view: &View, job: &Service, run: &JobRun, now: i64) -> Option<RunVerdict> {
+    if let Some(verdict) = verdict_of_tasks(view, job) {
+        return Some(verdict);
+    }
+
+    let rules = job.spec.schedule_rules();
+    if let Some(timeout) = rules.timeout
+        && has_elapsed(timeout, run.started_at, now)
+    {
+        let reason = format!("it did not end within its timeout of {timeout:?}");
+        return Some(RunVerdict::Failed { reason });
+    }
+
+    let reason = stall_reason(view, job, run, rules.deadline, now)?;
+    Some(RunVerdict::Failed { reason })
+}
+
+/// Whether a period has surely elapsed. Times are whole seconds, so an equal difference is too
+/// little.
+fn has_elapsed(period: Duration, since: i64, now: i64) -> bool {
+    now.saturating_sub(since) > period.as_secs() as i64
+}
+
+/// Explains why a run cannot go on: it has got no task by the deadline, or each of its open tasks
+/// has missed the deadline or lost its node. `None` while any task can make progress.
+fn stall_reason(
+    view: &View,
+    job: &Service,
+    run: &JobRun,
+    deadline: Duration,
+    now: i64,
+) -> Option<String> {
+    let Some(first) = open_tasks(view, job).next() else {
+        let has_tasks = view.tasks_of_service(&job.id).any(|task| is_current(job, task));
+        if has_tasks || !has_elapsed(deadline, run.started_at, now) {
+            return None;
+        }
+        return Some(late_start_reason(deadline, "no node is suitable"));
+    };
+
+    let is_late = |task: &Task| {
+        let created_at = task.meta.created_at.unwrap_or_default().seconds;
+        task.status.state < TaskState::RUNNING && has_elapsed(deadline, created_at, now)
+    };
+    let are_all_stalled =
+        open_tasks(view, job).all(|task| is_late(task) || awaits_its_node(view, task));
+    if !are_all_stalled {
+        return None;
+    }
+
+    if awaits_its_node(view, first) {
+        return Some(lost_node_reason(first));
+    }
+    let status = &first.status;
+    let obstacle = if status.err.is_empty() { &status.message } else { &status.err };
+    Some(late_start_reason(deadline, obstacle))
+}
+
+/// Judges a run by the results of its tasks; `None` until all of them have ended for good.
+fn verdict_of_tasks(view: &View, job: &Service) -> Option<RunVerdict> {
+    // A task that was told to stop may still complete.
+    if !is_quiet(view, job) {
+        return None;
+    }
+
+    let mut instances = RunTasks::new();
+    for task in view.tasks_of_service(&job.id).filter(|task| is_current(job, task)) {
+        instances.entry(Instance::of(job, task)).or_default().push(task);
+    }
+    if !are_all_instances_over(view, job, &instances) {
+        return None;
+    }
+
+    let failed_instances = instances.values().filter(|tasks| completed(job, tasks).is_none());
+    let last_failed = failed_instances.flatten().max_by_key(|task| creation_order(task));
+    match last_failed {
+        Some(task) => Some(RunVerdict::Failed { reason: failure_reason(task) }),
+        None => Some(RunVerdict::Succeeded),
+    }
+}
+
+/// Whether every slot of a replicated job, or every suitable node of a global job, has had its last
+/// task. A global job without any task still waits for a node.
+fn are_all_instances_over(view: &View, job: &Service, instances: &RunTasks<'_>) -> bool {
+    let is_over = |instance| {
+        instances.get(&instance).is_some_and(|tasks| usage(job, tasks) == InstanceUse::Over)
+    };
+
+    if let Some(Mode::ReplicatedJob(mode)) = job.spec_for(TaskRole::Regular).spec.mode {
+        return (0..mode.total_completions).all(|slot| is_over(Instance::Slot(slot)));
+    }
+
+    let mut nodes = view.nodes().filter(|node| accepts_global_tasks(job, node));
+    !instances.is_empty() && nodes.all(|node| is_over(Instance::Node(node.id.clone())))
+}
+
+/// Explains why a task of a run that is over has not completed.
+fn failure_reason(task: &Task) -> String {
+    let has_reported_end = task.status.state > TaskState::RUNNING;
+    if !has_reported_end {
+        lost_node_reason(task)
+    } else if task.status.err.is_empty() {
+        format!("task {} was stopped", task.id)
+    } else {
+        format!("task {}: {:.300}", task.id, without_cause(&task.status.err))
+    }
+}
+
+fn late_start_reason(deadline: Duration, obstacle: &str) -> String {
+    format!("a task did not start within {deadline:?}: {:.300}", without_cause(obstacle))
+}
+
+fn lost_node_reason(task: &Task) -> String {
+    format!("task {} has lost its node, and its result is unknown", task.id)
+}
