@@ -1,6 +1,6 @@
-//! The autoscaler: lets the replicas of services follow their load. The route broker wakes those that sleep.
+//! The autoscaler: lets the replicas of services follow their load. The route broker wakes the
+//! services that sleep.
 
-mod load;
 mod logic;
 #[cfg(test)]
 mod tests;
@@ -21,45 +21,69 @@ use actors_state::{
 use protocol::id::{Id, ServiceId};
 use tokio::time::Instant;
 
-use self::{
-    load::MeasuredLoad,
-    logic::{ScalingHistory, ScalingStep},
+use self::logic::{
+    AwakeService, PlannedScaling,
+    history::ScalingHistory,
+    load::{MeasuredLoad, needs_proxies},
 };
-use super::{meter::SharedMeter, task::is_wanted};
+use super::meter::{Measurements, SharedMeter};
 
-/// The time between two measurements, and before the first one of a leader.
-const INTERVAL: Duration = Duration::from_secs(15);
+/// The time between two rounds of measurements.
+const ROUND_INTERVAL: Duration = Duration::from_secs(15);
+
+/// The time before the first round of a leader.
 const FIRST_DELAY: Duration = Duration::from_secs(5);
 
 /// The autoscaler. It runs only on the leader.
 pub struct Autoscaler {
     meter: SharedMeter,
     started: Instant,
+    /// Every autoscaled service, also while it sleeps.
     services: BTreeMap<ServiceId, ScalingHistory>,
-    /// Each with the version of the service that it is for.
-    steps: BTreeMap<ServiceId, (u64, ScalingStep)>,
+    /// The results of the last round.
+    steps: BTreeMap<ServiceId, PlannedScaling>,
     next_round: Instant,
-    is_due: bool,
+    /// Whether the timer has asked for a round that has not begun.
+    is_round_due: bool,
 }
 
 impl Autoscaler {
+    /// Creates the autoscaler; for `ControlLoop::start`.
     pub fn new(meter: SharedMeter) -> Self {
-        let ((services, steps), started) = (Default::default(), Instant::now());
-        Self { meter, started, services, steps, next_round: started + FIRST_DELAY, is_due: false }
+        let started = Instant::now();
+        Self {
+            meter,
+            started,
+            services: BTreeMap::new(),
+            steps: BTreeMap::new(),
+            next_round: started + FIRST_DELAY,
+            is_round_due: false,
+        }
     }
 
+    /// Takes note of the stored replicas of a service, or forgets one that is not autoscaled.
     fn follow(&mut self, view: &View, id: &ServiceId) {
-        match view
-            .service(id)
-            .filter(|it| !it.spec.autoscale.is_empty())
-            .and_then(|it| it.spec.replicas())
-        {
-            Some(replicas) => self
-                .services
-                .entry(id.clone())
-                .or_default()
-                .follow(replicas, self.started.elapsed()),
-            None => _ = self.services.remove(id),
+        let Some(replicas) = logic::autoscaled_replicas(view, id) else {
+            self.services.remove(id);
+            return;
+        };
+
+        let history = self.services.entry(id.clone()).or_default();
+        history.follow(replicas, self.started.elapsed());
+    }
+
+    /// Replaces the steps of the last round by those that follow from new measurements.
+    fn plan_steps(&mut self, view: &View, services: &[AwakeService], measured: &Measurements) {
+        self.steps.clear();
+        for AwakeService { service, rules } in services {
+            // The service may have been removed during the measurement.
+            let Some(history) = self.services.get_mut(&service.id) else { continue };
+
+            let load = MeasuredLoad::of(view, service, rules, measured);
+            if let Some(step) = history.decide(rules, &load, self.started.elapsed()) {
+                let planned = PlannedScaling { measured_version: service.meta.version, step };
+                self.steps.insert(service.id.clone(), planned);
+            }
         }
     }
 }
@@ -70,12 +94,18 @@ impl Reconciler for Autoscaler {
     const NAME: &'static str = "autoscaler";
 
     fn on_changes(&mut self, view: &View, changes: &Changes, _: &mut WorkQueue<ServiceId>) {
-        changes.services.keys().for_each(|id| self.follow(view, id));
+        for id in changes.services.keys() {
+            self.follow(view, id);
+        }
     }
 
     fn scan(&mut self, view: &View, after: Option<&Id>, count: usize) -> KeyPage<ServiceId> {
         let mut page = service_keys(view, after, count, |id| [id.clone()]);
-        mem::take(&mut page.keys).iter().for_each(|id| self.follow(view, id));
+
+        // The page is returned without keys, because only a round finds something to write.
+        for id in mem::take(&mut page.keys) {
+            self.follow(view, &id);
+        }
         page
     }
 
@@ -84,20 +114,18 @@ impl Reconciler for Autoscaler {
         ids: BTreeSet<ServiceId>,
         context: ReconcileContext<'_, ServiceId>,
     ) -> ReconcileFn<ServiceId> {
-        let (steps, now) = (
-            BTreeMap::from_iter(
-                ids.into_iter().filter_map(|id| Some(id.clone()).zip(self.steps.get(&id).cloned())),
-            ),
-            context.now.seconds,
-        );
+        let mut steps = BTreeMap::new();
+        for id in ids {
+            if let Some(planned) = self.steps.get(&id) {
+                steps.insert(id, planned.clone());
+            }
+        }
+
+        let now = context.now.seconds;
         Box::new(move |tx| {
-            TransactionCapacity::fill(steps.keys().cloned().collect(), |id, capacity| {
-                let (version, step) = &steps[id];
-                let next = tx
-                    .service(id)
-                    .filter(|it| it.meta.version == *version)
-                    .map(|it| step.applied(it, now));
-                next.map_or(Ok(true), |it| super::updater::write_service(tx, it, capacity))
+            let ids = steps.keys().cloned().collect();
+            TransactionCapacity::fill(ids, |id, capacity| {
+                logic::apply(tx, id, &steps[id], capacity, now)
             })
         })
     }
@@ -107,52 +135,34 @@ impl Reconciler for Autoscaler {
     }
 
     fn on_timer(&mut self, view: &View, _: &mut WorkQueue<ServiceId>) {
+        // The scan after a resync does not visit the services that were removed meanwhile.
         self.services.retain(|id, _| view.service(id).is_some());
-        (self.next_round, self.is_due) = (Instant::now() + INTERVAL, true);
+
+        self.next_round = Instant::now() + ROUND_INTERVAL;
+        self.is_round_due = true;
     }
 
+    /// Begins a round if one is due. One measurement serves all services.
     fn start_calls(&mut self, view: &View) -> Vec<ExternalCall<Self>> {
-        if !mem::take(&mut self.is_due) {
+        if !mem::take(&mut self.is_round_due) {
             return Vec::new();
         }
-        let awake = self
-            .services
-            .keys()
-            .filter_map(|id| view.service(id))
-            .filter(|it| !it.spec.is_asleep());
-        let awake =
-            Vec::from_iter(awake.filter_map(|it| Some((it.clone(), it.spec.autoscale_rules()?))));
-        let tasks = awake
-            .iter()
-            .filter(|it| it.1.cpu.or(it.1.memory).is_some())
-            .flat_map(|it| view.tasks_of_service(&it.0.id));
-        let nodes = tasks
-            .filter(|it| is_wanted(it) && !it.node_id.is_empty())
-            .map(|it| it.node_id.clone())
-            .collect();
-        let (measured, view) = (
-            self.meter.measure(
-                view.clone(),
-                nodes,
-                awake.iter().any(|it| load::needs_proxies(&it.1)),
-            ),
-            view.clone(),
-        );
-        vec![Box::pin(async move {
-            let measured = measured.await;
-            Box::new(move |scaler: &mut Self, queue: &mut WorkQueue<ServiceId>| {
-                let steps = awake.iter().filter_map(|(service, rules)| {
-                    let load = MeasuredLoad::of(&view, service, rules, &measured);
-                    let step = scaler.services.get_mut(&service.id)?.decide(
-                        rules,
-                        &load,
-                        scaler.started.elapsed(),
-                    )?;
-                    Some((service.id.clone(), (service.meta.version, step)))
-                });
-                scaler.steps = steps.collect();
-                queue.enqueue(scaler.steps.keys().cloned());
-            }) as FinishCall<Self>
-        })]
+
+        let services: Vec<_> =
+            self.services.keys().filter_map(|id| AwakeService::find(view, id)).collect();
+        let nodes = logic::nodes_to_measure(view, &services);
+        let with_proxies = services.iter().any(|awake| needs_proxies(&awake.rules));
+        let measurement = self.meter.measure(view.clone(), nodes, with_proxies);
+
+        let view = view.clone();
+        let round: ExternalCall<Self> = Box::pin(async move {
+            let measured = measurement.await;
+            let finish: FinishCall<Self> = Box::new(move |autoscaler, queue| {
+                autoscaler.plan_steps(&view, &services, &measured);
+                queue.enqueue(autoscaler.steps.keys().cloned());
+            });
+            finish
+        });
+        vec![round]
     }
 }

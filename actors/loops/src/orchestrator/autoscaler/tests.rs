@@ -10,83 +10,238 @@ use protocol::{
     workload::{AUTOSCALE, Autoscale},
 };
 
+use self::Reaction::{ReportsObstacle, ScalesTo, Stays};
 use super::{
-    load::MeasuredLoad,
-    logic::{ScalingHistory, ScalingStep},
+    ROUND_INTERVAL,
+    logic::{
+        history::{ScalingHistory, ScalingStep},
+        load::{Demand, MeasuredLoad, Metric},
+    },
 };
 use crate::orchestrator::meter::Measurements;
 
+/// The cooldown in all tests lasts three rounds.
+const COOLDOWN: Duration = ROUND_INTERVAL.saturating_mul(3);
+
+/// Decodes the entries of an `autoscale` mapping, and adds the cooldown.
 fn rules(options: &str) -> Autoscale {
     let mut spec = wire::ServiceSpec::default();
-    AUTOSCALE.set_text(&mut spec, &format!("{{{options}, cooldown: 45s}}")).unwrap();
+    AUTOSCALE.set_text(&mut spec, &format!("{{{options}, cooldown: {COOLDOWN:?}}}")).unwrap();
     spec.autoscale_rules().unwrap()
 }
 
-/// A round is the demand, and `m`issing, `u`pdating, `p`ending or `i`dle. `.` writes nothing, and `!` an obstacle.
-#[test]
-fn replicas_follow_the_load() {
-    for (range, replicas, rounds, expected) in [
-        ("1-30", 1, "99 99 99 99 99 99 99 99 99 99", "5 10 20 30 . . . . ! ."),
-        ("1-30", 20, "21.9 18.1 18.1 18.1 22.1", ". . . . 23"),
-        ("2-9", 8, "1 1 1", ". . 2"),
-        ("1-9", 8, "8 1 4 1 1 1", ". . . 4 . 1"),
-        ("1-9", 8, "1m 1m 1 1 1u 1", ". . . . . 1"),
-        ("1-9", 2, "4p 4m 6u", ". 4 6"),
-        ("0-9", 1, "0i 0i 0 0im 0iu 0i", ". . . . . 0"),
-        ("0-9", 2, "2i 2i 2i 2i", ". . . ."),
-    ] {
-        let (rules, mut history) =
-            (rules(&format!("replicas: {range}")), ScalingHistory::default());
+/// A fully measured load that needs this many tasks.
+fn needs(tasks: f64) -> MeasuredLoad {
+    let demand = Demand { metric: Metric::Processors, total: tasks, target_per_task: 1.0 };
+    MeasuredLoad {
+        demand: Some(demand),
+        idle: Duration::ZERO,
+        unmeasured: None,
+        is_updating: false,
+        has_pending: false,
+    }
+}
+
+fn without_requests(load: MeasuredLoad) -> MeasuredLoad {
+    MeasuredLoad { idle: COOLDOWN, ..load }
+}
+
+fn partly_measured(load: MeasuredLoad) -> MeasuredLoad {
+    MeasuredLoad { unmeasured: Some("a task".to_owned()), ..load }
+}
+
+fn during_update(load: MeasuredLoad) -> MeasuredLoad {
+    MeasuredLoad { is_updating: true, ..load }
+}
+
+fn with_pending_tasks(load: MeasuredLoad) -> MeasuredLoad {
+    MeasuredLoad { has_pending: true, ..load }
+}
+
+/// The result of a round, without its reason.
+#[derive(Debug, PartialEq)]
+enum Reaction {
+    Stays,
+    ScalesTo(u64),
+    ReportsObstacle,
+}
+
+struct ScaledService {
+    rules: Autoscale,
+    history: ScalingHistory,
+    now: Duration,
+}
+
+impl ScaledService {
+    /// A service as a new leader finds it.
+    fn new(range: &str, replicas: u64) -> Self {
+        let mut history = ScalingHistory::default();
         history.follow(replicas, Duration::ZERO);
-        let steps =
-            rounds.split(' ').zip((1..).map(|it| super::INTERVAL * it)).map(|(round, now)| {
-                let load = MeasuredLoad {
-                    demand: round.trim_end_matches(char::is_alphabetic).parse().unwrap(),
-                    figures: String::new(),
-                    idle: rules.cooldown * round.contains('i').into(),
-                    missing: round.contains('m').then(String::new),
-                    is_updating: round.contains('u'),
-                    has_pending: round.contains('p'),
-                };
-                match history.decide(&rules, &load, now) {
-                    Some(ScalingStep::Scale(replicas, _)) => {
-                        history.follow(replicas, now);
-                        replicas.to_string()
-                    }
-                    Some(ScalingStep::Limited(_)) => "!".to_owned(),
-                    None => ".".to_owned(),
-                }
-            });
-        assert_eq!(Vec::from_iter(steps).join(" "), expected, "{rounds}");
+        Self { rules: rules(&format!("replicas: {range}")), history, now: Duration::ZERO }
+    }
+
+    /// Runs one round for each load.
+    fn react_to(&mut self, loads: impl IntoIterator<Item = MeasuredLoad>) -> Vec<Reaction> {
+        loads.into_iter().map(|load| self.run_round(&load)).collect()
+    }
+
+    /// Decides on the next round, and reports new replicas back as the store would.
+    fn run_round(&mut self, load: &MeasuredLoad) -> Reaction {
+        self.now += ROUND_INTERVAL;
+        match self.history.decide(&self.rules, load, self.now) {
+            Some(ScalingStep::Scale { replicas, .. }) => {
+                self.history.follow(replicas, self.now);
+                ScalesTo(replicas)
+            }
+            Some(ScalingStep::Limited { .. }) => ReportsObstacle,
+            None => Stays,
+        }
     }
 }
 
 #[test]
-fn slot_counts_once_and_the_highest_demand_wins() {
-    let (mut tx, mut measured) = (Transaction::begin(&View::default()), Measurements::default());
+fn step_adds_four_replicas_or_doubles_them_up_to_the_maximum() {
+    let mut service = ScaledService::new("1-30", 1);
+    let reactions = service.react_to([99.0; 4].map(needs));
+
+    assert_eq!(reactions, [ScalesTo(5), ScalesTo(10), ScalesTo(20), ScalesTo(30)]);
+}
+
+#[test]
+fn obstacle_is_reported_once_in_its_fifth_round() {
+    let mut service = ScaledService::new("1-30", 20);
+    let reactions = service.react_to([99.0; 7].map(needs));
+
+    assert_eq!(reactions, [ScalesTo(30), Stays, Stays, Stays, Stays, ReportsObstacle, Stays]);
+}
+
+#[test]
+fn deviation_under_a_tenth_changes_nothing() {
+    let mut service = ScaledService::new("1-30", 20);
+    let reactions = service.react_to([21.9, 18.1, 18.1, 18.1, 22.1].map(needs));
+
+    assert_eq!(reactions, [Stays, Stays, Stays, Stays, ScalesTo(23)]);
+}
+
+#[test]
+fn new_leader_shrinks_to_the_minimum_only_after_a_cooldown() {
+    let mut service = ScaledService::new("2-9", 8);
+    let reactions = service.react_to([1.0; 3].map(needs));
+
+    assert_eq!(reactions, [Stays, Stays, ScalesTo(2)]);
+}
+
+#[test]
+fn service_shrinks_to_the_highest_need_of_the_cooldown() {
+    let mut service = ScaledService::new("1-9", 8);
+    let reactions = service.react_to([8.0, 1.0, 4.0, 1.0, 1.0, 1.0].map(needs));
+
+    assert_eq!(reactions, [Stays, Stays, Stays, ScalesTo(4), Stays, ScalesTo(1)]);
+}
+
+#[test]
+fn missing_measurements_and_updates_delay_shrinking() {
+    let mut service = ScaledService::new("1-9", 8);
+    let reactions = service.react_to([
+        partly_measured(needs(1.0)),
+        partly_measured(needs(1.0)),
+        needs(1.0),
+        needs(1.0),
+        during_update(needs(1.0)),
+        needs(1.0),
+    ]);
+
+    assert_eq!(reactions, [Stays, Stays, Stays, Stays, Stays, ScalesTo(1)]);
+}
+
+#[test]
+fn only_pending_tasks_prevent_growth() {
+    let mut service = ScaledService::new("1-9", 2);
+    let reactions = service.react_to([
+        with_pending_tasks(needs(4.0)),
+        partly_measured(needs(4.0)),
+        during_update(needs(6.0)),
+    ]);
+
+    assert_eq!(reactions, [Stays, ScalesTo(4), ScalesTo(6)]);
+}
+
+#[test]
+fn service_sleeps_only_when_it_is_surely_idle_and_not_updated() {
+    let mut service = ScaledService::new("0-9", 1);
+    let reactions = service.react_to([
+        // The first cooldown of the leader has not passed in these two rounds.
+        without_requests(needs(0.0)),
+        without_requests(needs(0.0)),
+        needs(0.0),
+        partly_measured(without_requests(needs(0.0))),
+        during_update(without_requests(needs(0.0))),
+        without_requests(needs(0.0)),
+    ]);
+
+    assert_eq!(reactions, [Stays, Stays, Stays, Stays, Stays, ScalesTo(0)]);
+}
+
+#[test]
+fn service_that_needs_several_tasks_stays_awake_without_requests() {
+    let mut service = ScaledService::new("0-9", 2);
+    let reactions = service.react_to([2.0; 4].map(needs).map(without_requests));
+
+    assert_eq!(reactions, [Stays, Stays, Stays, Stays]);
+}
+
+/// A running task that uses 3 MiB of memory.
+struct MeasuredTask {
+    id: &'static str,
+    slot: u64,
+    /// `None` for a task that is too new for its processor time to count.
+    processors: Option<u64>,
+}
+
+/// With one task counted per slot, these use 2 processors and 6 MiB.
+const TASKS: [MeasuredTask; 3] = [
+    MeasuredTask { id: "a", slot: 1, processors: Some(2) },
+    MeasuredTask { id: "b", slot: 1, processors: Some(1) },
+    MeasuredTask { id: "c", slot: 2, processors: None },
+];
+
+/// Returns the load of a service that has [`TASKS`] and these targets.
+fn load_for(targets: &str) -> MeasuredLoad {
     let service = Service::from(wire::Service { id: "s".into(), ..Default::default() });
-    for (id, slot, cpus) in [("a", 1, Some(2)), ("b", 1, Some(1)), ("c", 2, None)] {
+    let mut tx = Transaction::begin(&View::default());
+    let mut measured = Measurements::default();
+
+    for MeasuredTask { id, slot, processors } in TASKS {
         let mut task =
             Task { id: id.into(), service_id: service.id.clone(), slot, ..Default::default() };
         task.status.state = TaskState::RUNNING;
         tx.create(task).unwrap();
-        measured
-            .usage
-            .tasks
-            .insert(id.into(), UsageSample { nano_cpus: u64::MAX, memory_bytes: 3 << 20 });
-        measured.usage.settled_nano_cpus.extend(cpus.map(|it| (id.into(), it * 1_000_000_000)));
+
+        // Only the settled processor time may count, so the sample has an absurd one.
+        let sample = UsageSample { nano_cpus: u64::MAX, memory_bytes: 3 << 20 };
+        measured.usage.tasks.insert(id.into(), sample);
+        if let Some(processors) = processors {
+            measured.usage.settled_nano_cpus.insert(id.into(), processors * 1_000_000_000);
+        }
     }
-    for (targets, expected) in [
-        ("cpu: 0.5, memory: 2M", (4.0, true)),
-        ("cpu: 1, memory: 2M", (3.0, true)),
-        ("memory: 6M", (1.0, false)),
-    ] {
-        let load = MeasuredLoad::of(
-            &tx,
-            &service,
-            &rules(&format!("replicas: 1-9, {targets}")),
-            &measured,
-        );
-        assert_eq!((load.demand, load.missing.is_some()), expected, "{targets}");
-    }
+
+    MeasuredLoad::of(&tx, &service, &rules(&format!("replicas: 1-9, {targets}")), &measured)
+}
+
+#[test]
+fn slot_with_two_tasks_counts_once() {
+    assert_eq!(load_for("memory: 6M").tasks_needed(), 1.0);
+}
+
+#[test]
+fn target_that_needs_the_most_tasks_wins() {
+    assert_eq!(load_for("cpu: 0.5, memory: 2M").tasks_needed(), 4.0, "2 processors by 0.5");
+    assert_eq!(load_for("cpu: 1, memory: 2M").tasks_needed(), 3.0, "6 MiB by 2");
+}
+
+#[test]
+fn measurement_is_missing_only_if_a_target_needs_it() {
+    assert!(load_for("cpu: 0.5, memory: 2M").unmeasured.is_some());
+    assert!(load_for("cpu: 1, memory: 2M").unmeasured.is_some());
+    assert!(load_for("memory: 6M").unmeasured.is_none());
 }
