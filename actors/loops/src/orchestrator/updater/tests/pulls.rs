@@ -205,46 +205,115 @@ fn paused_update_stops_no_task_for_a_pulled_image() {
     });
 }
 
+const HELD_VOLUME: &str = "data";
+
+/// A replacement that gets no node, with the status that the allocator or the scheduler gave it.
+struct BlockedTask {
+    state: TaskState,
+    error: &'static str,
+    /// The source of its mount.
+    volume: &'static str,
+}
+
+/// Attaches a task to the network `a` and to [`HELD_VOLUME`].
+fn attach_network_and_volume(task: &mut Task) {
+    let network = Some(wire::Network { id: "a".into(), ..Default::default() });
+    task.networks = [wire::NetworkAttachment { network, ..Default::default() }].into();
+
+    let volume = wire::VolumeAttachment { source: HELD_VOLUME.into(), ..Default::default() };
+    task.volumes = [volume].into();
+}
+
+/// Gives the task that only pulls the mount and the status of `blocked`.
+fn block_replacement(tx: &mut Transaction, blocked: &BlockedTask) {
+    let id = tx.tasks().find(|task| only_pulls(task)).unwrap().id.clone();
+    change(tx, id.as_str(), |task| {
+        task.status.state = blocked.state;
+        task.status.err = blocked.error.into();
+
+        let spec = Arc::make_mut(&mut task.spec);
+        let mount = wire::Mount { source: blocked.volume.into(), ..Default::default() };
+        spec.container_mut().unwrap().mounts = vec![mount];
+        // Otherwise the task could take the place of the old one on its node.
+        spec.placement.get_or_insert_default().constraints = vec!["node.id==none".into()];
+    });
+}
+
+/// Whether an update stops an old task with a network and a volume, for a blocked replacement.
+async fn stops_old_task(tree: &Tree, new: BlockedTask) -> bool {
+    let service = updated(one_by_one(), &reserving());
+    let cluster = Cluster::start(tree, &service, "1!:running@n1").await;
+    cluster.lead(tree, cluster.environment.clone());
+    sleep(Duration::from_secs(1)).await;
+
+    let block = move |tx: &mut Transaction| {
+        change(tx, "t1", attach_network_and_volume);
+        block_replacement(tx, &new);
+    };
+    cluster.write(block).await;
+    sleep(Duration::from_secs(5)).await;
+
+    !is_wanted(cluster.store.view().task(&"t1".into()).unwrap())
+}
+
 #[test]
-fn old_task_stops_first_if_it_holds_the_address_or_volume_that_the_new_one_needs() {
-    for (state, error, is_stopped) in [
-        (TaskState::NEW, "could not find an available IP in network a: 6 of 6", true),
-        (TaskState::NEW, "could not find an available IP in network b: 6 of 6", false),
-        (TaskState::NEW, "network a not allocated yet", false),
-        (TaskState::PENDING, "cannot fulfill requested CSI volume mounts on 1 node", true),
-        (TaskState::PENDING, "cannot find volume to satisfy mount with source other", false),
-        (TaskState::PENDING, "scheduling constraints not satisfied on 2 nodes", false),
-    ] {
-        run(async |tree| {
-            let service = updated(one_by_one(), &reserving());
-            let cluster = Cluster::start(tree, &service, "1!:running@n1").await;
-            cluster.lead(tree, cluster.environment.clone());
-            sleep(Duration::from_secs(1)).await;
-            let block = move |tx: &mut Transaction| {
-                change(tx, "t1", |old| {
-                    let network = Some(wire::Network { id: "a".into(), ..Default::default() });
-                    old.networks =
-                        [wire::NetworkAttachment { network, ..Default::default() }].into();
-                    old.volumes = [Default::default()].into();
-                });
-                let new = tx.tasks().find(|task| only_pulls(task)).unwrap().id.clone();
-                change(tx, new.as_str(), |new| {
-                    let source = error.split_once("source ").unwrap_or_default().1.into();
-                    let spec = Arc::make_mut(&mut new.spec);
-                    spec.container_mut().unwrap().mounts =
-                        vec![wire::Mount { source, ..Default::default() }];
-                    // The node of the old task does not fit.
-                    spec.placement.get_or_insert_default().constraints =
-                        vec!["node.id==none".into()];
-                    (new.status.state, new.status.err) = (state, error.into())
-                });
-            };
-            cluster.write(block).await;
-            sleep(Duration::from_secs(5)).await;
-            let view = cluster.store.view();
-            assert_eq!(!is_wanted(view.task(&"t1".into()).unwrap()), is_stopped, "{error}");
-        });
-    }
+fn old_task_stops_first_if_it_holds_an_address_of_the_full_network() {
+    run(async |tree| {
+        let error = "could not find an available IP in network a: 6 of 6";
+        let new = BlockedTask { state: TaskState::NEW, error, volume: HELD_VOLUME };
+
+        assert!(stops_old_task(tree, new).await);
+    });
+}
+
+#[test]
+fn old_task_stays_if_another_network_is_full() {
+    run(async |tree| {
+        let error = "could not find an available IP in network b: 6 of 6";
+        let new = BlockedTask { state: TaskState::NEW, error, volume: HELD_VOLUME };
+
+        assert!(!stops_old_task(tree, new).await);
+    });
+}
+
+#[test]
+fn old_task_stays_while_its_network_is_being_allocated() {
+    run(async |tree| {
+        let error = "network a not allocated yet";
+        let new = BlockedTask { state: TaskState::NEW, error, volume: HELD_VOLUME };
+
+        assert!(!stops_old_task(tree, new).await);
+    });
+}
+
+#[test]
+fn old_task_stops_first_if_it_holds_the_volume_that_the_new_one_needs() {
+    run(async |tree| {
+        let error = "cannot fulfill requested CSI volume mounts on 1 node";
+        let new = BlockedTask { state: TaskState::PENDING, error, volume: HELD_VOLUME };
+
+        assert!(stops_old_task(tree, new).await);
+    });
+}
+
+#[test]
+fn old_task_stays_if_the_new_one_lacks_another_volume() {
+    run(async |tree| {
+        let error = "cannot find volume to satisfy mount with source other";
+        let new = BlockedTask { state: TaskState::PENDING, error, volume: "other" };
+
+        assert!(!stops_old_task(tree, new).await);
+    });
+}
+
+#[test]
+fn old_task_stays_if_constraints_block_the_new_one() {
+    run(async |tree| {
+        let error = "scheduling constraints not satisfied on 2 nodes";
+        let new = BlockedTask { state: TaskState::PENDING, error, volume: HELD_VOLUME };
+
+        assert!(!stops_old_task(tree, new).await);
+    });
 }
 
 #[test]
@@ -270,6 +339,7 @@ fn explanation_names_the_task_that_runs_during_the_pull_and_a_full_disk() {
 fn outdated_task_that_only_pulls_is_not_kept_beside_its_successor() {
     run(async |tree| {
         let start_first = UpdateConfig { order: UpdateOrder::StartFirst.into(), ..one_by_one() };
+        // Both tasks of the slot are outdated: `t1` is stopping, and `t2` only pulls.
         let tasks = "1!:running>shutdown@n1 1!:assigned>preparing@n2";
         let cluster = start(tree, &updated(start_first, &container()), tasks).await;
         sleep(Duration::from_secs(1)).await;

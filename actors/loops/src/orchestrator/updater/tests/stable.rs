@@ -23,11 +23,19 @@ use crate::orchestrator::{
 /// The tasks of odd revisions fail.
 const BAD: u64 = 1;
 
+/// The revision with which every service begins.
+const ORIGINAL: u64 = 0;
+
 const RUNS: Fate = |_| "running";
 const BAD_FAILS: Fate = |task| if is_bad(task) { "failed" } else { "running" };
 
 fn is_bad(task: &Task) -> bool {
     task.spec.force_update % 2 == BAD
+}
+
+/// These tests number their specs in `force_update`.
+fn revision_of(spec: &ServiceSpec) -> u64 {
+    spec.task.as_ref().unwrap().force_update
 }
 
 async fn start(tree: &Tree, parallelism: u64, tasks: &str) -> Cluster {
@@ -100,13 +108,10 @@ fn scaling_during_an_update_neither_hides_its_failures_nor_is_undone() {
             cluster.revise(BAD).await;
             cluster.act(1, RUNS).await;
             cluster.scale(4).await;
+
             let previous = cluster.service().previous_spec.unwrap();
-            assert_eq!(
-                previous.task.as_ref().unwrap().force_update,
-                0,
-                "the spec from before the update"
-            );
-            cluster.check_rollback(0, 4).await;
+            assert_eq!(revision_of(&previous), ORIGINAL);
+            cluster.check_rollback(ORIGINAL, 4).await;
         });
     }
 }
@@ -181,6 +186,7 @@ fn update_pauses_if_the_stable_spec_needs_a_removed_network() {
 }
 
 impl Cluster {
+    /// Begins an update to `revision` that reacts to failures with `action`.
     async fn revise_with(&self, revision: u64, action: FailureAction) {
         self.request(move |spec| {
             spec.task.as_mut().unwrap().force_update = revision;
@@ -190,39 +196,84 @@ impl Cluster {
     }
 }
 
+/// A cluster whose update has paused because its first new task has failed.
+async fn paused_by_failure(tree: &Tree) -> Cluster {
+    let one_at_a_time = 1;
+    let cluster = start(tree, one_at_a_time, THREE).await;
+    cluster.revise_with(BAD, FailureAction::Pause).await;
+    cluster.act(5, BAD_FAILS).await;
+
+    assert!(cluster.status().starts_with("Paused"), "{}", cluster.status());
+    cluster
+}
+
 #[test]
 fn scaling_and_labels_keep_the_pause_and_the_previous_spec() {
     run(async |tree| {
-        let cluster = start(tree, 1, THREE).await;
-        cluster.revise_with(BAD, FailureAction::Pause).await;
-        cluster.act(5, BAD_FAILS).await;
+        let cluster = paused_by_failure(tree).await;
         let paused = cluster.status();
-        assert!(paused.starts_with("Paused"), "{paused}");
+
         cluster.scale(4).await;
         let labels = [("a".to_owned(), "b".to_owned())].into();
         cluster.request(|spec| spec.annotations.as_mut().unwrap().labels = labels).await;
         cluster.act(5, BAD_FAILS).await;
+
         assert_eq!(cluster.status(), paused);
-        let Service { spec, previous_spec, .. } = cluster.service();
-        let previous = previous_spec.unwrap();
-        assert_eq!((previous.task.as_ref().unwrap().force_update, previous.mode), (0, spec.mode));
-        cluster.request(|_| {}).await;
-        assert_ne!(cluster.status(), paused, "Docker's way to resume an update");
+        let service = cluster.service();
+        let previous = service.previous_spec.unwrap();
+        assert_eq!(revision_of(&previous), ORIGINAL);
+        assert_eq!(previous.mode, service.spec.mode, "a rollback must not undo the scaling");
     });
 }
 
 #[test]
-fn update_whose_tasks_have_all_failed_is_stable_only_after_one_has_worked() {
-    for (fate, expected) in [(BAD_FAILS, 0), (RUNS, BAD)] {
-        run(async |tree| {
-            let cluster = start(tree, 0, THREE).await;
-            cluster.revise_with(BAD, FailureAction::Continue).await;
-            cluster.act(20, BAD_FAILS).await;
-            assert_eq!(cluster.status(), "Completed: update completed");
-            cluster.act(20, fate).await;
-            cluster.revise_with(3, FailureAction::Rollback).await;
-            let (_, target) = rollback_target(&cluster.service()).unwrap();
-            assert_eq!(target.task.unwrap().force_update, expected);
-        });
-    }
+fn unchanged_spec_resumes_a_paused_update_as_in_docker() {
+    run(async |tree| {
+        let cluster = paused_by_failure(tree).await;
+        let paused = cluster.status();
+
+        cluster.request(|_unchanged| {}).await;
+
+        assert_ne!(cluster.status(), paused);
+    });
+}
+
+/// A cluster whose update to the revision `BAD` has completed although all new tasks have failed.
+async fn completed_despite_failures(tree: &Tree) -> Cluster {
+    let all_at_once = 0;
+    let cluster = start(tree, all_at_once, THREE).await;
+    cluster.revise_with(BAD, FailureAction::Continue).await;
+    cluster.act(20, BAD_FAILS).await;
+
+    assert_eq!(cluster.status(), "Completed: update completed");
+    cluster
+}
+
+/// Begins another update, and returns the revision to which its failure would roll back.
+async fn stable_revision_of_next_update(cluster: &Cluster) -> u64 {
+    let next_revision = 3;
+    cluster.revise_with(next_revision, FailureAction::Rollback).await;
+
+    let (_version, target) = rollback_target(&cluster.service()).unwrap();
+    revision_of(&target)
+}
+
+#[test]
+fn completed_update_whose_tasks_keep_failing_is_not_stable() {
+    run(async |tree| {
+        let cluster = completed_despite_failures(tree).await;
+        cluster.act(20, BAD_FAILS).await;
+
+        assert_eq!(stable_revision_of_next_update(&cluster).await, ORIGINAL);
+    });
+}
+
+#[test]
+fn completed_update_becomes_stable_when_its_tasks_work_later() {
+    run(async |tree| {
+        let cluster = completed_despite_failures(tree).await;
+        cluster.act(20, RUNS).await;
+
+        assert_eq!(stable_revision_of_next_update(&cluster).await, BAD);
+    });
 }

@@ -105,8 +105,8 @@ fn a_rollback_keeps_the_history_within_its_bounds() {
         [earlier(previous.clone(), 6), earlier(large(&previous), 5), earlier(large(&previous), 4)]
             .into();
     service.spec = large(&service.spec);
-    service.stable =
-        Some(Arc::new(protocol::swarm::StableSpec { workload: None, spec: None, version: 6 }));
+    service.set_stable(6, None);
+
     let view = applied(&service, "", UpdateStep::RollBack("too many failures".to_owned()));
     let history = &view.service(&"s".into()).unwrap().history;
     let versions: Vec<_> = history.iter().map(|earlier| earlier.version).collect();
