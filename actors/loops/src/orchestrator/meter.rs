@@ -1,4 +1,5 @@
-//! What agents and proxies have measured, for the updater and the autoscaler. None of it is in the store.
+//! What agents and proxies have measured, for the updater and the autoscaler. Measurements never
+//! enter the store.
 
 use std::{collections::BTreeSet, rc::Rc};
 
@@ -8,11 +9,13 @@ use protocol::{
     id::NodeId,
     objects::Service,
     swarm::{NodeUsage, ProxyStatus, ServiceLoad},
+    workload::RolloutPhase,
 };
 
-/// Asks the nodes.
+/// Asks the nodes for their measurements.
 pub trait LoadMeter {
-    /// Returns the usage of the tasks on `nodes`, and the state of all proxies if that is wanted, within a few seconds.
+    /// Returns the usage of the tasks on `nodes`, and the state of all proxies if `with_proxies`
+    /// is set. The answer comes within a few seconds, also if some nodes are silent.
     fn measure(
         &self,
         view: View,
@@ -21,12 +24,14 @@ pub trait LoadMeter {
     ) -> LocalBoxFuture<'static, Measurements>;
 }
 
+/// A meter that several control loops use.
 pub type SharedMeter = Rc<dyn LoadMeter>;
 
+/// The answers of the nodes in one round.
 #[derive(Debug, Default)]
 pub struct Measurements {
     pub usage: NodeUsage,
-    /// Each with the name of its node, also if that has not answered.
+    /// The name of each node that listens, and its proxy. A silent node is listed without loads.
     pub proxies: Vec<(String, ProxyStatus)>,
 }
 
@@ -34,22 +39,28 @@ pub struct Measurements {
 #[derive(Debug, Default)]
 pub(crate) struct MeasuredRequests {
     pub(crate) sum: ServiceLoad,
-    /// A node that is missing in the sum.
-    pub(crate) silent: Option<String>,
+    /// The name of a node whose requests are missing in the sum.
+    pub(crate) silent_node: Option<String>,
 }
 
 impl Measurements {
+    /// Adds up the requests of a service over all proxies.
     pub(crate) fn requests(&self, service: &Service) -> MeasuredRequests {
-        let mut loads =
-            self.proxies.iter().map(|(node, it)| (node, it.loads.get(service.id.as_str())));
-        let is_current = |load: &ServiceLoad| {
-            !service.is_on_trial() || load.canary_iteration == service.update_iteration
-        };
+        let loads =
+            self.proxies.iter().filter_map(|(_, proxy)| proxy.loads.get(service.id.as_str()));
+        let silent = self.proxies.iter().find(|(_, proxy)| !has_measured(proxy, service));
+
         MeasuredRequests {
-            sum: ServiceLoad::sum(loads.clone().filter_map(|it| it.1), service.update_iteration),
-            silent: loads
-                .find(|it| !it.1.is_some_and(is_current))
-                .map(|it| format!("{:.64}", it.0)),
+            sum: ServiceLoad::sum(loads, service.update_iteration),
+            silent_node: silent.map(|(node_name, _)| format!("{node_name:.64}")),
         }
     }
+}
+
+/// Whether a proxy has reported on a service. During a trial, it must know the current canaries.
+fn has_measured(proxy: &ProxyStatus, service: &Service) -> bool {
+    let Some(load) = proxy.loads.get(service.id.as_str()) else { return false };
+    let RolloutPhase::Trial(_) = service.rollout_phase() else { return true };
+
+    load.canary_iteration == service.update_iteration
 }

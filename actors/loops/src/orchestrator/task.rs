@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use actors_placement::{
     bindings::VolumeUser,
-    canary::is_regular,
     singleton::{is_live, is_singleton},
     spec::satisfies_constraints,
 };
@@ -16,11 +15,12 @@ use protocol::{
     id::{NodeId, TaskId},
     objects::{Node, Service, Task, TaskState, TaskStatus},
     reason::StatusReason,
+    swarm::JobRun,
     wire::{
-        Annotations, Driver, Endpoint, ServiceSpec, TaskSpec, node_spec::Availability, node_status,
+        Annotations, Driver, Endpoint, TaskSpec, node_spec::Availability, node_status,
         restart_policy::RestartCondition, service_spec::Mode, update_config::UpdateOrder,
     },
-    workload::{SCHEDULED_AT, utc},
+    workload::{SCHEDULED_AT, TaskRole, VersionedSpec, utc},
 };
 
 use super::{attempts::limited, instance::Instance, time};
@@ -37,40 +37,38 @@ pub(super) struct TaskTemplate {
 }
 
 impl TaskTemplate {
-    /// Reuses the parts of an existing task that are equal, so that all tasks share them.
+    /// Returns the template for regular tasks, which shares equal parts with an `existing` task.
     pub(super) fn new(view: &View, service: &Arc<Service>, existing: Option<&Arc<Task>>) -> Self {
-        let source = if injected_bug!(UnpromotedSpecUsed) {
-            (&*service.spec, service.spec_version)
-        } else {
-            service.effective_spec()
-        };
-        Self::with_spec(view, service, source, existing)
+        let role =
+            if injected_bug!(UnpromotedSpecUsed) { TaskRole::Canary } else { TaskRole::Regular };
+        Self::for_role(view, service, role, existing)
     }
 
-    /// The same from a given spec and its version.
-    pub(super) fn with_spec(
+    /// Combines the spec for a role with the defaults of the cluster. Reuses the parts of an
+    /// existing task that are equal, so that all tasks share them.
+    pub(super) fn for_role(
         view: &View,
         service: &Arc<Service>,
-        (source, spec_version): (&ServiceSpec, Option<u64>),
+        role: TaskRole,
         existing: Option<&Arc<Task>>,
     ) -> Self {
+        let VersionedSpec { spec: source, version: spec_version, .. } = service.spec_for(role);
         let mut spec = source.task.clone().unwrap_or_default();
-        if let Some(run) = service.runs().and_then(|it| it.active.as_ref()) {
-            // An empty policy has the condition NONE.
-            spec.restart.get_or_insert_default();
-            spec.container_mut()
-                .into_iter()
-                .for_each(|it| it.env.push(format!("{SCHEDULED_AT}={}", utc(run.due_at))));
+        if let Some(run) = service.active_run() {
+            adapt_to_run(&mut spec, run);
         }
+
         let mut annotations = source.annotations.clone().unwrap_or_default();
         let cluster = view.default_cluster();
         if cluster.is_some_and(|cluster| cluster.spec.task_docker_api == Some(false)) {
-            let role = SocketRole::Engine.name().to_owned();
-            annotations.labels.insert(DEFAULT_ROLE_LABEL.to_owned(), role);
+            let socket_role = SocketRole::Engine.name().to_owned();
+            annotations.labels.insert(DEFAULT_ROLE_LABEL.to_owned(), socket_role);
         }
+
         let defaults = cluster.and_then(|cluster| cluster.spec.task_defaults.as_ref());
         let default = defaults.and_then(|defaults| defaults.log_driver.as_ref());
         let log_driver = log_driver(spec.log_driver.as_ref(), default).map(Arc::new);
+
         let endpoint = source.endpoint.as_ref().map(|endpoint| {
             Arc::new(Endpoint { spec: Some(endpoint.clone()), ..Default::default() })
         });
@@ -126,11 +124,22 @@ fn shared<T: PartialEq>(existing: Option<&Arc<T>>, new: T) -> Arc<T> {
     existing.filter(|existing| ***existing == new).cloned().unwrap_or_else(|| Arc::new(new))
 }
 
+/// Tells the tasks of a run its due time, and repeats their command only if the user has set a
+/// restart policy.
+fn adapt_to_run(spec: &mut TaskSpec, run: &JobRun) {
+    // An empty policy has the condition NONE.
+    spec.restart.get_or_insert_default();
+
+    if let Some(container) = spec.container_mut() {
+        container.env.push(format!("{SCHEDULED_AT}={}", utc(run.due_at)));
+    }
+}
+
 /// Whether a node may get new tasks of a global service or job.
 pub(super) fn accepts_global_tasks(service: &Service, node: &Node) -> bool {
     let is_active =
         node.spec.availability() == Availability::Active || injected_bug!(GlobalTaskOnDrainedNode);
-    let spec = service.effective_spec().0.task.as_ref();
+    let spec = service.spec_for(TaskRole::Regular).spec.task.as_ref();
     is_active && !is_down(node) && spec.is_none_or(|spec| satisfies_constraints(spec, node))
 }
 
@@ -181,12 +190,13 @@ pub(super) fn is_leaving(task: &Task, service: &Service, node: Option<&Arc<Node>
     let has_turn = node.spec.paced_drain && stops_in_turns(service) && !is_final;
     (starts_first(service) || has_turn)
         && replicas(service).is_some()
-        && is_regular(service, task)
+        && service.role_of(task) == TaskRole::Regular
         && task.status.state == TaskState::RUNNING
 }
 
-/// Whether a task is still stopping: on a node that can stop it, or a singleton on any. A task that the
-/// scheduler has not assigned has no process, even if its node is preset.
+/// Whether a task is still stopping. A task on a node that is down is given up, unless it is a
+/// singleton, which must never run twice. A task that the scheduler has not assigned has no
+/// process, even if its node is preset.
 pub fn is_stopping(view: &View, task: &Task) -> bool {
     let node = view.node(&task.node_id);
     !is_wanted(task)

@@ -27,6 +27,7 @@ use actors_state::{
 use protocol::{
     id::{Id, ServiceId},
     objects::unix_nanos,
+    workload::RolloutPhase,
 };
 use tokio::time::Instant;
 
@@ -38,7 +39,10 @@ use self::logic::{
     progress::ClockReading,
     service_update::{PlannedStep, ServiceUpdate, UpdateDecision},
 };
-use super::{instance::Instance, meter::SharedMeter};
+use super::{
+    instance::Instance,
+    meter::{Measurements, SharedMeter},
+};
 
 pub(super) use self::logic::{apply::write_service, policy::is_paused};
 pub use self::logic::{
@@ -50,8 +54,8 @@ pub use self::logic::{
     outdated, outdated_state,
     policy::{UpdatePolicy, is_in_progress, next_iteration},
     stable::{
-        amends_update, continues_update, has_same_tasks, rollback_target, stable_after,
-        with_proven_spec,
+        amends_update, continues_update, follow_stable_spec, has_same_tasks, rollback_target,
+        stable_after, with_proven_spec,
     },
 };
 
@@ -66,9 +70,10 @@ pub struct Updater {
     /// When to examine services again, as uptime.
     waits: BTreeSet<(i64, ServiceId)>,
     meter: Option<SharedMeter>,
-    /// The services whose canaries are measured next, and the earliest uptime for that.
+    /// The services whose canaries are measured next.
     unmeasured: BTreeSet<ServiceId>,
-    measure_at: i64,
+    /// The earliest uptime for the next measurement; `None` while one is in progress.
+    measure_at: Option<i64>,
 }
 
 impl Updater {
@@ -82,13 +87,30 @@ impl Updater {
             waits: BTreeSet::new(),
             meter: None,
             unmeasured: BTreeSet::new(),
-            measure_at: 0,
+            measure_at: Some(0),
         }
     }
 
-    /// Lets it judge canaries by their requests.
+    /// Lets the updater judge canaries by their requests.
     pub fn with_meter(self, meter: SharedMeter) -> Self {
         Self { meter: Some(meter), ..self }
+    }
+
+    /// Passes the answers of the proxies to the judges of those services that are still updated.
+    fn record_requests(
+        &mut self,
+        view: &View,
+        services: &BTreeSet<ServiceId>,
+        asked_at: i64,
+        measured: &Measurements,
+    ) {
+        for id in services {
+            if let Some(update) = self.updates.get_mut(id)
+                && let Some(service) = view.service(id)
+            {
+                update.judge.record_requests(asked_at, measured.requests(service));
+            }
+        }
     }
 
     fn now(&self) -> ClockReading {
@@ -152,14 +174,19 @@ impl Reconciler for Updater {
             self.updates.remove(&id);
             return nothing;
         };
+
         let now = self.now();
         let update = self.updates.entry(id.clone()).or_insert_with(|| ServiceUpdate::new(service));
         if !update.follow(view, service, now, reads_left) {
             return ReconcilePlan { keys: Vec::new(), remaining: Some(id) };
         }
-        if service.is_on_trial() && !service.spec.http.is_empty() {
+
+        // Canaries behind an HTTP route are also judged by their requests.
+        let is_on_trial = matches!(service.rollout_phase(), RolloutPhase::Trial(_));
+        if is_on_trial && !service.spec.http.is_empty() {
             self.unmeasured.insert(id.clone());
         }
+
         match update.decide(view, service, now) {
             UpdateDecision::Idle => {
                 self.updates.remove(&id);
@@ -200,26 +227,36 @@ impl Reconciler for Updater {
         })
     }
 
+    /// Asks the proxies about the requests to canaries: for all services together, and at most once
+    /// in a round.
     fn start_calls(&mut self, view: &View) -> Vec<ExternalCall<Self>> {
-        let is_due = !self.unmeasured.is_empty() && self.measure_at <= self.now().uptime;
-        let Some(meter) = self.meter.as_ref().filter(|_| is_due) else { return Vec::new() };
-        let (began, ids, view) = (self.now().uptime, mem::take(&mut self.unmeasured), view.clone());
-        let measured = meter.measure(view.clone(), BTreeSet::new(), true);
-        self.measure_at = i64::MAX;
-        vec![Box::pin(async move {
-            let measured = measured.await;
-            Box::new(move |updater: &mut Self, queue: &mut WorkQueue<ServiceId>| {
-                updater.measure_at = next_round(began);
-                for id in &ids {
-                    if let Some((update, service)) =
-                        updater.updates.get_mut(id).zip(view.service(id))
-                    {
-                        update.judge.measured = Some((began, measured.requests(service)));
-                    }
-                }
-                queue.enqueue(ids);
-            }) as FinishCall<Self>
-        })]
+        let Some(meter) = &self.meter else { return Vec::new() };
+        if self.unmeasured.is_empty() {
+            return Vec::new();
+        }
+        let asked_at = self.now().uptime;
+        let is_due = self.measure_at.is_some_and(|earliest| earliest <= asked_at);
+        if !is_due {
+            return Vec::new();
+        }
+
+        let nodes_with_usage = BTreeSet::new();
+        let with_proxies = true;
+        let measurement = meter.measure(view.clone(), nodes_with_usage, with_proxies);
+        self.measure_at = None;
+
+        let services = mem::take(&mut self.unmeasured);
+        let view = view.clone();
+        let call: ExternalCall<Self> = Box::pin(async move {
+            let measured = measurement.await;
+            let finish: FinishCall<Self> = Box::new(move |updater, queue| {
+                updater.measure_at = Some(next_round(asked_at));
+                updater.record_requests(&view, &services, asked_at, &measured);
+                queue.enqueue(services);
+            });
+            finish
+        });
+        vec![call]
     }
 
     fn wake_at(&self) -> Option<Instant> {

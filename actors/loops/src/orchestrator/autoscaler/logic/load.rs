@@ -43,7 +43,7 @@ impl MeasuredLoad {
         let unmeasured = if let Some(task) = usage.unmeasured_task {
             Some(format!("a task on node {:.64}", view.node_name(task.node_id.as_str())))
         } else if needs_proxies(rules) {
-            requests.silent.map(|node| format!("the proxy of node {node}"))
+            requests.silent_node.map(|node| format!("the proxy of node {node}"))
         } else {
             None
         };

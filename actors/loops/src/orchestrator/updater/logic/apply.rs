@@ -29,7 +29,7 @@ use super::{
         next_iteration, update_state,
     },
     service_update::{PlannedStep, UpdateStep},
-    stable::{removed_reference, rollback_target, stable_at_end},
+    stable::{removed_reference, rollback_target, taken_host, with_final_stable_spec},
 };
 use crate::orchestrator::{
     instance::{Instance, updatable},
@@ -89,7 +89,7 @@ pub(crate) fn apply(
     write_service(tx, next, capacity)
 }
 
-/// Returns false if the transaction has no capacity for it.
+/// Stores a changed service. Returns false if the transaction has no capacity for it.
 pub(crate) fn write_service(
     tx: &mut Transaction,
     service: Service,
@@ -183,23 +183,27 @@ fn change<'i>(
     let phase = classify(view, service, policy, instance, &tasks)?.phase;
     let (mut old, new): (Vec<_>, Vec<_>) =
         updatable(&tasks).into_iter().partition(|task| is_outdated(view, service, task));
+
+    // The old task that is most worth keeping comes first.
     old.sort_by_key(|task| (!is_running(task), only_pulls(task), creation_order(task)));
     let runs = old.first().is_some_and(|task| is_wanted(task) && is_running(task));
     let pulls_first = runs && needs_image(service) && !injected_bug!(StopsWithoutImage);
     let with_state = |tasks: &[&Arc<Task>], to| -> Vec<_> {
         tasks.iter().filter_map(|task| with_desired_state(task, to)).collect()
     };
+
     let (changed, new) = match phase {
         UpdatePhase::Outdated(_) if !is_paused(service) => {
             let starts_first = policy.order == UpdateOrder::StartFirst;
             // One old task stays until the new one runs or has its image, if possible one that runs.
-            // One that only pulls serves nothing, and would later start with its outdated spec.
+            // A task that only pulls serves nothing, and would later start with its outdated spec.
             let can_serve = old.first().is_some_and(|task| !only_pulls(task));
-            let kept =
+            let keeps_one =
                 (starts_first || pulls_first) && can_serve && !injected_bug!(OldTaskStopsFirst);
             let desired_state =
                 if pulls_first && !starts_first { PULLING } else { TaskState::READY };
-            let stopped = with_state(&old[usize::from(kept)..], TaskState::SHUTDOWN);
+            let surplus = if keeps_one { &old[1..] } else { &old[..] };
+            let stopped = with_state(surplus, TaskState::SHUTDOWN);
             (stopped, Some(NewTask { desired_state, was_first_attempt: None }))
         }
         // The new task would start as soon as it had room, so one that only pulls takes its place.
@@ -255,6 +259,7 @@ fn started(service: &Service, now: Timestamp) -> Option<Service> {
     Some(Service { update_status: Some(status), update_iteration, ..service.clone() })
 }
 
+/// The service with another state and message of its update, which keeps its start time.
 pub(super) fn with_status(service: &Service, state: UpdateState, message: &str) -> Service {
     let started_at = service.update_status.as_ref().and_then(|status| status.started_at);
     let message = message.to_owned();
@@ -268,8 +273,10 @@ fn paused(service: &Service, message: &str) -> Service {
     with_status(service, state, message)
 }
 
+/// The service at the end of its update or rollback.
 fn completed(view: &View, service: &Service, now: Timestamp) -> Service {
-    let stable = Some(stable_at_end(view, service, now));
+    let service = &with_final_stable_spec(view, service, now);
+
     let mut service = if is_rollback(service) {
         with_status(service, UpdateState::RollbackCompleted, "rollback completed")
     } else {
@@ -278,10 +285,10 @@ fn completed(view: &View, service: &Service, now: Timestamp) -> Service {
     if let Some(status) = &mut service.update_status {
         status.completed_at = Some(now);
     }
-    Service { stable, ..service }
+    service
 }
 
-/// The service with its stable spec.
+/// The service with its stable spec restored, or paused if that spec cannot be used any more.
 pub(super) fn rolled_back(
     view: &View,
     service: &Service,
@@ -293,11 +300,12 @@ pub(super) fn rolled_back(
         let reason = format!("no rollback, because its spec needs the removed {removed}");
         return paused(service, &format!("{message}; {reason}"));
     }
-    if let Some(taken) = super::stable::taken_host(view, service, &spec) {
+    if let Some(taken) = taken_host(view, service, &spec) {
         return paused(service, &format!("{message}; no rollback, because {taken}"));
     }
+
     let spec = if injected_bug!(RollbackKeepsSpec) { service.spec.clone() } else { spec.into() };
-    let restored = Service {
+    let mut restored = Service {
         spec,
         spec_version: Some(version),
         previous_spec: None,
@@ -305,7 +313,7 @@ pub(super) fn rolled_back(
         update_iteration: next_iteration(service),
         ..with_status(service, UpdateState::RollbackStarted, message)
     };
-    let restored = Service { stable: Some(restored.current_as_stable()), ..restored };
+    restored.mark_current_stable();
     Service { history: history(service, &restored, now), ..restored }
 }
 

@@ -4,7 +4,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use actors_placement::canary::is_regular;
 use actors_state::{
     reconciler::TransactionCapacity,
     store::{Error, Transaction, View},
@@ -13,6 +12,7 @@ use prost_types::Timestamp;
 use protocol::{
     id::TaskId,
     objects::{Service, Task, TaskState},
+    workload::TaskRole,
 };
 use rand::RngCore;
 
@@ -67,8 +67,11 @@ fn leaving<'t>(
 ) -> (Vec<&'t Arc<Task>>, bool) {
     let leaving = tasks.iter().copied().filter(|task| awaits_turn(view, service, task));
     let leaving: Vec<_> = leaving.collect();
-    let needs_successor = leaving.len()
-        == tasks.iter().filter(|task| is_wanted(task) && is_regular(service, task)).count();
+
+    // A canary does not take the place of a task that leaves.
+    let regular =
+        tasks.iter().filter(|task| is_wanted(task) && service.role_of(task) == TaskRole::Regular);
+    let needs_successor = leaving.len() == regular.count();
     (leaving, needs_successor)
 }
 

@@ -92,7 +92,7 @@ fn can_end_for_good(spec: &TaskSpec) -> bool {
 }
 
 /// The services in the next part of the store that need an update: those with outdated tasks, and
-/// those whose update is in progress. Reads up to `count` objects.
+/// those whose update is in progress or has left canaries. Reads up to `count` objects.
 pub(crate) fn services_to_update(
     view: &View,
     after: Option<&Id>,
@@ -100,10 +100,9 @@ pub(crate) fn services_to_update(
 ) -> KeyPage<ServiceId> {
     let count = count.div_ceil(2);
     let services = service_keys(view, after, count, |id| {
-        let service = view.service(id).filter(|service| has_updates(service));
-        service
-            .filter(|service| is_in_progress(service) || service.canary_status().is_some())
-            .map(|service| service.id.clone())
+        let service = view.service(id).filter(|service| has_updates(service))?;
+        let is_unfinished = is_in_progress(service) || service.canary_status().is_some();
+        is_unfinished.then(|| service.id.clone())
     });
     let tasks = task_keys(view, after, count, |task| {
         needs_update(view, task).then(|| task.service_id.clone())

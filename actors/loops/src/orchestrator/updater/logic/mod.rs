@@ -23,7 +23,7 @@ use protocol::{
     id::{ServiceId, TaskId},
     objects::{Service, Task, TaskState, Volume, unix_nanos},
     reason::StatusReason,
-    wire::update_config::UpdateOrder,
+    wire::{Mount, update_config::UpdateOrder},
 };
 
 use self::{
@@ -219,37 +219,61 @@ fn overlapping_phase(
 /// Whether a task cannot get a node, and so cannot pull, before the old one has released its
 /// address or its cluster volume.
 fn holds_up(view: &View, old: &Task, new: &Task) -> bool {
-    let mut networks = old.networks.iter().filter_map(|attachment| attachment.network.as_ref());
-    let lacks_volume = is_unplaced(new) && new.reason() == Some(StatusReason::NoVolume);
-    let mut held =
-        old.networks.iter().flat_map(|it| &it.addresses).filter_map(|it| it.split('/').next());
-    let is_fixed = |address| {
-        new.spec
-            .networks
-            .iter()
-            .flat_map(|it| &it.addresses)
-            .any(|it| it.split('/').next() == Some(address))
-    };
-    networks.any(|network| new.reason() == Some(StatusReason::NoAddress(&network.id)))
-        || held.any(is_fixed)
-        || (lacks_volume
-            && shares_volume(view, old, new)
-            && !Filter::all_pass_without(view, new, old))
+    holds_address_in_full_network(old, new)
+        || holds_fixed_address(old, new)
+        || holds_needed_volume(view, old, new)
 }
 
-/// Whether the new task can mount a volume that the old one has, by its name or its group.
-fn shares_volume(view: &View, old: &Task, new: &Task) -> bool {
+/// Whether the new task waits for a free address in a network to which the old one is attached.
+fn holds_address_in_full_network(old: &Task, new: &Task) -> bool {
+    let mut networks = old.networks.iter().filter_map(|attachment| attachment.network.as_ref());
+    networks.any(|network| new.reason() == Some(StatusReason::NoAddress(&network.id)))
+}
+
+/// Whether the spec of the new task asks for an address that the old task has.
+fn holds_fixed_address(old: &Task, new: &Task) -> bool {
+    let is_requested = |held: &str| {
+        let mut requested = new.spec.networks.iter().flat_map(|network| &network.addresses);
+        requested.any(|address| without_prefix_length(address) == without_prefix_length(held))
+    };
+
+    let mut held = old.networks.iter().flat_map(|attachment| &attachment.addresses);
+    held.any(|address| is_requested(address))
+}
+
+/// Returns `10.0.0.2` for `10.0.0.2/24`, so that both notations compare as equal.
+fn without_prefix_length(address: &str) -> &str {
+    address.split_once('/').map_or(address, |(ip, _length)| ip)
+}
+
+/// Whether the new task waits for a cluster volume of the old one, and cannot take the place of the
+/// old task on its node.
+fn holds_needed_volume(view: &View, old: &Task, new: &Task) -> bool {
+    let lacks_volume = is_unplaced(new) && new.reason() == Some(StatusReason::NoVolume);
     let mut mounts = new.spec.container().into_iter().flat_map(|container| &container.mounts);
-    mounts.any(|mount| {
-        let is_named = |volume: &Volume| match mount.source.strip_prefix("group:") {
-            Some(group) => volume.body.spec.as_ref().is_some_and(|spec| spec.group == group),
-            None => volume.name() == mount.source,
-        };
-        old.volumes.iter().any(|own| {
-            own.source == mount.source
-                || view.volume(&own.id.as_str().into()).is_some_and(|it| is_named(it))
-        })
+
+    lacks_volume
+        && mounts.any(|mount| has_volume_for(view, old, mount))
+        && !Filter::all_pass_without(view, new, old)
+}
+
+/// Whether a task has a cluster volume that could serve a mount of another task.
+fn has_volume_for(view: &View, task: &Task, mount: &Mount) -> bool {
+    task.volumes.iter().any(|attachment| {
+        if attachment.source == mount.source {
+            return true;
+        }
+        let volume = view.volume(&attachment.id.as_str().into());
+        volume.is_some_and(|volume| is_named_by(volume, mount))
     })
+}
+
+/// Whether a mount asks for a volume, by its name or by its group.
+fn is_named_by(volume: &Volume, mount: &Mount) -> bool {
+    match mount.source.strip_prefix("group:") {
+        Some(group) => volume.body.spec.as_ref().is_some_and(|spec| spec.group == group),
+        None => volume.name() == mount.source,
+    }
 }
 
 /// The instances whose tasks are all outdated, in the order of slots or node IDs.

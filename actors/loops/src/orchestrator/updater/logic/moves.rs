@@ -4,7 +4,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use actors_placement::canary::is_regular;
 use actors_state::{
     reconciler::TransactionCapacity,
     store::{Error, Transaction, View},
@@ -14,6 +13,7 @@ use protocol::{
     id::TaskId,
     objects::{Service, Task, TaskState},
     wire::update_config::UpdateOrder,
+    workload::{RolloutPhase, TaskRole},
 };
 use rand::RngCore;
 
@@ -44,19 +44,24 @@ struct MovingTasks<'t> {
 }
 
 impl<'t> MovingTasks<'t> {
-    /// `None` if a task is outdated: the update replaces it, whatever node it is on. Beside canaries it does not yet.
+    /// Sorts the regular tasks of an instance. Returns `None` if one is outdated: the update
+    /// replaces it, whatever node it is on. During a trial the update waits, so outdated tasks move
+    /// too.
     fn of(view: &View, service: &Service, tasks: &[&'t Arc<Task>]) -> Option<Self> {
         let wanted: Vec<_> = tasks
             .iter()
             .copied()
-            .filter(|task| is_wanted(task) && is_regular(service, task))
+            .filter(|task| is_wanted(task) && service.role_of(task) == TaskRole::Regular)
             .collect();
-        if !service.is_on_trial() && wanted.iter().any(|task| is_outdated(view, service, task)) {
+        let is_on_trial = matches!(service.rollout_phase(), RolloutPhase::Trial(_));
+        if !is_on_trial && wanted.iter().any(|task| is_outdated(view, service, task)) {
             return None;
         }
+
         let (mut leaving, staying): (Vec<_>, Vec<_>) =
             wanted.into_iter().partition(|task| must_leave(view, service, task));
         leaving.sort_by_key(|task| creation_order(task));
+
         let failed = tasks.iter().copied().filter(|task| {
             let is_later = |last: &&Arc<Task>| creation_order(task) > creation_order(last);
             task.update_iteration == MOVED

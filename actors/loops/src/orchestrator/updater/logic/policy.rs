@@ -76,7 +76,8 @@ pub(crate) struct UpdateBasis {
     spec_version: Option<u64>,
     is_rollback: bool,
     is_paused: bool,
-    canary: Option<Phase>,
+    /// `None` once no canary is left, not even a withdrawn one.
+    canary_phase: Option<Phase>,
 }
 
 impl UpdateBasis {
@@ -86,7 +87,7 @@ impl UpdateBasis {
             spec_version: service.spec_version,
             is_rollback: is_rollback(service),
             is_paused: is_paused(service),
-            canary: service.canary_status().map(|it| it.phase()),
+            canary_phase: service.canary_status().map(|status| status.phase()),
         }
     }
 }

@@ -7,6 +7,7 @@ use actors_state::store::View;
 use protocol::{
     objects::{Service, unix_nanos},
     wire::update_config::FailureAction,
+    workload::RolloutPhase,
 };
 
 use super::{
@@ -99,6 +100,7 @@ pub(crate) enum UpdateStep {
     Move(Vec<Instance>),
     /// Stops tasks on drained nodes, and creates their successors.
     Drain(Vec<Instance>),
+    /// Changes the canaries, or the phase of their trial.
     Canary(CanaryStep),
     Pause(String),
     RollBack(String),
@@ -216,19 +218,13 @@ impl ServiceUpdate {
         service: &Service,
         now: ClockReading,
     ) -> UpdateDecision {
-        let update = match self.judge.decide(view, service, now) {
-            Some(step) => UpdateDecision::Write(PlannedStep {
-                basis: self.basis,
-                step: UpdateStep::Canary(step),
-            }),
-            None if service.is_on_trial() => UpdateDecision::Wait(Some(next_round(now.uptime))),
-            None => self.decide_update(service, now.uptime),
-        };
+        let update = self.decide_rollout(view, service, now);
         let until = match update {
             UpdateDecision::Write(_) => return update,
             UpdateDecision::Wait(until) => until,
             UpdateDecision::Idle => None,
         };
+
         self.moves.release(now.uptime);
         self.drains.release(now.uptime);
         let parallelism = UpdatePolicy::of_moves(service).parallelism;
@@ -239,11 +235,31 @@ impl ServiceUpdate {
         if let Some(step) = steps.into_iter().find(|step| !step.instances().is_empty()) {
             return UpdateDecision::Write(PlannedStep { basis: self.basis, step });
         }
+
         if self.moves.is_complete() && self.drains.is_complete() {
             return update;
         }
         let times = [until, self.moves.next_release(), self.drains.next_release()];
         UpdateDecision::Wait(times.into_iter().flatten().min())
+    }
+
+    /// Lets the judge of the canaries decide first. The rolling update waits until their trial
+    /// ends.
+    fn decide_rollout(
+        &mut self,
+        view: &View,
+        service: &Service,
+        now: ClockReading,
+    ) -> UpdateDecision {
+        if let Some(step) = self.judge.decide(view, service, now) {
+            let step = UpdateStep::Canary(step);
+            return UpdateDecision::Write(PlannedStep { basis: self.basis, step });
+        }
+
+        if let RolloutPhase::Trial(_) = service.rollout_phase() {
+            return UpdateDecision::Wait(Some(next_round(now.uptime)));
+        }
+        self.decide_update(service, now.uptime)
     }
 
     fn decide_update(&mut self, service: &Service, now: i64) -> UpdateDecision {

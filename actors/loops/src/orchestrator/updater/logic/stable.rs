@@ -12,6 +12,7 @@ use protocol::{
     objects::{Service, Task, unix_nanos},
     swarm::StableSpec,
     wire::{ServiceSpec, service_spec::Mode, update_status::UpdateState},
+    workload::RolloutPhase,
 };
 
 use super::{
@@ -26,82 +27,128 @@ const TASKS_READ_MAX: usize = 10_000;
 /// Whether a new spec leaves the tasks of an update as they are, as scaling does, before that update has
 /// succeeded. A rollback then still returns to the spec from before the update.
 pub fn amends_update(service: &Service, new: &ServiceSpec) -> bool {
-    (is_in_progress(service) || is_paused(service) || is_completed_unproven(service))
-        && has_same_tasks(&service.spec, new)
+    let is_unfinished =
+        is_in_progress(service) || is_paused(service) || is_completed_unproven(service);
+    is_unfinished && has_same_tasks(&service.spec, new)
 }
 
-/// Whether the update also keeps its state and its failures. A pause ends with other rules for failures or, as in
-/// Docker, with a spec that changes nothing.
+/// Whether a new spec amends an update, and also keeps its state and its failures.
 pub fn continues_update(service: &Service, new: &ServiceSpec) -> bool {
-    let rules = |spec: &ServiceSpec| {
-        let config =
-            if is_rollback(service) { spec.rollback } else { spec.update }.unwrap_or_default();
-        (config.failure_action, config.max_failure_ratio)
-    };
-    let resumes = *service.spec == *new || rules(&service.spec) != rules(new);
-    amends_update(service, new) && !(is_paused(service) && resumes)
+    amends_update(service, new) && !ends_pause(service, new)
 }
 
+/// Whether a new spec resumes a paused update: with other rules for failures or, as in Docker, by
+/// changing nothing at all.
+fn ends_pause(service: &Service, new: &ServiceSpec) -> bool {
+    if !is_paused(service) {
+        return false;
+    }
+
+    let config_of =
+        |spec: &ServiceSpec| if is_rollback(service) { spec.rollback } else { spec.update };
+    let before = config_of(&service.spec).unwrap_or_default();
+    let after = config_of(new).unwrap_or_default();
+    let has_other_rules = before.failure_action != after.failure_action
+        || before.max_failure_ratio != after.max_failure_ratio;
+
+    has_other_rules || *service.spec == *new
+}
+
+/// Whether the last update has completed without making its spec stable, because no task worked.
 fn is_completed_unproven(service: &Service) -> bool {
     matches!(update_state(service), UpdateState::Completed | UpdateState::RollbackCompleted)
         && stable_version(service) != service.spec_version.unwrap_or_default()
 }
 
-/// The service with its current spec as the stable one, if its update has completed and a task has since worked.
+/// The service with its current spec as the stable one, if its update has completed without a task
+/// that worked, and a task has worked since.
 pub fn with_proven_spec(view: &View, service: &Service, now: Timestamp) -> Service {
     let mut service = service.clone();
     if is_completed_unproven(&service) && is_proven(view, &service, now) {
-        service.stable = Some(service.current_as_stable());
+        service.mark_current_stable();
     }
     service
 }
 
-/// The stable spec at the end of an update. With the failure action CONTINUE, all its tasks may have failed.
-pub(super) fn stable_at_end(view: &View, service: &Service, now: Timestamp) -> Arc<StableSpec> {
-    if view.tasks_of_service(&service.id).next().is_none() || is_proven(view, service, now) {
-        return service.current_as_stable();
+/// The service with the stable spec for the end of its update. With the failure action CONTINUE,
+/// all new tasks may have failed, and the earlier spec then stays stable.
+pub(super) fn with_final_stable_spec(view: &View, service: &Service, now: Timestamp) -> Service {
+    let mut service = service.clone();
+    let has_tasks = view.tasks_of_service(&service.id).next().is_some();
+
+    if !has_tasks || is_proven(view, &service, now) {
+        service.mark_current_stable();
+    } else if service.stable_version().is_none() {
+        // Without a record, the current spec would count as stable once the update has completed.
+        service.set_stable(stable_version(&service), None);
     }
-    let previous = || service.stable_record(stable_version(service), None);
-    service.stable.clone().unwrap_or_else(previous)
+    service
 }
 
 /// Whether a task of the current spec has outlasted the monitor period.
 fn is_proven(view: &View, service: &Service, now: Timestamp) -> bool {
     let monitor = nanoseconds(UpdatePolicy::of(service).monitor);
-    let has_worked = |task: &Arc<Task>| {
-        let has_lasted = |until: i64| until.saturating_sub(task.running_since) > monitor;
-        let has_lasted = match is_running(task) {
-            // The update has watched its own tasks for that long.
-            true => is_of_update(service, task) || has_lasted(unix_nanos(&now)),
-            false => task.running_since != 0 && has_lasted(ended_at(task)),
-        };
-        has_lasted && !is_outdated(view, service, task)
+    let has_lasted = |task: &Task| {
+        let uptime_until = |end: i64| end.saturating_sub(task.running_since);
+        if is_running(task) {
+            // The update has already watched its own tasks for the monitor period.
+            is_of_update(service, task) || uptime_until(unix_nanos(&now)) > monitor
+        } else {
+            let has_run = task.running_since != 0;
+            has_run && uptime_until(ended_at(task)) > monitor
+        }
     };
-    view.tasks_of_service(&service.id).take(TASKS_READ_MAX).any(has_worked)
+
+    let mut tasks = view.tasks_of_service(&service.id).take(TASKS_READ_MAX);
+    tasks.any(|task| has_lasted(task) && !is_outdated(view, service, task))
 }
 
-/// The stable spec of a service whose spec changes. A spec that replaces no task needs no update,
-/// and is stable at once.
+/// The record that [`follow_stable_spec`] gives a service.
 pub fn stable_after(view: &View, old: &Service, new: &Service) -> Option<Arc<StableSpec>> {
-    // The stable spec of a job is that of its active run.
-    let has_run = new.runs().is_some_and(|it| it.active.is_some());
-    if !has_updates(new) && !has_run {
-        return new.workload().map(|_| new.current_as_stable());
+    let mut new = new.clone();
+    follow_stable_spec(view, old, &mut new);
+    new.stable
+}
+
+/// Sets the stable spec of a service whose spec a client has changed.
+pub fn follow_stable_spec(view: &View, old: &Service, new: &mut Service) {
+    if new.rollout_phase() == RolloutPhase::Run {
+        // The stable spec of a job is the spec of its active run.
+        keep_stable_spec(old, new);
+    } else if !has_updates(new) {
+        new.forget_stable();
+    } else if is_stable_at_once(view, old, new) {
+        new.mark_current_stable();
+    } else {
+        keep_stable_spec(old, new);
     }
+}
+
+/// Whether a new spec needs no update to prove it: it has the tasks of the stable spec, or follows
+/// the stable spec without replacing a task.
+fn is_stable_at_once(view: &View, old: &Service, new: &Service) -> bool {
     let version = stable_version(old);
-    let spec = spec_of_version(old, version);
-    let was_stable = version == old.spec_version.unwrap_or_default();
-    // A sleeping service has no task to replace, but its new spec is tried like any other.
-    let is_tried = old.spec.is_asleep() && !new.spec.canary.is_empty();
-    if !has_run
-        && (spec.is_some_and(|spec| has_same_tasks(spec, &new.spec))
-            || (was_stable && !is_tried && replaces_nothing(view, new)))
-    {
-        return Some(new.current_as_stable());
+    if spec_of_version(old, version).is_some_and(|stable| has_same_tasks(stable, &new.spec)) {
+        return true;
     }
-    let is_stored = version == new.previous_spec_version.unwrap_or_default();
-    let spec = spec.filter(|spec| !is_stored && spec.encoded_len() <= free_bytes(new));
-    Some(new.stable_record(version, spec.cloned()))
+
+    let was_stable = version == old.spec_version.unwrap_or_default();
+    // A sleeping service has no task to replace, but canaries try its new spec like any other.
+    let needs_trial = old.spec.is_asleep() && new.spec.uses_canaries();
+    was_stable && !needs_trial && replaces_nothing(view, new)
+}
+
+/// Carries the stable spec over to the changed service. It is copied unless the service has it as
+/// its previous spec, or has no room for it.
+fn keep_stable_spec(old: &Service, new: &mut Service) {
+    let version = stable_version(old);
+    let is_previous = version == new.previous_spec_version.unwrap_or_default();
+
+    let copy = match spec_of_version(old, version) {
+        Some(spec) if !is_previous && spec.encoded_len() <= free_bytes(new) => Some(spec.clone()),
+        Some(_) | None => None,
+    };
+    new.set_stable(version, copy);
 }
 
 /// The version and the spec that an automatic rollback restores, with the current number of
@@ -111,9 +158,11 @@ pub fn rollback_target(service: &Service) -> Option<(u64, ServiceSpec)> {
     if version == service.spec_version.unwrap_or_default() {
         return None;
     }
+
     let mut spec = spec_of_version(service, version)?.clone();
     if let Some(Mode::Replicated(mode)) = service.spec.mode {
         spec.mode = service.spec.mode;
+        // The stable spec may have another range of replicas.
         spec.autoscale_to(mode.replicas);
     }
     Some((version, spec))
@@ -134,40 +183,52 @@ pub(super) fn removed_reference(view: &View, spec: &ServiceSpec) -> Option<Strin
         .next()
 }
 
-/// Names another service with the host of a route that a spec would bring back. Only an operator may decide that.
+/// Names another service that uses the host of a route which restoring `spec` would bring back.
+/// Only an operator may decide that two services share a host.
 pub(super) fn taken_host(view: &View, service: &Service, spec: &ServiceSpec) -> Option<String> {
-    let current = &service.spec.http;
-    let mut restored =
-        spec.http.iter().filter(|route| !current.iter().any(|it| it.has_same_claim(route)));
-    restored.find_map(|route| {
-        let other = view.services().find(|it| {
-            it.id != service.id && it.spec.http.iter().any(|it| it.shares_host(route))
-        })?;
-        Some(format!("service {} also has a route for {}", other.name(), route.host))
-    })
+    for route in &spec.http {
+        let is_still_claimed = service.spec.http.iter().any(|own| own.has_same_claim(route));
+        if is_still_claimed {
+            continue;
+        }
+
+        let uses_host =
+            |other: &Service| other.spec.http.iter().any(|theirs| theirs.shares_host(route));
+        let rival = view.services().find(|other| other.id != service.id && uses_host(other));
+        if let Some(rival) = rival {
+            return Some(format!("service {} also has a route for {}", rival.name(), route.host));
+        }
+    }
+    None
 }
 
-/// Other managers store no stable spec. During their updates it is the previous one.
+/// The version of the stable spec. Other managers record none: during their updates the previous
+/// spec counts as stable, and otherwise the current one.
 fn stable_version(service: &Service) -> u64 {
-    if let Some(stable) = service.stable.as_ref().filter(|_| !injected_bug!(RollbackToPrevious)) {
-        return stable.version;
+    if let Some(recorded) = service.stable_version()
+        && !injected_bug!(RollbackToPrevious)
+    {
+        return recorded;
     }
+
     let is_updated = matches!(update_state(service), UpdateState::Updating | UpdateState::Paused);
     let has_previous = is_updated && service.previous_spec.is_some();
     if has_previous { service.previous_spec_version } else { service.spec_version }
         .unwrap_or_default()
 }
 
+/// Finds the stable spec by its version: it is the current spec, the previous one, or a copy.
 fn spec_of_version(service: &Service, version: u64) -> Option<&ServiceSpec> {
     if version == service.spec_version.unwrap_or_default() {
         return Some(&service.spec);
     }
     let is_previous = version == service.previous_spec_version.unwrap_or_default();
     let previous = service.previous_spec.as_deref().filter(|_| is_previous);
-    previous.or(service.stable.as_ref().and_then(|stable| stable.spec.as_ref()))
+    previous.or(service.stable_spec_copy())
 }
 
-/// Whether two specs have the same tasks.
+/// Whether two specs give their tasks the same content, so that changing between them replaces
+/// none.
 pub fn has_same_tasks(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     one.task == other.task
         && one.endpoint == other.endpoint
@@ -190,18 +251,34 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn rollback_takes_no_host_from_another_service() {
-        let service = |id: &str, route: &str| {
-            let spec =
-                Some(ServiceSpec { http: Vec::from_iter(route.parse()), ..Default::default() });
-            Service::from(protocol::wire::Service { id: id.into(), spec, ..Default::default() })
-        };
+    fn service_with_route(id: &str, route: &str) -> Service {
+        let spec = Some(ServiceSpec { http: vec![route.parse().unwrap()], ..Default::default() });
+        Service::from(protocol::wire::Service { id: id.into(), spec, ..Default::default() })
+    }
+
+    /// Whether a service with the route `a/kept:1` may roll back to `route`, while another service
+    /// has a route for the host `a`.
+    fn may_restore(route: &str) -> bool {
         let mut tx = Transaction::begin(&View::default());
-        tx.create(service("other", "a")).unwrap();
-        let is_taken = |route| {
-            taken_host(&tx, &service("own", "a/kept:1"), &service("own", route).spec).is_some()
-        };
-        assert_eq!(["a/kept:2", "b", "a/old"].map(is_taken), [false, false, true]);
+        tx.create(service_with_route("other", "a")).unwrap();
+
+        let current = service_with_route("own", "a/kept:1");
+        let restored = service_with_route("own", route);
+        taken_host(&tx, &current, &restored.spec).is_none()
+    }
+
+    #[test]
+    fn rollback_may_change_the_port_of_a_route_on_a_shared_host() {
+        assert!(may_restore("a/kept:2"));
+    }
+
+    #[test]
+    fn rollback_may_restore_a_route_on_a_free_host() {
+        assert!(may_restore("b"));
+    }
+
+    #[test]
+    fn rollback_restores_no_route_on_the_host_of_another_service() {
+        assert!(!may_restore("a/old"));
     }
 }

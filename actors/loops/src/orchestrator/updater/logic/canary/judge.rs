@@ -1,13 +1,14 @@
-//! Decides whether canaries are promoted or rolled back. Only the times are in memory, so a new leader watches them anew.
+//! Decides whether canaries are promoted or rolled back. The times of a trial are only in memory,
+//! so a new leader watches the canaries for their whole period again.
 
 use std::time::Duration;
 
 use actors_state::store::View;
 use protocol::{
-    objects::Service,
+    objects::{Service, Task},
     reason::without_cause,
-    swarm::{ServiceLoad, canary_status::Phase},
-    workload::Canary,
+    swarm::CanaryStatus,
+    workload::{Canary, RolloutPhase, TrialStage},
 };
 
 use super::{
@@ -16,7 +17,8 @@ use super::{
         policy::{UpdatePolicy, is_paused},
         progress::ClockReading,
     },
-    STARTING, phase,
+    STARTING,
+    requests::{has_more_errors, promotion_obstacle},
     steps::CanaryStep,
     survey::CanarySurvey,
 };
@@ -26,94 +28,131 @@ use crate::orchestrator::meter::MeasuredRequests;
 const ROUND_NANOS: i64 = 1_000_000_000;
 
 /// The progress deadline, if the service has none.
-const DEADLINE: Duration = Duration::from_secs(600);
+const DEFAULT_DEADLINE: Duration = Duration::from_secs(600);
 
-/// Fewer errors roll nothing back.
-const ERRORS_MIN: u64 = 5;
-
-/// The uptime of the next round. All services share it.
+/// The uptime of the next round. All services share it, so that one measurement serves them all.
 pub(crate) fn next_round(uptime: i64) -> i64 {
     (uptime / ROUND_NANOS + 1) * ROUND_NANOS
 }
 
+/// What the observations of a judge belong to.
+#[derive(Debug, Default, PartialEq)]
+struct TrialBasis {
+    iteration: u32,
+    phase: RolloutPhase,
+    is_paused: bool,
+}
+
+#[derive(Debug)]
+struct TimedRequests {
+    /// The uptime at which the proxies were asked.
+    asked_at: i64,
+    requests: MeasuredRequests,
+}
+
+/// Watches the canaries of one service. Its times are uptimes.
 #[derive(Debug, Default)]
 pub(crate) struct CanaryJudge {
-    /// The update iteration, the phase and whether it is paused. The times belong to these.
-    subject: (u32, Phase, bool),
+    basis: TrialBasis,
+    /// Since when all canaries run without a break.
     ready_since: Option<i64>,
+    /// Since when some canary is missing or does not run.
     starting_since: Option<i64>,
-    /// The last measurement, and the uptime at which it began.
-    pub(crate) measured: Option<(i64, MeasuredRequests)>,
+    last_measurement: Option<TimedRequests>,
 }
 
 impl CanaryJudge {
+    /// Keeps the newest answer of the proxies for the next decisions.
+    pub(crate) fn record_requests(&mut self, asked_at: i64, requests: MeasuredRequests) {
+        self.last_measurement = Some(TimedRequests { asked_at, requests });
+    }
+
+    /// Returns the next write for the canaries of a service, if they need one. Leftovers are
+    /// cleared first, and a failure counts also while the update is paused.
     pub(crate) fn decide(
         &mut self,
         view: &View,
         service: &Service,
         now: ClockReading,
     ) -> Option<CanaryStep> {
-        let (status, survey) = (service.canary_status()?, CanarySurvey::of(view, service));
-        let subject = (service.update_iteration, phase(service), is_paused(service));
-        if self.subject != subject {
-            *self = Self { subject, ..Self::default() };
-        }
-        if !survey.surplus.is_empty()
-            || !service.is_on_trial()
-            || status.withdrawn.iter().any(|it| *it != service.update_iteration)
-        {
+        let status = service.canary_status()?;
+        let survey = CanarySurvey::of(view, service);
+        self.forget_outdated_observations(service);
+
+        let RolloutPhase::Trial(stage) = service.rollout_phase() else {
+            return Some(CanaryStep::Retire);
+        };
+        let lists_earlier_canaries =
+            status.withdrawn.iter().any(|iteration| *iteration != service.update_iteration);
+        if lists_earlier_canaries || !survey.surplus.is_empty() {
             return Some(CanaryStep::Retire);
         }
-        // Otherwise they have failed, and no rollback was possible.
-        let rules = service.spec.canary_rules().filter(|_| status.withdrawn.is_empty())?;
-        self.measured.take_if(|it| it.1.sum.canary_iteration != service.update_iteration);
-        if let Some(task) = survey.failed {
-            let why = if task.status.err.is_empty() {
-                "it has exited"
-            } else {
-                without_cause(&task.status.err)
-            };
-            return Some(CanaryStep::Fail(format!("the end of canary {}: {why:.300}", task.id)));
+
+        let has_failed_without_rollback = status.withdrawn.contains(&service.update_iteration);
+        if has_failed_without_rollback {
+            return None;
         }
-        if let Some((_, measured)) =
-            self.measured.as_ref().filter(|it| has_more_errors(&it.1.sum, rules.errors))
-        {
-            return Some(CanaryStep::Fail(measured.sum.comparison()));
+
+        let rules = service.spec.canary_rules()?;
+        if let Some(cause) = self.failure(&survey, &rules) {
+            return Some(CanaryStep::Fail { cause });
         }
-        let step = match survey.is_ready() {
-            _ if is_paused(service) => return None,
-            false if survey.running == 0 && phase(service) == Phase::Switched => {
-                CanaryStep::SwitchBack
-            }
-            true => self.judge_running(service, &rules, survey.running, now.uptime),
-            false => self.judge_starting(service, &survey, now),
+        if is_paused(service) {
+            return None;
+        }
+
+        let step = if survey.is_ready() {
+            self.judge_running(service, &rules, stage, survey.running, now.uptime)
+        } else if stage == TrialStage::Switched && survey.running == 0 {
+            CanaryStep::SwitchBack
+        } else {
+            self.judge_starting(service, &survey, now)
         };
-        let message =
-            service.update_status.as_ref().map(|it| it.message.clone()).unwrap_or_default();
-        (step != CanaryStep::Wait { is_ready: status.is_ready, message }).then_some(step)
+        if is_already_stored(&step, service, status) { None } else { Some(step) }
     }
 
+    /// Begins to watch again after a new spec, a change of phase, a pause or a resumption.
+    fn forget_outdated_observations(&mut self, service: &Service) {
+        let iteration = service.update_iteration;
+        let basis =
+            TrialBasis { iteration, phase: service.rollout_phase(), is_paused: is_paused(service) };
+        if self.basis != basis {
+            *self = Self { basis, ..Self::default() };
+        }
+
+        // A measurement of earlier canaries can arrive after the change.
+        self.last_measurement.take_if(|last| last.requests.sum.canary_iteration != iteration);
+    }
+
+    /// Names what proves that the canaries have failed: one has ended, or they have too many
+    /// errors.
+    fn failure(&self, survey: &CanarySurvey<'_>, rules: &Canary) -> Option<String> {
+        if let Some(task) = survey.failed {
+            let error = &task.status.err;
+            let why = if error.is_empty() { "it has exited" } else { without_cause(error) };
+            return Some(format!("the end of canary {}: {why:.300}", task.id));
+        }
+
+        let load = &self.last_measurement.as_ref()?.requests.sum;
+        has_more_errors(load, rules.errors).then(|| load.comparison())
+    }
+
+    /// Creates the missing canaries and waits for all to run, until the progress deadline.
     fn judge_starting(
         &mut self,
         service: &Service,
         survey: &CanarySurvey<'_>,
         now: ClockReading,
     ) -> CanaryStep {
+        let oldest = survey.starting.iter().copied().min_by_key(|task| created_at(task));
+        let since = *self.starting_since.get_or_insert_with(|| start_of_wait(oldest, now));
         self.ready_since = None;
-        let oldest = survey.starting.iter().min_by_key(|it| created_at(it));
-        let created = oldest.filter(|it| it.running_since == 0).and_then(|it| created_at(it));
-        let since =
-            *self.starting_since.get_or_insert(created.map_or(now.uptime, |it| now.uptime_at(it)));
-        let error = oldest
-            .map(|it| without_cause(&it.status.err))
-            .filter(|it| !it.is_empty())
-            .map(|it| format!(": {it:.300}"))
-            .unwrap_or_default();
-        if now.uptime.saturating_sub(since) >= nanoseconds(deadline(service)) {
-            CanaryStep::Fail(format!(
-                "a canary that did not run within {:?}{error}",
-                deadline(service)
-            ))
+
+        let error = oldest.map(error_suffix).unwrap_or_default();
+        let deadline = progress_deadline(service);
+        if now.uptime.saturating_sub(since) >= nanoseconds(deadline) {
+            let cause = format!("a canary that did not run within {deadline:?}{error}");
+            CanaryStep::Fail { cause }
         } else if survey.missing.is_empty() {
             CanaryStep::Wait { is_ready: false, message: format!("{STARTING}{error}") }
         } else {
@@ -121,105 +160,119 @@ impl CanaryJudge {
         }
     }
 
+    /// Watches canaries that all run, and promotes them when they have been healthy for their
+    /// period.
     fn judge_running(
         &mut self,
         service: &Service,
         rules: &Canary,
-        count: usize,
+        stage: TrialStage,
+        canary_count: usize,
         now: i64,
     ) -> CanaryStep {
         self.starting_since = None;
-        let wait = |message| CanaryStep::Wait { is_ready: true, message };
-        let is_switched = phase(service) == Phase::Switched;
-        let period = match rules.promote {
-            _ if count == 0 => return CanaryStep::Promote("no task is left to replace".to_owned()),
-            _ if is_switched => UpdatePolicy::of(service).monitor,
-            Some(period) => period,
-            None => {
-                return wait(format!(
-                    "canaries run, and wait for `swarmctl service promote {}`",
-                    service.name()
-                ));
-            }
+        if canary_count == 0 {
+            return CanaryStep::Promote { reason: "no task is left to replace".to_owned() };
+        }
+
+        let Some(period) = watch_period(service, rules, stage) else {
+            let command = format!("swarmctl service promote {}", service.name());
+            return wait_while_ready(format!("canaries run, and wait for `{command}`"));
         };
-        let end = self.ready_since.get_or_insert(now).saturating_add(nanoseconds(period));
-        let has_requests =
-            !service.spec.http.is_empty() && (is_switched || rules.traffic != Some(0.0));
-        let measured =
-            self.measured.as_ref().filter(|it| has_requests && it.0 >= end).map(|it| &it.1);
-        if now < end || has_requests && measured.is_none() {
-            return wait(match is_switched {
-                true => format!("traffic is switched, and the old tasks stand by for {period:?}"),
-                false => format!("canaries run, and are watched for {period:?}"),
-            });
+        let period_end = self.ready_since.get_or_insert(now).saturating_add(nanoseconds(period));
+        if now < period_end {
+            return keep_watching(stage, period);
         }
-        match (measured.and_then(doubt), measured.filter(|it| it.sum.canary_requests > 0)) {
-            (Some(doubt), _) if now - end >= nanoseconds(deadline(service)) => {
-                CanaryStep::Fail(doubt)
-            }
-            (Some(doubt), _) => wait(format!("promotion is delayed by {doubt}")),
-            (None, Some(measured)) => CanaryStep::Promote(format!(
-                "{count} healthy for {period:?}; {}",
-                measured.sum.comparison()
-            )),
-            (None, None) => CanaryStep::Promote(format!(
-                "{count} healthy for {period:?}; no HTTP requests, so only health has decided"
-            )),
+
+        let gets_traffic = stage == TrialStage::Switched || rules.is_tested_with_traffic();
+        if service.spec.http.is_empty() || !gets_traffic {
+            return promotion(canary_count, period, None);
         }
+
+        // Only a measurement from after the period has all errors of the period.
+        let Some(requests) = self.requests_measured_since(period_end) else {
+            return keep_watching(stage, period);
+        };
+        let is_overdue = now - period_end >= nanoseconds(progress_deadline(service));
+        match promotion_obstacle(requests) {
+            None => promotion(canary_count, period, Some(requests)),
+            Some(cause) if is_overdue => CanaryStep::Fail { cause },
+            Some(obstacle) => wait_while_ready(format!("promotion is delayed by {obstacle}")),
+        }
+    }
+
+    /// The last measurement, unless the proxies were asked for it before `uptime`.
+    fn requests_measured_since(&self, uptime: i64) -> Option<&MeasuredRequests> {
+        let last = self.last_measurement.as_ref()?;
+        (last.asked_at >= uptime).then_some(&last.requests)
     }
 }
 
-fn deadline(service: &Service) -> Duration {
-    UpdatePolicy::of(service).progress_deadline.unwrap_or(DEADLINE)
+/// Whether a step would only repeat the status of the service, as most rounds of a wait do.
+fn is_already_stored(step: &CanaryStep, service: &Service, status: &CanaryStatus) -> bool {
+    let CanaryStep::Wait { is_ready, message } = step else { return false };
+    let has_message =
+        service.update_status.as_ref().is_some_and(|update| update.message == *message);
+
+    has_message && status.is_ready == *is_ready
 }
 
-/// What speaks against a promotion, although it proves no failure.
-fn doubt(MeasuredRequests { sum, silent }: &MeasuredRequests) -> Option<String> {
-    let only_fail =
-        sum.canary_errors == sum.canary_requests && sum.canary_errors.max(sum.canary_attempts) > 0;
-    let failing = (only_fail && sum.old_errors <= sum.old_requests / 2)
-        .then(|| "canaries that have answered none of their requests".to_owned());
-    silent.as_ref().map(|node| format!("missing measurements from node {node}")).or(failing)
-}
-
-/// Whether the lower end of the 99% Wilson interval for the canaries exceeds the rate of the old tasks by `margin`.
-fn has_more_errors(load: &ServiceLoad, margin: f64) -> bool {
-    const Z: f64 = 2.576;
-    let (errors, count) = (load.canary_errors as f64, load.canary_requests as f64);
-    let lower = (errors + Z * Z / 2.0
-        - Z * (errors * (count - errors) / count + Z * Z / 4.0).sqrt())
-        / (count + Z * Z);
-    load.canary_errors >= ERRORS_MIN
-        && lower > load.old_errors as f64 / load.old_requests.max(1) as f64 + margin
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_rate_that_is_surely_higher_fails() {
-        for (canary_errors, canary_requests, old_errors, fails, is_doubted) in [
-            (0, 0, 0, false, false),
-            (4, 4, 0, false, true),
-            (5, 5, 0, true, true),
-            (18, 1000, 0, false, false),
-            (19, 1000, 0, true, false),
-            (220, 1000, 200, false, false),
-            (9, 9, 1000, false, false),
-        ] {
-            let sum = ServiceLoad {
-                canary_errors,
-                canary_requests,
-                old_errors,
-                old_requests: 1000,
-                ..Default::default()
-            };
-            let found = (
-                has_more_errors(&sum, 0.01),
-                doubt(&MeasuredRequests { sum, silent: None }).is_some(),
-            );
-            assert_eq!(found, (fails, is_doubted), "{sum:?}");
-        }
+/// The uptime from which the progress deadline counts. For a canary that has never run, that is its
+/// creation, so that a change of leader does not extend the deadline.
+fn start_of_wait(oldest_canary: Option<&Task>, now: ClockReading) -> i64 {
+    if let Some(task) = oldest_canary
+        && task.running_since == 0
+        && let Some(created) = created_at(task)
+    {
+        return now.uptime_at(created);
     }
+    now.uptime
+}
+
+/// The error of a task, to append to a message; empty if the task has none.
+fn error_suffix(task: &Task) -> String {
+    let error = without_cause(&task.status.err);
+    if error.is_empty() { String::new() } else { format!(": {error:.300}") }
+}
+
+/// How long a trial may stand still. It always has a limit, so that automatic canaries end.
+fn progress_deadline(service: &Service) -> Duration {
+    UpdatePolicy::of(service).progress_deadline.unwrap_or(DEFAULT_DEADLINE)
+}
+
+/// How long all canaries must run in a stage; `None` if an operator promotes them.
+fn watch_period(service: &Service, rules: &Canary, stage: TrialStage) -> Option<Duration> {
+    if stage == TrialStage::Switched {
+        Some(UpdatePolicy::of(service).monitor)
+    } else {
+        rules.promote
+    }
+}
+
+/// The step that tells users why canaries that all run are not promoted yet.
+fn wait_while_ready(message: String) -> CanaryStep {
+    CanaryStep::Wait { is_ready: true, message }
+}
+
+/// The step that tells users for how long the canaries are watched.
+fn keep_watching(stage: TrialStage, period: Duration) -> CanaryStep {
+    let message = if stage == TrialStage::Switched {
+        format!("traffic is switched, and the old tasks stand by for {period:?}")
+    } else {
+        format!("canaries run, and are watched for {period:?}")
+    };
+    wait_while_ready(message)
+}
+
+/// The step that promotes healthy canaries. Its reason says whether requests have tested them.
+fn promotion(
+    canary_count: usize,
+    period: Duration,
+    requests: Option<&MeasuredRequests>,
+) -> CanaryStep {
+    let evidence = match requests {
+        Some(requests) if requests.sum.canary_requests > 0 => requests.sum.comparison(),
+        Some(_) | None => "no HTTP requests, so only health has decided".to_owned(),
+    };
+    CanaryStep::Promote { reason: format!("{canary_count} healthy for {period:?}; {evidence}") }
 }

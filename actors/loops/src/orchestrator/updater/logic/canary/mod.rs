@@ -1,14 +1,17 @@
 //! The beginning of an update with canaries, and the changes of their phase.
 
 pub(crate) mod judge;
+mod requests;
 pub(crate) mod steps;
 mod survey;
 
+use actors_state::store::View;
 use prost_types::Timestamp;
 use protocol::{
     objects::Service,
     swarm::{CanaryStatus, canary_status::Phase},
     wire::{UpdateStatus, update_status::UpdateState},
+    workload::{Canary, DecisionEvent, RolloutPhase, TrialStage},
 };
 
 use super::{
@@ -16,21 +19,28 @@ use super::{
     stable::{has_same_tasks, rollback_target},
 };
 
+/// The message of the update status until all canaries run.
 const STARTING: &str = "canaries are starting";
 
-fn phase(service: &Service) -> Phase {
-    service.canary_status().map(CanaryStatus::phase).unwrap_or_default()
+/// Changes the stored state of the canaries, and drops it once it has nothing left to say.
+fn change_status(service: &mut Service, change: impl FnOnce(&mut CanaryStatus)) {
+    let workload = service.workload_mut();
+    let status = workload.canary.get_or_insert_default();
+    change(status);
+
+    if status.phase() == Phase::None && status.withdrawn.is_empty() {
+        workload.canary = None;
+    }
 }
 
-fn change(service: &mut Service, change: impl FnOnce(&mut CanaryStatus)) {
-    let status = &mut service.workload_mut().canary;
-    change(status.get_or_insert_default());
-    status.take_if(|it| it.phase() == Phase::None && it.withdrawn.is_empty());
-}
-
-/// The time until now does not count towards the progress deadline.
+/// Enters a phase with a new update status, so that the time in earlier phases does not count
+/// towards the progress deadline.
 fn begin_phase(service: &mut Service, phase: Phase, message: &str, now: Timestamp) {
-    change(service, |it| (it.phase, it.is_ready) = (phase.into(), false));
+    change_status(service, |status| {
+        status.set_phase(phase);
+        status.is_ready = false;
+    });
+
     service.update_status = Some(UpdateStatus {
         state: UpdateState::Updating.into(),
         started_at: Some(now),
@@ -39,64 +49,86 @@ fn begin_phase(service: &mut Service, phase: Phase, message: &str, now: Timestam
     });
 }
 
-/// Begins, replaces or ends the canaries of a service whose spec a client has changed.
+/// Begins, replaces or ends the canaries of a service whose spec a client has changed. A spec that
+/// is rolled back to, or `is_restored` from an earlier revision, gets no trial.
 pub fn follow_spec(old: &Service, new: &mut Service, is_restored: bool, now: Timestamp) {
     let rules = new.spec.canary_rules();
-    if old.update_iteration == new.update_iteration {
-        if rules.is_none() && new.is_on_trial() {
+    let was_on_trial = matches!(old.rollout_phase(), RolloutPhase::Trial(_));
+
+    let continues_update = old.update_iteration == new.update_iteration;
+    if continues_update {
+        if was_on_trial && rules.is_none() {
             end_trial(new, "the setting was removed", now);
         }
         return;
     }
-    if old.canary_status().is_some() {
-        change(new, |it| {
-            it.set_phase(Phase::None);
-            it.withdrawn.extend(old.is_on_trial().then_some(old.update_iteration));
-        });
-    }
-    let is_untried = old.is_on_trial() || !has_same_tasks(&old.spec, &new.spec);
-    if let Some(rules) = rules.filter(|_| {
-        is_untried && !is_restored && !is_rollback(new) && rollback_target(new).is_some()
-    }) {
-        let replicas = new.spec.replicas().unwrap_or_default();
-        begin_phase(new, Phase::Testing, STARTING, now);
-        new.record(
-            now.seconds,
-            "canary-started",
-            format!("{} beside {replicas} old tasks", rules.count(replicas)),
-        );
-    } else if old.is_on_trial() {
-        new.record(
-            now.seconds,
-            "canary-withdrawn",
-            "an operator has replaced their spec".to_owned(),
-        );
-    }
-}
 
-/// Goes on to the next phase. All canaries must run.
-pub fn promote(service: &mut Service, reason: &str, now: Timestamp) {
-    if phase(service) == Phase::Testing
-        && service.spec.canary_rules().is_some_and(|it| it.is_blue_green())
+    abandon_canaries(old, new);
+
+    let is_untried = was_on_trial || !has_same_tasks(&old.spec, &new.spec);
+    let goes_back = is_restored || is_rollback(new);
+    // A trial needs a stable spec, which the regular tasks keep meanwhile.
+    if let Some(rules) = rules
+        && is_untried
+        && !goes_back
+        && rollback_target(new).is_some()
     {
-        begin_phase(service, Phase::Switched, "traffic is switched", now);
-        return service.record(now.seconds, "canary-switched", reason.to_owned());
-    }
-    let is_switched = phase(service) == Phase::Switched;
-    end_trial(service, reason, now);
-    if is_switched {
-        service.stable = Some(service.current_as_stable());
-        change(service, |it| it.set_phase(Phase::Retiring));
+        begin_trial(new, &rules, now);
+    } else if was_on_trial {
+        let detail = "an operator has replaced their spec".to_owned();
+        new.record_decision(now.seconds, DecisionEvent::CanaryWithdrawn, detail);
     }
 }
 
-/// Goes on to the ordinary update.
+/// Ends the phase of an update that a new one replaces. Canaries that were on trial are withdrawn.
+fn abandon_canaries(old: &Service, new: &mut Service) {
+    if old.canary_status().is_none() {
+        return;
+    }
+
+    change_status(new, |status| {
+        status.set_phase(Phase::None);
+        if let RolloutPhase::Trial(_) = old.rollout_phase() {
+            status.withdrawn.push(old.update_iteration);
+        }
+    });
+}
+
+/// Puts the current spec on trial. The updater creates the canaries afterwards.
+fn begin_trial(service: &mut Service, rules: &Canary, now: Timestamp) {
+    begin_phase(service, Phase::Testing, STARTING, now);
+
+    let replicas = service.spec.replicas().unwrap_or_default();
+    let detail = format!("{} beside {replicas} old tasks", rules.count(replicas));
+    service.record_decision(now.seconds, DecisionEvent::CanaryStarted, detail);
+}
+
+/// Promotes canaries, all of which must run. Blue/green takes two promotions: the first switches
+/// the traffic, and the second retires the old tasks.
+pub fn promote(service: &mut Service, reason: &str, now: Timestamp) {
+    let phase = service.rollout_phase();
+    let is_blue_green = service.spec.canary_rules().is_some_and(|rules| rules.is_blue_green());
+    if is_blue_green && phase == RolloutPhase::Trial(TrialStage::Testing) {
+        begin_phase(service, Phase::Switched, "traffic is switched", now);
+        service.record_decision(now.seconds, DecisionEvent::CanarySwitched, reason.to_owned());
+        return;
+    }
+
+    end_trial(service, reason, now);
+    if phase == RolloutPhase::Trial(TrialStage::Switched) {
+        // Every slot already serves with the new spec, so no rolling update has to prove it.
+        service.mark_current_stable();
+        change_status(service, |status| status.set_phase(Phase::Retiring));
+    }
+}
+
+/// Makes the canaries regular tasks, and lets the rolling update replace the old ones.
 pub fn end_trial(service: &mut Service, reason: &str, now: Timestamp) {
     begin_phase(service, Phase::None, "update in progress", now);
-    service.record(now.seconds, "canary-promoted", reason.to_owned());
+    service.record_decision(now.seconds, DecisionEvent::CanaryPromoted, reason.to_owned());
 }
 
 /// Whether every canary of a service exists and runs.
-pub fn are_ready(view: &actors_state::store::View, service: &Service) -> bool {
+pub fn are_ready(view: &View, service: &Service) -> bool {
     survey::CanarySurvey::of(view, service).is_ready()
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use actors_state::{
     reconciler::TransactionCapacity,
-    store::{Error, Transaction},
+    store::{Error, Transaction, View},
 };
 use prost_types::Timestamp;
 use protocol::{
@@ -12,6 +12,7 @@ use protocol::{
     objects::{Service, Task, TaskState},
     swarm::canary_status::Phase,
     wire::update_status::UpdateState,
+    workload::{DecisionEvent, RolloutPhase, TaskRole},
 };
 use rand::RngCore;
 
@@ -20,7 +21,7 @@ use super::{
         apply::{newest, rolled_back, with_status, write_service, write_tasks},
         policy::is_paused,
     },
-    STARTING, begin_phase, change, promote,
+    STARTING, begin_phase, change_status, promote,
     survey::CanarySurvey,
 };
 use crate::orchestrator::{
@@ -28,24 +29,24 @@ use crate::orchestrator::{
     task::{TaskTemplate, with_desired_state},
 };
 
+/// The next write for the canaries of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CanaryStep {
     /// Stops the tasks that get no traffic any more, then forgets them.
     Retire,
+    /// Creates the canaries that are missing.
     Create,
     /// Gives the traffic back to the tasks that stand by.
     SwitchBack,
     /// Changes only the status.
-    Wait {
-        is_ready: bool,
-        message: String,
-    },
-    /// These have the reason.
-    Promote(String),
-    Fail(String),
+    Wait { is_ready: bool, message: String },
+    /// Goes on to the next phase.
+    Promote { reason: String },
+    /// Withdraws the canaries and rolls back. The cause follows "update rolled back due to".
+    Fail { cause: String },
 }
 
-/// Returns false if the transaction has no capacity for all of it.
+/// Writes a step. Returns false if the transaction has no capacity for all of it.
 pub(crate) fn apply(
     tx: &mut Transaction,
     service: &Arc<Service>,
@@ -54,72 +55,110 @@ pub(crate) fn apply(
     now: Timestamp,
     random: &mut impl RngCore,
 ) -> Result<bool, Error> {
-    let (survey, mut next) = (CanarySurvey::of(tx, service), Service::clone(service));
-    match step {
-        CanaryStep::Retire => {
-            for task in Vec::from_iter(survey.surplus.into_iter().cloned()) {
-                if !write_tasks(
-                    tx,
-                    Vec::from_iter(with_desired_state(&task, TaskState::SHUTDOWN)),
-                    None,
-                    capacity,
-                )? {
-                    return Ok(false);
-                }
+    let next = match step {
+        CanaryStep::Retire => return retire(tx, service, capacity),
+        CanaryStep::Create => return create_missing(tx, service, capacity, now, random),
+        CanaryStep::Wait { is_ready, message } => waiting(service, *is_ready, message, now),
+        CanaryStep::SwitchBack => switched_back(service, now),
+        CanaryStep::Fail { cause } => failed(tx, service, cause, now),
+        CanaryStep::Promote { reason } => {
+            // A canary may have ended since the decision.
+            if !CanarySurvey::of(tx, service).is_ready() {
+                return Ok(true);
             }
-            change(&mut next, |status| match service.is_on_trial() {
-                true => status.withdrawn.retain(|it| *it == service.update_iteration),
-                false => *status = Default::default(),
-            });
+            let mut promoted = Service::clone(service);
+            promote(&mut promoted, reason, now);
+            promoted
         }
-        CanaryStep::Create => {
-            let template = TaskTemplate::with_spec(
-                tx,
-                service,
-                (&service.spec, service.spec_version),
-                newest(tx, service),
-            );
-            for slot in survey.missing {
-                let task = template.task(
-                    TaskId::random(random),
-                    &Instance::Slot(slot),
-                    TaskState::READY,
-                    now,
-                );
-                if !write_tasks(
-                    tx,
-                    Vec::new(),
-                    Some(Arc::new(Task { update_iteration: service.update_iteration, ..task })),
-                    capacity,
-                )? {
-                    return Ok(false);
-                }
-            }
-            return Ok(true);
-        }
-        CanaryStep::Wait { is_ready, message } => {
-            next = with_status(service, UpdateState::Updating, message);
-            change(&mut next, |it| it.is_ready = *is_ready);
-            if *is_ready {
-                next.record(now.seconds, "canary-waiting", message.clone());
-            }
-        }
-        CanaryStep::SwitchBack => {
-            begin_phase(&mut next, Phase::Testing, STARTING, now);
-            next.record(now.seconds, "canary-switched-back", "no new task runs".to_owned());
-        }
-        CanaryStep::Promote(reason) if survey.is_ready() => promote(&mut next, reason, now),
-        CanaryStep::Promote(_) => return Ok(true),
-        CanaryStep::Fail(cause) => {
-            next = rolled_back(tx, service, &format!("update rolled back due to {cause}"), now);
-            // If no rollback is possible, the old tasks keep their spec all the same.
-            let phase = if is_paused(&next) { Phase::Testing } else { Phase::None };
-            change(&mut next, |it| {
-                (it.phase, it.is_ready) = (phase.into(), false);
-                it.withdrawn.push(service.update_iteration);
-            });
-            next.record(now.seconds, "canary-failed", cause.clone());
+    };
+    write_service(tx, next, capacity)
+}
+
+/// Stops the surplus tasks. The status keeps traffic away from them, so it is cleared only after
+/// all of them are told to stop. Returns false if the transaction is full before that.
+fn retire(
+    tx: &mut Transaction,
+    service: &Service,
+    capacity: &mut TransactionCapacity,
+) -> Result<bool, Error> {
+    let surplus: Vec<_> = CanarySurvey::of(tx, service).surplus.into_iter().cloned().collect();
+    for task in surplus {
+        let stopped = Vec::from_iter(with_desired_state(&task, TaskState::SHUTDOWN));
+        if !write_tasks(tx, stopped, None, capacity)? {
+            return Ok(false);
         }
     }
+
+    let mut next = service.clone();
+    change_status(&mut next, |status| {
+        if let RolloutPhase::Trial(_) = service.rollout_phase() {
+            // If the current canaries have failed, their entry stays and prevents new ones.
+            status.withdrawn.retain(|iteration| *iteration == service.update_iteration);
+        } else {
+            *status = Default::default();
+        }
+    });
     write_service(tx, next, capacity)
+}
+
+/// Creates a canary in each slot that needs one. Returns false if the transaction is full first.
+fn create_missing(
+    tx: &mut Transaction,
+    service: &Arc<Service>,
+    capacity: &mut TransactionCapacity,
+    now: Timestamp,
+    random: &mut impl RngCore,
+) -> Result<bool, Error> {
+    let slots = CanarySurvey::of(tx, service).missing;
+    let template = TaskTemplate::for_role(tx, service, TaskRole::Canary, newest(tx, service));
+
+    for slot in slots {
+        let id = TaskId::random(random);
+        let task = template.task(id, &Instance::Slot(slot), TaskState::READY, now);
+        // The update iteration is what makes the task a canary.
+        let canary = Task { update_iteration: service.update_iteration, ..task };
+        if !write_tasks(tx, Vec::new(), Some(Arc::new(canary)), capacity)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// The service with a new message on what its canaries wait for. Once they all run, the message is
+/// also recorded as a decision.
+fn waiting(service: &Service, is_ready: bool, message: &str, now: Timestamp) -> Service {
+    let mut next = with_status(service, UpdateState::Updating, message);
+    change_status(&mut next, |status| status.is_ready = is_ready);
+
+    if is_ready {
+        next.record_decision(now.seconds, DecisionEvent::CanaryWaiting, message.to_owned());
+    }
+    next
+}
+
+/// The service with its traffic back on the old tasks, and its trial at the beginning.
+fn switched_back(service: &Service, now: Timestamp) -> Service {
+    let mut next = service.clone();
+    begin_phase(&mut next, Phase::Testing, STARTING, now);
+
+    let detail = "no new task runs".to_owned();
+    next.record_decision(now.seconds, DecisionEvent::CanarySwitchedBack, detail);
+    next
+}
+
+/// The service after its canaries have failed: they are withdrawn, and the spec is rolled back.
+fn failed(view: &View, service: &Service, cause: &str, now: Timestamp) -> Service {
+    let mut next = rolled_back(view, service, &format!("update rolled back due to {cause}"), now);
+
+    // If no rollback is possible, the update pauses. It then stays on trial, so that regular tasks
+    // keep the stable spec all the same.
+    let phase = if is_paused(&next) { Phase::Testing } else { Phase::None };
+    change_status(&mut next, |status| {
+        status.set_phase(phase);
+        status.is_ready = false;
+        status.withdrawn.push(service.update_iteration);
+    });
+
+    next.record_decision(now.seconds, DecisionEvent::CanaryFailed, cause.to_owned());
+    next
 }

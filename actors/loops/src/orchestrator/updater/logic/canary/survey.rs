@@ -2,78 +2,148 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use actors_placement::canary::{is_canary, is_regular, is_withdrawn};
 use actors_state::store::View;
 use protocol::{
     objects::{Service, Task, TaskState},
-    swarm::canary_status::Phase,
+    workload::{RolloutPhase, TaskRole, TrialStage},
 };
 
-use super::{
-    super::{has_ended_itself, is_outdated, is_running},
-    phase,
-};
+use super::super::{has_ended_itself, is_outdated, is_running};
 use crate::orchestrator::{
     instance::updatable,
     task::{is_node_invalid, is_wanted},
 };
 
+/// The state of the canaries of one service.
 #[derive(Default)]
 pub(super) struct CanarySurvey<'v> {
-    /// Withdrawn canaries, and the old tasks at the end of blue/green.
+    /// The tasks that must stop, such as withdrawn canaries.
     pub(super) surplus: Vec<&'v Arc<Task>>,
+    /// How many canaries run on a node that may keep them.
     pub(super) running: usize,
+    /// The other canaries that should run.
     pub(super) starting: Vec<&'v Task>,
+    /// The first canary that has ended by itself.
     pub(super) failed: Option<&'v Task>,
-    /// The slots that get a canary.
+    /// The slots that get a canary next.
     pub(super) missing: Vec<u64>,
-    /// Whether the orchestrator has yet to fill slots that may need one.
+    /// Whether the orchestrator has yet to fill slots that may need a canary.
     lacks_slots: bool,
 }
 
+/// A slot that could get a canary. Slots without a running task sort first, then low numbers.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct CanaryCandidate {
+    is_running: bool,
+    slot: u64,
+}
+
+/// The tasks of one slot.
+struct SurveyedSlot<'s, 'v> {
+    view: &'s View,
+    service: &'s Service,
+    /// All its tasks that are not being removed; never empty.
+    tasks: &'s [&'v Arc<Task>],
+    /// The tasks that keep the slot in use.
+    standing: Vec<&'v Arc<Task>>,
+}
+
+impl<'v> SurveyedSlot<'_, 'v> {
+    /// Returns the first canary of the slot that meets a condition.
+    fn find_canary(&self, condition: fn(&Task) -> bool) -> Option<&'v Task> {
+        let mut tasks = self.tasks.iter().copied().map(Arc::as_ref);
+        tasks.find(|task| self.service.role_of(task) == TaskRole::Canary && condition(task))
+    }
+
+    /// Whether a task of the slot should run according to the store, but has lost its purpose.
+    fn is_surplus(&self, task: &Task) -> bool {
+        let Self { view, service, tasks, .. } = self;
+        if !is_wanted(task) {
+            return false;
+        }
+
+        match service.role_of(task) {
+            TaskRole::Regular => {
+                service.rollout_phase() == RolloutPhase::Retiring
+                    && is_outdated(view, service, task)
+            }
+            // Scaling can remove the regular task just after the canary was created.
+            TaskRole::Canary => {
+                !tasks.iter().any(|other| service.role_of(other) == TaskRole::Regular)
+            }
+            TaskRole::Withdrawn => true,
+            _ => false,
+        }
+    }
+
+    /// Offers the slot for a canary if its task is outdated, or has ended for good.
+    fn as_candidate(&self) -> Option<CanaryCandidate> {
+        let needs_new_task =
+            |task: &Task| is_outdated(self.view, self.service, task) || !is_wanted(task);
+        if !self.standing.iter().any(|task| needs_new_task(task)) {
+            return None;
+        }
+
+        let is_running = self.standing.iter().any(|task| is_running(task));
+        Some(CanaryCandidate { is_running, slot: self.tasks[0].slot })
+    }
+}
+
+/// How many canaries a service should have. Once the traffic is switched, every slot needs one.
+fn canaries_wanted(service: &Service, replicas: u64) -> usize {
+    let is_testing = service.rollout_phase() == RolloutPhase::Trial(TrialStage::Testing);
+    match service.spec.canary_rules() {
+        Some(rules) if is_testing => rules.count(replicas) as usize,
+        Some(_) | None => replicas as usize,
+    }
+}
+
 impl<'v> CanarySurvey<'v> {
+    /// Examines every slot of a service, and selects the slots for the canaries that it lacks.
     pub(super) fn of(view: &'v View, service: &Service) -> Self {
-        let (mut survey, mut candidates, mut slots) = (Self::default(), BTreeSet::new(), 0);
-        let tasks = Vec::from_iter(
-            view.tasks_of_service(&service.id).filter(|it| it.desired_state < TaskState::REMOVE),
-        );
+        let tasks = view.tasks_of_service(&service.id);
+        let tasks: Vec<_> = tasks.filter(|task| task.desired_state < TaskState::REMOVE).collect();
+
+        let mut survey = Self::default();
+        let mut candidates = BTreeSet::new();
+        let mut slots_in_use = 0;
         for tasks in tasks.chunk_by(|one, other| one.slot == other.slot) {
-            let standing = updatable(tasks);
-            slots += u64::from(!standing.is_empty());
-            let is_old = |task: &Task| is_outdated(view, service, task);
-            // Scaling can remove the old task just after the canary was created.
-            let is_alone = !tasks.iter().any(|it| is_regular(service, it));
-            let retires = phase(service) == Phase::Retiring;
-            survey.surplus.extend(standing.iter().filter(|it| {
-                is_wanted(it) && (is_alone || is_withdrawn(service, it) || retires && is_old(it))
-            }));
-            let mut canaries = tasks.iter().filter(|it| is_canary(service, it));
-            survey.failed =
-                survey.failed.or(canaries.clone().find(|it| has_ended_itself(it)).map(|it| &***it));
-            match canaries.find(|it| is_wanted(it)) {
-                Some(task) if is_running(task) && !is_node_invalid(view, &task.node_id) => {
-                    survey.running += 1
-                }
-                Some(task) => survey.starting.push(task),
-                // Those that do not run come first.
-                None if standing.iter().any(|it| is_old(it) || !is_wanted(it)) => {
-                    _ = candidates.insert((standing.iter().any(|it| is_running(it)), tasks[0].slot))
-                }
-                None => {}
+            let slot = SurveyedSlot { view, service, tasks, standing: updatable(tasks) };
+            if !slot.standing.is_empty() {
+                slots_in_use += 1;
+            }
+
+            survey.surplus.extend(slot.standing.iter().filter(|task| slot.is_surplus(task)));
+            if survey.failed.is_none() {
+                survey.failed = slot.find_canary(has_ended_itself);
+            }
+
+            if let Some(canary) = slot.find_canary(is_wanted) {
+                survey.count_canary(view, canary);
+            } else if let Some(candidate) = slot.as_candidate() {
+                candidates.insert(candidate);
             }
         }
+
         let replicas = service.spec.replicas().unwrap_or_default();
-        let count = service
-            .spec
-            .canary_rules()
-            .filter(|_| phase(service) == Phase::Testing)
-            .map_or(replicas, |it| it.count(replicas));
-        let missing = (count as usize).saturating_sub(survey.running + survey.starting.len());
-        survey.missing = candidates.into_iter().take(missing).map(|it| it.1).collect();
-        survey.lacks_slots = missing > 0 && slots < replicas;
+        let existing = survey.running + survey.starting.len();
+        let lacking = canaries_wanted(service, replicas).saturating_sub(existing);
+        survey.missing = candidates.iter().take(lacking).map(|candidate| candidate.slot).collect();
+        survey.lacks_slots = lacking > 0 && slots_in_use < replicas;
         survey
     }
 
+    /// Counts a canary as running or starting. One on a lost or drained node does not count as
+    /// running, whatever it has last reported.
+    fn count_canary(&mut self, view: &View, canary: &'v Task) {
+        if is_running(canary) && !is_node_invalid(view, &canary.node_id) {
+            self.running += 1;
+        } else {
+            self.starting.push(canary);
+        }
+    }
+
+    /// Whether every canary exists and runs, and none has failed.
     pub(super) fn is_ready(&self) -> bool {
         self.failed.is_none()
             && self.starting.is_empty()
