@@ -113,7 +113,7 @@ pub fn history_up_to(
     });
     let is_current = |earlier: &EarlierSpec| Some(earlier.version) == new.spec_version;
     let earlier = old.history.iter().filter(|one| one.version != version && !is_current(one));
-    let stable = new.stable.as_ref().and_then(|stable| stable.spec.as_ref());
+    let stable = new.stable_spec_copy();
     let free = free_bytes(new).saturating_sub(stable.map_or(0, Message::encoded_len));
     let mut free = free.min(HISTORY_BYTES_MAX);
     let fits = |one: &EarlierSpec| {

@@ -31,15 +31,16 @@ pub fn predict(
     if decision == RestartDecision::Ignore(IgnoreReason::Gone) {
         return (Action::Stop, "the service no longer needs the task");
     }
+
+    let is_left_to_updater = decision == RestartDecision::Ignore(IgnoreReason::Leaving);
     if VolumeUser::of(view, task).is_some_and(|user| user.is_required) {
-        let stays =
-            starts_first(service) && decision == RestartDecision::Ignore(IgnoreReason::Leaving);
-        return (
-            if stays { Action::Keep } else { Action::Stop },
-            "the next task requires the volumes on this node",
-        );
+        // No successor can start elsewhere, so a task that waits for one keeps running.
+        let awaits_successor = is_left_to_updater && starts_first(service);
+        let action = if awaits_successor { Action::Keep } else { Action::Stop };
+        return (action, "the next task requires the volumes on this node");
     }
-    if decision == RestartDecision::Ignore(IgnoreReason::Leaving) {
+
+    if is_left_to_updater {
         let is_held = is_paused(service) && is_dirty(task, service, view.node(&task.node_id));
         return match (starts_first(service), is_held) {
             (true, true) => (Action::Keep, "the update of the service is paused"),
@@ -50,6 +51,7 @@ pub fn predict(
             ),
         };
     }
+
     if !should_restart(task, tasks_beside(view, task)) {
         let has_attempts =
             task.spec.restart.is_some_and(|restart| restart.condition() != RestartCondition::None);

@@ -1,11 +1,11 @@
 //! Replaces a task on behalf of an operator, whatever its restart policy says.
 
-use actors_placement::canary::is_regular;
 use actors_state::store::{Error, Transaction};
 use prost_types::Timestamp;
 use protocol::{
     id::TaskId,
     objects::{Task, TaskState},
+    workload::TaskRole,
 };
 use rand::RngCore;
 
@@ -14,30 +14,30 @@ use super::{
     task::{TaskTemplate, is_wanted, started_state, with_desired_state},
 };
 
-/// Stops a task, and creates another unless its instance has one. That has no delay, and is no restart.
-/// The command of a run is repeated only by its restart policy.
+/// Stops a task, and creates a successor unless its instance has another task. The successor has no
+/// restart delay, and does not count as a restart.
 pub fn replace(
     tx: &mut Transaction,
     task: &Task,
     now: Timestamp,
     random: &mut impl RngCore,
 ) -> Result<(), Error> {
-    with_desired_state(task, TaskState::SHUTDOWN)
-        .into_iter()
-        .try_for_each(|task| tx.update(task))?;
-    let is_free = !tasks_beside(tx, task).iter().any(|other| {
-        is_wanted(other) && tx.service(&task.service_id).is_some_and(|it| is_regular(it, other))
-    });
-    let Some(service) = tx.service(&task.service_id).filter(|it| is_free && it.runs().is_none())
-    else {
+    if let Some(stopped) = with_desired_state(task, TaskState::SHUTDOWN) {
+        tx.update(stopped)?;
+    }
+
+    let Some(service) = tx.service(&task.service_id) else { return Ok(()) };
+    let fills_instance =
+        |other: &Task| is_wanted(other) && service.role_of(other) == TaskRole::Regular;
+    let has_successor = tasks_beside(tx, task).iter().any(|other| fills_instance(other));
+    // Only its restart policy may repeat the command of a run.
+    let is_of_run = service.runs().is_some();
+    if has_successor || is_of_run {
         return Ok(());
-    };
+    }
+
     let template = TaskTemplate::new(tx, service, tx.task(&task.id));
-    let new = template.task(
-        TaskId::random(random),
-        &Instance::of(service, task),
-        started_state(service),
-        now,
-    );
-    tx.create(new)
+    let instance = Instance::of(service, task);
+    let successor = template.task(TaskId::random(random), &instance, started_state(service), now);
+    tx.create(successor)
 }

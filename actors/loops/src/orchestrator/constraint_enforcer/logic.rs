@@ -171,11 +171,13 @@ pub(super) fn reject(
     let MisplacedTasks { disallowed, crowded_out } = misplaced(tx, node);
     let crowded_out = crowded_out.into_iter().filter(|_| is_shortage_lasting);
     let misplaced: Vec<_> = disallowed.into_iter().chain(crowded_out).cloned().collect();
+
     for task in misplaced {
-        // Only its node may report the end of a singleton.
-        let task = match is_singleton(tx, &task) {
-            true => Task { desired_state: TaskState::SHUTDOWN, ..Task::clone(&task) },
-            false => rejected(&task, now),
+        // A singleton is only told to stop: its successor must wait until the node reports the end.
+        let task = if is_singleton(tx, &task) {
+            Task { desired_state: TaskState::SHUTDOWN, ..Task::clone(&task) }
+        } else {
+            rejected(&task, now)
         };
         if !capacity.reserve([&task]) {
             return Ok(false);

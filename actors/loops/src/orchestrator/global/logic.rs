@@ -11,6 +11,7 @@ use protocol::{
     id::{NodeId, ServiceId},
     objects::{Node, Service, Task, TaskState},
     wire::node_status::State,
+    workload::TaskRole,
 };
 
 use super::super::{
@@ -127,7 +128,7 @@ pub(super) fn affects_all_nodes(changes: &Changes) -> bool {
 
 /// Whether a node may keep its tasks of a global service.
 fn may_run(service: &Service, node: &Node) -> bool {
-    let spec = service.effective_spec().0.task.as_ref();
+    let spec = service.spec_for(TaskRole::Regular).spec.task.as_ref();
     !is_down(node) && !is_drained(node) && spec.is_none_or(|spec| satisfies_constraints(spec, node))
 }
 

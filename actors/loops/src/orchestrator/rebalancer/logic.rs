@@ -55,12 +55,12 @@ pub fn obstacle(view: &View, service: &Service) -> Option<&'static str> {
         UpdateState::Unknown | UpdateState::Completed | UpdateState::RollbackCompleted => false,
     });
     let mut tasks = view.tasks_of_service(&service.id);
+
     if replicas(service).is_none() {
         Some("only the tasks of replicated services move")
-    } else if view.service(&service.id).is_some_and(|it| VolumeUser::in_slot(view, it, 1).is_some())
-    {
+    } else if is_bound_to_volumes(view, service) {
         Some("its tasks stay with their volumes")
-    } else if placement.is_some_and(|it| it.singleton) {
+    } else if placement.is_some_and(|placement| placement.singleton) {
         Some("it is a singleton")
     } else if is_packed(view, strategy) {
         Some("its strategy is binpack")
@@ -71,6 +71,14 @@ pub fn obstacle(view: &View, service: &Service) -> Option<&'static str> {
     } else {
         None
     }
+}
+
+/// Whether local volumes bind the tasks of a service to their nodes. All slots have the same
+/// mounts, so the first one stands for all.
+fn is_bound_to_volumes(view: &View, service: &Service) -> bool {
+    let Some(stored) = view.service(&service.id) else { return false };
+    let first_slot = 1;
+    VolumeUser::in_slot(view, stored, first_slot).is_some()
 }
 
 /// Whether a service has too many tasks to be rebalanced without a request.

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use actors_placement::{canary::is_regular, pull::predecessor};
+use actors_placement::pull::predecessor;
 use actors_state::{
     reconciler::TransactionCapacity,
     store::{Changes, Error, ObjectChange, Transaction, View},
@@ -16,6 +16,9 @@ use protocol::{
     docker_api::has_same_role,
     id::{NodeId, TaskId},
     objects::{Service, Task, TaskState},
+    swarm::Sticky,
+    wire::{TaskSpec, service_spec::Mode},
+    workload::TaskRole,
 };
 use rand::RngCore;
 
@@ -82,9 +85,10 @@ pub(crate) fn decide_restart(view: &View, id: &TaskId, now: &Timestamp) -> Resta
     if task.desired_state < TaskState::RUNNING {
         return RestartDecision::Ignore(IgnoreReason::NotStarted);
     }
-    if task.status.state <= TaskState::RUNNING && !is_node_invalid(view, &task.node_id)
-        || awaits_its_node(view, task)
-    {
+
+    let can_go_on =
+        task.status.state <= TaskState::RUNNING && !is_node_invalid(view, &task.node_id);
+    if can_go_on || awaits_its_node(view, task) {
         return RestartDecision::Ignore(IgnoreReason::Alive);
     }
     if is_leaving(task, service, view.node(&task.node_id))
@@ -92,19 +96,26 @@ pub(crate) fn decide_restart(view: &View, id: &TaskId, now: &Timestamp) -> Resta
     {
         return RestartDecision::Ignore(IgnoreReason::Leaving);
     }
-    let is_taken = others(view, task)
-        .any(|other| is_wanted(other) && is_current(service, other) && is_regular(service, other));
-    let has_node = !is_global(service)
-        || view.node(&task.node_id).is_some_and(|node| accepts_global_tasks(service, node));
-    if !is_taken
-        && has_node
-        && !service.is_between_runs()
-        && should_restart(task, tasks_beside(view, task))
-    {
+
+    if needs_successor(view, service, task) && should_restart(task, tasks_beside(view, task)) {
         RestartDecision::Replace
     } else {
         RestartDecision::Finish
     }
+}
+
+/// Whether the service still needs a task in the instance of one that has ended. A canary does not
+/// fill the instance.
+fn needs_successor(view: &View, service: &Service, task: &Task) -> bool {
+    let is_taken = others(view, task).any(|other| {
+        is_wanted(other)
+            && is_current(service, other)
+            && service.role_of(other) == TaskRole::Regular
+    });
+    let has_node = !is_global(service)
+        || view.node(&task.node_id).is_some_and(|node| accepts_global_tasks(service, node));
+
+    !is_taken && has_node && !service.is_between_runs()
 }
 
 /// How long a task may still run on its drained node, zero if the deadline has passed. `None`
@@ -207,6 +218,7 @@ pub(super) fn affected_tasks(view: &View, changes: &Changes) -> BTreeSet<TaskId>
         !had_started || !change.after.as_ref().is_some_and(|task| is_alive(view, task))
     });
     let tasks = tasks.filter_map(ObjectChange::latest);
+
     // After a change of leader, all nodes change twice without any effect on their tasks.
     let may_affect_tasks = |id: &NodeId| {
         changes.nodes.get(id).is_some_and(|change| {
@@ -221,15 +233,12 @@ pub(super) fn affected_tasks(view: &View, changes: &Changes) -> BTreeSet<TaskId>
         .filter(|id| may_affect_tasks(id))
         .flat_map(|node| view.tasks_on_node(node));
     let on_nodes = on_nodes.filter(|task| !is_alive(view, task));
+
     // With other settings, tasks may have to leave drained or lost nodes at once.
-    let has_other_settings = changes.services.values().any(leaves_differently)
-        || changes
-            .clusters
-            .values()
-            .any(|it| it.may_have_changed(|cluster| cluster.spec.require_volumes));
-    let nodes = has_other_settings.then(|| view.nodes());
+    let nodes = affects_leaving(changes).then(|| view.nodes());
     let invalid = nodes.into_iter().flatten().filter(|node| is_drained(node) || is_down(node));
     let on_nodes = on_nodes.chain(invalid.flat_map(|node| view.tasks_on_node(&node.id)));
+
     // All tasks on such a node are examined anyway.
     let is_covered = |instance: &Instance| match instance {
         Instance::Slot(_) => false,
@@ -257,13 +266,39 @@ fn is_alive(view: &View, task: &Task) -> bool {
         && !is_node_invalid(view, &task.node_id)
 }
 
-fn leaves_differently(change: &ObjectChange<Service>) -> bool {
-    change.may_have_changed(|service| {
-        let data = service.task_spec().map(|it| {
-            (it.sticky(), it.is_singleton(), it.binding_mounts().next().and(service.spec.mode))
-        });
-        (starts_first(service), stops_in_turns(service), data)
-    })
+/// Whether a setting may have changed that decides when tasks leave drained or lost nodes.
+fn affects_leaving(changes: &Changes) -> bool {
+    let mut services = changes.services.values();
+    let mut clusters = changes.clusters.values();
+
+    services.any(|change| change.may_have_changed(LeavingSettings::of))
+        || clusters.any(|change| change.may_have_changed(|cluster| cluster.spec.require_volumes))
+}
+
+/// The settings of a service that decide when its tasks leave drained or lost nodes.
+#[derive(PartialEq)]
+struct LeavingSettings {
+    starts_first: bool,
+    stops_in_turns: bool,
+    sticky: Option<Sticky>,
+    is_singleton: bool,
+    /// The mode matters only with local volumes, whose binding depends on the number of replicas.
+    mode_with_volumes: Option<Mode>,
+}
+
+impl LeavingSettings {
+    fn of(service: &Service) -> Self {
+        let spec = service.task_spec();
+        let has_local_volumes = spec.is_some_and(|spec| spec.binding_mounts().next().is_some());
+
+        Self {
+            starts_first: starts_first(service),
+            stops_in_turns: stops_in_turns(service),
+            sticky: spec.map(TaskSpec::sticky),
+            is_singleton: spec.is_some_and(TaskSpec::is_singleton),
+            mode_with_volumes: if has_local_volumes { service.spec.mode } else { None },
+        }
+    }
 }
 
 /// The instance in which another task may wait for this one. Nothing waits in a deleted service. Its

@@ -11,6 +11,7 @@ use protocol::{
     id::ServiceId,
     objects::{Service, Task, TaskState},
     wire::service_spec::Mode,
+    workload::TaskRole,
 };
 
 use self::planned::{InstanceChange, PlannedInstance, new_state};
@@ -54,9 +55,9 @@ pub(super) struct JobLimits {
     pub(super) total: u64,
 }
 
-/// The limits of a service that is a replicated job.
+/// The limits of a service that is a replicated job. Between two runs, they allow no task.
 pub(super) fn limits(service: &Service) -> Option<JobLimits> {
-    match &service.effective_spec().0.mode {
+    match &service.spec_for(TaskRole::Regular).spec.mode {
         Some(Mode::ReplicatedJob(job)) => {
             let total =
                 if service.is_between_runs() { 0 } else { job.total_completions.min(REPLICAS_MAX) };
@@ -113,8 +114,8 @@ pub(crate) fn completed<'t>(service: &Service, tasks: &[&'t Arc<Task>]) -> Optio
 }
 
 /// Whether a task of a job must be deleted: its instance is `completed` by another task, or it
-/// belongs to an earlier iteration. Replicated and scheduled jobs keep the ended tasks of earlier iterations as
-/// their history.
+/// belongs to an earlier iteration. Replicated and scheduled jobs keep the ended tasks of earlier
+/// iterations as their history.
 pub(crate) fn is_superfluous(
     service: &Service,
     completed: Option<&Arc<Task>>,
@@ -124,7 +125,8 @@ pub(crate) fn is_superfluous(
         completed.is_some_and(|completed| completed.id != task.id)
             && task.status.state <= TaskState::COMPLETE
     } else {
-        is_global(service) && service.runs().is_none() || task.status.state <= TaskState::RUNNING
+        let keeps_history = !is_global(service) || service.runs().is_some();
+        !keeps_history || task.status.state <= TaskState::RUNNING
     }
 }
 
@@ -138,6 +140,7 @@ pub(crate) fn usage(service: &Service, tasks: &[&Arc<Task>]) -> InstanceUse {
     }
     let current: Vec<_> = tasks.iter().copied().filter(|task| is_current(service, task)).collect();
     match updatable(&current).first() {
+        // A free instance would get a task, which must wait for the next run.
         None if service.is_between_runs() => InstanceUse::Over,
         None => InstanceUse::Free,
         Some(task) if is_wanted(task) => InstanceUse::Active,

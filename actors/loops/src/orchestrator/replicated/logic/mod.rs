@@ -7,11 +7,12 @@ mod task_ids;
 
 use std::sync::Arc;
 
-use actors_placement::{canary::is_regular, spec::is_dirty};
+use actors_placement::spec::is_dirty;
 use actors_state::store::View;
 use protocol::{
     id::{ServiceId, TaskId},
     objects::{Service, Task, TaskState},
+    workload::{RolloutPhase, TaskRole},
 };
 
 use super::super::task::{is_leaving, is_node_invalid, is_wanted};
@@ -52,21 +53,25 @@ pub(super) fn updated(
     slot: u64,
     tasks: &[&Arc<Task>],
 ) -> Vec<SlotChange> {
+    // During a trial the updater replaces no task, so outdated tasks count as up to date here.
+    let is_on_trial = matches!(service.rollout_phase(), RolloutPhase::Trial(_));
     let is_current = |task: &&Arc<Task>| {
         let node = view.node(&task.node_id);
-        // Beside canaries, the updater replaces no task.
-        !task.must_move
-            && is_regular(service, task)
-            && (service.is_on_trial() || !is_dirty(task, service, node))
-            && !is_leaving(task, service, node)
+        let is_moving = task.must_move || is_leaving(task, service, node);
+        if is_moving || service.role_of(task) != TaskRole::Regular {
+            return false;
+        }
+        is_on_trial || !is_dirty(task, service, node)
     };
     let current: Vec<_> = tasks.iter().copied().filter(is_current).collect();
+
     let kept = current.iter().min_by_key(|task| {
         let has_ended = task.status.state > TaskState::RUNNING;
         let runs = is_running(task) && !is_node_invalid(view, &task.node_id);
         (!runs, task.desired_state != TaskState::RUNNING, has_ended, &task.id)
     });
     let kept = kept.map(|task| &task.id);
+
     let surplus = current.iter().filter(|task| is_wanted(task) && Some(&task.id) != kept);
     surplus.map(|task| SlotChange::Shutdown { slot, task: task.id.clone() }).collect()
 }

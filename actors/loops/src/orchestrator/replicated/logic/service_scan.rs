@@ -8,11 +8,11 @@ use std::{
     sync::Arc,
 };
 
-use actors_placement::canary::is_regular;
 use actors_state::store::View;
 use protocol::{
     id::{NodeId, ServiceId},
     objects::{Service, Task},
+    workload::TaskRole,
 };
 
 use super::{REPLICAS_MAX, SlotChange, is_running, removed, updated, version};
@@ -142,20 +142,27 @@ impl ServiceScan {
         Some((slot, tasks))
     }
 
+    /// The tasks by which a slot is ranked. A slot with several tasks is removed first, so canaries
+    /// beside a regular task are left out.
+    fn ranked_tasks<'t>(&self, tasks: &[&'t Arc<Task>]) -> Vec<&'t Arc<Task>> {
+        let mut standing = updatable(tasks);
+        let Some(DesiredService { service, .. }) = &self.wanted else { return standing };
+
+        let is_regular = |task: &&Arc<Task>| service.role_of(task) == TaskRole::Regular;
+        if standing.iter().any(is_regular) {
+            standing.retain(is_regular);
+        }
+        standing
+    }
+
+    /// Records the next slot with tasks as used or free, and the slots before it as free.
     fn count(&mut self, from: u64, reads_left: &mut usize) -> ScanStage {
         let Some((slot, tasks)) = self.slot(from, reads_left) else {
             self.note_free(from.max(1)..u64::MAX);
             return self.counted();
         };
-        let mut standing = updatable(&tasks);
-        // A canary must not make its slot the first one to go.
-        if let Some(wanted) = self
-            .wanted
-            .as_ref()
-            .filter(|it| standing.iter().any(|task| is_regular(&it.service, task)))
-        {
-            standing.retain(|task| is_regular(&wanted.service, task));
-        }
+
+        let standing = self.ranked_tasks(&tasks);
         let place = (!standing.is_empty()).then(|| SlotState {
             is_running: standing.iter().any(|task| is_running(task)),
             node: match standing[..] {
@@ -164,6 +171,7 @@ impl ServiceScan {
             },
             is_kept: true,
         });
+
         // Slots are numbered from 1.
         self.note_free(from.max(1)..slot);
         match place {
@@ -216,11 +224,14 @@ impl ServiceScan {
         }
     }
 
+    /// Ranks the next slot, and gives up the worst one if more are ranked than there are replicas.
+    /// A first pass takes the running slots, and a second pass the others.
     fn rank(&mut self, mut ranking: SlotRanking, reads_left: &mut usize) -> ScanStage {
         let Some(DesiredService { replicas, ref service }) = self.wanted else {
             return ScanStage::Done;
         };
         *reads_left -= 1;
+
         let behind = ranking.after.map_or(Bound::Unbounded, Bound::Excluded);
         let Some((slot, place)) = self.live.range((behind, Bound::Unbounded)).next() else {
             if ranking.is_among_others {
@@ -233,15 +244,20 @@ impl ServiceScan {
         if place.is_running == ranking.is_among_others {
             return ScanStage::Rank(ranking);
         }
+
         let position = place.node.clone().map_or(u64::MAX, |node| {
             let position = ranking.on_node.entry(node).or_default();
             *position += 1;
             *position
         });
-        // Data belongs to slots, and a later deployment fills the lowest ones.
-        let has_data = service.task_spec().is_some_and(|it| it.binding_mounts().next().is_some());
-        ranking.best.insert((if has_data { *slot } else { position }, ranking.seen, *slot));
+        // Local volumes belong to slots, and a later deployment fills the lowest slots. A service
+        // with such data therefore keeps these, however they are spread across nodes.
+        let has_data =
+            service.task_spec().is_some_and(|spec| spec.binding_mounts().next().is_some());
+        let rank = if has_data { *slot } else { position };
+        ranking.best.insert((rank, ranking.seen, *slot));
         ranking.seen += 1;
+
         if ranking.best.len() as u64 > replicas
             && let Some((.., slot)) = ranking.best.pop_last()
             && let Some(place) = self.live.get_mut(&slot)
