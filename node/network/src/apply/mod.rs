@@ -1,5 +1,7 @@
 //! Brings the whole machine to the networks that the leader wants.
 
+mod program;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{self, File},
@@ -16,15 +18,9 @@ use crate::{
     kernel::{
         host, ignore_absent, namespace, nft,
         router::{self, RouterRecord},
-        wireguard,
     },
-    logic::{
-        encryption::{WIREGUARD_ID, WireguardPlan},
-        host::HostPlan,
-        router::{PublishedPort, RouterPlan, peer_numbers},
-    },
+    logic::{encryption::WIREGUARD_ID, router::RouterPlan},
     machine::{Machine, MachineState},
-    ports,
     resolver::control,
 };
 
@@ -76,21 +72,21 @@ fn router_plans(state: &MachineState) -> RouterPlans {
     networks.iter().filter_map(plan).collect()
 }
 
-fn host_plan(state: &MachineState, routers: &RouterPlans) -> HostPlan {
-    let address = (state.publish_address != 0).then(|| state.publish_address.into());
-    let mut plan = HostPlan::new(state.guarded.iter().filter_map(|id| routers.get(id)), address);
-    plan.peers.extend(
-        state
-            .networks
-            .settings
-            .iter()
-            .flat_map(|it| &it.other_sources)
-            .map(|it| Ipv4Addr::from(*it)),
-    );
-    for port in state.taken_ports.iter().filter_map(PublishedPort::of) {
-        plan.ports.remove(&port);
+/// Clones a state without its networks, which are large and usually replaced. `state` is unchanged
+/// afterwards.
+fn clone_without_networks(state: &mut MachineState) -> MachineState {
+    let networks = std::mem::take(&mut state.networks);
+    let copy = state.clone();
+    state.networks = networks;
+    copy
+}
+
+/// Forgets in which generations of nftables our rules were complete, so that all are written again.
+fn forget_generations(state: &mut MachineState) {
+    state.host_generation = 0;
+    for router in state.routers.values_mut() {
+        router.generation = 0;
     }
-    plan
 }
 
 pub(crate) fn problem(network_id: &str, error: &impl ToString) -> NetworkProblem {
@@ -106,7 +102,9 @@ impl MachineNode {
         depth: ApplyDepth,
     ) -> io::Result<AppliedNetworks> {
         let Self { machine, cluster_id, node_id, .. } = self;
-        wanted.as_ref().map_or(Ok(()), |wanted| self.check_encryption(wanted))?;
+        if let Some(wanted) = &wanted {
+            self.check_encryption(wanted)?;
+        }
         let needs_routers = wanted.as_ref().is_some_and(|wanted| !wanted.networks.is_empty());
         if !needs_routers && !machine.has_node(node_id) {
             return Ok(AppliedNetworks {
@@ -114,19 +112,18 @@ impl MachineNode {
                 ..Default::default()
             });
         }
+
         let _lock = machine.lock()?;
         let mut before = machine.load().unwrap_or_default();
         if depth == ApplyDepth::Start {
-            before.host_generation = 0;
-            before.routers.values_mut().for_each(|router| router.generation = 0);
+            forget_generations(&mut before);
         }
         if let Some(reason) = machine.foreign_use(&before, cluster_id) {
             return Err(io::Error::other(reason));
         }
-        // The networks are large, and are copied only if they stay.
-        let networks = std::mem::take(&mut before.networks);
-        let mut state = MachineState { cluster_id: cluster_id.clone(), ..before.clone() };
-        before.networks = networks;
+
+        let mut state = clone_without_networks(&mut before);
+        state.cluster_id.clone_from(cluster_id);
         let is_of_other_node = before.node_id != *node_id && machine.has_node(&before.node_id);
         match wanted {
             Some(wanted)
@@ -151,6 +148,7 @@ impl MachineNode {
             self.remove_all()?;
             return Ok(AppliedNetworks { networks: state.networks, ..Default::default() });
         }
+
         machine.add_node(node_id, &self.marker)?;
         let mut problems = self.program(&before, &mut state, depth)?;
         if state != before {
@@ -161,16 +159,17 @@ impl MachineNode {
         Ok(AppliedNetworks { networks, routers, problems, host_generation })
     }
 
-    /// Remembers that all networks are encrypted. A leader that has lost the setting, by a downgrade or with an
-    /// earlier backup, cannot end that.
+    /// Remembers in a file that the cluster encrypts all networks, and refuses an update that lacks
+    /// the setting. A leader can lose it by a downgrade or with an earlier backup, and that must
+    /// not end the encryption.
     fn check_encryption(&self, wanted: &NetworkUpdate) -> io::Result<()> {
         let path = self.marker.with_added_extension("encrypted");
         match wanted.settings.as_ref().and_then(|settings| settings.encrypt_networks) {
             Some(true) if !path.exists() => fs::write(path, ""),
             Some(false) => ignore_absent(fs::remove_file(path)),
             None if path.exists() => Err(io::Error::other(
-                "the leader has lost the setting that encrypts all networks: upgrade it, and run `swarmctl \
-                 cluster update default --encrypt-networks`, or the same with `=false`",
+                "the leader has lost the setting that encrypts all networks: upgrade it, and run \
+                 `swarmctl cluster update default --encrypt-networks`, or the same with `=false`",
             )),
             Some(true) | None => Ok(()),
         }
@@ -180,99 +179,6 @@ impl MachineNode {
     pub(crate) fn is_intact(&self, host_generation: u32) -> bool {
         nft::generation().is_ok_and(|generation| generation == host_generation)
             && control::ask(&self.machine).is_ok_and(|status| status.errors.is_empty())
-    }
-
-    /// Programs the kernel, and records the result in `state`.
-    fn program(
-        &self,
-        before: &MachineState,
-        state: &mut MachineState,
-        depth: ApplyDepth,
-    ) -> io::Result<Vec<NetworkProblem>> {
-        let mut networks = state.networks.networks.iter();
-        let ingress = networks.find(|(_, it)| it.settings.as_ref().is_some_and(|it| it.ingress));
-        state.peer_numbers =
-            peer_numbers(&before.peer_numbers, ingress.map(|(_, network)| network));
-        let (old, new) = (router_plans(before), router_plans(state));
-        let is_repair = depth >= ApplyDepth::Repair;
-        let gone = old.iter().filter(|(id, _)| !new.contains_key(*id));
-        let mut gone = BTreeSet::from_iter(gone.map(|(_, plan)| plan.settings.vxlan_id));
-        if is_repair {
-            let is_wanted = |id: &u32| new.values().any(|plan| plan.settings.vxlan_id == *id);
-            gone.extend(
-                self.machine
-                    .namespaces()
-                    .into_iter()
-                    .filter(|id| !is_wanted(id) && *id != WIREGUARD_ID),
-            );
-            self.machine.retain_name_sources(|client| {
-                new.values().any(|plan| plan.local.contains(&client))
-            });
-        }
-        gone.into_iter().try_for_each(|vxlan_id| self.remove_router(vxlan_id))?;
-
-        let [old_link, new_link] = [(&old, before), (&new, &*state)]
-            .map(|(plans, it)| WireguardPlan::new(plans.values(), it.networks.settings.as_ref()));
-        let has_failed = before.routers.len() < old.len();
-        let wireguard = self
-            .provide_wireguard(new_link.as_ref(), is_repair || has_failed || old_link != new_link);
-        let link_error =
-            |plan: &RouterPlan| wireguard.as_ref().err().filter(|_| plan.settings.is_encrypted);
-        let link = wireguard.as_ref().ok().and_then(Option::as_ref);
-
-        let known = |id: &String| old.get(id).zip(before.routers.get(id).copied());
-        let is_compared = |plan: &RouterPlan| is_repair || link_error(plan).is_some();
-        let is_due = |(id, plan): &(&String, &RouterPlan)| {
-            is_compared(plan) || known(id).is_none_or(|(it, _)| it != *plan)
-        };
-        let results = in_parallel(new.iter().filter(is_due).collect(), |(id, plan)| {
-            let namespace = self.provide_namespace(plan.settings.vxlan_id);
-            (
-                *id,
-                namespace
-                    .and_then(|it| router::apply(&it, link, known(id), plan, is_compared(plan))),
-            )
-        });
-        let mut problems = Vec::new();
-        state.routers.retain(|id, _| new.contains_key(id));
-        for (id, result) in results {
-            state.routers.remove(id);
-            match result {
-                Ok(record) => drop(state.routers.insert(id.clone(), record)),
-                Err(error) => problems.push(problem(id, link_error(&new[id]).unwrap_or(&error))),
-            }
-        }
-
-        // Until a router has had its tunnel, its VXLAN ID may be that of another program.
-        state.guarded.retain(|id| new.contains_key(id) && !state.routers.contains_key(id));
-        state.guarded.extend(state.routers.keys().cloned());
-        state.guarded.sort();
-        state.taken_ports.clear();
-        let (published, wanted) = (host_plan(before, &old), host_plan(state, &new));
-        problems.extend(ports::check(state, &wanted.ports, &published.ports, is_repair));
-        let plan = host_plan(state, &new);
-        let applied = host::apply(&published, before.host_generation, &plan, is_repair);
-        state.host_generation = applied.unwrap_or_else(|error| {
-            problems.extend(new.keys().map(|id| problem(id, &error)));
-            0
-        });
-        Ok(problems)
-    }
-
-    /// Returns the namespace for encrypted tunnels, if any router needs it.
-    fn provide_wireguard(
-        &self,
-        plan: Option<&WireguardPlan>,
-        is_due: bool,
-    ) -> io::Result<Option<File>> {
-        let Some(plan) = plan else {
-            return if is_due { self.remove_router(WIREGUARD_ID).map(|()| None) } else { Ok(None) };
-        };
-        let namespace = self.provide_namespace(WIREGUARD_ID)?;
-        if is_due {
-            wireguard::apply(&namespace, plan, self.machine.private_key()?)?;
-        }
-        Ok(Some(namespace))
     }
 
     /// Makes sure that a resolver listens in every router.
@@ -285,7 +191,12 @@ impl MachineNode {
                 Err(error) => (!settings.ingress).then(|| problem(id, error)),
             }
         });
-        problems.chain(status.iter().flat_map(|status| status.port_problems.clone())).collect()
+
+        let mut problems = Vec::from_iter(problems);
+        if let Ok(status) = status {
+            problems.extend(status.port_problems);
+        }
+        problems
     }
 
     /// Opens the namespace of a router. If its path is gone, as it is for a daemon in a new mount namespace,
@@ -324,7 +235,9 @@ impl MachineNode {
     fn remove_all(&self) -> io::Result<()> {
         let plans = router_plans(&self.machine.load().unwrap_or_default());
         let mut ids = BTreeSet::from_iter(plans.values().map(|plan| plan.settings.vxlan_id));
-        ids.extend(self.machine.namespaces().into_iter().chain([WIREGUARD_ID]));
+        ids.extend(self.machine.namespaces());
+        ids.insert(WIREGUARD_ID);
+
         host::remove()?;
         in_parallel(Vec::from_iter(ids), |id| self.remove_router(*id))
             .into_iter()
@@ -364,20 +277,23 @@ mod tests {
     #[test]
     fn only_an_explicit_setting_ends_encryption() {
         let folder = tempfile::tempdir().unwrap();
-        let (cluster_id, node_id, publish_address, program) = Default::default();
         let node = MachineNode {
             machine: Machine::current(),
             marker: folder.path().join("n"),
-            cluster_id,
-            node_id,
-            publish_address,
-            program,
+            cluster_id: String::new(),
+            node_id: String::new(),
+            publish_address: None,
+            program: PathBuf::new(),
         };
-        let is_applied = [None, Some(true), None, Some(false), None].map(|encrypt_networks| {
+        let apply = |encrypt_networks| {
             let settings = Some(MachineSettings { encrypt_networks, ..Default::default() });
             node.apply(Some(NetworkUpdate { settings, ..Default::default() }), ApplyDepth::Change)
-                .is_ok()
-        });
-        assert_eq!(is_applied, [true, true, false, true, true]);
+        };
+
+        apply(None).expect("a cluster without encryption needs no setting");
+        apply(Some(true)).expect("encryption begins");
+        apply(None).expect_err("the leader has lost the setting");
+        apply(Some(false)).expect("encryption ends");
+        apply(None).expect("the setting is no longer needed");
     }
 }

@@ -1,0 +1,187 @@
+//! Programs the kernel for a new state of the machine: WireGuard, the routers, and then the host.
+
+use std::{collections::BTreeSet, fs::File, io, net::Ipv4Addr};
+
+use protocol::swarm::NetworkProblem;
+
+use super::{ApplyDepth, MachineNode, RouterPlans, in_parallel, problem, router_plans};
+use crate::{
+    kernel::{host, router, wireguard},
+    logic::{
+        encryption::{WIREGUARD_ID, WireguardPlan},
+        host::HostPlan,
+        router::{PublishedPort, RouterPlan, peer_numbers},
+    },
+    machine::MachineState,
+    ports,
+};
+
+/// The routers of the machine before and after a change.
+struct RouterChange<'a> {
+    before: &'a MachineState,
+    old: RouterPlans,
+    new: RouterPlans,
+    /// Whether everything is compared with the kernel, and not only with `old`.
+    is_repair: bool,
+}
+
+impl MachineNode {
+    /// Programs the kernel, and records the result in `state`.
+    pub(super) fn program(
+        &self,
+        before: &MachineState,
+        state: &mut MachineState,
+        depth: ApplyDepth,
+    ) -> io::Result<Vec<NetworkProblem>> {
+        let mut networks = state.networks.networks.values();
+        let ingress = networks
+            .find(|network| network.settings.as_ref().is_some_and(|settings| settings.ingress));
+        state.peer_numbers = peer_numbers(&before.peer_numbers, ingress);
+        let change = RouterChange {
+            before,
+            old: router_plans(before),
+            new: router_plans(state),
+            is_repair: depth >= ApplyDepth::Repair,
+        };
+
+        self.remove_unwanted(&change)?;
+        let wireguard = self.program_wireguard(&change, state);
+        let mut problems = self.program_routers(&change, &wireguard, state);
+        problems.extend(program_host(&change, state));
+        Ok(problems)
+    }
+
+    /// Removes the routers of the networks that have left the machine. A repair also removes the
+    /// namespaces and the name sources that no plan accounts for.
+    fn remove_unwanted(&self, change: &RouterChange<'_>) -> io::Result<()> {
+        let RouterChange { old, new, .. } = change;
+        let gone = old.iter().filter(|(id, _)| !new.contains_key(*id));
+        let mut gone = BTreeSet::from_iter(gone.map(|(_, plan)| plan.settings.vxlan_id));
+
+        if change.is_repair {
+            let is_wanted = |id: u32| {
+                id == WIREGUARD_ID || new.values().any(|plan| plan.settings.vxlan_id == id)
+            };
+            gone.extend(self.machine.namespaces().into_iter().filter(|id| !is_wanted(*id)));
+            self.machine.retain_name_sources(|client| {
+                new.values().any(|plan| plan.local.contains(&client))
+            });
+        }
+
+        gone.into_iter().try_for_each(|vxlan_id| self.remove_router(vxlan_id))
+    }
+
+    /// Creates, changes or removes the WireGuard link. Returns its namespace if a router needs it.
+    fn program_wireguard(
+        &self,
+        change: &RouterChange<'_>,
+        state: &MachineState,
+    ) -> io::Result<Option<File>> {
+        let RouterChange { before, old, new, .. } = change;
+        let old_plan = WireguardPlan::new(old.values(), before.networks.settings.as_ref());
+        let new_plan = WireguardPlan::new(new.values(), state.networks.settings.as_ref());
+        // A failure of the link is recorded only as a failure of the routers that need it.
+        let may_have_failed = before.routers.len() < old.len();
+        let needs_programming = change.is_repair || may_have_failed || old_plan != new_plan;
+
+        let Some(plan) = new_plan else {
+            if needs_programming {
+                self.remove_router(WIREGUARD_ID)?;
+            }
+            return Ok(None);
+        };
+
+        let namespace = self.provide_namespace(WIREGUARD_ID)?;
+        if needs_programming {
+            wireguard::apply(&namespace, &plan, self.machine.private_key()?)?;
+        }
+        Ok(Some(namespace))
+    }
+
+    /// Programs the routers that need it. Records those that work in `state`, and returns the
+    /// problems of the others. A failure of `wireguard` affects only the encrypted networks.
+    fn program_routers(
+        &self,
+        change: &RouterChange<'_>,
+        wireguard: &io::Result<Option<File>>,
+        state: &mut MachineState,
+    ) -> Vec<NetworkProblem> {
+        let RouterChange { before, old, new, .. } = change;
+        let wireguard_namespace = wireguard.as_ref().ok().and_then(Option::as_ref);
+        let wireguard_error = |plan: &RouterPlan| {
+            if plan.settings.is_encrypted { wireguard.as_ref().err() } else { None }
+        };
+        // The comparison deletes the tunnel of a router that has lost WireGuard.
+        let needs_comparison =
+            |plan: &RouterPlan| change.is_repair || wireguard_error(plan).is_some();
+        let last_applied = |id: &String| old.get(id).zip(before.routers.get(id).copied());
+
+        let outdated = new.iter().filter(|(id, plan)| {
+            needs_comparison(plan) || last_applied(id).is_none_or(|(applied, _)| applied != *plan)
+        });
+        let apply = |id: &String, plan: &RouterPlan| {
+            let namespace = self.provide_namespace(plan.settings.vxlan_id)?;
+            router::apply(
+                &namespace,
+                wireguard_namespace,
+                last_applied(id),
+                plan,
+                needs_comparison(plan),
+            )
+        };
+        let results = in_parallel(outdated.collect(), |(id, plan)| (*id, apply(id, plan)));
+
+        let mut problems = Vec::new();
+        state.routers.retain(|id, _| new.contains_key(id));
+        for (id, result) in results {
+            state.routers.remove(id);
+            match result {
+                Ok(record) => drop(state.routers.insert(id.clone(), record)),
+                Err(error) => {
+                    let cause = wireguard_error(&new[id]).unwrap_or(&error);
+                    problems.push(problem(id, cause));
+                }
+            }
+        }
+        problems
+    }
+}
+
+/// Programs the host's rules, which guard the tunnels and publish the ports. Returns the problems
+/// of ports, and one for every network if the rules fail.
+fn program_host(change: &RouterChange<'_>, state: &mut MachineState) -> Vec<NetworkProblem> {
+    let RouterChange { before, old, new, .. } = change;
+
+    // Until a router has had its tunnel, its VXLAN ID may be that of another program.
+    state.guarded.retain(|id| new.contains_key(id) && !state.routers.contains_key(id));
+    state.guarded.extend(state.routers.keys().cloned());
+    state.guarded.sort();
+
+    state.taken_ports.clear();
+    let published = host_plan(before, old);
+    let wanted = host_plan(state, new);
+    let mut problems = ports::check(state, &wanted.ports, &published.ports, change.is_repair);
+
+    // Unlike `wanted`, this plan lacks the ports that the check has found taken.
+    let plan = host_plan(state, new);
+    let applied = host::apply(&published, before.host_generation, &plan, change.is_repair);
+    state.host_generation = applied.unwrap_or_else(|error| {
+        problems.extend(new.keys().map(|id| problem(id, &error)));
+        0
+    });
+    problems
+}
+
+/// Returns the host's plan for the guarded routers, without the ports that other programs hold.
+fn host_plan(state: &MachineState, routers: &RouterPlans) -> HostPlan {
+    let address = (state.publish_address != 0).then(|| state.publish_address.into());
+    let mut plan = HostPlan::new(state.guarded.iter().filter_map(|id| routers.get(id)), address);
+
+    if let Some(settings) = &state.networks.settings {
+        plan.peers.extend(settings.other_sources.iter().copied().map(Ipv4Addr::from));
+    }
+    for port in state.taken_ports.iter().filter_map(PublishedPort::of) {
+        plan.ports.remove(&port);
+    }
+    plan
+}
