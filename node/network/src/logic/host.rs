@@ -17,10 +17,10 @@ pub const GATEWAY: &str = "swarm_gateway";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HostPlan {
     has_routers: bool,
-    /// Those of the tunnels in plain text. The others have no socket on the host.
+    /// The port and the IDs of the tunnels in plain text. Encrypted ones have no socket on the host.
     tunnel_port: u16,
     vxlan_ids: BTreeSet<u32>,
-    /// The addresses that may send to them.
+    /// The addresses that may send to the tunnels in plain text.
     pub(crate) peers: BTreeSet<Ipv4Addr>,
     /// The subnets of the ingress network, if it has a router.
     ingress: Vec<Ipv4Net>,
@@ -59,30 +59,37 @@ impl HostPlan {
         if !self.has_routers {
             return DELETE_TABLE.to_owned();
         }
+
         let tunnels = if self.vxlan_ids.is_empty() { String::new() } else { self.tunnel_rules() };
         let ingress = if self.ingress.is_empty() { String::new() } else { self.ingress_rules() };
         format!(
             "{DELETE_TABLE}table ip swarm {{
-chain gateway_pass {{ type filter hook forward priority 0; iifname {GATEWAY} oifname {GATEWAY} drop; }}
-chain gateway_out {{ type nat hook postrouting priority 101; iifname {GATEWAY} oifname != {GATEWAY} masquerade; }}
+chain gateway_pass {{ type filter hook forward priority 0; \
+  iifname {GATEWAY} oifname {GATEWAY} drop; }}
+chain gateway_out {{ type nat hook postrouting priority 101; \
+  iifname {GATEWAY} oifname != {GATEWAY} masquerade; }}
 {tunnels}{ingress}}}
 "
         )
     }
 
+    /// Returns the rules that keep strangers and forwarded packets out of the tunnels, because
+    /// VXLAN has no authentication. The packets of peers bypass connection tracking.
     fn tunnel_rules(&self) -> String {
         // The tunnels of other programs may use the same port.
         let tunnel =
             format!("udp dport {} @th,96,24 {{ {} }}", self.tunnel_port, list(&self.vxlan_ids));
         let peers = elements(&list(&self.peers));
         format!(
-"set peers {{ type ipv4_addr; {peers} }}
-chain tunnel_early {{ type filter hook prerouting priority -300; {tunnel} ip saddr @peers notrack; }}
+            "set peers {{ type ipv4_addr; {peers} }}
+chain tunnel_early {{ type filter hook prerouting priority -300; \
+  {tunnel} ip saddr @peers notrack; }}
 chain tunnel_out {{ type filter hook output priority -300; {tunnel} ip daddr @peers notrack; }}
 chain tunnel_in {{ type filter hook input priority 0; {tunnel} ip saddr != @peers counter drop; }}
-chain tunnel_pass {{ type filter hook forward priority 0; {tunnel} ip daddr @peers counter drop; }}
+chain tunnel_pass {{ type filter hook forward priority 0; \
+  {tunnel} ip daddr @peers counter drop; }}
 "
-)
+        )
     }
 
     /// Tasks see the address of a client, unless they would not reply to it through the ingress router.

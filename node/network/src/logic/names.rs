@@ -28,7 +28,7 @@ pub(crate) enum Answer {
     Addresses(Vec<Ipv4Addr>),
     Name(String),
     NotFound,
-    /// The cluster does not have it.
+    /// The cluster does not have the name, so other name servers are asked.
     Forward(Forwarding),
     /// The client is no task of this machine.
     Refused,
@@ -37,7 +37,7 @@ pub(crate) enum Answer {
 /// What the cluster knows about the other name servers of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Forwarding {
-    /// Those of its spec.
+    /// The name servers in the task's spec.
     pub(crate) servers: Vec<IpAddr>,
     /// Whether all its overlay networks are internal.
     pub(crate) is_internal: bool,
@@ -61,88 +61,179 @@ struct LocalTask {
     names: Vec<String>,
 }
 
+impl LocalTask {
+    /// Adds what one network says about the task.
+    fn add_endpoint(&mut self, network: &Overlay, endpoint: &OverlayEndpoint) {
+        self.names.extend_from_slice(&endpoint.names);
+        if let Some(stack) = network.services.get(&endpoint.service_id).and_then(stack_of) {
+            self.stack = Some(stack);
+        }
+        if self.name_servers.is_empty() {
+            let servers = endpoint.name_servers.iter();
+            self.name_servers.extend(servers.flat_map(|server| server.parse::<IpAddr>()));
+        }
+    }
+
+    fn is_asking_for_itself(&self, question: Question<'_>) -> bool {
+        let Question::Name(asked) = question else { return false };
+        self.names.iter().any(|name| name.eq_ignore_ascii_case(asked))
+    }
+
+    /// Returns the task's other name servers, without those that lead back to this resolver: the
+    /// routers of its networks, and the engine's resolver.
+    fn forwarding<'n>(
+        &self,
+        mut networks: impl Iterator<Item = &'n NetworkNames> + Clone,
+    ) -> Forwarding {
+        let leads_back = |server: IpAddr| {
+            let mut gateways = networks.clone().flat_map(|network| &network.subnets);
+            server == ENGINE_RESOLVER || gateways.any(|gateway| gateway.addr() == server)
+        };
+        let servers =
+            self.name_servers.iter().copied().filter(|server| !leads_back(*server)).collect();
+
+        Forwarding { servers, is_internal: networks.all(|network| network.is_internal) }
+    }
+}
+
+/// The addresses of names in lower case.
+type NameTable = BTreeMap<String, Vec<Ipv4Addr>>;
+
+/// The addresses of the tasks that serve, by the ID of their service.
+type ServingTasks<'a> = BTreeMap<&'a str, Vec<Ipv4Addr>>;
+
 #[derive(Debug, Default)]
 struct NetworkNames {
     name: String,
     is_internal: bool,
     subnets: Vec<Ipv4Net>,
-    addresses: BTreeMap<String, Vec<Ipv4Addr>>,
+    addresses: NameTable,
     /// The names of services again, by their stack.
-    of_stacks: BTreeMap<String, BTreeMap<String, Vec<Ipv4Addr>>>,
+    of_stacks: BTreeMap<String, NameTable>,
     names: BTreeMap<Ipv4Addr, String>,
 }
 
-/// The stack of a service that is called `STACK_KEY` and has the alias `KEY`. Every leader sends these names.
+/// Returns the stack of a service that is called `STACK_KEY` and has the alias `KEY`. The stack is
+/// derived from these names, because leaders of every release send them.
 fn stack_of(service: &OverlayService) -> Option<String> {
     let (name, aliases) = service.names.split_first()?;
-    aliases
-        .iter()
-        .filter_map(|alias| name.strip_suffix(alias)?.strip_suffix('_'))
-        .min()
-        .map(str::to_owned)
+    let candidates = aliases.iter().filter_map(|alias| name.strip_suffix(alias)?.strip_suffix('_'));
+    candidates.min().map(str::to_owned)
+}
+
+/// Orders the tasks that share a host name, such as a task and its replacement. The name leads to
+/// those with the first rank.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum TaskRank {
+    Serving,
+    Starting,
+    Stopping,
+}
+
+impl TaskRank {
+    fn of(endpoint: &OverlayEndpoint) -> Self {
+        match endpoint.state() {
+            State::Serving => Self::Serving,
+            State::Routed => Self::Starting,
+            State::Draining | State::Drained => Self::Stopping,
+        }
+    }
+}
+
+fn add_name(table: &mut NameTable, name: &str, addresses: &[Ipv4Addr]) {
+    table.entry(name.to_ascii_lowercase()).or_default().extend(addresses);
+}
+
+/// Adds the names of a service. `NAME` leads to its virtual IP if it has one, and `tasks.NAME`
+/// always leads to its tasks.
+fn add_service(table: &mut NameTable, service: &OverlayService, tasks: &[Ipv4Addr]) {
+    let virtual_ip = [Ipv4Addr::from(service.virtual_ip)];
+    let addresses = if service.virtual_ip == 0 { tasks } else { &virtual_ip };
+
+    for name in &service.names {
+        add_name(table, name, addresses);
+        add_name(table, &format!("tasks.{name}"), tasks);
+    }
 }
 
 impl NetworkNames {
+    /// Collects the names of a network. The ingress network has none.
     fn new(network: &Overlay) -> Option<Self> {
         let settings = network.settings.as_ref().filter(|settings| !settings.ingress)?;
-        let mut names = BTreeMap::new();
-        let (mut of_tasks, mut of_services) = (BTreeMap::new(), BTreeMap::new());
-        let mut of_stacks = BTreeMap::new();
-        let mut serving = BTreeMap::<&str, Vec<Ipv4Addr>>::new();
-        let add = |table: &mut BTreeMap<_, Vec<_>>, name: &str, addresses: &[Ipv4Addr]| {
-            table.entry(name.to_ascii_lowercase()).or_default().extend(addresses);
+        let mut names = Self {
+            name: settings.name.to_ascii_lowercase(),
+            is_internal: settings.internal,
+            subnets: gateways(settings),
+            ..Self::default()
         };
-        // A host name that a task shares with its replacement leads to the one that serves, or else will.
-        let rank =
-            |it: &OverlayEndpoint| (it.state() != State::Serving, it.state() != State::Routed);
-        let (mut endpoints, mut ranks) =
-            (Vec::from_iter(network.endpoints.values()), BTreeMap::new());
-        endpoints.sort_by_key(|endpoint| rank(endpoint));
+
+        let serving = names.add_tasks(network);
+        names.add_services(network, serving);
+        Some(names)
+    }
+
+    /// Adds the names of the tasks, and returns the tasks that serve.
+    fn add_tasks<'a>(&mut self, network: &'a Overlay) -> ServingTasks<'a> {
+        let mut endpoints = Vec::from_iter(network.endpoints.values());
+        endpoints.sort_by_key(|endpoint| TaskRank::of(endpoint));
+
+        let mut best_ranks = BTreeMap::new();
+        let mut serving = ServingTasks::new();
         for endpoint in endpoints {
             let address = Ipv4Addr::from(endpoint.address);
-            names.extend(endpoint.names.first().map(|name| (address, name.clone())));
+            if let Some(name) = endpoint.names.first() {
+                self.names.insert(address, name.clone());
+            }
+
+            let rank = TaskRank::of(endpoint);
             for name in &endpoint.names {
-                if *ranks.entry(name).or_insert(rank(endpoint)) == rank(endpoint) {
-                    add(&mut of_tasks, name, &[address]);
+                let best_rank = *best_ranks.entry(name).or_insert(rank);
+                if rank == best_rank {
+                    add_name(&mut self.addresses, name, &[address]);
                 }
             }
+
             if endpoint.state() == State::Serving {
                 serving.entry(&endpoint.service_id).or_default().push(address);
             }
         }
+        serving
+    }
+
+    /// Adds the names of the services, for the whole network and for their stacks.
+    fn add_services(&mut self, network: &Overlay, mut serving: ServingTasks<'_>) {
+        let mut of_services = NameTable::new();
         for (id, service) in &network.services {
             let tasks = serving.remove(id.as_str()).unwrap_or_default();
-            let virtual_ip =
-                Vec::from_iter((service.virtual_ip != 0).then(|| service.virtual_ip.into()));
-            names.extend(virtual_ip.iter().copied().zip(service.names.first().cloned()));
-            let of_stack = stack_of(service).map(|stack| of_stacks.entry(stack).or_default());
-            for table in of_stack.into_iter().chain([&mut of_services]) {
-                for name in &service.names {
-                    add(table, name, if virtual_ip.is_empty() { &tasks } else { &virtual_ip });
-                    add(table, &format!("tasks.{name}"), &tasks);
-                }
+            add_service(&mut of_services, service, &tasks);
+            if let Some(stack) = stack_of(service) {
+                add_service(self.of_stacks.entry(stack).or_default(), service, &tasks);
+            }
+
+            if service.virtual_ip != 0
+                && let Some(name) = service.names.first()
+            {
+                self.names.insert(service.virtual_ip.into(), name.clone());
             }
         }
+
         // A service hides a container with the same host name, once it has an address.
         for (name, addresses) in of_services {
-            let known: &mut Vec<_> = of_tasks.entry(name).or_default();
+            let known = self.addresses.entry(name).or_default();
             if !addresses.is_empty() {
                 *known = addresses;
             }
         }
-        Some(Self {
-            name: settings.name.to_ascii_lowercase(),
-            is_internal: settings.internal,
-            subnets: gateways(settings),
-            addresses: of_tasks,
-            of_stacks,
-            names,
-        })
     }
 
-    /// With a stack, only the names of its services count.
+    /// Answers a question, or returns `None` if it is not about this network. With a stack, only
+    /// the names of that stack's services count.
     fn answer(&self, question: Question<'_>, stack: Option<&str>) -> Option<Answer> {
-        let table = stack.map_or(Some(&self.addresses), |stack| self.of_stacks.get(stack))?;
+        let table = match stack {
+            Some(stack) => self.of_stacks.get(stack)?,
+            None => &self.addresses,
+        };
+
         match question {
             Question::Name(name) => {
                 let short = || name.strip_suffix(&self.name)?.strip_suffix('.');
@@ -170,28 +261,23 @@ impl Names {
                 continue;
             };
             all.networks.insert(settings.vxlan_id, names);
-            for (id, endpoint) in network.endpoints.iter().filter(|(_, it)| it.host == state.host) {
+
+            let local = network.endpoints.iter().filter(|(_, task)| task.host == state.host);
+            for (id, endpoint) in local {
+                // All attachments of a container count as one task, which has all their networks.
                 let id =
                     endpoint.service_id.strip_prefix(CONTAINER_PREFIX).unwrap_or(id).to_owned();
                 all.clients.insert((settings.vxlan_id, endpoint.address.into()), id.clone());
                 let task = all.tasks.entry(id).or_default();
                 task.networks.push(settings.vxlan_id);
-                task.stack = network
-                    .services
-                    .get(&endpoint.service_id)
-                    .and_then(stack_of)
-                    .or(task.stack.take());
-                task.names.extend_from_slice(&endpoint.names);
-                if task.name_servers.is_empty() {
-                    task.name_servers
-                        .extend(endpoint.name_servers.iter().flat_map(|it| it.parse::<IpAddr>()));
-                }
+                task.add_endpoint(network, endpoint);
             }
         }
         all
     }
 
-    /// Answers the client with an address in a network. Its own stack comes first, and its other networks follow that one.
+    /// Answers the client with an address in a network. The services of its own stack come first,
+    /// and the network of the query precedes its other networks.
     pub(crate) fn answer(&self, vxlan_id: u32, client: Ipv4Addr, question: Question<'_>) -> Answer {
         let Some(task) = self.clients.get(&(vxlan_id, client)).map(|id| &self.tasks[id]) else {
             return Answer::Refused;
@@ -200,25 +286,22 @@ impl Names {
             || [&vxlan_id].into_iter().chain(&task.networks).map(|id| &self.networks[id]);
         let find = |stack| {
             let answers = networks().filter_map(|network| network.answer(question, stack));
+            // A network with an address for the name wins over one that only knows the name.
             answers.min_by_key(|answer| *answer == Answer::NotFound)
         };
-        let own = task.stack.as_deref().and_then(|stack| find(Some(stack)));
-        // A container can have the name of its service as its host name, and ask before it serves.
-        let is_itself = matches!(question, Question::Name(name) if task.names.iter().any(|it| it.eq_ignore_ascii_case(name)));
-        match own.filter(|answer| *answer != Answer::NotFound || !is_itself).or_else(|| find(None))
+
+        if let Some(stack) = task.stack.as_deref()
+            && let Some(answer) = find(Some(stack))
         {
-            Some(answer) => answer,
-            None => {
-                // These lead back here.
-                let own = networks()
-                    .flat_map(|it| &it.subnets)
-                    .map(Ipv4Net::addr)
-                    .chain([ENGINE_RESOLVER]);
-                let servers =
-                    task.name_servers.iter().filter(|server| own.clone().all(|it| it != **server));
-                let is_internal = networks().all(|network| network.is_internal);
-                Answer::Forward(Forwarding { servers: servers.copied().collect(), is_internal })
+            // A container can have the name of its service as its host name, and ask before it
+            // serves. It then finds itself among the names of all tasks.
+            let needs_own_address =
+                answer == Answer::NotFound && task.is_asking_for_itself(question);
+            if !needs_own_address {
+                return answer;
             }
         }
+
+        find(None).unwrap_or_else(|| Answer::Forward(task.forwarding(networks())))
     }
 }

@@ -93,7 +93,7 @@ pub(crate) struct RouterPlan {
     pub(crate) remote: BTreeMap<Ipv4Addr, Ipv4Addr>,
     /// The tasks that are about to stop, and still answer.
     pub(crate) draining: BTreeSet<Ipv4Addr>,
-    /// Those and the tasks that serve. The others have yet to start, or their node is down.
+    /// The tasks that serve or drain. The others have yet to start, or their node is down.
     pub(crate) running: BTreeSet<Ipv4Addr>,
     pub(crate) pools: BTreeMap<Frontend, Vec<Backend>>,
     /// The ports of local tasks that other machines may reach in the ingress network, with the protocol.
@@ -163,11 +163,13 @@ impl RouterPlan {
             targets: BTreeSet::new(),
             proxied: BTreeMap::new(),
         };
+
         let virtual_ip = |service: &str| {
             let address = network.services.get(service)?.virtual_ip;
             (address != 0).then(|| Frontend::VirtualIp(address.into()))
         };
         plan.pools.extend(network.services.keys().filter_map(|id| Some((virtual_ip(id)?, vec![]))));
+
         for endpoint in network.endpoints.values() {
             let (address, is_local) = (Ipv4Addr::from(endpoint.address), endpoint.host == host);
             if is_local {
@@ -178,7 +180,10 @@ impl RouterPlan {
             if matches!(endpoint.state(), State::Draining | State::Drained) {
                 plan.draining.insert(address);
             }
-            plan.running.extend((endpoint.state() != State::Routed).then_some(address));
+            if endpoint.state() != State::Routed {
+                plan.running.insert(address);
+            }
+
             plan.add_http_targets(address, &endpoint.ports);
             let ports = endpoint.ports.iter().filter_map(|port| {
                 Some((Frontend::Port(PublishedPort::of(port)?), port.target.try_into().ok()?))
@@ -194,14 +199,16 @@ impl RouterPlan {
         Some(plan)
     }
 
+    /// Opens the ports of a task that only HTTP routes use, which have no published number. Other
+    /// machines may reach a local task there, and this machine's proxy any task that does not drain.
     fn add_http_targets(&mut self, address: Ipv4Addr, ports: &[OverlayPort]) {
         for port in ports.iter().filter(|port| port.published == 0) {
-            let (Ok(target), Ok(protocol)) = (port.target.try_into(), port.protocol.try_into())
-            else {
-                continue;
-            };
-            self.targets
-                .extend(self.local.contains(&address).then_some(((address, target), protocol)));
+            let Ok(target) = port.target.try_into() else { continue };
+            let Ok(protocol) = port.protocol.try_into() else { continue };
+
+            if self.local.contains(&address) {
+                self.targets.insert(((address, target), protocol));
+            }
             if !self.draining.contains(&address) {
                 self.proxied.insert((proxy_address(address), target), address);
             }
@@ -250,7 +257,9 @@ impl RouterPlan {
 /// Whether the service of a task exists, and has no task for new clients.
 pub(crate) fn has_outage(network: &Overlay, task_id: &str) -> bool {
     let Some(own) = network.endpoints.get(task_id) else { return false };
+    // The ingress network lists no services, only the ports of their tasks.
+    let has_service = network.services.contains_key(&own.service_id) || !own.ports.is_empty();
+
     let mut tasks = network.endpoints.values().filter(|task| task.service_id == own.service_id);
-    (network.services.contains_key(&own.service_id) || !own.ports.is_empty())
-        && tasks.all(|task| task.state() != State::Serving)
+    has_service && tasks.all(|task| task.state() != State::Serving)
 }

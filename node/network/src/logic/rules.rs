@@ -146,7 +146,8 @@ fn chain(frontend: Frontend) -> String {
     }
 }
 
-/// The elements of a plan, without those of the pools that `other` has too.
+/// Returns the elements of a plan, for a comparison with those of `other`. Pools that are equal in
+/// both plans are skipped, because they add nothing to the difference.
 fn elements(plan: &RouterPlan, other: Option<&RouterPlan>) -> BTreeSet<Element> {
     let mut elements = Vec::from_iter(plan.local.iter().copied().map(Element::Local));
     if plan.settings.is_ingress {
@@ -159,9 +160,13 @@ fn elements(plan: &RouterPlan, other: Option<&RouterPlan>) -> BTreeSet<Element> 
     } else {
         elements.extend(plan.local.iter().copied().map(Element::Hairpin));
     }
-    for (frontend, pool) in
-        plan.pools.iter().filter(|it| other.and_then(|other| other.pools.get(it.0)) != Some(it.1))
-    {
+
+    for (frontend, pool) in &plan.pools {
+        let is_unchanged = other.is_some_and(|other| other.pools.get(frontend) == Some(pool));
+        if is_unchanged {
+            continue;
+        }
+
         if let Frontend::VirtualIp(address) = frontend {
             elements.push(Element::VirtualIp(*address));
         }
@@ -180,6 +185,7 @@ pub(crate) fn router_rules(before: Option<&RouterPlan>, plan: &RouterPlan) -> St
         let chains = if plan.settings.is_ingress { INGRESS } else { OVERLAY };
         let _ = writeln!(text, "{DELETE_TABLE}table ip swarm {{{COMMON}{chains}}}");
     }
+
     let size = |plan: Option<&RouterPlan>, frontend| {
         plan.and_then(|plan| plan.pools.get(frontend)).map_or(0, Vec::len)
     };
@@ -191,10 +197,12 @@ pub(crate) fn router_rules(before: Option<&RouterPlan>, plan: &RouterPlan) -> St
             let _ = writeln!(text, "add rule ip swarm {chain} ct mark set numgen inc mod {new}");
         }
     }
-    let (old, new) =
-        (before.map(|it| elements(it, Some(plan))).unwrap_or_default(), elements(plan, before));
+
+    let old = before.map(|before| elements(before, Some(plan))).unwrap_or_default();
+    let new = elements(plan, before);
     write_elements(&mut text, "delete", old.difference(&new));
     write_elements(&mut text, "add", new.difference(&old));
+
     for (frontend, pool) in before.iter().flat_map(|before| &before.pools) {
         if !pool.is_empty() && size(Some(plan), frontend) == 0 {
             let _ = writeln!(text, "delete chain ip swarm {}", chain(*frontend));

@@ -206,72 +206,135 @@ proptest! {
     }
 }
 
-#[test]
-fn name_of_the_own_stack_hides_that_of_another_one() {
-    let [mut shared, mut own] = [1, 2].map(|number| network(number, &[(9, HERE, State::Routed)]));
-    let add = |network: &mut Overlay, id: &str, name: &str, address: Ipv4Addr| {
-        let names = vec![name.to_owned(), name[2..].to_owned()];
-        network
-            .services
-            .insert(id.to_owned(), OverlayService { names, virtual_ip: address.into() });
+/// Adds the service `STACK_KEY` with the alias `KEY`.
+fn add_stack_service(network: &mut Overlay, id: &str, name: &str, virtual_ip: Option<Ipv4Addr>) {
+    let (_stack, key) = name.split_once('_').unwrap();
+    let service = OverlayService {
+        names: vec![name.to_owned(), key.to_owned()],
+        virtual_ip: virtual_ip.map_or(0, u32::from),
     };
-    add(&mut shared, "s", "a_web", Ipv4Addr::UNSPECIFIED);
+    network.services.insert(id.to_owned(), service);
+}
+
+/// Asks for a name as the starting task of `a_web`, whose host name is `web`. Its stack `a` shares
+/// network 1 with the stack `b`, and has network 2 to itself.
+fn ask_from_stack_a(name: &str) -> Answer {
+    let task = (9, HERE, State::Routed);
+    let mut shared = network(1, &[task]);
+    add_stack_service(&mut shared, "s", "a_web", None);
     for (name, last) in [("a_api", 3), ("b_api", 4), ("b_db", 5), ("b_cache", 6), ("b_proxy", 7)] {
-        add(&mut shared, name, name, ip(1, last));
+        add_stack_service(&mut shared, name, name, Some(ip(1, last)));
     }
-    add(&mut own, "db", "a_db", ip(2, 3));
-    add(&mut own, "cache", "a_cache", Ipv4Addr::UNSPECIFIED);
+
+    let mut own = network(2, &[task]);
+    add_stack_service(&mut own, "db", "a_db", Some(ip(2, 3)));
+    add_stack_service(&mut own, "cache", "a_cache", None);
+
     let networks = [("1".to_owned(), shared), ("2".to_owned(), own)].into();
     let names = Names::new(&NetworkUpdate { host: HERE, networks, ..Default::default() });
-    let answer = |name| names.answer(1, ip(1, 9), Question::Name(name));
-    for (name, expected) in [
-        ("api", ip(1, 3)),
-        ("db", ip(2, 3)),
-        ("b_api", ip(1, 4)),
-        ("proxy", ip(1, 7)),
-        ("web", ip(1, 9)),
-    ] {
-        assert_eq!(answer(name), Answer::Addresses(vec![expected]), "{name}");
-    }
-    assert_eq!(answer("cache"), Answer::NotFound);
+    names.answer(1, ip(1, 9), Question::Name(name))
+}
+
+#[test]
+fn name_of_the_own_stack_hides_that_of_another_one() {
+    assert_eq!(ask_from_stack_a("api"), Answer::Addresses(vec![ip(1, 3)]));
+    assert_eq!(ask_from_stack_a("db"), Answer::Addresses(vec![ip(2, 3)]));
+}
+
+#[test]
+fn service_of_the_own_stack_hides_another_one_even_without_an_address() {
+    assert_eq!(ask_from_stack_a("cache"), Answer::NotFound);
+}
+
+#[test]
+fn name_that_the_own_stack_lacks_leads_to_another_stack() {
+    assert_eq!(ask_from_stack_a("b_api"), Answer::Addresses(vec![ip(1, 4)]));
+    assert_eq!(ask_from_stack_a("proxy"), Answer::Addresses(vec![ip(1, 7)]));
+}
+
+#[test]
+fn task_with_the_name_of_its_service_finds_itself_before_it_serves() {
+    assert_eq!(ask_from_stack_a("web"), Answer::Addresses(vec![ip(1, 9)]));
 }
 
 #[test]
 fn shared_host_name_leads_to_the_task_that_serves_or_will() {
+    let old_address = ip(1, 3);
+    let new_address = ip(1, 4);
+
     for (old, new, expected) in [
-        (State::Serving, State::Routed, &[3][..]),
-        (State::Serving, State::Serving, &[3, 4]),
-        (State::Draining, State::Serving, &[4]),
-        (State::Drained, State::Routed, &[4]),
+        (State::Serving, State::Routed, vec![old_address]),
+        (State::Serving, State::Serving, vec![old_address, new_address]),
+        (State::Draining, State::Serving, vec![new_address]),
+        (State::Drained, State::Routed, vec![new_address]),
     ] {
         let mut network = network(1, &[(3, HERE, old), (4, THERE, new)]);
-        assert_eq!(has_outage(&network, "t3"), old == State::Drained);
+        // The service would hide the host name of its tasks.
         network.services.clear();
         let names = Names::new(&NetworkUpdate {
             host: HERE,
             networks: [("n".into(), network)].into(),
             ..Default::default()
         });
-        let expected = Answer::Addresses(expected.iter().map(|last| ip(1, *last)).collect());
-        assert_eq!(names.answer(1, ip(1, 3), Question::Name("web")), expected);
+
+        let answer = names.answer(1, old_address, Question::Name("web"));
+
+        assert_eq!(answer, Answer::Addresses(expected));
     }
+}
+
+#[test]
+fn service_has_an_outage_only_if_no_task_serves() {
+    let has_outage_with =
+        |old, new| has_outage(&network(1, &[(3, HERE, old), (4, THERE, new)]), "t3");
+
+    assert!(!has_outage_with(State::Serving, State::Routed));
+    assert!(!has_outage_with(State::Serving, State::Serving));
+    assert!(!has_outage_with(State::Draining, State::Serving));
+    assert!(has_outage_with(State::Drained, State::Routed));
+}
+
+/// Returns a router for each flag. Router `n`, counted from one, has the only peer `0.0.0.n`.
+fn routers_with_one_peer(is_encrypted: [bool; 4]) -> Vec<RouterPlan> {
+    let mut routers = Vec::new();
+    for (number, is_encrypted) in (1..).zip(is_encrypted) {
+        let mut network = network(number, &[(3, number.into(), State::Serving)]);
+        network.settings.as_mut().unwrap().encrypted = is_encrypted;
+        routers.push(plan(&network));
+    }
+    routers
 }
 
 proptest! {
     #[test]
-    fn wireguard_admits_exactly_the_machines_with_a_key_in_an_encrypted_network(machines: [(bool, bool); 4]) {
-        let (mut settings, mut routers, mut expected) = (MachineSettings::default(), Vec::new(), Vec::new());
-        for (number, (is_encrypted, has_key)) in (1..).zip(machines) {
-            let mut network = network(number, &[(3, number.into(), State::Serving)]);
-            network.settings.as_mut().unwrap().encrypted = is_encrypted;
-            routers.push(plan(&network));
-            settings.public_keys.extend(has_key.then(|| (number.into(), vec![number; 32].into())));
-            expected.extend((is_encrypted && has_key).then(|| ([number; 32], Ipv4Addr::new(0, 0, 0, number))));
+    fn wireguard_admits_exactly_the_machines_with_a_key_in_an_encrypted_network(
+        is_encrypted: [bool; 4],
+        has_key: [bool; 4],
+    ) {
+        let mut settings = MachineSettings::default();
+        let mut expected = Vec::new();
+        for (index, number) in (1..=4_u8).enumerate() {
+            let key = [number; 32];
+            if has_key[index] {
+                settings.public_keys.insert(number.into(), key.to_vec().into());
+            }
+            if has_key[index] && is_encrypted[index] {
+                expected.push((key, Ipv4Addr::new(0, 0, 0, number)));
+            }
         }
-        let link = WireguardPlan::new(routers.iter(), Some(&settings));
-        prop_assert_eq!(link.is_some(), machines.iter().any(|it| it.0));
-        prop_assert_eq!(Vec::from_iter(link.into_iter().flat_map(|it| it.peers)), expected);
-        let rules = HostPlan::new(routers.iter(), None).rules();
-        prop_assert!(rules.contains("masquerade") && rules.contains("@peers") == machines.iter().any(|it| !it.0));
+
+        let link = WireguardPlan::new(routers_with_one_peer(is_encrypted).iter(), Some(&settings));
+
+        prop_assert_eq!(link.is_some(), is_encrypted.contains(&true));
+        let peers = link.map(|link| link.peers).unwrap_or_default();
+        prop_assert_eq!(Vec::from_iter(peers), expected);
+    }
+
+    #[test]
+    fn host_always_masquerades_but_guards_only_tunnels_in_plain_text(is_encrypted: [bool; 4]) {
+        let rules = HostPlan::new(routers_with_one_peer(is_encrypted).iter(), None).rules();
+
+        prop_assert!(rules.contains("masquerade"));
+        prop_assert_eq!(rules.contains("@peers"), is_encrypted.contains(&false));
     }
 }
