@@ -69,6 +69,7 @@ impl Flow {
         flow
     }
 
+    /// Reads the addresses, or the protocol and the ports, of the direction from the client.
     fn read_request(&mut self, tuple: &Tuple) {
         if let Tuple::Ip(parts) = tuple {
             for part in parts {
@@ -79,6 +80,7 @@ impl Flow {
                 }
             }
         }
+
         let Tuple::Proto(parts) = tuple else { return };
         for part in parts {
             if let ProtoTuple::Protocol(protocol) = part {
@@ -121,7 +123,9 @@ pub(crate) fn find(is_wanted: impl Fn(&Flow) -> bool) -> io::Result<Vec<Flow>> {
 
 /// Deletes and returns flows, so that their next packet is translated like a first one.
 pub(crate) fn delete(is_wanted: impl Fn(&Flow) -> bool) -> io::Result<Vec<Flow>> {
-    let (netlink, flows) = (Netlink::netfilter()?, find(is_wanted)?);
+    let netlink = Netlink::netfilter()?;
+    let flows = find(is_wanted)?;
+
     // A request without a key would delete all flows.
     for flow in flows.iter().filter(|flow| !flow.key.is_empty()) {
         let request =

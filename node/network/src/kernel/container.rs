@@ -30,6 +30,12 @@ use crate::logic::{
 /// The routing table that leads to the ingress router.
 const INGRESS_TABLE: u32 = 100;
 
+/// The priority of the rule for [`OUTGOING_MARK`]. It precedes the rules for replies.
+const OUTGOING_PRIORITY: u32 = 99;
+
+/// The value of `rp_filter` that accepts a packet on any link.
+const LOOSE_FILTER: &str = "2";
+
 /// Opens the namespace of a process, unless that has ended, and a process of the host has its ID.
 pub(crate) fn open(pid: i32) -> Option<File> {
     let namespace = namespace::open(Path::new(&format!("/proc/{pid}/ns/net")))?;
@@ -57,11 +63,13 @@ pub(crate) fn complete(pid: i32, setup: &ContainerSetup) -> io::Result<()> {
         if !has_addresses(&netlink, setup)? {
             return Ok(());
         }
+
         let (mut requests, mut hidden) = (Vec::new(), None);
         for TaskAddress { gateway, gateways, .. } in &setup.overlays {
             let others = gateways.iter().filter(|subnet| !subnet.contains(gateway));
             requests.extend(others.map(|subnet| NewRoute(route(MAIN_TABLE, *subnet, *gateway))));
         }
+
         // Replies to clients of published ports leave through the ingress router. A UDP server selects its
         // source address by the route, so it is known by its port.
         if let Some(TaskAddress { address, gateway, gateways, .. }) = &setup.ingress {
@@ -87,16 +95,15 @@ pub(crate) fn complete(pid: i32, setup: &ContainerSetup) -> io::Result<()> {
                 ))
             }));
         }
+
         if let Some(rules) = setup.udp_rules() {
-            requests.push(NewRule(rule(
-                99,
-                MAIN_TABLE,
-                vec![RuleAttribute::FwMark(OUTGOING_MARK)],
-            )));
+            let is_outgoing = vec![RuleAttribute::FwMark(OUTGOING_MARK)];
+            requests.push(NewRule(rule(OUTGOING_PRIORITY, MAIN_TABLE, is_outgoing)));
             // The answers arrive on another link than that of their address.
-            sysctl("ipv4/conf/all/rp_filter", "2")?;
+            sysctl("ipv4/conf/all/rp_filter", LOOSE_FILTER)?;
             nft::run(&rules)?;
         }
+
         for request in requests {
             netlink.add(request).describe("cannot add a route to the container")?;
         }
@@ -104,20 +111,29 @@ pub(crate) fn complete(pid: i32, setup: &ContainerSetup) -> io::Result<()> {
             ignore_absent(netlink.execute(request, PLAIN))
                 .describe("cannot delete a route of the container")?;
         }
-        let Some(rules) = setup.rules(true) else { return Ok(()) };
-        // Only the link to the name server may carry packets from 127.0.0.1, but engines name it differently.
-        for link in nix::ifaddrs::getifaddrs()? {
-            let address = link.address.and_then(|it| Some(it.as_sockaddr_in()?.ip()));
-            if address == Some(setup.overlays[0].address) {
-                sysctl(&format!("ipv4/conf/{}/route_localnet", link.interface_name), "1")?;
-            }
-        }
-        nft::run(&rules)
+
+        redirect_queries(setup)
     })
+}
+
+/// Sends the DNS queries of the container in the current namespace to our resolver.
+fn redirect_queries(setup: &ContainerSetup) -> io::Result<()> {
+    let Some(rules) = setup.name_rules() else { return Ok(()) };
+
+    // Only the link to the name server may carry packets from 127.0.0.1, but engines name it differently.
+    for link in nix::ifaddrs::getifaddrs()? {
+        let address = link.address.and_then(|address| Some(address.as_sockaddr_in()?.ip()));
+        if address == Some(setup.overlays[0].address) {
+            sysctl(&format!("ipv4/conf/{}/route_localnet", link.interface_name), "1")?;
+        }
+    }
+    nft::run(&rules)
 }
 
 /// Removes the rules of a container that has left these networks.
 pub(crate) fn detach(pid: i32, setup: &ContainerSetup) -> io::Result<()> {
-    let Some((namespace, rules)) = open(pid).zip(setup.rules(false)) else { return Ok(()) };
+    let Some(namespace) = open(pid) else { return Ok(()) };
+    let Some(rules) = setup.name_rules_deletion() else { return Ok(()) };
+
     within(&namespace, || nft::run(&rules))
 }

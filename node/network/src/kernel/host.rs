@@ -10,7 +10,16 @@ use std::{
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::{conntrack, nft};
-use crate::logic::{UDP, forward, host::HostPlan, router::PublishedPort, rules::DELETE_TABLE};
+use crate::logic::{
+    UDP,
+    forward::{self, ForwardRules},
+    host::HostPlan,
+    router::PublishedPort,
+    rules::DELETE_TABLE,
+};
+
+/// How long iptables waits while another program has its lock.
+const IPTABLES_WAIT_SECONDS: &str = "5";
 
 /// The smallest limits of the neighbour table, which all namespaces share.
 const NEIGHBOUR_LIMITS: [(&str, u32); 3] =
@@ -31,9 +40,10 @@ pub(crate) fn apply(
         generation = generation.wrapping_add(1);
     }
     if is_repair || !is_intact {
-        allow_forwarding(true)?;
+        set_forward_rules(ForwardRules::Present)?;
         raise_neighbour_limits();
     }
+
     // A flow that began before would keep its old way for as long as its client sends.
     let changed = plan.ports.symmetric_difference(&before.ports);
     let ports = if is_intact {
@@ -56,7 +66,7 @@ pub(crate) fn apply(
 /// Removes all rules.
 pub(crate) fn remove() -> io::Result<()> {
     nft::run(DELETE_TABLE)?;
-    allow_forwarding(false)
+    set_forward_rules(ForwardRules::Absent)
 }
 
 /// Whether the host forwards packets between its links.
@@ -70,29 +80,34 @@ pub(crate) fn is_local(address: Ipv4Addr) -> bool {
 }
 
 /// Adds, moves or deletes our rules in iptables, in one transaction.
-fn allow_forwarding(is_allowed: bool) -> io::Result<()> {
-    let run = |program: &str, words: &[&str], input: &str| {
-        let output = Command::new(program)
-            .args(["-w", "5"])
-            .args(words)
-            .stdin(nft::input(input)?)
-            .output()?;
-        match output.status.success() {
-            true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-            false => Err(io::Error::other(format!(
-                "{program} failed: {}",
-                String::from_utf8_lossy(&output.stderr).trim()
-            ))),
-        }
-    };
-    let listed = match run("iptables", &["-S", "FORWARD"], "") {
-        // A machine without iptables has no such policy.
+fn set_forward_rules(wanted: ForwardRules) -> io::Result<()> {
+    let listed = match run_iptables("iptables", &["-S", "FORWARD"], "") {
+        // A machine without iptables has no chain that drops our packets.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(_) if !is_allowed => return Ok(()),
+        // A broken iptables must not keep the node from removing its other objects.
+        Err(_) if wanted == ForwardRules::Absent => return Ok(()),
         listed => listed?,
     };
-    forward::changes(&listed, is_allowed)
-        .map_or(Ok(()), |changes| run("iptables-restore", &["--noflush"], &changes).map(drop))
+
+    if let Some(changes) = forward::changes(&listed, wanted) {
+        run_iptables("iptables-restore", &["--noflush"], &changes)?;
+    }
+    Ok(())
+}
+
+/// Runs one of the programs of iptables, and returns its output.
+fn run_iptables(program: &str, arguments: &[&str], input: &str) -> io::Result<String> {
+    let output = Command::new(program)
+        .args(["-w", IPTABLES_WAIT_SECONDS])
+        .args(arguments)
+        .stdin(nft::input(input)?)
+        .output()?;
+    if !output.status.success() {
+        let reason = String::from_utf8_lossy(&output.stderr);
+        return Err(io::Error::other(format!("{program} failed: {}", reason.trim())));
+    }
+
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// Only the first namespace of a machine has these parameters, and the network works without them.

@@ -16,12 +16,13 @@ use super::{
     netlink::{Netlink, PLAIN},
 };
 
-/// Returns commands as a file. With a pipe, a program would commit the first part if this process were killed while it
-/// writes.
+/// Returns commands as a file for the standard input of a program. With a pipe, the program would
+/// commit the first part if this process were killed while it writes.
 pub(super) fn input(commands: &str) -> io::Result<std::fs::File> {
     let mut input = std::fs::File::from(memfd_create("rules", MFdFlags::MFD_CLOEXEC)?);
     input.write_all(commands.as_bytes())?;
-    input.rewind().map(|()| input)
+    input.rewind()?;
+    Ok(input)
 }
 
 /// Runs commands in one transaction.

@@ -72,11 +72,13 @@ pub(crate) fn link_name(vxlan_id: u32) -> String {
     format!("sw{vxlan_id}")
 }
 
+/// Returns the random ID that the kernel has chosen at its boot.
 pub(crate) fn boot_id() -> String {
     std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned()
 }
 
-/// A name that no earlier link has had. An engine that starts before a link exists keeps a record of its network for
+/// Returns a name that no earlier link has had, from the boot and the index of the link, within the
+/// kernel's 15 bytes. An engine that starts before a link exists keeps a record of its network for
 /// good, and after its next restart refuses any other network on a link of that name.
 pub(crate) fn link_alias(index: u32) -> String {
     format!("sw-{:.6}{:x}", boot_id(), index & 0xff_ffff)
@@ -97,28 +99,32 @@ pub(crate) fn apply(
         Some((_, record)) => (record.link, record.has_alias),
         None => {
             let link = connect(&host, namespace, wireguard, &plan.settings)?;
-            (link, host.add_alias(&link_name(plan.settings.vxlan_id), &link_alias(link)).is_ok())
+            let aliased = host.add_alias(&link_name(plan.settings.vxlan_id), &link_alias(link));
+            (link, aliased.is_ok())
         }
     };
+
     within(namespace, || {
         let router = Netlink::route()?;
         let (tunnel, lan) =
             (router.existing_link(TUNNEL)?.index(), router.existing_link(LAN)?.index());
-        if trusted.is_none_or(|(before, _)| {
-            (&before.remote, &before.peers) != (&plan.remote, &plan.peers)
-        }) {
+        let has_same_routes = trusted
+            .is_some_and(|(before, _)| before.remote == plan.remote && before.peers == plan.peers);
+        if !has_same_routes {
             let present = match trusted {
                 Some((before, _)) => before.routing_entries(),
                 None => router.routing_entries(tunnel)?,
             };
             router.change_entries(tunnel, &present, &plan.routing_entries())?;
         }
+
         // An earlier container may have had the address.
         let is_new =
             |address: &&_| before.is_none_or(|(before, _)| !before.local.contains(address));
         for address in plan.local.iter().filter(is_new) {
             router.forget_neighbour(lan, *address)?;
         }
+
         let mut generation = nft::generation()?;
         let intact = before.filter(|(_, record)| record.generation == generation);
         let rules = router_rules(intact.map(|(before, _)| before), plan);
@@ -126,31 +132,45 @@ pub(crate) fn apply(
             nft::run(&rules)?;
             generation = generation.wrapping_add(1);
         }
-        before.map_or(Ok(()), |(before, _)| end_flows(before, plan))?;
+
+        if let Some((before, _)) = before {
+            end_flows(before, plan)?;
+        }
         Ok(RouterRecord { link, generation, has_alias })
     })
 }
 
-/// Ends the flows that must find another task.
+/// Deletes the tracked flows that must find another task, and resets the open connections among
+/// them whose clients are on this machine.
 fn end_flows(before: &RouterPlan, plan: &RouterPlan) -> io::Result<()> {
     let departed = plan.departed_since(before);
     let dead = BTreeSet::from_iter(before.running.difference(&plan.running));
     if departed.is_empty() && dead.is_empty() {
         return Ok(());
     }
-    let is_local = |flow: &conntrack::Flow| plan.local.contains(flow.client.ip());
+
+    let has_local_client = |flow: &conntrack::Flow| plan.local.contains(flow.client.ip());
     let ended = conntrack::delete(|flow| {
-        match departed.get(&flow.server).filter(|_| flow.is_translated) {
-            _ if flow.is_open && dead.contains(&flow.server) => {
-                flow.is_translated || is_local(flow)
-            }
-            // A task that still answers gets to send the replies that its clients wait for.
-            Some(true) => flow.protocol == UDP && flow.is_answered,
-            Some(false) => flow.protocol == UDP || !flow.is_answered,
-            None => false,
+        if flow.is_open && dead.contains(&flow.server) {
+            return flow.is_translated || has_local_client(flow);
         }
+
+        let Some(&still_answers) = departed.get(&flow.server) else { return false };
+        flow.is_translated && must_leave_departed_task(flow, still_answers)
     })?;
-    reset(ended.iter().filter(|flow| flow.is_open && is_local(flow)))
+
+    reset(ended.iter().filter(|flow| flow.is_open && has_local_client(flow)))
+}
+
+/// Whether a balanced flow is taken from a task that has left its pool. An established TCP
+/// connection stays, because no other task could continue it.
+fn must_leave_departed_task(flow: &conntrack::Flow, task_still_answers: bool) -> bool {
+    if task_still_answers {
+        // The task gets to send the replies that its clients wait for.
+        flow.protocol == UDP && flow.is_answered
+    } else {
+        flow.protocol == UDP || !flow.is_answered
+    }
 }
 
 /// Creates the links that a router lacks, and corrects the others. Returns the index of the one for
@@ -167,6 +187,7 @@ fn connect(
         ignore_absent(sysctl("ipv6/conf/default/disable_ipv6", "1"))?;
         Netlink::route()
     })?;
+
     let name = link_name(*vxlan_id);
     provide_veth(host, &name, &router, LAN, namespace)?;
     sysctl(&format!("ipv4/conf/{name}/arp_ignore"), "8")?;
@@ -175,6 +196,7 @@ fn connect(
     router.configure(LAN, *mtu, gateways)?;
     router.configure("lo", 65_536, &[Ipv4Net::new_assert([127, 0, 0, 1].into(), 8)])?;
     provide_tunnel(&router, namespace, wireguard, settings)?;
+
     if *is_ingress {
         provide_veth(host, TO_INGRESS, &router, TO_HOST, namespace)?;
         ignore_absent(sysctl(&format!("ipv6/conf/{TO_INGRESS}/disable_ipv6"), "1"))?;
@@ -205,8 +227,9 @@ fn provide_veth(
     host.create_veth(name, peer, namespace)
 }
 
-/// The device keeps its UDP socket in the namespace from which it is created. Encryption changes the port, and so
-/// replaces it.
+/// Creates or corrects the VXLAN device of a router. The device keeps its UDP socket in the
+/// namespace from which it is created: the host's, or WireGuard's for an encrypted network.
+/// Encryption also changes the port, so a device in the wrong namespace is replaced.
 fn provide_tunnel(
     router: &Netlink,
     namespace: &File,
@@ -217,9 +240,12 @@ fn provide_tunnel(
         (false, _) => Netlink::route()?,
         (true, Some(wireguard)) => within(wireguard, Netlink::route)?,
         (true, None) => {
-            return router.delete_link(TUNNEL).and(Err(io::Error::other("WireGuard is not ready")));
+            // An earlier tunnel may send plain text.
+            router.delete_link(TUNNEL)?;
+            return Err(io::Error::other("WireGuard is not ready"));
         }
     };
+
     let mut data = vec![
         InfoVxlan::Id(settings.vxlan_id),
         InfoVxlan::Port(settings.port),
@@ -227,7 +253,10 @@ fn provide_tunnel(
     ];
     // Behind NAT, the machine does not have its address.
     let is_own = outside.addresses()?.iter().any(|(_, address)| address.addr() == settings.host);
-    data.extend(is_own.then_some(InfoVxlan::Local(settings.host)));
+    if is_own {
+        data.push(InfoVxlan::Local(settings.host));
+    }
+
     let mac = LinkAttribute::Address(mac_address(settings.host).to_vec());
     if !router.link(TUNNEL)?.is_some_and(|link| link.is_vxlan(&data) && link.has(&mac)) {
         router.delete_link(TUNNEL)?;
@@ -236,6 +265,7 @@ fn provide_tunnel(
             outside.create_link(TUNNEL, InfoKind::Vxlan, Some(InfoData::Vxlan(data)), attributes);
         created.map_err(|error| explain_tunnel(error, settings))?;
     }
+
     let address = Ipv4Net::new_assert(tunnel_address(settings.host), 4);
     let configured = router.configure(TUNNEL, settings.mtu, &[address]);
     configured.map(drop).map_err(|error| explain_tunnel(error, settings))
@@ -251,13 +281,14 @@ fn explain_tunnel(error: io::Error, settings: &RouterSettings) -> io::Error {
     io::Error::other(format!("another program on this machine uses {taken}"))
 }
 
-/// Removes a router or the namespace of WireGuard. Its links go first, because an open socket keeps a namespace and its VXLAN ID.
+/// Removes a router or the namespace of WireGuard. Its links go first, because an open socket keeps
+/// a namespace and its VXLAN ID.
 pub(crate) fn remove(namespace: Option<&File>, path: &Path, vxlan_id: u32) -> io::Result<()> {
     if let Some(namespace) = namespace {
         let router = within(namespace, Netlink::route)?;
-        [TUNNEL, TO_HOST, wireguard::LINK]
-            .into_iter()
-            .try_for_each(|name| router.delete_link(name))?;
+        for link in [TUNNEL, TO_HOST, wireguard::LINK] {
+            router.delete_link(link)?;
+        }
     }
     Netlink::route()?.delete_link(&link_name(vxlan_id))?;
     namespace::release(path)

@@ -12,8 +12,10 @@ use protocol::{
     },
 };
 
-/// The engine's resolver in a container, and the mark of the packets that reach it and not ours.
+/// The address of the engine's resolver in a container.
 pub(crate) const ENGINE_RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
+
+/// The mark of the queries that reach the engine's resolver, and are not redirected to ours.
 pub(crate) const ENGINE_MARK: u32 = 0x5357_0000;
 
 /// The mark of datagrams that answer no client of a published port.
@@ -89,37 +91,49 @@ impl ContainerSetup {
         runs.map(|run| (run[0], run[run.len() - 1])).collect()
     }
 
-    /// Returns the rules with which a flow that the container begins from a published UDP port takes its usual way out.
+    /// Returns the rules for flows that the container itself begins from a published UDP port.
+    /// They mark these flows, which would otherwise be routed like replies to the ingress network.
     pub(crate) fn udp_rules(&self) -> Option<String> {
-        let address = self.ingress.as_ref().filter(|_| !self.udp_ports.is_empty())?.address;
+        let address = self.ingress.as_ref()?.address;
+        if self.udp_ports.is_empty() {
+            return None;
+        }
+
         Some(format!(
             "table ip swarm_udp
 delete table ip swarm_udp
 table ip swarm_udp {{
   chain begin {{
     type route hook output priority -150;
-    ip saddr {address} meta l4proto udp ct direction original meta mark 0 meta mark set {OUTGOING_MARK}
+    ip saddr {address} meta l4proto udp ct direction original meta mark 0 \
+      meta mark set {OUTGOING_MARK}
   }}
-  chain leave {{ type nat hook postrouting priority 95; meta mark {OUTGOING_MARK} oifname != lo masquerade; }}
+  chain leave {{ type nat hook postrouting priority 95; \
+    meta mark {OUTGOING_MARK} oifname != lo masquerade; }}
 }}
 "
         ))
     }
 
-    /// Returns the rules that give programs which ask 127.0.0.11 the answers of our resolver, or that end this.
+    /// Returns the commands that delete the table of [`Self::name_rules`]. They declare it first,
+    /// so that they also succeed if it is missing.
+    pub(crate) fn name_rules_deletion(&self) -> Option<String> {
+        let address = self.overlays.first()?.address;
+        Some(format!("table ip swarm_{address}\ndelete table ip swarm_{address}\n"))
+    }
+
+    /// Returns the rules that give programs which ask 127.0.0.11 the answers of our resolver.
     /// Each attachment of a container has a table of its own.
-    pub(crate) fn rules(&self, is_attached: bool) -> Option<String> {
+    pub(crate) fn name_rules(&self) -> Option<String> {
         let TaskAddress { address, gateway, .. } = self.overlays.first()?;
-        let table = format!("table ip swarm_{address}");
-        let delete = format!("{table}\ndelete {table}\n");
-        if !is_attached {
-            return Some(delete);
-        }
+        let deletion = self.name_rules_deletion()?;
+
         Some(format!(
-            "{delete}{table} {{
+            "{deletion}table ip swarm_{address} {{
 chain names {{
   type nat hook output priority -110;
-  ip daddr {ENGINE_RESOLVER} meta mark != {ENGINE_MARK} meta l4proto {{ tcp, udp }} th dport 53 dnat to {gateway}
+  ip daddr {ENGINE_RESOLVER} meta mark != {ENGINE_MARK} meta l4proto {{ tcp, udp }} th dport 53 \
+    dnat to {gateway}
 }}
 chain back {{
   type nat hook postrouting priority 90;

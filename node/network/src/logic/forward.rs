@@ -10,30 +10,45 @@ const FORWARD_RULES: [&str; 4] = [
     "-o swarm_gateway -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT",
 ];
 
-/// Returns the input of `iptables-restore` for the output of `iptables -S FORWARD`; none if the chain is right.
-pub(crate) fn changes(listed: &str, is_allowed: bool) -> Option<String> {
+/// Whether the chain should have our rules.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ForwardRules {
+    Present,
+    Absent,
+}
+
+/// Returns the input of `iptables-restore` that corrects the chain, or `None` if the chain is
+/// right. `listed` is the output of `iptables -S FORWARD`.
+pub(crate) fn changes(listed: &str, wanted: ForwardRules) -> Option<String> {
     let rules = Vec::from_iter(listed.lines().filter_map(|line| line.strip_prefix("-A FORWARD ")));
     let (own, others): (Vec<&str>, Vec<_>) =
         rules.iter().partition(|rule| FORWARD_RULES.contains(rule));
-    let early =
-        Vec::from_iter(rules[after_engine(&rules)..].iter().take_while(|rule| is_harmless(rule)));
-    let is_right = match is_allowed {
-        true => {
-            own.len() == FORWARD_RULES.len()
-                && FORWARD_RULES.iter().all(|rule| early.contains(&rule))
-        }
-        false => own.is_empty(),
+    let is_right = match wanted {
+        ForwardRules::Present => own.len() == FORWARD_RULES.len() && has_own_rules_in_place(&rules),
+        ForwardRules::Absent => own.is_empty(),
     };
-    let position = after_engine(&others) + 1;
-    let deleted = own.iter().map(|rule| format!("-D FORWARD {rule}\n"));
-    let added = FORWARD_RULES
-        .iter()
-        .filter(|_| is_allowed)
-        .map(|rule| format!("-I FORWARD {position} {rule}\n"));
-    (!is_right).then(|| format!("*filter\n{}COMMIT\n", String::from_iter(deleted.chain(added))))
+    if is_right {
+        return None;
+    }
+
+    let mut commands = String::from_iter(own.iter().map(|rule| format!("-D FORWARD {rule}\n")));
+    if wanted == ForwardRules::Present {
+        // iptables counts rules from one.
+        let position = after_engine(&others) + 1;
+        commands.extend(FORWARD_RULES.map(|rule| format!("-I FORWARD {position} {rule}\n")));
+    }
+    Some(format!("*filter\n{commands}COMMIT\n"))
 }
 
-/// The number of rules up to the last jump that every packet makes to a chain of the engine.
+/// Whether all our rules follow the engine's chains, and precede every rule that may refuse our
+/// packets.
+fn has_own_rules_in_place(rules: &[&str]) -> bool {
+    let later_rules = rules[after_engine(rules)..].iter();
+    let always_reached = Vec::from_iter(later_rules.take_while(|rule| is_harmless(rule)));
+    FORWARD_RULES.iter().all(|rule| always_reached.contains(&rule))
+}
+
+/// Counts the rules up to the last jump that every packet makes to a chain of the engine.
 fn after_engine(rules: &[&str]) -> usize {
     rules.iter().rposition(|rule| rule.starts_with("-j DOCKER-")).map_or(0, |last| last + 1)
 }
@@ -53,49 +68,85 @@ mod tests {
 
     use super::*;
 
-    const OTHERS: [&str; 5] = [
-        "-j DOCKER-USER",
-        "-j DOCKER-ISOLATION-STAGE-1",
-        "-i b -o b -j DROP",
-        "-j ufw-before-forward",
-        "-j REJECT",
-    ];
+    const ENGINE_JUMPS: [&str; 2] = ["-j DOCKER-USER", "-j DOCKER-ISOLATION-STAGE-1"];
+    const BRIDGE_RULE: &str = "-i b -o b -j DROP";
+    const LATER_RULES: [&str; 3] = [BRIDGE_RULE, "-j ufw-before-forward", "-j REJECT"];
 
-    /// Does what iptables does, and returns whether anything has changed.
-    fn repair(chain: &mut Vec<String>, is_allowed: bool) -> bool {
-        let listed = String::from_iter(chain.iter().map(|rule| format!("-A FORWARD {rule}\n")));
-        let Some(text) = changes(&listed, is_allowed) else { return false };
-        for line in text.lines() {
-            if let Some(rule) = line.strip_prefix("-D FORWARD ") {
-                chain.remove(chain.iter().position(|it| it == rule).unwrap());
-            } else if let Some((position, rule)) =
-                line.strip_prefix("-I FORWARD ").and_then(|it| it.split_once(' '))
-            {
+    /// Returns a chain in which our rules follow the administrator's `REJECT`.
+    fn chain_with_own_rules_last() -> Vec<String> {
+        ENGINE_JUMPS
+            .into_iter()
+            .chain(LATER_RULES)
+            .chain(FORWARD_RULES)
+            .map(str::to_owned)
+            .collect()
+    }
+
+    /// Generates chains in any order, in which each of our rules can be missing or doubled.
+    fn any_chain() -> impl Strategy<Value = Vec<String>> {
+        let mut rules = chain_with_own_rules_last();
+        rules.extend(FORWARD_RULES.map(str::to_owned));
+        let count = rules.len();
+        subsequence(rules, 0..=count).prop_shuffle()
+    }
+
+    /// Returns the chain as `iptables -S` prints it.
+    fn listing(chain: &[String]) -> String {
+        chain.iter().map(|rule| format!("-A FORWARD {rule}\n")).collect()
+    }
+
+    /// Applies [`changes`] to a chain, as `iptables-restore` would.
+    fn repair(chain: &mut Vec<String>, wanted: ForwardRules) {
+        let Some(commands) = changes(&listing(chain), wanted) else { return };
+
+        for command in commands.lines() {
+            if let Some(deleted) = command.strip_prefix("-D FORWARD ") {
+                chain.remove(chain.iter().position(|rule| rule == deleted).unwrap());
+            } else if let Some(insertion) = command.strip_prefix("-I FORWARD ") {
+                let (position, rule) = insertion.split_once(' ').unwrap();
                 chain.insert(position.parse::<usize>().unwrap() - 1, rule.to_owned());
             }
         }
-        true
     }
 
     #[test]
     fn rules_move_between_the_chains_of_the_engine_and_those_of_the_administrator() {
-        let mut chain = Vec::from_iter(OTHERS.into_iter().chain(FORWARD_RULES).map(str::to_owned));
-        repair(&mut chain, true);
-        assert!(chain[..2] == OTHERS[..2] && chain[6..] == OTHERS[2..], "{chain:?}");
-        chain.insert(2, OTHERS[2].to_owned());
-        assert!(!repair(&mut chain, true), "a new bridge moves nothing");
+        let mut chain = chain_with_own_rules_last();
+
+        repair(&mut chain, ForwardRules::Present);
+
+        let (first, rest) = chain.split_at(ENGINE_JUMPS.len());
+        assert_eq!(first, ENGINE_JUMPS);
+        assert_eq!(rest[FORWARD_RULES.len()..], LATER_RULES);
+    }
+
+    #[test]
+    fn rule_of_a_new_bridge_moves_nothing() {
+        let mut chain = chain_with_own_rules_last();
+        repair(&mut chain, ForwardRules::Present);
+
+        chain.insert(ENGINE_JUMPS.len(), BRIDGE_RULE.to_owned());
+
+        assert_eq!(changes(&listing(&chain), ForwardRules::Present), None);
     }
 
     proptest! {
         #[test]
-        fn one_repair_is_enough_and_other_rules_stay(
-            rules in subsequence([&OTHERS[..], &FORWARD_RULES, &FORWARD_RULES].concat(), 0..=13).prop_shuffle(),
-        ) {
-            let mut chain = Vec::from_iter(rules.iter().map(|it| it.to_string()));
-            repair(&mut chain, true);
-            prop_assert!(!repair(&mut chain, true));
-            repair(&mut chain, false);
-            prop_assert_eq!(chain, Vec::from_iter(rules.into_iter().filter(|it| OTHERS.contains(it))));
+        fn one_repair_is_enough(mut chain in any_chain()) {
+            repair(&mut chain, ForwardRules::Present);
+
+            prop_assert_eq!(changes(&listing(&chain), ForwardRules::Present), None);
+        }
+
+        #[test]
+        fn removal_leaves_exactly_the_other_rules(mut chain in any_chain()) {
+            let mut others = chain.clone();
+            others.retain(|rule| !FORWARD_RULES.contains(&rule.as_str()));
+
+            repair(&mut chain, ForwardRules::Present);
+            repair(&mut chain, ForwardRules::Absent);
+
+            prop_assert_eq!(chain, others);
         }
     }
 }
