@@ -44,6 +44,7 @@ pub(crate) fn select(sources: &AddressSources) -> (Ipv4Addr, u32) {
         links.filter_map(|it| Some((it.address?.as_sockaddr_in()?.ip(), it.interface_name)));
     let links = Vec::from_iter(links.filter(|(address, _)| !address.is_loopback()));
     let link = |address: Ipv4Addr| links.iter().find(|(own, _)| *own == address);
+
     let routed = sources.managers.iter().copied().chain([ELSEWHERE.into()]).filter_map(source_for);
     let mut candidates =
         sources.own.iter().copied().chain(routed).filter_map(|address| match address {
@@ -52,20 +53,21 @@ pub(crate) fn select(sources: &AddressSources) -> (Ipv4Addr, u32) {
         });
     let leads_out =
         |(_, name): &&(_, String)| !CONTAINER_LINKS.iter().any(|it| name.starts_with(it));
-    let found = candidates.next().or_else(|| links.iter().find(leads_out));
-    let advertised = sources.advertised.filter(|it| is_data_path_address(*it) && !it.is_loopback());
-    let address =
-        sources.fixed.or(advertised).or(found.map(|link| link.0)).unwrap_or(Ipv4Addr::LOCALHOST);
-    let own = link(address).and_then(|(_, name)| mtu(name));
-    // The internet has no jumbo frames.
-    (
-        address,
-        own.unwrap_or_else(|| {
-            found.and_then(|(_, name)| mtu(name)).unwrap_or(USUAL_MTU).min(USUAL_MTU)
-        }),
-    )
+    let uplink = candidates.next().or_else(|| links.iter().find(leads_out));
+
+    let advertised = sources.advertised.filter(|ip| is_data_path_address(*ip) && !ip.is_loopback());
+    let of_uplink = uplink.map(|(address, _)| *address);
+    let address = sources.fixed.or(advertised).or(of_uplink).unwrap_or(Ipv4Addr::LOCALHOST);
+    if let Some(own_mtu) = link(address).and_then(|(_, name)| mtu(name)) {
+        return (address, own_mtu);
+    }
+
+    // Behind NAT, no link has the address, and the internet has no jumbo frames.
+    let uplink_mtu = uplink.and_then(|(_, name)| mtu(name)).unwrap_or(USUAL_MTU);
+    (address, uplink_mtu.min(USUAL_MTU))
 }
 
+/// Returns the source address that the kernel selects for a destination. No packet is sent.
 pub(crate) fn source_for(destination: IpAddr) -> Option<IpAddr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
     socket.connect((destination, 9)).ok()?;

@@ -78,7 +78,7 @@ pub struct NodeNetwork {
     programmer: Address<NetworkProgrammer>,
     /// The last description.
     data_path: watch::Sender<Option<DataPath>>,
-    /// The subnets in the first one.
+    /// The subnets in the first labels of this node.
     first_subnets: Arc<OnceLock<BTreeSet<Ipv4Net>>>,
     /// One task at a time reads all connections of its routers.
     polls: Arc<Semaphore>,
@@ -115,33 +115,44 @@ impl NodeNetwork {
         }
     }
 
-    /// Returns the engine labels of this node. `of_engine` is why its engine cannot use routers, if so.
+    /// Returns the engine labels of this node: its data path, its WireGuard key and the subnets of
+    /// its machine. `of_engine` is the reason why its engine cannot use routers, if there is one.
     pub async fn labels(&self, of_engine: Option<String>) -> BTreeMap<String, String> {
-        let (path, sources) =
-            (self.describe(of_engine).await, (self.shared.config.address_sources)());
+        let path = self.describe(of_engine).await;
         let mut labels = path.labels();
-        if !is_local(path.address) {
+
+        let sources = (self.shared.config.address_sources)();
+        let is_behind_nat = !is_local(path.address);
+        let is_first_call = self.first_subnets.get().is_none();
+        if is_behind_nat {
             let own = AddressSources { fixed: None, advertised: None, ..sources }.address();
             labels.insert(PRIVATE_ADDRESS_LABEL.to_owned(), own.to_string());
-        } else if self.first_subnets.get().is_none() && sources.address() != path.address {
-            tracing::warn!(addr = %path.address, "overlay networks keep their private address, see --data-path-addr");
+        } else if is_first_call && sources.address() != path.address {
+            tracing::warn!(
+                addr = %path.address,
+                "overlay networks keep their private address, see --data-path-addr"
+            );
         }
-        labels
-            .extend([key_label(self.shared.public_key().await.map_err(|error| error.to_string()))]);
-        let subnets = described_subnets(self.first_subnets.get());
-        labels.insert(
-            SUBNETS_LABEL.to_owned(),
-            Vec::from_iter(subnets.iter().map(Ipv4Net::to_string)).join(","),
-        );
-        self.first_subnets.get_or_init(|| subnets);
+
+        let public_key = self.shared.public_key().await.map_err(|error| error.to_string());
+        labels.extend([key_label(public_key)]);
+        labels.insert(SUBNETS_LABEL.to_owned(), self.subnet_list());
         labels
     }
 
-    /// The setting `task_docker_api` of the cluster, once a leader has told it.
+    /// Returns the value of [`SUBNETS_LABEL`], and remembers the subnets of the first call.
+    fn subnet_list(&self) -> String {
+        let subnets = described_subnets(self.first_subnets.get());
+        let list = Vec::from_iter(subnets.iter().map(Ipv4Net::to_string)).join(",");
+        self.first_subnets.get_or_init(|| subnets);
+        list
+    }
+
+    /// Returns the cluster's setting `task_docker_api`, or `None` until a leader has sent it.
     pub fn substitutes_engine_socket(&self) -> Option<bool> {
         match &*self.shared.wanted.borrow() {
             WantedNetworks::Unknown => None,
-            // Such a leader does not have the setting.
+            // A leader without our overlay networks does not have the setting either.
             WantedNetworks::Unsupported => Some(true),
             WantedNetworks::Known(known) => Some(known.settings.as_ref()?.task_docker_api),
         }
@@ -154,14 +165,19 @@ impl NodeNetwork {
             let (machine, config) = (&shared.node.machine, &shared.config);
             let foreign =
                 machine.load().and_then(|state| machine.foreign_use(&state, &config.cluster_id));
+
             let mut sources = (config.address_sources)();
-            // A node that has routed before 0.3.0 keeps its private address, at which its peers may reach it.
-            sources
-                .advertised
-                .take_if(|_| fs::metadata(&shared.node.marker).is_ok_and(|file| file.len() == 0));
+            // A node that has routed before 0.3.0 has an empty marker. It keeps its private
+            // address, at which its peers may reach it.
+            let has_empty_marker =
+                || fs::metadata(&shared.node.marker).is_ok_and(|file| file.len() == 0);
+            if sources.advertised.is_some() && has_empty_marker() {
+                sources.advertised = None;
+            }
             (data_path::select(&sources), foreign)
         })
         .await;
+
         let obstacle = of_kernel.map(|error| error.to_string()).or(of_machine).or(of_engine);
         let last = self.data_path.borrow().clone();
         // A machine whose link is down for a moment keeps its tunnels.
@@ -173,6 +189,7 @@ impl NodeNetwork {
         {
             tracing::info!(error, "overlay networks and ingress ports of containers unavailable");
         }
+
         let path = DataPath { address, mtu, obstacle };
         self.data_path.send_replace(Some(path.clone()));
         path
@@ -227,6 +244,7 @@ impl NodeNetwork {
                 applied.networks.networks.get(id).filter(|it| it.endpoints.contains_key(task_id));
             let found = network.and_then(|it| it.settings.as_ref()).zip(applied.routers.get(id));
             let (settings, router) = found.ok_or(NotRouted::Pending)?;
+
             let identity = format!("{boot}/{}/{}", self.shared.node.machine.number(), router.link);
             let name = if router.has_alias {
                 link_alias(router.link)
@@ -243,7 +261,8 @@ impl NodeNetwork {
         blocking(move || container::complete(pid, &setup)).await
     }
 
-    /// Reverts that for a container that runs on without these networks.
+    /// Removes the rules for name resolution that [`Self::complete`] has added, from a container
+    /// that keeps running without these networks.
     pub async fn detach(&self, pid: i32, setup: ContainerSetup) -> io::Result<()> {
         blocking(move || container::detach(pid, &setup)).await
     }
@@ -254,10 +273,9 @@ impl NodeNetwork {
         setup: &ContainerSetup,
         sources: &NameSources,
     ) -> io::Result<()> {
-        setup
-            .overlays
-            .first()
-            .map_or(Ok(()), |it| self.shared.node.machine.set_name_sources(it.address, sources))
+        // The container sends its queries from its address in its first overlay network.
+        let Some(first) = setup.overlays.first() else { return Ok(()) };
+        self.shared.node.machine.set_name_sources(first.address, sources)
     }
 
     /// Returns when a container that runs has lost an interface, because its router was deleted.
@@ -292,19 +310,21 @@ impl NodeNetwork {
     }
 
     /// Waits until no machine gives a task new connections, and then for the end of its open ones, for
-    /// `limit` at most. That lasts only while another task serves, or it would lengthen an outage.
+    /// `limit` at most. It waits for these only while another task serves, because waiting would
+    /// otherwise lengthen an outage.
     pub async fn drain(&self, task_id: &str, limit: Duration) {
         let mut applied = self.shared.applied.subscribe();
         let is_drained = |applied: &AppliedNetworks| {
             endpoints(applied, task_id).all(|endpoint| endpoint.state() == State::Drained)
         };
-        let is_last = |applied: &AppliedNetworks| {
-            applied.networks.networks.values().any(|it| has_outage(it, task_id))
-        };
         timeout(DRAINED_TIMEOUT, applied.wait_for(is_drained)).await.ok();
+
+        let is_service_down = |applied: &AppliedNetworks| {
+            applied.networks.networks.values().any(|network| has_outage(network, task_id))
+        };
         let mut connections = 0;
         let ended = async {
-            while !is_last(&applied.borrow()) {
+            while !is_service_down(&applied.borrow()) {
                 let start = Instant::now();
                 connections = self.connections(task_id).await;
                 if connections == 0 {

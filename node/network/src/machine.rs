@@ -4,7 +4,7 @@
 use std::{
     collections::BTreeMap,
     fs::{self, DirBuilder, File, TryLockError},
-    io,
+    io::{self, Write},
     net::Ipv4Addr,
     os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, symlink},
     path::{Path, PathBuf},
@@ -76,7 +76,7 @@ pub struct NameSources {
     /// Whether the container is in a network whose names the engine has.
     #[prost(bool, tag = "2")]
     pub has_engine_names: bool,
-    /// Its process; 0 before its start.
+    /// The ID of the container's process, or 0 before its start.
     #[prost(int32, tag = "3")]
     pub pid: i32,
 }
@@ -86,6 +86,32 @@ fn replace(path: &Path, content: &impl Message) -> io::Result<()> {
     let new = path.with_added_extension("new");
     let saved = fs::write(&new, content.encode_to_vec()).and_then(|()| fs::rename(new, path));
     saved.describe(format_args!("cannot write {}", path.display()))
+}
+
+/// Reads the key in a file of [`KEYS`], and first writes a random one if the file is new.
+fn read_or_create_key(path: &Path) -> io::Result<TunnelKey> {
+    DirBuilder::new().recursive(true).mode(0o700).create(KEYS)?;
+    let mut file = File::options().read(true).append(true).create(true).mode(0o600).open(path)?;
+
+    // This needs no lock: if several nodes append a key, all read the first one.
+    if file.metadata()?.len() == 0 {
+        file.write_all(&OsRng.r#gen::<TunnelKey>())?;
+    }
+
+    let mut key = TunnelKey::default();
+    file.read_exact_at(&mut key, 0)?;
+    Ok(key)
+}
+
+/// Creates the marker of a node. An existing one stays, so that it keeps its release.
+fn create_marker(marker: &Path) -> io::Result<()> {
+    if let Some(folder) = marker.parent() {
+        fs::create_dir_all(folder)?;
+    }
+    if !marker.exists() {
+        fs::write(marker, env!("CARGO_PKG_VERSION"))?;
+    }
+    Ok(())
 }
 
 /// The files of one machine. Each network namespace counts as a machine.
@@ -163,12 +189,14 @@ impl Machine {
         replace(&self.state_file(), state)
     }
 
+    /// Reads the name sources that a node has saved for the container with this address.
     pub(crate) fn name_sources(&self, client: Ipv4Addr) -> Option<NameSources> {
-        NameSources::decode(&*fs::read(self.folder().join(CLIENTS).join(client.to_string())).ok()?)
-            .ok()
+        let bytes = fs::read(self.folder().join(CLIENTS).join(client.to_string())).ok()?;
+        NameSources::decode(bytes.as_slice()).ok()
     }
 
-    /// Does nothing on a machine without routers.
+    /// Saves the name sources of a container for the resolver. Does nothing on a machine without
+    /// routers, whose folder does not exist.
     pub(crate) fn set_name_sources(
         &self,
         client: Ipv4Addr,
@@ -179,9 +207,13 @@ impl Machine {
         ignore_absent(replace(&folder.join(client.to_string()), sources))
     }
 
+    /// Deletes the name sources of the containers that are no longer on the machine.
     pub(crate) fn retain_name_sources(&self, is_local: impl Fn(Ipv4Addr) -> bool) {
-        for file in fs::read_dir(self.folder().join(CLIENTS)).into_iter().flatten().flatten() {
-            if file.file_name().to_string_lossy().parse().is_ok_and(|client| !is_local(client)) {
+        let Ok(files) = fs::read_dir(self.folder().join(CLIENTS)) else { return };
+
+        for file in files.flatten() {
+            let Ok(client) = file.file_name().to_string_lossy().parse() else { continue };
+            if !is_local(client) {
                 fs::remove_file(file.path()).ok();
             }
         }
@@ -189,34 +221,20 @@ impl Machine {
 
     /// Returns the key for WireGuard. The first call after a boot creates it.
     pub(crate) fn private_key(&self) -> io::Result<TunnelKey> {
-        let (path, mut key) = (Path::new(KEYS).join(self.number.to_string()), TunnelKey::default());
-        let mut provide = || {
-            DirBuilder::new().recursive(true).mode(0o700).create(KEYS)?;
-            let file =
-                File::options().read(true).append(true).create(true).mode(0o600).open(&path)?;
-            // If several nodes append one, all read the first.
-            if file.metadata()?.len() == 0 {
-                io::Write::write_all(&mut &file, &OsRng.r#gen::<TunnelKey>())?;
-            }
-            file.read_exact_at(&mut key, 0)
-        };
-        provide().describe(format_args!("cannot create {}", path.display())).map(|()| key)
+        let path = Path::new(KEYS).join(self.number.to_string());
+        read_or_create_key(&path).describe(format_args!("cannot create {}", path.display()))
     }
 
-    /// Lists a node for as long as a file in its state directory exists. That has the release with which
-    /// the node first routed; it is empty for those before 0.3.0.
+    /// Lists a node for as long as `marker`, a file in its state directory, exists. The marker has
+    /// the release with which the node first routed, and is empty for releases before 0.3.0.
     pub(crate) fn add_node(&self, node_id: &str, marker: &Path) -> io::Result<()> {
         if self.has_node(node_id) {
             return Ok(());
         }
         self.remove_node(node_id)?;
+
         let link = self.folder().join(NODES).join(node_id);
-        let added = marker.parent().map_or(Ok(()), fs::create_dir_all);
-        let added = added
-            .and_then(|()| {
-                if marker.exists() { Ok(()) } else { fs::write(marker, env!("CARGO_PKG_VERSION")) }
-            })
-            .and_then(|()| symlink(marker, link));
+        let added = create_marker(marker).and_then(|()| symlink(marker, link));
         added.describe(format_args!("cannot write {}", marker.display()))
     }
 

@@ -36,13 +36,16 @@ pub(crate) fn check(
         state.shadowed_ports =
             wanted.intersection(published).filter(is_taken).map(message).collect();
     }
-    let has_ipv6 =
-        address.is_none() && state.networks.settings.as_ref().is_some_and(|it| it.publish_ipv6);
-    state.ipv6_ports = wanted
-        .iter()
-        .map(message)
-        .filter(|port| has_ipv6 && !state.taken_ports.contains(port))
-        .collect();
+
+    // A node that publishes on one IPv4 address must not open its ports on all IPv6 addresses.
+    let settings = state.networks.settings.as_ref();
+    let has_ipv6 = address.is_none() && settings.is_some_and(|settings| settings.publish_ipv6);
+    state.ipv6_ports = if has_ipv6 {
+        wanted.iter().map(message).filter(|port| !state.taken_ports.contains(port)).collect()
+    } else {
+        Vec::new()
+    };
+
     let is_local_only = address.is_some_and(|address| address.is_loopback());
     let unforwarded = Some(wanted).filter(|_| !is_local_only && !host::is_forwarding());
     let unforwarded = Vec::from_iter(unforwarded.into_iter().flatten().map(message));

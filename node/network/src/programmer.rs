@@ -76,8 +76,7 @@ pub(crate) struct SharedNetwork {
     is_capable: Mutex<bool>,
     /// Set once the kernel is known to have WireGuard.
     can_encrypt: OnceCell<()>,
-    /// What the firewall drops, and the generation of nftables in which it does.
-    firewall: watch::Sender<(u32, Option<String>)>,
+    firewall: watch::Sender<FirewallFinding>,
     /// Whether the node has left. Locked while the kernel is programmed.
     has_left: Arc<Mutex<bool>>,
 }
@@ -90,6 +89,15 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
         // The runtime is shutting down.
         Err(Err(_)) => std::future::pending().await,
     }
+}
+
+/// The result of the last inspection of the firewall.
+#[derive(Debug, Default)]
+struct FirewallFinding {
+    /// The generation of nftables that was inspected.
+    generation: u32,
+    /// What the firewall drops, as a message for the operator.
+    obstacle: Option<String>,
 }
 
 impl SharedNetwork {
@@ -133,15 +141,22 @@ impl SharedNetwork {
         Ok(x25519(self.node.machine.private_key()?, X25519_BASEPOINT_BYTES))
     }
 
-    /// Reads the firewall of a machine with routers again if it has changed.
+    /// Inspects the firewall again if nftables has changed, and reports the result to the leader.
+    /// Only a new obstacle is logged.
     async fn inspect_firewall(&self) {
         let generation = self.applied.borrow().host_generation;
-        if generation == self.firewall.borrow().0 {
+        if generation == self.firewall.borrow().generation {
             return;
         }
-        let found = if generation == 0 { None } else { blocking(firewall_obstacle).await };
-        let (_, known) = self.firewall.send_replace((generation, found.clone()));
-        if let Some(error) = found.filter(|found| known.as_ref() != Some(found)) {
+
+        let has_host_rules = generation != 0;
+        let obstacle = if has_host_rules { blocking(firewall_obstacle).await } else { None };
+        let last =
+            self.firewall.send_replace(FirewallFinding { generation, obstacle: obstacle.clone() });
+
+        if obstacle != last.obstacle
+            && let Some(error) = obstacle
+        {
             tracing::warn!(error, "firewall blocks containers");
         }
         self.report_applied();
@@ -171,6 +186,7 @@ impl SharedNetwork {
         if depth == ApplyDepth::Change && self.is_settled().await {
             return self.report_applied();
         }
+
         let wanted = match &*self.wanted.borrow() {
             WantedNetworks::Known(networks) => Some(networks.clone()),
             WantedNetworks::Unknown | WantedNetworks::Unsupported => None,
@@ -187,6 +203,7 @@ impl SharedNetwork {
             let problems = ids.iter().map(|id| problem(id, &error)).collect();
             AppliedNetworks { problems, ..self.applied.borrow().clone() }
         });
+
         self.version.store(version, Ordering::Relaxed);
         self.publish(applied);
         self.inspect_firewall().await;
@@ -213,12 +230,13 @@ impl SharedNetwork {
         });
         let (problems, version) = {
             let applied = self.applied.borrow();
-            let firewall = self.firewall.borrow().1.as_ref().map(|error| problem("", error));
+            let firewall = self.firewall.borrow().obstacle.as_ref().map(|error| problem("", error));
             let problems =
                 applied.problems.iter().cloned().chain(firewall).chain(closed).take(PROBLEMS_MAX);
             let is_complete = applied.routers.len() == applied.networks.networks.len();
             (problems.collect(), is_complete.then_some(applied.networks.version))
         };
+
         self.report.send_if_modified(|report| {
             let new = NetworkReport {
                 applied: version.unwrap_or(report.applied),
@@ -312,6 +330,7 @@ impl NetworkProgrammer {
             .find_map(|(id, it)| Some((id, it.settings.as_ref().filter(|it| it.check != 0)?)));
         let last = self.check.as_ref().map(|(number, _)| *number);
         let Some((id, settings)) = checked.filter(|(_, it)| Some(it.check) != last) else { return };
+
         let failure = applied.problems.iter().find(|problem| problem.network_id == *id);
         let failure = failure.map(|problem| io::Error::other(problem.error.clone()));
         let peers = settings.hosts.iter().filter(|host| **host != applied.networks.host);
@@ -323,9 +342,10 @@ impl NetworkProgrammer {
             let namespace = node.open_namespace(vxlan_id).ok_or(io::ErrorKind::NotFound)?;
             within(&namespace, || failed_peers(&peers, mtu))
         });
+
         let work = AbortOnDrop::spawn(ctx, pinged, move |programmer: &mut Self, result, _| {
             let error = result.as_ref().err().map(io::Error::to_string).unwrap_or_default();
-            let firewall = programmer.shared.firewall.borrow().1.clone().unwrap_or_default();
+            let firewall = programmer.shared.firewall.borrow().obstacle.clone().unwrap_or_default();
             let result = NetworkCheckResult {
                 check,
                 failed_hosts: result.unwrap_or_default(),

@@ -28,83 +28,130 @@ pub const GATEWAY_SUBNETS: [Ipv4Net; 2] = [
 /// How many routes are read. A router of the internet has a million.
 const ROUTES_MAX: usize = 10_000;
 
-/// The routes of the main table, each with its link.
-fn routes() -> impl Iterator<Item = (String, Ipv4Net)> {
+/// A shorter prefix is a part of the default route, which VPNs split into halves.
+const NETWORK_PREFIX_MIN: u8 = 8;
+
+/// A subnet that the machine reaches, and the link that leads to it.
+struct HostRoute {
+    link: String,
+    subnet: Ipv4Net,
+}
+
+impl HostRoute {
+    /// Parses a line of `/proc/net/route`. Returns `None` for its heading.
+    fn parse(line: &str) -> Option<Self> {
+        let columns = Vec::from_iter(line.split_whitespace());
+        let [link, destination, _gateway, _flags, _refs, _uses, _metric, mask, ..] = columns[..]
+        else {
+            return None;
+        };
+
+        let subnet =
+            Ipv4Net::with_netmask(parse_address(destination)?, parse_address(mask)?).ok()?;
+        Some(Self { link: link.to_owned(), subnet })
+    }
+
+    /// Whether the route leads to a bridge to which an engine has given a subnet by default.
+    fn is_of_default_bridge(&self) -> bool {
+        let is_of_engine = self.link.starts_with("br-") || self.link.starts_with("docker");
+        is_of_engine && is_in_engine_range(&self.subnet)
+    }
+}
+
+/// Parses an address of `/proc/net/route`, a hexadecimal number in the machine's byte order.
+fn parse_address(hex: &str) -> Option<Ipv4Addr> {
+    let number = u32::from_str_radix(hex, 16).ok()?;
+    Some(number.to_ne_bytes().into())
+}
+
+/// Whether a subnet is in the ranges from which engines give their bridges a subnet by default.
+fn is_in_engine_range(subnet: &Ipv4Net) -> bool {
+    matches!(subnet.addr().octets(), [172, 17..=31, ..] | [192, 168, ..])
+}
+
+/// Returns the routes of the main table, or none if it cannot be read.
+fn routes() -> impl Iterator<Item = HostRoute> {
     let file = File::open("/proc/thread-self/net/route").into_iter();
-    file.flat_map(|file| BufReader::new(file).lines().map_while(Result::ok))
-        .take(ROUTES_MAX)
-        .filter_map(|line| {
-            let words = Vec::from_iter(line.split_whitespace());
-            let address = |column: usize| {
-                Some(Ipv4Addr::from(
-                    u32::from_str_radix(words.get(column)?, 16).ok()?.to_ne_bytes(),
-                ))
-            };
-            Some((
-                (*words.first()?).to_owned(),
-                Ipv4Net::with_netmask(address(1)?, address(7)?).ok()?,
-            ))
-        })
+    let lines = file.flat_map(|file| BufReader::new(file).lines().map_while(Result::ok));
+    lines.take(ROUTES_MAX).filter_map(|line| HostRoute::parse(&line))
 }
 
-/// The subnets that the machine has routes to, except ours. VPNs split the default route into halves.
-fn foreign_routes() -> impl Iterator<Item = (String, Ipv4Net)> {
-    // An address without neighbours has no route in that table.
-    let alone = getifaddrs().into_iter().flatten().filter_map(|link| {
-        let (address, mask) =
-            (link.address?.as_sockaddr_in()?.ip(), link.netmask?.as_sockaddr_in()?.ip());
-        mask.is_broadcast().then(|| (link.interface_name, address.into()))
-    });
+/// Returns the machine's addresses with the prefix /32, which have no route in the main table.
+fn single_addresses() -> impl Iterator<Item = HostRoute> {
+    getifaddrs().into_iter().flatten().filter_map(|link| {
+        let address = link.address?.as_sockaddr_in()?.ip();
+        let mask = link.netmask?.as_sockaddr_in()?.ip();
+        let is_single = mask == Ipv4Addr::BROADCAST;
+        is_single.then(|| HostRoute { link: link.interface_name, subnet: address.into() })
+    })
+}
+
+/// Returns the networks that the machine reaches, except through our own links.
+fn foreign_routes() -> impl Iterator<Item = HostRoute> {
     routes()
-        .chain(alone)
-        .filter(|(link, subnet)| !link.starts_with("swarm") && subnet.prefix_len() >= 8)
+        .chain(single_addresses())
+        .filter(|route| !route.link.starts_with("swarm"))
+        .filter(|route| route.subnet.prefix_len() >= NETWORK_PREFIX_MIN)
 }
 
-/// Returns the subnets for the description of a node. Each change of that costs a session, so bridges in the default
-/// ranges of engines, which come and go, count only as they were in the `first` result.
+/// Returns the subnets for the description of a node. Each change of the description costs a new
+/// session, so the engine's bridges, which come and go, count as they were in the `first` result.
 pub(crate) fn described_subnets(first: Option<&BTreeSet<Ipv4Net>>) -> BTreeSet<Ipv4Net> {
-    let is_usual =
-        |subnet: &Ipv4Net| matches!(subnet.addr().octets(), [172, 17..=31, ..] | [192, 168, ..]);
-    let current = foreign_routes().filter(|(link, subnet)| {
-        first.is_none()
-            || !(is_usual(subnet) && (link.starts_with("br-") || link.starts_with("docker")))
-    });
-    let all = BTreeSet::from_iter(
-        current.map(|route| route.1).chain(first.into_iter().flatten().copied().filter(is_usual)),
-    );
-    all.into_iter().take(SUBNETS_MAX).collect()
+    let subnets: BTreeSet<_> = match first {
+        None => foreign_routes().map(|route| route.subnet).collect(),
+        Some(first) => {
+            let lasting = foreign_routes().filter(|route| !route.is_of_default_bridge());
+            let first_bridges = first.iter().copied().filter(is_in_engine_range);
+            lasting.map(|route| route.subnet).chain(first_bridges).collect()
+        }
+    };
+
+    subnets.into_iter().take(SUBNETS_MAX).collect()
 }
 
-/// Returns the first candidate that overlaps neither one of `taken` nor a network that this machine has a route to.
+/// Returns the first candidate that overlaps neither one of `taken` nor a network that this machine
+/// has a route to. A route to a whole range of networks does not count.
 pub fn free_subnet(
     candidates: impl IntoIterator<Item = Ipv4Net>,
     taken: &[Ipv4Net],
 ) -> Option<Ipv4Net> {
-    let routed =
-        foreign_routes().map(|route| route.1).filter(|subnet| subnet.prefix_len() >= NARROW_PREFIX);
+    let routed = foreign_routes()
+        .map(|route| route.subnet)
+        .filter(|subnet| subnet.prefix_len() >= NARROW_PREFIX);
     let taken = Vec::from_iter(routed.chain(taken.iter().copied()));
-    candidates
-        .into_iter()
-        .find(|one| !taken.iter().any(|other| one.contains(other) || other.contains(one)))
+
+    let overlaps = |one: &Ipv4Net, other: &Ipv4Net| one.contains(other) || other.contains(one);
+    candidates.into_iter().find(|candidate| !taken.iter().any(|subnet| overlaps(candidate, subnet)))
 }
 
-/// Returns a subnet for the ingress network of a new cluster, if this machine uses the first one of the pools.
+/// Returns a free subnet for the ingress network of a new cluster if this machine already uses the
+/// first subnet of the pools, which the network would get otherwise. No pools and the prefix 0
+/// stand for the defaults.
 pub fn ingress_subnet(pools: &[String], prefix: u32) -> Option<String> {
-    let prefix =
-        u8::try_from(prefix).ok().filter(|prefix| *prefix > 0).unwrap_or(defaults::SUBNET_SIZE);
-    let pools =
-        pools.iter().map(String::as_str).chain(pools.is_empty().then_some(defaults::ADDRESS_POOL));
-    let mut subnets =
-        pools.filter_map(|pool| pool.parse::<Ipv4Net>().ok()?.subnets(prefix).ok()).flatten();
-    free_subnet(subnets.clone(), &[])
-        .filter(|free| Some(*free) != subnets.next())
-        .map(|free| free.to_string())
+    let prefix = match u8::try_from(prefix) {
+        Ok(0) | Err(_) => defaults::SUBNET_SIZE,
+        Ok(prefix) => prefix,
+    };
+    let pools = if pools.is_empty() { &[defaults::ADDRESS_POOL.to_owned()] } else { pools };
+    let subnets = pools
+        .iter()
+        .filter_map(|pool| pool.parse::<Ipv4Net>().ok()?.subnets(prefix).ok())
+        .flatten();
+
+    let first = subnets.clone().next()?;
+    let free = free_subnet(subnets, &[])?;
+    if free == first { None } else { Some(free.to_string()) }
 }
 
 /// Says which chain of the firewall drops the traffic of containers, and what to add to it.
 pub fn firewall_obstacle() -> Option<String> {
-    let uplink = routes().min_by_key(|(_, subnet)| subnet.prefix_len()).unwrap_or_default().0;
-    let gateway =
-        routes().find(|(link, _)| link == GATEWAY).map_or(GATEWAY_SUBNETS[0], |route| route.1);
-    firewall::obstacle(&nft::ruleset()?, &uplink, gateway.hosts().nth(1)?)
+    let default_route = routes().min_by_key(|route| route.subnet.prefix_len());
+    let uplink = default_route.map(|route| route.link).unwrap_or_default();
+
+    let gateway_route = routes().find(|route| route.link == GATEWAY);
+    let gateway_subnet = gateway_route.map_or(GATEWAY_SUBNETS[0], |route| route.subnet);
+    // The bridge itself has the first address.
+    let container = gateway_subnet.hosts().nth(1)?;
+
+    firewall::obstacle(&nft::ruleset()?, &uplink, container)
 }
