@@ -164,7 +164,7 @@ mod tests {
         }
     }
 
-    /// `just reference` writes the page.
+    /// Compares the reference of the flags with their definitions. `just reference` rewrites it.
     #[test]
     fn flag_reference_is_current() {
         let options = clap_markdown::MarkdownOptions::new()
@@ -173,10 +173,8 @@ mod tests {
             .show_table_of_contents(false);
         let page = clap_markdown::help_markdown_command_custom(&command(), &options)
             .replace("###### ", "");
-        expect_test::expect_file![concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/../../docs/reference/swarmd-flags.md"
-        )]
-        .assert_eq(&page);
+
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/swarmd-flags.md");
+        expect_test::expect_file![path].assert_eq(&page);
     }
 }

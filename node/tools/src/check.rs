@@ -132,6 +132,7 @@ fn overlays() -> Finding {
     Ok("the kernel has VXLAN, macvlan, nftables and connection tracking".to_owned())
 }
 
+/// Checks for WireGuard. Its absence is only a warning, because only encrypted networks need it.
 fn wireguard() -> Finding {
     network::probe_encryption().map_err(|error| {
         warning(error, "Encrypted networks need root and the kernel module wireguard.")
@@ -139,9 +140,13 @@ fn wireguard() -> Finding {
     Ok(format!("networks can be encrypted, over UDP port {}", DATA_PATH_PORT + 1))
 }
 
+/// Warns of a chain of nftables that drops the traffic of containers.
 fn firewall() -> Finding {
-    output("nft", &["list", "tables"])
-        .ok_or_else(|| warning("unknown", "Run as root, with nftables installed."))?;
+    // A ruleset that cannot be read would look like one without an obstacle.
+    if output("nft", &["list", "tables"]).is_none() {
+        return Err(warning("unknown", "Run as root, with nftables installed."));
+    }
+
     match network::firewall_obstacle() {
         Some(text) => Err(warning(
             text,

@@ -63,6 +63,7 @@ pub struct Options {
 }
 
 impl Options {
+    /// Whether the user has a stack to deploy, which takes the place of the sample services.
     fn has_stack(&self) -> bool {
         self.compose || !self.compose_file.is_empty()
     }
@@ -84,6 +85,7 @@ pub async fn run(
         configuration.csi_plugin.is_empty(),
         "swarmd dev cannot use CSI plugins: remove --csi-plugin"
     );
+
     options.sample &= !options.has_stack();
     let folder = tempfile::Builder::new()
         .prefix("swarmd-dev-")
@@ -163,6 +165,7 @@ async fn try_out(
     let mut services = SampleServices::new(channel.clone());
     Box::pin(services.set_http_ports()).await?;
     let sample = ports.as_ref().map(|ports| sample::spec(ports, options.replicas)).transpose()?;
+
     let managers = Box::pin(managers(swarm.nodes())).await;
     let dashboard = Dashboard::bind((Ipv4Addr::LOCALHOST, 0).into(), managers.clone()).await?;
     let welcome = welcome(swarm.nodes(), options, container.as_ref(), &dashboard.url());
@@ -177,6 +180,7 @@ async fn try_out(
         .await;
     };
     tokio::pin!(watched);
+
     let socket = swarm.nodes()[0].socket().to_owned();
     let mut deployed = Ok(());
     let running = async {
@@ -187,10 +191,11 @@ async fn try_out(
         }
         tokio::pin!(shutdown);
         if options.has_stack() {
+            let deployment = Box::pin(stack::deploy(&socket, options));
             deployed = tokio::select! {
                 biased;
                 () = &mut shutdown => return Ok(()),
-                outcome = Box::pin(stack::deploy(&socket, &options.compose_file, options.compose)) => outcome,
+                outcome = deployment => outcome,
             };
         }
         // After a failure, the services that were deployed are removed at once.
@@ -199,6 +204,7 @@ async fn try_out(
         }
         Ok(())
     };
+
     shown(swarm, &mut watched, running).await?;
     swarm.complete()?;
     shown(swarm, &mut watched, services.remove_all()).await?;
@@ -219,6 +225,7 @@ async fn shown(
     }
 }
 
+/// Returns a client for each node that is a manager.
 async fn managers(nodes: &[DevNode]) -> Vec<Client> {
     let mut managers = Vec::new();
     for node in nodes {

@@ -163,10 +163,13 @@ pub struct Options {
 
 /// Runs a task of the sample service, which answers every request until `shutdown`.
 pub async fn serve(options: Options, shutdown: impl Future<Output = ()>) -> Result<()> {
-    let Some(port) = options.port_base.map_or(options.port, |base| port(base, options.slot)) else {
-        bail!("there is no port for slot {}", options.slot)
+    let port = match options.port_base {
+        Some(base) => port(base, options.slot),
+        None => options.port,
     };
+    let Some(port) = port else { bail!("there is no port for slot {}", options.slot) };
     let listener = listen(port).with_context(|| format!("port {port} cannot be listened on"))?;
+
     let sample = Arc::new(Sample { options, answers: AtomicU64::new(0) });
     let mut connections = FuturesUnordered::new();
     tokio::pin!(shutdown);

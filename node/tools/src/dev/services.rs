@@ -13,6 +13,10 @@ use tonic::{Code, Response, Status, transport::Channel};
 
 use super::LISTING_BYTES_MAX;
 
+/// The preferred ports of HTTP routes. They are easy to remember, and stacks rarely publish them.
+const HTTP_PORT: u16 = 7080;
+const HTTPS_PORT: u16 = 7443;
+
 /// The maximum wait until the cluster accepts writes, and until all tasks are gone.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -40,28 +44,13 @@ impl SampleServices {
         }
     }
 
-    /// Has HTTP routes use ports that are free and need no root.
+    /// Moves the cluster's HTTP routes to ports that are free and need no root.
     pub(super) async fn set_http_ports(&mut self) -> Result<()> {
         let ports = free_http_ports()?;
+
         let updated = with_retries(async || {
-            let mut listed =
-                self.control.list_clusters(ListClustersRequest::default()).await?.into_inner();
-            let mut cluster =
-                listed.clusters.pop().ok_or_else(|| Status::unavailable("it has no leader"))?;
-            cluster
-                .spec
-                .get_or_insert_default()
-                .http
-                .get_or_insert_default()
-                .ports
-                .clone_from(&ports);
-            let request = UpdateClusterRequest {
-                cluster_id: cluster.id,
-                cluster_version: cluster.meta.and_then(|it| it.version),
-                spec: cluster.spec,
-                rotation: None,
-            };
-            // A new leader also writes the cluster.
+            let request = self.http_ports_request(&ports).await?;
+            // Every failure is retried, because a new leader's own write can outdate the request.
             self.control
                 .update_cluster(request)
                 .await
@@ -71,6 +60,23 @@ impl SampleServices {
             .await
             .map(drop)
             .map_err(|status| anyhow!("the swarm takes no writes: {}", status.message()))
+    }
+
+    /// Reads the cluster, and returns the update that changes only its HTTP ports.
+    async fn http_ports_request(&mut self, ports: &str) -> Result<UpdateClusterRequest, Status> {
+        let mut listed =
+            self.control.list_clusters(ListClustersRequest::default()).await?.into_inner();
+        let cluster =
+            listed.clusters.pop().ok_or_else(|| Status::unavailable("it has no leader"))?;
+
+        let mut spec = cluster.spec.unwrap_or_default();
+        spec.http.get_or_insert_default().ports = ports.to_owned();
+        Ok(UpdateClusterRequest {
+            cluster_id: cluster.id,
+            cluster_version: cluster.meta.and_then(|meta| meta.version),
+            spec: Some(spec),
+            rotation: None,
+        })
     }
 
     /// Removes every service, and waits until their tasks are gone from this machine.
@@ -104,11 +110,13 @@ impl SampleServices {
     }
 }
 
-/// Prefers ports that are easy to remember. Stacks rarely publish these.
+/// Returns two free ports as `HTTP,HTTPS`. The system chooses one if the preferred port is taken.
 fn free_http_ports() -> std::io::Result<String> {
     let bind = |port| std::net::TcpListener::bind(("127.0.0.1", port));
-    let [plain, tls] = [7080, 7443].map(|port| bind(port).or_else(|_| bind(0)));
-    Ok(format!("{},{}", plain?.local_addr()?.port(), tls?.local_addr()?.port()))
+    let plain = bind(HTTP_PORT).or_else(|_| bind(0))?;
+    let tls = bind(HTTPS_PORT).or_else(|_| bind(0))?;
+
+    Ok(format!("{},{}", plain.local_addr()?.port(), tls.local_addr()?.port()))
 }
 
 /// Retries a call while the cluster has no leader.

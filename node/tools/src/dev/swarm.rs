@@ -50,12 +50,14 @@ impl Swarm {
         let mut swarm = Self { nodes: Vec::new() };
         let Some((first, others)) = managers.split_first() else { bail!("there is no manager") };
         swarm.add(DevNode::start(first.clone(), configuration, None)?).await?;
+
         let mut members = ClusterObserver::of(swarm.channel().await?);
         if places.len() == 1 {
-            // A Compose project is built for the platform that the node reports.
+            // The node must be ready, because a Compose project is built for its platform.
             swarm.unless_node_exits(members.are(1, 1)).await?;
             return Ok(swarm);
         }
+
         let JoinTokens { manager, worker } = swarm.unless_node_exits(members.tokens()).await?;
         let address = ListenAddresses::remote_api_of(swarm.nodes[0].state());
         let address = address.context("the first manager does not say where it listens")?;

@@ -41,8 +41,10 @@ pub(super) async fn follow(
     port_base: Option<u16>,
 ) -> Infallible {
     let (mut board, mut screen) = (ClusterModel::new(port_base), Screen::of_stdout());
+    // A terminal shows a table that is redrawn in place, and not the output of tasks.
     let mut lines =
         if screen.is_terminal { stream::pending().boxed() } else { output::lines(managers) };
+
     loop {
         if let Err(status) = attend(&channel, &mut board, &mut screen, &mut lines).await {
             tracing::debug!(error = status.message(), "the view starts over");
@@ -67,12 +69,14 @@ async fn attend(
         ..WatchEntry::default()
     });
     let request = WatchRequest { entries: entries.into(), ..WatchRequest::default() };
+
     // The watch misses nothing after its first message, so the lists are requested after it.
     let mut changes = watch.watch(request).await?.into_inner();
     changes.message().await?;
     let services = control.list_services(ListServicesRequest::default()).await?.into_inner();
     let tasks = control.list_tasks(ListTasksRequest::default()).await?.into_inner();
     screen.print_lines(&board.replace(services.services, tasks.tasks));
+
     let mut ticks = interval(DRAW_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -83,7 +87,10 @@ async fn attend(
                 Some(message) => screen.print_lines(&board.apply(message)),
                 None => return Ok(()),
             },
-            Some(output) = lines.next() => screen.print_lines(&Vec::from_iter(output.iter().map(|it| board.output_line(it)))),
+            Some(messages) = lines.next() => {
+                let output = messages.iter().map(|message| board.output_line(message));
+                screen.print_lines(&Vec::from_iter(output));
+            }
         }
     }
 }

@@ -112,26 +112,29 @@ impl ClusterModel {
         format!("service {}: {} running", service_name(service), self.replicas(service))
     }
 
-    /// A line of output, behind the name of its task.
+    /// Returns a line of a task's output behind the task's name. Escape sequences and control
+    /// characters are removed, so that a task cannot disturb the other lines.
     pub(super) fn output_line(&self, message: &LogMessage) -> String {
-        let id = message.context.as_ref().map_or("", |it| &it.task_id);
-        let text =
-            anstream::adapter::strip_str(&String::from_utf8_lossy(&message.data)).to_string();
-        format!(
-            "{} | {}",
-            self.tasks.get(id).map_or(id.to_owned(), task_name),
-            text.trim_end().replace(char::is_control, " ")
-        )
+        let task_id = message.context.as_ref().map_or("", |context| &context.task_id);
+        let name = self.tasks.get(task_id).map_or(task_id.to_owned(), task_name);
+
+        let raw = String::from_utf8_lossy(&message.data);
+        let unstyled = anstream::adapter::strip_str(&raw).to_string();
+        let text = unstyled.trim_end().replace(char::is_control, " ");
+        format!("{name} | {text}")
     }
 
-    /// Only errors, addresses and completions are news.
+    /// Returns the line of a task that has an error or an address, or has completed. For other
+    /// tasks, the count in the line of their service is enough.
     fn task_line(&self, task: &Task) -> Option<String> {
         let detail = self.detail(task);
+        let is_complete = state(task) == TaskState::Complete.as_str_name();
+        if detail.is_empty() && !is_complete {
+            return None;
+        }
+
         let blank = if detail.is_empty() { "" } else { " " };
-        let is_news = !detail.is_empty() || state(task) == TaskState::Complete.as_str_name();
-        is_news.then(|| {
-            format!("task {} {}: {}{blank}{detail}", task_name(task), task.id, state(task))
-        })
+        Some(format!("task {} {}: {}{blank}{detail}", task_name(task), task.id, state(task)))
     }
 
     /// Returns the number of running tasks, followed by the desired number if the service is replicated.
@@ -333,10 +336,22 @@ mod tests {
     }
 
     #[test]
-    fn any_output_is_a_line_behind_its_task() {
+    fn starting_task_gets_no_line() {
         let mut board = ClusterModel::new(None);
-        assert_eq!(board.replace(Vec::new(), vec![task("", 1, TaskState::Starting, "")]), [""; 0]);
-        let message = LogMessage { data: b"\xff\x1b[31m\ra\n"[..].into(), ..Default::default() };
+
+        let news = board.replace(Vec::new(), vec![task("t", 1, TaskState::Starting, "")]);
+
+        assert!(news.is_empty(), "{news:?}");
+    }
+
+    #[test]
+    fn output_follows_the_name_of_its_task_without_control_characters() {
+        let mut board = ClusterModel::new(None);
+        board.replace(Vec::new(), vec![task("t", 1, TaskState::Starting, "")]);
+        let mut message =
+            LogMessage { data: b"\xff\x1b[31m\ra\n"[..].into(), ..Default::default() };
+        message.context.get_or_insert_default().task_id = "t".into();
+
         assert_eq!(board.output_line(&message), "sample.1 | \u{fffd} a");
     }
 

@@ -10,29 +10,50 @@ use tokio::time::sleep;
 
 use super::RETRY_DELAY;
 
-/// Follows it through one manager, and through the next if that fails.
+/// Follows the output of all tasks, in batches of lines.
 pub(super) fn lines(managers: Vec<Client>) -> BoxStream<'static, Vec<LogMessage>> {
-    let lines = stream::unfold((managers, None), |(mut managers, mut reader)| async move {
-        let lines = Box::pin(next(managers.first_mut()?, &mut reader)).await;
-        if lines.is_none() {
-            managers.rotate_left(1);
-            sleep(RETRY_DELAY).await;
-        }
-        Some((lines.unwrap_or_default(), (managers, reader)))
+    let follower = OutputFollower { managers, reader: None };
+    let batches = stream::unfold(follower, |mut follower| async move {
+        let batch = Box::pin(follower.next_batch()).await?;
+        Some((batch, follower))
     });
-    lines.fuse().boxed()
+    batches.fuse().boxed()
 }
 
-async fn next(
-    client: &mut Client,
-    reader: &mut Option<LogReader<Client>>,
-) -> Option<Vec<LogMessage>> {
-    if reader.is_none() {
-        let node_ids = client.all_nodes().await.ok()?.into_iter().map(|it| it.id).collect();
-        *reader = Some(LogReader::new(
-            LogSelector { node_ids, ..Default::default() },
-            LogSubscriptionOptions { follow: true, ..Default::default() },
-        ));
+/// Reads the output through the first of its managers.
+struct OutputFollower {
+    managers: Vec<Client>,
+    /// The subscription, once a manager has listed the nodes.
+    reader: Option<LogReader<Client>>,
+}
+
+impl OutputFollower {
+    /// Returns the next lines, or `None` without any manager. After a failure it returns no lines,
+    /// and the next call asks another manager.
+    async fn next_batch(&mut self) -> Option<Vec<LogMessage>> {
+        let manager = self.managers.first_mut()?;
+        if self.reader.is_none() {
+            self.reader = reader_for_all_nodes(manager).await;
+        }
+        if let Some(reader) = &mut self.reader
+            && let Ok(Some(lines)) = reader.next(manager).await
+        {
+            return Some(lines);
+        }
+
+        self.managers.rotate_left(1);
+        sleep(RETRY_DELAY).await;
+        Some(Vec::new())
     }
-    reader.as_mut()?.next(client).await.ok()?
+}
+
+/// Returns a reader that selects tasks by their nodes, so that it also follows later services.
+async fn reader_for_all_nodes(manager: &mut Client) -> Option<LogReader<Client>> {
+    let nodes = manager.all_nodes().await.ok()?;
+    let node_ids = nodes.into_iter().map(|node| node.id).collect();
+
+    Some(LogReader::new(
+        LogSelector { node_ids, ..Default::default() },
+        LogSubscriptionOptions { follow: true, ..Default::default() },
+    ))
 }
