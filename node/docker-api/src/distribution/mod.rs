@@ -3,6 +3,8 @@
 //! The engine does that if the node has one. Otherwise this node asks the registry, with the settings in
 //! the files of Docker.
 
+mod challenge;
+mod docker_settings;
 mod registry;
 #[cfg(test)]
 mod tests;
@@ -34,7 +36,7 @@ use crate::{
 /// How long a look-up may take, with all its requests.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The look-ups without an engine.
+/// Limits how many look-ups the node itself makes at once.
 static LOOKUPS: Semaphore = Semaphore::const_new(16);
 
 /// Returns the answer of `/distribution`. `auth` has the credentials in Docker's encoding.
@@ -44,6 +46,7 @@ pub(crate) async fn inspect(engine: &EngineProxy, image: &str, auth: &str) -> Re
             let _turn = LOOKUPS.acquire().await;
             return registry::inspect(node_containers::SETTINGS_FOLDER.as_ref(), image, auth).await;
         }
+
         let name = Vec::from_iter(image.split('/').map(engine::escaped)).join("/");
         let mut request =
             engine::request(Method::GET, &format!("/distribution/{name}/json"), None)?;
@@ -53,20 +56,23 @@ pub(crate) async fn inspect(engine: &EngineProxy, image: &str, auth: &str) -> Re
         let answer = engine::read(engine::checked(engine.send(request).await?).await?).await?;
         serde_json::from_slice(&answer).map_err(|error| Error::unavailable(error.to_string()))
     };
+
     let late =
         |_| Error::unavailable(format!("no answer from the registry within {LOOKUP_TIMEOUT:?}"));
     timeout(LOOKUP_TIMEOUT, Box::pin(lookup)).await.map_err(late)?
 }
 
-/// The same for an image of the cluster.
+/// Returns the answer of `/distribution` for an image that the cluster itself stores.
 pub(crate) async fn inspect_stored(calls: &GrpcCalls, image: &str) -> Result<Value> {
     let request = ImageRequest { image: image.to_owned(), with_users: false };
     let mut list: ImageList =
         unary(calls, "/swarm.v1.ClusterImages/ListImages".to_owned(), request).await?;
     let image = list.images.pop().unwrap_or_default();
+
     let Platform { os, architecture } = image.platform.clone().unwrap_or_default();
+    let size = image.manifest().len();
     Ok(json!({
-        "Descriptor": { "mediaType": MANIFEST_TYPE, "digest": image.digest, "size": image.manifest().len() },
+        "Descriptor": { "mediaType": MANIFEST_TYPE, "digest": image.digest, "size": size },
         "Platforms": [{ "os": os, "architecture": architecture }],
     }))
 }

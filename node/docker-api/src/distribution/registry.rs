@@ -1,26 +1,26 @@
 //! Reads a manifest from a registry, for nodes without an engine.
 
-use std::{collections::BTreeMap, fs, path::Path, time::Duration};
+use std::{net::IpAddr, path::Path, time::Duration};
 
 use base64::{
     Engine as _,
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
 };
 use http::StatusCode;
-use ipnet::IpNet;
 use logins::{DOCKER_HUB, registry_of};
 use node_os::error_chain::error_chain;
 use protocol::image::ImageReference;
 use reqwest::{Client, Response, Url};
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
-use tokio::{net::lookup_host, time::timeout};
+use tokio::time::timeout;
 
-use super::trust::client_config;
-use crate::{
-    error::{Error, Result},
-    json::{items, text},
+use super::{
+    challenge::{ChallengeParameters, bearer_challenge},
+    docker_settings::DockerSettings,
+    trust::client_config,
 };
+use crate::error::{Error, Result};
 
 /// The size of a manifest or of the configuration of an image. Registries accept no larger manifest.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
@@ -54,6 +54,7 @@ impl<'a> ImageName<'a> {
         {
             return Err(Error::invalid(format!("invalid reference format: {image:?}")));
         }
+
         let ImageReference { name, tag, digest, .. } = ImageReference::of(image);
         let tag = tag.unwrap_or("latest");
         let (host, repository) = match registry_of(name) {
@@ -69,36 +70,14 @@ impl<'a> ImageName<'a> {
     }
 }
 
-/// Returns the parameters of the challenge `Bearer` in a response.
-fn bearer_challenge(response: &Response) -> Option<BTreeMap<String, String>> {
-    let headers = response
-        .headers()
-        .get_all("www-authenticate")
-        .into_iter()
-        .filter_map(|it| it.to_str().ok());
-    headers.into_iter().find_map(|header| {
-        // Some registries leave out the quotes that a URL needs.
-        let quoted = Vec::from_iter(header.split(',').map(|part| match part.split_once('=') {
-            Some((name, value)) if !part.contains('"') => format!("{name}=\"{}\"", value.trim()),
-            Some(_) | None => part.to_owned(),
-        }))
-        .join(",");
-        let challenges = http_auth::parse_challenges(header)
-            .or_else(|_| http_auth::parse_challenges(&quoted))
-            .ok()?;
-        let bearer = challenges.into_iter().find(|it| it.scheme.eq_ignore_ascii_case("bearer"))?;
-        Some(
-            bearer
-                .params
-                .iter()
-                .map(|(name, value)| (name.to_lowercase(), value.to_unescaped()))
-                .collect(),
-        )
-    })
+/// Returns a header of a response, if it is text.
+fn header<'a>(response: &'a Response, name: &str) -> Option<&'a str> {
+    response.headers().get(name)?.to_str().ok()
 }
 
+/// Converts the error of a request. It leaves out the URL, which can contain a signature after a
+/// redirection.
 fn unanswered(error: reqwest::Error) -> Error {
-    // The URL of a redirection can contain a signature.
     failed(error_chain(&error.without_url()))
 }
 
@@ -106,45 +85,58 @@ fn failed(error: impl std::fmt::Display) -> Error {
     Error::new(StatusCode::INTERNAL_SERVER_ERROR, format!("cannot ask the registry: {error}"))
 }
 
+/// An `Authorization` header. It is sent only to the origin that has asked for it.
+struct Authorization {
+    header: String,
+    asked_by: Url,
+}
+
+/// A manifest or a blob, as the registry has sent it.
+struct Document {
+    bytes: Vec<u8>,
+    media_type: String,
+}
+
 /// One repository.
 struct Registry {
     client: Client,
-    /// Whether it may do without TLS or a valid certificate. As for Docker, one on this machine may.
+    /// Whether the registry may do without TLS or a valid certificate. As in Docker, a registry on
+    /// loopback may.
     is_insecure: bool,
     url: String,
     scope: String,
     /// The credentials of the client.
     login: Value,
-    /// The header that has been asked for, and by which URL.
-    authorization: Option<(String, Url)>,
+    /// The answer to the last challenge.
+    authorization: Option<Authorization>,
 }
 
 /// Returns the answer of `/distribution`. `folder` has Docker's `daemon.json` and `certs.d`.
 pub(super) async fn inspect(folder: &Path, image: &str, auth: &str) -> Result<Value> {
     let ImageName { host, repository, reference } = ImageName::parse(image)?;
-    let settings = fs::read_to_string(folder.join("daemon.json")).unwrap_or_default();
-    let settings: Value =
-        serde_json::from_str(settings.trim_start_matches('\u{feff}')).unwrap_or_default();
+    let settings = DockerSettings::read(folder);
     let login = URL_SAFE_NO_PAD.decode(auth.trim_end_matches('=')).unwrap_or_default();
     let login: Value = serde_json::from_slice(&login).unwrap_or_default();
-    let ask = async |base: String| {
-        Registry::new(folder, &settings, &base, &repository, login.clone())
-            .await?
-            .describe(reference)
-            .await
+    let ask = async |base_url: String| {
+        let registry = Registry::new(&settings, &base_url, &repository, login.clone()).await?;
+        registry.describe(reference).await
     };
-    for mirror in items(&settings["registry-mirrors"]) {
-        if host == HUB_HOST
-            && let Ok(Ok(found)) = timeout(MIRROR_TIMEOUT, ask(text(mirror).to_owned())).await
-        {
-            return Ok(found);
+
+    if host == HUB_HOST {
+        for mirror in settings.mirrors() {
+            if let Ok(Ok(found)) = timeout(MIRROR_TIMEOUT, ask(mirror.to_owned())).await {
+                return Ok(found);
+            }
         }
     }
+
     ask(format!("https://{host}")).await
 }
 
+/// Returns the body of a successful response, or else an error with the registry's own reason.
 async fn read(mut response: Response) -> Result<Vec<u8>> {
-    let (status, mut body) = (response.status(), Vec::new());
+    let status = response.status();
+    let mut body = Vec::new();
     while let Some(part) = response.chunk().await.map_err(unanswered)? {
         body.extend_from_slice(&part);
         if body.len() > ANSWER_BYTES_MAX {
@@ -154,6 +146,7 @@ async fn read(mut response: Response) -> Result<Vec<u8>> {
     if status.is_success() {
         return Ok(body);
     }
+
     let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
     let reason = answer["errors"][0]["message"].as_str().unwrap_or_default();
     let text = format!("the registry answers {status}: {reason:.200}");
@@ -162,126 +155,142 @@ async fn read(mut response: Response) -> Result<Vec<u8>> {
 }
 
 impl Registry {
+    /// Prepares a client for a repository of the registry or mirror at `base_url`.
     async fn new(
-        folder: &Path,
-        settings: &Value,
-        base: &str,
+        settings: &DockerSettings<'_>,
+        base_url: &str,
         repository: &str,
         login: Value,
     ) -> Result<Self> {
-        let parsed = Url::parse(base).map_err(failed)?;
-        let (host, authority) = (
-            parsed.host_str().unwrap_or_default().trim_matches(['[', ']']),
-            base.split('/').nth(2).unwrap_or_default(),
-        );
-        let listed = Vec::from_iter(
-            items(&settings["insecure-registries"]).filter_map(|it| text(it).rsplit("://").next()),
-        );
-        let ranges = Vec::from_iter(listed.iter().flat_map(|it| it.parse::<IpNet>()));
-        let found = if ranges.is_empty() { None } else { lookup_host((host, 0)).await.ok() };
-        let addresses = Vec::from_iter(found.into_iter().flatten().map(|address| address.ip()));
+        let url = Url::parse(base_url).map_err(failed)?;
+        let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+        // The settings have `HOST[:PORT]` as it is written, and `Url` drops a default port.
+        let authority = base_url.split('/').nth(2).unwrap_or_default();
+
+        let is_listed = settings.is_listed_as_insecure(host, authority).await;
         let is_loopback =
-            host == "localhost" || host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback());
-        let is_in_range = !addresses.is_empty()
-            && addresses.iter().all(|ip| ranges.iter().any(|range| range.contains(ip)));
-        let is_insecure =
-            is_loopback || is_in_range || listed.contains(&authority) || parsed.scheme() == "http";
-        let tls = client_config(
-            &folder.join("certs.d").join(authority),
-            is_insecure.then(|| host.to_owned()),
-        )
-        .map_err(failed)?;
-        let client = Client::builder()
+            host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        let is_insecure = is_loopback || is_listed || url.scheme() == "http";
+
+        let unchecked_host = is_insecure.then(|| host.to_owned());
+        let tls = client_config(&settings.certificate_folder(authority), unchecked_host)
+            .map_err(failed)?;
+        let mut client = Client::builder()
             .use_preconfigured_tls(tls)
             .redirect(reqwest::redirect::Policy::none())
             .user_agent(concat!("swarmd/", env!("CARGO_PKG_VERSION")));
+        if is_loopback {
+            client = client.no_proxy();
+        }
+
         Ok(Self {
-            client: if is_loopback { client.no_proxy() } else { client }
-                .build()
-                .map_err(unanswered)?,
+            client: client.build().map_err(unanswered)?,
             is_insecure,
-            url: format!("{}/v2/{repository}", base.trim_end_matches('/')),
+            url: format!("{}/v2/{repository}", base_url.trim_end_matches('/')),
             scope: format!("repository:{repository}:pull"),
             login,
             authorization: None,
         })
     }
 
+    /// Returns the answer of `/distribution` for a tag or a digest of the repository.
     async fn describe(mut self, reference: &str) -> Result<Value> {
-        let (text, media_type) = self.get(&format!("manifests/{reference}")).await?;
-        let manifest: Value = serde_json::from_slice(&text).map_err(failed)?;
-        let platforms =
-            match (manifest["manifests"].as_array(), manifest["config"]["digest"].as_str()) {
-                (Some(manifests), _) => {
-                    manifests.iter().filter_map(|it| it.get("platform")).cloned().collect()
-                }
-                (None, Some(config)) => {
-                    let (config, _) = self.get(&format!("blobs/{config}")).await?;
-                    let config: Value = serde_json::from_slice(&config).map_err(failed)?;
-                    vec![json!({ "architecture": config["architecture"], "os": config["os"] })]
-                }
-                (None, None) => return Err(failed("its manifest has an unknown format")),
-            };
-        let sum = digest(&SHA256, &text);
+        let manifest = self.get(&format!("manifests/{reference}")).await?;
+        let platforms = self.platforms(&manifest).await?;
+
+        let sum = digest(&SHA256, &manifest.bytes);
         let sum = String::from_iter(sum.as_ref().iter().map(|byte| format!("{byte:02x}")));
-        let descriptor = json!({ "mediaType": media_type, "digest": format!("sha256:{sum}"), "size": text.len() });
+        let descriptor = json!({
+            "mediaType": manifest.media_type,
+            "digest": format!("sha256:{sum}"),
+            "size": manifest.bytes.len(),
+        });
         Ok(json!({ "Descriptor": descriptor, "Platforms": platforms }))
     }
 
-    /// Returns the body at a path of the repository, and its type.
-    async fn get(&mut self, path: &str) -> Result<(Vec<u8>, String)> {
-        let mut response = match self.send(&format!("{}/{path}", self.url)).await {
-            Err(error) if self.is_insecure && self.url.starts_with("https") => {
-                self.url = self.url.replacen("https", "http", 1);
-                self.send(&format!("{}/{path}", self.url)).await.or(Err(error))?
-            }
-            response => response?,
-        };
-        if response.status() == StatusCode::UNAUTHORIZED {
-            // Another host to which the registry has redirected gets only an anonymous token.
-            if Url::parse(&self.url).map_err(failed)?.origin() != response.url().origin() {
-                self.login = Value::Null;
-            }
-            self.authorization = self
-                .authorize(bearer_challenge(&response).unwrap_or_default())
-                .await?
-                .zip(Some(response.url().clone()));
-            response = self.send(response.url().as_str()).await?;
+    /// Returns the platforms of an image. An index lists them, while a single image has its
+    /// platform in its configuration, which takes another request.
+    async fn platforms(&mut self, manifest: &Document) -> Result<Vec<Value>> {
+        let manifest: Value = serde_json::from_slice(&manifest.bytes).map_err(failed)?;
+        if let Some(index) = manifest["manifests"].as_array() {
+            return Ok(index.iter().filter_map(|entry| entry.get("platform")).cloned().collect());
         }
-        let media_type = response
-            .headers()
-            .get("content-type")
-            .and_then(|it| it.to_str().ok())
-            .unwrap_or("")
-            .to_owned();
-        Ok((read(response).await?, media_type))
+
+        let Some(config_digest) = manifest["config"]["digest"].as_str() else {
+            return Err(failed("its manifest has an unknown format"));
+        };
+        let config = self.get(&format!("blobs/{config_digest}")).await?;
+        let config: Value = serde_json::from_slice(&config.bytes).map_err(failed)?;
+        Ok(vec![json!({ "architecture": config["architecture"], "os": config["os"] })])
     }
 
+    /// Fetches a path of the repository, and logs in if the registry asks for that.
+    async fn get(&mut self, path: &str) -> Result<Document> {
+        let mut response = self.send_with_fallback(path).await?;
+        if response.status() == StatusCode::UNAUTHORIZED {
+            self.log_in(&response).await?;
+            response = self.send(response.url().as_str()).await?;
+        }
+
+        let media_type = header(&response, "content-type").unwrap_or_default().to_owned();
+        Ok(Document { bytes: read(response).await?, media_type })
+    }
+
+    /// Requests a path of the repository. If HTTPS fails for an insecure registry, this request
+    /// and all later ones use HTTP. If both fail, the error is that of HTTPS.
+    async fn send_with_fallback(&mut self, path: &str) -> Result<Response> {
+        match self.send(&format!("{}/{path}", self.url)).await {
+            Err(error) if self.is_insecure && self.url.starts_with("https") => {
+                self.url = self.url.replacen("https", "http", 1);
+                self.send(&format!("{}/{path}", self.url)).await.or(Err(error))
+            }
+            response => response,
+        }
+    }
+
+    /// Answers the challenge in a refusal, and keeps the authorization for the next requests.
+    async fn log_in(&mut self, refusal: &Response) -> Result<()> {
+        let asked_by = refusal.url().clone();
+        // Another host to which the registry has redirected gets only an anonymous token.
+        if Url::parse(&self.url).map_err(failed)?.origin() != asked_by.origin() {
+            self.login = Value::Null;
+        }
+
+        let challenge = bearer_challenge(refusal.headers()).unwrap_or_default();
+        let header = self.authorize(challenge).await?;
+        self.authorization = header.map(|header| Authorization { header, asked_by });
+        Ok(())
+    }
+
+    /// Requests a URL with the authorization of the last login.
     async fn send(&self, url: &str) -> Result<Response> {
         self.send_as(Url::parse(url).map_err(failed)?, self.authorization.as_ref()).await
     }
 
-    /// Follows redirections itself, because the library would give the header to another host after the second one.
+    /// Requests a URL and follows its redirections. reqwest must not follow them, because it would
+    /// give the authorization to another host after the second redirection.
     async fn send_as(
         &self,
         mut url: Url,
-        authorization: Option<&(String, Url)>,
+        authorization: Option<&Authorization>,
     ) -> Result<Response> {
         for _ in 0..REDIRECTIONS_MAX {
             let mut request = self.client.get(url.clone()).header("accept", MANIFESTS);
-            if let Some((header, _)) =
-                authorization.filter(|(_, asker)| asker.origin() == url.origin())
+            if let Some(authorization) = authorization
+                && authorization.asked_by.origin() == url.origin()
             {
-                request = request.header("authorization", header);
+                request = request.header("authorization", &authorization.header);
             }
+
             let response = request.send().await.map_err(unanswered)?;
-            match response.headers().get("location").and_then(|it| it.to_str().ok()) {
+            match header(&response, "location") {
                 Some(next) if response.status().is_redirection() => {
                     url = url.join(next).map_err(failed)?
                 }
                 Some(_) | None => return Ok(response),
             }
         }
+
         Err(failed("it redirects too often"))
     }
 
@@ -290,12 +299,13 @@ impl Registry {
         found?.1.as_str().filter(|value| !value.is_empty())
     }
 
-    /// Answers a challenge.
-    async fn authorize(&self, parameters: BTreeMap<String, String>) -> Result<Option<String>> {
+    /// Returns the `Authorization` header that answers a challenge: a token if the challenge names
+    /// a token service as its `realm`, and otherwise the password.
+    async fn authorize(&self, challenge: ChallengeParameters) -> Result<Option<String>> {
         let password = self.login("username").zip(self.login("password"));
         let basic = password
             .map(|(user, word)| format!("Basic {}", STANDARD.encode(format!("{user}:{word}"))));
-        let Some(realm) = parameters.get("realm") else {
+        let Some(realm) = challenge.get("realm") else {
             return Ok(basic);
         };
         if let Some(token) = self.login("registrytoken") {
@@ -304,9 +314,23 @@ impl Registry {
         if !realm.starts_with("https://") && !self.is_insecure {
             return Err(failed(format!("its token service {realm:.200} has no TLS")));
         }
-        let service = parameters.get("service").map_or("", String::as_str);
-        let mut query =
-            vec![("service", service), ("scope", parameters.get("scope").unwrap_or(&self.scope))];
+
+        let token = self.fetch_token(realm, &challenge, basic).await?;
+        Ok(token.map(|token| format!("Bearer {token}")))
+    }
+
+    /// Asks the token service at `realm` for a token, with the client's identity token if it has
+    /// one, and otherwise with the header `basic`.
+    async fn fetch_token(
+        &self,
+        realm: &str,
+        challenge: &ChallengeParameters,
+        basic: Option<String>,
+    ) -> Result<Option<String>> {
+        let service = challenge.get("service").map_or("", String::as_str);
+        let scope = challenge.get("scope").unwrap_or(&self.scope);
+        let mut query = vec![("service", service), ("scope", scope)];
+
         let response = if let Some(token) = self.login("identitytoken") {
             query.extend([
                 ("grant_type", "refresh_token"),
@@ -316,11 +340,13 @@ impl Registry {
             self.client.post(realm).form(&query).send().await.map_err(unanswered)?
         } else {
             let url = Url::parse_with_params(realm, query).map_err(failed)?;
-            self.send_as(url.clone(), basic.zip(Some(url)).as_ref()).await?
+            let authorization = basic.map(|header| Authorization { header, asked_by: url.clone() });
+            self.send_as(url, authorization.as_ref()).await?
         };
+
         let answer: Value = serde_json::from_slice(&read(response).await?).map_err(failed)?;
         let token = answer["token"].as_str().or(answer["access_token"].as_str());
-        Ok(token.map(|token| format!("Bearer {token}")))
+        Ok(token.map(str::to_owned))
     }
 }
 

@@ -1,6 +1,12 @@
 //! The certificates for a registry, as Docker reads them from its folder in `certs.d`.
 
-use std::{error::Error, fs, path::Path, sync::Arc};
+use std::{
+    error::Error,
+    fmt::Display,
+    fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
@@ -13,99 +19,120 @@ use rustls::{
     server::ParsedCertificate,
 };
 
+/// Accepts the same certificates of registries as Docker.
 #[derive(Debug)]
 struct RegistryVerifier {
-    /// Those of the machine and of the folder.
+    /// The root certificates of the machine, and the certificates in the registry's folder.
     trusted: Vec<CertificateDer<'static>>,
     /// The host of an insecure registry, whose certificate is not checked.
-    unchecked: Option<String>,
+    unchecked_host: Option<String>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-/// `*.crt` are trusted, and `NAME.cert` with `NAME.key` identify this client.
+/// Returns the TLS settings from a registry's folder. The files `*.crt` and `*.pem` are trusted,
+/// and the first `NAME.cert` with its `NAME.key` identifies this client.
 pub(super) fn client_config(
     folder: &Path,
-    unchecked: Option<String>,
+    unchecked_host: Option<String>,
 ) -> Result<ClientConfig, Box<dyn Error>> {
-    let mut files = Vec::from_iter(
-        fs::read_dir(folder).into_iter().flatten().flatten().map(|file| file.path()),
-    );
-    files.sort();
-    let ending = |end: &'static str| {
-        files.iter().filter(move |path| path.extension().is_some_and(|it| it == end))
+    let files = sorted_files(folder);
+    let files_of_type = |extension: &'static str| {
+        files.iter().filter(move |path| path.extension() == Some(extension.as_ref()))
     };
-    let unreadable = |path: &Path, error| format!("cannot read {}: {error}", path.display());
-    let read = |path: &Path| {
-        CertificateDer::pem_file_iter(path)
-            .and_then(Result::<Vec<_>, _>::from_iter)
-            .map_err(|error| unreadable(path, error))
-    };
-    let (mut trusted, provider) =
-        (rustls_native_certs::load_native_certs().certs, ring::default_provider());
-    for path in ending("crt").chain(ending("pem")) {
-        trusted.extend(read(path)?);
+
+    let mut trusted = rustls_native_certs::load_native_certs().certs;
+    for path in files_of_type("crt").chain(files_of_type("pem")) {
+        trusted.extend(read_certificates(path)?);
     }
-    let verifier = RegistryVerifier {
-        trusted,
-        unchecked,
-        algorithms: provider.signature_verification_algorithms,
-    };
+
+    let provider = ring::default_provider();
+    let algorithms = provider.signature_verification_algorithms;
+    let verifier = RegistryVerifier { trusted, unchecked_host, algorithms };
     let builder = ClientConfig::builder_with_provider(provider.into())
-        .with_safe_default_protocol_versions()?;
-    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
-    let Some(certificate) = ending("cert").next() else { return Ok(builder.with_no_client_auth()) };
-    let key = certificate.with_extension("key");
-    let key = PrivateKeyDer::from_pem_file(&key).map_err(|error| unreadable(&key, error))?;
-    Ok(builder.with_client_auth_cert(read(certificate)?, key)?)
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+
+    let Some(certificate_path) = files_of_type("cert").next() else {
+        return Ok(builder.with_no_client_auth());
+    };
+    let key_path = certificate_path.with_extension("key");
+    let key =
+        PrivateKeyDer::from_pem_file(&key_path).map_err(|error| unreadable(&key_path, error))?;
+    Ok(builder.with_client_auth_cert(read_certificates(certificate_path)?, key)?)
+}
+
+/// Lists a folder. A registry needs no folder, so one that cannot be read counts as empty.
+fn sorted_files(folder: &Path) -> Vec<PathBuf> {
+    let Ok(entries) = fs::read_dir(folder) else { return Vec::new() };
+
+    let mut files = Vec::from_iter(entries.flatten().map(|entry| entry.path()));
+    files.sort();
+    files
+}
+
+fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    CertificateDer::pem_file_iter(path)
+        .and_then(Result::<Vec<_>, _>::from_iter)
+        .map_err(|error| unreadable(path, error))
+}
+
+fn unreadable(path: &Path, error: impl Display) -> String {
+    format!("cannot read {}: {error}", path.display())
 }
 
 impl ServerCertVerifier for RegistryVerifier {
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
-        _: &[u8],
+        _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        if self.unchecked.as_deref() != Some(&name.to_str()) {
-            let (parsed, mut roots) = (ParsedCertificate::try_from(own)?, RootCertStore::empty());
-            roots.add_parsable_certificates(self.trusted.iter().cloned());
-            match verify_server_cert_signed_by_trust_anchor(
-                &parsed,
-                &roots,
-                others,
-                now,
-                self.algorithms.all,
-            ) {
-                // A self-signed certificate is usually marked as an authority. rustls refuses that after it has
-                // checked the dates, and Go accepts it.
-                Err(rustls::Error::InvalidCertificate(
-                    CertificateError::Other(_) | CertificateError::UnknownIssuer,
-                )) if self.trusted.contains(own) => {}
-                checked => checked?,
-            }
-            verify_server_name(&parsed, name)?;
+        if self.unchecked_host.as_deref() == Some(&name.to_str()) {
+            return Ok(ServerCertVerified::assertion());
         }
+
+        let parsed = ParsedCertificate::try_from(certificate)?;
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(self.trusted.iter().cloned());
+        let chain_check = verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            &roots,
+            intermediates,
+            now,
+            self.algorithms.all,
+        );
+        match chain_check {
+            // A self-signed certificate is usually marked as an authority. rustls refuses that
+            // after it has checked the dates, and Go accepts it.
+            Err(rustls::Error::InvalidCertificate(
+                CertificateError::Other(_) | CertificateError::UnknownIssuer,
+            )) if self.trusted.contains(certificate) => {}
+            checked => checked?,
+        }
+
+        verify_server_name(&parsed, name)?;
         Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
         &self,
         message: &[u8],
-        own: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, own, signed, &self.algorithms)
+        verify_tls12_signature(message, certificate, signed, &self.algorithms)
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        own: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, own, signed, &self.algorithms)
+        verify_tls13_signature(message, certificate, signed, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
