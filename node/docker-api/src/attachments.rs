@@ -7,7 +7,8 @@ use std::{collections::BTreeMap, net::Ipv4Addr, time::Duration};
 
 use node_containers::{AttachedNetwork, AttachmentState, REQUEST_OPTION};
 use protocol::wire::{
-    AttachNetworkRequest, AttachNetworkResponse, DetachNetworkRequest, NetworkAttachmentConfig,
+    AttachNetworkRequest, AttachNetworkResponse, DetachNetworkRequest, Network,
+    NetworkAttachmentConfig,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -34,13 +35,18 @@ pub(crate) const RELEASE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The delay before a failed removal is repeated.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// The keys of an endpoint that a client chooses. The other keys describe an earlier start.
+const SETTING_KEYS: [&str; 6] =
+    ["Aliases", "DriverOpts", "GwPriority", "IPAMConfig", "Links", "MacAddress"];
+
 /// What a client has asked for in an overlay network. The engine keeps it with the container.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct EndpointRequest {
     pub(crate) network_id: String,
-    /// Those that do not describe an earlier start.
+    /// The part of the client's endpoint under [`SETTING_KEYS`].
     pub(crate) settings: Value,
-    /// Those of a container that was created with the router as its name server.
+    /// The name servers that the client has asked for, if the container was created with the
+    /// router in their place.
     pub(crate) name_servers: Option<Vec<String>>,
 }
 
@@ -50,25 +56,29 @@ impl EndpointRequest {
         endpoint: &Value,
         name_servers: Option<Vec<String>>,
     ) -> Self {
-        let keys = ["Aliases", "DriverOpts", "GwPriority", "IPAMConfig", "Links", "MacAddress"]
-            .into_iter();
-        let settings = keys.filter_map(|key| Some((key, endpoint.get(key)?.clone()))).collect();
+        let settings = SETTING_KEYS
+            .into_iter()
+            .filter_map(|key| Some((key, endpoint.get(key)?.clone())))
+            .collect();
         Self { network_id: network_id.to_owned(), settings, name_servers }
     }
 
-    /// Reads it from an endpoint of the engine.
+    /// Reads the request that [`Self::endpoint`] has stored in an endpoint of the engine.
     pub(crate) fn of(endpoint: &Value) -> Option<Self> {
         serde_json::from_str(endpoint["DriverOpts"][REQUEST_OPTION].as_str()?).ok()
     }
 
-    /// Returns the endpoint for the engine. It gets no aliases: our resolver has the names.
+    /// Returns the endpoint for the engine, with this request in a driver option. The endpoint
+    /// gets no aliases, because our resolver answers for those names.
     pub(crate) fn endpoint(&self, address: Option<Ipv4Addr>) -> Value {
-        let [mut endpoint, mut options] = [&self.settings, &self.settings["DriverOpts"]]
-            .map(|it| it.as_object().cloned().unwrap_or_default());
+        let mut options = self.settings["DriverOpts"].as_object().cloned().unwrap_or_default();
         options.insert(REQUEST_OPTION.into(), json!(self).to_string().into());
+        let ipam_config = address.map(|address| json!({ "IPv4Address": address }));
+
+        let mut endpoint = self.settings.as_object().cloned().unwrap_or_default();
         endpoint.remove("Aliases");
         endpoint.insert("DriverOpts".into(), options.into());
-        endpoint.insert("IPAMConfig".into(), address.map(|it| json!({ "IPv4Address": it })).into());
+        endpoint.insert("IPAMConfig".into(), ipam_config.into());
         endpoint.into()
     }
 }
@@ -77,9 +87,11 @@ impl EndpointRequest {
 pub(crate) struct Attachment {
     id: String,
     states: watch::Sender<BTreeMap<String, AttachmentState>>,
-    /// The ID of the container that has taken it. Without one, its controller soon gives it up.
+    /// The ID of the container that uses the attachment. If it is still `None` when the attachment
+    /// is dropped, the controller soon releases the address.
     pub(crate) container: Option<String>,
-    /// Whether that has it from its creation to its removal.
+    /// Whether the container keeps the attachment from its creation to its removal, and not only
+    /// while it runs.
     pub(crate) is_lasting: bool,
     pub(crate) network: AttachedNetwork,
 }
@@ -97,12 +109,15 @@ pub(crate) async fn attach(
         Error::new(error.status, format!("Could not attach to network {name}: {}", error.message))
     };
     let answer = unary(&member.calls, format!("{SERVICE}/AttachNetwork"), request).await;
-    let AttachNetworkResponse { attachment_id: id } = answer.map_err(|it| failed(it.into()))?;
+    let AttachNetworkResponse { attachment_id: id } =
+        answer.map_err(|status| failed(status.into()))?;
+
     let mut states = config.executor.attachments.subscribe();
     let is_decided = |state: Option<&AttachmentState>| {
         state.is_some_and(|state| !matches!(state, AttachmentState::Waiting(_)))
     };
     timeout(ATTACH_TIMEOUT, states.wait_for(|states| is_decided(states.get(&id)))).await.ok();
+
     let state = states.borrow().get(&id).cloned();
     let reason = match state {
         Some(AttachmentState::Ready(network)) => {
@@ -121,6 +136,7 @@ pub(crate) async fn attach(
                 .to_owned()
         }
     };
+
     detach(member, id).await;
     Err(failed(Error::unavailable(reason)))
 }
@@ -128,7 +144,7 @@ pub(crate) async fn attach(
 impl Drop for Attachment {
     /// Tells the controller to look for the container from now on.
     fn drop(&mut self) {
-        // No container has an empty ID.
+        // An empty ID matches no container, so the controller finds the attachment unused.
         let taken = AttachmentState::Taken(self.container.take().unwrap_or_default());
         self.states.send_modify(|states| {
             states.entry(self.id.clone()).and_modify(|state| *state = taken);
@@ -136,25 +152,21 @@ impl Drop for Attachment {
     }
 }
 
-/// Waits until a container that has stopped has lost its attachments.
+/// Waits until a container that has stopped has lost its attachments to overlay networks, for
+/// [`RELEASE_TIMEOUT`] at most. It keeps those to other networks until it is removed.
 pub(crate) async fn await_release(config: &Config, container: &str) {
-    let (mut states, taken) =
-        (config.executor.attachments.subscribe(), AttachmentState::Taken(container.to_owned()));
-    let is_overlay = |id: &String| {
-        config
-            .executor
-            .networks
-            .borrow()
-            .get(id)
-            .is_some_and(|it| it.iter().any(|it| it.is_overlay()))
+    let taken = AttachmentState::Taken(container.to_owned());
+    let is_released = |states: &BTreeMap<String, AttachmentState>| {
+        !states.iter().any(|(id, state)| *state == taken && is_in_overlay(config, id))
     };
-    timeout(
-        RELEASE_TIMEOUT,
-        states
-            .wait_for(|states| !states.iter().any(|(id, state)| *state == taken && is_overlay(id))),
-    )
-    .await
-    .ok();
+
+    let mut states = config.executor.attachments.subscribe();
+    timeout(RELEASE_TIMEOUT, states.wait_for(is_released)).await.ok();
+}
+
+fn is_in_overlay(config: &Config, attachment_id: &str) -> bool {
+    let networks = config.executor.networks.borrow();
+    networks.get(attachment_id).is_some_and(|networks| networks.iter().any(Network::is_overlay))
 }
 
 async fn detach(member: &ClusterMember, attachment_id: String) {

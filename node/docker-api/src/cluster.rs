@@ -122,6 +122,7 @@ impl Default for ListLimits {
 }
 
 impl ListLimits {
+    /// Returns the limits of another socket, which shares its totals with this socket.
     pub(crate) fn sibling(&self) -> Self {
         Self { calls: self.calls.sibling(), bytes: self.bytes.sibling() }
     }
@@ -134,7 +135,10 @@ impl ListLimits {
     /// Counts an answer until the permit is dropped.
     pub(crate) fn reserve(&self, bytes: usize) -> Result<QuotaPermit> {
         self.bytes.try_take(bytes).ok_or_else(|| {
-            Error::unavailable("the clients of this socket, or of all tasks, have too many unread lists: try again")
+            Error::unavailable(
+                "the clients of this socket, or of all tasks, have too many unread lists: \
+                 try again",
+            )
         })
     }
 }

@@ -43,7 +43,7 @@ impl Filters {
         self.0.get(key).cloned().unwrap_or_default()
     }
 
-    /// Returns the parameter with further values for a key.
+    /// Adds values to a key, and returns all filters as the JSON of the parameter `filters`.
     pub(crate) fn extended(
         mut self,
         key: &str,

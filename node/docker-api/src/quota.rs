@@ -14,11 +14,13 @@ const RESERVED_DIVISOR: usize = 128;
 #[derive(Clone)]
 pub(crate) struct Quota {
     max: usize,
+    /// What is left of this socket's limit.
     own: Arc<Semaphore>,
+    /// What is left of the total of this socket and its siblings.
     shared: Arc<Semaphore>,
 }
 
-/// Counts until it is dropped.
+/// An amount that counts against a quota until the permit is dropped.
 pub(crate) struct QuotaPermit {
     _own: OwnedSemaphorePermit,
     _shared: OwnedSemaphorePermit,
@@ -33,31 +35,39 @@ impl Quota {
         }
     }
 
-    /// The quota of another socket that shares the total with this one.
+    /// Returns the quota of another socket, which shares the total with this socket.
     pub(crate) fn sibling(&self) -> Self {
         Self { own: Semaphore::new(self.max).into(), ..self.clone() }
     }
 
-    /// An amount above the limit takes all of it.
+    /// Takes an amount if both the socket and the total have room for it. An amount above the
+    /// limit takes the whole limit, so that it can still succeed on an idle socket.
     pub(crate) fn try_take(&self, amount: usize) -> Option<QuotaPermit> {
         let amount = amount.min(self.max) as u32;
         let own = self.own.clone().try_acquire_many_owned(amount).ok()?;
-        let is_reserved = self.max - self.own.available_permits() <= self.max / RESERVED_DIVISOR;
-        let shared =
-            self.shared.clone().try_acquire_many_owned(if is_reserved { 0 } else { amount });
-        Some(QuotaPermit { _own: own, _shared: shared.ok()? })
+
+        let is_within_reserve = self.used() <= self.max / RESERVED_DIVISOR;
+        let shared_amount = if is_within_reserve { 0 } else { amount };
+        let shared = self.shared.clone().try_acquire_many_owned(shared_amount).ok()?;
+
+        Some(QuotaPermit { _own: own, _shared: shared })
     }
 
-    /// Waits for one unit. The first of each socket is reserved.
+    /// Returns how much of its own limit the socket uses.
+    fn used(&self) -> usize {
+        self.max - self.own.available_permits()
+    }
+
+    /// Waits for one unit. The first unit of a socket does not count against the total, so that
+    /// other tasks cannot lock the socket out.
     pub(crate) async fn take(&self) -> QuotaPermit {
         let own = self.own.clone().acquire_owned().await.expect("it is never closed");
-        let is_first = self.own.available_permits() + 1 == self.max;
-        let shared = self
-            .shared
-            .clone()
-            .acquire_many_owned(u32::from(!is_first))
-            .await
-            .expect("it is never closed");
+
+        let is_first = self.used() == 1;
+        let shared_amount = if is_first { 0 } else { 1 };
+        let shared = self.shared.clone().acquire_many_owned(shared_amount).await;
+        let shared = shared.expect("it is never closed");
+
         QuotaPermit { _own: own, _shared: shared }
     }
 }
@@ -68,13 +78,37 @@ mod tests {
 
     use super::*;
 
+    const LIMIT: usize = 1_024;
+    const RESERVE: usize = 8;
+
+    /// Takes single units until the quota refuses.
+    fn exhaust(quota: &Quota) -> Vec<QuotaPermit> {
+        iter::from_fn(|| quota.try_take(1)).collect()
+    }
+
     #[test]
     fn sockets_share_a_total_and_each_keeps_a_reserve() {
-        let first = Quota::new(1_024);
-        let exhaust = |quota: Quota| Vec::from_iter(iter::from_fn(|| quota.try_take(1)));
-        let taken = [(); 4].map(|()| exhaust(first.sibling()));
-        assert_eq!(taken.each_ref().map(Vec::len), [1_024, 1_024, 24, 8]);
-        drop(taken);
-        assert_eq!(exhaust(first).len(), 1_024);
+        let quota = Quota::new(LIMIT);
+
+        let first = exhaust(&quota.sibling());
+        let second = exhaust(&quota.sibling());
+        let third = exhaust(&quota.sibling());
+        let fourth = exhaust(&quota.sibling());
+
+        assert_eq!(first.len(), LIMIT);
+        assert_eq!(second.len(), LIMIT);
+        // The reserves of the first two sockets did not count against the total.
+        assert_eq!(third.len(), RESERVE + 2 * RESERVE);
+        assert_eq!(fourth.len(), RESERVE);
+    }
+
+    #[test]
+    fn dropped_permits_return_to_the_total() {
+        let quota = Quota::new(LIMIT);
+        let permits = Vec::from_iter((0..4).map(|_| exhaust(&quota.sibling())));
+
+        drop(permits);
+
+        assert_eq!(exhaust(&quota).len(), LIMIT);
     }
 }

@@ -65,6 +65,7 @@ pub(crate) async fn accept(
             Err(error) => retry_later(&error).await,
         }
     };
+
     let refusals = Quota::new(REFUSALS_MAX);
     let (socket, mut connections) = (Arc::new(socket), JoinSet::new());
     loop {
@@ -80,9 +81,13 @@ pub(crate) async fn accept(
                 continue;
             }
         };
-        let place = socket.connections.try_take(1).map(|place| (place, Some(socket.clone())));
-        let place = place.or_else(|| refusals.try_take(1).map(|it| (it, None)));
-        if let Some((place, socket)) = place {
+
+        // A connection above the limit gets no socket, and so an error as its answer.
+        let admission = match socket.connections.try_take(1) {
+            Some(place) => Some((place, Some(socket.clone()))),
+            None => refusals.try_take(1).map(|place| (place, None)),
+        };
+        if let Some((place, socket)) = admission {
             connections.spawn_on(serve(stream, place, socket), &pool);
         }
     }
@@ -114,6 +119,7 @@ async fn serve(
         half_closed: None,
         _place: place,
     };
+
     let service = service_fn(move |request: http::Request<_>| {
         let (socket, client, may_stall) = (socket.clone(), client.clone(), may_stall.clone());
         async move {
@@ -121,7 +127,8 @@ async fn serve(
                 Some(socket) => routes::answer(socket, client, request.map(Body::new)).await,
                 None => {
                     let text = format!(
-                        "this socket has {CONNECTIONS_MAX} connections, the limit, or all tasks have too many"
+                        "this socket has {CONNECTIONS_MAX} connections, the limit, \
+                         or all tasks have too many"
                     );
                     Error::unavailable(text).into_response()
                 }
@@ -130,6 +137,7 @@ async fn serve(
             Ok::<_, Infallible>(response)
         }
     });
+
     let served = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(IDLE_TIMEOUT)
@@ -153,9 +161,32 @@ struct ClientStream {
     lines: RequestLines,
     /// What has arrived, and did not fit into the buffer of the last read once it was escaped.
     unread: Vec<u8>,
+    /// Delays the end of the input after the client has closed its sending side.
     half_closed: Option<Pin<Box<Sleep>>>,
     /// Also counts a connection that has switched to another protocol.
     _place: QuotaPermit,
+}
+
+impl ClientStream {
+    /// Reads from the client and appends the escaped bytes to `unread`. The free part of `scratch`
+    /// holds the raw bytes meanwhile, which saves a second buffer.
+    fn poll_fill(
+        &mut self,
+        context: &mut Context<'_>,
+        scratch: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let start = scratch.filled().len();
+        ready!(Pin::new(&mut self.stream).poll_read(context, scratch))?;
+
+        self.lines.escape(&scratch.filled()[start..], &mut self.unread);
+        scratch.set_filled(start);
+        Poll::Ready(Ok(()))
+    }
+
+    /// Whether the client's receiving side is still open, which an empty write finds out.
+    fn can_client_receive(&self) -> bool {
+        !self.stream.try_write(&[]).is_err_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
+    }
 }
 
 impl AsyncRead for ClientStream {
@@ -164,26 +195,22 @@ impl AsyncRead for ClientStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { stream, lines, unread, half_closed, .. } = self.get_mut();
-        if unread.is_empty() {
-            let start = buffer.filled().len();
-            ready!(Pin::new(&mut *stream).poll_read(context, buffer))?;
-            lines.escape(&buffer.filled()[start..], unread);
-            buffer.set_filled(start);
+        let this = self.get_mut();
+        if this.unread.is_empty() {
+            ready!(this.poll_fill(context, buffer))?;
         }
-        if unread.is_empty()
-            && !lines.is_upgraded()
-            && !stream.try_write(&[]).is_err_and(|it| it.kind() == io::ErrorKind::BrokenPipe)
-        {
-            ready!(
-                half_closed
-                    .get_or_insert_with(|| Box::pin(sleep(HALF_CLOSE_TIMEOUT)))
-                    .as_mut()
-                    .poll(context)
-            );
+
+        // hyper abandons a request when the input ends, so the end waits for the answer.
+        let has_input_ended = this.unread.is_empty();
+        if has_input_ended && !this.lines.is_upgraded() && this.can_client_receive() {
+            let delay = this.half_closed.get_or_insert_with(|| Box::pin(sleep(HALF_CLOSE_TIMEOUT)));
+            ready!(delay.as_mut().poll(context));
         }
-        let rest = unread.split_off(unread.len().min(buffer.remaining()));
-        buffer.put_slice(&std::mem::replace(unread, rest));
+
+        let fitting = this.unread.len().min(buffer.remaining());
+        let rest = this.unread.split_off(fitting);
+        buffer.put_slice(&this.unread);
+        this.unread = rest;
         Poll::Ready(Ok(()))
     }
 }
