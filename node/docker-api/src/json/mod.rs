@@ -25,7 +25,7 @@ pub(crate) use self::{
     network::{NetworkRequest, NetworkResource},
     service::CountedService,
     swarm::{InitialSpec, SwarmInfo},
-    update::{updated_node, updated_service},
+    update::{DOCKER_CLIENT_LEVEL, updated_node, updated_service},
     volume::{VolumeRequest, VolumeUpdate},
 };
 
@@ -53,11 +53,17 @@ pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// The items of a list; none of any other value.
+/// Returns the items of a list. Any other value has no items.
 pub(crate) fn items(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
+/// Returns the names of the networks of an inspected container, each with its endpoint.
+pub(crate) fn endpoints(container: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    container["NetworkSettings"]["Networks"].as_object().into_iter().flatten()
+}
+
+/// Returns the items of the list at a JSON pointer. Unlike indexing, this adds no missing keys.
 pub(crate) fn items_mut<'v>(
     value: &'v mut Value,
     pointer: &str,

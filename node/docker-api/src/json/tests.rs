@@ -95,11 +95,13 @@ impl Generator {
         let (mut spec, mut container): (wire::ServiceSpec, wire::ContainerSpec) =
             (self.any("ServiceSpec"), self.any("ContainerSpec"));
         spec.annotations.get_or_insert_default();
-        // Only deadlines that are valid and have an effect are settings.
+
+        // A progress deadline survives only if it is valid, and only in a service that is no job.
         let deadline = (!spec.is_job()).then_some(prost_types::Duration { seconds: 90, nanos: 1 });
         for config in spec.update.iter_mut().chain(&mut spec.rollback) {
             config.progress_deadline = config.progress_deadline.and(deadline);
         }
+
         let tmpfs = container.mounts.iter_mut().flat_map(|mount| &mut mount.tmpfs_options);
         tmpfs.for_each(|tmpfs| tmpfs.options = r#"[["noexec"],["uid","1"]]"#.to_owned());
         let task = spec.task.get_or_insert_default();

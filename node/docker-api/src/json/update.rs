@@ -6,9 +6,19 @@ use protocol::{
     wire::{NodeSpec, ServiceSpec, TaskSpec, task_spec::Runtime},
 };
 
+/// The level of Docker's clients for [`settings::keep`]: they know none of our settings.
+pub(crate) const DOCKER_CLIENT_LEVEL: u32 = 0;
+
 /// Returns the spec that replaces `stored` if a client sends `sent`.
-pub(crate) fn updated_service(stored: &ServiceSpec, mut sent: ServiceSpec) -> ServiceSpec {
-    let (whole, stored) = (stored, stored.clone());
+pub(crate) fn updated_service(stored: &ServiceSpec, sent: ServiceSpec) -> ServiceSpec {
+    let mut updated = with_hidden_fields(stored.clone(), sent);
+    settings::keep(settings::SERVICE, stored, &mut updated, DOCKER_CLIENT_LEVEL);
+    updated
+}
+
+/// Completes `sent` with the fields of `stored` that Docker's JSON cannot express.
+fn with_hidden_fields(stored: ServiceSpec, mut sent: ServiceSpec) -> ServiceSpec {
+    // A part that comes back as the client has seen it stays exactly as it is stored.
     let seen: ServiceSpec = super::read(&super::to_value(stored.clone())).unwrap_or_default();
     if sent.task == seen.task {
         sent.task = stored.task;
@@ -27,18 +37,22 @@ pub(crate) fn updated_service(stored: &ServiceSpec, mut sent: ServiceSpec) -> Se
             *sent = stored;
         }
     }
+
     if let Some((sent, stored)) = sent.annotations.as_mut().zip(stored.annotations) {
         sent.indices = stored.indices;
         if sent.name.is_empty() {
             sent.name = stored.name;
         }
     }
-    (sent.http, sent.schedule, sent.canary, sent.autoscale) =
-        (stored.http, stored.schedule, stored.canary, stored.autoscale);
-    settings::keep(settings::SERVICE, whole, &mut sent, 0);
+
+    sent.http = stored.http;
+    sent.schedule = stored.schedule;
+    sent.canary = stored.canary;
+    sent.autoscale = stored.autoscale;
     sent
 }
 
+/// Copies the fields that Docker's JSON cannot express into a task spec that a client has changed.
 fn keep_hidden(sent: &mut TaskSpec, stored: TaskSpec) {
     sent.http_targets = stored.http_targets;
     sent.resource_references = stored.resource_references;
@@ -49,7 +63,8 @@ fn keep_hidden(sent: &mut TaskSpec, stored: TaskSpec) {
     if let (Some(Runtime::Container(sent)), Some(Runtime::Container(stored))) =
         (&mut sent.runtime, stored.runtime)
     {
-        (sent.pull_options, sent.options) = (stored.pull_options, stored.options);
+        sent.pull_options = stored.pull_options;
+        sent.options = stored.options;
     }
 }
 

@@ -12,50 +12,51 @@ use crate::{
     call::Call,
     container_sockets, engine,
     error::{Error, Result},
-    json::text,
+    json::{items, text},
     response,
 };
 
-/// Answers with a list or with one container. An answer that needs no change stays as the engine wrote it.
+/// Answers with the engine's list of containers, or with one container, after [`translate`]. An
+/// answer that needs no change stays as the engine wrote it.
 pub(super) async fn read(call: Call, mut request: Request) -> Result<Response> {
-    *request.uri_mut() = engine_target(&call)
-        .await?
-        .try_into()
-        .map_err(|_| Error::invalid("the filters are too long"))?;
+    let target = engine_target(&call).await?;
+    *request.uri_mut() =
+        target.try_into().map_err(|_| Error::invalid("the filters are too long"))?;
     let response = super::pass_on(&call, request).await?;
     if response.status() != StatusCode::OK {
         return Ok(response);
     }
+
     let _turn = call.socket.lists.turn().await;
     let mut bytes = engine::read(response).await?;
     let mut answer: Value = serde_json::from_slice(&bytes).unwrap_or_default();
     let original = answer.clone();
     translate(&call, &mut answer).await?;
     if answer != original {
-        bytes = format!(
-            "{answer}
-"
-        )
-        .into();
+        bytes = format!("{answer}\n").into();
     }
+
     let memory = call.socket.lists.reserve(bytes.len())?;
     Ok(response::streamed(response::JSON, futures_util::stream::iter([bytes]), memory))
 }
 
-/// Returns the path and the query for the engine, which knows the networks of the cluster only by their names.
+/// Returns the path and the query for the engine. The engine knows the networks of the cluster only
+/// by their names, so a filter with the ID of such a network gets its name too.
 pub(super) async fn engine_target(call: &Call) -> Result<String> {
     let filters = call.filters().unwrap_or_default();
     let ids = filters.get("network");
     if ids.is_empty() {
         return Ok(call.target().to_owned());
     }
-    let is_meant = |it: &Value| ids.iter().any(|id| text(&it["Id"]).starts_with(id));
-    let names =
-        shared(call).await?.into_iter().filter(is_meant).map(|it| text(&it["Name"]).to_owned());
+
+    let is_selected = |network: &Value| ids.iter().any(|id| text(&network["Id"]).starts_with(id));
+    let selected = shared(call).await?.into_iter().filter(is_selected);
+    let names = selected.map(|network| text(&network["Name"]).to_owned());
     Ok(call.target_with("filters", filters.extended("network", names)))
 }
 
-/// Changes a container of the engine, or a list of them.
+/// Changes a container of the engine, or a list of them, so that it shows the mounts and networks
+/// that its client has asked for.
 pub(super) async fn translate(call: &Call, answer: &mut Value) -> Result<()> {
     let containers =
         if let Value::Array(list) = answer { &mut list[..] } else { std::slice::from_mut(answer) };
@@ -63,6 +64,7 @@ pub(super) async fn translate(call: &Call, answer: &mut Value) -> Result<()> {
     if containers.iter().any(|container| container["NetworkSettings"].is_object()) {
         helpers.extend(of_engine(call, "/networks").await?.into_iter().filter(is_helper));
     }
+
     for container in containers {
         container_sockets::restore(&call.socket.api.config, container);
         show_networks(container, &helpers);
@@ -70,28 +72,39 @@ pub(super) async fn translate(call: &Call, answer: &mut Value) -> Result<()> {
     Ok(())
 }
 
+/// Hides how a container is connected to the networks of the cluster: the gateway network, the IDs
+/// of the helpers, and the router as its name server.
 fn show_networks(container: &mut Value, helpers: &[Value]) {
     let Some(Value::Object(endpoints)) = container.pointer_mut("/NetworkSettings/Networks") else {
         return;
     };
-    let mut name_servers = None;
     endpoints.remove(GATEWAY);
+
+    let mut requested_servers = None;
     for (name, endpoint) in endpoints.iter_mut().filter(|(_, endpoint)| endpoint.is_object()) {
         if let Some(request) = EndpointRequest::of(endpoint) {
-            if let Some(Value::Array(names)) = endpoint.get_mut("DNSNames") {
-                names.extend(crate::json::items(&request.settings["Aliases"]).cloned());
-            }
-            for key in ["Aliases", "IPAMConfig", "DriverOpts"] {
-                endpoint[key] = request.settings[key].clone();
-            }
-            endpoint["NetworkID"] = request.network_id.into();
-            name_servers = name_servers.or(request.name_servers);
+            show_request(endpoint, &request);
+            requested_servers = requested_servers.or(request.name_servers);
         }
         if let Some(helper) = helpers.iter().find(|helper| helper["Name"] == **name) {
             endpoint["NetworkID"] = helper["Labels"][NETWORK_LABEL].clone();
         }
     }
-    if let Some((shown, requested)) = container.pointer_mut("/HostConfig/Dns").zip(name_servers) {
+
+    if let Some(requested) = requested_servers
+        && let Some(shown) = container.pointer_mut("/HostConfig/Dns")
+    {
         *shown = requested.into();
     }
+}
+
+/// Writes what the client has asked for over the settings that this API gave to the engine.
+fn show_request(endpoint: &mut Value, request: &EndpointRequest) {
+    if let Some(Value::Array(names)) = endpoint.get_mut("DNSNames") {
+        names.extend(items(&request.settings["Aliases"]).cloned());
+    }
+    for key in ["Aliases", "IPAMConfig", "DriverOpts"] {
+        endpoint[key] = request.settings[key].clone();
+    }
+    endpoint["NetworkID"] = request.network_id.as_str().into();
 }

@@ -105,33 +105,40 @@ struct EngineEvents {
     body: Option<BodyDataStream>,
     /// What has arrived of the next events.
     line: Vec<u8>,
-    /// What each network carries if it is a helper, by its ID. The event of its removal does not say.
+    /// The result of [`carried_id`] for each network of the engine, by its ID. It is kept because
+    /// the engine no longer knows a network when it reports the removal.
     helpers: BTreeMap<String, Option<Value>>,
 }
 
+/// Returns the ID of the cluster's network that a helper carries, or `None` for any other network.
 fn carried_id(network: &Value) -> Option<Value> {
     is_helper(network).then(|| network["Labels"][NETWORK_LABEL].clone())
 }
 
 impl EngineEvents {
+    /// Subscribes to the engine's events and notes its helpers. After a failure, there is no body.
     async fn connect(&mut self) {
-        let (call, engine) = (&self.call, self.call.engine());
+        let call = &self.call;
+        let engine = call.engine();
         let Ok(target) = engine_target(call).await else { return };
         let Ok(answer) = engine.ask(call.version, Method::GET, &target, None).await else {
             return;
         };
         self.body = Some(answer.into_body().into_data_stream());
+
         let networks = engine.get(call.version, "/networks").await.unwrap_or_default();
         let networks = networks.as_array().into_iter().flatten();
         let id = |network: &Value| network["Id"].as_str().unwrap_or_default().to_owned();
         self.helpers.extend(networks.map(|network| (id(network), carried_id(network))));
     }
 
+    /// Returns the engine's next event as the client may see it, or `None` if the stream has ended.
     async fn next(&mut self) -> Option<Bytes> {
         while self.body.is_none() && self.call.text("until").is_empty() {
             sleep(ENGINE_RETRY_DELAY).await;
             self.connect().await;
         }
+
         loop {
             let Some(end) = self.line.iter().position(|byte| *byte == b'\n') else {
                 let part = self.body.as_mut().filter(|_| self.line.len() < LINE_BYTES_MAX)?.next();
@@ -143,25 +150,17 @@ impl EngineEvents {
             if event["scope"] == "swarm" {
                 continue;
             }
-            if let Some(id) = self.carried_by(&event).await {
-                // The cluster reports the creation and the removal.
-                if id == GATEWAY || !event["Actor"]["Attributes"]["container"].is_string() {
+
+            if let Some(network_id) = self.carried_by(&event).await {
+                // The cluster itself reports the creation and the removal of its networks.
+                let is_about_container = event["Actor"]["Attributes"]["container"].is_string();
+                if network_id == GATEWAY || !is_about_container {
                     continue;
                 }
-                if self
-                    .call
-                    .socket
-                    .api
-                    .config
-                    .executor
-                    .find_network(|it| id == it.id && it.is_overlay())
-                    .is_some()
-                {
-                    event["Actor"]["Attributes"]["type"] = "overlay".into();
-                }
-                event["Actor"]["ID"] = id;
+                self.show_carried_network(&mut event, network_id);
                 return Some(format!("{event}\n").into());
             }
+
             if !self.call.socket.is_viewer {
                 return Some(line.into());
             }
@@ -170,14 +169,31 @@ impl EngineEvents {
         }
     }
 
+    /// Makes the event of a helper name the network of the cluster that the helper carries.
+    fn show_carried_network(&self, event: &mut Value, network_id: Value) {
+        let executor = &self.call.socket.api.config.executor;
+        let overlay =
+            executor.find_network(|network| network_id == network.id && network.is_overlay());
+        if overlay.is_some() {
+            event["Actor"]["Attributes"]["type"] = "overlay".into();
+        }
+        event["Actor"]["ID"] = network_id;
+    }
+
+    /// Returns the ID of a network of the cluster if an event is about the helper that carries it.
     async fn carried_by(&mut self, event: &Value) -> Option<Value> {
-        let id = event["Actor"]["ID"].as_str().filter(|_| event["Type"] == "network")?;
+        if event["Type"] != "network" {
+            return None;
+        }
+        let id = event["Actor"]["ID"].as_str()?;
         if let Some(known) = self.helpers.get(id) {
             return known.clone();
         }
+
         let target = format!("/networks/{}", escaped(id));
         let network = self.call.engine().get(self.call.version, &target).await;
         let carried = network.ok().as_ref().and_then(carried_id);
+
         if self.helpers.len() >= NETWORKS_MAX {
             self.helpers.clear();
         }

@@ -122,14 +122,14 @@ fn logs(
     selector: LogSelector,
     spec: Option<TaskSpec>,
 ) -> Result<Response> {
+    let container = spec.as_ref().and_then(|task| task.container());
+    let has_terminal = container.is_some_and(|container| container.tty);
     let format = LogFormat {
-        has_frames: !spec
-            .as_ref()
-            .and_then(|task| task.container())
-            .is_some_and(|container| container.tty),
+        has_frames: !has_terminal,
         has_timestamps: call.flag("timestamps"),
         has_details: call.flag("details"),
     };
+
     let reader = (LogReader::new(selector, options(call)?), LogCalls(calls.clone()));
     let parts = stream::unfold(Some(reader), move |reader| async move {
         let ((mut reader, mut source), mut out) = (reader?, Vec::new());
@@ -146,6 +146,7 @@ fn logs(
         format.frame(SYSTEM_ERROR, &[b"Error grabbing logs: ", error.as_bytes(), b"\n"], &mut out);
         Some((out.into(), None))
     });
+
     let content_type = match format.has_frames && call.version >= TYPED_VERSION {
         true => "application/vnd.docker.multiplexed-stream",
         false => "application/vnd.docker.raw-stream",

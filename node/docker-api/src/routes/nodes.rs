@@ -31,8 +31,10 @@ pub(super) async fn list(call: Call) -> Result<Response> {
 pub(super) async fn inspect(call: Call) -> Result<Response> {
     let control = call.control().await?;
     let mut node = control.find::<Node>(&call.id).await?;
-    // `docker swarm join-token` prints this address.
-    if let Some(status) = node.manager_status.as_mut().filter(|_| node.id == control.member.node_id)
+
+    // `docker swarm join-token` prints this address, and no node can join a wildcard address.
+    if node.id == control.member.node_id
+        && let Some(status) = &mut node.manager_status
         && let Some(("0.0.0.0" | "[::]", port)) = status.addr.rsplit_once(':')
     {
         status.addr = format!("{}:{port}", (control.member.address)());

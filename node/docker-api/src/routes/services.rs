@@ -27,7 +27,7 @@ use crate::{
     call::{Call, JsonBody},
     cluster::ControlApi,
     error::{Error, Result},
-    json::{CountedService, updated_service},
+    json::{CountedService, DOCKER_CLIENT_LEVEL, updated_service},
     response,
 };
 
@@ -101,24 +101,23 @@ fn set_credentials(call: &Call, spec: &mut ServiceSpec, earlier: Option<&Service
     };
 }
 
-/// The warnings that `swarmctl` prints for the same change, if there are any.
-async fn warnings(
-    control: &ControlApi,
-    before: &ServiceSpec,
-    after: &ServiceSpec,
-) -> Option<Vec<String>> {
-    let mut found = spec_warnings::new_warnings(before, after);
+/// Returns the warnings that `swarmctl` prints for the same change.
+async fn warnings(control: &ControlApi, before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
+    let mut warnings = spec_warnings::new_warnings(before, after);
+
     // `docker service scale` cannot be told from a deployment, which must not be refused.
-    if let Some(kept) =
-        before.replicas().filter(|_| !after.autoscale.is_empty() && before.mode != after.mode)
-    {
-        found.push(format!(
+    let scales_autoscaled_service = !after.autoscale.is_empty() && before.mode != after.mode;
+    if scales_autoscaled_service && let Some(kept) = before.replicas() {
+        warnings.push(format!(
             "the number in the request does not replace the present {kept}, because {AUTOSCALED}"
         ));
     }
-    let managers = async |request| Some(control.list::<Node>(request).await.ok()?.collect());
-    found.extend(spec_warnings::lost_setting(settings::SERVICE, before, &[after], managers).await);
-    Some(found).filter(|found| !found.is_empty())
+
+    let list_managers = async |request| Some(control.list::<Node>(request).await.ok()?.collect());
+    let lost_setting =
+        spec_warnings::lost_setting(settings::SERVICE, before, &[after], list_managers).await;
+    warnings.extend(lost_setting);
+    warnings
 }
 
 pub(super) async fn create(call: Call, body: JsonBody) -> Result<Response> {
@@ -128,15 +127,17 @@ pub(super) async fn create(call: Call, body: JsonBody) -> Result<Response> {
     if name.is_empty() {
         *name = format!("service-{:.NAME_SUFFIX_BYTES$}", Id::random(&mut OsRng).as_str());
     }
+
     let control = call.control().await?;
     resolve_networks(&call, &control, &mut spec).await?;
     set_credentials(&call, &mut spec, None);
-    // An older leader would ignore the labels.
-    settings::resolve(None, &mut spec, 0).map_err(Error::invalid)?;
+    // Labels become settings here, because an older leader would ignore them.
+    settings::resolve(None, &mut spec, DOCKER_CLIENT_LEVEL).map_err(Error::invalid)?;
     let warnings = warnings(&control, &ServiceSpec::default(), &spec).await;
+
     let service: Service = control.one("Create", CreateServiceRequest { spec: Some(spec) }).await?;
     let mut answer = json!({ "ID": service.id });
-    if warnings.is_some() {
+    if !warnings.is_empty() {
         answer["Warnings"] = json!(warnings);
     }
     Ok(response::value(StatusCode::CREATED, &answer))
@@ -155,21 +156,27 @@ pub(super) async fn update(call: Call, body: JsonBody) -> Result<Response> {
             return Err(Error::invalid(format!("unsupported registryAuthFrom value: {other}")));
         }
     };
+
     let (spec, rollback) = match call.text("rollback") {
         "" | "none" => {
             resolve_networks(&call, &control, &mut sent).await?;
             let mut spec = updated_service(&stored, sent);
             set_credentials(&call, &mut spec, credentials);
-            settings::resolve(Some(&stored), &mut spec, 0).map_err(Error::invalid)?;
+            settings::resolve(Some(&stored), &mut spec, DOCKER_CLIENT_LEVEL)
+                .map_err(Error::invalid)?;
             (spec, Rollback::None)
         }
         "previous" => (stored.clone(), Rollback::Previous),
         other => return Err(Error::invalid(format!("unrecognized rollback option {other}"))),
     };
+
     let warnings = warnings(&control, &stored, &spec).await;
     let (spec, rollback) = (Some(spec), rollback.into());
     let request = UpdateServiceRequest { service_id, service_version, spec, rollback };
     control.write("UpdateService", request).await?;
+
+    // Docker answers with null in place of an empty list.
+    let warnings = if warnings.is_empty() { None } else { Some(warnings) };
     Ok(response::value(StatusCode::OK, &json!({ "Warnings": warnings })))
 }
 

@@ -17,6 +17,7 @@ use protocol::{
 use serde_json::json;
 
 use crate::{
+    GrpcCalls,
     call::{Call, JsonBody},
     cluster::unary,
     error::{Error, Result},
@@ -36,38 +37,48 @@ pub(super) async fn inspect(call: Call) -> Result<Response> {
 
 pub(super) async fn update(call: Call, body: JsonBody) -> Result<()> {
     let cluster_version = call.object_version("swarm")?;
-    let rotation = Some(KeyRotation {
+    let rotation = KeyRotation {
         worker_join_token: call.strict_flag("rotateWorkerToken")?,
         manager_join_token: call.strict_flag("rotateManagerToken")?,
         manager_unlock_key: call.strict_flag("rotateManagerUnlockKey")?,
-    });
+    };
     let control = call.control().await?;
     let cluster = control.cluster().await?;
+
     let mut spec = cluster.spec;
-    let is_locked = |spec: &Option<ClusterSpec>| {
-        spec.as_ref().and_then(|it| it.encryption_config).is_some_and(|it| it.auto_lock_managers)
-    };
-    let was_locked = is_locked(&spec);
+    let had_autolock = has_autolock(spec.as_ref());
     spec.read(&body.0)?;
-    let changes_key =
-        was_locked != is_locked(&spec) || rotation.is_some_and(|it| it.manager_unlock_key);
+    let changes_unlock_key =
+        had_autolock != has_autolock(spec.as_ref()) || rotation.manager_unlock_key;
+
+    let rotation = Some(rotation);
     let request = UpdateClusterRequest { cluster_id: cluster.id, cluster_version, spec, rotation };
     let updated: UpdateClusterResponse = control.call("UpdateCluster", request).await?;
-    let Some(version) = updated.cluster.and_then(|it| it.meta?.version).filter(|_| changes_key)
-    else {
-        return Ok(());
-    };
+
+    let new_version = updated.cluster.and_then(|cluster| cluster.meta?.version);
+    if changes_unlock_key && let Some(version) = new_version {
+        await_key_files(&control.calls, version.index).await?;
+    }
+    Ok(())
+}
+
+fn has_autolock(spec: Option<&ClusterSpec>) -> bool {
+    let encryption = spec.and_then(|spec| spec.encryption_config);
+    encryption.is_some_and(|encryption| encryption.auto_lock_managers)
+}
+
+/// Waits until the managers have rewritten their key files for this version of the cluster. Until
+/// then, a manager that restarts still needs the former unlock key.
+async fn await_key_files(calls: &GrpcCalls, cluster_version: u64) -> Result<()> {
     let path = "/swarm.v1.LocalManager/AwaitKeyFiles".to_owned();
     let AwaitKeyFilesResponse { failures, .. } =
-        unary(&control.calls, path, AwaitKeyFilesRequest { cluster_version: version.index })
-            .await?;
+        unary(calls, path, AwaitKeyFilesRequest { cluster_version }).await?;
     if failures.is_empty() {
         return Ok(());
     }
-    Err(Error::unavailable(format!(
-        "{}; `docker swarm unlock-key` prints the key",
-        failures.join("; ")
-    )))
+
+    let failures = failures.join("; ");
+    Err(Error::unavailable(format!("{failures}; `docker swarm unlock-key` prints the key")))
 }
 
 async fn change<R: Message + Default + 'static>(
@@ -124,6 +135,8 @@ pub(super) async fn leave(call: Call) -> Result<()> {
     change(&call, "LeaveCluster", LeaveClusterRequest { force: call.flag("force") }).await
 }
 
+/// Answers with the cluster's unlock key. While no leader answers, an operator gets the key that
+/// this manager knows; a task does not.
 pub(super) async fn unlock_key(call: Call) -> Result<Response> {
     let calls = call.control().await?.calls;
     let ask = |path: &str| unary(&calls, path.to_owned(), GetUnlockKeyRequest {});
@@ -133,6 +146,7 @@ pub(super) async fn unlock_key(call: Call) -> Result<Response> {
         }
         answer => answer?,
     };
+
     let key = answer.unlock_key[..].try_into().map(|key| UnlockKey(key).to_string());
     Ok(response::value(StatusCode::OK, &json!({ "UnlockKey": key.unwrap_or_default() })))
 }

@@ -136,6 +136,7 @@ pub(super) async fn distribution(call: Call) -> Result<Response> {
     if protocol::image::is_host(image) {
         return Err(Error::not_found("the image host stands for a process, and is in no registry"));
     }
+
     let found = if image.starts_with(protocol::cluster_image::PREFIX)
         && let Some(member) = call.member().await?
     {

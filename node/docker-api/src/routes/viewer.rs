@@ -13,20 +13,28 @@ use crate::{
     response::{self, JSON},
 };
 
-/// Checks that the engine reads a path as this API has.
-fn target(call: &Call) -> Result<&str> {
+/// Refuses a container name with which the engine could read the path differently from this API.
+fn check_name(call: &Call) -> Result<()> {
     let is_name = |one: char| one.is_ascii_alphanumeric() || "-_.".contains(one);
     let is_plain = call.id.chars().all(is_name) && !call.id.starts_with('.');
-    if is_plain { Ok(call.target()) } else { Err(Error::not_found("no such container")) }
+    if is_plain { Ok(()) } else { Err(Error::not_found("no such container")) }
+}
+
+/// Returns the path and the query of a call that passes [`check_name`].
+fn target(call: &Call) -> Result<&str> {
+    check_name(call)?;
+    Ok(call.target())
 }
 
 /// Answers with a list or with one container.
 pub(super) async fn read(call: Call) -> Result<Response> {
     let _turn = call.socket.lists.turn().await;
-    target(&call)?;
+    check_name(&call)?;
+
     let mut answer = call.engine().get(call.version, &engine_target(&call).await?).await?;
     translate(&call, &mut answer).await?;
     redact_container(&mut answer);
+
     let text = answer.to_string();
     let memory = call.socket.lists.reserve(text.len())?;
     Ok(response::streamed(JSON, stream::iter([text.into()]), memory))
@@ -64,7 +72,8 @@ fn redact_container(container: &mut Value) {
     }
 }
 
-/// Returns a network of the engine as the client of a call may see it.
+/// Returns a network as the client of a call may see it. A viewer gets no values of driver options,
+/// which can be confidential.
 pub(super) fn visible_network(call: &Call, mut network: Value) -> Value {
     if call.socket.is_viewer {
         clear_values(&mut network, "/Options");
