@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use actors_runtime::supervision::Address;
 use axum::{
     body::Body,
     extract::{FromRequest, FromRequestParts, RawPathParams, Request},
@@ -18,6 +19,7 @@ use tower::ServiceExt;
 
 use crate::{
     cluster::{ControlApi, ListLimits},
+    container_sockets::ContainerSockets,
     engine::EngineProxy,
     error::{Error, Result},
     events::EventFeed,
@@ -31,7 +33,7 @@ use crate::{
 pub(crate) const VERSION_MIN: u32 = 24;
 pub(crate) const VERSION_MAX: u32 = 53;
 
-/// The open connections of one socket. Tools that collect logs have one for each container.
+/// How many connections a socket may have. Tools that collect logs open one for each container.
 pub(crate) const CONNECTIONS_MAX: usize = 1_024;
 
 /// The size of a body that this API reads itself. Managers accept no larger request.
@@ -62,8 +64,7 @@ pub(crate) struct Api {
     pub(crate) config: Config,
     pub(crate) engine: EngineProxy,
     pub(crate) events: EventFeed,
-    /// Locked while a socket for containers that are no tasks is opened.
-    pub(crate) socket_creation: tokio::sync::Mutex<()>,
+    pub(crate) container_sockets: Address<ContainerSockets>,
 }
 
 /// One socket with its limits: that of the operator, or that of a task.
@@ -80,20 +81,19 @@ pub(crate) struct ApiSocket {
 
 impl ApiSocket {
     pub(crate) fn new(api: Arc<Api>, is_viewer: bool) -> Self {
-        let [connections, bodies, streams] =
-            [CONNECTIONS_MAX, BODIES_MAX, STREAMS_MAX].map(Quota::new);
         Self {
             api,
             is_viewer,
             task: None,
             lists: ListLimits::default(),
-            connections,
-            bodies,
-            streams,
+            connections: Quota::new(CONNECTIONS_MAX),
+            bodies: Quota::new(BODIES_MAX),
+            streams: Quota::new(STREAMS_MAX),
         }
     }
 
-    /// The socket of a task. All that are made from this one share its totals.
+    /// Returns the socket of a task. All sockets that are made from `self` share its totals, so
+    /// that many tasks together cannot exhaust the daemon.
     pub(crate) fn for_task(&self, task: String, role: SocketRole) -> Self {
         Self {
             api: self.api.clone(),
@@ -167,7 +167,7 @@ impl Call {
         self.uri.path_and_query().map_or("/", |target| target.as_str())
     }
 
-    /// The same with another value of a parameter.
+    /// Returns the path and the query, with `value` for the parameter `name`.
     pub(crate) fn target_with(&self, name: &str, value: String) -> String {
         let mut query = self.query.clone();
         query.insert(name.to_owned(), value);
@@ -219,7 +219,8 @@ impl Call {
     pub(crate) fn begin_stream(&self) -> Result<QuotaPermit> {
         self.socket.streams.try_take(1).ok_or_else(|| {
             Error::unavailable(format!(
-                "this socket has {STREAMS_MAX} streams of events and service logs, the limit, or all tasks have too many: end some"
+                "this socket has {STREAMS_MAX} streams of events and service logs, the limit, \
+                 or all tasks have too many: end some"
             ))
         })
     }
@@ -240,10 +241,12 @@ impl Call {
 
     /// Returns the control API if this socket has one.
     pub(crate) fn control_of(&self, member: Arc<ClusterMember>) -> Option<ControlApi> {
-        let ApiSocket { is_viewer, lists, .. } = &*self.socket;
-        let has_one = member.is_manager
-            || *is_viewer && self.socket.task.as_deref().is_none_or(SocketMount::is_of_task);
-        has_one.then(|| ControlApi {
+        let ApiSocket { is_viewer, lists, task, .. } = &*self.socket;
+        // The leader answers a worker's viewers, unless they are containers that are no tasks.
+        let is_known_viewer = *is_viewer && task.as_deref().is_none_or(SocketMount::is_of_task);
+        let has_control = member.is_manager || is_known_viewer;
+
+        has_control.then(|| ControlApi {
             calls: self.as_client(&member.calls),
             member,
             is_viewer: *is_viewer,

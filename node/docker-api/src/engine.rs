@@ -51,6 +51,7 @@ pub(crate) struct EnginePing {
 #[derive(Clone, Copy)]
 pub(crate) struct FromEngine;
 
+#[derive(Clone)]
 pub(crate) struct EngineProxy {
     address: EngineAddress,
     last_ping: watch::Sender<Option<(Instant, EnginePing)>>,

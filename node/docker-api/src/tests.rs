@@ -1,7 +1,12 @@
 //! The sockets of a node without a cluster, with a fake engine.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
+use actors_runtime::supervision::{AGENT, ActorRegistry, Address, Tree};
 use node_containers::EngineAddress;
 use node_processes::raise_open_files;
 use serde_json::{Value, json};
@@ -19,7 +24,8 @@ use tower::service_fn;
 
 use crate::{
     Config, GrpcCalls, NodeState,
-    call::{Api, ApiSocket, BODY_BYTES_MAX, CONNECTIONS_MAX, STREAMS_MAX},
+    call::{Api, ApiSocket, BODY_BYTES_MAX, CONNECTIONS_MAX, STREAMS_MAX, VERSION_MAX},
+    container_sockets::ContainerSockets,
     engine::{EngineProxy, PING_VALIDITY},
     events::{EventFeed, SwarmEvent},
     server::{STALL_TIMEOUT, accept},
@@ -59,29 +65,40 @@ async fn fake_engine(listener: UnixListener) {
     }
 }
 
+/// Returns the configuration of a node without a cluster, whose engine is `engine` in `folder`.
+pub(crate) fn idle_config(folder: &Path) -> Config {
+    Config {
+        audit: Default::default(),
+        engine: EngineAddress::Unix(folder.join("engine")),
+        state: watch::channel(NodeState::Idle).1,
+        local_node: GrpcCalls::new(service_fn(async |_| {
+            Ok(Status::unimplemented("no").into_http())
+        })),
+        executor: Default::default(),
+        socket_folder: folder.join("sockets"),
+    }
+}
+
+/// Returns the address of an actor that never runs. No request of these tests mounts a socket.
+fn stopped_container_sockets(config: &Config, engine: &EngineProxy) -> Address<ContainerSockets> {
+    let actors = tokio::task::LocalSet::new();
+    let _entered = actors.enter();
+    let tree = Tree::root("test", AGENT, ActorRegistry::default(), drop);
+    ContainerSockets::start_in(&tree, config.clone(), engine.clone(), VERSION_MAX)
+}
+
 impl Rig {
     fn start(has_engine: bool, is_viewer: bool) -> Self {
         let (folder, mut servers) = (TempDir::new().unwrap(), JoinSet::new());
-        let address = EngineAddress::Unix(folder.path().join("engine"));
         if has_engine {
             servers.spawn(fake_engine(UnixListener::bind(folder.path().join("engine")).unwrap()));
         }
-        let config = Config {
-            audit: Default::default(),
-            engine: address.clone(),
-            state: watch::channel(NodeState::Idle).1,
-            local_node: GrpcCalls::new(service_fn(async |_| {
-                Ok(Status::unimplemented("no").into_http())
-            })),
-            executor: Default::default(),
-            socket_folder: folder.path().join("sockets"),
-        };
-        let api = Arc::new(Api {
-            config,
-            engine: EngineProxy::new(address),
-            events: EventFeed::default(),
-            socket_creation: Default::default(),
-        });
+
+        let config = idle_config(folder.path());
+        let engine = EngineProxy::new(config.engine.clone());
+        let container_sockets = stopped_container_sockets(&config, &engine);
+        let api = Arc::new(Api { config, engine, events: EventFeed::default(), container_sockets });
+
         let listener = std::os::unix::net::UnixListener::bind(folder.path().join("api")).unwrap();
         servers.spawn(accept(
             listener.into(),
@@ -261,10 +278,15 @@ async fn client_that_stops_reading_is_closed() {
 
 #[tokio::test]
 async fn request_with_plain_quotes_is_answered_after_a_half_close() {
-    let (rig, mut answer) = (Rig::start(true, false), String::new());
+    let has_engine = true;
+    let is_viewer = false;
+    let rig = Rig::start(has_engine, is_viewer);
     let (_, mut stream) = rig.begin("HEAD /_ping", "", "").await;
+
     stream.write_all(b"GET /images/json?filters={\"a\":[]} HTTP/1.0\r\n\r\n").await.unwrap();
     stream.shutdown().await.unwrap();
+
+    let mut answer = String::new();
     stream.read_to_string(&mut answer).await.unwrap();
     assert!(answer.contains("GET /v1.41/images/json?filters={%22a%22:[]}"), "{answer}");
 }

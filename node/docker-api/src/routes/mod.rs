@@ -2,6 +2,7 @@
 
 mod container_view;
 mod containers;
+mod disk_usage;
 mod events;
 mod logs;
 mod network_prune;
@@ -106,7 +107,7 @@ static FOR_OTHERS: LazyLock<Router> = LazyLock::new(|| {
         .route("/containers/{id}/json", get(container_view::read))
         .route("/containers/{id}/start", post(containers::start))
         .route("/containers/{id}/restart", post(containers::start))
-        .route("/system/df", get(old_engines::disk_usage))
+        .route("/system/df", get(disk_usage::read))
         .route("/distribution/{*name}", get(system::distribution))
         .method_not_allowed_fallback(forward)
         .fallback(forward)
@@ -119,14 +120,17 @@ pub(crate) async fn answer(
     mut request: Request,
 ) -> Response {
     let version = take_version(&mut request);
+
     // Queries have the build arguments of images. A WebSocket that attaches to a container begins with GET.
     let is_read = [Method::GET, Method::HEAD].contains(request.method())
         && !request.headers().contains_key(UPGRADE);
+    // The description of the cluster has the join tokens, so reading it is audited too.
     let reveals_tokens = request.uri().path() == "/swarm" && !socket.is_viewer;
     let line = (!is_read || reveals_tokens).then(|| {
         let call = format!("{} {}", request.method(), request.uri().path());
         socket.api.config.audit.begin(AuditClient::clone(&client), &call)
     });
+
     let is_viewer = socket.is_viewer;
     let mut response = match version {
         Ok(version) => {
@@ -136,12 +140,14 @@ pub(crate) async fn answer(
         }
         Err(error) => error.into_response(),
     };
+
     if let Some(mut line) = line {
         if is_viewer {
             line.set_denied();
         }
         line.set_outcome(response.status().as_str().to_owned());
     }
+
     let headers = response.headers_mut();
     let version = HeaderValue::try_from(format!("1.{VERSION_MAX}")).expect("digits");
     headers.insert("api-version", version);
@@ -185,16 +191,18 @@ fn check_is_create(call: &Call) -> Result<()> {
     if call.id == "create" { Ok(()) } else { Err(no_page()) }
 }
 
+/// Handles the requests that have no route of their own.
 async fn forward(call: Call, request: Request) -> Result<Response> {
     pass_on(&call, request).await
 }
 
-/// Passes a request to the engine.
+/// Passes a request to the engine, unless its path belongs to the cluster.
 async fn pass_on(call: &Call, request: Request) -> Result<Response> {
     let parts = Vec::from_iter(call.uri.path().split('/').filter(|part| !part.is_empty()));
     if parts.first().is_none_or(|first| SWARM_PATHS.contains(first)) {
         return Err(no_page());
     }
+
     // `docker inspect` tries the kinds of objects in turn, and goes on only after a 404.
     let is_lookup = request.method() == Method::GET && matches!(parts[..], [_, _, .., "json"]);
     call.engine().check_not_down().await?;

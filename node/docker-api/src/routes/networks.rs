@@ -1,5 +1,7 @@
 //! `/networks`: those of the cluster and those of the engine, except the helpers that carry the former.
 
+use std::time::Duration;
+
 use axum::{
     extract::{FromRequest, Request},
     response::{IntoResponse, Response},
@@ -11,7 +13,7 @@ use protocol::wire::{CreateNetworkRequest, ListNetworksRequest, Network, RemoveN
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::{check_is_create, network_users, viewer::visible_network};
+use super::{check_is_create, network_users, old_engines::ApiVersions, viewer::visible_network};
 use crate::{
     attachments::RELEASE_TIMEOUT,
     call::{Call, JsonBody},
@@ -29,6 +31,12 @@ const PREDEFINED_LABEL: &str = "com.docker.swarm.predefined";
 /// The API version from which the names of networks are always unique.
 const UNIQUE_NAMES_VERSION: u32 = 44;
 
+/// The API version from which a network can do without IPv4.
+const OPTIONAL_IPV4_VERSION: u32 = 48;
+
+/// The delay before the removal of a network that a task still uses is repeated.
+const REMOVAL_RETRY_DELAY: Duration = Duration::from_millis(200);
+
 /// Whether a node has created a network of the engine.
 pub(super) fn is_helper(network: &Value) -> bool {
     network["Labels"][OWNER_LABEL] == OWNER
@@ -39,16 +47,17 @@ fn is_predefined(network: &Network) -> bool {
     annotations.is_some_and(|annotations| annotations.labels.contains_key(PREDEFINED_LABEL))
 }
 
-/// Returns the network of the cluster that a helper carries, as a task of this node has it, or else as far as the
-/// helper tells. That is all that a worker knows of it.
+/// Returns the network of the cluster that a helper carries. A worker cannot ask for it, so the
+/// description comes from a task of this node, or else from the helper itself.
 fn carried(call: &Call, mut helper: Value) -> Option<Value> {
     let id = helper["Labels"][NETWORK_LABEL].as_str().filter(|id| *id != GATEWAY)?.to_owned();
-    if let Some(network) = call.socket.api.config.executor.find_network(|network| network.id == id)
-    {
+    let executor = &call.socket.api.config.executor;
+    if let Some(network) = executor.find_network(|network| network.id == id) {
         let mut network = json::to_value(NetworkResource(network));
         network["Containers"] = helper["Containers"].take();
         return Some(visible_network(call, network));
     }
+
     if helper["Labels"][ROUTER_LABEL].is_string() {
         let ranges = helper["IPAM"]["Config"].as_array().into_iter().flatten();
         let ranges = ranges.map(|it| json!({ "Subnet": it["Subnet"], "Gateway": it["Gateway"] }));
@@ -88,35 +97,34 @@ pub(super) async fn shared(call: &Call) -> Result<Vec<Value>> {
         Ok(Some(control)) => of_cluster(&control).await.ok(),
         Ok(None) | Err(_) => None,
     };
-    let shared: Vec<_> = match listed {
-        Some(networks) => networks.map(|it| json::to_value(NetworkResource(it))).collect(),
-        // The node is a worker, or has no leader.
-        None => of_engine(call, "/networks")
-            .await?
-            .into_iter()
-            .filter_map(|it| carried(call, it))
-            .collect(),
-    };
-    Ok(shared)
+
+    if let Some(networks) = listed {
+        return Ok(networks.map(|network| json::to_value(NetworkResource(network))).collect());
+    }
+
+    // The node is a worker, or has no leader.
+    let local = of_engine(call, "/networks").await?;
+    Ok(local.into_iter().filter_map(|network| carried(call, network)).collect())
 }
 
+/// Lists the engine's own networks and those of the cluster, without the helpers.
 pub(super) async fn list(call: Call) -> Result<Response> {
     let keys = ["dangling", "driver", "id", "label", "name", "scope", "type"];
     let filters = call.filters()?.only(&keys)?;
+
     let mut networks = of_engine(&call, call.target()).await?;
     networks.retain(|network| !is_helper(network) && network["Scope"] != "swarm");
     networks.extend(shared(&call).await?.into_iter().filter(|network| matches(network, &filters)));
-    Ok(response::value(
-        StatusCode::OK,
-        &networks.into_iter().map(|it| visible_network(&call, it)).collect(),
-    ))
+
+    let visible = networks.into_iter().map(|network| visible_network(&call, network));
+    Ok(response::value(StatusCode::OK, &visible.collect()))
 }
 
 /// Finds a network of the engine, also a helper.
 pub(super) async fn find_local(call: &Call, name: &str) -> Result<Option<Value>> {
     let target = format!("/networks/{}", escaped(name));
     let network = found(call.engine().get_if_present(call.version, &target).await)?.flatten();
-    Ok(network.map(|it| visible_network(call, it)))
+    Ok(network.map(|network| visible_network(call, network)))
 }
 
 /// Finds the helper of a network of the cluster by the name of that network, or a prefix of its ID.
@@ -162,9 +170,9 @@ pub(super) async fn whole_id(call: &Call, name: &str) -> Result<String> {
         Some(control) => found(control.id_of::<Network>(name).await)?,
         None => find_helper(call, name)
             .await?
-            .and_then(|it| carried(call, it))
-            .filter(|it| it["Name"] != name)
-            .map(|it| text(&it["Id"]).to_owned()),
+            .and_then(|helper| carried(call, helper))
+            .filter(|network| network["Name"] != name)
+            .map(|network| text(&network["Id"]).to_owned()),
     };
     Ok(id.unwrap_or_else(|| name.to_owned()))
 }
@@ -182,6 +190,7 @@ async fn find(call: &Call) -> Result<FoundNetwork> {
     let missing = || Error::not_found(format!("network {name} not found"));
     let local = if scope == "swarm" { None } else { find_local(call, name).await? };
     let local = local.filter(|network| !is_helper(network));
+
     // A name such as `db` can also begin the ID of a network of the engine.
     let is_exact = local.as_ref().is_some_and(|it| it["Name"] == **name || it["Id"] == **name);
     if !is_exact && ["", "swarm"].contains(&scope) {
@@ -189,12 +198,13 @@ async fn find(call: &Call) -> Result<FoundNetwork> {
             if let Some(network) = found(control.find(name).await)? {
                 return Ok(FoundNetwork::Shared(control, Box::new(network)));
             }
-        } else if let Some(network) =
-            find_helper(call, name).await?.and_then(|it| carried(call, it))
+        } else if let Some(helper) = find_helper(call, name).await?
+            && let Some(network) = carried(call, helper)
         {
             return Ok(FoundNetwork::Carried(network));
         }
     }
+
     call.engine().check_not_down().await?;
     local
         .filter(|it| scope.is_empty() || it["Scope"] == scope)
@@ -228,13 +238,14 @@ pub(super) async fn remove(call: Call, request: Request) -> Result<Response> {
         FoundNetwork::Shared(control, network) => (control, network.id),
         FoundNetwork::Carried(network) => (call.control().await?, text(&network["Id"]).to_owned()),
     };
+
     let request = RemoveNetworkRequest { network_id, name: String::new() };
     let deadline = Instant::now() + RELEASE_TIMEOUT;
     while let Err(error) = control.write("RemoveNetwork", request.clone()).await {
         if !error.message.contains("in use by task") || Instant::now() > deadline {
             return Err(error);
         }
-        sleep(RELEASE_TIMEOUT / 20).await;
+        sleep(REMOVAL_RETRY_DELAY).await;
     }
     Ok(StatusCode::NO_CONTENT.into_response())
 }
@@ -246,6 +257,7 @@ pub(super) async fn create(call: Call, request: Request) -> Result<Response> {
     let name = request.spec.annotations.clone().unwrap_or_default().name;
     let taken =
         || Error::new(StatusCode::CONFLICT, format!("network with name {name} already exists"));
+
     if !request.is_of_cluster() {
         // The engine also works while the cluster has no leader.
         if let Ok(Some(control)) = call.control_if_any().await
@@ -256,12 +268,7 @@ pub(super) async fn create(call: Call, request: Request) -> Result<Response> {
             return Err(taken());
         }
         if body.0["EnableIPv4"] == false {
-            super::old_engines::require(
-                "EnableIPv4",
-                48,
-                call.version,
-                call.engine().ping().await?.version,
-            )?;
+            ApiVersions::of(&call).await?.require("EnableIPv4", OPTIONAL_IPV4_VERSION)?;
         }
         // Later clients rely on the check, which earlier engines make only on request.
         if let Some(request) =
@@ -271,6 +278,7 @@ pub(super) async fn create(call: Call, request: Request) -> Result<Response> {
         }
         return call.engine().ask(call.version, Method::POST, call.target(), Some(&body.0)).await;
     }
+
     let control = call.control().await?;
     if find_local(&call, &name).await?.is_some_and(|it| it["Name"] == *name && !is_helper(&it)) {
         return Err(taken());

@@ -1,68 +1,112 @@
-//! Requests of a newer API version than the engine has. It would ignore what it does not know, so that is
-//! translated, refused, or named in a warning.
+//! Requests of a newer API version than the engine has. The engine would ignore the options that it
+//! does not know, so each is translated, refused, or named in a warning.
 
-use axum::{extract::Request, response::Response};
-use http::StatusCode;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::{
-    call::{Call, JsonBody},
-    engine,
+    call::Call,
     error::{Error, Result},
     json::{items, text},
-    response,
 };
 
 /// The version from which a container is created in several networks, each with a MAC address.
 pub(super) const ENDPOINTS_VERSION: u32 = 44;
 
-/// The paths of options, each with its version.
-type NewOptions = &'static [(&'static str, u32)];
+/// An option that old engines do not know.
+struct NewOption {
+    /// The JSON pointer to the option.
+    pointer: &'static str,
+    /// The first API version with the option.
+    since: u32,
+}
 
-const OF_MOUNTS: NewOptions = &[
-    ("/BindOptions/ReadOnlyForceRecursive", 44),
-    ("/VolumeOptions/Subpath", 45),
-    ("/TmpfsOptions/Options", 46),
+const MOUNT_OPTIONS: &[NewOption] = &[
+    NewOption { pointer: "/BindOptions/ReadOnlyForceRecursive", since: 44 },
+    NewOption { pointer: "/VolumeOptions/Subpath", since: 45 },
+    NewOption { pointer: "/TmpfsOptions/Options", since: 46 },
 ];
-const OF_ENDPOINTS: NewOptions = &[
-    ("/DriverOpts/com.docker.network.endpoint.sysctls", 46),
-    ("/DriverOpts/com.docker.network.endpoint.ifname", 48),
-    ("/GwPriority", 48),
+
+const ENDPOINT_OPTIONS: &[NewOption] = &[
+    NewOption { pointer: "/DriverOpts/com.docker.network.endpoint.sysctls", since: 46 },
+    NewOption { pointer: "/DriverOpts/com.docker.network.endpoint.ifname", since: 48 },
+    NewOption { pointer: "/GwPriority", since: 48 },
 ];
-/// A container works without these.
-const DISPENSABLE: NewOptions =
-    &[("/HostConfig/Annotations", 43), ("/Healthcheck/StartInterval", 44)];
 
-/// Describes the options in a value that the client knows and the engine does not.
-fn unknown(
-    value: &Value,
-    options: NewOptions,
-    client: u32,
-    engine: u32,
-) -> impl Iterator<Item = String> {
-    let is_set =
-        |found: &Value| !["null", "false", "0", "\"\"", "[]", "{}"].contains(&&*found.to_string());
-    let lost = options.iter().filter(move |(path, since)| {
-        (engine + 1..=client).contains(since) && value.pointer(path).is_some_and(is_set)
-    });
-    lost.map(move |(path, since)| needs(&path[1..].replace('/', "."), *since, engine))
+const ENDPOINT_MAC: NewOption = NewOption { pointer: "/MacAddress", since: ENDPOINTS_VERSION };
+
+/// A container works without these options, so their loss is only a warning.
+const DISPENSABLE_OPTIONS: &[NewOption] = &[
+    NewOption { pointer: "/HostConfig/Annotations", since: 43 },
+    NewOption { pointer: "/Healthcheck/StartInterval", since: 44 },
+];
+
+/// The minor numbers of the API versions of a request and of the engine.
+#[derive(Clone, Copy)]
+pub(super) struct ApiVersions {
+    pub(super) client: u32,
+    pub(super) engine: u32,
 }
 
-fn needs(option: &str, since: u32, engine: u32) -> String {
-    format!(
-        "{option} needs API version 1.{since}, and the engine of this node has 1.{engine}: upgrade the engine, or leave it out"
-    )
+impl ApiVersions {
+    /// Returns the versions for a call. Fails if the engine does not answer.
+    pub(super) async fn of(call: &Call) -> Result<Self> {
+        Ok(Self { client: call.version, engine: call.engine().ping().await?.version })
+    }
+
+    /// Whether the client knows what the version `since` has added, and the engine does not.
+    pub(super) fn is_known_only_to_client(self, since: u32) -> bool {
+        self.engine < since && since <= self.client
+    }
+
+    /// Refuses an option that the client knows and the engine does not.
+    pub(super) fn require(self, option: &str, since: u32) -> Result<()> {
+        if self.is_known_only_to_client(since) {
+            return Err(Error::invalid(self.upgrade_message(option, since)));
+        }
+        Ok(())
+    }
+
+    /// Returns a message for the client if `value` sets an option that the engine would ignore.
+    fn describe_loss(self, value: &Value, option: &NewOption) -> Option<String> {
+        let is_lost = self.is_known_only_to_client(option.since)
+            && value.pointer(option.pointer).is_some_and(is_set);
+        if !is_lost {
+            return None;
+        }
+
+        let name = option.pointer.trim_start_matches('/').replace('/', ".");
+        Some(self.upgrade_message(&name, option.since))
+    }
+
+    /// Fails if `value` sets one of `options` that the engine would ignore.
+    fn refuse_losses(self, value: &Value, options: &[NewOption]) -> Result<()> {
+        match options.iter().find_map(|option| self.describe_loss(value, option)) {
+            Some(message) => Err(Error::invalid(message)),
+            None => Ok(()),
+        }
+    }
+
+    fn upgrade_message(self, option: &str, since: u32) -> String {
+        let engine = self.engine;
+        format!(
+            "{option} needs API version 1.{since}, and the engine of this node has 1.{engine}: \
+             upgrade the engine, or leave it out"
+        )
+    }
 }
 
-fn refuse(mut lost: impl Iterator<Item = String>) -> Result<()> {
-    lost.next().map_or(Ok(()), |text| Err(Error::invalid(text)))
+/// Whether a value differs from the zero values, which clients in Go send for unused options.
+fn is_set(value: &Value) -> bool {
+    !["null", "false", "0", "\"\"", "[]", "{}"].contains(&value.to_string().as_str())
 }
 
-pub(super) fn check_endpoint(endpoint: &Value, client: u32, engine: u32) -> Result<()> {
-    refuse(unknown(endpoint, OF_ENDPOINTS, client, engine))
+/// Refuses an endpoint with an option that the engine would ignore.
+pub(super) fn check_endpoint(endpoint: &Value, versions: ApiVersions) -> Result<()> {
+    versions.refuse_losses(endpoint, ENDPOINT_OPTIONS)
 }
 
-/// Refuses a parameter without which the request with these parts in its path would do something else.
+/// Refuses a query parameter that an engine of the version `engine` would ignore, if the request
+/// would then do something else. `path` has the segments of the request's path.
 pub(super) fn check_query(call: &Call, path: &[&str], engine: u32) -> Result<()> {
     let (name, since) = match path {
         ["containers", _, "stop" | "restart"] => ("signal", 42),
@@ -72,86 +116,56 @@ pub(super) fn check_query(call: &Call, path: &[&str], engine: u32) -> Result<()>
         _ => return Ok(()),
     };
     if call.text(name).is_empty() {
-        Ok(())
-    } else {
-        require(&format!("the parameter {name}"), since, call.version, engine)
+        return Ok(());
     }
+
+    let versions = ApiVersions { client: call.version, engine };
+    versions.require(&format!("the parameter {name}"), since)
 }
 
-/// Refuses an option that the client knows and the engine does not.
-pub(super) fn require(option: &str, since: u32, client: u32, engine: u32) -> Result<()> {
-    refuse((engine + 1..=client).contains(&since).then(|| needs(option, since, engine)).into_iter())
-}
-
-/// Answers `/system/df`, which has another form from version 1.52 on.
-pub(super) async fn disk_usage(call: Call, request: Request) -> Result<Response> {
-    let answer = super::pass_on(&call, request).await?;
-    if !(call.engine().ping().await?.version + 1..=call.version).contains(&52) {
-        return Ok(answer);
-    }
-    let mut usage = JsonBody::parse(&engine::read(engine::checked(answer).await?).await?)?.0;
-    add_totals(&mut usage);
-    Ok(response::value(StatusCode::OK, &usage))
-}
-
-fn add_totals(usage: &mut Value) {
-    let number = |item: &Value, path: &str| item.pointer(path).and_then(Value::as_u64).unwrap_or(0);
-    let is_active = |item: &&Value| {
-        number(item, "/Containers") + number(item, "/UsageData/RefCount") > 0
-            || item["InUse"] == true
-            || ["running", "paused", "restarting"].contains(&text(&item["State"]))
-    };
-    for (old, new, size) in [
-        ("Images", "ImageUsage", "/Size"),
-        ("Containers", "ContainerUsage", "/SizeRw"),
-        ("Volumes", "VolumeUsage", "/UsageData/Size"),
-        ("BuildCache", "BuildCacheUsage", "/Size"),
-    ] {
-        let (active, idle): (Vec<_>, Vec<_>) = items(&usage[old]).partition(is_active);
-        let bytes = |all: &[&Value]| {
-            all.iter()
-                .map(|it| number(it, size).saturating_sub(number(it, "/SharedSize")))
-                .sum::<u64>()
-        };
-        let total = if old == "Images" {
-            number(usage, "/LayersSize")
-        } else {
-            bytes(&active) + bytes(&idle)
-        };
-        usage[new] = json!({
-            "ActiveCount": active.len(), "TotalCount": active.len() + idle.len(),
-            "TotalSize": total, "Reclaimable": bytes(&idle), "Items": usage[old],
-        });
-    }
-}
-
-/// The key of the endpoint that a container is created with.
+/// Returns the one network in which an old engine creates a container: the network that
+/// `NetworkMode` names, or else the first of the endpoints.
 fn first_network(body: &Value) -> Option<String> {
-    let (endpoints, mode) = (
-        body["NetworkingConfig"]["EndpointsConfig"].as_object()?,
-        text(&body["HostConfig"]["NetworkMode"]),
-    );
-    endpoints.keys().find(|name| *name == mode).or(endpoints.keys().next()).cloned()
+    let endpoints = body["NetworkingConfig"]["EndpointsConfig"].as_object()?;
+    let mode = text(&body["HostConfig"]["NetworkMode"]);
+    if endpoints.contains_key(mode) {
+        return Some(mode.to_owned());
+    }
+
+    endpoints.keys().next().cloned()
 }
 
-/// Changes the request for a container, and returns warnings.
-pub(super) fn adapt_container(body: &mut Value, client: u32, engine: u32) -> Result<Vec<String>> {
-    refuse(
-        items(&body["HostConfig"]["Mounts"])
-            .flat_map(|mount| unknown(mount, OF_MOUNTS, client, engine)),
-    )?;
-    let (first, mut warnings) =
-        (first_network(body), Vec::from_iter(unknown(body, DISPENSABLE, client, engine)));
-    for (name, endpoint) in
-        body["NetworkingConfig"]["EndpointsConfig"].as_object().cloned().unwrap_or_default()
-    {
-        check_endpoint(&endpoint, client, engine)?;
-        match unknown(&endpoint, &[("/MacAddress", ENDPOINTS_VERSION)], client, engine).next() {
-            Some(_) if first.as_ref() == Some(&name) => {
-                body["MacAddress"] = endpoint["MacAddress"].clone()
-            }
-            // Clients copy it from an earlier container.
-            lost => warnings.extend(lost.map(|text| format!("in network {name}, {text}"))),
+/// Adapts the request for a container to the engine's version. Fails if the engine would ignore an
+/// option that the container needs, and returns warnings about the other ignored options.
+pub(super) fn adapt_container(body: &mut Value, versions: ApiVersions) -> Result<Vec<String>> {
+    for mount in items(&body["HostConfig"]["Mounts"]) {
+        versions.refuse_losses(mount, MOUNT_OPTIONS)?;
+    }
+
+    let losses =
+        DISPENSABLE_OPTIONS.iter().filter_map(|option| versions.describe_loss(body, option));
+    let mut warnings = Vec::from_iter(losses);
+    warnings.extend(adapt_endpoints(body, versions)?);
+    Ok(warnings)
+}
+
+/// Checks the endpoints of a new container, and moves the MAC address of its first network to
+/// where an old engine reads it. Returns warnings about the other MAC addresses.
+fn adapt_endpoints(body: &mut Value, versions: ApiVersions) -> Result<Vec<String>> {
+    let first = first_network(body);
+    let endpoints =
+        body["NetworkingConfig"]["EndpointsConfig"].as_object().cloned().unwrap_or_default();
+
+    let mut warnings = Vec::new();
+    for (name, endpoint) in endpoints {
+        check_endpoint(&endpoint, versions)?;
+        let Some(loss) = versions.describe_loss(&endpoint, &ENDPOINT_MAC) else { continue };
+
+        if first.as_ref() == Some(&name) {
+            body["MacAddress"] = endpoint["MacAddress"].clone();
+        } else {
+            // This is no error, because clients copy MAC addresses from an earlier container.
+            warnings.push(format!("in network {name}, {loss}"));
         }
     }
     Ok(warnings)
@@ -159,62 +173,81 @@ pub(super) fn adapt_container(body: &mut Value, client: u32, engine: u32) -> Res
 
 /// Leaves one network in the request for a container, and returns the others.
 pub(super) fn take_further_endpoints(body: &mut Value) -> Map<String, Value> {
-    let Some((first, Value::Object(endpoints))) =
-        first_network(body).zip(body.pointer_mut("/NetworkingConfig/EndpointsConfig"))
+    let Some(first) = first_network(body) else { return Map::new() };
+    let Some(Value::Object(endpoints)) = body.pointer_mut("/NetworkingConfig/EndpointsConfig")
     else {
         return Map::new();
     };
-    let first = Map::from_iter(endpoints.remove_entry(&first));
-    std::mem::replace(endpoints, first)
+
+    let only_first = Map::from_iter(endpoints.remove_entry(&first));
+    std::mem::replace(endpoints, only_first)
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
-    #[test]
-    fn disk_usage_gets_its_totals() {
-        let mut usage =
-            json!({ "Containers": [{ "State": "running", "SizeRw": 1 }, { "SizeRw": 2 }] });
-        add_totals(&mut usage);
-        assert_eq!(
-            ["ActiveCount", "TotalCount", "TotalSize", "Reclaimable"]
-                .map(|key| usage["ContainerUsage"][key].clone()),
-            [1, 2, 3, 2]
-        );
+    const OLD_ENGINE: ApiVersions = ApiVersions { client: 53, engine: 41 };
+
+    /// Returns a request with an option of version 1.45.
+    fn request_with_subpath() -> Value {
+        json!({ "HostConfig": { "Mounts": [{ "VolumeOptions": { "Subpath": "a" } }] } })
     }
 
     #[test]
-    fn no_option_is_lost_without_a_word() {
-        let subpath =
-            json!({ "HostConfig": { "Mounts": [{ "VolumeOptions": { "Subpath": "a" } }] } });
-        let endpoints = |all| json!({ "HostConfig": { "NetworkMode": "b" }, "NetworkingConfig": { "EndpointsConfig": all } });
-        for (mut body, client, engine, expected) in [
-            (subpath.clone(), 53, 41, Err(())),
-            (subpath.clone(), 53, 45, Ok((0, ""))),
-            (subpath, 44, 41, Ok((0, ""))),
-            (
-                json!({ "Healthcheck": { "StartInterval": 1 }, "HostConfig": { "Annotations": {} } }),
-                53,
-                41,
-                Ok((1, "")),
-            ),
-            (
-                endpoints(
-                    json!({ "a": { "MacAddress": "1" }, "b": { "MacAddress": "2", "GwPriority": 0 } }),
-                ),
-                53,
-                41,
-                Ok((1, "2")),
-            ),
-            (endpoints(json!({ "b": { "GwPriority": 1 } })), 53, 47, Err(())),
-        ] {
-            let found = adapt_container(&mut body, client, engine).map_err(drop);
-            assert_eq!(
-                found.map(|warnings| (warnings.len(), text(&body["MacAddress"]))),
-                expected,
-                "{body}"
-            );
+    fn mount_option_that_the_engine_would_ignore_is_refused() {
+        adapt_container(&mut request_with_subpath(), OLD_ENGINE).unwrap_err();
+    }
+
+    #[test]
+    fn option_passes_if_the_engine_knows_it_or_the_client_does_not() {
+        for versions in
+            [ApiVersions { client: 53, engine: 45 }, ApiVersions { client: 44, engine: 41 }]
+        {
+            let mut body = request_with_subpath();
+
+            assert_eq!(adapt_container(&mut body, versions), Ok(Vec::new()));
+            assert_eq!(body, request_with_subpath());
         }
+    }
+
+    #[test]
+    fn dispensable_option_causes_a_warning_unless_it_is_empty() {
+        let original =
+            json!({ "Healthcheck": { "StartInterval": 1 }, "HostConfig": { "Annotations": {} } });
+        let mut body = original.clone();
+
+        let warnings = adapt_container(&mut body, OLD_ENGINE).unwrap();
+
+        assert_eq!(warnings.len(), 1, "{warnings:?}");
+        assert_eq!(body, original);
+    }
+
+    #[test]
+    fn mac_address_of_the_first_network_is_kept_and_another_causes_a_warning() {
+        let mut body = json!({
+            "HostConfig": { "NetworkMode": "b" },
+            "NetworkingConfig": { "EndpointsConfig": {
+                "a": { "MacAddress": "1" },
+                "b": { "MacAddress": "2", "GwPriority": 0 },
+            } },
+        });
+
+        let warnings = adapt_container(&mut body, OLD_ENGINE).unwrap();
+
+        assert_eq!(warnings.len(), 1, "{warnings:?}");
+        assert_eq!(body["MacAddress"], "2");
+    }
+
+    #[test]
+    fn endpoint_option_that_the_engine_would_ignore_is_refused() {
+        let mut body = json!({
+            "HostConfig": { "NetworkMode": "b" },
+            "NetworkingConfig": { "EndpointsConfig": { "b": { "GwPriority": 1 } } },
+        });
+
+        adapt_container(&mut body, ApiVersions { client: 53, engine: 47 }).unwrap_err();
     }
 }

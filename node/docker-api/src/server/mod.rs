@@ -19,7 +19,8 @@ use tokio::runtime::Handle;
 
 use crate::{
     attachments::detach_unused,
-    call::{Api, ApiSocket},
+    call::{Api, ApiSocket, VERSION_MAX},
+    container_sockets::ContainerSockets,
     engine::EngineProxy,
     events::EventFeed,
     node::{ClusterMember, Config, NodeState},
@@ -33,12 +34,10 @@ pub(crate) use self::connection::accept;
 /// run on `pool`, so that a large list delays no other client.
 pub fn start(tree: &Tree, config: Config, listener: Option<UnixListener>, pool: Handle) {
     let engine = EngineProxy::new(config.engine.clone());
-    let api = Arc::new(Api {
-        config,
-        engine,
-        events: EventFeed::default(),
-        socket_creation: Default::default(),
-    });
+    let container_sockets =
+        ContainerSockets::start_in(tree, config.clone(), engine.clone(), VERSION_MAX);
+    let api = Arc::new(Api { config, engine, events: EventFeed::default(), container_sockets });
+
     let has_listener = listener.is_some();
     if let Some(listener) = listener.map(Arc::new) {
         let (api, pool) = (api.clone(), pool.clone());
@@ -48,6 +47,7 @@ pub fn start(tree: &Tree, config: Config, listener: Option<UnixListener>, pool: 
     }
     let own = api.clone();
     supervise(tree, "task-sockets", move || serve_tasks(own.clone(), pool.clone()));
+
     let own = api.clone();
     supervise(tree, "events", move || {
         let api = own.clone();
@@ -57,17 +57,17 @@ pub fn start(tree: &Tree, config: Config, listener: Option<UnixListener>, pool: 
             while_member(&api, follow).await;
         }
     });
-    let own = api.clone();
-    supervise(tree, "container-sockets", move || crate::container_sockets::keep_open(own.clone()));
-    supervise(tree, "attachments", move || {
-        let api = api.clone();
-        async move {
-            let follow = async |member: &ClusterMember| {
-                tokio::join!(detach_unused(&api.config, member), resume::resume_containers(&api));
-            };
-            while_member(&api, follow).await;
-        }
-    });
+
+    supervise(tree, "attachments", move || follow_attachments(api.clone()));
+}
+
+/// While the node is in a cluster, releases the addresses that no container uses, and starts the
+/// containers that have waited for their overlay networks.
+async fn follow_attachments(api: Arc<Api>) {
+    let follow = async |member: &ClusterMember| {
+        tokio::join!(detach_unused(&api.config, member), resume::resume_containers(&api));
+    };
+    while_member(&api, follow).await;
 }
 
 /// Runs `work` for each role that the node has in turn.
@@ -98,6 +98,7 @@ async fn follow_events(api: &Api, member: &ClusterMember, has_listener: bool) {
             .iter()
             .any(|(key, socket)| socket.role == SocketRole::Viewer && SocketMount::is_of_task(key)),
     };
+
     while sockets.wait_for(is_needed).await.is_ok() {
         tokio::select! {
             biased;
@@ -111,6 +112,7 @@ async fn follow_events(api: &Api, member: &ClusterMember, has_listener: bool) {
 async fn serve_tasks(api: Arc<Api>, pool: Handle) {
     let mut wanted = api.config.executor.sockets.subscribe();
     let mut served = Vec::<(Arc<UnixListener>, AbortHandle)>::new();
+    // This socket is never served. It only has the totals that the sockets of all tasks share.
     let all_tasks = ApiSocket::new(api.clone(), true);
     let mut servers = FuturesUnordered::new();
     loop {

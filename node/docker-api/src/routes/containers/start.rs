@@ -1,0 +1,115 @@
+//! Gives a container its addresses in overlay networks, and starts it.
+
+use std::panic::resume_unwind;
+
+use axum::{extract::Request, response::Response};
+use network::GATEWAY;
+use serde_json::{Value, json};
+use tokio::runtime::Handle;
+
+use super::{
+    attach::{JoiningContainer, attach_if_shared},
+    discard, inspect, join, post,
+};
+use crate::{
+    attachments::{Attachment, EndpointRequest, await_release},
+    call::Call,
+    engine::escaped,
+    error::{Error, Result},
+    json::{endpoints, text},
+    routes::pass_on,
+};
+
+/// Starts or restarts a container. The work goes on if the client disconnects, because the
+/// container would lose an endpoint if [`replace_endpoint`] were cancelled halfway.
+pub(crate) async fn start(call: Call, request: Request) -> Result<Response> {
+    let started = Handle::current().spawn(attach_and_start(call, request));
+
+    started.await.unwrap_or_else(|error| match error.try_into_panic() {
+        Ok(panic) => resume_unwind(panic),
+        Err(_) => Err(Error::unavailable("swarmd is stopping")),
+    })
+}
+
+/// Passes a start to the engine once the container has its addresses.
+async fn attach_and_start(call: Call, request: Request) -> Result<Response> {
+    // The engine reports a missing container itself when it gets the request.
+    let container = inspect(&call, &call.id).await.unwrap_or_default();
+    let attachments = attach_stopped(&call, &container).await;
+    // The client waits for the removal that follows a failed start.
+    if attachments.is_err() && container["HostConfig"]["AutoRemove"] == true {
+        discard(&call, &container["Id"]).await;
+    }
+
+    // Once the attachments are dropped, their controllers expect a running container.
+    let _until_started = attachments?;
+    pass_on(&call, request).await
+}
+
+/// Gives a stopped container its addresses. A running container keeps those that it has.
+async fn attach_stopped(call: &Call, container: &Value) -> Result<Vec<Attachment>> {
+    let is_stopped = |container: &Value| container["State"]["Running"] == false;
+    if !is_stopped(container) {
+        return Ok(Vec::new());
+    }
+
+    // While its last attachment is released, a container briefly lacks the endpoint.
+    let id = &container["Id"];
+    await_release(&call.socket.api.config, text(id)).await;
+    let container = &inspect(call, text(id)).await?;
+
+    let mut attachments = Vec::new();
+    if is_stopped(container) {
+        for (network, endpoint) in endpoints(container) {
+            if let Some(request) = EndpointRequest::of(endpoint) {
+                attachments.push(attach_endpoint(call, container, network, request).await?);
+            }
+        }
+    }
+
+    // The gateway may have been replaced since the last start.
+    let has_gateway = endpoints(container).any(|(network, _)| network == GATEWAY);
+    if has_gateway && container["State"]["Status"] == "exited" {
+        replace_endpoint(call, id, GATEWAY, json!({})).await?;
+    }
+    Ok(attachments)
+}
+
+/// Gets an address in one network from the cluster, and writes it into the container's endpoint.
+async fn attach_endpoint(
+    call: &Call,
+    container: &Value,
+    network: &str,
+    mut request: EndpointRequest,
+) -> Result<Attachment> {
+    let id = &container["Id"];
+    let joining = JoiningContainer { container, endpoint: &request.settings };
+    let Some(mut attachment) = attach_if_shared(call, network, Some(joining)).await? else {
+        return Err(Error::not_found(format!(
+            "network {network} not found in the cluster: create it, or disconnect the container"
+        )));
+    };
+    attachment.container = Some(text(id).to_owned());
+
+    // The network may have been created again under the same name.
+    request.network_id.clone_from(&attachment.network.id);
+    let endpoint = request.endpoint(attachment.network.address);
+    if let Err(error) = replace_endpoint(call, id, network, endpoint).await {
+        // The container must keep its request for the next start.
+        join(call, id, network, request.endpoint(None)).await.ok();
+        return Err(error);
+    }
+    Ok(attachment)
+}
+
+/// Disconnects a container and connects it again, because the engine cannot change an endpoint.
+async fn replace_endpoint(
+    call: &Call,
+    container: &Value,
+    network: &str,
+    endpoint: Value,
+) -> Result<Value> {
+    let target = format!("/networks/{}/disconnect", escaped(network));
+    post(call, &target, &json!({ "Container": container })).await?;
+    join(call, container, network, endpoint).await
+}
