@@ -112,13 +112,13 @@ impl Manager {
         let sessions = timeout(RESPONSE_TIMEOUT, self.dispatcher.count_sessions());
         let (status, sessions, counts) =
             tokio::join!(self.status(), sessions, self.counter.count(&self.store));
-        let (clients, restarts) = (self.clients.clone(), self.restarts.load_full());
+
         ManagerMetrics {
             status,
             sessions: sessions.ok().flatten(),
             counts,
-            clients,
-            restarts,
+            clients: self.clients.clone(),
+            restarts: self.restarts.load_full(),
             disk_wait: self.dispatcher.raft_group().disk_wait(),
         }
     }
@@ -153,17 +153,15 @@ impl Observable for MetricSources {
         let process = spawn_blocking(ProcessMetrics::read).await.unwrap_or_default();
         let (node_id, cluster_id) = (self.node_id.clone(), self.cluster_id.clone());
         let actors = self.registry.report();
+
         let days = |seconds: i64| (seconds - SystemClock.now().seconds) as f64 / 86_400.0;
         let expiries =
             self.credentials.iter().flat_map(|it| ["node", "root"].into_iter().zip(it.expiries()));
         let certificates = expiries.filter_map(|(name, end)| Some((name, days(end?)))).collect();
-        exposition::text(&NodeMetrics {
-            certificates,
-            node_id,
-            cluster_id,
-            actors,
-            process,
-            manager,
-        }) + &http_routes::text(&self.proxy.status.borrow(), days)
+
+        let metrics = NodeMetrics { certificates, node_id, cluster_id, actors, process, manager };
+        let node_part = exposition::text(&metrics);
+        let proxy_part = http_routes::text(&self.proxy.status.borrow(), days);
+        node_part + &proxy_part
     }
 }

@@ -45,25 +45,25 @@ fn add_services(page: &mut MetricFamilies, services: &[ServiceSummary], restarts
     let mut add = |name, help, of: fn(&ServiceSummary) -> u64| {
         page.gauges(name, help, services.iter().map(|it| gauge(&labels(it), of(it) as f64)));
     };
-    add("swarm_service_desired_tasks", "Tasks that should run, or have yet to complete", |it| {
-        if it.runs.as_ref().is_some_and(|runs| runs.active.is_none()) {
-            0
-        } else {
-            it.desired.saturating_sub(it.completed)
-        }
-    });
+    add(
+        "swarm_service_desired_tasks",
+        "Tasks that should run, or have yet to complete",
+        desired_tasks,
+    );
     add("swarm_service_running_tasks", "Running tasks on nodes that are not down", |it| it.running);
     add(
         "swarm_service_data_left_behind",
         "Whether a task has started without the data of a volume",
-        |it| (!it.data_left_behind.is_empty()).into(),
+        |service| (!service.data_left_behind.is_empty()).into(),
     );
+
     let counts = services.iter().map(|it| counter(&labels(it), restarts.of_service(&it.id) as f64));
     page.counters(
         "swarm_service_restarts_total",
         "Tasks that replaced an ended or lost one",
         counts,
     );
+
     let states = services.iter().map(|service| {
         let state =
             service.update.as_ref().map(|it| it.state()).filter(|it| *it != UpdateState::Unknown);
@@ -73,22 +73,36 @@ fn add_services(page: &mut MetricFamilies, services: &[ServiceSummary], restarts
     page.gauges("swarm_service_update_state", "The state of the last update", states);
 }
 
+/// Returns how many tasks a service should have now. A job between two runs needs none.
+fn desired_tasks(service: &ServiceSummary) -> u64 {
+    let is_between_runs = service.runs.as_ref().is_some_and(|runs| runs.active.is_none());
+    if is_between_runs { 0 } else { service.desired.saturating_sub(service.completed) }
+}
+
+/// Returns the runs of a job whose schedule is not paused.
+fn scheduled_runs(service: &ServiceSummary) -> Option<&JobRuns> {
+    service.runs.as_ref().filter(|runs| runs.next_at != 0)
+}
+
+/// Adds the times from which an alert can tell that a schedule is failing.
 fn add_schedules(page: &mut MetricFamilies, services: &[ServiceSummary]) {
-    let mut add = |name, help, of: fn(&JobRuns) -> i64| {
-        let scheduled = services
-            .iter()
-            .filter_map(|it| Some((it, it.runs.as_ref().filter(|runs| runs.next_at != 0)?)));
-        page.gauges(name, help, scheduled.map(|(it, runs)| gauge(&labels(it), of(runs) as f64)));
+    let mut add = |name, help, time_of: fn(&JobRuns) -> i64| {
+        let times = services.iter().filter_map(|service| {
+            let runs = scheduled_runs(service)?;
+            Some(gauge(&labels(service), time_of(runs) as f64))
+        });
+        page.gauges(name, help, times);
     };
+
     add(
         "swarm_schedule_last_success_timestamp_seconds",
         "When a run last succeeded; 0 if none has",
-        |it| it.last_success_at,
+        |runs| runs.last_success_at,
     );
     add(
         "swarm_schedule_success_due_timestamp_seconds",
         "From when a schedule counts as failing",
-        |it| it.success_due_at,
+        |runs| runs.success_due_at,
     );
 }
 

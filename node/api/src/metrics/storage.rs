@@ -13,18 +13,31 @@ use super::{
 /// A file system that hangs must not block another thread with each request.
 static DISK_READS: Semaphore = Semaphore::const_new(1);
 
-/// Returns the part of the page about the disk of `state` and the audit log.
+/// The space on the file system of the state directory.
+struct DiskSpace {
+    available: u64,
+    size: u64,
+    is_full: bool,
+}
+
+/// Reads the space on a blocking thread, which keeps its turn even if the caller gives up.
+async fn read_disk_space(state: PathBuf) -> Option<DiskSpace> {
+    let turn = DISK_READS.acquire().await;
+    let read = spawn_blocking(move || {
+        let _turn = turn;
+        let [available, size] = free_space::available_and_size(&state)?;
+        Some(DiskSpace { available, size, is_full: free_space::check(&state).is_err() })
+    });
+    read.await.ok().flatten()
+}
+
+/// Returns the part of the page about the disk of `state` and the audit log. The disk is left out
+/// if it does not answer in time.
 pub async fn storage_page(state: PathBuf, audit: &AuditLog) -> String {
-    let read = async {
-        let turn = DISK_READS.acquire().await;
-        spawn_blocking(move || {
-            let _turn = turn;
-            (free_space::available_and_size(&state), free_space::check(&state).is_err())
-        })
-        .await
-    };
+    let space = timeout(RESPONSE_TIMEOUT, read_disk_space(state)).await;
+
     let mut page = MetricFamilies::default();
-    if let Ok(Ok((Some([available, size]), is_full))) = timeout(RESPONSE_TIMEOUT, read).await {
+    if let Ok(Some(DiskSpace { available, size, is_full })) = space {
         page.number(
             "swarm_disk_available_bytes",
             "Free space for the state directory",
@@ -41,6 +54,7 @@ pub async fn storage_page(state: PathBuf, audit: &AuditLog) -> String {
             Some(is_full.into()),
         );
     }
+
     let lost = [counter(&[], audit.lost_lines() as f64)];
     page.counters("swarm_audit_lost_lines_total", "Lines that the audit log lacks", lost);
     page.text()

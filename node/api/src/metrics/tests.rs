@@ -339,7 +339,9 @@ fn series_of_objects_are_bounded() {
     counts.summary.services = (0..OBJECTS_MAX + 7).map(service).collect();
     let manager = Some(ManagerMetrics { counts: Some(counts.into()), ..Default::default() });
     let page = exposition::text(&NodeMetrics { manager, ..moment() });
-    assert_eq!(page.matches("\nswarm_service_").count(), 5 * OBJECTS_MAX);
+
+    let series_per_service = 5;
+    assert_eq!(page.matches("\nswarm_service_").count(), series_per_service * OBJECTS_MAX);
     Read::of(&page).check(r#"swarm_metrics_omitted_objects{kind="service"}"#, 7.0);
 }
 
