@@ -14,7 +14,7 @@ use futures_util::{
 };
 use http::{Request, Response};
 use http_body_util::BodyExt;
-use node_os::audit::AuditLog;
+use node_os::audit::{AuditClient, AuditLog};
 use node_transport::{remote::peer::Peer, socket::ControlClient};
 use protocol::rpc;
 use tonic::{Code, body::Body, service::Routes};
@@ -62,6 +62,15 @@ impl ApiLayer {
     }
 }
 
+/// The audit line of a call that has not been answered yet.
+#[expect(clippy::large_enum_variant, reason = "each call has only one, in its own future")]
+enum PendingLine {
+    /// The line is written in any case.
+    Begun(CallRecord),
+    /// The response decides whether the call of this client gets a line.
+    Deferred(AuditClient),
+}
+
 impl ApiState {
     /// Identifies, answers and records a call.
     async fn serve<S>(
@@ -76,40 +85,59 @@ impl ApiState {
             Ok(arrival) => arrival,
             Err(status) => return Ok(status.into_http()),
         };
-        let (mut record, mut deferred) = (None, None);
-        if is_audited(arrival.rpc) || reveals_tokens(&arrival, &request) {
-            let view = (self.access.view)();
-            let client = arrival
-                .remote_client(&view, &self.access.own)
-                .unwrap_or_else(|| local_client(&request));
-            let is_known = arrival.is_own() || client.node.is_some() || client.operator.is_some();
-            if is_known && !is_watch(arrival.rpc) {
-                record =
-                    Some(CallRecord::begin(&self.audit, client, arrival.rpc, view, &mut request));
-            } else {
-                deferred = Some(client);
-            }
-        }
+        let line = self.begin_line(&arrival, &mut request);
+
         let timer = latency::time_call(arrival.rpc);
         let response = self.answer(services, &arrival, request).await?;
         drop(timer);
-        let has_line = || match is_watch(arrival.rpc) {
-            true => response.extensions().get::<WatchesCluster>().is_some(),
-            // Refusals of anonymous clients must not push other lines out of the log. What succeeds is a join.
-            false => code_of(&response) == Code::Ok,
-        };
-        if let Some(client) = deferred.filter(|_| has_line()) {
-            let unread = &mut Request::default();
-            record = Some(CallRecord::begin(
-                &self.audit,
-                client,
-                arrival.rpc,
-                Default::default(),
-                unread,
-            ));
+
+        if let Some(line) = line {
+            self.finish_line(line, &arrival, &response);
         }
-        record.into_iter().for_each(|record| record.finish(&response));
         Ok(response)
+    }
+
+    /// Begins the audit line of a call, if it may need one. The lines of watches and of anonymous
+    /// clients are deferred, because most of those would only push other lines out of the log.
+    fn begin_line(
+        &self,
+        arrival: &IncomingCall,
+        request: &mut Request<Body>,
+    ) -> Option<PendingLine> {
+        if !is_audited(arrival.rpc) && !reveals_tokens(arrival, request) {
+            return None;
+        }
+
+        let view = (self.access.view)();
+        let client =
+            arrival.remote_client(&view, &self.access.own).unwrap_or_else(|| local_client(request));
+        let is_known = arrival.is_own() || client.node.is_some() || client.operator.is_some();
+        if !is_known || is_watch(arrival.rpc) {
+            return Some(PendingLine::Deferred(client));
+        }
+
+        Some(PendingLine::Begun(CallRecord::begin(&self.audit, client, arrival.rpc, view, request)))
+    }
+
+    /// Writes an audit line. A deferred line is written only for a watch of the cluster object, and
+    /// for an anonymous call that has succeeded, which is a join.
+    fn finish_line(&self, line: PendingLine, arrival: &IncomingCall, response: &Response<Body>) {
+        let client = match line {
+            PendingLine::Begun(record) => return record.finish(response),
+            PendingLine::Deferred(client) => client,
+        };
+
+        let needs_line = if is_watch(arrival.rpc) {
+            response.extensions().get::<WatchesCluster>().is_some()
+        } else {
+            code_of(response) == Code::Ok
+        };
+        if needs_line {
+            // The request is gone by now, so the line names no object.
+            let no_request = &mut Request::default();
+            CallRecord::begin(&self.audit, client, arrival.rpc, Default::default(), no_request)
+                .finish(response);
+        }
     }
 
     /// Answers a call with `services`, or returns the answer of the leader. The leader checks the

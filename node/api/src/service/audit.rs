@@ -120,7 +120,8 @@ pub(super) fn is_audited(rpc: &Rpc) -> bool {
     target_field(rpc).is_some()
 }
 
-/// Whether the line of a call depends on its response. Waiting clients open several watches a second.
+/// Whether a call opens a watch. Waiting clients open several a second, so a watch gets a line only
+/// if its response has [`WatchesCluster`].
 pub(super) fn is_watch(rpc: &Rpc) -> bool {
     call_name(rpc) == "Watch/Watch"
 }
@@ -129,18 +130,25 @@ pub(super) fn is_watch(rpc: &Rpc) -> bool {
 #[derive(Clone)]
 pub(super) struct WatchesCluster;
 
-/// Whether a call can return the join tokens to a client of this manager. The Docker API also reads the cluster for
-/// other purposes, and writes a line itself when it passes them on.
+/// Whether a call can return the join tokens to a client of this manager. Such a read is audited.
 pub(super) fn reveals_tokens<B>(arrival: &IncomingCall, request: &Request<B>) -> bool {
-    let gets_them = || match arrival.operator() {
-        Some(connection) => {
-            connection.known.as_ref().is_some_and(|it| it.operator.role == OperatorRole::Admin)
-        }
+    let reads_cluster =
+        matches!(call_name(arrival.rpc), "Control/GetCluster" | "Control/ListClusters");
+    if !reads_cluster && !is_watch(arrival.rpc) {
+        return false;
+    }
+
+    match arrival.operator() {
+        Some(connection) => connection
+            .known
+            .as_ref()
+            .is_some_and(|known| known.operator.role == OperatorRole::Admin),
+        // The Docker API, the other local client, also reads the cluster for other purposes. It
+        // writes a line itself when it passes the tokens on.
         None if arrival.is_own() => request.extensions().get::<ControlClient>().is_some(),
+        // The manager that has forwarded a call has written its line.
         None => !arrival.is_forwarded(),
-    };
-    let reads = matches!(call_name(arrival.rpc), "Control/GetCluster" | "Control/ListClusters");
-    (reads || is_watch(arrival.rpc)) && gets_them()
+    }
 }
 
 #[derive(Message)]

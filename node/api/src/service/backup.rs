@@ -4,8 +4,11 @@ use std::{collections::BTreeSet, iter, sync::Arc, time::Duration};
 
 use actors_runtime::environment::Clock;
 use actors_state::store::View;
-use futures_util::{StreamExt, TryStreamExt, stream};
-use node_images::{BlobStore, blocking};
+use futures_util::{
+    StreamExt, TryStreamExt,
+    stream::{self, BoxStream},
+};
+use node_images::{BlobStore, PartStream, blocking};
 use node_transport::identity::Identity;
 use protocol::{
     objects::Kind,
@@ -65,7 +68,7 @@ impl BackupService {
         }
     }
 
-    /// Adds the blobs of the cluster's images.
+    /// Lets backups include the blobs of the cluster's images.
     pub fn with_blobs(self, blobs: BlobStore) -> Self {
         Self { blobs: Some(blobs), ..self }
     }
@@ -80,11 +83,28 @@ impl Backups for BackupService {
         request: Request<ExportRequest>,
     ) -> Result<Response<Self::ExportStream>, Status> {
         let view = self.leadership.linearizable_view().await.map_err(not_leader)?;
-        self.stream(view, request.into_inner(), false).await
+        self.stream(view, ViewSource::Leader, request.into_inner()).await
     }
 }
 
+/// Where the view of a backup comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ViewSource {
+    /// The view has every committed write.
+    Leader,
+    /// The view is that of any manager, and may lack the last writes.
+    LocalStore,
+}
+
+/// The blobs of images that go into a backup.
+struct BackupBlobs {
+    readers: Vec<PartStream>,
+    /// How many blobs of the view's images are left out.
+    missing_count: usize,
+}
+
 impl BackupService {
+    /// Reads this manager's certificate and key from its disk.
     pub(super) async fn identity(&self) -> Result<Identity, Status> {
         let read = self.identity.clone();
         let identity =
@@ -92,11 +112,12 @@ impl BackupService {
         identity.map_err(|error| Status::internal(format!("{error:#}")))
     }
 
+    /// Streams a backup of a view: the header, the objects, and then the blobs of images.
     pub(super) async fn stream(
         &self,
         view: View,
+        source: ViewSource,
         request: ExportRequest,
-        may_be_behind: bool,
     ) -> Result<Response<ResponseStream<BackupPart>>, Status> {
         let permit = self.running.clone().try_acquire_owned().map_err(|_| {
             Status::resource_exhausted(format!(
@@ -108,40 +129,21 @@ impl BackupService {
         if view.default_cluster().is_none() {
             return Err(Status::unavailable("the cluster is not created yet: try again"));
         }
-        let digests = BTreeSet::from_iter(
-            view.all_states::<StoredImage>().flat_map(|it| it.blobs).map(|it| it.digest),
-        );
-        let (count, store) = (digests.len(), self.blobs.clone().filter(|_| request.with_images));
-        let read = move |digest: String| {
-            Some(store.as_ref().filter(|it| it.size(&digest).is_some())?.read(digest, 0))
-        };
-        let blobs = blocking(|| Ok(Vec::from_iter(digests.into_iter().filter_map(read)))).await?;
+
+        let blobs = self.find_blobs(&view, &request).await?;
         let header = BackupHeader {
-            blob_count: blobs.len() as u64,
-            missing_blob_count: (count - blobs.len()) as u64,
+            blob_count: blobs.readers.len() as u64,
+            missing_blob_count: blobs.missing_count as u64,
             cluster_id: identity.cluster_id().to_string(),
             index: view.index(),
-            may_be_behind,
+            may_be_behind: source == ViewSource::LocalStore,
             created_at: Some(self.clock.now()),
             object_count: Kind::ALL.iter().map(|kind| view.count(*kind) as u64).sum(),
             certificate: identity.chain.pem().into(),
             private_key: identity.key_file.key.secret_pkcs8_der().to_vec().into(),
         };
-        let mut fields = view.encode_fields();
-        let objects = iter::from_fn(move || {
-            let mut objects = fields.next()?;
-            while objects.len() < PART_BYTES
-                && let Some(field) = fields.next()
-            {
-                objects.extend(field);
-            }
-            Some(BackupPart { objects: objects.into(), ..BackupPart::default() })
-        });
-        let first = BackupPart { header: Some(header), ..BackupPart::default() };
-        let blobs = stream::iter(blobs)
-            .flatten()
-            .map_ok(|it| BackupPart { blob: Some(it), ..BackupPart::default() });
-        let mut all = stream::iter(iter::once(first).chain(objects).map(Ok)).chain(blobs).boxed();
+        let mut all = backup_parts(header, view, blobs.readers);
+
         let (sender, parts) = mpsc::channel(1);
         // A stream that is not read would keep its permit. Clients notice that objects are missing.
         #[expect(clippy::disallowed_methods, reason = "it ends with its call")]
@@ -155,4 +157,53 @@ impl BackupService {
         });
         Ok(until_shutdown(ReceiverStream::new(parts), self.end.clone()))
     }
+
+    /// Finds the blobs of the view's images on this manager, if the request asks for images.
+    async fn find_blobs(
+        &self,
+        view: &View,
+        request: &ExportRequest,
+    ) -> Result<BackupBlobs, Status> {
+        let blobs = view.all_states::<StoredImage>().flat_map(|image| image.blobs);
+        let digests = BTreeSet::from_iter(blobs.map(|blob| blob.digest));
+        let count = digests.len();
+
+        let store = match &self.blobs {
+            Some(store) if request.with_images => store.clone(),
+            Some(_) | None => return Ok(BackupBlobs { readers: Vec::new(), missing_count: count }),
+        };
+
+        blocking(move || {
+            let present = digests.into_iter().filter(|digest| store.size(digest).is_some());
+            let readers = Vec::from_iter(present.map(|digest| store.read(digest, 0)));
+            Ok(BackupBlobs { missing_count: count - readers.len(), readers })
+        })
+        .await
+    }
+}
+
+/// Returns the parts of a backup in order. Each part is encoded or read only when it is needed.
+fn backup_parts(
+    header: BackupHeader,
+    view: View,
+    blobs: Vec<PartStream>,
+) -> BoxStream<'static, Result<BackupPart, Status>> {
+    let first = BackupPart { header: Some(header), ..BackupPart::default() };
+
+    let mut fields = view.encode_fields();
+    let objects = iter::from_fn(move || {
+        let mut objects = fields.next()?;
+        while objects.len() < PART_BYTES
+            && let Some(field) = fields.next()
+        {
+            objects.extend(field);
+        }
+        Some(BackupPart { objects: objects.into(), ..BackupPart::default() })
+    });
+
+    let blobs = stream::iter(blobs)
+        .flatten()
+        .map_ok(|part| BackupPart { blob: Some(part), ..BackupPart::default() });
+
+    stream::iter(iter::once(first).chain(objects).map(Ok)).chain(blobs).boxed()
 }

@@ -1,4 +1,4 @@
-//! Gives new managers time to copy the images of one that is demoted.
+//! Gives the other managers time to copy the images of a manager that is demoted.
 
 use std::time::Duration;
 
@@ -10,14 +10,18 @@ use super::RaftReader;
 const COPY_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Without enough copies afterwards, the transaction refuses the demotion.
+/// Waits until the images have enough copies without this node, for [`COPY_TIMEOUT`] at most. It
+/// reports nothing, because the transaction of the demotion checks the copies again.
 pub(super) async fn await_image_copies(raft: &RaftReader, node_id: &str) {
     let copied = async {
-        while let Ok(status) = raft.status().await
-            && check_image_copies(&raft.store.view(), &node_id.into(), &managers(&status)).is_err()
-        {
+        while let Ok(status) = raft.status().await {
+            let view = raft.store.view();
+            if check_image_copies(&view, &node_id.into(), &managers(&status)).is_ok() {
+                return;
+            }
             sleep(POLL_INTERVAL).await;
         }
     };
+
     timeout(COPY_TIMEOUT, copied).await.ok();
 }

@@ -16,7 +16,7 @@ use super::{Control, advisor::run_blocking, operator_turns::OperatorTurns};
 /// How many calls ask the nodes at once.
 const CALLS_MAX: usize = 8;
 
-/// Clones share their limits.
+/// Serves the calls about HTTP routes. Clones share their limits.
 #[derive(Clone)]
 pub struct HttpRouteCalls {
     control: Control,
@@ -26,6 +26,7 @@ pub struct HttpRouteCalls {
 }
 
 impl HttpRouteCalls {
+    /// Creates a service that asks the proxies of the nodes through `broker`.
     pub fn new(control: Control, broker: ExecBrokerHandle) -> Self {
         Self {
             control,
@@ -43,17 +44,19 @@ impl HttpRoutes for HttpRouteCalls {
         request: Request<ListHttpRoutesRequest>,
     ) -> Result<Response<HttpOverview>, Status> {
         let _own_turn = self.turns.take(request.extensions().get()).await?;
-        let (id, view, now) = (
-            request.into_inner().service_id,
-            self.control.read().await?,
-            self.control.now().seconds,
-        );
-        let mut proxies = Vec::new();
-        if !overview::routed_services(&view, &id).is_empty() {
+        let service_id = request.into_inner().service_id;
+        let view = self.control.read().await?;
+        let now = self.control.now().seconds;
+
+        let has_routes = !overview::routed_services(&view, &service_id).is_empty();
+        let proxies = if has_routes {
             let _turn = self.calls.acquire().await;
-            proxies = self.broker.proxies(&view, listening_nodes(&view, &settings(&view))).await;
-        }
-        run_blocking(move || Ok(overview::overview(&view, &id, &proxies, now))).await
+            self.broker.proxies(&view, listening_nodes(&view, &settings(&view))).await
+        } else {
+            Vec::new()
+        };
+
+        run_blocking(move || Ok(overview::overview(&view, &service_id, &proxies, now))).await
     }
 
     async fn renew_host(

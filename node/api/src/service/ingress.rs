@@ -46,8 +46,10 @@ impl ingress_server::Ingress for IngressService {
     ) -> Result<Response<Self::ListenRoutesStream>, Status> {
         let here = request.extensions().get::<LocalAddress>();
         let leader_ip = here.map(|LocalAddress(here)| here.to_string()).unwrap_or_default();
-        let proxy = request.get_ref().with_http.then(|| calling_node(&request)).transpose()?;
-        let updates = self.handle.listen(proxy).await.map_err(status)?;
+        let proxy_node =
+            if request.get_ref().with_http { Some(calling_node(&request)?) } else { None };
+
+        let updates = self.handle.listen(proxy_node).await.map_err(status)?;
         let updates =
             updates.map_ok(move |update| RouteUpdate { leader_ip: leader_ip.clone(), ..update });
         Ok(until_shutdown(updates.map_err(status), self.end.clone()))

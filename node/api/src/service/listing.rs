@@ -10,6 +10,7 @@ use super::{ANSWER_BYTES_MAX, status::list_too_large};
 /// The most bytes that a field takes in addition to its content, for its tag and length.
 pub(super) const FIELD_BYTES_MAX: usize = 6;
 
+/// The filters that the refusal of too large a list of tasks suggests.
 pub(super) const TASK_FILTERS: &str = "service, node, desired state, name, id or label";
 
 /// Converts the objects of a list. Refuses a list that is too large for a response; `by` names the

@@ -21,47 +21,65 @@ use tokio::{
 };
 use tonic::{Code, Request, Response, Status};
 
-use super::{BackupService, access::caller, status::control_error, streams::ResponseStream};
+use super::{
+    BackupService, access::caller, backup::ViewSource, status::control_error,
+    streams::ResponseStream,
+};
 
 /// How long a manager may take to change its key file, and how often it is asked meanwhile.
 const KEY_FILE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How long it may take to answer.
+/// How long another manager may take to describe itself.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves the calls about this manager.
 #[derive(Clone)]
 pub struct LocalManagerService {
-    /// The current description.
+    /// The current description of this manager.
     pub description: watch::Receiver<ManagerDescription>,
-    /// Its store, which may be behind.
+    /// The store of this manager, which may be behind.
     pub store: Store,
     /// Streams the backups.
     pub backups: BackupService,
     /// The other managers.
     pub directory: MemberAddresses,
-    /// The certificate with which they are asked.
+    /// The certificate with which the other managers are asked.
     pub tls: Arc<ClientConfig>,
 }
 
-/// A manager that is behind may not know that a remote caller was removed.
+/// Refuses remote callers, because a manager that is behind may not know that one was removed.
 fn check_is_local<T>(request: &Request<T>) -> Result<(), Status> {
-    match matches!(caller(request)?, Caller::LocalNode(_)) {
-        true => Ok(()),
-        false => Err(Status::permission_denied("this call needs the control socket of a manager")),
+    if !matches!(caller(request)?, Caller::LocalNode(_)) {
+        return Err(Status::permission_denied("this call needs the control socket of a manager"));
     }
+    Ok(())
+}
+
+/// Whether a manager has written its key file for a version of the cluster.
+enum KeyFileState {
+    Current,
+    Outdated {
+        reason: String,
+    },
+    /// The manager cannot be asked.
+    Unknown {
+        reason: String,
+    },
 }
 
 impl LocalManagerService {
+    /// Asks a manager, which may be this one, for its description. An error is a reason for users.
     async fn describe(&self, member: &GroupMember) -> Result<ManagerDescription, String> {
         if member.raft_id == self.directory.group().status().raft_id {
             return Ok(self.description.borrow().clone());
         }
+
         let address = self.directory.address(member.raft_id).ok_or("its address is unknown")?;
         let connection = dial(&address, ExpectedPeer::Manager, self.tls.clone()).await;
-        let mut client =
-            LocalManagerClient::new(connection.map_err(|error| error_chain(&error))?.channel);
+        let channel = connection.map_err(|error| error_chain(&error))?.channel;
+        let mut client = LocalManagerClient::new(channel);
+
         match timeout(RESPONSE_TIMEOUT, client.describe_manager(DescribeManagerRequest {})).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
@@ -72,17 +90,24 @@ impl LocalManagerService {
         }
     }
 
-    /// Returns the description of a member when its key file has this version, or when the time is up.
-    async fn await_key_file(
-        &self,
-        member: &GroupMember,
-        version: u64,
-    ) -> Result<ManagerDescription, String> {
+    /// Asks a manager until its key file has this version, for [`KEY_FILE_TIMEOUT`] at most.
+    async fn await_key_file(&self, member: &GroupMember, version: u64) -> KeyFileState {
         let deadline = Instant::now() + KEY_FILE_TIMEOUT;
         loop {
-            let found = self.describe(member).await?;
-            if found.key_version >= version || Instant::now() >= deadline {
-                return Ok(found);
+            let description = match self.describe(member).await {
+                Ok(description) => description,
+                Err(reason) => return KeyFileState::Unknown { reason },
+            };
+            if description.key_version >= version {
+                return KeyFileState::Current;
+            }
+
+            if Instant::now() >= deadline {
+                let reason = match description.key_error.as_str() {
+                    "" => "it is behind, or its disk is slow",
+                    error => error,
+                };
+                return KeyFileState::Outdated { reason: reason.to_owned() };
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -104,27 +129,24 @@ impl LocalManager for LocalManagerService {
         &self,
         request: Request<AwaitKeyFilesRequest>,
     ) -> Result<Response<AwaitKeyFilesResponse>, Status> {
-        let (version, group) = (request.get_ref().cluster_version, self.directory.group().status());
-        let found =
+        let version = request.get_ref().cluster_version;
+        let group = self.directory.group().status();
+        let states =
             join_all(group.members.iter().map(|member| self.await_key_file(member, version))).await;
-        let (view, mut response) = (self.store.view(), AwaitKeyFilesResponse::default());
-        for (GroupMember { node_id, .. }, found) in group.members.iter().zip(found) {
+
+        let view = self.store.view();
+        let mut response = AwaitKeyFilesResponse::default();
+        for (GroupMember { node_id, .. }, state) in group.members.iter().zip(states) {
             let name = view
                 .node(&node_id.as_str().into())
                 .map_or(node_id.as_str(), |node| node.hostname());
-            match found {
-                Ok(found) if found.key_version >= version => {}
-                Ok(ManagerDescription { key_error, .. }) => {
-                    let reason = if key_error.is_empty() {
-                        "it is behind, or its disk is slow"
-                    } else {
-                        &key_error
-                    };
-                    response.failures.push(format!(
-                        "the setting is stored, but the key file of manager {name} is unchanged, and it keeps trying: {reason}"
-                    ));
-                }
-                Err(reason) => response
+            match state {
+                KeyFileState::Current => {}
+                KeyFileState::Outdated { reason } => response.failures.push(format!(
+                    "the setting is stored, but the key file of manager {name} is unchanged, \
+                     and it keeps trying: {reason}"
+                )),
+                KeyFileState::Unknown { reason } => response
                     .warnings
                     .push(format!("the key file of manager {name} may be unchanged: {reason}")),
             }
@@ -137,10 +159,14 @@ impl LocalManager for LocalManagerService {
         request: Request<GetUnlockKeyRequest>,
     ) -> Result<Response<GetUnlockKeyResponse>, Status> {
         check_is_local(&request)?;
-        Ok(Response::new(match self.backups.identity().await?.key_file.unlock_key {
+
+        // The key file comes first: its key unlocks this manager, whatever the store says.
+        let key_file = self.backups.identity().await?.key_file;
+        let response = match key_file.unlock_key {
             Some(key) => GetUnlockKeyResponse { unlock_key: key.0.to_vec().into(), version: None },
             None => unlock_key(&self.store.view()).map_err(|error| control_error(&error))?,
-        }))
+        };
+        Ok(Response::new(response))
     }
 
     async fn export_local(
@@ -148,6 +174,6 @@ impl LocalManager for LocalManagerService {
         request: Request<ExportRequest>,
     ) -> Result<Response<Self::ExportLocalStream>, Status> {
         check_is_local(&request)?;
-        self.backups.stream(self.store.view(), request.into_inner(), true).await
+        self.backups.stream(self.store.view(), ViewSource::LocalStore, request.into_inner()).await
     }
 }

@@ -22,10 +22,14 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     Control,
+    control::checked,
     exec::{ExecService, status},
     status::{control_error, stopping},
     streams::{ResponseStream, messages, until_shutdown},
 };
+
+/// How many messages of a move or an export may wait for the client.
+const QUEUED_MESSAGES_MAX: usize = 4;
 
 /// Serves the calls about the volumes of nodes.
 #[derive(Clone)]
@@ -35,14 +39,20 @@ pub(super) struct LocalVolumeService {
 }
 
 impl LocalVolumeService {
-    /// Fails unless this manager leads.
+    /// Returns the operations on volumes for one call. Fails unless this manager is the leader.
     async fn calls(&self) -> Result<VolumeCalls, Status> {
         self.control.read().await?;
-        let (store, broker) = (self.control.store(), self.exec.handle.clone());
-        Ok(VolumeCalls { store, broker, now: self.control.now(), random: StdRng::from_entropy() })
+
+        Ok(VolumeCalls {
+            store: self.control.store(),
+            broker: self.exec.handle.clone(),
+            now: self.control.now(),
+            random: StdRng::from_entropy(),
+        })
     }
 
-    /// Responds with what `work` sends, and then with its error. The work ends with the call.
+    /// Responds with the messages that `work` sends, and then with its error if it fails. The
+    /// response drives the work, so the work ends when the client leaves.
     async fn respond<T: Send + 'static, F>(
         &self,
         work: impl FnOnce(mpsc::Sender<T>) -> F,
@@ -50,23 +60,26 @@ impl LocalVolumeService {
     where
         F: Future<Output = Result<(), Error>> + Send + 'static,
     {
-        let (sender, mut receiver) = mpsc::channel(4);
+        let (sender, mut receiver) = mpsc::channel(QUEUED_MESSAGES_MAX);
         let sent = stream::poll_fn(move |context| receiver.poll_recv(context)).map(Ok);
         let failure = stream::once(work(sender))
-            .filter_map(|it| ready(it.err().map(|error| Err(control_error(&error)))));
+            .filter_map(|outcome| ready(outcome.err()))
+            .map(|error| Err(control_error(&error)));
+
+        // Queued messages are preferred to further work.
         let responses = stream::select_with_strategy(sent, failure, |(): &mut ()| PollNext::Left);
         let mut responses =
             until_shutdown(responses.boxed(), self.exec.end.clone()).into_inner().fuse();
+
         // A refusal becomes the status of the call, which the audit log records.
         let first = responses.next().await.transpose()?;
         Ok(Response::new(stream::iter(first.map(Ok)).chain(responses).boxed()))
     }
 }
 
+/// Responds with the message that describes a change of a volume.
 fn changed(result: Result<String, Error>) -> Result<Response<VolumeChange>, Status> {
-    result
-        .map(|message| Response::new(VolumeChange { message }))
-        .map_err(|error| control_error(&error))
+    Ok(Response::new(VolumeChange { message: checked(result)? }))
 }
 
 #[tonic::async_trait]
@@ -75,11 +88,12 @@ impl LocalVolumes for LocalVolumeService {
         &self,
         request: Request<ListLocalVolumesRequest>,
     ) -> Result<Response<ListLocalVolumesResponse>, Status> {
-        let (calls, request) = (self.calls().await?, request.into_inner());
+        let calls = self.calls().await?;
+        let request = request.into_inner();
         if !request.node_id.is_empty() {
-            node::get(&calls.store.view(), &request.node_id)
-                .map_err(|error| control_error(&error))?;
+            checked(node::get(&calls.store.view(), &request.node_id))?;
         }
+
         calls.list(request.node_id).await.map(Response::new).map_err(status)
     }
 
@@ -87,9 +101,11 @@ impl LocalVolumes for LocalVolumeService {
         &self,
         request: Request<RemoveLocalVolumeRequest>,
     ) -> Result<Response<RemoveLocalVolumeResponse>, Status> {
-        let (calls, request) = (self.calls().await?, request.into_inner());
-        node::get(&calls.store.view(), &request.node_id).map_err(|error| control_error(&error))?;
-        match calls.remove(request).await.map_err(|error| control_error(&error))? {
+        let calls = self.calls().await?;
+        let request = request.into_inner();
+        checked(node::get(&calls.store.view(), &request.node_id))?;
+
+        match checked(calls.remove(request).await)? {
             Ok(()) => Ok(Response::new(RemoveLocalVolumeResponse {})),
             // Not the code of a manager that does not lead: a repeated call could delete a new volume.
             Err(QuestionError::Broker(error)) => Err(Status::aborted(error.to_string())),
@@ -108,7 +124,7 @@ impl VolumeData for LocalVolumeService {
         request: Request<ListVolumeWarningsRequest>,
     ) -> Result<Response<ListVolumeWarningsResponse>, Status> {
         let warnings = self.calls().await?.warnings(&request.into_inner().service_id).await;
-        warnings.map(Response::new).map_err(|error| control_error(&error))
+        checked(warnings).map(Response::new)
     }
 
     async fn move_volume(
@@ -145,11 +161,15 @@ impl VolumeData for LocalVolumeService {
         &self,
         request: Request<Streaming<ImportVolumeRequest>>,
     ) -> Result<Response<VolumeChange>, Status> {
-        let (calls, mut requests) = (self.calls().await?, messages(request));
+        let calls = self.calls().await?;
+        let mut requests = messages(request);
         let import = async {
+            // The first message names the volume, and the others carry the archive.
             let first = requests.next().await.unwrap_or_default();
-            calls.import(first, requests.map(|it| it.part.unwrap_or_default()).boxed()).await
+            let archive = requests.map(|request| request.part.unwrap_or_default());
+            calls.import(first, archive.boxed()).await
         };
+
         tokio::select! {
             biased;
             () = self.exec.end.clone() => Err(stopping()),

@@ -103,16 +103,21 @@ fn member(GroupMember { raft_id, node_id, address }: GroupMember) -> RaftMember 
 impl raft_membership_server::RaftMembership for Membership {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         let node_id = &calling_node(&request)?;
-        // A member that only announces its address is in the group already.
-        if self.directory.group().status().members.iter().all(|it| it.node_id != node_id.as_str()) {
-            let features =
-                request.metadata().get(features::METADATA_KEY).and_then(|it| it.to_str().ok());
-            checked(check_manager(
-                &self.admission.store.view(),
-                node_id.as_str(),
-                features.unwrap_or_default(),
-            ))?;
+
+        // A new manager needs the features that are in use. A member only announces its address.
+        let is_member = self
+            .directory
+            .group()
+            .status()
+            .members
+            .iter()
+            .any(|member| member.node_id == node_id.as_str());
+        if !is_member {
+            let header = request.metadata().get(features::METADATA_KEY);
+            let features = header.and_then(|value| value.to_str().ok()).unwrap_or_default();
+            checked(check_manager(&self.admission.store.view(), node_id.as_str(), features))?;
         }
+
         let candidate = Candidate {
             node_id: node_id.clone(),
             address: request.get_ref().addr.clone(),
@@ -125,6 +130,7 @@ impl raft_membership_server::RaftMembership for Membership {
         let can_learn = || joins_as_learner(request.metadata(), &self.directory);
         let joined =
             self.admission.admit(candidate, probe, can_learn).await.map_err(admission_error)?;
+
         let members = joined.members.into_iter().map(member).collect();
         Ok(Response::new(JoinResponse { raft_id: joined.raft_id, members, ..Default::default() }))
     }

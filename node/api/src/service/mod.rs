@@ -210,13 +210,14 @@ impl Services {
         let stacks = StacksServer::new(stacks::StackCalls::new(self.control.clone()));
         let advisor = AdvisorServer::new(self.advisor.clone());
         let volumes = LocalVolumeService { control: self.control.clone(), exec: self.exec.clone() };
-        let (data, volumes) =
-            (VolumeDataServer::new(volumes.clone()), LocalVolumesServer::new(volumes));
+        let volume_data = VolumeDataServer::new(volumes.clone());
+        let volumes = LocalVolumesServer::new(volumes);
         let viewer = ViewerServer::new(ViewerService {
             control: self.control.clone(),
             watch: self.watch.clone(),
             leadership: self.leadership.clone(),
         });
+
         task_list::routes(self.control.clone())
             .add_service(limited!(control).max_encoding_message_size(ANSWER_BYTES_MAX))
             .add_service(limited!(viewer).max_encoding_message_size(ANSWER_BYTES_MAX))
@@ -251,7 +252,7 @@ impl Services {
                 ExecBrokerServer::new(self.exec.clone()).max_decoding_message_size(EXEC_BYTES_MAX),
             )
             .add_service(limited!(volumes).max_encoding_message_size(ANSWER_BYTES_MAX))
-            .add_service(data.max_decoding_message_size(EXEC_BYTES_MAX))
+            .add_service(volume_data.max_decoding_message_size(EXEC_BYTES_MAX))
             // Assignments have no limit: a node opens the stream again until it has received them.
             .add_service(limited!(DispatcherServer::new(self.dispatcher.clone())))
     }

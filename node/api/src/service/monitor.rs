@@ -48,28 +48,26 @@ pub struct MonitorService {
     broker: ExecBrokerHandle,
     restarts: SharedRestarts,
     counter: Counter,
-    /// A table must not wait for the scans of usage.
+    /// Tables of tasks have their own queue, so that they do not wait for the scans of usage.
     table_scans: Arc<Semaphore>,
     usage_scans: Arc<Semaphore>,
     usage_calls: Arc<Semaphore>,
     table_turns: OperatorTurns,
-    /// Apart from those of tables, because these calls also wait for agents.
+    /// Calls for usage have their own turns, because they also wait for agents.
     usage_turns: OperatorTurns,
 }
 
 impl MonitorService {
     /// Reads the store of `raft`, and asks agents through `broker`.
     pub fn new(raft: RaftReader, broker: ExecBrokerHandle, restarts: SharedRestarts) -> Self {
-        let [table_scans, usage_scans, usage_calls] =
-            [1, 1, USAGE_CALLS_MAX].map(|count| Arc::new(Semaphore::new(count)));
         Self {
             raft,
             broker,
             restarts,
             counter: Counter::default(),
-            table_scans,
-            usage_scans,
-            usage_calls,
+            table_scans: Arc::new(Semaphore::new(1)),
+            usage_scans: Arc::new(Semaphore::new(1)),
+            usage_calls: Arc::new(Semaphore::new(USAGE_CALLS_MAX)),
             table_turns: Default::default(),
             usage_turns: Default::default(),
         }
@@ -100,14 +98,17 @@ impl Summaries for MonitorService {
         let role = operator_role(request.extensions());
         let status = self.raft.status().await.map_err(not_leader)?;
         let counts = self.counter.count(&self.raft.store).await.ok_or_else(stopping)?;
+
         let (mut cluster, restarts) = (counts.summary.clone(), self.restarts.load());
         cluster.raft = Some(summary::of_raft(&status));
         cluster.operator_role = role.map_or("", OperatorRole::name).to_owned();
+
         let now = SystemClock.now();
         for service in &mut cluster.services {
             service.restarts = restarts.of_service(&service.id);
             service.keeps_restarting = restarts.keeps_restarting(&service.id, now);
         }
+
         redact(role, cluster.services.iter_mut().map(|service| &mut service.error));
         Ok(Response::new(cluster))
     }
@@ -126,6 +127,7 @@ impl Summaries for MonitorService {
                 "name a service or up to {NODES_MAX} nodes, and a limit of up to {PAGE_TASKS_MAX}"
             )));
         }
+
         let (view, restarts) = (self.raft.store.view(), self.restarts.load_full());
         let mut response =
             Self::scan(&self.table_scans, move || tasks::list(&view, &restarts, &request)).await?;
@@ -145,6 +147,7 @@ impl Usage for MonitorService {
         if request.limit > TASKS_MAX {
             return Err(Status::invalid_argument(format!("the limit must be at most {TASKS_MAX}")));
         }
+
         let _turn = self.usage_calls.acquire().await;
         let view = self.raft.linearizable_view().await.map_err(not_leader)?;
         let selected = Self::scan(&self.usage_scans, move || {
@@ -155,6 +158,7 @@ impl Usage for MonitorService {
         let (nodes, selected, view, request) = selected.await?;
         let (usage, warnings) =
             self.broker.usage(&view, nodes, &request).await.map_err(exec::status)?;
+
         let restarts = self.restarts.load_full();
         let mut response = Self::scan(&self.usage_scans, move || {
             tasks::rank(&view, &restarts, &request, selected, usage)

@@ -13,29 +13,42 @@ use tonic::Status;
 /// How many calls of one operator may run or wait.
 const CALLS_MAX: usize = 32;
 
-/// The operators that have calls. Clones share them.
+/// The lock for which the calls of one operator queue. Each call has a strong reference to it.
+type CallQueue = Mutex<()>;
+
+/// The queues of the operators that have calls, by name. Clones share them.
 #[derive(Clone, Default)]
-pub(super) struct OperatorTurns(Arc<Mutex<BTreeMap<String, Weak<Mutex<()>>>>>);
+pub(super) struct OperatorTurns(Arc<Mutex<BTreeMap<String, Weak<CallQueue>>>>);
 
 impl OperatorTurns {
-    /// Waits for the turn of the caller, if it is an operator.
+    /// Waits until an operator's earlier calls have ended, and fails if it has too many. Other
+    /// callers do not wait.
     pub(super) async fn take(
         &self,
         caller: Option<&Caller>,
     ) -> Result<Option<OwnedMutexGuard<()>>, Status> {
         let Some(Caller::Operator { name, .. }) = caller else { return Ok(None) };
-        let mut queues = self.0.lock().await;
-        queues.retain(|_, queue| queue.strong_count() > 0);
-        let queue = queues.get(name).and_then(Weak::upgrade).unwrap_or_default();
-        queues.insert(name.clone(), Arc::downgrade(&queue));
-        drop(queues);
-        if Arc::strong_count(&queue) > CALLS_MAX {
+
+        let queue = self.queue_of(name).await;
+        let call_count = Arc::strong_count(&queue);
+        if call_count > CALLS_MAX {
             let text = format!(
                 "this operator already waits for {CALLS_MAX} calls of this kind: try again"
             );
             return Err(Status::resource_exhausted(text));
         }
+
         Ok(Some(queue.lock_owned().await))
+    }
+
+    /// Returns the queue of an operator, and forgets the queues that no call uses any more.
+    async fn queue_of(&self, name: &str) -> Arc<CallQueue> {
+        let mut queues = self.0.lock().await;
+        queues.retain(|_, queue| queue.strong_count() > 0);
+
+        let queue = queues.get(name).and_then(Weak::upgrade).unwrap_or_default();
+        queues.insert(name.to_owned(), Arc::downgrade(&queue));
+        queue
     }
 }
 
@@ -46,15 +59,35 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn calls_of_one_operator_wait_for_each_other_and_delay_no_other_one() {
-        let viewer =
-            |name: &str| Caller::Operator { name: name.to_owned(), role: OperatorRole::Viewer };
-        let (turns, busy) = (OperatorTurns::default(), viewer("busy"));
-        let _first = turns.take(Some(&busy)).now_or_never().unwrap().unwrap();
-        let mut waiting = Vec::from_iter((1..CALLS_MAX).map(|_| turns.take(Some(&busy)).boxed()));
+    fn operator(name: &str) -> Caller {
+        Caller::Operator { name: name.to_owned(), role: OperatorRole::Viewer }
+    }
+
+    /// Starts [`CALLS_MAX`] calls of an operator, and checks that all wait for the first one. The
+    /// calls last until the result is dropped.
+    fn fill_queue<'a>(turns: &'a OperatorTurns, caller: &'a Caller) -> impl Sized {
+        let running = turns.take(Some(caller)).now_or_never().unwrap().unwrap();
+
+        let mut waiting = Vec::from_iter((1..CALLS_MAX).map(|_| turns.take(Some(caller)).boxed()));
         assert!(waiting.iter_mut().all(|call| call.now_or_never().is_none()));
+        (running, waiting)
+    }
+
+    #[test]
+    fn call_beyond_the_limit_of_its_operator_is_refused() {
+        let turns = OperatorTurns::default();
+        let busy = operator("busy");
+        let _calls = fill_queue(&turns, &busy);
+
         assert!(turns.take(Some(&busy)).now_or_never().unwrap().is_err());
-        assert!(turns.take(Some(&viewer("other"))).now_or_never().unwrap().is_ok());
+    }
+
+    #[test]
+    fn calls_of_one_operator_delay_no_other_operator() {
+        let turns = OperatorTurns::default();
+        let busy = operator("busy");
+        let _calls = fill_queue(&turns, &busy);
+
+        assert!(turns.take(Some(&operator("other"))).now_or_never().unwrap().is_ok());
     }
 }

@@ -69,9 +69,9 @@ impl Raft {
         while let Some(ProcessRaftMessageRequest { message }) = requests.message().await? {
             let Some(message) = message else { continue };
             unconfirmed_bytes += prost::Message::encoded_len(&message);
-            if unconfirmed_bytes > UNCONFIRMED_BYTES_MAX
-                || self.directory.group().status().member(message.from()).is_none()
-            {
+
+            let may_be_removed = self.directory.group().status().member(message.from()).is_none();
+            if unconfirmed_bytes > UNCONFIRMED_BYTES_MAX || may_be_removed {
                 unconfirmed_bytes = 0;
                 self.process_message(&caller, message).await?;
             } else if self.admit(&caller, &message)?

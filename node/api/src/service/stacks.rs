@@ -18,14 +18,17 @@ use prost::Message;
 use protocol::{
     operator::OperatorRole,
     swarm::{
-        CheckStackResponse, DeployStackRequest, DeployStackResponse, ForgetStackRequest,
-        ForgetStackResponse, GetStackRequest, GetStackResponse, ListUnusedRequest,
-        ListUnusedResponse, RollbackStackRequest, Stack, stacks_server::Stacks,
+        CheckStackResponse, DeployStackRequest, DeployStackResponse, DeploymentTicket,
+        ForgetStackRequest, ForgetStackResponse, GetStackRequest, GetStackResponse,
+        ListUnusedRequest, ListUnusedResponse, RollbackStackRequest, Stack, stacks_server::Stacks,
     },
 };
 use rand::rngs::OsRng;
 use rollout::{CONTENT_BYTES_MAX, SERVICE_KEY, SERVICES_MAX};
-use tokio::{sync::Semaphore, time::timeout};
+use tokio::{
+    sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore},
+    time::timeout,
+};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
@@ -45,6 +48,22 @@ const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 type StackResult<T> = Result<Response<T>, Status>;
 
+/// The right of a call to hold the specs of a stack. It moves into blocking work and back, so that
+/// the work still counts if the call is cancelled.
+struct StackTurn {
+    _of_operator: Option<OwnedMutexGuard<()>>,
+    _of_listener: OwnedSemaphorePermit,
+}
+
+/// What happens to a valid deployment.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SubmitMode {
+    /// Nothing is written, and the client may still create the objects that the services need.
+    Check,
+    Deploy,
+}
+
+/// Serves the calls about stacks on one listener.
 pub(super) struct StackCalls {
     control: Control,
     turns: OperatorTurns,
@@ -60,61 +79,101 @@ impl StackCalls {
         }
     }
 
-    async fn turn(&self, caller: &Caller) -> Result<impl Send + use<>, Status> {
-        Ok((self.turns.take(Some(caller)).await?, self.permits.clone().acquire_owned().await))
+    /// Waits for the caller's earlier calls, and then for room among all calls.
+    async fn turn(&self, caller: &Caller) -> Result<StackTurn, Status> {
+        let of_operator = self.turns.take(Some(caller)).await?;
+        let of_listener = self.permits.clone().acquire_owned().await.expect("it is never closed");
+        Ok(StackTurn { _of_operator: of_operator, _of_listener: of_listener })
     }
 
-    /// Checks a deployment, and stores it if `writes`.
+    /// Receives and checks a deployment, and stores it as a new revision if the mode says so.
     async fn submit(
         &self,
         request: Request<Streaming<DeployStackRequest>>,
-        writes: bool,
+        mode: SubmitMode,
     ) -> StackResult<DeployStackResponse> {
-        let (caller, level) = (caller(&request)?, settings_level(&request));
+        let caller = caller(&request)?;
+        let level = settings_level(&request);
         let turn = self.turn(&caller).await?;
+
         let late = |_| Status::deadline_exceeded("the request was not sent in time");
         let request =
             timeout(READ_TIMEOUT, collect(request.into_inner())).await.map_err(late)??;
-        let (name, view, now) =
-            (request.name.clone(), self.control.read().await?, self.control.now());
+        let name = request.name.clone();
+
+        let view = self.control.read().await?;
+        let now = self.control.now();
         let prepared = run_blocking(move || {
-            let new = Submission::deployment(
-                &view,
-                request,
-                author(&view, &caller)?,
-                level,
-                now,
-                &mut OsRng,
-            )?;
-            Ok((new.check(&view, writes, &mut OsRng).map(|()| new), turn))
+            let author = author(&view, &caller)?;
+            let submission =
+                Submission::deployment(&view, request, author, level, now, &mut OsRng)?;
+            let needs_objects = mode == SubmitMode::Deploy;
+            let verdict = submission.check(&view, needs_objects, &mut OsRng);
+            Ok((verdict.map(|()| submission), turn))
         });
-        let (new, _turn) = prepared.await?.into_inner();
-        let new = new.map_err(|ServiceRefusal { position, error, .. }| {
-            let mut status = control_error(&error);
-            if let Some(position) = position {
-                status.metadata_mut().insert(SERVICE_KEY, position.into());
-            }
-            status
-        })?;
-        let stack = if writes { self.store(new).await?.state(&name) } else { None };
+        let (verdict, _turn) = prepared.await?.into_inner();
+        let submission = verdict.map_err(deployment_refusal)?;
+
+        let stack = match mode {
+            SubmitMode::Check => None,
+            SubmitMode::Deploy => self.store(submission).await?.state(&name),
+        };
         Ok(Response::new(DeployStackResponse { stack }))
     }
 
-    async fn store(&self, mut new: Submission) -> Result<View, Status> {
-        for (key, part) in mem::take(&mut new.uploads) {
+    /// Stores a revision. The parts that do not fit into its commit are written first.
+    async fn store(&self, mut submission: Submission) -> Result<View, Status> {
+        for (key, part) in mem::take(&mut submission.uploads) {
             self.control.write(move |tx| Ok(tx.put_state(&key, &part)?)).await?;
         }
-        self.control.write(|tx| new.commit(tx)).await
+
+        self.control.write(|tx| submission.commit(tx)).await
     }
 }
 
-/// Returns the first message with the services of all.
+/// Converts a refusal. The metadata has the position of the service, so that the client can tell
+/// which of its specs is refused.
+fn deployment_refusal(ServiceRefusal { position, error, .. }: ServiceRefusal) -> Status {
+    let mut status = control_error(&error);
+    if let Some(position) = position {
+        status.metadata_mut().insert(SERVICE_KEY, position.into());
+    }
+    status
+}
+
+/// Converts a refusal. The text names the service, because the client has sent no specs.
+fn rollback_refusal(ServiceRefusal { name, error, .. }: ServiceRefusal) -> Status {
+    Status::new(control_error(&error).code(), format!("cannot roll back service {name}: {error}"))
+}
+
+/// Returns the ticket of the newest deployment of a stack.
+fn newest_ticket(view: &View, name: &str) -> Option<DeploymentTicket> {
+    view.state::<Stack>(name)?.ticket
+}
+
+/// Removes a stack's record, unless it has been deployed since the caller's rights were checked.
+fn forget_unless_deployed(
+    tx: &mut Transaction,
+    name: &str,
+    checked_ticket: Option<DeploymentTicket>,
+) -> Result<(), Error> {
+    let ticket = newest_ticket(tx, name);
+    if ticket.is_some() && ticket != checked_ticket {
+        let text = format!("stack {name} has just been deployed: try again");
+        return Err(Error::FailedPrecondition(text));
+    }
+
+    Ok(tx.remove_state::<Stack>(name)?)
+}
+
+/// Joins the messages of a deployment into one request: the first message, with the services of all.
 async fn collect(mut stream: Streaming<DeployStackRequest>) -> Result<DeployStackRequest, Status> {
     let mut request = stream.message().await?.unwrap_or_default();
     let mut bytes = request.encoded_len();
     while let Some(next) = stream.message().await? {
         bytes += next.encoded_len();
         request.services.extend(next.services);
+
         checked(unsupported_beyond(bytes, CONTENT_BYTES_MAX, "bytes of specs in a revision"))?;
         checked(unsupported_beyond(
             request.services.len(),
@@ -122,6 +181,7 @@ async fn collect(mut stream: Streaming<DeployStackRequest>) -> Result<DeployStac
             "services in a revision",
         ))?;
     }
+
     // A client that is killed ends its stream too, and the missing services would be pruned.
     if request.services.len() as u64 != request.service_count {
         return Err(Status::invalid_argument(
@@ -140,9 +200,12 @@ impl Stacks for StackCalls {
         } else {
             None
         };
-        let (view, now) = (self.control.read().await?, self.control.now());
+
+        let view = self.control.read().await?;
+        let now = self.control.now();
         run_blocking(move || {
-            let (mut answer, _turn) = (read::get(&view, request.get_ref())?, turn);
+            let _turn = turn;
+            let mut answer = read::get(&view, request.get_ref())?;
             if is_viewer {
                 answer.redact();
             }
@@ -155,39 +218,45 @@ impl Stacks for StackCalls {
         &self,
         request: Request<Streaming<DeployStackRequest>>,
     ) -> StackResult<CheckStackResponse> {
-        Ok(self.submit(request, false).await?.map(|_| CheckStackResponse {}))
+        self.submit(request, SubmitMode::Check).await?;
+        Ok(Response::new(CheckStackResponse {}))
     }
 
     async fn deploy(
         &self,
         request: Request<Streaming<DeployStackRequest>>,
     ) -> StackResult<DeployStackResponse> {
-        self.submit(request, true).await
+        self.submit(request, SubmitMode::Deploy).await
     }
 
     async fn rollback(
         &self,
         request: Request<RollbackStackRequest>,
     ) -> StackResult<DeployStackResponse> {
-        let (caller, request) = (caller(&request)?, request.into_inner());
-        let (name, is_dry, turn) =
-            (request.name.clone(), request.dry_run, self.turn(&caller).await?);
-        let (view, now) = (self.control.read().await?, self.control.now());
-        let mut copy = Transaction::begin(&view);
+        let caller = caller(&request)?;
+        let request = request.into_inner();
+        let name = request.name.clone();
+        let is_dry_run = request.dry_run;
+        let turn = self.turn(&caller).await?;
+
+        let view = self.control.read().await?;
+        let now = self.control.now();
+        let mut scratch = Transaction::begin(&view);
         let prepared = run_blocking(move || {
-            let new = Submission::rollback(&view, request, author(&view, &caller)?, now)?;
-            Ok((new.check(&view, true, &mut OsRng).map(|()| new), turn))
+            let submission = Submission::rollback(&view, request, author(&view, &caller)?, now)?;
+            let needs_objects = true;
+            let verdict = submission.check(&view, needs_objects, &mut OsRng);
+            Ok((verdict.map(|()| submission), turn))
         });
-        let (new, _turn) = prepared.await?.into_inner();
-        let new = new.map_err(|ServiceRefusal { name, error, .. }| {
-            Status::new(
-                control_error(&error).code(),
-                format!("cannot roll back service {name}: {error}"),
-            )
-        })?;
-        let stack = match is_dry {
-            true => checked(new.commit(&mut copy)).map(|()| copy.state(&name))?,
-            false => self.store(new).await?.state(&name),
+        let (verdict, _turn) = prepared.await?.into_inner();
+        let submission = verdict.map_err(rollback_refusal)?;
+
+        let stack = if is_dry_run {
+            // This transaction never reaches the store.
+            checked(submission.commit(&mut scratch))?;
+            scratch.state(&name)
+        } else {
+            self.store(submission).await?.state(&name)
         };
         Ok(Response::new(DeployStackResponse { stack }))
     }
@@ -196,24 +265,19 @@ impl Stacks for StackCalls {
         &self,
         request: Request<ForgetStackRequest>,
     ) -> StackResult<ForgetStackResponse> {
-        let (caller, name) = (caller(&request)?, request.into_inner().name);
-        let (turn, view) = (self.turn(&caller).await?, self.control.read().await?);
-        let ticket = |view: &View, name: &str| view.state::<Stack>(name)?.ticket;
-        let checked = ticket(&view, &name);
+        let caller = caller(&request)?;
+        let name = request.into_inner().name;
+        let turn = self.turn(&caller).await?;
+
+        let view = self.control.read().await?;
+        let checked_ticket = newest_ticket(&view, &name);
         let allowed = run_blocking(move || {
-            check_forget(&view, &name, &author(&view, &caller)?).map(|()| (name, turn))
+            check_forget(&view, &name, &author(&view, &caller)?)?;
+            Ok((name, turn))
         });
         let (name, _turn) = allowed.await?.into_inner();
-        self.control
-            .write(move |tx| match ticket(tx, &name) {
-                Some(newest) if checked.as_ref() != Some(&newest) => {
-                    Err(Error::FailedPrecondition(format!(
-                        "stack {name} has just been deployed: try again"
-                    )))
-                }
-                Some(_) | None => Ok(tx.remove_state::<Stack>(&name)?),
-            })
-            .await?;
+
+        self.control.write(move |tx| forget_unless_deployed(tx, &name, checked_ticket)).await?;
         Ok(Response::new(ForgetStackResponse {}))
     }
 
@@ -221,7 +285,9 @@ impl Stacks for StackCalls {
         &self,
         request: Request<ListUnusedRequest>,
     ) -> StackResult<ListUnusedResponse> {
-        let (turn, view) = (self.turn(&caller(&request)?).await?, self.control.read().await?);
+        let turn = self.turn(&caller(&request)?).await?;
+        let view = self.control.read().await?;
+
         run_blocking(move || {
             let _turn = turn;
             read::unused(&view, &request.get_ref().name)

@@ -1,5 +1,5 @@
-//! Answers `Control.ListTasks` from the stored tasks. The generated service would first copy each with its spec, into many times
-//! the memory of the response.
+//! Answers `Control.ListTasks` from the stored tasks. The generated service would first copy each
+//! task with its spec, which takes many times the memory of the response.
 
 use std::convert::Infallible;
 
@@ -24,39 +24,45 @@ struct EncodedTasks {
     tasks: Vec<Bytes>,
 }
 
-/// The route of this one method, which comes before that of its service.
+/// Returns a route for this one method, which takes precedence over the route of its service.
 pub(super) fn routes(control: Control) -> Routes {
     let method = service_fn(move |request: http::Request<_>| {
         let control = control.clone();
         async move {
             let mut grpc =
                 Grpc::new(ProstCodec::default()).max_decoding_message_size(REQUEST_BYTES_MAX);
-            Ok::<_, Infallible>(
-                grpc.unary(service_fn(move |request| answer(control.clone(), request)), request)
-                    .await,
-            )
+            let handler = service_fn(move |request| answer(control.clone(), request));
+            Ok::<_, Infallible>(grpc.unary(handler, request).await)
         }
     });
+
     Routes::default()
         .into_axum_router()
         .route_service("/docker.swarmkit.v1.Control/ListTasks", method)
         .into()
 }
 
+/// Encodes the selected tasks one by one, and stops as soon as they exceed the size of a response.
 async fn answer(
     control: Control,
     request: Request<ListTasksRequest>,
 ) -> Result<Response<EncodedTasks>, Status> {
     let view = control.read().await?;
-    let (found, mut bytes, mut buffer) = (list::tasks(&view, request.get_ref()), 0, Vec::new());
-    let tasks = found.iter().map(|task| {
+    let found = list::tasks(&view, request.get_ref());
+
+    let mut tasks = Vec::new();
+    let mut response_bytes = 0;
+    let mut buffer = Vec::new();
+    for task in &found {
         buffer.clear();
         task.encode(&mut buffer);
-        bytes += buffer.len() + FIELD_BYTES_MAX;
-        (bytes <= ANSWER_BYTES_MAX).then(|| Bytes::copy_from_slice(&buffer))
-    });
-    let tasks = tasks
-        .collect::<Option<_>>()
-        .ok_or_else(|| list_too_large(found.len(), "tasks", TASK_FILTERS))?;
+
+        response_bytes += buffer.len() + FIELD_BYTES_MAX;
+        if response_bytes > ANSWER_BYTES_MAX {
+            return Err(list_too_large(found.len(), "tasks", TASK_FILTERS));
+        }
+        tasks.push(Bytes::copy_from_slice(&buffer));
+    }
+
     Ok(Response::new(EncodedTasks { tasks }))
 }

@@ -51,8 +51,12 @@ impl updates_server::Updates for Control {
         &self,
         request: Request<StartRunRequest>,
     ) -> Result<Response<StartRunResponse>, Status> {
-        let (id, own, now) = (ServiceId::random(&mut OsRng), request.get_ref().clone(), self.now());
-        let view = self.write(move |transaction| runs::start(transaction, id, &own, now)).await?;
+        let new_id = ServiceId::random(&mut OsRng);
+        let run = request.get_ref().clone();
+        let now = self.now();
+        let view =
+            self.write(move |transaction| runs::start(transaction, new_id, &run, now)).await?;
+
         let job = runs::job_of(&view, request.get_ref())
             .ok_or_else(|| Status::not_found("the service has been removed meanwhile"))?;
         Ok(Response::new(StartRunResponse { service_id: job.id.to_string() }))

@@ -67,7 +67,9 @@ impl Watch {
     ) -> Response<ResponseStream<M>> {
         let messages = stream::iter([Ok(first)]).chain(changes).take_until(self.end.clone());
         let mut response = Response::new(messages.chain(stream::iter([Err(stopping())])).boxed());
-        if request.entries.iter().any(|it| it.kind == "cluster") {
+
+        // The cluster object has the join tokens, so the audit log records such a watch.
+        if request.entries.iter().any(|entry| entry.kind == "cluster") {
             response.extensions_mut().insert(WatchesCluster);
         }
         response

@@ -101,13 +101,10 @@ fn answer<'a, T: 'a, W, R>(
     Ok(Response::new(place(Some(shown(found)))))
 }
 
-/// The level of the settings that the client of a call knows.
+/// Returns the level of the settings that the client of a call knows, which its user agent names.
 pub(super) fn settings_level<T>(request: &Request<T>) -> u32 {
-    request
-        .metadata()
-        .get("user-agent")
-        .and_then(|it| it.to_str().ok())
-        .map_or(0, settings::level_of)
+    let user_agent = request.metadata().get("user-agent").and_then(|value| value.to_str().ok());
+    settings::level_of(user_agent.unwrap_or_default())
 }
 
 pub(super) fn checked<T>(verdict: Result<T, Error>) -> Result<T, Status> {
@@ -143,14 +140,19 @@ impl control_server::Control for Control {
         let wire::UpdateClusterRequest { cluster_id: id, cluster_version, mut spec, rotation } =
             request.into_inner();
         let version = checked(validate::version(&id, cluster_version))?;
-        let (view, now) = (self.read().await?, self.now());
+        let view = self.read().await?;
+        let now = self.now();
+
+        // A client must not reset the settings that it cannot know.
         if let (Ok(stored), Some(sent)) = (cluster::get(&view, &id), &mut spec) {
             settings::keep(settings::CLUSTER, &stored.spec, sent, level);
         }
+
         let valid = checked(ValidCluster::try_from(spec))?;
         let (updated, rotation) = (id.clone(), rotation.unwrap_or_default());
         let stored = checked(cluster::get(&view, &id))?;
         let valid = checked(valid.with_root_of(stored, &self.signer, &now).await)?;
+
         let change = move |transaction: &mut Transaction| {
             cluster::update(transaction, &id, version, valid, rotation, now, &mut OsRng)
         };
@@ -196,6 +198,7 @@ impl control_server::Control for Control {
         if spec.desired_role() == wire::NodeRole::Worker {
             super::demotion::await_image_copies(&self.leadership, &id).await;
         }
+
         let managers = self.managers().await?;
         let (updated, known) = (id.clone(), managers.clone());
         let change = move |transaction: &mut Transaction| {
@@ -231,9 +234,12 @@ impl control_server::Control for Control {
         let valid = checked(ValidService::try_from(request.into_inner().spec))?;
         let (id, now) = (ServiceId::random(&mut OsRng), self.now());
         checked(task_payloads::check(&self.leadership.store.view(), id.as_str(), &valid))?;
+
         let created = id.clone();
         let change = move |transaction: &mut Transaction| {
-            let valid = valid.with_settings(transaction, id.as_str(), 0)?;
+            // The client's level decides which stored settings stay, and a new service has none.
+            let any_level = 0;
+            let valid = valid.with_settings(transaction, id.as_str(), any_level)?;
             service::create(transaction, id, &valid, now)
         };
         let view = self.write(change).await?;
@@ -294,6 +300,7 @@ impl control_server::Control for Control {
         if direction == UpdateKind::Update {
             checked(task_payloads::check(&self.leadership.store.view(), &id, &valid))?;
         }
+
         let (updated, now) = (id.clone(), self.now());
         let change = move |transaction: &mut Transaction| {
             let valid = valid.with_settings(transaction, &id, level)?;
@@ -322,7 +329,8 @@ impl control_server::Control for Control {
         answer(found, wire::Task::from, |task| wire::GetTaskResponse { task })
     }
 
-    /// Only for viewers, whose tasks are redacted. `task_list.rs` answers the others.
+    /// Lists tasks for viewers, whose answer is redacted afterwards. `task_list.rs` answers all
+    /// other clients.
     async fn list_tasks(
         &self,
         request: Request<wire::ListTasksRequest>,

@@ -310,6 +310,8 @@ fn stream_waits_for_raft_after_some_mebibytes() {
         let member = GroupMember { raft_id: 2, node_id: "n2".into(), address: "n2:1".into() };
         world.directory.group().set_for_test(1, None, vec![member]);
         let mut client = ReplicationClient::new(world.called_by(&world.node("n2")).await);
+
+        // Two messages of 3 MiB stay below the limit of 8 MiB, and three exceed it.
         for (count, has_waited) in [(2, false), (3, true)] {
             let request = ProcessRaftMessageRequest { message: Some(snapshot(3 << 20)) };
             let mut answers = client.send(stream::iter(vec![request; count])).await.unwrap();
