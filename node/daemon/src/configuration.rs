@@ -73,7 +73,8 @@ pub struct Configuration {
     /// [default: that of the remote API, or of the route to the managers]
     #[arg(long)]
     pub data_path_addr: Option<Ipv4Addr>,
-    /// Subnet of the bridge swarm_gateway, through which containers reach the outside [default: 172.16.240.0/20, if free]
+    /// Subnet of the bridge swarm_gateway, through which containers reach the outside
+    /// [default: 172.16.240.0/20, if free]
     #[arg(long, value_name = "CIDR", value_parser = gateway_subnet)]
     pub gateway_subnet: Option<Ipv4Net>,
     /// Disk space that a manager gives to the images of `swarmctl up` and `image push`
@@ -231,25 +232,34 @@ fn advertised(text: &str) -> Result<String, InvalidAddress> {
 /// manager. At the upper limit, the default election timeout is already 100 seconds.
 const TICKS: Range<Duration> = Duration::from_millis(10)..Duration::from_secs(10);
 
+/// Parses a size such as `20g`, `20GB` or `20GiB` into bytes. All units are powers of 1,024.
 fn image_quota(text: &str) -> Result<u64, &'static str> {
+    const INVALID: &str = "use a whole number with a unit, such as 500m or 20g";
+
     let text = text.to_lowercase();
-    let mut units = [('m', 20), ('g', 30), ('t', 40)].into_iter();
-    let bytes = |(unit, shift)| {
-        text.trim_end_matches(['i', 'b'])
-            .strip_suffix(unit)?
-            .parse::<u64>()
-            .ok()?
-            .checked_mul(1_u64 << shift)
+    let mut characters = text.trim_end_matches(['i', 'b']).chars();
+    let unit_bytes: u64 = match characters.next_back() {
+        Some('m') => 1 << 20,
+        Some('g') => 1 << 30,
+        Some('t') => 1 << 40,
+        Some(_) | None => return Err(INVALID),
     };
-    units.find_map(bytes).ok_or("use a whole number with a unit, such as 500m or 20g")
+
+    let count: u64 = characters.as_str().parse().map_err(|_| INVALID)?;
+    count.checked_mul(unit_bytes).ok_or(INVALID)
 }
 
+/// Parses the subnet of the gateway bridge.
 fn gateway_subnet(text: &str) -> Result<Ipv4Net, &'static str> {
-    let subnet = text
-        .parse()
-        .ok()
-        .filter(|it: &Ipv4Net| *it == it.trunc() && (8..=29).contains(&it.prefix_len()));
-    subnet.ok_or("expected an IPv4 subnet from /8 to /29, such as 172.16.240.0/20")
+    const INVALID: &str = "expected an IPv4 subnet from /8 to /29, such as 172.16.240.0/20";
+
+    let subnet: Ipv4Net = text.parse().map_err(|_| INVALID)?;
+    let has_host_bits = subnet != subnet.trunc();
+    let has_usable_size = (8..=29).contains(&subnet.prefix_len());
+    if has_host_bits || !has_usable_size {
+        return Err(INVALID);
+    }
+    Ok(subnet)
 }
 
 fn tick(text: &str) -> Result<Duration, String> {

@@ -16,7 +16,7 @@ pub(crate) const CERTIFICATES: &str = "certificates";
 pub(crate) const RAFT: &str = "raft";
 /// The raft folder while it is deleted.
 pub(crate) const RAFT_GONE: &str = "raft.gone";
-/// With a number, a folder with a log that was set aside.
+/// The prefix of the numbered folders with raft logs that were set aside.
 pub(crate) const FORMER_MANAGER: &str = "former-manager.";
 /// The blobs of the cluster's images. It may be a mount point.
 pub(crate) const IMAGES: &str = "images";
@@ -25,9 +25,9 @@ pub const TASKS: &str = "worker/processes";
 pub const CONTAINERS: &str = "worker/containers";
 pub(crate) const NETWORK: &str = "worker/network";
 pub(crate) const SOCKETS: &str = "worker/sockets";
-/// Containers that are no tasks keep their sockets when the node leaves.
+/// The sockets of containers that are no tasks. They stay when the node leaves its cluster.
 pub(crate) const CONTAINER_SOCKETS: &str = "sockets";
-/// Exists from a start with `--force-new-cluster` until one without it.
+/// A file that exists from a start with `--force-new-cluster` until a start without it.
 pub(crate) const FORCED: &str = "force-new-cluster.done";
 /// The audit log.
 pub(crate) const AUDIT: &str = "audit.log";

@@ -47,14 +47,16 @@ impl AddressAnnouncer {
                 };
                 announcer.record(target, result);
             }
+
             if announcer.needs_operator(Instant::now()) {
                 tracing::warn!(
                     addr = self.address,
                     managers = ?self.others(),
                     "no leader, and no other manager answers at a known address: if all managers have \
                      new addresses, restart each with --join-addr and the new address of another one; \
-                     if the others are lost, restart this one with --force-new-cluster. With --idle, as in the \
-                     package, `swarmctl cluster reconnect` and `swarmctl cluster init --force-new-cluster` do the same"
+                     if the others are lost, restart this one with --force-new-cluster. With \
+                     --idle, as in the package, `swarmctl cluster reconnect` and \
+                     `swarmctl cluster init --force-new-cluster` do the same"
                 );
             }
             sleep(POLL_INTERVAL).await;

@@ -75,8 +75,10 @@ pub(super) async fn start_agent(
     let (proxy_thread, (ingress, network)) = start_ingress(node, &node_id, open_files.hard).await?;
     let processes = process_config(node, &payload_folder, open_files, ingress)?;
     let containers = container_config(node, &node_id, payload_folder)?;
-    let (kind, proxy) = (configuration.executor, node.sources.proxy.clone());
+    let kind = configuration.executor;
+    let proxy = node.sources.proxy.clone();
     let database = SledDatabase::open(&worker)?;
+
     let heartbeat_thread =
         DedicatedThread::start("heartbeats").context("cannot start heartbeat thread")?;
     let tls = credentials.client_config()?;
@@ -87,6 +89,7 @@ pub(super) async fn start_agent(
     let (environment, registry) = (context.environment.clone(), context.registry.clone());
     let (agent_lost, is_registered) = (on_lost(context), node.links.is_registered.clone());
     let needs_new_private_key = node.needs_new_private_key.clone();
+
     let started = ActorThread::start("agent", async move || {
         let tree = Tree::root("agent", tree::AGENT, registry.clone(), agent_lost);
         let renewer = tree.child("renewer", Renewer::factory(renewal));
@@ -96,6 +99,7 @@ pub(super) async fn start_agent(
         });
         let known = remotes.clone();
         supervise(&tree, "remotes-writer", move || known.clone().repeat_failed_writes());
+
         let listener = RenewerNotifier {
             renewer: renewer.clone(),
             node_id: node_id.clone(),
@@ -115,6 +119,7 @@ pub(super) async fn start_agent(
             environment: environment.clone(),
             listener: Rc::new(listener),
         };
+
         let (executor, facilities) =
             node_executor(&tree, kind, processes, containers, cluster, network, proxy);
         let dependencies = agent::AgentDependencies {
@@ -182,20 +187,21 @@ fn container_config(
     })
 }
 
-/// The manager in this process, if there is one, and the others. Nodes begin with different ones.
+/// Returns the managers from which the node fetches the cluster's images: the manager in this
+/// process, if there is one, and then the others. A random offset spreads the nodes over those.
 fn image_sources(node: &NodeContext) -> Result<ImageSources> {
-    let (state, remotes, tls) = (
-        node.links.node_state.subscribe(),
-        node.remotes.clone(),
-        node.credentials.client_config()?,
-    );
-    let turn = OsRng.r#gen::<usize>();
+    let state = node.links.node_state.subscribe();
+    let remotes = node.remotes.clone();
+    let tls = node.credentials.client_config()?;
+    let offset = OsRng.r#gen::<usize>();
+
     Ok(ImageSources::new(move || {
         let mut managers = Vec::from_iter(
-            remotes.addresses().into_iter().map(|it| dial_for_images(it, tls.clone())),
+            remotes.addresses().into_iter().map(|address| dial_for_images(address, tls.clone())),
         );
-        let first = turn % managers.len().max(1);
+        let first = offset % managers.len().max(1);
         managers.rotate_left(first);
+
         if let NodeState::Member(member) = &*state.borrow()
             && member.is_manager
         {
@@ -220,6 +226,7 @@ async fn start_ingress(
         None => None,
     };
     let address_sources = Box::new(address_sources(node));
+
     let ip = configuration.ingress_addr.unwrap_or(configuration.listen_remote_api.ip());
     let config =
         ingress::Config { ip, relay_port: configuration.ingress_relay_port, open_files_max };
@@ -230,6 +237,7 @@ async fn start_ingress(
         access_log: state.path().join("http-access.log"),
         channels: sources.proxy.clone(),
     };
+
     let started = ActorThread::start("ingress", async move || {
         let tree = Tree::root("ingress", tree::AGENT, registry, lost);
         let ingress = Ingress::start(&tree, config);
@@ -255,10 +263,16 @@ async fn start_ingress(
 pub(super) fn address_sources(node: &NodeContext) -> impl Fn() -> AddressSources + use<> {
     let (configuration, remotes) = (&node.configuration, node.remotes.clone());
     let listens = configuration.listen_remote_api;
-    let mut own = Vec::from_iter(ip_of(&configuration.advertised(listens)));
-    let advertised = if let [IpAddr::V4(ip)] = own[..] { Some(ip) } else { None };
+    let advertised_ip = ip_of(&configuration.advertised(listens));
+    let advertised = match advertised_ip {
+        Some(IpAddr::V4(ip)) => Some(ip),
+        Some(IpAddr::V6(_)) | None => None,
+    };
+
+    let mut own = Vec::from_iter(advertised_ip);
     own.push(listens.ip());
     own.dedup();
+
     let fixed = configuration.data_path_addr;
     move || {
         let mut managers = Vec::from_iter(remotes.addresses().iter().filter_map(|it| ip_of(it)));
@@ -272,19 +286,21 @@ pub(super) fn ip_of(address: &str) -> Option<IpAddr> {
     address.parse::<SocketAddr>().ok().map(|address| address.ip())
 }
 
-/// Checks the addresses for published ports and tunnels, which are used much later. Behind NAT, the machine does
-/// not have the second one.
+/// Checks the addresses for published ports and tunnels, which are used much later. The data path
+/// address is not bound, because a machine behind NAT does not have it.
 pub(crate) fn check_local_addresses(configuration: &Configuration) -> Result<()> {
     if let Some(ip) = configuration.ingress_addr {
         let bound = TcpListener::bind((ip, 0));
         bound.with_context(|| format!("--ingress-addr {ip} is not an address of this machine"))?;
     }
+
     let is_specific =
         configuration.data_path_addr.is_none_or(protocol::overlay::is_data_path_address);
     anyhow::ensure!(is_specific, "--data-path-addr needs one address of this machine");
     Ok(())
 }
 
+/// Builds the executor of the node's tasks, and the other parts of the node that its agent feeds.
 fn node_executor(
     tree: &Tree,
     kind: node_executor::ExecutorKind,
@@ -294,11 +310,12 @@ fn node_executor(
     network: NodeNetwork,
     proxy: ProxyChannels,
 ) -> (NodeExecutor, NodeFacilities) {
-    let ingress = processes.ingress.as_ref().map(|it| (it.routes(), it.callers()));
+    let ingress = processes.ingress.as_ref().map(|ingress| (ingress.routes(), ingress.callers()));
     let processes = ProcessExecutor::new(processes);
     let containers = DockerExecutor::with_network(containers, Some(network.clone()));
     containers.supervise(tree);
     let engine = containers.obstacle();
+
     let volumes = Rc::new(NodeVolumes::new(kind, cluster, &processes, &containers));
     let facilities = NodeFacilities {
         ingress,
@@ -306,6 +323,7 @@ fn node_executor(
         networks: Some(network.channels()),
         storage: Some(volumes.clone()),
     };
+
     let executor = NodeExecutor::new(kind, processes, containers).with_volumes(volumes);
     (executor.with_network(network, engine), facilities)
 }
@@ -351,9 +369,11 @@ impl NodeUpdateHandler for RenewerNotifier {
         if let Err(error) = mark(&self.state, &self.node_id) {
             tracing::warn!(%error, "removal of the node was not written to the state directory");
         }
-        let rejected = match self.removal.is_forgotten() && self.removal.is_known() {
-            true => Rejected::Forgotten,
-            false => Rejected::Removed(self.node_id.to_string()),
+
+        let rejected = if self.removal.is_forgotten() && self.removal.is_known() {
+            Rejected::Forgotten
+        } else {
+            Rejected::Removed(self.node_id.to_string())
         };
         self.fatal_errors.try_send(rejected.into()).ok();
     }
@@ -378,7 +398,9 @@ mod tests {
             let flags: Flags = clap::Parser::parse_from(["swarmd", "--data-path-addr", address]);
             check_local_addresses(&flags.configuration).map_err(|error| error.to_string())
         };
-        assert_eq!(["127.0.0.1", "203.0.113.7"].map(check), [Ok(()), Ok(())]);
+
+        assert_eq!(check("127.0.0.1"), Ok(()));
+        assert_eq!(check("203.0.113.7"), Ok(()), "it may be the address of a NAT");
         for address in ["0.0.0.0", "224.0.0.1", "255.255.255.255"] {
             let error = check(address).unwrap_err();
             assert_eq!(error, "--data-path-addr needs one address of this machine");

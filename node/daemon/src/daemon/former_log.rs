@@ -1,11 +1,11 @@
-//! The log of a node that is no longer a member of its raft group. A demotion deletes it. After a forced recovery
-//! elsewhere it may have the only copy of some writes, so it is set aside.
+//! The log of a node that is no longer a member of its raft group. A demotion deletes it. After a
+//! forced recovery elsewhere it may have the only copy of some writes, so it is set aside.
 
 use std::{
     fs::{self, DirBuilder},
     io,
     os::unix::fs::DirBuilderExt,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use actors_state::log::{self, Disk as _};
@@ -37,8 +37,10 @@ pub(super) fn delete(state: &Path) -> Result<()> {
     finish_deletion(state)
 }
 
+/// Deletes the blobs of the cluster's images. Their folder stays, because it may be a mount point.
 pub(super) fn delete_images(state: &Path) {
-    BlobStore::open(state.join(IMAGES), 0).retain(|_, _| false);
+    let quota_bytes = 0;
+    BlobStore::open(state.join(IMAGES), quota_bytes).retain(|_digest, _modified| false);
 }
 
 /// Deletes a raft folder that has been renamed for deletion.
@@ -51,44 +53,57 @@ pub(super) fn finish_deletion(state: &Path) -> Result<()> {
     }
 }
 
-/// Moves the log, if there is one, into a state directory of its own with a copy of the node's key file.
+/// Moves the log, if there is one, into a state directory of its own, and tells the operator.
 pub(super) fn set_aside(state: &Path) -> Result<()> {
     let raft = state.join(RAFT);
     if !raft.exists() || !has_log(&raft)? {
         return Ok(());
     }
-    // A folder without a log is from an attempt that was interrupted.
-    let mut folders = (1..u32::MAX).map(|number| state.join(format!("{FORMER_MANAGER}{number}")));
-    let folder = folders.find(|folder| !folder.join(RAFT).exists()).expect("one is free");
+
+    let folder = free_folder(state);
     move_into(state, &folder)
         .with_context(|| format!("cannot move the raft log to {}", folder.display()))?;
+
     let folder = folder.display();
     tracing::warn!(
-        "manager was removed and has seen no demotion, raft log set aside: after a forced recovery it may have writes \
-         that the cluster lacks. `swarmd inspect {folder}` lists its objects; a locked one needs --unlock-key-file. To \
-         continue with it, stop all managers, swap certificates/, images/ and raft/ of this one with those in that folder, start \
-         it with --force-new-cluster, and let the others join with new state directories. It has the secrets of the \
-         cluster: delete it with `rm -r {folder}`"
+        "manager was removed and has seen no demotion, raft log set aside: after a forced recovery \
+         it may have writes that the cluster lacks. `swarmd inspect {folder}` lists its objects; a \
+         locked one needs --unlock-key-file. To continue with it, stop all managers, swap \
+         certificates/, images/ and raft/ of this one with those in that folder, start it with \
+         --force-new-cluster, and let the others join with new state directories. It has the \
+         secrets of the cluster: delete it with `rm -r {folder}`"
     );
     Ok(())
 }
 
+/// Returns the first numbered folder without a log. It may exist, from an interrupted attempt.
+fn free_folder(state: &Path) -> PathBuf {
+    let mut folders = (1..u32::MAX).map(|number| state.join(format!("{FORMER_MANAGER}{number}")));
+    folders.find(|folder| !folder.join(RAFT).exists()).expect("one is free")
+}
+
+/// Moves the log and the images into `folder`. The certificates are copied first and durably,
+/// because the log cannot be read without the key file among them.
 fn move_into(state: &Path, folder: &Path) -> io::Result<()> {
-    let certificates = folder.join(CERTIFICATES);
-    DirBuilder::new().recursive(true).mode(0o700).create(&certificates)?;
-    for file in fs::read_dir(state.join(CERTIFICATES))? {
-        let file = file?;
-        write_durable(
-            &certificates,
-            &file.file_name().to_string_lossy(),
-            &fs::read(file.path())?,
-            MODE_PRIVATE,
-        )?;
-    }
-    let sync = || [folder, state].into_iter().try_for_each(sync_folder);
-    sync()?;
-    // It may be absent, or a mount point.
+    copy_private_files(&state.join(CERTIFICATES), &folder.join(CERTIFICATES))?;
+    sync_folder(folder)?;
+    sync_folder(state)?;
+
+    // The folder of the images may be absent, or a mount point.
     fs::rename(state.join(IMAGES), folder.join(IMAGES)).ok();
     fs::rename(state.join(RAFT), folder.join(RAFT))?;
-    sync()
+    sync_folder(folder)?;
+    sync_folder(state)
+}
+
+/// Copies the files of a folder durably, so that only this user can read the copies.
+fn copy_private_files(from: &Path, to: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(to)?;
+
+    for file in fs::read_dir(from)? {
+        let file = file?;
+        let content = fs::read(file.path())?;
+        write_durable(to, &file.file_name().to_string_lossy(), &content, MODE_PRIVATE)?;
+    }
+    Ok(())
 }

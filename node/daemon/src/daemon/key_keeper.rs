@@ -122,6 +122,18 @@ impl KeyKeeper {
         })
     }
 
+    /// Publishes for which version of the cluster the key file is written, or why it is not.
+    /// A client that has changed the unlock key waits for this.
+    fn publish_outcome(&self, version: u64, edited: &Result<KeyFile>) {
+        self.description.send_modify(|description| match edited {
+            Ok(_) => {
+                description.key_version = version;
+                description.key_error.clear();
+            }
+            Err(error) => description.key_error = format!("{error:#}"),
+        });
+    }
+
     /// Applies the inputs, and takes one step of a rotation. `has_asked` is for the new private key.
     async fn step(&self, inputs: KeyInputs, has_asked: &mut bool) -> Result<()> {
         let version = inputs.unlock_key.version.unwrap_or_default().index;
@@ -130,15 +142,14 @@ impl KeyKeeper {
             file.follow_request(inputs.request);
             file.follow_peers(inputs.peers.into_iter());
         };
-        let file = self.edit(follow).await;
-        self.description.send_modify(|own| match &file {
-            Ok(_) => (own.key_version, own.key_error) = (version, String::new()),
-            Err(error) => own.key_error = format!("{error:#}"),
-        });
-        let file = file?;
+        let edited = self.edit(follow).await;
+        self.publish_outcome(version, &edited);
+        let file = edited?;
+
         if !std::mem::replace(has_asked, file.needs_new_private_key()) && *has_asked {
             self.needs_new_private_key.send_replace(true);
         }
+
         let Some(pending) = file.pending_key else { return Ok(()) };
         if self.log.send(Reseal).await.map_err(|error| anyhow!("{error}"))?? {
             self.edit(move |file| file.finish_rotation(&pending)).await?;

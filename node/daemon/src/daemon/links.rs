@@ -108,8 +108,10 @@ impl ProcessLinks {
     pub(crate) async fn add_manager_address(&self, address: &str) -> Result<()> {
         let node =
             self.running.load_full().context("this node is starting or stopping: try again")?;
+
         let reached = dial(address, ExpectedPeer::Manager, node.tls.clone()).await;
         reached.context("no manager of this node's cluster answers")?;
+
         node.remotes.add_address(address);
         Ok(())
     }

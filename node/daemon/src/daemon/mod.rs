@@ -151,6 +151,7 @@ impl Daemon {
         ListenAddresses::clear(state.path())?;
         former_log::finish_deletion(state.path())?;
         removal::prepare(state.path(), configuration)?;
+
         let environment = environment();
         let folder = state.folder(CERTIFICATES)?;
         let identity = match links.key_access.identity(&folder, &environment.clock.now())? {
@@ -158,6 +159,7 @@ impl Daemon {
             None => new_identity(&folder, configuration, environment.clock.as_ref()).await?,
         };
         removal::unmark(state.path())?;
+
         let credentials = identity.credentials()?;
         let (error_sender, fatal_errors) = mpsc::channel(FATAL_ERRORS_MAX);
         let registry = links.registry.clone();
@@ -173,6 +175,7 @@ impl Daemon {
         ));
         let removal = Removal::new(identity.node_id()).with_can_join(configuration.can_join());
         let dispatcher_handle = DispatcherHandle::new(RaftGroup::default());
+
         let renewal = RenewerDependencies {
             folder,
             key_access: links.key_access.clone(),
@@ -181,6 +184,7 @@ impl Daemon {
             role: role_sender,
             environment: context.environment.clone(),
         };
+
         let sources = metrics::MetricSources {
             proxy: Default::default(),
             node_id: identity.node_id().clone(),
@@ -241,6 +245,7 @@ impl Daemon {
                 return Err(error);
             }
         };
+
         node.links.running.store(Some(Arc::new(RunningNode {
             sources: node.sources.clone(),
             agent: agent.clone(),
@@ -256,7 +261,8 @@ impl Daemon {
         (self.node.sources.node_id.to_string(), self.role.clone())
     }
 
-    /// Waits until raft has read its log, and returns whether it runs. A worker has none to wait for.
+    /// Waits until raft has read its log, and returns whether raft runs. A worker has no raft to
+    /// wait for, and returns true.
     pub(crate) async fn has_started_raft(&self) -> bool {
         let Some(manager) = &self.manager else { return true };
         matches!(manager.raft.send(GetStatus).await, Ok(Some(_)))
@@ -370,6 +376,7 @@ impl NodeContext {
             ListenAddresses { metrics, control_api, remote_api: None }.write(self.state.path())?;
             return Ok(None);
         }
+
         if self.has_former_log.load(Ordering::Relaxed) {
             former_log::set_aside(self.state.path())?;
             self.has_former_log.store(false, Ordering::Relaxed);
@@ -422,11 +429,14 @@ impl NodeContext {
     ) -> Result<ManagerExit> {
         let store = manager.store.clone();
         let end = manager.serve(self, until).await?;
+
         let role = store.view().node(&self.sources.node_id).map(|node| node.spec.desired_role());
+        let has_seen_demotion = role == Some(NodeRole::Worker);
         match end {
             ManagerExit::Shutdown | ManagerExit::Failed(_) => {}
-            // Its next certificate shows whether it was demoted while it was away.
-            ManagerExit::Removed if role != Some(NodeRole::Worker) => {
+            // The log stays until the node's next certificate shows whether it was demoted while it
+            // was away.
+            ManagerExit::Removed if !has_seen_demotion => {
                 self.has_former_log.store(true, Ordering::Relaxed)
             }
             ManagerExit::RoleChanged | ManagerExit::Removed => {

@@ -37,7 +37,7 @@ pub enum Rejected {
          --join-addr and --join-token to join again"
     )]
     Removed(String),
-    /// The cluster has no record of it, and it has the flags to join again.
+    /// The cluster has no record of the node, and the node has the flags to join again.
     #[error("the cluster has no record of this node")]
     Forgotten,
     /// Another machine has the same identity.
@@ -83,11 +83,15 @@ pub(crate) fn prepare(state: &Path, configuration: &Configuration) -> Result<()>
     if !configuration.can_join() && !configuration.idle {
         return Err(Rejected::Removed(removed).into());
     }
-    if !is_leaving(state) && state.join(CERTIFICATES).exists() {
+
+    // A node that leaves gives up its log, and a log without its key file cannot be read.
+    let keeps_log = !is_leaving(state) && state.join(CERTIFICATES).exists();
+    if keeps_log {
         super::former_log::set_aside(state)?;
     } else {
         super::former_log::delete_images(state);
     }
+
     tracing::info!(node_id = removed, "deleting the state of the removed node");
     for folder in [CERTIFICATES, RAFT, RAFT_GONE, WORKER] {
         absent(fs::remove_dir_all(state.join(folder))).context(UNREADABLE)?;

@@ -13,8 +13,9 @@ use tokio::time::timeout;
 use tonic::{Code, Status, body::Body};
 use tower::{ServiceExt, service_fn};
 
-/// After this time without an answer, later calls go to another manager: a frozen one keeps its connection.
-const SLOW_ANSWER: Duration = Duration::from_secs(5);
+/// After this time without an answer, later calls go to another manager, because a frozen manager
+/// keeps its connection. The slow call itself keeps waiting.
+const SLOW_ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct WorkerClient {
     remotes: PersistentRemotes,
@@ -42,13 +43,14 @@ impl WorkerClient {
             match self.connections.get(address, ConnectionKind::Unary).await {
                 Ok((channel, _)) => {
                     let mut answer = pin!(channel.oneshot(request));
-                    let answer = match timeout(SLOW_ANSWER, &mut answer).await {
+                    let answer = match timeout(SLOW_ANSWER_TIMEOUT, &mut answer).await {
                         Ok(answer) => answer,
                         Err(_) => {
                             give_up();
                             answer.await
                         }
                     };
+
                     let status = answer.as_ref().map(|it| Status::from_header_map(it.headers()));
                     if status.map_or(true, |it| it.is_some_and(|it| it.code() == Code::Unavailable))
                     {

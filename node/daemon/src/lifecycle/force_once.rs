@@ -1,5 +1,5 @@
-//! Lets `--force-new-cluster` act once. Left in a unit, it would otherwise remove the managers that have joined
-//! since, and with them the writes that this one has missed.
+//! Lets `--force-new-cluster` act once. Left in a systemd unit, the flag would otherwise remove the
+//! managers that have joined since, and with them the writes that this manager has missed.
 
 use std::{fs, path::Path};
 
@@ -10,15 +10,18 @@ use crate::state_directory::FORCED;
 
 const UNWRITABLE: &str = "cannot write the state directory";
 
-/// Whether the flag acts at this start.
+/// Whether the flag acts at this start. A start without the flag deletes the marker of its last
+/// use, so that the flag can act again.
 pub(super) fn is_due(state: &Path, has_flag: bool) -> Result<bool> {
     let marker = state.join(FORCED);
     if !marker.try_exists().context(UNWRITABLE)? {
         return Ok(has_flag);
     }
+
     if has_flag {
         tracing::warn!(
-            "--force-new-cluster has already acted and is skipped: remove it. To force again, delete {} and restart",
+            "--force-new-cluster has already acted and is skipped: remove it. To force again, \
+             delete {} and restart",
             marker.display()
         );
     } else {
@@ -27,7 +30,8 @@ pub(super) fn is_due(state: &Path, has_flag: bool) -> Result<bool> {
     Ok(false)
 }
 
-/// Call it after raft has forced the cluster, and before another manager can join.
+/// Records that the flag has acted. This must happen after raft has forced the cluster, and before
+/// another manager can join.
 pub(super) fn mark_done(state: &Path) -> Result<()> {
     write_durable(state, FORCED, b"", MODE_PRIVATE).context(UNWRITABLE)
 }

@@ -46,7 +46,9 @@ const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the end of the process waits for the audit log.
 const AUDIT_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
-const HAS_CLUSTER: &str = "this node is already part of a cluster: run `swarmctl cluster leave` before it joins another one, or `swarmctl cluster reconnect` if its managers have moved";
+const HAS_CLUSTER: &str = "this node is already part of a cluster: run `swarmctl cluster leave` \
+                           before it joins another one, or `swarmctl cluster reconnect` if its \
+                           managers have moved";
 const WRONG_KEY: &str = "swarm could not be unlocked: invalid key provided; a manager that was off during a \
                          rotation needs the key from before";
 const IS_MANAGER: &str = "You are attempting to leave the swarm on a node that is participating as a \
@@ -62,11 +64,13 @@ pub async fn run(
     let force_new_cluster =
         force_once::is_due(links.state.path(), configuration.force_new_cluster)?;
     let flags = Configuration { force_new_cluster, ..configuration.clone() };
+
     let (sender, requests) = mpsc::channel(1);
     let audit_thread = start_audit_log(configuration, &mut links).await?;
     let probes = probes::start(configuration, &mut links).await?;
     let local_node = audited(service::local_node(sender, configuration.idle), links.audit.clone());
     let mut sockets = ProcessSockets::open(configuration, &mut links, local_node).await?;
+
     let mut node = NodeLifecycle { flags, links, requests, left: None };
     let mut failure = Ok(());
     let until = async {
@@ -77,6 +81,7 @@ pub async fn run(
         }
     };
     let outcome = Box::pin(node.run(until)).await;
+
     sockets.close().await;
     timeout(AUDIT_FLUSH_TIMEOUT, node.links.audit.flush()).await.ok();
     stop_all(probes.into_iter().chain([audit_thread]).collect(), AUDIT_FLUSH_TIMEOUT).await;
@@ -135,10 +140,12 @@ impl NodeLifecycle {
                     continue;
                 }
             };
-            if std::mem::take(&mut self.flags.force_new_cluster) && daemon.has_started_raft().await
-            {
+
+            let was_forced = std::mem::take(&mut self.flags.force_new_cluster);
+            if was_forced && daemon.has_started_raft().await {
                 force_once::mark_done(self.links.state.path())?;
             }
+
             let served = self.serve(&daemon, reply);
             let until = async {
                 tokio::select! {
@@ -155,16 +162,16 @@ impl NodeLifecycle {
         }
     }
 
-    /// Only a node that can wait for its next cluster, or that a restore has dropped, survives the end of its membership.
+    /// Returns the error unless the process can outlive the end of its membership: with `--idle` it
+    /// waits for its next cluster, and a node that its cluster has forgotten joins again.
     fn continue_if_removed(&mut self, error: anyhow::Error) -> Result<()> {
         match error.downcast_ref() {
             Some(Rejected::Removed(_)) if !self.flags.idle => {
                 if let Some(reply) = self.left.take() {
-                    // A locked manager has left, and keeps as little as an idle one.
-                    removal::prepare(
-                        self.links.state.path(),
-                        &Configuration { idle: true, ..self.flags.clone() },
-                    )?;
+                    // A client has told a locked manager to leave. Its state is deleted as with
+                    // `--idle` before the process ends.
+                    let as_idle = Configuration { idle: true, ..self.flags.clone() };
+                    removal::prepare(self.links.state.path(), &as_idle)?;
                     reply.send(Ok(Default::default())).ok();
                 }
                 Err(error)
@@ -195,9 +202,11 @@ impl NodeLifecycle {
             if self.links.is_locked() && !removal::is_leaving(state.path()) {
                 self.wait_for_key().await?;
             }
+            // The wait also ends if a client tells the node to leave without its key.
             if removal::is_leaving(state.path()) && self.links.is_locked() {
                 Identity::discard_locked(&state.path().join(CERTIFICATES), &SystemClock.now())?;
             }
+
             let has_cluster =
                 Identity::may_exist(&state.path().join(CERTIFICATES)) || self.has_files(RAFT);
             let saved = if has_cluster { ClusterSettings::load(state.path())? } else { None };
@@ -205,6 +214,7 @@ impl NodeLifecycle {
             if request.is_none() && (has_cluster || !self.flags.idle) {
                 return Ok((self.start_daemon(&saved, saved.apply(&self.flags)).await?, None));
             }
+
             let ClusterRequest { change, reply } = match request.take() {
                 Some(request) => request,
                 None => self.wait_idle().await?,
@@ -223,7 +233,7 @@ impl NodeLifecycle {
                         saved.save(state.path())?;
                     } else if !is_accepted && !removal::is_leaving(state.path()) {
                         removal::abandon(state.path())?;
-                        // Its log has nothing to set aside.
+                        // The log of a failed attempt has no writes, so it is not set aside.
                         removal::mark_leaving(state.path())?;
                     }
                     reply.send(Err(status)).ok();
@@ -246,7 +256,8 @@ impl NodeLifecycle {
         .await
     }
 
-    /// Returns when a client has unlocked the node or told it to leave. Nothing else runs until then, so its tasks stay as they are.
+    /// Returns when a client has unlocked the node or told it to leave. Nothing else runs until
+    /// then, so its tasks stay as they are.
     async fn wait_for_key(&mut self) -> Result<()> {
         let ProcessLinks { state, key_access, node_state, .. } = &self.links;
         self.announce(NodeState::Locked)?;
@@ -344,6 +355,7 @@ impl NodeLifecycle {
                 (joined.map_err(failed)?, false)
             }
         };
+
         let configuration =
             Configuration { force_new_cluster: is_forced, ..settings.apply(&self.flags) };
         let started = self.start_daemon(&settings, configuration).await;
@@ -393,9 +405,11 @@ impl NodeLifecycle {
                     }
                     ClusterChange::Unlock(_) => Status::already_exists("swarm is not locked"),
                     ClusterChange::AddManagerAddress(address) => {
-                        let added = self.links.add_manager_address(address).await;
-                        let added = added.map_err(|error| Status::unavailable(refusal(&error)));
-                        request.reply.send(added.map(|()| Default::default())).ok();
+                        let answer = match self.links.add_manager_address(address).await {
+                            Ok(()) => Ok(Default::default()),
+                            Err(error) => Err(Status::unavailable(refusal(&error))),
+                        };
+                        request.reply.send(answer).ok();
                         continue;
                     }
                     ClusterChange::Leave { .. } if !self.flags.idle => {

@@ -26,13 +26,11 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 #[tonic::async_trait]
 impl Observable for ProcessLinks {
     async fn page(&self) -> String {
-        match self.running.load_full().as_deref() {
-            Some(node) => {
-                node.sources.page().await
-                    + &storage_page(self.state.path().to_owned(), &self.audit).await
-            }
-            None => String::new(),
-        }
+        let Some(node) = self.running.load_full() else { return String::new() };
+
+        let node_part = node.sources.page().await;
+        let storage_part = storage_page(self.state.path().to_owned(), &self.audit).await;
+        node_part + &storage_part
     }
 
     async fn health(&self) -> NodeHealth {
@@ -44,6 +42,7 @@ impl Observable for ProcessLinks {
                 NodeState::Changing | NodeState::Member(_) => "this node is starting or stopping",
             });
         };
+
         let lacks_manager = *role.borrow() == NodeRole::Manager && sources.manager.load().is_none();
         match (sources.health().await, timeout(AGENT_TIMEOUT, agent.has_session()).await) {
             // The agent may wait for the same disk.
@@ -126,12 +125,10 @@ mod tests {
     fn only_an_unresponsive_node_lets_the_watchdog_expire() {
         let feeds =
             |health| notification(health).iter().any(|it| matches!(it, NotifyState::Watchdog));
-        let states = [
-            NodeHealth::Ready,
-            NodeHealth::NotReady(""),
-            NodeHealth::Stalled(""),
-            NodeHealth::Unresponsive(""),
-        ];
-        assert_eq!(states.map(feeds), [true, true, true, false]);
+
+        assert!(feeds(NodeHealth::Ready));
+        assert!(feeds(NodeHealth::NotReady("no leader")));
+        assert!(feeds(NodeHealth::Stalled("the disk hangs")));
+        assert!(!feeds(NodeHealth::Unresponsive("raft hangs")));
     }
 }

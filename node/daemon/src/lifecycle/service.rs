@@ -68,11 +68,11 @@ pub(super) fn local_node(
 
 impl LocalNodeService {
     async fn change(&self, change: ClusterChange) -> ChangeResult {
-        if !self.accepts_cluster_changes
-            && matches!(change, ClusterChange::Init(_) | ClusterChange::Join(_))
-        {
+        let enters_cluster = matches!(change, ClusterChange::Init(_) | ClusterChange::Join(_));
+        if enters_cluster && !self.accepts_cluster_changes {
             return Err(Status::unimplemented(NOT_IDLE));
         }
+
         // A request that waited for its turn could take effect long after its client has given up.
         let busy = || {
             Status::unavailable(
@@ -83,6 +83,7 @@ impl LocalNodeService {
         if last.as_mut().is_some_and(|last| matches!(last.try_recv(), Err(TryRecvError::Empty))) {
             return Err(busy());
         }
+
         let (reply, answer) = oneshot::channel();
         self.requests.try_send(ClusterRequest { change, reply }).map_err(|_| busy())?;
         let answer = timeout(CHANGE_TIMEOUT, last.insert(answer)).await.map_err(|_| busy())?;

@@ -46,7 +46,8 @@ pub async fn inspect(options: InspectOptions) -> Result<()> {
         let (header, view) = read_backup(&path, &passphrase_file, |_| {}, |index| index)?;
         (view, Some(header))
     };
-    match print(&view, &header.unwrap_or_default()) {
+
+    match print(&view, header.as_ref()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         printed => printed.context("cannot write to standard output"),
     }
@@ -93,16 +94,18 @@ fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn print(view: &View, header: &BackupHeader) -> io::Result<()> {
+/// Prints a heading and the objects of a view. `backup` is its header if it is from a backup.
+fn print(view: &View, backup: Option<&BackupHeader>) -> io::Result<()> {
     let mut out = BufWriter::new(io::stdout().lock());
     let cluster = view.default_cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default();
     write!(out, "Cluster {} at index {}", cluster.escape_debug(), view.index())?;
-    if let Some(time) = header.created_at {
+    if let Some(time) = backup.and_then(|header| header.created_at) {
         write!(out, ", backed up at {}", prost_types::Timestamp { nanos: 0, ..time })?;
     }
-    if header.may_be_behind {
+    if backup.is_some_and(|header| header.may_be_behind) {
         write!(out, " without a leader, possibly behind")?;
     }
+
     writeln!(out, "\n\n{:9}  {:25}  NAME", "KIND", "ID")?;
     for object in view.objects() {
         let name = if let Object::Node(node) = &object {

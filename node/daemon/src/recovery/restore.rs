@@ -11,7 +11,7 @@ use actors_state::{log::LogIdentity, raft::write_log, store::View};
 use anyhow::{Context, Result, anyhow, ensure};
 use backup::Passphrase;
 use clap::Args;
-use node_images::BlobStore;
+use node_images::{BlobStore, BlobWriter};
 use node_os::clock::SystemClock;
 use node_transport::{identity::RestoredIdentity, listen_addresses};
 use protocol::{
@@ -20,6 +20,7 @@ use protocol::{
     wire::{NodeRole, StoreSnapshot, node_status::State},
 };
 use rand::{Rng, rngs::OsRng};
+use tonic::Status;
 
 use super::{read_backup, with_log};
 use crate::{
@@ -55,6 +56,7 @@ pub async fn restore(options: RestoreOptions, configuration: &Configuration) -> 
     let (header, view) = read_backup(&file, &passphrase_file, await_workers, |index| {
         index.saturating_add(INDEX_GAP)
     })?;
+
     let cluster = view.default_cluster().context("the backup has no cluster object")?;
     let pair = (&header.certificate[..], &header.private_key[..]);
     let identity = RestoredIdentity::new(
@@ -69,6 +71,7 @@ pub async fn restore(options: RestoreOptions, configuration: &Configuration) -> 
         cluster_id: cluster.id.to_string(),
     };
     let report = report(&header, &view, &member.node_id, &state_dir);
+
     let state = StateDirectory::open(&state_dir)?;
     check_empty(&state_dir)?;
     let address = configuration.advertised(configuration.listen_remote_api);
@@ -76,12 +79,10 @@ pub async fn restore(options: RestoreOptions, configuration: &Configuration) -> 
         if header.blob_count > 0
             && let Err(error) = restore_blobs(&file, &passphrase_file, &state_dir)
         {
-            writeln!(
-                io::stderr(),
-                "Warning: some images are not restored, so push them again: {error}"
-            )
-            .ok();
+            let warning = "Warning: some images are not restored, so push them again";
+            writeln!(io::stderr(), "{warning}: {error}").ok();
         }
+
         // The log comes first: a daemon refuses a log without its key, but would join with a key alone.
         let keys = vec![identity.data_key.clone()];
         with_log(&state.folder(RAFT)?, keys, async |log| {
@@ -98,51 +99,79 @@ pub async fn restore(options: RestoreOptions, configuration: &Configuration) -> 
         fs::remove_file(state_dir.join(LOCK)).ok();
         return Err(error);
     }
+
     writeln!(io::stdout(), "{}", report.0).ok();
     writeln!(io::stderr(), "{}", report.1).ok();
     Ok(())
 }
 
-/// Reads the backup again for its images. Those of an earlier attempt stay.
+/// Reads the backup a second time, and writes the blobs of its images. The complete blobs of an
+/// earlier attempt stay.
 fn restore_blobs(file: &Path, passphrase_file: &Path, state_dir: &Path) -> Result<()> {
-    let (store, mut writer, mut outcome) =
-        (BlobStore::open(state_dir.join(IMAGES), u64::MAX), None, Ok(()));
+    let no_quota = u64::MAX;
+    let store = BlobStore::open(state_dir.join(IMAGES), no_quota);
+    // A partial blob has no size. It is deleted, because the backup has each from its beginning.
     store.retain(|digest, _| store.size(digest).is_some());
-    let mut write = |part: BlobPart| {
-        if part.offset == 0 {
-            writer = store
-                .size(&part.digest)
-                .is_none()
-                .then(|| store.writer(&part.digest))
-                .transpose()?;
+
+    let backup = fs::File::open(file)?;
+    let passphrase = Passphrase::read(passphrase_file)?;
+    let mut restorer = BlobRestorer { store, writer: None };
+    let mut outcome = Ok(());
+    backup::read_with_blobs(backup, &passphrase, drop, |part| {
+        if outcome.is_ok() {
+            outcome = restorer.write(&part);
         }
-        writer.iter_mut().try_for_each(|it| it.write(&part))
-    };
-    backup::read_with_blobs(
-        fs::File::open(file)?,
-        &Passphrase::read(passphrase_file)?,
-        drop,
-        |part| {
-            if outcome.is_ok() {
-                outcome = write(part);
-            }
-        },
-    )?;
+    })?;
+
     outcome.map_err(|status| anyhow!("{}", status.message()))
 }
 
-/// What a daemon without a cluster leaves behind does not count, and stays.
+/// Writes the blobs of a backup, whose parts arrive in order.
+struct BlobRestorer {
+    store: BlobStore,
+    /// The writer of the current blob, or `None` if the store has that blob already.
+    writer: Option<BlobWriter>,
+}
+
+impl BlobRestorer {
+    /// Writes a part, unless its blob is complete from an earlier attempt.
+    fn write(&mut self, part: &BlobPart) -> Result<(), Status> {
+        let begins_blob = part.offset == 0;
+        if begins_blob {
+            let is_present = self.store.size(&part.digest).is_some();
+            self.writer = if is_present { None } else { Some(self.store.writer(&part.digest)?) };
+        }
+
+        match &mut self.writer {
+            Some(writer) => writer.write(part),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Whether a state directory can have an entry of this name although its node has no cluster.
+fn is_leftover(name: &str) -> bool {
+    let names = [
+        LOCK,
+        FORCED,
+        IMAGES,
+        listen_addresses::FILE,
+        LOCAL_VOLUMES,
+        CLUSTER_VOLUMES,
+        "lost+found",
+    ];
+    let prefixes = [AUDIT, FORMER_MANAGER];
+    names.contains(&name) || prefixes.iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// Refuses a state directory with more in it than a daemon without a cluster leaves behind.
 fn check_empty(folder: &Path) -> Result<()> {
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries.with_context(|| format!("cannot read {}", folder.display()))?,
     };
-    let is_ignored = |entry: fs::DirEntry| {
-        let name = entry.file_name().to_string_lossy().into_owned();
-        [LOCK, FORCED, IMAGES, listen_addresses::FILE, LOCAL_VOLUMES, CLUSTER_VOLUMES, "lost+found"]
-            .contains(&&*name)
-            || [AUDIT, FORMER_MANAGER].iter().any(|prefix| name.starts_with(prefix))
-    };
+
+    let is_ignored = |entry: fs::DirEntry| is_leftover(&entry.file_name().to_string_lossy());
     ensure!(
         entries.into_iter().all(|entry| entry.is_ok_and(is_ignored)),
         "state directory {} is not empty: choose another one, so that nothing is lost",
@@ -176,16 +205,19 @@ fn report(header: &BackupHeader, view: &View, node_id: &str, state_dir: &Path) -
         state_dir.display(),
         RETURN_TIMEOUT.as_secs() / 60
     );
+
     let mut warnings = "\
         Warning: the old managers must stay off. With them there would be two clusters with one identity.\n\
         Warning: tasks that are newer than the backup stop, and nodes that joined after it must join again; after a root rotation since, all must.\n\
         Warning: operators and nodes that were removed after the backup return, and so do its join tokens."
         .to_owned();
     if header.missing_blob_count > 0 {
-        warnings += "\nWarning: the backup lacks images of the cluster: run `swarmctl up` or `image push` for them again.";
+        warnings += "\nWarning: the backup lacks images of the cluster: run `swarmctl up` or \
+                     `image push` for them again.";
     }
     if header.may_be_behind {
-        warnings += "\nWarning: a manager without a leader wrote this backup, so it may lack the last writes.";
+        warnings += "\nWarning: a manager without a leader wrote this backup, so it may lack the \
+                     last writes.";
     }
     if view.default_cluster().is_some_and(|cluster| !cluster.rest.unlock_keys.is_empty()) {
         warnings += "\nWarning: the manager locks itself at its first start, with the unlock key of the backup: \

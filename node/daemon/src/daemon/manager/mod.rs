@@ -104,6 +104,7 @@ impl ManagerRuntime {
         let (folder, tls) = (state.folder(RAFT)?, credentials.client_config()?);
         let directory = MemberAddresses::new(node.dispatcher_handle.raft_group().clone());
         let address = configuration.advertised(port.address());
+
         let founds = identity.root_key_pem.is_some();
         let mut config =
             raft::Config::single_member(member(&identity), address.clone(), OsRng.r#gen());
@@ -115,13 +116,7 @@ impl ManagerRuntime {
             directory.add_members(&members);
             port
         } else {
-            let managers = node.issuers.managers();
-            let own = identity.node_id();
-            let joining = join::join_raft_group(&managers, own, &address, tls.clone(), |key| {
-                node.lock_keys(key)
-            });
-            let (port, joined) = Box::pin(serve_while_joining(port, credentials, joining)).await?;
-            let joined = joined?;
+            let (port, joined) = join_group(node, &identity, &address, &tls, port).await?;
             joined.save(&folder).context("cannot write raft directory")?;
             config.member.raft_id = joined.raft_id;
             directory.add_members(&joined.members);
@@ -130,6 +125,7 @@ impl ManagerRuntime {
         config.initial_members.retain(|_| founds);
         config.force_new_cluster = node.force_new_cluster.swap(false, Ordering::Relaxed);
         let config = node.timing.clone().apply_to(config);
+
         let (later, view) = later_view();
         let (transport, transport_worker) = RaftTransport::new(TransportConfig {
             directory: directory.clone(),
@@ -137,14 +133,17 @@ impl ManagerRuntime {
             tls: credentials.member_config_with(view)?,
             address: address.clone(),
         });
+
         // Joining may have changed them.
         let data_keys = watch::Sender::new(node.data_keys()?);
         let (log, writer) = start_log(context, &folder, data_keys.subscribe()).await?;
         let (on_removed, removed) = mpsc::channel(1);
-        let (group, node_id) = (directory.group().clone(), identity.node_id().to_string());
+        let group = directory.group().clone();
+        let node_id = identity.node_id().to_string();
         let wiring = RaftWiring { writer: writer.clone(), transport, group, on_removed };
         let ((store, raft), core, loops) = start_core(node, config, wiring, identity).await?;
         later.get_or_init(|| committed_view(&store));
+
         let announcer = AddressAnnouncer {
             node_id,
             address,
@@ -193,7 +192,8 @@ impl ManagerRuntime {
             node.restarts.clone(),
         );
         sources.manager.store(Some(Arc::new(source)));
-        let [on_socket, on_port] = self.routes(node, &services, stopped.clone());
+
+        let on_listeners = self.routes(node, &services, stopped.clone());
         let Self {
             listeners: ManagerListeners { socket, port, connections },
             directory,
@@ -202,14 +202,15 @@ impl ManagerRuntime {
             background,
             ..
         } = self;
-        let calls = at_socket.around(on_socket);
+        let calls = at_socket.around(on_listeners.socket);
         node.publish_manager(calls.clone());
         let tls = credentials.control_config()?;
         let on_socket = OptionFuture::from(
             socket.map(|it| service::serve_socket_with(it, tls, clients, calls, stopped.clone())),
         );
         let tls = credentials.remote_config_with(Some(committed_view(&leadership.store)))?;
-        let on_port = service::serve_port(port, tls, connections, at_port, on_port, stopped);
+        let on_port =
+            service::serve_port(port, tls, connections, at_port, on_listeners.port, stopped);
         let until = async {
             let end = tokio::select! {
                 biased;
@@ -221,6 +222,7 @@ impl ManagerRuntime {
             end
         };
         let (end, on_socket, on_port) = tokio::join!(until, on_socket, on_port);
+
         let is_background_stopped = stop_all(background, STOP_TIMEOUT).await;
         record_other_managers(&node.remotes, &directory, &own.node_id);
         issuers.clear_local();
@@ -245,6 +247,24 @@ impl ManagerRuntime {
     }
 }
 
+/// Joins the raft group as the manager at `address`. The leader connects back meanwhile, so `port`
+/// is served, and is returned with the new membership.
+async fn join_group(
+    node: &NodeContext,
+    identity: &Identity,
+    address: &str,
+    tls: &Arc<ClientConfig>,
+    port: RemoteListener,
+) -> Result<(RemoteListener, JoinedMember)> {
+    let managers = node.issuers.managers();
+    let own = identity.node_id();
+    let joining =
+        join::join_raft_group(&managers, own, address, tls.clone(), |key| node.lock_keys(key));
+
+    let (port, joined) = Box::pin(serve_while_joining(port, &node.credentials, joining)).await?;
+    Ok((port, joined?))
+}
+
 /// Binds the control socket and the remote API, and records their addresses.
 async fn bind_listeners(node: &NodeContext) -> Result<(Option<ControlSocket>, RemoteListener)> {
     let NodeContext { configuration, state, .. } = node;
@@ -255,20 +275,29 @@ async fn bind_listeners(node: &NodeContext) -> Result<(Option<ControlSocket>, Re
     let listens = configuration.listen_remote_api;
     let port = RemoteListener::bind(listens).await;
     let port = port.with_context(|| format!("cannot listen for remote nodes on {listens}"))?;
+
     let addresses = ListenAddresses {
         remote_api: Some(port.address()),
         control_api: path::absolute(&configuration.listen_control_api).ok(),
         metrics: node.links.metrics,
     };
     addresses.write(state.path())?;
-    let mut address = configuration.advertised(port.address());
-    if let Some((_, port)) =
-        address.rsplit_once(':').filter(|_| ip_of(&address).is_some_and(|ip| ip.is_unspecified()))
-    {
-        address = format!("{}:{port}", address_sources(node)().address());
-    }
+
+    let address = reachable_address(node, configuration.advertised(port.address()));
     node.manager_description.send_replace(ManagerDescription { address, ..Default::default() });
     Ok((socket, port))
+}
+
+/// Replaces a wildcard in the advertised address, which no node can join, with the data path
+/// address.
+fn reachable_address(node: &NodeContext, advertised: String) -> String {
+    let is_wildcard = ip_of(&advertised).is_some_and(|ip| ip.is_unspecified());
+    if is_wildcard && let Some((_, port)) = advertised.rsplit_once(':') {
+        let current_sources = address_sources(node);
+        return format!("{}:{port}", current_sources().address());
+    }
+
+    advertised
 }
 
 /// Returns the identity with which a new log begins.

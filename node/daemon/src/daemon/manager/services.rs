@@ -55,23 +55,41 @@ pub(super) fn image_copies(
     Ok(service::ImageCopies::new(blobs, raft_reader(store, raft), directory.clone(), tls, clock))
 }
 
+/// The gRPC services on each listener of a manager.
+pub(super) struct ListenerRoutes {
+    pub(super) socket: Routes,
+    pub(super) port: Routes,
+}
+
+/// Creates the service for backups. It reads the node's identity for each backup, because renewals
+/// replace it.
+fn backup_service(
+    node: &NodeContext,
+    services: &Services,
+    end: service::ShutdownSignal,
+) -> BackupService {
+    let key_access = node.links.key_access.clone();
+    let folder = node.state.path().join(CERTIFICATES);
+    let clock = node.context.environment.clock.clone();
+    let read_identity = {
+        let clock = clock.clone();
+        move || key_access.identity(&folder, &clock.now())?.context("this manager has no node key")
+    };
+
+    BackupService::new(services.leadership.clone(), Arc::new(read_identity), clock, end)
+}
+
 impl ManagerRuntime {
-    /// Returns the services of the control socket and of the remote API, with those that need the files or the
-    /// engine of this node.
+    /// Returns the routes of the control socket and of the remote API: `services`, and the further
+    /// services that need the files or the engine of this node.
     pub(super) fn routes(
         &self,
         node: &NodeContext,
         services: &Services,
         end: service::ShutdownSignal,
-    ) -> [Routes; 2] {
-        let (access, clock) =
-            (node.links.key_access.clone(), node.context.environment.clock.clone());
-        let (folder, now) = (node.state.path().join(CERTIFICATES), clock.clone());
-        let identity =
-            move || access.identity(&folder, &now.now())?.context("this manager has no node key");
+    ) -> ListenerRoutes {
         let backups =
-            BackupService::new(services.leadership.clone(), Arc::new(identity), clock, end.clone())
-                .with_blobs(self.images.blobs.clone());
+            backup_service(node, services, end.clone()).with_blobs(self.images.blobs.clone());
         let stored = ClusterImagesServer::new(service::ImageCalls::new(
             services.control.clone(),
             self.images.clone(),
@@ -90,14 +108,19 @@ impl ManagerRuntime {
         ));
         let backups = BackupsServer::new(backups);
         let images = ImagesServer::new(ImageService::new(node.configuration.engine_addr.clone()));
-        [services.socket_routes(), services.remote_routes()].map(|routes| {
+
+        let complete = |routes: Routes| {
             routes
                 .add_service(backups.clone())
                 .add_service(images.clone())
                 .add_service(stored.clone())
                 .add_service(http.clone())
                 .add_service(local.clone())
-        })
+        };
+        ListenerRoutes {
+            socket: complete(services.socket_routes()),
+            port: complete(services.remote_routes()),
+        }
     }
 
     /// Returns the layers that check calls and forward them to the leader: for the control socket
