@@ -11,19 +11,25 @@ use tokio::{
 /// How long an attempt runs before the next one begins beside it.
 const HEAD_START: Duration = Duration::from_millis(500);
 
-/// Returns the first success, or the last error. `None` if there is nothing to try.
+/// Starts the attempts in order: the next one begins after a failure, or after [`HEAD_START`].
+/// Returns the first success, or else the last error, or `None` if there is nothing to try.
 pub(crate) async fn first_success<T, E>(
     attempts: Vec<impl Future<Output = Result<T, E>>>,
 ) -> Option<Result<T, E>> {
-    let (mut waiting, mut running, mut last) =
-        (attempts.into_iter(), FuturesUnordered::new(), None);
+    let mut waiting = attempts.into_iter();
+    let mut running = FuturesUnordered::new();
+    let mut last_error = None;
+
     loop {
-        running.extend(waiting.next());
-        match timeout(HEAD_START, running.next()).await {
-            Ok(Some(Ok(found))) => return Some(Ok(found)),
-            Ok(Some(Err(error))) => last = Some(error),
-            Ok(None) => return last.map(Err),
-            Err(_) => {}
+        if let Some(attempt) = waiting.next() {
+            running.push(attempt);
+        }
+
+        let Ok(finished) = timeout(HEAD_START, running.next()).await else { continue };
+        match finished {
+            Some(Ok(found)) => return Some(Ok(found)),
+            Some(Err(error)) => last_error = Some(error),
+            None => return last_error.map(Err),
         }
     }
 }
@@ -42,16 +48,36 @@ mod tests {
 
     use super::*;
 
+    enum FakeAttempt {
+        Hangs,
+        Fails,
+        Succeeds,
+    }
+
+    impl FakeAttempt {
+        async fn run(self) -> Result<&'static str, &'static str> {
+            match self {
+                Self::Hangs => pending().await,
+                Self::Fails => Err("refused"),
+                Self::Succeeds => Ok("connected"),
+            }
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn attempt_that_hangs_costs_its_head_start_and_one_that_fails_nothing() {
-        let attempt = async |outcome: Option<Result<u8, u8>>| match outcome {
-            Some(outcome) => outcome,
-            None => pending().await,
-        };
+        use FakeAttempt::{Fails, Hangs, Succeeds};
+        let attempts = vec![Hangs.run(), Fails.run(), Hangs.run(), Succeeds.run()];
         let began = Instant::now();
-        let found =
-            first_success([None, Some(Err(1)), None, Some(Ok(2))].map(attempt).into()).await;
-        assert_eq!((found, began.elapsed()), (Some(Ok(2)), 2 * HEAD_START));
-        assert_eq!(first_success(vec![attempt(Some(Err(1)))]).await, Some(Err(1)));
+
+        let outcome = first_success(attempts).await;
+
+        assert_eq!(outcome, Some(Ok("connected")));
+        assert_eq!(began.elapsed(), 2 * HEAD_START);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn error_is_returned_if_no_attempt_succeeds() {
+        assert_eq!(first_success(vec![FakeAttempt::Fails.run()]).await, Some(Err("refused")));
     }
 }

@@ -94,17 +94,20 @@ impl Identity {
         KeyFileAccess::default().identity(folder, now)
     }
 
-    /// Replaces a locked identity with one that has the same IDs and that no cluster accepts. An agent needs one to
-    /// remove the tasks of its node. The key is written last, so an interrupted call leaves the node locked.
+    /// Replaces a locked identity with one that has the same IDs, but a new root that no cluster
+    /// accepts. A node that leaves without its unlock key needs that, so that its agent can start
+    /// and remove the tasks. The key is written last, so an interrupted call leaves the node locked.
     pub fn discard_locked(folder: &Path, now: &Timestamp) -> Result<(), Error> {
         let files = Files::new(folder);
         let path = files.certificate_path();
         let chain = CertificateChain::parse(&require(read(&path)?, &path)?);
         let subject = chain.map_err(|source| Error::Certificate { path, source })?.subject;
-        let (root, key) =
-            (Authority::establish(authority::generate_key()?, now)?, authority::generate_key()?);
+
+        let root = Authority::establish(authority::generate_key()?, now)?;
+        let key = authority::generate_key()?;
         let certificate = root.issue(&key, &subject, NODE_EXPIRY_DEFAULT, now)?;
         let key_file = KeyFile::new(key.into(), None).encode();
+
         files
             .write_root(root.certificate_pem.as_bytes())
             .and_then(|()| files.write_pair(certificate.as_bytes(), key_file.as_bytes()))

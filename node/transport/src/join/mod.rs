@@ -115,15 +115,18 @@ pub async fn join(
     identity.map_err(|error| Error::Identity(error).with(skew))
 }
 
-/// Moves the first manager that answers to the front. Each dead one before it would cost half a minute.
+/// Moves the first manager that answers to the front, because a join would spend half a minute on
+/// each dead manager before it. The order stays if none answers.
 pub async fn prefer_reachable(managers: &mut [String], clock: &dyn Clock) {
     if managers.len() < 2 {
         return;
     }
+
     let mut attempts = Vec::new();
     for (position, address) in managers.iter().enumerate() {
         attempts.push(async move { download_root(address, clock).await.map(|_| position) });
     }
+
     if let Ok(Some(Ok(position))) = timeout(JOIN_TIMEOUT, first_success(attempts)).await {
         managers[..=position].rotate_right(1);
     }
@@ -261,8 +264,9 @@ fn join_request(own_address: &str) -> Request<JoinRequest> {
     if let Ok(address) = AsciiMetadataValue::try_from(own_address) {
         request.metadata_mut().insert(ADDRESS, address);
     }
-    let own = features::own().try_into().expect("names of features are ASCII");
-    request.metadata_mut().insert(features::METADATA_KEY, own);
+
+    let own_features = features::own().try_into().expect("names of features are ASCII");
+    request.metadata_mut().insert(features::METADATA_KEY, own_features);
     request
 }
 

@@ -88,6 +88,7 @@ impl PersistentRemotes {
             remotes.add_address(address);
             remotes
         });
+
         self.0.is_stale.store(true, Ordering::SeqCst);
         self.write();
     }

@@ -160,15 +160,19 @@ impl Manager for RemoteDispatcherConnection {
 
     fn session(&self, request: SessionRequest) -> ManagerStream<SessionMessage> {
         let (mut client, attempt) = (self.streams.clone(), self.attempt.clone());
-        let (removal, registered) = (self.removal.clone(), self.removal.clone());
-        let mut is_first = true;
         let messages = messages(async move { client.session(request).await });
+
+        // The first message confirms the registration.
+        let removal = self.removal.clone();
+        let mut is_first = true;
         let noted = messages.inspect(move |message| {
             if std::mem::take(&mut is_first) && message.is_ok() {
                 attempt.succeeded();
-                registered.observe_registration();
+                removal.observe_registration();
             }
         });
+
+        let removal = self.removal.clone();
         let judged = noted.map_err(move |error| match error {
             ManagerError::Failed(text) if removal.observe_session(&text) => {
                 ManagerError::Removed(text)
@@ -237,9 +241,8 @@ impl Manager for RemoteDispatcherConnection {
 
     fn wake(&self, service_ids: Vec<String>) -> ManagerFuture<()> {
         let mut client = self.routes.clone();
-        Box::pin(
-            async move { client.wake(WakeRequest { service_ids }).await.map(drop).map_err(failed) },
-        )
+        let request = WakeRequest { service_ids };
+        Box::pin(async move { client.wake(request).await.map(drop).map_err(failed) })
     }
 
     fn listen_routes(&self) -> ManagerStream<RouteUpdate> {

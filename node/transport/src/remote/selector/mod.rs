@@ -115,10 +115,13 @@ impl traits::ManagerSelector for WeightedSelector {
             let refusal = "the certificate of a removed node is not renewed".to_owned();
             return Box::pin(ready(Err(ManagerError::Removed(refusal))));
         }
+
         let draw = self.random.borrow_mut().r#gen();
         let connect = |remote| {
-            let (remotes, tls) = (self.remotes.clone(), self.tls.clone());
-            let (thread, removal) = (self.heartbeat_thread.clone(), self.removal.clone());
+            let remotes = self.remotes.clone();
+            let tls = self.tls.clone();
+            let thread = self.heartbeat_thread.clone();
+            let removal = self.removal.clone();
             async move {
                 // A slow attempt that is cancelled also counts as a failure of the manager.
                 let attempt = ObservedAttempt::new(remotes, remote);
@@ -126,9 +129,13 @@ impl traits::ManagerSelector for WeightedSelector {
             }
         };
         let attempts = self.remotes.in_order(&self.own, draw).into_iter().map(connect).collect();
+
         Box::pin(async move {
-            let none = || ManagerError::Failed("no remote hosts provided".to_owned());
-            Ok(Arc::new(first_success(attempts).await.ok_or_else(none)??) as Arc<dyn Manager>)
+            match first_success(attempts).await {
+                Some(Ok(connection)) => Ok(Arc::new(connection) as Arc<dyn Manager>),
+                Some(Err(error)) => Err(error),
+                None => Err(ManagerError::Failed("no remote hosts provided".to_owned())),
+            }
         })
     }
 

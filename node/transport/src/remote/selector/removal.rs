@@ -8,8 +8,12 @@ use std::sync::{
 use actors_sessions::dispatcher;
 use protocol::id::NodeId;
 
-/// How many registrations in a row must find no such node. A new leader of SwarmKit may be behind for a moment.
+/// How many registrations in a row must find no such node before it counts as forgotten. One is not
+/// enough, because a new leader of SwarmKit may be behind for a moment.
 const NOT_FOUND_MAX: u32 = 5;
+
+/// After this many further registrations, a forgotten node repeats its advice to the operator.
+const ADVICE_INTERVAL: u32 = 50;
 
 /// Detects from the errors of managers that this node was removed. Clones share the result.
 ///
@@ -20,6 +24,7 @@ const NOT_FOUND_MAX: u32 = 5;
 pub struct Removal {
     sentence: Arc<str>,
     is_known: Arc<AtomicBool>,
+    /// How many registrations since the last successful one have found no such node.
     not_found: Arc<AtomicU32>,
     can_join: bool,
 }
@@ -31,7 +36,8 @@ impl Removal {
         Self { sentence, is_known: Arc::default(), not_found: Arc::default(), can_join: false }
     }
 
-    /// A node that has an address and a token also counts as removed if its cluster has no record of it.
+    /// Sets whether the node has an address and a token to join again. Such a node also counts as
+    /// removed if its cluster has no record of it.
     pub fn with_can_join(self, can_join: bool) -> Self {
         Self { can_join, ..self }
     }
@@ -41,24 +47,31 @@ impl Removal {
         self.not_found.load(Ordering::Relaxed) >= NOT_FOUND_MAX
     }
 
+    /// Notes a successful registration, which proves that the cluster knows this node.
     pub(super) fn observe_registration(&self) {
         self.not_found.store(0, Ordering::Relaxed);
     }
 
-    /// As `observe`, for the error of a session.
+    /// Reads the error of a session, and returns whether it shows that the node was removed. A
+    /// forgotten node that cannot join again keeps its tasks, and only tells the operator.
     pub(super) fn observe_session(&self, refusal: &str) -> bool {
         if !refusal.ends_with(&dispatcher::Error::NodeNotFound.to_string()) {
             return self.observe(refusal);
         }
+
         let count = self.not_found.fetch_add(1, Ordering::Relaxed) + 1;
-        if count % (10 * NOT_FOUND_MAX) == NOT_FOUND_MAX && !self.can_join {
+        let needs_advice = !self.can_join && count % ADVICE_INTERVAL == NOT_FOUND_MAX;
+        if needs_advice {
             tracing::error!(
-                "the cluster has no record of this node, as after the restore of an earlier backup: restart swarmd \
-                 with --join-addr and --join-token or, if it runs with --idle, run `swarmctl cluster leave` and join \
-                 again. Both stop its tasks"
+                "the cluster has no record of this node, as after the restore of an earlier \
+                 backup: restart swarmd with --join-addr and --join-token or, if it runs with \
+                 --idle, run `swarmctl cluster leave` and join again. Both stop its tasks"
             );
         }
-        self.is_known.fetch_or(self.can_join && self.is_forgotten(), Ordering::Relaxed);
+
+        if self.can_join && self.is_forgotten() {
+            self.is_known.store(true, Ordering::Relaxed);
+        }
         self.is_known()
     }
 
