@@ -260,10 +260,12 @@ async fn check_over_the_process_limit_of_its_user_fails() {
     container(&mut task).user = "4327".to_owned();
     container(&mut task).ulimits = vec![limit];
     let task = world.start(&task).await;
+
     let script = "for i in 1 2 3 4 5 6; do sleep 1000 & done; wait";
     let mut neighbour = world.task("c", script);
     container(&mut neighbour).user = "4327".to_owned();
     let neighbour = world.start(&neighbour).await;
+
     let ended = end(&task).await;
     let Err(ExecutorError::Failed(error)) = ended else { panic!("{ended:?}") };
     assert!(error.contains("unhealthy container: exit code"), "it has too many processes: {error}");
@@ -272,50 +274,84 @@ async fn check_over_the_process_limit_of_its_user_fails() {
 
 #[tokio::test]
 async fn processes_that_a_check_leaves_are_killed() {
-    check_leaves_no_processes(false).await;
+    check_leaves_no_processes(Tracking::Environment).await;
 }
 
 #[tokio::test]
 #[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 async fn control_group_finds_processes_that_a_check_leaves_without_an_environment() {
-    check_leaves_no_processes(true).await;
+    check_leaves_no_processes(Tracking::ControlGroup).await;
 }
 
-async fn check_leaves_no_processes(grouped: bool) {
-    let world = World::new();
-    let (name, forget) = if grouped { ("grouped", "env -i") } else { ("alone", "") };
-    let file = |name: &str, what: &str| world.file(&format!("{name}-{what}"));
-    let (own, left) = (file(name, "own"), file(name, "left"));
-    fs::write(&left, "").expect("written");
-    let script = format!("setsid sleep 1000 & echo $! > {}; wait", own.display());
+/// The only way in which the shim can find a process that has left the session of its check.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Tracking {
+    Environment,
+    ControlGroup,
+}
+
+/// How many processes each run of [`leaking_check`] leaves behind.
+const LEAKED_PER_CHECK: usize = 3;
+
+/// Returns a health check that leaves processes behind, and appends their IDs to `pid_file`.
+fn leaking_check(pid_file: &Path, tracking: Tracking) -> String {
+    let forget = match tracking {
+        Tracking::Environment => "",
+        Tracking::ControlGroup => "env -i",
+    };
+
     // The first process stays in the session of the check; the second is a child of a third one.
-    let check = format!(
+    format!(
         "sleep 1000 & echo $! > {0}.mine; {forget} setsid sh -c 'sleep 1000 & \
              echo $! $$ > {0}.next; wait' & while [ ! -s {0}.next ]; do sleep 0.01; done; \
              cat {0}.mine {0}.next >> {0}; rm {0}.next",
-        left.display()
-    );
-    let task = checked(&world, name, &script, &check);
+        pid_file.display()
+    )
+}
+
+/// Makes a prepared task start without control groups.
+fn remove_control_groups(world: &World, name: &str) {
+    let directory = world.directory(name);
+    let instructions = directory.read::<ProcessSpec>().expect("readable");
+    let mut instructions = instructions.expect("prepared");
+    instructions.control_groups.clear();
+    directory.write(&instructions).expect("written");
+}
+
+fn read_pids(file: &Path) -> Vec<i32> {
+    let text = fs::read_to_string(file).expect("readable");
+    text.split_whitespace().map(|word| word.parse().expect("a number")).collect()
+}
+
+/// Checks that the processes which health checks leave are killed, while a detached process of the
+/// task itself lives until the task is removed.
+async fn check_leaves_no_processes(tracking: Tracking) {
+    let world = World::new();
+    let name = match tracking {
+        Tracking::Environment => "alone",
+        Tracking::ControlGroup => "grouped",
+    };
+    let own_file = world.file("own");
+    let leaked_file = world.file("leaked");
+    fs::write(&leaked_file, "").expect("written");
+
+    let script = format!("setsid sleep 1000 & echo $! > {}; wait", own_file.display());
+    let task = checked(&world, name, &script, &leaking_check(&leaked_file, tracking));
     let controller = world.resolve(&task).expect("it can run here");
     controller.prepare().await.expect("prepared");
-    if !grouped {
-        let directory = world.directory(name);
-        let instructions = directory.read::<ProcessSpec>().expect("readable");
-        let mut instructions = instructions.expect("prepared");
-        instructions.control_groups.clear();
-        directory.write(&instructions).expect("written");
+    if tracking == Tracking::Environment {
+        remove_control_groups(&world, name);
     }
     controller.start().await.expect("healthy");
-    let numbers = |file: &Path| -> Vec<i32> {
-        let text = fs::read_to_string(file).expect("readable");
-        text.split_whitespace().map(|word| word.parse().expect("a number")).collect()
-    };
-    eventually("three checks end", || numbers(&left).len() >= 9).await;
-    let left = numbers(&left);
-    eventually("what they left ends", || left.iter().all(|pid| !lives(*pid))).await;
-    assert!(lives(numbers(&own)[0]), "what the task started is its own");
+
+    eventually("three checks end", || read_pids(&leaked_file).len() >= 3 * LEAKED_PER_CHECK).await;
+    let leaked = read_pids(&leaked_file);
+    eventually("what they left ends", || leaked.iter().all(|pid| !lives(*pid))).await;
+
+    let own = read_pids(&own_file)[0];
+    assert!(lives(own), "what the task started is its own");
     controller.remove().await.expect("removed");
-    assert!(!lives(numbers(&own)[0]));
+    assert!(!lives(own));
 }
 
 #[tokio::test]

@@ -1,4 +1,5 @@
-//! Tests of resource limits. Those for root need the controllers `memory`, `cpu` and `pids`.
+//! Tests of resource limits. The tests that run as root need the controllers `memory`, `cpu` and
+//! `pids`.
 
 use std::{fs, path::Path};
 
@@ -37,7 +38,9 @@ async fn available_control_groups_are_used() {
     let world = World::new();
     let label = label(&world).await;
     let missing = label.split_once(" without ").map_or("", |(_, missing)| missing);
-    assert!(!label.starts_with("none") && !missing.contains("memory"), "{label}");
+
+    assert!(!label.starts_with("none"), "{label}");
+    assert!(!missing.contains("memory"), "{label}");
 }
 
 #[tokio::test]
@@ -48,6 +51,7 @@ async fn task_is_in_a_group_with_its_limits_until_removal() {
     task.spec.as_mut().expect("a spec").resources = Some(limits(64 * MIB, 500_000_000));
     container(&mut task).pids_limit = 20;
     let controller = world.start(&task).await;
+
     let (_, main) = world.processes("a");
     let groups = groups(&world, "a");
     for group in &groups {
@@ -63,6 +67,7 @@ async fn task_is_in_a_group_with_its_limits_until_removal() {
         };
         assert!(groups.iter().any(has_limit), "{controller}");
     }
+
     controller.remove().await.expect("removed");
     for group in groups {
         assert!(!Path::new(&group.directory).exists(), "{group:?}");

@@ -1,9 +1,9 @@
 //! Tests in which daemon, shim and task end in any order: no task is started twice, no process
 //! remains, and no exit code is lost or wrong.
 
-use std::{collections::BTreeSet, fs, path::Path, process::Command};
+use std::{collections::BTreeSet, fs, path::Path, process::Command, rc::Rc};
 
-use actors::agent::traits::{Executor, ExecutorError};
+use actors::agent::traits::{Controller, Executor, ExecutorError};
 use nix::{
     sys::{
         signal::Signal,
@@ -129,22 +129,38 @@ async fn shim_ignores_signals_other_than_stop_requests() {
     assert_eq!(end(&task).await, exit(143), "the shim has seen the task's end");
 }
 
+/// Starts the task `a`, which exits with zero on SIGTERM, and waits until it traps the signal.
+async fn run_graceful_task(world: &World) -> Rc<dyn Controller> {
+    let ready = world.file("ready");
+    let script = format!("trap 'exit 0' TERM; : > {}; sleep 1000 & wait", ready.display());
+
+    let task = world.run("a", &script).await;
+    eventually("it traps the signal", || ready.exists()).await;
+    task
+}
+
 #[tokio::test]
 async fn exit_with_zero_on_the_signal_of_a_shutdown_is_a_failure() {
-    let (world, folder) = (World::new(), tempfile::tempdir().expect("a folder"));
-    for (id, is_shutdown) in [("a", true), ("b", false)] {
-        let ready = folder.path().join(id);
-        let task = world
-            .run(id, &format!("trap 'exit 0' TERM; : > {}; sleep 1000 & wait", ready.display()))
-            .await;
-        eventually("it traps the signal", || ready.exists()).await;
-        let (shim, main) = world.processes(id);
-        if is_shutdown {
-            send(shim, Signal::SIGTERM);
-        }
-        send(main, Signal::SIGTERM);
-        assert_eq!(end(&task).await.is_err(), is_shutdown);
-    }
+    let world = World::new();
+    let task = run_graceful_task(&world).await;
+    let (shim, main) = world.processes("a");
+
+    // A shutdown of the machine signals every process, so the shim too.
+    send(shim, Signal::SIGTERM);
+    send(main, Signal::SIGTERM);
+
+    assert!(end(&task).await.is_err());
+}
+
+#[tokio::test]
+async fn exit_with_zero_on_a_signal_to_the_task_alone_is_a_success() {
+    let world = World::new();
+    let task = run_graceful_task(&world).await;
+    let (_, main) = world.processes("a");
+
+    send(main, Signal::SIGTERM);
+
+    assert_eq!(end(&task).await, Ok(()));
 }
 
 #[tokio::test]
