@@ -7,13 +7,13 @@ use crate::{
     swarm::{Blob, StoredImage},
 };
 
-/// How their names begin in specs. No such host can exist.
+/// The beginning of the name of a cluster image in a spec. No registry can have this host.
 pub const PREFIX: &str = "swarm.invalid/";
 
-/// The feature of nodes that keep and fetch them.
+/// The feature of nodes that keep and fetch cluster images.
 pub const FEATURE: &str = "images";
 
-/// The media type of their manifests.
+/// The media type of the manifest of a cluster image.
 pub const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 
 /// The most data in one message.
@@ -25,54 +25,73 @@ pub const LAYERS_MAX: usize = 128;
 /// The folder with the files in an image that fills a volume.
 pub const FILL_FOLDER: &str = "content";
 
-/// The parts of an image of the cluster, without the prefix; `None` for any other or invalid name.
+/// The beginning of every digest, which names the hash function.
+const DIGEST_PREFIX: &str = "sha256:";
+const DIGEST_DIGITS: usize = 64;
+
+const NAME_BYTES_MAX: usize = 200;
+const TAG_BYTES_MAX: usize = 128;
+
+const CONFIG_TYPE: &str = "application/vnd.oci.image.config.v1+json";
+const LAYER_TYPE: &str = "application/vnd.oci.image.layer.v1.tar";
+
+/// Returns the parts of the name of a cluster image, without [`PREFIX`]; `None` for any other or
+/// invalid name.
 pub fn reference(image: &str) -> Option<ImageReference<'_>> {
-    let is_valid = |it: &ImageReference<'_>| {
-        is_name(it.name)
-            && it.tag.is_none_or(is_tag)
-            && it.digest.is_none_or(|it| hex(it).is_some())
-    };
-    image.strip_prefix(PREFIX).map(ImageReference::of).filter(is_valid)
+    let reference = ImageReference::of(image.strip_prefix(PREFIX)?);
+
+    let is_valid = is_name(reference.name)
+        && reference.tag.is_none_or(is_tag)
+        && reference.digest.is_none_or(|digest| hex(digest).is_some());
+    is_valid.then_some(reference)
 }
 
 /// The digits of a valid digest, which are safe as the name of a file.
 pub fn hex(digest: &str) -> Option<&str> {
-    digest.strip_prefix("sha256:").filter(|it| is_hex(it))
+    digest.strip_prefix(DIGEST_PREFIX).filter(|digits| is_hash(digits))
 }
 
-fn is_hex(text: &str) -> bool {
-    text.len() == 64 && text.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'))
+/// Whether a text is a SHA-256 hash in lowercase hexadecimal digits.
+fn is_hash(text: &str) -> bool {
+    text.len() == DIGEST_DIGITS
+        && text.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
 }
 
 /// Writes a SHA-256 hash as a digest.
 pub fn digest(hash: &[u8]) -> String {
-    hash.iter().fold("sha256:".to_owned(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    let mut digest = DIGEST_PREFIX.to_owned();
+    for byte in hash {
+        write!(digest, "{byte:02x}").expect("writing to a string cannot fail");
+    }
+    digest
 }
 
-/// Whether engines accept the name of a repository after the prefix.
+/// Whether engines accept a name for a repository after [`PREFIX`]: words of lowercase letters and
+/// digits, with a separator between two words.
 pub fn is_name(name: &str) -> bool {
-    let is_word = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit();
-    let is_separator =
-        |it: &str| matches!(it, "." | "_" | "__" | "/") || it.chars().all(|it| it == '-');
-    name.len() <= 200
-        && name.starts_with(is_word)
-        && name.ends_with(is_word)
-        && name.split(is_word).all(is_separator)
+    let is_in_word = |character: char| character.is_ascii_lowercase() || character.is_ascii_digit();
+    let is_separator = |gap: &str| {
+        matches!(gap, "." | "_" | "__" | "/") || gap.chars().all(|character| character == '-')
+    };
+
+    name.len() <= NAME_BYTES_MAX
+        && name.starts_with(is_in_word)
+        && name.ends_with(is_in_word)
+        && name.split(is_in_word).all(is_separator)
 }
 
-/// Whether a tag is valid. Nodes tag an image with the digits of its digest, so no other may have these.
+/// Whether a tag is valid. A hash is refused, because nodes tag each image with its own hash.
 pub fn is_tag(tag: &str) -> bool {
-    (1..=128).contains(&tag.len())
+    (1..=TAG_BYTES_MAX).contains(&tag.len())
         && !tag.starts_with(['.', '-'])
-        && tag.chars().all(|it| it.is_ascii_alphanumeric() || "_.-".contains(it))
-        && !is_hex(tag)
+        && tag
+            .chars()
+            .all(|character| character.is_ascii_alphanumeric() || "_.-".contains(character))
+        && !is_hash(tag)
 }
 
 impl StoredImage {
-    /// Its key in the store.
+    /// Returns the key of the image in the store.
     pub fn key(&self) -> String {
         format!("{}@{}", self.name, self.digest)
     }
@@ -82,45 +101,61 @@ impl StoredImage {
         format!("{PREFIX}{}", self.key())
     }
 
-    /// The size of its blobs.
+    /// Returns the total size of the blobs of the image.
     pub fn bytes(&self) -> u64 {
-        self.blobs.iter().map(|it| it.bytes).fold(0, u64::saturating_add)
+        self.blobs.iter().map(|blob| blob.bytes).fold(0, u64::saturating_add)
     }
 
-    /// Its manifest. Stored digests depend on every byte of this text.
+    /// Returns the OCI manifest of the image. Stored digests depend on every byte of this text.
     pub fn manifest(&self) -> String {
-        let describe = |kind, Blob { digest, bytes }: &Blob| {
-            format!(
-                r#"{{"mediaType":"application/vnd.oci.image.{kind}","digest":"{digest}","size":{bytes}}}"#
-            )
-        };
-        let config =
-            self.blobs.first().map(|it| describe("config.v1+json", it)).unwrap_or_default();
-        let layers =
-            Vec::from_iter(self.blobs.iter().skip(1).map(|it| describe("layer.v1.tar", it)))
-                .join(",");
-        format!(
-            r#"{{"schemaVersion":2,"mediaType":"{MANIFEST_TYPE}","config":{config},"layers":[{layers}]}}"#
-        )
+        // The first blob is the configuration, and the others are the layers.
+        let mut blobs = self.blobs.iter();
+        let config = blobs.next().map(|blob| descriptor(CONFIG_TYPE, blob)).unwrap_or_default();
+        let layers = Vec::from_iter(blobs.map(|blob| descriptor(LAYER_TYPE, blob))).join(",");
+
+        let header = format!(r#""schemaVersion":2,"mediaType":"{MANIFEST_TYPE}""#);
+        format!(r#"{{{header},"config":{config},"layers":[{layers}]}}"#)
     }
+}
+
+/// Returns the JSON object with which a manifest refers to a blob.
+fn descriptor(media_type: &str, Blob { digest, bytes }: &Blob) -> String {
+    format!(r#"{{"mediaType":"{media_type}","digest":"{digest}","size":{bytes}}}"#)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Another text would invalidate the digests of all stored images.
     #[test]
     fn manifest_never_changes() {
+        const RELEASED_CHECKSUM: u32 = 2_052_462_558;
         let blobs = vec![Blob { digest: "a".into(), bytes: 1 }; 3];
+
         let manifest = StoredImage { blobs, ..Default::default() }.manifest();
-        assert_eq!(crc32c::crc32c(manifest.as_bytes()), 2_052_462_558, "{manifest}");
+        assert_eq!(crc32c::crc32c(manifest.as_bytes()), RELEASED_CHECKSUM, "{manifest}");
     }
 
     #[test]
     fn names_are_those_of_engines_and_no_paths() {
-        assert!(["a", "ghcr.io/a--b/c__d"].into_iter().all(is_name));
-        assert!(!["", "A", "a/../b", "a_-b", "a@b", "a?b", "a-"].into_iter().any(is_name));
-        assert!(is_tag("V1.2_a") && !is_tag(&"a".repeat(64)));
-        assert_eq!(hex(&format!("sha256:../{}", "a".repeat(61))), None);
+        for valid in ["a", "ghcr.io/a--b/c__d"] {
+            assert!(is_name(valid), "{valid}");
+        }
+        for invalid in ["", "A", "a/../b", "a_-b", "a@b", "a?b", "a-"] {
+            assert!(!is_name(invalid), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn tag_must_not_look_like_a_hash() {
+        assert!(is_tag("V1.2_a"));
+        assert!(!is_tag(&"a".repeat(DIGEST_DIGITS)));
+    }
+
+    #[test]
+    fn path_with_the_length_of_a_hash_is_no_digest() {
+        let file = "a".repeat(DIGEST_DIGITS - "../".len());
+        assert_eq!(hex(&format!("sha256:../{file}")), None);
     }
 }

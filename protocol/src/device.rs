@@ -5,13 +5,20 @@ use crate::wire::NodeDescription;
 /// The engine label with the names below `/dev` and the CDI devices of a node, separated by commas.
 pub const LABEL: &str = "swarm.devices";
 
-/// Its value if there are too many.
+/// The value of [`LABEL`] on a node with too many devices to list.
 pub const UNLISTED: &str = "*";
 
 /// The kind of the generic resources that stand for GPUs.
 pub const GPU: &str = "gpu";
 
-/// What every machine has, or what changes all the time. Trailing digits do not count.
+/// The permissions of a device unless others are named: read, write and `mknod`.
+pub const ALL_PERMISSIONS: &str = "rwm";
+
+/// The number of levels below `/dev` that nodes report.
+const DEPTH_MAX: usize = 3;
+
+/// The names below `/dev` that every machine has, or that change all the time. Trailing digits do
+/// not count.
 const UNREPORTED: [&str; 28] = [
     "block",
     "char",
@@ -45,12 +52,14 @@ const UNREPORTED: [&str; 28] = [
 
 /// Whether nodes report this name below `/dev` if they have it.
 pub fn is_reported(name: &str) -> bool {
-    let family =
-        name.split('/').next().unwrap_or(name).trim_end_matches(|it: char| it.is_ascii_digit());
-    !family.is_empty()
-        && !UNREPORTED.contains(&family)
-        && name.split('/').count() <= 3
-        && !name.contains(',')
+    let top_level = name.split('/').next().unwrap_or(name);
+    let family = top_level.trim_end_matches(|character: char| character.is_ascii_digit());
+    if family.is_empty() || UNREPORTED.contains(&family) {
+        return false;
+    }
+
+    // Commas separate the names in the label.
+    name.split('/').count() <= DEPTH_MAX && !name.contains(',')
 }
 
 /// Whether a device is named as `VENDOR/CLASS=NAME`.
@@ -58,21 +67,51 @@ pub fn is_cdi(device: &str) -> bool {
     !device.starts_with('/') && device.split_once('=').is_some_and(|(kind, _)| kind.contains('/'))
 }
 
-/// Splits `PATH[:PATH][:PERMISSIONS]` into the path on the node, that in the container, and the permissions.
+/// A device file of a node, and how a container gets it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DeviceMapping<'a> {
+    /// The absolute path on the node.
+    pub on_node: &'a str,
+    /// The absolute path in the container.
+    pub in_container: &'a str,
+    /// Some of the letters of [`ALL_PERMISSIONS`].
+    pub permissions: &'a str,
+}
+
+impl<'a> DeviceMapping<'a> {
+    /// Parses `PATH[:PATH][:PERMISSIONS]`; `None` unless the first path is absolute.
+    pub fn parse(text: &'a str) -> Option<Self> {
+        let (paths, permissions) = match text.rsplit_once(':') {
+            Some((paths, last)) if is_permissions(last) => (paths, last),
+            Some(_) | None => (text, ALL_PERMISSIONS),
+        };
+
+        // Names of devices can contain colons, so only a colon before a slash separates two paths.
+        let (on_node, in_container) = match paths.find(":/") {
+            Some(colon) => (&paths[..colon], &paths[colon + 1..]),
+            None => (paths, paths),
+        };
+        on_node.starts_with('/').then_some(Self { on_node, in_container, permissions })
+    }
+}
+
+/// Whether a text names the permissions of a device, such as `rw`.
+fn is_permissions(text: &str) -> bool {
+    (1..=ALL_PERMISSIONS.len()).contains(&text.len())
+        && text.chars().all(|letter| ALL_PERMISSIONS.contains(letter))
+}
+
+/// Returns the parts that [`DeviceMapping::parse`] finds, in the order in which users write them.
 pub fn mapping(device: &str) -> Option<[&str; 3]> {
-    let is_access =
-        |it: &str| (1..=3).contains(&it.len()) && it.chars().all(|it| "rwm".contains(it));
-    let (paths, access) =
-        device.rsplit_once(':').filter(|(_, it)| is_access(it)).unwrap_or((device, "rwm"));
-    let (source, target) =
-        paths.find(":/").map_or((paths, paths), |at| (&paths[..at], &paths[at + 1..]));
-    source.starts_with('/').then_some([source, target, access])
+    let DeviceMapping { on_node, in_container, permissions } = DeviceMapping::parse(device)?;
+    Some([on_node, in_container, permissions])
 }
 
 impl NodeDescription {
     /// Whether the node may have a device that a container requires.
     pub fn has_device(&self, name: &str) -> bool {
-        let list = self.engine.as_ref().and_then(|engine| engine.labels.get(LABEL));
-        list.is_some_and(|list| list == UNLISTED || list.split(',').any(|it| it == name))
+        let Some(devices) = self.engine_label(LABEL) else { return false };
+        devices == UNLISTED || devices.split(',').any(|device| device == name)
     }
 }

@@ -19,13 +19,16 @@ const OTHERS: [&str; 2] = [cluster_image::FEATURE, "stacks"];
 
 /// The features of this release, separated by commas.
 pub fn own() -> String {
-    let settings = gated(SERVICE).map(|it| it.name).chain(gated(CLUSTER).map(|it| it.name));
-    Vec::from_iter(BTreeSet::from_iter(OTHERS.into_iter().chain(settings))).join(",")
+    let mut features = BTreeSet::from(OTHERS);
+    features.extend(gated(SERVICE).map(|setting| setting.name));
+    features.extend(gated(CLUSTER).map(|setting| setting.name));
+
+    Vec::from_iter(features).join(",")
 }
 
-/// Whether such a list has a feature.
+/// Whether a list of features, separated by commas, has a feature.
 pub fn contains(list: &str, feature: &str) -> bool {
-    list.split(',').any(|one| one == feature)
+    list.split(',').any(|listed| listed == feature)
 }
 
 /// The settings that only nodes with their feature know.
@@ -33,13 +36,21 @@ pub fn gated<S>(table: &[Setting<S>]) -> impl Iterator<Item = &Setting<S>> {
     table.iter().filter(|setting| setting.level > RELEASED_LEVEL)
 }
 
-/// The features that the node of a task needs.
+/// Returns the features that a node needs to run a task.
 pub fn of_task(table: &[Setting<ServiceSpec>], task: &TaskSpec) -> Vec<&'static str> {
+    // Settings can only be read from the spec of a service.
     let spec = LazyCell::new(|| ServiceSpec { task: Some(task.clone()), ..Default::default() });
-    let settings = gated(table).filter(|it| it.needs_node && it.get(&spec).is_some());
-    let images = task.container().and_then(|it| it.cluster_images().next());
-    let routes = task.http_targets.first().map(|_| crate::http::FEATURE);
-    settings.map(|it| it.name).chain(routes).chain(images.map(|_| cluster_image::FEATURE)).collect()
+    let applied_by_node =
+        gated(table).filter(|setting| setting.needs_node && setting.get(&spec).is_some());
+    let mut features = Vec::from_iter(applied_by_node.map(|setting| setting.name));
+
+    if !task.http_targets.is_empty() {
+        features.push(crate::http::FEATURE);
+    }
+    if task.container().is_some_and(|container| container.cluster_images().next().is_some()) {
+        features.push(cluster_image::FEATURE);
+    }
+    features
 }
 
 impl NodeDescription {
@@ -50,26 +61,31 @@ impl NodeDescription {
         labels.insert(FEATURES_LABEL.to_owned(), own());
     }
 
-    /// Its features, separated by commas.
+    /// Returns the value of an engine label of the node.
+    pub(crate) fn engine_label(&self, key: &str) -> Option<&str> {
+        self.engine.as_ref()?.labels.get(key).map(String::as_str)
+    }
+
+    /// Returns the features of the node, separated by commas.
     pub fn features(&self) -> &str {
-        self.engine
-            .as_ref()
-            .and_then(|engine| engine.labels.get(FEATURES_LABEL))
-            .map_or("", String::as_str)
+        self.engine_label(FEATURES_LABEL).unwrap_or_default()
     }
 
-    /// Whether it is a Docker engine or SwarmKit's own daemon. Only nodes of this project name a runtime.
+    /// Whether the node is a Docker engine or SwarmKit's own daemon. Only nodes of this project
+    /// name a runtime among their plugins.
     pub fn is_engine(&self) -> bool {
-        self.engine
-            .as_ref()
-            .is_some_and(|engine| engine.plugins.iter().all(|it| it.r#type != "Runtime"))
+        let Some(engine) = &self.engine else { return false };
+        engine.plugins.iter().all(|plugin| plugin.r#type != "Runtime")
     }
 
-    /// Its program and version, for people.
+    /// Returns the program of the node and its version, for people; empty if they are unknown.
     pub fn version(&self) -> String {
         let Some(engine) = &self.engine else { return String::new() };
+        if self.is_engine() {
+            return format!("Docker {}", engine.engine_version);
+        }
+
         match engine.labels.get(VERSION_LABEL) {
-            _ if self.is_engine() => format!("Docker {}", engine.engine_version),
             Some(version) => format!("swarmd {version}"),
             None => "swarmd before 0.3.0".to_owned(),
         }

@@ -1,4 +1,5 @@
-//! Names of images. With the name `host`, a task runs in the file system of its machine, without a container.
+//! Names of images. With the name `host`, a task runs in the file system of its machine, without a
+//! container.
 
 /// The message of the state PREPARING of a task that only pulls, when the image is on its node.
 pub const PULLED: &str = "image pulled";
@@ -34,10 +35,16 @@ pub struct ImageReference<'a> {
 impl<'a> ImageReference<'a> {
     /// Splits a text without checking its parts.
     pub fn of(image: &'a str) -> Self {
-        let (without_digest, digest) = image.split_once('@').unzip();
-        let without_digest = without_digest.unwrap_or(image);
-        let (name, tag) =
-            without_digest.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).unzip();
-        Self { name: name.unwrap_or(without_digest), tag, digest, without_digest }
+        let (without_digest, digest) = match image.split_once('@') {
+            Some((without_digest, digest)) => (without_digest, Some(digest)),
+            None => (image, None),
+        };
+
+        // A colon before a slash introduces the port of a registry, and not a tag.
+        let (name, tag) = match without_digest.rsplit_once(':') {
+            Some((name, tag)) if !tag.contains('/') => (name, Some(tag)),
+            Some(_) | None => (without_digest, None),
+        };
+        Self { name, tag, digest, without_digest }
     }
 }

@@ -15,35 +15,54 @@ pub const FEATURE: &str = "sticky";
 /// The name of the executor of processes in requests and responses.
 pub const PROCESS: &str = "process";
 
-/// The same for containers.
+/// The name of the executor of containers in requests and responses.
 pub const DOCKER: &str = "docker";
 
 /// The most data in one part of an archive.
 pub const PART_BYTES_MAX: usize = 64 << 10;
 
+const NAME_BYTES_MAX: usize = 255;
+
+/// The file systems whose data is on a server or in memory, and so not on the disk of a node.
+const FILE_SYSTEMS_ELSEWHERE: [&str; 7] = ["nfs", "nfs4", "cifs", "smb3", "ceph", "tmpfs", "ramfs"];
+
+/// The placeholders that give each node or each task a volume of its own.
+const PER_NODE_OR_TASK: [&str; 3] = [".Node.", ".Task.ID", ".Task.Name"];
+
 /// Whether a text can be the name of a local volume. Docker allows the same characters.
 pub fn is_name(name: &str) -> bool {
-    name.len() <= 255
+    name.len() <= NAME_BYTES_MAX
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte))
 }
 
 /// Whether a volume with this driver and these options keeps data on its node.
 pub fn is_on_node(driver: &str, options: &BTreeMap<String, String>) -> bool {
-    let kind = options.get("type").map_or("", String::as_str);
-    ["", "local"].contains(&driver)
-        && !["nfs", "nfs4", "cifs", "smb3", "ceph", "tmpfs", "ramfs"].contains(&kind)
+    let has_local_driver = driver.is_empty() || driver == "local";
+    let file_system = options.get("type");
+    let is_elsewhere =
+        file_system.is_some_and(|name| FILE_SYSTEMS_ELSEWHERE.contains(&name.as_str()));
+
+    has_local_driver && !is_elsewhere
 }
 
 impl Mount {
-    /// Whether the next task of the slot needs the same node to get the same data. A name that depends on the
-    /// node or on the task says that it needs none.
+    /// Whether the next task of the slot needs the same node to get the same data.
     pub fn binds(&self) -> bool {
-        let driver = self.volume_options.as_ref().and_then(|it| it.driver_config.as_ref());
-        self.r#type() == Type::Volume
-            && !self.source.is_empty()
-            && driver.is_none_or(|it| is_on_node(&it.name, &it.options))
-            && ![".Node.", ".Task.ID", ".Task.Name"].iter().any(|it| self.has_placeholder(it))
+        let is_named_volume = self.r#type() == Type::Volume && !self.source.is_empty();
+        if !is_named_volume {
+            return false;
+        }
+
+        let driver =
+            self.volume_options.as_ref().and_then(|options| options.driver_config.as_ref());
+        if driver.is_some_and(|driver| !is_on_node(&driver.name, &driver.options)) {
+            return false;
+        }
+
+        // A name that depends on the node or on the task says that the data is not that of the
+        // slot.
+        !PER_NODE_OR_TASK.iter().any(|placeholder| self.has_placeholder(placeholder))
     }
 
     /// Whether each slot has a volume of its own.
@@ -51,6 +70,7 @@ impl Mount {
         self.has_placeholder(".Task.Slot")
     }
 
+    /// Whether the source of the mount is a template that mentions this placeholder.
     fn has_placeholder(&self, name: &str) -> bool {
         self.source.contains("{{") && self.source.contains(name)
     }
@@ -59,17 +79,18 @@ impl Mount {
 impl TaskSpec {
     /// The mounts that bind a slot to its node.
     pub fn binding_mounts(&self) -> impl Iterator<Item = &Mount> {
-        self.container().into_iter().flat_map(|it| &it.mounts).filter(|mount| mount.binds())
+        let mounts = self.container().into_iter().flat_map(|container| &container.mounts);
+        mounts.filter(|mount| mount.binds())
     }
 
-    /// Its setting `sticky`.
+    /// Returns the setting `sticky`, which says whether a task waits for the node with its volumes.
     pub fn sticky(&self) -> Sticky {
-        self.placement.as_ref().map(|it| it.sticky()).unwrap_or_default()
+        self.placement.as_ref().map(|placement| placement.sticky()).unwrap_or_default()
     }
 
-    /// Its setting `singleton`.
+    /// Whether a task may start only when the previous one is known to have ended.
     pub fn is_singleton(&self) -> bool {
-        self.placement.as_ref().is_some_and(|it| it.singleton)
+        self.placement.as_ref().is_some_and(|placement| placement.singleton)
     }
 }
 
@@ -81,15 +102,20 @@ impl ArchiveChecksum {
     /// Returns the next part to send. Empty data ends the archive.
     pub fn part(&mut self, data: Bytes) -> ArchivePart {
         self.0 = crc32c::crc32c_append(self.0, &data);
-        ArchivePart { checksum: data.is_empty().then_some(self.0), data, ..Default::default() }
+
+        let is_last = data.is_empty();
+        ArchivePart { checksum: is_last.then_some(self.0), data, ..Default::default() }
     }
 
     /// Adds a part that was received. Returns whether it was the last one.
     pub fn verify(&mut self, part: &ArchivePart) -> Result<bool, &'static str> {
         self.0 = crc32c::crc32c_append(self.0, &part.data);
+
+        // Only the last part has a checksum.
         match part.checksum {
-            Some(sent) if sent != self.0 => Err("the archive was damaged on its way: try again"),
-            sent => Ok(sent.is_some()),
+            None => Ok(false),
+            Some(sent) if sent == self.0 => Ok(true),
+            Some(_) => Err("the archive was damaged on its way: try again"),
         }
     }
 }
@@ -99,31 +125,51 @@ mod tests {
     use super::*;
     use crate::wire::{Driver, mount::VolumeOptions};
 
+    /// Returns the mount of a volume whose driver has a file system as its option `type`.
+    fn volume(source: &str, driver: &str, file_system: &str) -> Mount {
+        let options = [("type".into(), file_system.into())].into();
+        let driver_config = Some(Driver { name: driver.into(), options });
+        Mount {
+            r#type: Type::Volume.into(),
+            source: source.into(),
+            volume_options: Some(VolumeOptions { driver_config, ..Default::default() }),
+            ..Default::default()
+        }
+    }
+
+    fn lasting_volumes_on_the_node() -> [Mount; 3] {
+        [
+            volume("data", "", ""),
+            volume("data-{{.Task.Slot}}", "local", "ext4"),
+            volume("my.Node.js", "", "none"),
+        ]
+    }
+
+    fn temporary_or_remote_volumes() -> [Mount; 6] {
+        [
+            volume("", "", ""),
+            volume("data-{{.Task.ID}}", "", ""),
+            volume("data-{{.Node.Hostname}}", "", ""),
+            volume("data", "rclone", ""),
+            volume("data", "local", "nfs"),
+            volume("data", "local", "tmpfs"),
+        ]
+    }
+
     #[test]
     fn only_lasting_data_on_the_node_binds() {
-        for (source, driver, kind, binds) in [
-            ("data", "", "", true),
-            ("data-{{.Task.Slot}}", "local", "ext4", true),
-            ("my.Node.js", "", "none", true),
-            ("", "", "", false),
-            ("data-{{.Task.ID}}", "", "", false),
-            ("data-{{.Node.Hostname}}", "", "", false),
-            ("data", "rclone", "", false),
-            ("data", "local", "nfs", false),
-            ("data", "local", "tmpfs", false),
-        ] {
-            let driver_config = Some(Driver {
-                name: driver.into(),
-                options: [("type".into(), kind.into())].into(),
-            });
-            let volume_options = Some(VolumeOptions { driver_config, ..Default::default() });
-            let mount = Mount {
-                r#type: Type::Volume.into(),
-                source: source.into(),
-                volume_options,
-                ..Default::default()
-            };
-            assert_eq!(mount.binds(), binds, "{mount:?}");
+        for mount in lasting_volumes_on_the_node() {
+            assert!(mount.binds(), "{mount:?}");
+        }
+        for mount in temporary_or_remote_volumes() {
+            assert!(!mount.binds(), "{mount:?}");
+        }
+    }
+
+    #[test]
+    fn bind_mount_never_keeps_a_task_on_its_node() {
+        for mount in lasting_volumes_on_the_node().into_iter().chain(temporary_or_remote_volumes())
+        {
             assert!(!Mount { r#type: Type::Bind.into(), ..mount }.binds());
         }
     }

@@ -24,7 +24,7 @@ pub const PRIVATE_ADDRESS_LABEL: &str = "swarm.overlay.private-addr";
 /// The engine label with the subnets that the machine has routes to, separated by commas.
 pub const SUBNETS_LABEL: &str = "swarm.overlay.subnets";
 
-/// How many of them count.
+/// The maximum number of subnets in [`SUBNETS_LABEL`] that count.
 pub const SUBNETS_MAX: usize = 64;
 
 /// The prefix length from which a route stands for one network, and not for a range of many.
@@ -39,7 +39,7 @@ pub const MTU_OPTION: &str = "com.docker.network.driver.mtu";
 /// The bytes that the tunnel adds to a packet.
 pub const TUNNEL_BYTES: u32 = 50;
 
-/// The bytes that WireGuard adds to those.
+/// The bytes that WireGuard adds to a packet, beside [`TUNNEL_BYTES`].
 pub const ENCRYPTION_BYTES: u32 = 60;
 
 /// What the setting `encrypt-networks` does not cover.
@@ -51,13 +51,14 @@ pub type TunnelKey = [u8; 32];
 
 /// Returns the engine label with the public key of a machine, or with the reason why it has none.
 pub fn key_label(key: Result<TunnelKey, String>) -> (String, String) {
-    (
-        KEY_LABEL.to_owned(),
-        key.map_or_else(|reason| format!("{UNAVAILABLE}{reason}"), |key| STANDARD.encode(key)),
-    )
+    let value = match key {
+        Ok(key) => STANDARD.encode(key),
+        Err(reason) => format!("{UNAVAILABLE}{reason}"),
+    };
+    (KEY_LABEL.to_owned(), value)
 }
 
-/// What holds before 0.3.0 for a network that [`wire::NetworkSpec::is_encrypted`].
+/// The warning for an encrypted network where the `swarmd` nodes are older than 0.3.0.
 pub const ENCRYPTION_WARNING: &str = "swarmd nodes cannot encrypt a network: its tasks run only on \
     Docker engines that are nodes, and wait without one";
 
@@ -97,18 +98,20 @@ impl DataPath {
 }
 
 impl wire::NodeDescription {
-    /// The public key of its machine, or why it cannot carry the encrypted networks of `swarmd` nodes.
+    /// Returns the public key of the node's machine, or why the node cannot carry the encrypted
+    /// networks of `swarmd` nodes.
     pub fn tunnel_key(&self) -> Result<TunnelKey, &str> {
-        let Some(text) = self.engine.as_ref().and_then(|engine| engine.labels.get(KEY_LABEL))
-        else {
-            return Err(if self.is_engine() {
-                "it is a Docker engine"
-            } else {
-                "its swarmd is older than 0.3.0"
-            });
+        let label = match self.engine_label(KEY_LABEL) {
+            Some(label) => label,
+            None if self.is_engine() => return Err("it is a Docker engine"),
+            None => return Err("its swarmd is older than 0.3.0"),
         };
-        let key = STANDARD.decode(text).ok().and_then(|bytes| bytes.try_into().ok());
-        key.ok_or(text.strip_prefix(UNAVAILABLE).unwrap_or("its key is invalid"))
+        if let Some(reason) = label.strip_prefix(UNAVAILABLE) {
+            return Err(reason);
+        }
+
+        let key = STANDARD.decode(label).ok().and_then(|bytes| bytes.try_into().ok());
+        key.ok_or("its key is invalid")
     }
 
     /// Whether this is a `swarmd` node that can route containers.

@@ -10,7 +10,7 @@ impl TaskSpec {
         if let Some(Runtime::Container(container)) = &self.runtime { Some(container) } else { None }
     }
 
-    /// The same, to change it.
+    /// Returns the container for a change, unless the task has another runtime.
     pub fn container_mut(&mut self) -> Option<&mut ContainerSpec> {
         if let Some(Runtime::Container(container)) = &mut self.runtime {
             Some(container)
@@ -21,19 +21,19 @@ impl TaskSpec {
 }
 
 impl Task {
-    /// See [`TaskSpec::container`].
+    /// Returns the container or process that the task runs, unless it has another runtime.
     pub fn container(&self) -> Option<&ContainerSpec> {
         self.spec.as_ref()?.container()
     }
 }
 
 impl ServiceSpec {
-    /// See [`TaskSpec::container`].
+    /// Returns the container or process of the service's tasks, unless they have another runtime.
     pub fn container(&self) -> Option<&ContainerSpec> {
         self.task.as_ref()?.container()
     }
 
-    /// The same, to change it.
+    /// Returns the container of the service's tasks for a change, unless they have another runtime.
     pub fn container_mut(&mut self) -> Option<&mut ContainerSpec> {
         self.task.as_mut()?.container_mut()
     }
@@ -48,17 +48,18 @@ impl ServiceSpec {
         self.annotations.as_ref()?.labels.get(key).map(String::as_str)
     }
 
-    /// The ports that it asks for.
+    /// The ports that the service asks for.
     pub fn ports(&self) -> &[PortConfig] {
         self.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports)
     }
 
-    /// Its placement constraints.
+    /// The placement constraints of the service.
     pub fn constraints(&self) -> &[String] {
-        self.task.as_ref().and_then(|it| it.placement.as_ref()).map_or(&[], |it| &it.constraints)
+        let placement = self.task.as_ref().and_then(|task| task.placement.as_ref());
+        placement.map_or(&[], |placement| &placement.constraints)
     }
 
-    /// Whether its tasks run until they complete.
+    /// Whether the tasks of the service run until they complete.
     pub fn is_job(&self) -> bool {
         matches!(self.mode, Some(Mode::ReplicatedJob(_) | Mode::GlobalJob(_)))
     }

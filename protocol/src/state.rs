@@ -1,5 +1,6 @@
-//! Typed state: what this project stores beside SwarmKit's objects. Each value is a resource of a reserved kind,
-//! which older and Docker leaders keep. The calls for resources neither show nor write it.
+//! Typed state: what this project stores beside SwarmKit's objects. Each value is a resource of a
+//! reserved kind, which older and Docker leaders keep. The calls for resources neither show nor
+//! write it.
 
 use prost::Message;
 
@@ -8,7 +9,7 @@ use crate::swarm::{
     VolumeRecord,
 };
 
-/// How the kinds, names and IDs of these resources begin.
+/// The beginning of the kinds, names and IDs of the resources that hold typed state.
 pub const PREFIX: &str = "swarm.state.";
 
 /// A message that is stored under a key.

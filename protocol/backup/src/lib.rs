@@ -87,7 +87,8 @@ pub fn read(
     read_with_blobs(file, passphrase, add, drop)
 }
 
-/// The same, and passes the blobs of its images to `add_blob`.
+/// Reads a whole backup. Passes its objects to `add`, and the blobs of its images to `add_blob`.
+/// Both are complete and unchanged only if this succeeds.
 pub fn read_with_blobs(
     file: impl Read,
     passphrase: &Passphrase,
@@ -97,20 +98,22 @@ pub fn read_with_blobs(
     let mut identity = scrypt::Identity::new(passphrase.0.clone());
     identity.set_max_work_factor(WORK_FACTOR_MAX);
     let decryptor = Decryptor::new_buffered(io::BufReader::new(file));
-    let content = decryptor.and_then(|it| it.decrypt(iter::once(&identity as _))).map_err(
-        |error| match error {
-            DecryptError::DecryptionFailed | DecryptError::KeyDecryptionFailed => Error::Passphrase,
-            DecryptError::InvalidMac => damaged("its header has changed"),
-            DecryptError::Io(error) => damaged(error),
-            DecryptError::ExcessiveWork { .. }
-            | DecryptError::InvalidHeader
-            | DecryptError::NoMatchingKeys
-            | DecryptError::UnknownFormat => Error::NoBackup,
-        },
-    )?;
+    let decrypted = decryptor.and_then(|decryptor| decryptor.decrypt(iter::once(&identity as _)));
+
+    let content = decrypted.map_err(|error| match error {
+        DecryptError::DecryptionFailed | DecryptError::KeyDecryptionFailed => Error::Passphrase,
+        DecryptError::InvalidMac => damaged("its header has changed"),
+        DecryptError::Io(error) => damaged(error),
+        DecryptError::ExcessiveWork { .. }
+        | DecryptError::InvalidHeader
+        | DecryptError::NoMatchingKeys
+        | DecryptError::UnknownFormat => Error::NoBackup,
+    })?;
     read_content(content, add, add_blob)
 }
 
+/// Reads the decrypted parts of a backup, and checks that they have as many objects and blobs as
+/// the header announces.
 fn read_content(
     mut content: impl Read,
     mut add: impl FnMut(StoreSnapshot),
@@ -120,11 +123,15 @@ fn read_content(
         return Err(Error::NoBackup);
     }
     let header = next_part(&mut content)?.and_then(|first| first.header);
-    let (header, mut count) = (header.ok_or_else(|| damaged("it has no header"))?, 0);
+    let header = header.ok_or_else(|| damaged("it has no header"))?;
+
+    let mut count = 0;
     let mut blob_count = 0;
     while let Some(part) = next_part(&mut content)? {
         if let Some(blob) = part.blob {
-            blob_count += u64::from(blob.is_last);
+            if blob.is_last {
+                blob_count += 1;
+            }
             add_blob(blob);
         }
         // From a slice: objects that are decoded from `Bytes` would keep the whole part in memory.
@@ -132,6 +139,7 @@ fn read_content(
         count += object_count(&objects) as u64;
         add(objects);
     }
+
     if count != header.object_count {
         return Err(damaged(format!("{count} of its {} objects can be read", header.object_count)));
     }

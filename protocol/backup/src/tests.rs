@@ -21,13 +21,8 @@ fn backup(object_count: u64) -> Vec<u8> {
             secrets: vec![Secret { spec, ..Default::default() }],
             ..Default::default()
         };
-        writer
-            .write(&BackupPart {
-                header: None,
-                blob: None,
-                objects: objects.encode_to_vec().into(),
-            })
-            .unwrap();
+        let part = BackupPart { objects: objects.encode_to_vec().into(), ..Default::default() };
+        writer.write(&part).unwrap();
     }
     writer.finish().unwrap()
 }
@@ -77,9 +72,12 @@ fn passphrase_is_one_line_as_editors_save_it() {
 proptest! {
     #[test]
     fn no_content_panics(bytes in any::<Vec<u8>>()) {
+        // The length of the first part, and an empty header as its only field.
         let header = [0, 0, 0, 2, 0x0a, 0];
-        let part = BackupPart { header: None, blob: None, objects: bytes.clone().into() }.encode_to_vec();
+        let objects = bytes.clone().into();
+        let part = BackupPart { objects, ..Default::default() }.encode_to_vec();
         let length = (part.len() as u32).to_be_bytes();
+
         read_content(&*[MAGIC, &bytes].concat(), drop, drop).ok();
         read_content(&*[MAGIC, &header, &length, &part].concat(), drop, drop).ok();
     }
