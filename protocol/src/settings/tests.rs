@@ -3,100 +3,241 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::wire::ClusterSpec;
 
-/// `FIELD/LABEL`, both for the strategy.
-fn spec(text: &str) -> ServiceSpec {
-    let (field, label) = text.split_once('/').unwrap();
-    let mut spec = ServiceSpec::default();
-    SERVICE[0].set(&mut spec, field).ok();
-    let labels = (!label.is_empty()).then(|| ("swarm.strategy".to_owned(), label.to_owned()));
-    spec.annotations.get_or_insert_default().labels.extend(labels);
-    spec
+const STRATEGY_LABEL: &str = "swarm.strategy";
+
+/// The strategy of a service in its two places. It stands for any setting.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct FieldAndLabel<'a> {
+    field: Option<&'a str>,
+    label: Option<&'a str>,
 }
 
-#[test]
-fn field_and_label_follow_the_one_that_changes() {
-    for (stored, sent, level, expected) in [
-        ("binpack/", "/", 0, "binpack/"),
-        ("binpack/", "/", 1, "/"),
-        ("binpack/", "spread/", 0, "spread/"),
-        ("binpack/", "/spread", 0, "spread/spread"),
-        ("binpack/", "/default", 0, "/default"),
-        ("binpack/binpack", "/", 0, "/"),
-        ("binpack/binpack", "binpack/", 1, "binpack/"),
-        ("binpack/binpack", "spread/binpack", 1, "spread/spread"),
-        ("/binpack", "/binpack", 1, "binpack/binpack"),
-        ("/x", "/x", 0, "/x"),
-        ("/", "/x", 0, "the label swarm.strategy must be spread, binpack or default"),
-        (
-            "/",
-            "spread/binpack",
-            1,
-            "the label swarm.strategy contradicts the setting spread: remove one of them",
-        ),
-    ] {
-        let mut new = spec(sent);
-        let found = resolve(Some(&spec(stored)), &mut new, level).err().unwrap_or_else(|| {
-            let label = new.label("swarm.strategy").unwrap_or_default();
-            format!("{}/{label}", SERVICE[0].get(&new).unwrap_or_default())
-        });
-        assert_eq!(found, expected, "{stored} {sent} {level}");
+const NEITHER: FieldAndLabel<'static> = FieldAndLabel { field: None, label: None };
+
+fn only_field(value: &str) -> FieldAndLabel<'_> {
+    FieldAndLabel { field: Some(value), label: None }
+}
+
+fn only_label(value: &str) -> FieldAndLabel<'_> {
+    FieldAndLabel { field: None, label: Some(value) }
+}
+
+fn both(value: &str) -> FieldAndLabel<'_> {
+    FieldAndLabel { field: Some(value), label: Some(value) }
+}
+
+fn strategy_setting() -> &'static Setting<ServiceSpec> {
+    SERVICE.iter().find(|setting| setting.name == "strategy").unwrap()
+}
+
+impl FieldAndLabel<'_> {
+    /// Returns a spec that has only this field and this label.
+    fn spec(self) -> ServiceSpec {
+        let mut spec = ServiceSpec::default();
+        if let Some(field) = self.field {
+            strategy_setting().set(&mut spec, field).unwrap();
+        }
+        if let Some(label) = self.label {
+            let labels = &mut spec.annotations.get_or_insert_default().labels;
+            labels.insert(STRATEGY_LABEL.into(), label.into());
+        }
+        spec
+    }
+}
+
+/// An update of a service by a client that knows the settings up to `level`.
+struct Update {
+    stored: FieldAndLabel<'static>,
+    sent: FieldAndLabel<'static>,
+    level: u32,
+}
+
+impl Update {
+    /// Returns the spec that the leader would store.
+    fn resolved(&self) -> Result<ServiceSpec, String> {
+        let mut spec = self.sent.spec();
+        resolve(Some(&self.stored.spec()), &mut spec, self.level)?;
+        Ok(spec)
+    }
+
+    /// Checks the field and the label that the leader would store.
+    #[track_caller]
+    fn assert_stores(&self, expected: FieldAndLabel<'_>) {
+        let spec = self.resolved().unwrap();
+        assert_eq!(strategy_setting().get(&spec).as_deref(), expected.field);
+        assert_eq!(spec.label(STRATEGY_LABEL), expected.label);
     }
 }
 
 #[test]
+fn client_that_cannot_know_a_field_keeps_it() {
+    let update = Update { stored: only_field("binpack"), sent: NEITHER, level: SWARMKIT_LEVEL };
+    update.assert_stores(only_field("binpack"));
+}
+
+#[test]
+fn client_that_knows_a_field_removes_it_by_omission() {
+    let update = Update { stored: only_field("binpack"), sent: NEITHER, level: RELEASED_LEVEL };
+    update.assert_stores(NEITHER);
+}
+
+#[test]
+fn field_that_is_sent_counts_at_any_level() {
+    let update =
+        Update { stored: only_field("binpack"), sent: only_field("spread"), level: SWARMKIT_LEVEL };
+    update.assert_stores(only_field("spread"));
+}
+
+#[test]
+fn new_label_replaces_the_field() {
+    let update =
+        Update { stored: only_field("binpack"), sent: only_label("spread"), level: SWARMKIT_LEVEL };
+    update.assert_stores(both("spread"));
+}
+
+#[test]
+fn label_with_default_removes_the_field() {
+    let update =
+        Update { stored: only_field("binpack"), sent: only_label(DEFAULT), level: SWARMKIT_LEVEL };
+    update.assert_stores(only_label(DEFAULT));
+}
+
+#[test]
+fn client_that_cannot_know_a_field_removes_it_with_its_label() {
+    let update = Update { stored: both("binpack"), sent: NEITHER, level: SWARMKIT_LEVEL };
+    update.assert_stores(NEITHER);
+}
+
+#[test]
+fn client_that_knows_a_field_can_remove_only_its_label() {
+    let update =
+        Update { stored: both("binpack"), sent: only_field("binpack"), level: RELEASED_LEVEL };
+    update.assert_stores(only_field("binpack"));
+}
+
+#[test]
+fn label_follows_a_changed_field() {
+    let sent = FieldAndLabel { field: Some("spread"), label: Some("binpack") };
+    let update = Update { stored: both("binpack"), sent, level: RELEASED_LEVEL };
+    update.assert_stores(both("spread"));
+}
+
+#[test]
+fn label_from_before_an_upgrade_is_applied() {
+    let stored = only_label("binpack");
+    let update = Update { stored, sent: stored, level: RELEASED_LEVEL };
+    update.assert_stores(both("binpack"));
+}
+
+#[test]
+fn invalid_stored_label_blocks_no_update() {
+    let stored = only_label("x");
+    let update = Update { stored, sent: stored, level: SWARMKIT_LEVEL };
+    update.assert_stores(stored);
+}
+
+#[test]
+fn invalid_new_label_is_refused() {
+    let update = Update { stored: NEITHER, sent: only_label("x"), level: SWARMKIT_LEVEL };
+    assert_eq!(
+        update.resolved().unwrap_err(),
+        "the label swarm.strategy must be spread, binpack or default"
+    );
+}
+
+#[test]
+fn new_label_that_contradicts_a_new_field_is_refused() {
+    let sent = FieldAndLabel { field: Some("spread"), label: Some("binpack") };
+    let update = Update { stored: NEITHER, sent, level: RELEASED_LEVEL };
+    assert_eq!(
+        update.resolved().unwrap_err(),
+        "the label swarm.strategy contradicts the setting spread: remove one of them"
+    );
+}
+
+/// The older leader has not checked whether the author of the label may reach the node.
+#[test]
 fn options_in_a_label_from_before_an_upgrade_are_not_applied() {
-    let mut sent = spec("/");
-    sent.annotations
-        .get_or_insert_default()
-        .labels
-        .insert("swarm.container-options".into(), "pid=host".into());
-    resolve(Some(&sent.clone()), &mut sent, 2).unwrap();
+    let mut stored = ServiceSpec::default();
+    let labels = &mut stored.annotations.get_or_insert_default().labels;
+    labels.insert("swarm.container-options".into(), "pid=host".into());
+
+    let mut sent = stored.clone();
+    resolve(Some(&stored), &mut sent, LEVEL_OF_0_3).unwrap();
+
     assert_eq!(sent.container(), None);
 }
 
-fn check_kept<S: Default + PartialEq + std::fmt::Debug>(table: &[Setting<S>]) {
+/// Every setting accepts at least one of these values.
+const SAMPLES: [&str; 14] = [
+    "binpack",
+    "1m0.000000001s",
+    "7",
+    "true",
+    "require",
+    "gpus=2;pid=host",
+    "letsencrypt",
+    "a@b.c",
+    "-BEGIN CERTIFICATE-",
+    "1,2",
+    "node.id==a",
+    "::1",
+    "{cron: '@daily', paused: true}",
+    "0-1",
+];
+
+/// Returns a spec that has only this setting, with the first sample that the setting accepts.
+fn spec_with_sample<S: Default>(setting: &Setting<S>) -> S {
+    let mut spec = S::default();
+    for sample in SAMPLES {
+        if setting.set(&mut spec, sample).is_ok() {
+            return spec;
+        }
+    }
+    panic!("{} accepts no sample", setting.name);
+}
+
+/// Checks that no setting loses anything when it is copied, as text, for a client without it.
+fn assert_all_are_kept<S: Default + PartialEq + std::fmt::Debug>(table: &[Setting<S>]) {
     for setting in table {
-        let (mut stored, mut sent) = (S::default(), S::default());
-        assert!(
-            [
-                "binpack",
-                "1m0.000000001s",
-                "7",
-                "true",
-                "require",
-                "gpus=2;pid=host",
-                "letsencrypt",
-                "a@b.c",
-                "-BEGIN CERTIFICATE-",
-                "1,2",
-                "node.id==a",
-                "::1",
-                "{cron: '@daily', paused: true}",
-                "0-1"
-            ]
-            .iter()
-            .any(|it| setting.set(&mut stored, it).is_ok())
-        );
-        keep(table, &stored, &mut sent, 0);
-        assert!(sent == stored && setting.get(&sent).is_some(), "{sent:?}");
-        setting.set(&mut sent, DEFAULT).unwrap();
-        assert_eq!(setting.get(&sent), None);
+        let stored = spec_with_sample(setting);
+        let mut sent = S::default();
+        keep(table, &stored, &mut sent, SWARMKIT_LEVEL);
+
+        assert_eq!(sent, stored);
+        assert!(setting.get(&sent).is_some(), "{}", setting.name);
+    }
+}
+
+fn assert_default_removes_all<S: Default>(table: &[Setting<S>]) {
+    for setting in table {
+        let mut spec = spec_with_sample(setting);
+        setting.set(&mut spec, DEFAULT).unwrap();
+
+        assert_eq!(setting.get(&spec), None, "{}", setting.name);
     }
 }
 
 #[test]
-fn every_setting_is_kept_exactly_and_can_be_removed() {
-    check_kept(SERVICE);
-    check_kept::<ClusterSpec>(CLUSTER);
+fn every_setting_is_kept_exactly() {
+    assert_all_are_kept(SERVICE);
+    assert_all_are_kept(CLUSTER);
 }
 
 #[test]
+fn every_setting_can_be_removed() {
+    assert_default_removes_all(SERVICE);
+    assert_default_removes_all(CLUSTER);
+}
+
+/// A manager that forwards a call appends the user agent of tonic.
+#[test]
 fn level_is_that_of_the_first_client() {
-    let agents =
-        ["", "grpc-go/1.6 tonic/0.14", "tonic/0.14 tonic/0.14", "x swarm-settings/7 tonic/0.14"];
-    assert_eq!(agents.map(level_of), [0, 0, 1, 7]);
+    assert_eq!(level_of(""), 0);
+    assert_eq!(level_of("grpc-go/1.6 tonic/0.14"), 0);
+    assert_eq!(level_of("tonic/0.14 tonic/0.14"), 1);
+    assert_eq!(level_of("x swarm-settings/7 tonic/0.14"), 7);
 }
 
 proptest! {
@@ -104,7 +245,9 @@ proptest! {
     fn refused_value_changes_nothing(text in "[-0-9.a-z]{0,24}") {
         for setting in SERVICE {
             let mut spec = ServiceSpec::default();
-            prop_assert!(setting.set(&mut spec, &text).is_ok() || spec == ServiceSpec::default());
+            if setting.set(&mut spec, &text).is_err() {
+                prop_assert_eq!(spec, ServiceSpec::default());
+            }
         }
     }
 }
