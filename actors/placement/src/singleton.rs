@@ -4,13 +4,15 @@ use std::{iter, sync::Arc};
 
 use actors_state::store::View;
 use protocol::{
+    id::ServiceId,
     objects::{Task, TaskState},
     wire::{node_status::State, service_spec::Mode},
 };
 
-/// Whether only the report of its node ends a task. The setting replaces no task, so that of the service counts.
+/// Whether a task is a singleton, which only the report of its node can end. A change of the
+/// setting replaces no task, so the current spec of the service counts.
 pub fn is_singleton(view: &View, task: &Task) -> bool {
-    let current = view.service(&task.service_id).and_then(|it| it.task_spec());
+    let current = view.service(&task.service_id).and_then(|service| service.task_spec());
     current.unwrap_or(&task.spec).is_singleton() && !injected_bug!(LostSingletonReplaced)
 }
 
@@ -19,31 +21,56 @@ pub fn is_live(task: &Task) -> bool {
     (TaskState::ASSIGNED..=TaskState::RUNNING).contains(&task.status.state)
 }
 
-/// The task that must end before this one gets a node. It may belong to a removed service of the same name.
+/// Returns the task that must end before a singleton gets a node. That task may belong to a removed
+/// service of the same name.
 pub fn awaited<'v>(view: &'v View, task: &Task) -> Option<&'v Arc<Task>> {
-    let service = view.service(&task.service_id).filter(|_| is_singleton(view, task))?;
+    let service = view.service(&task.service_id)?;
+    if !is_singleton(view, task) {
+        return None;
+    }
+
     // After scaling, a single replica can have any slot.
-    let is_single = matches!(service.spec.mode, Some(Mode::Replicated(it)) if it.replicas == 1);
-    let ids = iter::successors(view.service_after(None), |last| view.service_after(Some(last)));
-    let has_name = |it: &Arc<Task>| it.service_annotations.name == service.name();
-    let mut ids = ids.filter(|id| view.tasks_of_service(id).next().is_some_and(has_name));
-    let is_up =
-        |it: &Task| view.node(&it.node_id).is_some_and(|node| node.status.state() != State::Down);
-    ids.find_map(|id| {
-        // The restart supervisor delays a replacement in its own slot, which can pull its image meanwhile.
-        let is_delayed = id == task.service_id && task.desired_state < TaskState::RUNNING;
-        let others = view.tasks_of_service_from(&id, if is_single { 0 } else { task.slot });
-        others
-            .take_while(|it| is_single || it.slot == task.slot)
-            .find(|it| is_live(it) && !(is_delayed && it.slot == task.slot && is_up(it)))
+    let has_one_replica =
+        matches!(service.spec.mode, Some(Mode::Replicated(mode)) if mode.replicas == 1);
+    let slots = if has_one_replica { 0..=u64::MAX } else { task.slot..=task.slot };
+
+    services_named(view, service.name()).find_map(|service_id| {
+        view.tasks_of_service_from(&service_id, *slots.start())
+            .take_while(|other| slots.contains(&other.slot))
+            .find(|other| is_live(other) && !is_delayed_for(view, task, other))
     })
 }
 
-/// Says what a task waits for, and the ways out.
+/// Returns the IDs of the services with this name that have tasks, including removed services.
+fn services_named(view: &View, name: &str) -> impl Iterator<Item = ServiceId> {
+    let all_ids =
+        iter::successors(view.service_after(None), move |last| view.service_after(Some(last)));
+
+    // Only its tasks still have the name of a removed service.
+    all_ids.filter(move |id| {
+        let first_task = view.tasks_of_service(id).next();
+        first_task.is_some_and(|task| task.service_annotations.name == name)
+    })
+}
+
+/// Whether the restart supervisor already keeps a replacement from starting until `old` has ended.
+/// The replacement may then get a node, and pull its image meanwhile.
+fn is_delayed_for(view: &View, replacement: &Task, old: &Task) -> bool {
+    let is_same_slot = old.service_id == replacement.service_id && old.slot == replacement.slot;
+    let is_delayed = replacement.desired_state < TaskState::RUNNING;
+    let can_report_end =
+        || view.node(&old.node_id).is_some_and(|node| node.status.state() != State::Down);
+
+    is_same_slot && is_delayed && can_report_end()
+}
+
+/// Returns the status text of a singleton that waits for `old`, with the commands that end the
+/// wait.
 pub fn waiting_for(view: &View, old: &Task) -> String {
-    let (id, node) = (&old.id, view.node_name(old.node_id.as_str()));
+    let id = &old.id;
+    let node = view.node_name(old.node_id.as_str());
     format!(
-        "singleton: task {id} may still run on {node}; if you know that it does not, run `swarmctl task rm {id}` or \
-         `swarmctl node rm --force {node}`"
+        "singleton: task {id} may still run on {node}; if you know that it does not, \
+         run `swarmctl task rm {id}` or `swarmctl node rm --force {node}`"
     )
 }

@@ -7,7 +7,9 @@ use protocol::{
     wire::{node_spec::Availability, node_status::State},
 };
 
-use super::{MAIN, VolumeUser, binding, claim::followed, key, users_on, was_refused};
+use super::{
+    MAIN, UsedVolume, VolumeUser, binding, claim::followed_main, key, users_on, was_refused,
+};
 
 /// How many earlier nodes a binding names. The copies on others are still listed.
 const LEFT_MAX: usize = 8;
@@ -24,6 +26,44 @@ pub struct BindingChange {
 }
 
 impl BindingChange {
+    /// Returns the change that binds a user of a volume to the node of a task. `before` says where
+    /// the data of the user has been until now.
+    fn to_node_of(task: &Task, volume: &str, user: &str, before: Option<VolumeBinding>) -> Self {
+        let mut binding = VolumeBinding {
+            node_id: task.node_id.to_string(),
+            task_id: task.id.to_string(),
+            left_node_ids: Vec::new(),
+        };
+        let mut left = None;
+
+        match before {
+            None => {}
+            Some(before) if before.node_id == binding.node_id => {
+                binding.left_node_ids = before.left_node_ids;
+                // Only the rejection of the first task on a node may undo the binding.
+                if before.task_id != binding.task_id {
+                    binding.task_id.clear();
+                }
+            }
+            Some(before) => {
+                if !has_never_left(task, &before) {
+                    left = Some(before.node_id);
+                }
+                binding.left_node_ids = before.left_node_ids;
+                binding.left_node_ids.retain(|node_id| *node_id != binding.node_id);
+                binding.left_node_ids.truncate(LEFT_MAX - 1);
+                binding.left_node_ids.extend(left.clone());
+            }
+        }
+        Self { volume: volume.to_owned(), user: user.to_owned(), binding, left }
+    }
+
+    /// Whether the store has this binding already.
+    fn is_stored(&self, view: &View) -> bool {
+        view.state(&key(&self.volume, &self.user)).as_ref() == Some(&self.binding)
+    }
+
+    /// Stores the binding, or removes it if it names no node.
     pub fn write(&self, tx: &mut Transaction) -> Result<(), Error> {
         let key = key(&self.volume, &self.user);
         if self.binding.node_id.is_empty() {
@@ -34,87 +74,103 @@ impl BindingChange {
     }
 }
 
-/// Returns what binds the volumes of a task to its node.
+/// Whether a task has run all the time on the node that its binding has left last. Its replacement
+/// was then given up, so no data stays behind when the binding returns.
+fn has_never_left(task: &Task, binding: &VolumeBinding) -> bool {
+    let has_run = task.running_since != 0;
+    has_run && binding.left_node_ids.last().is_some_and(|left| left == task.node_id.as_str())
+}
+
+/// Returns the changes that bind the volumes of a task to its node.
 pub fn changes(view: &View, task: &Task) -> Vec<BindingChange> {
     let Some(user) = VolumeUser::of(view, task) else { return Vec::new() };
+
     let mut changes = Vec::new();
     for volume in &user.volumes {
-        let mut rebind = |user: &str, before: Option<VolumeBinding>| {
-            let (binding, left) = rebound(before, task);
-            if view.state(&key(&volume.name, user)).as_ref() != Some(&binding) {
-                changes.push(BindingChange {
-                    volume: volume.name.clone(),
-                    user: user.to_owned(),
-                    binding,
-                    left,
-                });
-            }
-        };
-        let own = binding(view, &volume.name, &user.name);
-        let shared = followed(view, task, volume)
-            .map(|it| VolumeBinding { left_node_ids: Vec::new(), ..it });
-        // A job has no data of its own, so it leaves none when it joins the other users.
-        let own = own.filter(|it| {
-            !user.is_job() || shared.as_ref().is_none_or(|main| main.node_id == it.node_id)
+        let name = &volume.name;
+        let before = previous_binding(view, task, &user, volume);
+        let main = binding(view, name, MAIN);
+
+        // The first user decides where the main copy is.
+        let binds_main = main.as_ref().is_none_or(|main| {
+            let runs_at_main = main.node_id == task.node_id.as_str();
+            let was_at_main = before.as_ref().is_some_and(|before| before.node_id == main.node_id);
+            let takes_main_along =
+                || was_at_main && !is_main_kept(view, &user, name, &main.node_id);
+            runs_at_main || takes_main_along()
         });
-        let before = own.or(shared);
-        let main = binding(view, &volume.name, MAIN);
-        let takes_main = main.as_ref().is_none_or(|main| {
-            main.node_id == task.node_id.as_str()
-                || before.as_ref().is_some_and(|it| it.node_id == main.node_id)
-                    && !is_kept(view, &user, &volume.name, &main.node_id)
-        });
-        rebind(&user.name, before);
-        if volume.follows_main && takes_main {
-            rebind(MAIN, main);
+
+        changes.push(BindingChange::to_node_of(task, name, &user.name, before));
+        if volume.follows_main && binds_main {
+            changes.push(BindingChange::to_node_of(task, name, MAIN, main));
         }
     }
+
+    changes.retain(|change| !change.is_stored(view));
     changes
 }
 
-/// Returns what stores that the node of a task has refused it, before the task is deleted.
-pub fn reversals(view: &View, task: &Task) -> Vec<BindingChange> {
-    let Some(user) = VolumeUser::of(view, task).filter(|_| was_refused(task)) else {
-        return Vec::new();
-    };
-    let all = user.volumes.iter().flat_map(|it| [(&it.name, &*user.name), (&it.name, MAIN)]);
-    all.filter(|(volume, user)| view.state(&key(volume, user)) != binding(view, volume, user))
-        .map(|(volume, user)| BindingChange {
-            volume: volume.clone(),
-            user: user.to_owned(),
-            binding: binding(view, volume, user).unwrap_or_default(),
-            left: None,
-        })
-        .collect()
-}
+/// Returns where the data of a user has been until now: at its own binding, or else at the main
+/// copy that it follows.
+fn previous_binding(
+    view: &View,
+    task: &Task,
+    user: &VolumeUser,
+    volume: &UsedVolume,
+) -> Option<VolumeBinding> {
+    let own = binding(view, &volume.name, &user.name);
+    let Some(mut main) = followed_main(view, task, volume) else { return own };
+    // The nodes that the main copy has left are not part of the history of this user.
+    main.left_node_ids.clear();
 
-/// Whether the main copy stays on a node that a user leaves.
-fn is_kept(view: &View, user: &VolumeUser, volume: &str, node: &str) -> bool {
-    let keeps_tasks = view.node(&node.into()).is_some_and(|it| {
-        it.status.state() != State::Down && it.spec.availability() != Availability::Drain
-    });
-    let mut others = users_on(view, volume, node).filter(|it| it.service.id != user.service.id);
-    keeps_tasks && user.is_job() || others.any(|it| it.is_required || keeps_tasks && !it.is_job())
-}
-
-/// Returns the binding to the node of a task, and the node that this leaves.
-fn rebound(before: Option<VolumeBinding>, task: &Task) -> (VolumeBinding, Option<String>) {
-    let (node_id, task_id) = (task.node_id.to_string(), task.id.to_string());
-    let Some(mut before) = before else {
-        return (VolumeBinding { node_id, task_id, ..Default::default() }, None);
-    };
-    if before.node_id == node_id {
-        if before.task_id != task_id {
-            before.task_id.clear();
-        }
-        return (before, None);
+    match own {
+        // A job has no data of its own, so it leaves none when it joins the other users.
+        Some(own) if user.is_job() && own.node_id != main.node_id => Some(main),
+        Some(own) => Some(own),
+        None => Some(main),
     }
-    let mut left_node_ids = before.left_node_ids;
-    // The task has run there all the time, and its replacement was given up.
-    let has_stayed = task.running_since != 0 && left_node_ids.last() == Some(&node_id);
-    let left = (!has_stayed).then_some(before.node_id);
-    left_node_ids.retain(|it| *it != node_id);
-    left_node_ids.truncate(LEFT_MAX - 1);
-    left_node_ids.extend(left.clone());
-    (VolumeBinding { node_id, left_node_ids, task_id }, left)
+}
+
+/// Whether the main copy of a volume stays on a node when one of its users leaves that node.
+fn is_main_kept(view: &View, leaving: &VolumeUser, volume: &str, node_id: &str) -> bool {
+    let node_keeps_tasks = view.node(&node_id.into()).is_some_and(|node| {
+        node.status.state() != State::Down && node.spec.availability() != Availability::Drain
+    });
+    // A job does not take the main copy from a node that works.
+    if node_keeps_tasks && leaving.is_job() {
+        return true;
+    }
+
+    let mut other_services =
+        users_on(view, volume, node_id).filter(|user| user.service.id != leaving.service.id);
+    other_services.any(|user| {
+        let keeps_running_there = node_keeps_tasks && !user.is_job();
+        user.is_required || keeps_running_there
+    })
+}
+
+/// Returns the changes that undo the bindings of a task which its node has refused. [`binding`]
+/// hides such bindings only while the task exists, so these must be written before it is deleted.
+pub fn reversals(view: &View, task: &Task) -> Vec<BindingChange> {
+    if !was_refused(task) {
+        return Vec::new();
+    }
+    let Some(user) = VolumeUser::of(view, task) else { return Vec::new() };
+
+    let mut reversals = Vec::new();
+    for volume in &user.volumes {
+        for user_name in [user.name.as_str(), MAIN] {
+            let stored = view.state(&key(&volume.name, user_name));
+            let effective = binding(view, &volume.name, user_name);
+            if stored != effective {
+                reversals.push(BindingChange {
+                    volume: volume.name.clone(),
+                    user: user_name.to_owned(),
+                    binding: effective.unwrap_or_default(),
+                    left: None,
+                });
+            }
+        }
+    }
+    reversals
 }

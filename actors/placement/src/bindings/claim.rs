@@ -1,14 +1,15 @@
 //! Which node the volumes of a pending task ask for.
 
+use std::ops::ControlFlow::{self, Break, Continue};
+
 use actors_state::store::View;
 use protocol::{
-    container_option::SHARE_VOLUMES,
     id::NodeId,
     objects::Task,
     swarm::{VolumeBinding, VolumeRecord},
 };
 
-use super::{MAIN, UsedVolume, VolumeUser, binding, record, users_on};
+use super::{MAIN, SHARERS_MAX, UsedVolume, VolumeUser, binding, record, users_on};
 use crate::spec::satisfies_constraints;
 
 /// What the volumes of a task mean for its placement.
@@ -18,9 +19,9 @@ pub enum Claim {
     Search,
     /// The task waits, for this reason.
     Wait(String),
-    /// It runs there or waits.
+    /// The task runs on this node or waits.
     Require(VolumeHome),
-    /// It runs on the first of these nodes that can run it, or else anywhere.
+    /// The task runs on the first of these nodes that can run it, or else anywhere.
     Prefer(Vec<VolumeHome>),
 }
 
@@ -42,116 +43,214 @@ pub struct VolumeHome {
     pub node_id: String,
 }
 
-/// Returns the claim of a task.
+/// Returns where the volumes of a task let it run.
 pub fn claim(view: &View, task: &Task) -> Claim {
     let Some(user) = VolumeUser::of(view, task) else { return Claim::Prefer(Vec::new()) };
-    let (mut own, mut shared, mut others) = (Vec::new(), Vec::new(), Vec::new());
+
+    let mut homes = RankedHomes::default();
     for volume in &user.volumes {
-        let (name, record) = (&volume.name, record(view, &volume.name));
-        if !record.hold_id.is_empty() {
-            return Claim::Wait(format!("volume {name} is being moved or exported"));
-        }
-        let home = |node_id| VolumeHome { volume: name.clone(), node_id };
-        match (binding(view, name, &user.name), followed(view, task, volume)) {
-            (Some(bound), main) if !user.is_job() || main.is_none() => {
-                own.push(home(bound.node_id));
-                others.extend(main.map(|it| home(it.node_id)));
-            }
-            (_, Some(main)) => shared.push(home(main.node_id)),
-            _ if record.is_released || binding(view, name, MAIN).is_some() => {}
-            _ if view.state_version::<VolumeRecord>(name) <= Some(task.created_index) => {
-                return Claim::Search;
-            }
-            _ => match doubt(view, name, &record) {
-                Some(doubt) if user.is_required => return Claim::Wait(doubt),
-                _ if !volume.follows_main || !record.outside_container.is_empty() => {}
-                None => shared.extend(record.found_node_ids.into_iter().map(home)),
-                Some(_) => others.extend(record.found_node_ids.into_iter().map(home)),
-            },
+        if let Break(wait) = homes.add(view, task, &user, volume) {
+            return wait;
         }
     }
-    own.append(&mut shared);
-    let Some(first) =
-        own.first().filter(|_| user.is_required && !injected_bug!(RequiredVolumeLeft))
-    else {
-        others.extend(home_of_project(view, task));
-        return Claim::Prefer([own, others].concat());
-    };
-    let Some(other) = own.iter().find(|it| it.node_id != first.node_id) else {
+
+    let mut with_data = homes.own;
+    with_data.extend(homes.shared);
+    if let Some((first, others)) = with_data.split_first()
+        && user.is_required
+        && !injected_bug!(RequiredVolumeLeft)
+    {
+        return require_one_node(view, first, others);
+    }
+
+    let preferred = with_data.into_iter().chain(homes.fallbacks).chain(home_of_project(view, task));
+    Claim::Prefer(preferred.collect())
+}
+
+/// The nodes that have the volumes of a task, from the best to the worst.
+#[derive(Default)]
+struct RankedHomes {
+    /// The nodes to which the user of the task is bound.
+    own: Vec<VolumeHome>,
+    /// The nodes with a copy that the task joins: the main one, or the only one that was found.
+    shared: Vec<VolumeHome>,
+    /// The nodes with another copy. The task prefers them to an empty volume, but requires none.
+    fallbacks: Vec<VolumeHome>,
+}
+
+impl RankedHomes {
+    /// Adds the nodes that have one volume. Breaks with the claim if the task has to wait.
+    fn add(
+        &mut self,
+        view: &View,
+        task: &Task,
+        user: &VolumeUser,
+        volume: &UsedVolume,
+    ) -> ControlFlow<Claim> {
+        let name = &volume.name;
+        let record = record(view, name);
+        if !record.hold_id.is_empty() {
+            return Break(Claim::Wait(format!("volume {name} is being moved or exported")));
+        }
+
+        let home =
+            |binding: VolumeBinding| VolumeHome { volume: name.clone(), node_id: binding.node_id };
+        match (binding(view, name, &user.name), followed_main(view, task, volume)) {
+            (None, None) => return self.add_unbound(view, task, user, volume, record),
+            (None, Some(main)) => self.shared.push(home(main)),
+            // A job has no data of its own, so it follows the main copy wherever it ran before.
+            (Some(_), Some(main)) if user.is_job() => self.shared.push(home(main)),
+            (Some(own), Some(main)) => {
+                self.own.push(home(own));
+                self.fallbacks.push(home(main));
+            }
+            (Some(own), None) => self.own.push(home(own)),
+        }
+        Continue(())
+    }
+
+    /// Adds the nodes that have reported a volume for which the task has no binding to follow.
+    /// Breaks with the claim if the task has to wait.
+    fn add_unbound(
+        &mut self,
+        view: &View,
+        task: &Task,
+        user: &VolumeUser,
+        volume: &UsedVolume,
+        record: VolumeRecord,
+    ) -> ControlFlow<Claim> {
+        let name = &volume.name;
+        // A task that does not follow an existing main copy gets separate data.
+        let starts_empty = record.is_released || binding(view, name, MAIN).is_some();
+        if starts_empty {
+            return Continue(());
+        }
+
+        // Answers from before the task was created may be outdated.
+        let answered_at = view.state_version::<VolumeRecord>(name);
+        if answered_at.is_none_or(|index| index <= task.created_index) {
+            return Break(Claim::Search);
+        }
+
+        let rank = match doubt(view, name, &record) {
+            Some(doubt) if user.is_required => return Break(Claim::Wait(doubt)),
+            Some(_) => &mut self.fallbacks,
+            None => &mut self.shared,
+        };
+        let is_used_outside = !record.outside_container.is_empty();
+        if volume.follows_main && !is_used_outside {
+            let home = |node_id| VolumeHome { volume: name.clone(), node_id };
+            rank.extend(record.found_node_ids.into_iter().map(home));
+        }
+        Continue(())
+    }
+}
+
+/// Requires the node that has all volumes of a task. If they are on different nodes, the task waits
+/// until an operator has moved them together.
+fn require_one_node(view: &View, first: &VolumeHome, others: &[VolumeHome]) -> Claim {
+    let Some(stray) = others.iter().find(|home| home.node_id != first.node_id) else {
         return Claim::Require(first.clone());
     };
-    let (here, there) = (view.node_name(&first.node_id), view.node_name(&other.node_id));
+
+    let here = view.node_name(&first.node_id);
+    let there = view.node_name(&stray.node_id);
     Claim::Wait(format!(
-        "volume {} is on {here}, but volume {1} is on {there}: run `swarmctl volume move {1} --from {there} --to {here}`",
-        first.volume, other.volume
+        "volume {first} is on {here}, but volume {stray} is on {there}: \
+         run `swarmctl volume move {stray} --from {there} --to {here}`",
+        first = first.volume,
+        stray = stray.volume,
     ))
 }
 
-/// New volumes of a Compose project begin beside its others, because a later service may mount several of them.
+/// Returns the main copy of any volume of the task's Compose project. New volumes begin beside it,
+/// because a later service may mount several of them.
 fn home_of_project(view: &View, task: &Task) -> Option<VolumeHome> {
-    let stack = task.spec.container()?.option(SHARE_VOLUMES).next()?;
-    task.spec.binding_mounts().find(|it| !it.is_per_slot())?;
-    view.states::<VolumeBinding>(&format!("{stack}_")).take(super::SHARERS_MAX).find_map(
-        |(key, _)| {
-            let volume = key.strip_suffix('/')?;
-            Some(VolumeHome {
-                volume: volume.to_owned(),
-                node_id: binding(view, volume, MAIN)?.node_id,
-            })
-        },
-    )
-}
+    let stack = task.spec.instructions().volume_sharing_stack()?;
+    if task.spec.binding_mounts().all(|mount| mount.is_per_slot()) {
+        return None;
+    }
 
-/// The main binding, if the task follows it. One that may not run beside the other users gets separate data.
-pub(super) fn followed(view: &View, task: &Task, volume: &UsedVolume) -> Option<VolumeBinding> {
-    let main = binding(view, &volume.name, MAIN).filter(|_| volume.follows_main)?;
-    let is_excluded = view
-        .node(&main.node_id.as_str().into())
-        .is_some_and(|it| !satisfies_constraints(&task.spec, it));
-    let is_separate = is_excluded
-        && users_on(view, &volume.name, &main.node_id).any(|it| it.service.id != task.service_id);
-    (!is_separate).then_some(main)
-}
-
-/// Why the answers of the nodes do not say where the data of a volume is, and how to decide it.
-pub fn doubt(view: &View, name: &str, record: &VolumeRecord) -> Option<String> {
-    let names = |ids: &[String]| Vec::from_iter(ids.iter().map(|id| view.node_name(id))).join(", ");
-    let unasked = Vec::from_iter(
-        record
-            .unasked_node_ids
-            .iter()
-            .filter(|id| view.node(&id.as_str().into()).is_some())
-            .cloned(),
-    );
-    let choose = format!("`swarmctl volume use {name} --node NODE`");
-    Some(match &record.found_node_ids[..] {
-        _ if !record.outside_container.is_empty() => format!(
-            "volume {name} exists, and container {} uses it: stop that container, or share it with {choose}",
-            record.outside_container
-        ),
-        found @ [_, _, ..] => format!(
-            "volume {name} existed on {}: select the right copy with {choose}",
-            names(found)
-        ),
-        [found] if !unasked.is_empty() => format!(
-            "volume {name} was found on {}, but {} could not be asked: select the right copy with {choose}",
-            view.node_name(found),
-            names(&unasked)
-        ),
-        [] if !unasked.is_empty() => format!(
-            "volume {name} may exist on {}, which could not be asked: select a copy with {choose}, or accept an empty \
-             volume with `swarmctl volume release {name}`",
-            names(&unasked)
-        ),
-        _ => return None,
+    let of_project = view.states::<VolumeBinding>(&format!("{stack}_")).take(SHARERS_MAX);
+    // The key of a main binding is `VOLUME/`, without a user.
+    let mut volumes = of_project.filter_map(|(key, _)| key.strip_suffix('/'));
+    volumes.find_map(|volume| {
+        let main = binding(view, volume, MAIN)?;
+        Some(VolumeHome { volume: volume.to_owned(), node_id: main.node_id })
     })
 }
 
-/// The commands that end the wait for a node.
+/// Returns the main binding of a volume, if the task follows it. A task gets separate data instead
+/// if its constraints exclude the node on which other services use the main copy.
+pub(super) fn followed_main(
+    view: &View,
+    task: &Task,
+    volume: &UsedVolume,
+) -> Option<VolumeBinding> {
+    if !volume.follows_main {
+        return None;
+    }
+    let main = binding(view, &volume.name, MAIN)?;
+
+    let node = view.node(&main.node_id.as_str().into());
+    let is_excluded = node.is_some_and(|node| !satisfies_constraints(&task.spec, node));
+    let is_other_service = |user: VolumeUser| user.service.id != task.service_id;
+    if is_excluded && users_on(view, &volume.name, &main.node_id).any(is_other_service) {
+        return None;
+    }
+    Some(main)
+}
+
+/// Returns why the answers of the nodes do not say which copy of a volume to use, and how an
+/// operator can decide; `None` if the answers are clear.
+pub fn doubt(view: &View, name: &str, record: &VolumeRecord) -> Option<String> {
+    let choose = format!("`swarmctl volume use {name} --node NODE`");
+    let container = &record.outside_container;
+    if !container.is_empty() {
+        return Some(format!(
+            "volume {name} exists, and container {container} uses it: \
+             stop that container, or share it with {choose}"
+        ));
+    }
+
+    if record.found_node_ids.len() > 1 {
+        let found = node_names(view, &record.found_node_ids);
+        return Some(format!(
+            "volume {name} existed on {found}: select the right copy with {choose}"
+        ));
+    }
+
+    // A node that was removed since the search no longer counts.
+    let mut unasked_ids = record.unasked_node_ids.clone();
+    unasked_ids.retain(|id| view.node(&id.as_str().into()).is_some());
+    if unasked_ids.is_empty() {
+        return None;
+    }
+
+    let unasked = node_names(view, &unasked_ids);
+    Some(match record.found_node_ids.first() {
+        Some(found) => format!(
+            "volume {name} was found on {}, but {unasked} could not be asked: \
+             select the right copy with {choose}",
+            view.node_name(found)
+        ),
+        None => format!(
+            "volume {name} may exist on {unasked}, which could not be asked: select a copy with \
+             {choose}, or accept an empty volume with `swarmctl volume release {name}`"
+        ),
+    })
+}
+
+/// Lists the names of nodes for a message.
+fn node_names(view: &View, ids: &[String]) -> String {
+    Vec::from_iter(ids.iter().map(|id| view.node_name(id))).join(", ")
+}
+
+/// Returns the commands with which an operator ends the wait for the node of a volume.
 pub fn ways_out(view: &View, VolumeHome { volume, node_id }: &VolumeHome) -> String {
     let node = view.node_name(node_id);
     format!(
-        "move the data with `swarmctl volume move {volume} --from {node} --to NODE`, or give it up with \
-         `swarmctl volume release {volume} --node {node}`"
+        "move the data with `swarmctl volume move {volume} --from {node} --to NODE`, \
+         or give it up with `swarmctl volume release {volume} --node {node}`"
     )
 }

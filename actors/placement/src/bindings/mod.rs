@@ -1,4 +1,5 @@
-//! Bindings keep slots with the data of their local volumes. See `docs/internals/design/local-volumes.md`.
+//! Bindings keep slots with the data of their local volumes. See
+//! `docs/internals/design/local-volumes.md`.
 
 mod changes;
 mod claim;
@@ -33,15 +34,23 @@ pub fn record(view: &View, volume: &str) -> VolumeRecord {
     view.state(volume).unwrap_or_default()
 }
 
-/// The binding of a user. A node that has rejected the only task has no data, and perhaps can never run one.
+/// Returns the binding that holds for a user of a volume.
+///
+/// A node that has refused the user's only task there has no data, and perhaps can never run such a
+/// task. The node before it then counts again; without one, the user has no binding.
 pub fn binding(view: &View, volume: &str, user: &str) -> Option<VolumeBinding> {
     let mut binding: VolumeBinding = view.state(&key(volume, user))?;
-    if view.task(&binding.task_id.as_str().into()).is_some_and(|task| was_refused(task)) {
-        (binding.node_id, binding.task_id) = (binding.left_node_ids.pop()?, String::new());
+
+    let only_task = view.task(&binding.task_id.as_str().into());
+    if only_task.is_some_and(|task| was_refused(task)) {
+        binding.node_id = binding.left_node_ids.pop()?;
+        binding.task_id.clear();
     }
     Some(binding)
 }
 
+/// Whether the node of a task has rejected it before it ever ran. An eviction has the same state,
+/// but is the decision of a manager.
 fn was_refused(task: &Task) -> bool {
     task.status.state == TaskState::REJECTED
         && task.running_since == 0
@@ -54,7 +63,7 @@ pub fn of_volume<'v>(
     volume: &'v str,
 ) -> impl Iterator<Item = (&'v str, VolumeBinding)> {
     view.states::<VolumeBinding>(&key(volume, MAIN)).filter_map(move |(key, _)| {
-        let user = key.split_once('/')?.1;
+        let (_volume, user) = key.split_once('/')?;
         Some((user, binding(view, volume, user)?))
     })
 }
@@ -65,21 +74,27 @@ pub fn users_on<'v>(
     volume: &'v str,
     node: &'v str,
 ) -> impl Iterator<Item = VolumeUser> {
-    let here = of_volume(view, volume).filter(move |(_, it)| it.node_id == node);
-    here.filter_map(|(user, _)| VolumeUser::named(view, user)).filter(move |it| it.mounts(volume))
+    of_volume(view, volume)
+        .filter(move |(_, binding)| binding.node_id == node)
+        .filter_map(|(name, _)| VolumeUser::named(view, name))
+        .filter(move |user| user.mounts(volume))
 }
 
-/// The constraints of all known users of the volumes that a user shares.
+/// Returns the constraints of all known users of the volumes that a user shares. The others can
+/// follow the user only to a node that satisfies them.
 pub fn shared_constraints(view: &View, user: &VolumeUser) -> Vec<String> {
     let mut constraints = Vec::new();
-    for UsedVolume { name, .. } in user.volumes.iter().filter(|it| it.follows_main) {
-        if binding(view, name, MAIN).is_none() {
-            constraints.extend(record(view, name).constraints);
+    for volume in user.volumes.iter().filter(|volume| volume.follows_main) {
+        // Before the first use, only the record knows the services that mount the volume.
+        if binding(view, &volume.name, MAIN).is_none() {
+            constraints.extend(record(view, &volume.name).constraints);
         }
-        let others = of_volume(view, name)
-            .take(SHARERS_MAX)
-            .filter_map(|(it, _)| VolumeUser::named(view, it));
-        others.for_each(|other| constraints.extend_from_slice(other.constraints()));
+
+        for (name, _) in of_volume(view, &volume.name).take(SHARERS_MAX) {
+            if let Some(other) = VolumeUser::named(view, name) {
+                constraints.extend_from_slice(other.constraints());
+            }
+        }
     }
     constraints
 }

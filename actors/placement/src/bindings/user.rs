@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use actors_state::store::View;
 use protocol::{
-    container_option::SHARE_VOLUMES,
     local_volume::is_name,
     objects::{Service, Task},
     swarm::Sticky,
@@ -13,6 +12,12 @@ use protocol::{
 };
 
 use super::record;
+
+/// The slot that gets the main copy of a volume which the replicas of a service do not share.
+const FIRST_SLOT: u64 = 1;
+
+/// The slot of a user that stands for a whole job.
+const JOB_SLOT: u64 = 0;
 
 /// A slot of a replicated service, or a whole job, that has local volumes.
 #[derive(Clone, Debug)]
@@ -37,14 +42,13 @@ pub struct UsedVolume {
 impl VolumeUser {
     /// The user that a task belongs to, with the volumes of that task.
     pub fn of(view: &View, task: &Task) -> Option<Self> {
-        task.spec.binding_mounts().next()?;
-        Self::new(
-            view,
-            view.service(&task.service_id)?,
-            &task.spec,
-            &task.service_annotations,
-            task.slot,
-        )
+        // Most tasks have no such mounts, and this saves them the lookup of their service.
+        if !has_binding_mounts(&task.spec) {
+            return None;
+        }
+
+        let service = view.service(&task.service_id)?;
+        Self::new(view, service, &task.spec, &task.service_annotations, task.slot)
     }
 
     /// The user in a slot, with the volumes of the current spec.
@@ -52,12 +56,17 @@ impl VolumeUser {
         Self::new(view, service, service.task_spec()?, service.spec.annotations.as_ref()?, slot)
     }
 
-    /// The user of a binding, if its service exists. A slot that scaling has removed may return.
+    /// Returns the user with this name, if its service exists. The slot need not exist, because one
+    /// that scaling has removed may return.
     pub fn named(view: &View, name: &str) -> Option<Self> {
-        let (service, slot) = name.rsplit_once('.').unwrap_or((name, "0"));
-        Self::in_slot(view, view.service_named(service)?, slot.parse().ok()?)
+        let (service_name, slot) = match name.rsplit_once('.') {
+            Some((service_name, slot)) => (service_name, slot.parse().ok()?),
+            None => (name, JOB_SLOT),
+        };
+        Self::in_slot(view, view.service_named(service_name)?, slot)
     }
 
+    /// Returns the user in a slot, with the volumes of `spec`; `None` if none of them is local.
     fn new(
         view: &View,
         service: &Arc<Service>,
@@ -65,68 +74,103 @@ impl VolumeUser {
         annotations: &Annotations,
         slot: u64,
     ) -> Option<Self> {
-        spec.binding_mounts().next()?;
-        let (name, is_single) = match service.spec.mode? {
-            Mode::Replicated(mode) => (format!("{}.{slot}", service.name()), mode.replicas <= 1),
-            Mode::ReplicatedJob(_) => (service.name().to_owned(), true),
+        if !has_binding_mounts(spec) {
+            return None;
+        }
+        let name = match service.spec.mode? {
+            Mode::Replicated(_) => format!("{}.{slot}", service.name()),
+            Mode::ReplicatedJob(_) => service.name().to_owned(),
+            // Global tasks never change their node.
             Mode::Global(_) | Mode::GlobalJob(_) => return None,
         };
-        let context = Context {
-            service_id: service.id.to_string(),
-            service_name: annotations.name.clone(),
-            service_labels: annotations.labels.clone(),
-            task_slot: slot.to_string(),
-            ..Context::default()
-        };
-        let volumes = Vec::from_iter(spec.binding_mounts().filter_map(|mount| {
-            let name = expand(&mount.source, &context)
-                .ok()
-                .filter(|it| is_name(it) && !record(view, it).is_remote)?;
-            Some(UsedVolume {
-                name,
-                follows_main: is_single
-                    || slot == 1
-                    || mount.is_per_slot()
-                    || spec.has_option(SHARE_VOLUMES),
-            })
-        }));
-        // The setting replaces no task, so that of the service counts.
+
+        let volumes = local_volumes(view, service, spec, annotations, slot);
+        if volumes.is_empty() {
+            return None;
+        }
+
+        // A change of `sticky` replaces no task, so the current spec of the service counts.
         let is_required = match service.task_spec()?.sticky() {
             Sticky::Require => true,
             Sticky::Prefer => false,
-            Sticky::Default => {
-                view.default_cluster().is_some_and(|it| it.spec.require_volumes == Some(true))
-                    && (is_single || spec.binding_mounts().any(|it| it.is_per_slot()))
-            }
+            Sticky::Default => is_required_by_cluster(view, service, spec),
         };
-        (!volumes.is_empty()).then(|| Self {
-            name,
-            service: service.clone(),
-            slot,
-            volumes,
-            is_required,
-        })
+        Some(Self { name, service: service.clone(), slot, volumes, is_required })
     }
 
+    /// Whether the user mounts the volume with this name.
     pub fn mounts(&self, volume: &str) -> bool {
-        self.volumes.iter().any(|it| it.name == volume)
+        self.volumes.iter().any(|used| used.name == volume)
     }
 
+    /// Whether the user is a whole job, and not a slot.
     pub fn is_job(&self) -> bool {
         self.service.spec.is_job()
     }
 
+    /// Returns the placement constraints of the user's service.
     pub fn constraints(&self) -> &[String] {
         self.service.spec.constraints()
     }
 
-    /// Its tasks, including those that have ended.
+    /// Returns the tasks of the user, including those that have ended.
     pub fn tasks<'v>(&self, view: &'v View) -> Vec<&'v Arc<Task>> {
-        match self.is_job() {
-            true => view.tasks_of_service(&self.service.id).collect(),
-            false => view.tasks_in_slot(&self.service.id, self.slot).collect(),
+        if self.is_job() {
+            view.tasks_of_service(&self.service.id).collect()
+        } else {
+            view.tasks_in_slot(&self.service.id, self.slot).collect()
         }
     }
+}
+
+fn has_binding_mounts(spec: &TaskSpec) -> bool {
+    spec.binding_mounts().next().is_some()
+}
+
+fn has_several_replicas(service: &Service) -> bool {
+    matches!(service.spec.mode, Some(Mode::Replicated(mode)) if mode.replicas > 1)
+}
+
+/// Returns the volumes that keep the data of a slot on its node, with their templates expanded.
+fn local_volumes(
+    view: &View,
+    service: &Service,
+    spec: &TaskSpec,
+    annotations: &Annotations,
+    slot: u64,
+) -> Vec<UsedVolume> {
+    let context = Context {
+        service_id: service.id.to_string(),
+        service_name: annotations.name.clone(),
+        service_labels: annotations.labels.clone(),
+        task_slot: slot.to_string(),
+        ..Context::default()
+    };
+    // Further replicas get separate data under the same name, unless they are told to share it.
+    let gets_separate_data = has_several_replicas(service)
+        && slot != FIRST_SLOT
+        && spec.instructions().volume_sharing_stack().is_none();
+
+    let mut volumes = Vec::new();
+    for mount in spec.binding_mounts() {
+        let Ok(name) = expand(&mount.source, &context) else { continue };
+        if is_name(&name) && !record(view, &name).is_remote {
+            let follows_main = !gets_separate_data || mount.is_per_slot();
+            volumes.push(UsedVolume { name, follows_main });
+        }
+    }
+    volumes
+}
+
+/// Whether the default of the cluster makes tasks wait for their data. The default leaves out
+/// services whose replicas all mount the same names, and so have no volume of their own.
+fn is_required_by_cluster(view: &View, service: &Service, spec: &TaskSpec) -> bool {
+    let require_volumes = view.default_cluster().and_then(|cluster| cluster.spec.require_volumes);
+    if require_volumes != Some(true) {
+        return false;
+    }
+
+    !has_several_replicas(service) || spec.binding_mounts().any(|mount| mount.is_per_slot())
 }
 
 #[cfg(test)]
@@ -136,38 +180,50 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn name_of_a_user_leads_to_the_volumes_of_its_slot() {
+    /// Returns a store with the service `db`. Its two replicas mount `all`, and one volume each.
+    fn store_with_database() -> Transaction {
         let mount = |source: &str| wire::Mount {
             r#type: Type::Volume.into(),
             source: source.into(),
             ..Default::default()
         };
-        let container = wire::ContainerSpec {
-            mounts: vec![mount("all"), mount("{{.Service.Name}}-{{.Task.Slot}}")],
-            ..Default::default()
-        };
-        let spec = Some(wire::ServiceSpec {
+        let mounts = vec![mount("all"), mount("{{.Service.Name}}-{{.Task.Slot}}")];
+        let runtime = Runtime::Container(wire::ContainerSpec { mounts, ..Default::default() });
+        let spec = wire::ServiceSpec {
             annotations: Some(Annotations { name: "db".into(), ..Default::default() }),
-            task: Some(TaskSpec {
-                runtime: Some(Runtime::Container(container)),
-                ..Default::default()
-            }),
+            task: Some(TaskSpec { runtime: Some(runtime), ..Default::default() }),
             mode: Some(Mode::Replicated(wire::ReplicatedService { replicas: 2 })),
             ..Default::default()
-        });
+        };
+        let service = wire::Service { id: "s".into(), spec: Some(spec), ..Default::default() };
+
         let mut tx = Transaction::begin(&View::default());
-        tx.create(Service::from(wire::Service { id: "s".into(), spec, ..Default::default() }))
-            .unwrap();
-        let volumes = VolumeUser::named(&tx, "db.2").unwrap().volumes;
-        assert_eq!(
-            Vec::from_iter(volumes.iter().map(|it| (&*it.name, it.follows_main))),
-            [("all", false), ("db-2", true)]
-        );
-        assert!(
-            ["", ".", "db.x", "db.-1", "web.1"]
-                .iter()
-                .all(|it| VolumeUser::named(&tx, it).is_none())
-        );
+        tx.create(Service::from(service)).unwrap();
+        tx
+    }
+
+    #[test]
+    fn name_of_a_user_leads_to_the_volumes_of_its_slot() {
+        let user = VolumeUser::named(&store_with_database(), "db.2").unwrap();
+
+        let names = Vec::from_iter(user.volumes.iter().map(|volume| &volume.name));
+        assert_eq!(names, ["all", "db-2"]);
+    }
+
+    #[test]
+    fn second_replica_follows_the_main_copy_only_of_its_own_volume() {
+        let user = VolumeUser::named(&store_with_database(), "db.2").unwrap();
+
+        let [common, per_slot] = &user.volumes[..] else { panic!("{:?}", user.volumes) };
+        assert!(!common.follows_main);
+        assert!(per_slot.follows_main);
+    }
+
+    #[test]
+    fn invalid_slot_or_unknown_service_names_no_user() {
+        let store = store_with_database();
+        for name in ["", ".", "db.x", "db.-1", "web.1"] {
+            assert!(VolumeUser::named(&store, name).is_none(), "{name}");
+        }
     }
 }
