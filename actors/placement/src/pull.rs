@@ -26,11 +26,16 @@ pub fn only_pulls(task: &Task) -> bool {
 
 /// Whether a task that only pulls has reported that its image is on its node.
 pub fn has_image(task: &Task) -> bool {
-    let status = &task.status;
-    only_pulls(task)
-        && (status.state == TaskState::READY
-            || (status.state == TaskState::PREPARING
-                && task.reason() == Some(StatusReason::Pulled)))
+    if !only_pulls(task) {
+        return false;
+    }
+
+    match task.status.state {
+        TaskState::PREPARING => task.reason() == Some(StatusReason::Pulled),
+        // An agent that cannot stop after the pull prepares the whole task.
+        TaskState::READY => true,
+        _ => false,
+    }
 }
 
 /// The task that should keep running while this one only pulls.

@@ -117,6 +117,7 @@ impl Scheduler {
         tasks.min(BYTES_MAX.saturating_sub(self.bytes) / USUAL_BYTES)
     }
 
+    /// Computes the tasks that result from the decisions of one transaction, and queues the write.
     fn prepare(&mut self, decisions: Vec<SchedulingDecision>, basis: View, bytes: usize) {
         let results = results(&decisions, self.environment.clock.now());
         let followed = self.followed;
@@ -130,10 +131,16 @@ impl Scheduler {
         });
     }
 
+    /// Starts a prepared transaction. One that is too large is split in two, and the tasks of
+    /// refused decisions are evaluated again.
     fn write(&mut self, ctx: &mut Context<Self>, next: PreparedWrite) {
         let PreparedWrite { decisions, results, basis, followed, bytes } = next;
-        let (written, read) = (decisions.clone(), basis.clone());
-        let decide = move |tx: &mut Transaction| write(tx, &read, &written, results);
+        let decide = {
+            let decisions = decisions.clone();
+            let basis = basis.clone();
+            move |tx: &mut Transaction| write(tx, &basis, &decisions, results)
+        };
+
         transact(self, ctx, decide, move |scheduler, ctx, result| {
             scheduler.bytes -= bytes;
             let failed = match result {
@@ -150,6 +157,7 @@ impl Scheduler {
                     (0..decisions.len()).collect()
                 }
             };
+
             let failed = failed.into_iter().filter_map(|position| decisions.get(position));
             scheduler.rejected.extend(failed.cloned());
             if scheduler.followed > followed {

@@ -21,9 +21,11 @@ fn requested_ports(service: &Service) -> &[PortConfig] {
     service.spec.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports)
 }
 
-/// Whether the tasks of a service need addresses in the ingress network.
+/// Whether the tasks of a service need addresses in the ingress network, for a published port or
+/// because the HTTP proxy reaches containers there.
 pub(crate) fn needs_ingress(service: &Service) -> bool {
-    has_ingress_ports(service) || service.task_spec().is_some_and(|it| it.is_proxied_container())
+    has_ingress_ports(service)
+        || service.task_spec().is_some_and(|task| task.is_proxied_container())
 }
 
 fn has_ingress_ports(service: &Service) -> bool {

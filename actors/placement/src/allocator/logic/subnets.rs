@@ -63,29 +63,35 @@ impl AddressPool {
 /// Where automatic subnets come from.
 pub(crate) struct SubnetSources {
     pools: Vec<AddressPool>,
-    /// The addresses that nodes have routes to, then only those in narrow routes, then none. A route to a whole
-    /// private range can cover every pool.
-    avoided: [RangeSet; 3],
+    /// The addresses that nodes have routes to. A network there would hide them from its
+    /// containers.
+    routed: RangeSet,
+    /// The part of `routed` whose routes each stand for one network, and not for a range of many.
+    narrowly_routed: RangeSet,
 }
 
 impl SubnetSources {
-    /// Reads all nodes.
+    /// Reads the address pools of the cluster and the routes of all nodes.
     pub(crate) fn of(view: &View) -> Self {
-        let mut avoided = <[RangeSet; 3]>::default();
-        let lists = view.nodes().filter_map(|node| {
-            node.description.as_ref()?.engine.as_ref()?.labels.get(SUBNETS_LABEL)
-        });
-        for subnet in
-            lists.flat_map(|list| list.split(',').take(SUBNETS_MAX).flat_map(str::parse::<IpNet>))
-        {
+        let mut routed = RangeSet::default();
+        let mut narrowly_routed = RangeSet::default();
+        for subnet in routes_of_nodes(view) {
             let (first, last) = span(&subnet);
-            avoided[0].insert(first, last);
+            routed.insert(first, last);
             if subnet.prefix_len() >= NARROW_PREFIX {
-                avoided[1].insert(first, last);
+                narrowly_routed.insert(first, last);
             }
         }
-        Self { pools: pools(view), avoided }
+
+        Self { pools: pools(view), routed, narrowly_routed }
     }
+}
+
+/// Returns the subnets to which nodes report routes. Those that cannot be parsed are skipped.
+fn routes_of_nodes(view: &View) -> impl Iterator<Item = IpNet> {
+    let engines = view.nodes().filter_map(|node| node.description.as_ref()?.engine.as_ref());
+    let lists = engines.filter_map(|engine| engine.labels.get(SUBNETS_LABEL));
+    lists.flat_map(|list| list.split(',').take(SUBNETS_MAX)).filter_map(|text| text.parse().ok())
 }
 
 /// The address pools of the cluster. Pools that cannot be parsed or divided are skipped.
@@ -158,6 +164,8 @@ impl Subnets {
     pub(crate) fn take_next(&mut self, sources: &SubnetSources, is_ipv4: bool) -> Option<IpNet> {
         let pools: Vec<_> =
             sources.pools.iter().filter(|pool| pool.range.addr().is_ipv4() == is_ipv4).collect();
+
+        // The search begins behind the last subnet, passes the other pools, and wraps around.
         let current = self.last.and_then(|last| {
             let position = pools.iter().position(|pool| {
                 let (first, end) = span(&pool.range);
@@ -170,8 +178,15 @@ impl Subnets {
         let behind = rest.first().map(|pool| (*pool, behind));
         let others = rest.iter().skip(1).chain(before).chain(rest.first());
         let all = behind.into_iter().chain(others.map(|pool| (*pool, 0)));
-        let find = |avoided| all.clone().find_map(|(pool, from)| self.free(pool, from, avoided));
-        let subnet = sources.avoided.iter().find_map(find)?;
+
+        // A route to a whole private range can cover every pool, so each attempt avoids less.
+        let free_outside = |avoided: &RangeSet| {
+            all.clone().find_map(|(pool, from)| self.free(pool, from, avoided))
+        };
+        let subnet = free_outside(&sources.routed)
+            .or_else(|| free_outside(&sources.narrowly_routed))
+            .or_else(|| free_outside(&RangeSet::default()))?;
+
         self.take(span(&subnet));
         Some(subnet)
     }
@@ -181,7 +196,8 @@ impl Subnets {
         self.last = Some(first);
     }
 
-    /// The first free subnet of a pool whose numbers start at `from` or later.
+    /// The first free subnet of a pool that starts at `from` or later, and has no address in
+    /// `avoided`.
     fn free(&self, pool: &AddressPool, from: u128, avoided: &RangeSet) -> Option<IpNet> {
         let ((begin, end), step) = (span(&pool.range), pool.step());
         let mut first = begin.max(from);
@@ -191,8 +207,9 @@ impl Subnets {
             if last > end {
                 return None;
             }
-            match self.covered.last_within(first, last).or_else(|| avoided.last_within(first, last))
-            {
+
+            let allocated = self.covered.last_within(first, last);
+            match allocated.or_else(|| avoided.last_within(first, last)) {
                 Some((_, used)) => first = used.checked_add(1)?,
                 None => return IpNet::new(address(first), pool.prefix).ok(),
             }

@@ -256,19 +256,36 @@ fn an_allocated_network_does_not_change() {
     assert_eq!(rig.network("a"), before);
 }
 
+/// Returns the subnet and the gateway that a network gets from a pool while a node reports routes.
+fn subnet_beside_routes(pool: &str, routes: &str) -> String {
+    let mut node = wire::Node { id: "n".to_owned(), ..Default::default() };
+    let engine = node.description.get_or_insert_default().engine.get_or_insert_default();
+    engine.labels.insert(protocol::overlay::SUBNETS_LABEL.into(), routes.into());
+
+    let rig = Rig::new([overlay("a").into(), cluster(&[pool], 24).into(), Node::from(node).into()]);
+    rig.subnets("a").remove(0)
+}
+
 #[test]
-fn automatic_subnet_avoids_the_routes_of_nodes_while_it_can() {
-    for (pool, routes, expected) in [
-        ("10.0.0.0/8", "10.0.0.7/32,x,10.0.1.0/24", "10.0.2.0"),
-        ("10.0.0.0/8", "10.0.0.0/12", "10.16.0.0"),
-        ("10.0.0.0/8", "10.0.0.0/8,10.0.0.0/16", "10.1.0.0"),
-        ("10.0.0.0/20", "10.0.0.0/16", "10.0.0.0"),
-    ] {
-        let mut node = wire::Node { id: "n".to_owned(), ..Default::default() };
-        let engine = node.description.get_or_insert_default().engine.get_or_insert_default();
-        engine.labels.insert(protocol::overlay::SUBNETS_LABEL.into(), routes.into());
-        let rig =
-            Rig::new([overlay("a").into(), cluster(&[pool], 24).into(), Node::from(node).into()]);
-        assert!(rig.subnets("a")[0].starts_with(expected), "{routes}: {:?}", rig.subnets("a"));
-    }
+fn automatic_subnet_avoids_every_valid_route_of_a_node() {
+    let subnet = subnet_beside_routes("10.0.0.0/8", "10.0.0.7/32,x,10.0.1.0/24");
+    assert_eq!(subnet, "10.0.2.0/24 10.0.2.1");
+}
+
+#[test]
+fn automatic_subnet_avoids_a_wide_route_that_leaves_room() {
+    let subnet = subnet_beside_routes("10.0.0.0/8", "10.0.0.0/12");
+    assert_eq!(subnet, "10.16.0.0/24 10.16.0.1");
+}
+
+#[test]
+fn automatic_subnet_avoids_only_narrow_routes_if_a_wide_one_covers_the_pool() {
+    let subnet = subnet_beside_routes("10.0.0.0/8", "10.0.0.0/8,10.0.0.0/16");
+    assert_eq!(subnet, "10.1.0.0/24 10.1.0.1");
+}
+
+#[test]
+fn automatic_subnet_ignores_a_narrow_route_that_covers_the_pool() {
+    let subnet = subnet_beside_routes("10.0.0.0/20", "10.0.0.0/16");
+    assert_eq!(subnet, "10.0.0.0/24 10.0.0.1");
 }

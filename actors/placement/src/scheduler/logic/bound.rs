@@ -2,17 +2,15 @@
 
 use std::{sync::Arc, time::Instant};
 
-use actors_state::store::Changes;
 use protocol::{
     constraint::Constraint,
-    container_option::KEEP_IMAGE_VOLUMES,
     id::NodeId,
-    objects::{List, Node, Task, TaskState},
+    objects::{List, Node, Task},
     wire::{VolumeAttachment, node_spec::Availability, node_status::State},
 };
 
 use super::{
-    candidates::EvaluationContext,
+    candidates::{Candidates, EvaluationContext},
     equivalence_class::EquivalenceClass,
     filter::{Filter, first_failure, first_static_failure},
     node_set::{NodeIndex, counts, is_active},
@@ -25,39 +23,62 @@ use crate::{
     singleton,
 };
 
-/// A node, and the cluster volumes for the task there.
-type Place = (NodeIndex, List<VolumeAttachment>);
+/// A node that can run a task, and the cluster volumes that the task gets there.
+pub(super) struct ChosenNode {
+    pub(super) index: NodeIndex,
+    pub(super) volumes: List<VolumeAttachment>,
+}
+
+/// What becomes of a task of the bound queue.
+pub(super) enum BoundPlacement {
+    /// The task gets this node.
+    Assign(ChosenNode),
+    /// The task waits, and its status gives this reason.
+    Wait(Arc<str>),
+    /// The task waits, and its status stays as it is.
+    WaitSilently,
+}
+
+/// A node that has data of a task.
+struct DataNode<'a> {
+    id: NodeId,
+    /// The volume with the data; `None` for the volumes that the image may declare.
+    volume: Option<&'a str>,
+}
+
+impl<'a> DataNode<'a> {
+    fn of(home: &'a VolumeHome) -> Self {
+        Self { id: home.node_id.as_str().into(), volume: Some(&home.volume) }
+    }
+}
 
 impl SchedulerState {
-    /// Returns the node of a task, or the reason for its wait. A short wait has none: the updater would
-    /// take it for a lack of room.
+    /// Decides where a singleton or a task with local volumes runs, or why it waits.
     pub(super) fn place_bound(
         &mut self,
         task: &Task,
         kind: &Arc<EquivalenceClass>,
         now: Instant,
         steps: &mut usize,
-    ) -> Result<Place, Option<Arc<str>>> {
-        let view = &self.view;
-        if let Some(old) = singleton::awaited(view, task) {
-            return Err(Some(singleton::waiting_for(view, old).into()));
+    ) -> BoundPlacement {
+        if let Some(old) = singleton::awaited(&self.view, task) {
+            return BoundPlacement::Wait(singleton::waiting_for(&self.view, old).into());
         }
-        let homes = match claim(view, task) {
-            Claim::Search if self.needs_searches => return Err(None),
-            Claim::Wait(reason) => return Err(Some(reason.into())),
+
+        let preferred = match claim(&self.view, task) {
+            // A search is short, and the updater would take any reason for a lack of room.
+            Claim::Search if self.needs_searches => return BoundPlacement::WaitSilently,
             Claim::Search => Vec::new(),
-            Claim::Require(home) => {
-                let reason =
-                    |filter| format!("{}; {}", self.unfit(&home, filter), ways_out(view, &home));
-                return self.fit(kind, &home).map_err(|filter| Some(reason(filter).into()));
-            }
+            Claim::Wait(reason) => return BoundPlacement::Wait(reason.into()),
+            Claim::Require(home) => return self.place_required(kind, &home),
             Claim::Prefer(homes) => homes,
         };
-        for home in homes.iter().chain(&self.home_of_image_volumes(task)) {
-            match self.fit(kind, home) {
-                Ok(place) => return Ok(place),
-                Err(filter) if self.fits_soon(task, home, filter, steps) => {
-                    return Err(Some(self.unfit(home, filter).into()));
+
+        for node in preferred.iter().map(DataNode::of).chain(self.node_of_image_volumes(task)) {
+            match self.try_node(kind, &node.id) {
+                Ok(chosen) => return BoundPlacement::Assign(chosen),
+                Err(failed) if self.fits_soon(task, &node.id, failed, steps) => {
+                    return BoundPlacement::Wait(self.describe_unfit(&node, failed).into());
                 }
                 Err(_) => {}
             }
@@ -65,126 +86,179 @@ impl SchedulerState {
         self.place_anywhere(task, kind, now, steps)
     }
 
-    /// The last node of a slot whose image may declare volumes. Managers do not know whether it does.
-    fn home_of_image_volumes(&self, task: &Task) -> Option<VolumeHome> {
-        let earlier =
-            self.view.tasks_in_slot(&task.service_id, task.slot).filter(|it| it.running_since != 0);
-        let last = earlier.max_by_key(|it| it.created_index)?;
-        (task.spec.has_option(KEEP_IMAGE_VOLUMES) && !last.must_move)
-            .then(|| VolumeHome { volume: String::new(), node_id: last.node_id.to_string() })
+    /// Places a task on the node with its data, or lets it wait and tells the operator what to do.
+    fn place_required(&self, kind: &EquivalenceClass, home: &VolumeHome) -> BoundPlacement {
+        let node = DataNode::of(home);
+        match self.try_node(kind, &node.id) {
+            Ok(chosen) => BoundPlacement::Assign(chosen),
+            Err(failed) => {
+                let obstacle = self.describe_unfit(&node, failed);
+                BoundPlacement::Wait(format!("{obstacle}; {}", ways_out(&self.view, home)).into())
+            }
+        }
     }
 
-    /// Updates the tasks whose room is kept until the orchestrators have created a pending successor.
-    pub(super) fn follow_vacated(&mut self, changes: &Changes) {
-        let ended = changes
-            .tasks
-            .values()
-            .filter(|it| it.after.as_ref().is_some_and(|it| it.status.state > TaskState::RUNNING));
-        let ended = ended
-            .filter_map(|it| it.before.as_ref())
-            .filter(|it| counts(it) && it.job_iteration.is_none());
-        self.vacated.extend(ended.filter(|it| VolumeUser::of(&self.view, it).is_some()).cloned());
-        let is_over = |old: &mut Arc<Task>| {
-            let mut wanted =
-                self.view.tasks_in_slot(&old.service_id, old.slot).filter(|it| is_active(it));
-            !wanted.any(|it| {
-                it.id == old.id || it.status.state == TaskState::NEW && it.status.err.is_empty()
-            })
-        };
-        self.freed.extend(self.vacated.extract_if(.., is_over).map(|it| it.node_id.clone()));
+    /// Returns the last node of a slot that keeps the volumes of its image. These volumes have no
+    /// bindings, because managers do not know whether the image declares any.
+    fn node_of_image_volumes(&self, task: &Task) -> Option<DataNode<'_>> {
+        if !task.spec.instructions().keeps_image_volumes() {
+            return None;
+        }
+
+        let in_slot = self.view.tasks_in_slot(&task.service_id, task.slot);
+        let have_run = in_slot.filter(|earlier| earlier.running_since != 0);
+        let last = have_run.max_by_key(|earlier| earlier.created_index)?;
+        if last.must_move {
+            return None;
+        }
+        Some(DataNode { id: last.node_id.clone(), volume: None })
     }
 
-    /// Whether a task that only pulls may take the room of its predecessor.
+    /// Whether the rules for singletons and local volumes let a task that only pulls take the room
+    /// of its predecessor on this node.
     pub(super) fn may_substitute(&self, task: &Task, node: &NodeId) -> bool {
         singleton::awaited(&self.view, task).is_none() && claim(&self.view, task).admits(node)
     }
 
-    fn fit(&self, kind: &EquivalenceClass, home: &VolumeHome) -> Result<Place, Filter> {
-        let index = self.nodes.index_of(&home.node_id.as_str().into()).ok_or(Filter::Ready)?;
-        let place = self.nodes.at(index).ok_or(Filter::Ready)?;
-        let static_failure =
-            first_static_failure(kind, &place.node, &self.nodes.side(kind, &self.view));
-        if let Some(filter) = static_failure.or_else(|| first_failure(kind, place, None)) {
+    /// Applies all filters to one node. The error is the first filter that fails; a removed node
+    /// counts as not ready.
+    fn try_node(&self, kind: &EquivalenceClass, node_id: &NodeId) -> Result<ChosenNode, Filter> {
+        let index = self.nodes.index_of(node_id).ok_or(Filter::Ready)?;
+        let info = self.nodes.at(index).ok_or(Filter::Ready)?;
+
+        let side = self.nodes.side(kind, &self.view);
+        let static_failure = first_static_failure(kind, &info.node, &side);
+        if let Some(filter) = static_failure.or_else(|| first_failure(kind, info, None)) {
             return Err(filter);
         }
-        let volumes = self.volumes.choose(&kind.requirements.mounts, &place.node);
-        Ok((index, volumes.map_err(|_| Filter::Volumes)?.into()))
+
+        match self.volumes.choose(&kind.requirements.mounts, &info.node) {
+            Ok(volumes) => Ok(ChosenNode { index, volumes: volumes.into() }),
+            Err(_) => Err(Filter::Volumes),
+        }
     }
 
-    /// Whether the node is only reconnecting, or has room once the tasks that are leaving it have ended.
-    fn fits_soon(&self, task: &Task, home: &VolumeHome, filter: Filter, steps: &mut usize) -> bool {
-        let Some(node) = self.view.node(&home.node_id.as_str().into()) else { return false };
-        if filter == Filter::Ready {
+    /// Whether a node that has failed a filter is worth a wait: it is only reconnecting, or has
+    /// room once the tasks that are leaving it have ended.
+    fn fits_soon(&self, task: &Task, node_id: &NodeId, failed: Filter, steps: &mut usize) -> bool {
+        let Some(node) = self.view.node(node_id) else { return false };
+        if failed == Filter::Ready {
             return node.status.state() != State::Down
                 && node.spec.availability() == Availability::Active;
         }
-        let is_leaving = |it: &Task| {
-            !is_active(it) || (&it.service_id, it.slot) == (&task.service_id, task.slot)
+
+        let occupants = || self.view.tasks_on_node(node_id).filter(|other| counts(other));
+        *steps = steps.saturating_sub(occupants().count());
+
+        let is_leaving = |other: &Task| {
+            let is_predecessor = other.service_id == task.service_id && other.slot == task.slot;
+            is_predecessor || !is_active(other)
         };
-        let here = || self.view.tasks_on_node(&node.id).filter(|it| counts(it));
-        *steps = steps.saturating_sub(here().count());
-        here().any(|it| is_leaving(it) && (filter != Filter::Volumes || !it.volumes.is_empty()))
+        // `first_on` does not check cluster volumes, which only a task that has some can free.
+        let may_free_what_lacks =
+            |other: &Task| failed != Filter::Volumes || !other.volumes.is_empty();
+
+        occupants().any(|other| is_leaving(other) && may_free_what_lacks(other))
             && Filter::first_on(&self.view, node, &[task], is_leaving).is_none()
     }
 
-    fn unfit(&self, home: &VolumeHome, filter: Filter) -> String {
-        let why = match self.view.node(&home.node_id.as_str().into()) {
+    /// Says for the status of a task where its data is, and why that node cannot run it.
+    fn describe_unfit(&self, data: &DataNode<'_>, failed: Filter) -> String {
+        let why = match self.view.node(&data.id) {
             None => "was removed",
-            Some(_) if filter != Filter::Ready => {
-                &format!("cannot run the task ({})", filter.phrase())
-            }
-            Some(node) => match (node.status.state(), node.spec.availability()) {
-                (State::Down, _) => "is down",
-                (_, Availability::Drain) => "is drained",
-                (_, Availability::Pause) => "is paused",
-                (_, Availability::Active) => "is reconnecting",
-            },
+            Some(node) if failed == Filter::Ready => describe_unready(node),
+            Some(_) => &format!("cannot run the task ({})", failed.phrase()),
         };
-        match (&*home.volume, self.view.node_name(&home.node_id)) {
-            ("", node) => format!("its last task ran on {node}, which {why}"),
-            (volume, node) => format!("volume {volume} is on {node}, which {why}"),
+
+        let node = self.view.node_name(data.id.as_str());
+        match data.volume {
+            Some(volume) => format!("volume {volume} is on {node}, which {why}"),
+            None => format!("its last task ran on {node}, which {why}"),
         }
     }
 
-    /// Returns the best node, if possible one that the other users of the volumes may follow it to.
+    /// Places a task without its data on the best node. It prefers the nodes to which the other
+    /// users of its volumes can follow.
     fn place_anywhere(
         &mut self,
         task: &Task,
         kind: &Arc<EquivalenceClass>,
         now: Instant,
         steps: &mut usize,
-    ) -> Result<Place, Option<Arc<str>>> {
-        let shared =
-            VolumeUser::of(&self.view, task).map(|user| shared_constraints(&self.view, &user));
-        let shared = Constraint::parse_all(&shared.unwrap_or_default()).unwrap_or_default();
-        let (mut line, mut left) = (self.queue.take(kind), usize::MAX);
-        let against = EvaluationContext::new(
-            kind,
-            &self.failures,
-            is_packed(&self.view, kind.requirements.strategy),
-            now,
-        );
-        line.candidates.evaluate_changed(
-            &against,
-            &self.nodes,
-            self.nodes.side(kind, &self.view),
-            &mut left,
-        );
-        line.candidates.reevaluate_failures(&against, &self.nodes, &mut left);
-        *steps = steps.saturating_sub(usize::MAX - left);
-        let best = |suits: &dyn Fn(&Node) -> bool| {
-            line.candidates.best(|index| {
-                let node = Some(&self.nodes.at(index)?.node).filter(|it| suits(it))?;
-                Some(self.volumes.choose(&kind.requirements.mounts, node).ok()?.into())
-            })
+    ) -> BoundPlacement {
+        // The queue of the class remembers the evaluated nodes from one task to the next.
+        let mut class_queue = self.queue.take(kind);
+        let candidates = &mut class_queue.candidates;
+        let used_steps = self.evaluate_all(candidates, kind, now);
+        *steps = steps.saturating_sub(used_steps);
+
+        let suits_all_users = self.best_node(candidates, kind, &self.constraints_of_sharers(task));
+        let placement = match suits_all_users.or_else(|| self.best_node(candidates, kind, &[])) {
+            Some(chosen) => BoundPlacement::Assign(chosen),
+            None => {
+                let reason = Reason::new(&candidates.failed(), &kind.requirements.image);
+                if reason.is_known_from(&task.status.err) {
+                    BoundPlacement::WaitSilently
+                } else {
+                    BoundPlacement::Wait(reason.text)
+                }
+            }
         };
-        let found =
-            best(&|node| shared.iter().all(|it| it.matches(node))).or_else(|| best(&|_| true));
-        let found = found.ok_or_else(|| {
-            let reason = Reason::new(&line.candidates.failed(), &kind.requirements.image);
-            (!reason.is_known_from(&task.status.err)).then_some(reason.text)
-        });
-        self.queue.put_back(kind.clone(), line, false);
-        found
+
+        let is_due = false;
+        self.queue.put_back(kind.clone(), class_queue, is_due);
+        placement
+    }
+
+    /// Brings the candidates of a class up to date, and returns the number of steps that this took.
+    /// There is no limit, because a task of the bound queue is decided within one pass.
+    fn evaluate_all(
+        &self,
+        candidates: &mut Candidates,
+        kind: &Arc<EquivalenceClass>,
+        now: Instant,
+    ) -> usize {
+        let is_packed = is_packed(&self.view, kind.requirements.strategy);
+        let context = EvaluationContext::new(kind, &self.failures, is_packed, now);
+        let side = self.nodes.side(kind, &self.view);
+
+        let mut steps_left = usize::MAX;
+        candidates.evaluate_changed(&context, &self.nodes, side, &mut steps_left);
+        candidates.reevaluate_failures(&context, &self.nodes, &mut steps_left);
+        usize::MAX - steps_left
+    }
+
+    /// Returns the constraints of the services with which a task shares its local volumes.
+    fn constraints_of_sharers(&self, task: &Task) -> Vec<Constraint> {
+        let Some(user) = VolumeUser::of(&self.view, task) else { return Vec::new() };
+        Constraint::parse_all(&shared_constraints(&self.view, &user)).unwrap_or_default()
+    }
+
+    /// Returns the best candidate that can get the cluster volumes of the class, and that satisfies
+    /// further constraints.
+    fn best_node(
+        &self,
+        candidates: &Candidates,
+        kind: &EquivalenceClass,
+        constraints: &[Constraint],
+    ) -> Option<ChosenNode> {
+        let (index, volumes) = candidates.best(|index| {
+            let node = &self.nodes.at(index)?.node;
+            if !constraints.iter().all(|constraint| constraint.matches(node)) {
+                return None;
+            }
+            self.volumes.choose(&kind.requirements.mounts, node).ok()
+        })?;
+        Some(ChosenNode { index, volumes: volumes.into() })
+    }
+}
+
+/// Says why a node fails [`Filter::Ready`], as the end of a sentence about the node.
+fn describe_unready(node: &Node) -> &'static str {
+    match (node.status.state(), node.spec.availability()) {
+        (State::Down, _) => "is down",
+        (_, Availability::Drain) => "is drained",
+        (_, Availability::Pause) => "is paused",
+        (_, Availability::Active) => "is reconnecting",
     }
 }

@@ -1,4 +1,5 @@
-//! The pending tasks with local volumes, and the singletons. Each slot has its own answer, so they wait in no class.
+//! The pending tasks with local volumes, and the singletons. They do not wait in the queue of their
+//! class, because the nodes that can run them differ from slot to slot.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -6,66 +7,94 @@ use std::{
     sync::Arc,
 };
 
-use protocol::{container_option::KEEP_IMAGE_VOLUMES, id::TaskId, objects::Task};
+use protocol::{id::TaskId, objects::Task};
 
-/// Whether a pending task belongs in this queue.
+/// Whether the node of a pending task depends on its slot, so that it belongs in the
+/// [`BoundQueue`].
 pub(super) fn is_placed_alone(task: &Task) -> bool {
     task.spec.is_singleton()
         || task.spec.binding_mounts().next().is_some()
-        || task.spec.has_option(KEEP_IMAGE_VOLUMES)
+        || task.spec.instructions().keeps_image_volumes()
 }
 
-/// The first slot comes first, so that no other takes its room at the main copy.
-type SlotTurn = (u64, TaskId);
-
-fn turn(task: &Task) -> SlotTurn {
-    (task.slot, task.id.clone())
+/// The position of a task in the queue. The first slot comes first, so that no other replica takes
+/// its room at the main copy of a volume.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct SlotTurn {
+    slot: u64,
+    task_id: TaskId,
 }
 
+impl SlotTurn {
+    fn of(task: &Task) -> Self {
+        Self { slot: task.slot, task_id: task.id.clone() }
+    }
+}
+
+/// A task in the queue.
+#[derive(Debug)]
+struct BoundTask {
+    task: Arc<Task>,
+    /// The last reason that was decided for its wait, which may not be committed yet.
+    reason: Arc<str>,
+}
+
+/// The tasks that are placed one by one. They are evaluated in rounds, so that frequent changes
+/// cannot starve the last ones.
 #[derive(Debug, Default)]
 pub(crate) struct BoundQueue {
-    /// Each with the last reason that was decided for it, which may not be committed yet.
-    tasks: BTreeMap<SlotTurn, (Arc<Task>, Arc<str>)>,
+    tasks: BTreeMap<SlotTurn, BoundTask>,
+    /// The tasks that the current round has yet to evaluate.
     due: BTreeSet<SlotTurn>,
-    /// Whether all are due after the current round.
-    is_outdated: bool,
+    /// Whether all tasks are due again after the current round.
+    needs_another_round: bool,
 }
 
 impl BoundQueue {
+    /// Adds a task to the queue and to the current round.
     pub(super) fn insert(&mut self, task: &Arc<Task>) {
-        self.tasks.insert(turn(task), (task.clone(), task.status.err.clone()));
-        self.due.insert(turn(task));
+        let waiting = BoundTask { task: task.clone(), reason: task.status.err.clone() };
+        self.tasks.insert(SlotTurn::of(task), waiting);
+        self.due.insert(SlotTurn::of(task));
     }
 
+    /// Removes a task from the queue and from the current round.
     pub(super) fn remove(&mut self, task: &Task) {
-        self.tasks.remove(&turn(task));
-        self.due.remove(&turn(task));
+        let turn = SlotTurn::of(task);
+        self.tasks.remove(&turn);
+        self.due.remove(&turn);
     }
 
+    /// Schedules all tasks for an evaluation after the current round.
     pub(super) fn all_due(&mut self) {
-        self.is_outdated = !self.is_empty();
+        self.needs_another_round = !self.is_empty();
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.tasks.is_empty()
     }
 
+    /// Whether no task has to be evaluated.
     pub(super) fn is_idle(&self) -> bool {
-        self.due.is_empty() && !self.is_outdated
+        self.due.is_empty() && !self.needs_another_round
     }
 
-    /// The next task to evaluate. It stays in the queue.
+    /// Returns the next task to evaluate, which stays in the queue. Begins a new round if
+    /// necessary.
     pub(super) fn next(&mut self) -> Option<Arc<Task>> {
-        if self.due.is_empty() && mem::take(&mut self.is_outdated) {
+        if self.due.is_empty() && self.needs_another_round {
+            self.needs_another_round = false;
             self.due.extend(self.tasks.keys().cloned());
         }
-        Some(self.tasks.get(&self.due.pop_first()?)?.0.clone())
+
+        let turn = self.due.pop_first()?;
+        Some(self.tasks.get(&turn)?.task.clone())
     }
 
-    /// Records why a task is pending. Returns whether that is new.
-    pub(super) fn tell(&mut self, task: &Task, reason: &Arc<str>) -> bool {
-        self.tasks
-            .get_mut(&turn(task))
-            .is_some_and(|(_, last)| mem::replace(last, reason.clone()) != *reason)
+    /// Records why a task waits. Returns whether the reason is new, and so has to be written.
+    pub(super) fn record_reason(&mut self, task: &Task, reason: &Arc<str>) -> bool {
+        let Some(waiting) = self.tasks.get_mut(&SlotTurn::of(task)) else { return false };
+        let previous = mem::replace(&mut waiting.reason, reason.clone());
+        previous != *reason
     }
 }

@@ -12,6 +12,7 @@ use protocol::{
 };
 
 use super::{
+    bound::{BoundPlacement, ChosenNode},
     candidates::EvaluationContext,
     decision::{SchedulingDecision, SchedulingOutcome, UnusedVolume},
     equivalence_class::EquivalenceClass,
@@ -70,6 +71,7 @@ impl SchedulerState {
         if !self.load_next(&mut slice.steps) {
             return slice.decisions;
         }
+
         if std::mem::take(&mut self.has_new_room) {
             self.queue.all_due();
             self.freed.clear();
@@ -80,6 +82,7 @@ impl SchedulerState {
             let checked = self.queue.due_on(&self.nodes, &node);
             slice.steps = slice.steps.saturating_sub(checked);
         }
+
         while !slice.is_over()
             && let Some((_, task)) = self.unwanted.pop_first()
         {
@@ -87,6 +90,7 @@ impl SchedulerState {
             let weight = weight(encoded_bytes(&task));
             slice.push(SchedulingDecision { task, outcome: SchedulingOutcome::Shutdown }, weight);
         }
+
         while !slice.is_over()
             && let Some((node, tasks)) = self.queue.next_node(slice.left())
         {
@@ -95,23 +99,24 @@ impl SchedulerState {
                 self.check_preassigned(index, tasks, &mut slice);
             }
         }
-        // The other half of the steps is for the classes.
+
+        // Tasks that need a certain node come first, but leave half of the steps to the classes.
         while !slice.is_over()
             && slice.steps >= steps / 2
             && let Some(task) = self.queue.bound.next()
         {
             self.decide_bound(task, &mut slice);
         }
-        self.vacated.iter().for_each(|old| self.nodes.add(&old.node_id, &TaskUsage::of(old)));
+
+        self.reserve_vacated();
         while !slice.is_over()
             && let Some((kind, mut line)) = self.queue.next_class()
         {
             let is_through = self.place(&kind, &mut line, &mut slice);
             self.queue.put_back(kind, line, !is_through);
         }
-        self.vacated
-            .iter()
-            .for_each(|old| _ = self.nodes.remove_share(&old.node_id, &TaskUsage::of(old)));
+        self.release_vacated();
+
         slice.decisions
     }
 
@@ -140,14 +145,19 @@ impl SchedulerState {
     ) {
         let node = self.nodes.at(index).expect("it has an id").node.clone();
         for task in tasks {
-            if self.in_flight.contains_key(&task.id)
-                || task.node_id.is_empty() && !self.may_substitute(&task, &node.id)
-            {
+            if self.in_flight.contains_key(&task.id) {
                 continue;
             }
+            let is_substitute = task.node_id.is_empty();
+            if is_substitute && !self.may_substitute(&task, &node.id) {
+                continue;
+            }
+
             let kind = self.queue.kind(&task);
-            let static_failure =
-                first_static_failure(&kind, &node, &self.nodes.side(&kind, &self.view));
+            let side = self.nodes.side(&kind, &self.view);
+            let static_failure = first_static_failure(&kind, &node, &side);
+
+            // The predecessor does not count while the task is checked.
             let old = predecessor(&self.view, &task);
             let old = old.filter(|old| old.node_id == node.id && counts(old)).cloned();
             if let Some(old) = &old {
@@ -196,24 +206,31 @@ impl SchedulerState {
     /// Assigns a task of the bound queue, or gives it the reason for its wait.
     fn decide_bound(&mut self, task: Arc<Task>, slice: &mut PassBudget) {
         slice.steps = slice.steps.saturating_sub(BOUND_STEPS);
-        let (kind, weight) = (self.queue.kind(&task), weight(encoded_bytes(&task)));
-        match self.place_bound(&task, &kind, slice.now, &mut slice.steps) {
-            // Without its service it has no bindings.
-            _ if self.view.service(&task.service_id).is_none() && !task.service_id.is_empty() => {}
-            Ok((index, volumes)) => {
+        let kind = self.queue.kind(&task);
+        let placement = self.place_bound(&task, &kind, slice.now, &mut slice.steps);
+
+        // The bindings of a task are unknown without its service, so it must not get a node.
+        let is_service_removed =
+            !task.service_id.is_empty() && self.view.service(&task.service_id).is_none();
+        if is_service_removed {
+            return;
+        }
+
+        let weight = weight(encoded_bytes(&task));
+        match placement {
+            BoundPlacement::Assign(ChosenNode { index, volumes }) => {
                 self.queue.remove(&task);
-                slice.push(
-                    self.assign(&kind, index, task.id.clone(), WaitingTask::of(&task), volumes),
-                    weight,
-                );
+                let waiting = WaitingTask::of(&task);
+                slice.push(self.assign(&kind, index, task.id.clone(), waiting, volumes), weight);
             }
-            Err(Some(reason)) if self.queue.bound.tell(&task, &reason) => {
-                slice.push(
-                    SchedulingDecision { task, outcome: SchedulingOutcome::Pending { reason } },
-                    weight,
-                );
+            BoundPlacement::Wait(reason) => {
+                let is_new = self.queue.bound.record_reason(&task, &reason);
+                if is_new {
+                    let outcome = SchedulingOutcome::Pending { reason };
+                    slice.push(SchedulingDecision { task, outcome }, weight);
+                }
             }
-            Err(_) => {}
+            BoundPlacement::WaitSilently => {}
         }
     }
 
@@ -228,17 +245,15 @@ impl SchedulerState {
         if line.is_empty() || (line.is_superseded && self.is_superseded(line.task())) {
             return true;
         }
+
         let is_packed = is_packed(&self.view, kind.requirements.strategy);
         let against = EvaluationContext::new(kind, &self.failures, is_packed, slice.now);
-        if !line.candidates.evaluate_changed(
-            &against,
-            &self.nodes,
-            self.nodes.side(kind, &self.view),
-            &mut slice.steps,
-        ) {
+        let side = self.nodes.side(kind, &self.view);
+        if !line.candidates.evaluate_changed(&against, &self.nodes, side, &mut slice.steps) {
             return false;
         }
         line.candidates.reevaluate_failures(&against, &self.nodes, &mut slice.steps);
+
         while !line.is_empty() {
             if slice.is_over() {
                 return false;

@@ -13,7 +13,7 @@ use protocol::{
 
 use super::{bound_queue::is_placed_alone, filter::is_ready, volumes::is_active};
 use crate::{
-    bindings::{self, claim},
+    bindings::{self, BindingChange, claim},
     singleton,
 };
 
@@ -115,24 +115,23 @@ pub(crate) fn write(
 ) -> Result<Vec<usize>, Error> {
     let mut failed = Vec::new();
     for (position, (decision, mut result)) in decisions.iter().zip(results).enumerate() {
-        let (task, binds) = (
-            &decision.task,
-            result.status.state == TaskState::ASSIGNED && is_placed_alone(&result),
-        );
-        if !is_still_valid(tx, &decision.outcome)
-            || binds
-                && (claim(tx, task) != claim(basis, task) || singleton::awaited(tx, task).is_some())
-        {
+        if !is_still_valid(tx, &decision.outcome) {
             failed.push(position);
             continue;
         }
-        let changes = if binds { bindings::changes(tx, &result) } else { Vec::new() };
-        if let Some((volume, node)) =
-            changes.iter().find_map(|it| Some((&it.volume, it.left.as_ref()?)))
-        {
-            let message = format!("{DATA_LEFT}: volume {volume} on {}", tx.node_name(node));
-            Arc::make_mut(&mut result).status.message = message.into();
+
+        let mut new_bindings = Vec::new();
+        if result.status.state == TaskState::ASSIGNED && is_placed_alone(&result) {
+            if !is_slot_unchanged(tx, basis, &decision.task) {
+                failed.push(position);
+                continue;
+            }
+            new_bindings = bindings::changes(tx, &result);
+            if let Some(message) = describe_data_left(tx, &new_bindings) {
+                Arc::make_mut(&mut result).status.message = message.into();
+            }
         }
+
         match tx.update(result) {
             Ok(()) => {}
             // The task was removed or has changed.
@@ -142,7 +141,10 @@ pub(crate) fn write(
             }
             Err(error) => return Err(error),
         }
-        changes.iter().try_for_each(|change| change.write(tx))?;
+
+        for binding in &new_bindings {
+            binding.write(tx)?;
+        }
         if let SchedulingOutcome::Assigned { node, volumes, .. } = &decision.outcome {
             for VolumeAttachment { id, .. } in &**volumes {
                 publish(tx, &id.as_str().into(), node)?;
@@ -150,6 +152,21 @@ pub(crate) fn write(
         }
     }
     Ok(failed)
+}
+
+/// Whether the volumes of a task ask for the same nodes as when it was placed, and no other task of
+/// a singleton has got a node since. Without this check, two first users of a volume could get
+/// different nodes.
+fn is_slot_unchanged(current: &View, basis: &View, task: &Task) -> bool {
+    claim(current, task) == claim(basis, task) && singleton::awaited(current, task).is_none()
+}
+
+/// Returns the status message for a task whose new bindings leave data on another node.
+fn describe_data_left(view: &View, changes: &[BindingChange]) -> Option<String> {
+    changes.iter().find_map(|change| {
+        let node = view.node_name(change.left.as_ref()?);
+        Some(format!("{DATA_LEFT}: volume {} on {node}", change.volume))
+    })
 }
 
 /// Whether the node is still ready and all volumes are still active.

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use protocol::{
     constraint::{Constraint, Label},
-    container_option::GPUS,
+    container_option::GpuRequest,
     device::GPU,
     docker_api::SocketRole,
     features,
@@ -38,7 +38,7 @@ pub(crate) struct GenericRequest {
     pub(crate) kind: String,
     /// None for a reservation by name, which no node can satisfy.
     pub(crate) count: Option<i64>,
-    /// Whether it also gets all other free names.
+    /// Whether the task also gets all other named resources of this kind that are free on its node.
     pub(crate) takes_all: bool,
 }
 
@@ -76,6 +76,7 @@ pub(crate) struct Requirements {
     pub(crate) strategy: PlacementStrategy,
     /// The features for the settings that the node applies.
     pub(crate) features: Vec<&'static str>,
+    /// The names of the devices that the node must report.
     pub(crate) devices: Vec<String>,
 }
 
@@ -94,6 +95,7 @@ pub(crate) struct EquivalenceClass {
     pub(crate) network_drivers: Vec<String>,
     /// The overlay networks of a container.
     pub(crate) overlays: Vec<ClassNetwork>,
+    /// Whether the tasks are containers in the ingress network.
     pub(crate) uses_ingress: bool,
     /// The name of the ingress network, if that asks for encryption.
     pub(crate) encrypted_ingress: Option<String>,
@@ -109,10 +111,16 @@ impl Requirements {
         let none = wire::Placement::default();
         let placement = spec.placement.as_ref().unwrap_or(&none);
         let mounts = mounts(spec);
+        let devices = spec.container().into_iter().flat_map(wire::ContainerSpec::required_devices);
+
         Self {
             nano_cpus: reserved.nano_cpus,
             memory_bytes: reserved.memory_bytes,
-            generic: reserved.generic.iter().filter_map(|it| wanted(it, spec)).collect(),
+            generic: reserved
+                .generic
+                .iter()
+                .filter_map(|resource| wanted(resource, spec))
+                .collect(),
             image: match &spec.runtime {
                 Some(Runtime::Container(container)) => container.image.clone(),
                 // The container exists already, in the engine that has requested the attachment.
@@ -130,12 +138,7 @@ impl Requirements {
             spread_over: placement.preferences.iter().filter_map(label).collect(),
             strategy: placement.strategy(),
             features: features::of_task(settings::SERVICE, spec),
-            devices: spec
-                .container()
-                .into_iter()
-                .flat_map(|it| it.required_devices())
-                .map(str::to_owned)
-                .collect(),
+            devices: devices.map(str::to_owned).collect(),
         }
     }
 
@@ -152,11 +155,12 @@ impl Platform {
     }
 }
 
+/// Converts one reservation of a generic resource in a spec into a request.
 fn wanted(resource: &wire::GenericResource, spec: &TaskSpec) -> Option<GenericRequest> {
     Some(match resource.resource.as_ref()? {
         Resource::DiscreteResourceSpec(wanted) => {
-            let takes_all = wanted.kind == GPU
-                && spec.container().is_some_and(|it| it.option(GPUS).eq(["all"]));
+            let takes_all =
+                wanted.kind == GPU && spec.engine_flags().gpus() == Some(GpuRequest::AllFree);
             GenericRequest { kind: wanted.kind.clone(), count: Some(wanted.value), takes_all }
         }
         Resource::NamedResourceSpec(wanted) => {
@@ -210,14 +214,16 @@ pub(crate) fn host_ports(task: &Task) -> Vec<HostPort> {
         .collect()
 }
 
-/// Whether a task is a container with ports in ingress mode. A process listens on its ports itself.
+/// Whether a task is a container that gets connections through the ingress network, for an HTTP
+/// route or for a port in ingress mode. A process listens on its ports itself.
 pub(crate) fn uses_ingress(task: &Task) -> bool {
     let is_container =
         task.spec.container().is_some_and(|container| !image::is_host(&container.image));
     let mut ports = task.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let ingress = i32::from(PublishMode::Ingress);
-    task.spec.is_proxied_container()
-        || is_container && ports.any(|port| port.publish_mode == ingress)
+    let has_ingress_ports = is_container && ports.any(|port| port.publish_mode == ingress);
+
+    has_ingress_ports || task.spec.is_proxied_container()
 }
 
 /// The network drivers that a node must have. That of the ingress network is not among them:

@@ -184,9 +184,9 @@ fn missing_requirements(
     if let Some((of, name)) = missing_plugin(kind, node) {
         lacks.push(MissingRequirement::Plugin { of: of.to_owned(), name: name.to_owned() });
     }
-    lacks.extend(
-        missing_device(kind, node).map(|name| MissingRequirement::Device { name: name.clone() }),
-    );
+    if let Some(name) = missing_device(kind, node) {
+        lacks.push(MissingRequirement::Device { name: name.clone() });
+    }
     if !side.admits(node) {
         lacks.push(MissingRequirement::Side(side.clone()));
     }

@@ -34,8 +34,8 @@ impl Failures {
     pub(crate) fn record(&mut self, before: &Task, after: &Task, now: Instant) {
         let failed = [TaskState::FAILED, TaskState::REJECTED].contains(&after.status.state);
         // The failure of a preassigned task does not affect the placement of other tasks.
-        let is_placed_alone = !after.has_slot() && !after.service_id.is_empty();
-        if !failed || before.status.state >= TaskState::FAILED || is_placed_alone {
+        let is_preassigned = !after.has_slot() && !after.service_id.is_empty();
+        if !failed || before.status.state >= TaskState::FAILED || is_preassigned {
             return;
         }
         let key = (after.service_id.clone(), version(after.spec_version));

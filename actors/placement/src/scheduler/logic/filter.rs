@@ -28,6 +28,9 @@ const VOLUME: &str = "Volume";
 const NETWORK: &str = "Network";
 const LOG: &str = "Log";
 
+/// The type under which a missing feature is reported among the plugins.
+const FEATURE: &str = "Feature";
+
 /// The driver of networks that span nodes.
 const OVERLAY: &str = "overlay";
 
@@ -194,7 +197,7 @@ pub(crate) fn runs(image: &str, node: &Node) -> bool {
 /// Whether a node describes itself as a Docker engine or as SwarmKit's own daemon. A node of this
 /// project that runs containers in an engine is neither.
 pub fn is_engine(node: &Node) -> bool {
-    node.description.as_ref().is_some_and(|it| it.is_engine())
+    node.description.as_ref().is_some_and(|description| description.is_engine())
 }
 
 fn runtimes(plugins: &[PluginDescription]) -> impl Iterator<Item = &PluginDescription> {
@@ -207,16 +210,15 @@ pub(crate) fn missing_plugin<'k>(
     kind: &'k EquivalenceClass,
     node: &Node,
 ) -> Option<(&'static str, &'k str)> {
-    let offered = || node.description.as_ref().map_or("", |it| it.features());
-    if let Some(name) =
-        kind.requirements.features.iter().find(|it| !features::contains(offered(), it))
-    {
-        return Some(("Feature", name));
+    if let Some(name) = missing_feature(kind, node) {
+        return Some((FEATURE, name));
     }
+
     let is_for_viewers = |plugin| is_plugin(plugin, VIEWER_PLUGIN.0, VIEWER_PLUGIN.1);
     if kind.is_viewer && !plugins(node).unwrap_or_default().iter().any(is_for_viewers) {
         return Some(VIEWER_PLUGIN);
     }
+
     let plugins = plugins(node)?;
     // The plugins belong to the engine of the node, which processes do not use.
     let plugins: &[_] = if is_host(&kind.requirements.image) { &[] } else { plugins };
@@ -235,11 +237,21 @@ pub(crate) fn missing_plugin<'k>(
     wanted.into_iter().find(|(of, name)| lacks(of, name))
 }
 
+/// Returns the first feature that the settings of a class need and that a node does not report.
+fn missing_feature(kind: &EquivalenceClass, node: &Node) -> Option<&'static str> {
+    let is_reported = |name: &str| {
+        let description = node.description.as_ref();
+        description.is_some_and(|description| features::contains(description.features(), name))
+    };
+    kind.requirements.features.iter().copied().find(|name| !is_reported(name))
+}
+
+/// Returns the first device that a class needs and that a node does not report.
 pub(crate) fn missing_device<'k>(kind: &'k EquivalenceClass, node: &Node) -> Option<&'k String> {
-    kind.requirements
-        .devices
-        .iter()
-        .find(|name| node.description.as_ref().is_none_or(|it| !it.has_device(name)))
+    let is_reported = |name: &str| {
+        node.description.as_ref().is_some_and(|description| description.has_device(name))
+    };
+    kind.requirements.devices.iter().find(|name| !is_reported(name))
 }
 
 fn plugins(node: &Node) -> Option<&[PluginDescription]> {
@@ -322,35 +334,35 @@ fn describe_one(filter: Filter, count: usize, image: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use protocol::{settings::Setting, wire};
-
-    use super::{
-        super::{equivalence_class::Requirements, spread::Draw},
-        *,
+    use protocol::{
+        settings::{RELEASED_LEVEL, Setting},
+        wire,
     };
+
+    use super::{super::equivalence_class::Requirements, *};
+
+    /// Returns the class of a task with a setting that its node applies and older releases do not
+    /// know.
+    fn class_with_setting(name: &'static str) -> EquivalenceClass {
+        let always_set = |_: &wire::ServiceSpec| Some(String::new());
+        let mut setting = Setting::new(name, RELEASED_LEVEL + 1, always_set, |_, _| Ok(()));
+        setting.needs_node = true;
+
+        let features = features::of_task(&[setting], &wire::TaskSpec::default());
+        EquivalenceClass {
+            requirements: Requirements { features, ..Default::default() }.into(),
+            ..EquivalenceClass::of(&wire::Task::default().into())
+        }
+    }
 
     #[test]
     fn task_with_a_later_setting_needs_a_node_with_its_feature() {
-        let mut setting = Setting::new("stacks", 2, |_| Some(String::new()), |_, _| Ok(()));
-        setting.needs_node = true;
-        let features = features::of_task(&[setting], &Default::default());
-        let class = EquivalenceClass {
-            requirements: Requirements { features, ..Default::default() }.into(),
-            is_alone: false,
-            service: Default::default(),
-            version: None,
-            ports: Vec::new(),
-            is_viewer: false,
-            network_drivers: Vec::new(),
-            overlays: Vec::new(),
-            uses_ingress: false,
-            encrypted_ingress: None,
-            side_keys: Vec::new(),
-            draw: Draw::default(),
-        };
-        let mut node = wire::Node::default();
-        assert_eq!(missing_plugin(&class, &node.clone().into()), Some(("Feature", "stacks")));
-        node.description.get_or_insert_default().set_own_version();
-        assert_eq!(missing_plugin(&class, &node.into()), None);
+        let class = class_with_setting("stacks");
+        let old_node = wire::Node::default();
+        let mut current_node = wire::Node::default();
+        current_node.description.get_or_insert_default().set_own_version();
+
+        assert_eq!(missing_plugin(&class, &old_node.into()), Some(("Feature", "stacks")));
+        assert_eq!(missing_plugin(&class, &current_node.into()), None);
     }
 }

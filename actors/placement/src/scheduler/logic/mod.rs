@@ -22,4 +22,5 @@ mod spread;
 pub(super) mod state;
 pub(super) mod strategy;
 mod substitution;
+mod vacated;
 pub(super) mod volumes;

@@ -213,9 +213,9 @@ impl NodeSet {
 
     /// The nodes that may run the tasks of a class.
     pub(crate) fn side(&self, kind: &EquivalenceClass, view: &View) -> NetworkSide {
-        self.sides
-            .side(kind, self.engines > 0, self.all().map(|place| &*place.node))
-            .with_encryption(kind, view)
+        let has_engines = self.engines > 0;
+        let nodes = self.all().map(|place| &*place.node);
+        self.sides.side(kind, has_engines, nodes).with_encryption(kind, view)
     }
 
     /// Adds or replaces a node. Returns whether it is new; nothing counts on a new node yet.

@@ -77,6 +77,7 @@ type Turn = (bool, u32, Arc<EquivalenceClass>);
 /// All pending tasks, and which of them have to be evaluated.
 #[derive(Debug, Default)]
 pub(crate) struct SchedulingQueue {
+    /// The tasks that are placed one by one, and not with their class.
     pub(super) bound: BoundQueue,
     classes: EquivalenceClasses,
     queues: BTreeMap<Arc<EquivalenceClass>, ClassQueue>,
@@ -312,7 +313,7 @@ impl SchedulingQueue {
         Some((kind, line))
     }
 
-    /// Removes the queue of a class likewise.
+    /// Removes the queue of a class, or returns an empty one. [`Self::put_back`] adds it again.
     pub(crate) fn take(&mut self, kind: &Arc<EquivalenceClass>) -> ClassQueue {
         let line = self.queues.remove(kind).unwrap_or_default();
         self.known -= line.candidates.len();

@@ -67,12 +67,9 @@ impl SchedulerState {
         *steps = steps.saturating_sub(self.nodes.len());
         let context = EvaluationContext::new(&kind, &self.failures, false, now);
         let (mut candidates, mut unlimited) = (Candidates::default(), usize::MAX);
-        candidates.evaluate_changed(
-            &context,
-            &self.nodes,
-            self.nodes.side(&kind, &self.view),
-            &mut unlimited,
-        );
+        let side = self.nodes.side(&kind, &self.view);
+        candidates.evaluate_changed(&context, &self.nodes, side, &mut unlimited);
+
         let mut moves = Vec::new();
         while moves.len() < count_max
             && let Some((tasks, from)) = fullest.pop_last()

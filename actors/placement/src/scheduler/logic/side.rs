@@ -26,7 +26,7 @@ pub enum NetworkSide {
     Engines(Option<String>),
     /// `swarmd` nodes that can route containers, likewise.
     Swarmd(Option<String>),
-    /// Those of them that have WireGuard, because the named network is encrypted.
+    /// `swarmd` nodes that also have WireGuard, because the named network is encrypted.
     Encrypted(String),
     /// None: the first network belongs to engines, and the second to `swarmd` nodes.
     Split(String, String),
@@ -49,8 +49,11 @@ pub fn encrypts_networks(view: &View) -> bool {
 /// The name of the ingress network of a container, if it asks for encryption.
 pub(crate) fn encrypted_ingress(task: &Task) -> Option<String> {
     let mut networks = task.networks.iter().filter_map(|attachment| attachment.network.as_ref());
-    let network = networks
-        .find(|network| network.is_ingress() && network.is_encrypted() && uses_ingress(task))?;
+    let network = networks.find(|network| network.is_ingress() && network.is_encrypted())?;
+    if !uses_ingress(task) {
+        return None;
+    }
+
     Some(network.spec.as_ref()?.annotations.as_ref()?.name.clone())
 }
 
@@ -174,28 +177,41 @@ pub(crate) fn can_route(node: &Node) -> bool {
     node.description.as_ref().is_some_and(|description| description.can_route())
 }
 
+/// Returns the name of a network of a class whose own spec asks for encryption.
+fn encrypted_by_spec(kind: &EquivalenceClass) -> Option<String> {
+    match kind.overlays.iter().find(|network| network.is_encrypted) {
+        Some(network) => Some(network.name.clone()),
+        None => kind.encrypted_ingress.clone(),
+    }
+}
+
+/// Returns the name of a network of a class that only the setting of the cluster encrypts.
+fn encrypted_only_by_cluster(kind: &EquivalenceClass, view: &View) -> Option<String> {
+    if !encrypts_networks(view) {
+        return None;
+    }
+    if let Some(network) = kind.overlays.iter().find(|network| !network.is_encrypted) {
+        return Some(network.name.clone());
+    }
+
+    let uses_plain_ingress = kind.uses_ingress && kind.encrypted_ingress.is_none();
+    uses_plain_ingress.then(|| "ingress".to_owned())
+}
+
 impl NetworkSide {
-    /// Narrows the side of a class to the nodes that encrypt what it needs. Engines ignore the setting of the cluster.
+    /// Narrows the side of a class to the nodes that can encrypt its networks. Engines encrypt a
+    /// network whose spec asks for it, but ignore the setting of the cluster.
     pub(crate) fn with_encryption(self, kind: &EquivalenceClass, view: &View) -> Self {
-        if kind.side_keys.is_empty() {
+        if kind.side_keys.is_empty() || matches!(self, Self::Split(..)) {
             return self;
         }
-        let named = |is_encrypted| {
-            Some(kind.overlays.iter().find(|it| it.is_encrypted == is_encrypted)?.name.clone())
-        };
-        let plain_ingress = || {
-            (kind.uses_ingress && kind.encrypted_ingress.is_none()).then(|| "ingress".to_owned())
-        };
-        let by_cluster =
-            encrypts_networks(view).then(|| named(false).or_else(plain_ingress)).flatten();
-        match (self, by_cluster) {
-            // The other tasks of that network run on engines.
-            (Self::Engines(Some(engines)), Some(name)) => Self::Split(engines, name),
-            (side @ Self::Split(..), _) | (side @ Self::Engines(_), None) => side,
-            (side, name) => name
-                .or_else(|| named(true))
-                .or(kind.encrypted_ingress.clone())
-                .map_or(side, Self::Encrypted),
+
+        match (self, encrypted_only_by_cluster(kind, view)) {
+            // One network keeps the task on engines, and the setting keeps it off them.
+            (Self::Engines(Some(of_engines)), Some(network)) => Self::Split(of_engines, network),
+            (_, Some(network)) => Self::Encrypted(network),
+            (engines @ Self::Engines(_), None) => engines,
+            (side, None) => encrypted_by_spec(kind).map_or(side, Self::Encrypted),
         }
     }
 
@@ -204,10 +220,9 @@ impl NetworkSide {
         match self {
             Self::Any => true,
             Self::Engines(_) => is_engine(node),
-            Self::Encrypted(_) => node
-                .description
-                .as_ref()
-                .is_some_and(|it| it.can_route() && it.tunnel_key().is_ok()),
+            Self::Encrypted(_) => node.description.as_ref().is_some_and(|description| {
+                description.can_route() && description.tunnel_key().is_ok()
+            }),
             // A node without an engine description passes every filter for plugins.
             Self::Swarmd(_) => {
                 can_route(node) || node.description.as_ref().is_none_or(|it| it.engine.is_none())

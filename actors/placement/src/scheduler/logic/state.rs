@@ -40,7 +40,7 @@ pub struct SchedulerState {
     pub(super) in_flight: BTreeMap<TaskId, InFlightAssignment>,
     /// Tasks that never had a node and are no longer needed.
     pub(super) unwanted: BTreeMap<TaskId, Arc<Task>>,
-    /// Tasks with local volumes that have just ended. The classes do not get their room before their successors.
+    /// Tasks with local volumes that have just ended. Their room is kept for their successors.
     pub(super) vacated: Vec<Arc<Task>>,
     pub(super) predecessors: Predecessors,
     /// Volumes that may be published on nodes where no task uses them.
@@ -52,7 +52,8 @@ pub struct SchedulerState {
     pub(super) freed: BTreeSet<NodeId>,
     pub(super) view: View,
     pub(super) load: LoadProgress,
-    /// Whether tasks wait until the nodes were asked for their volumes. Nobody asks for a plan.
+    /// Whether tasks wait until the nodes were asked for their volumes. A state that only computes
+    /// a plan does not wait, because no search is started for its tasks.
     pub(super) needs_searches: bool,
 }
 
@@ -83,7 +84,7 @@ impl InFlightAssignment {
 }
 
 impl SchedulerState {
-    /// The state of the scheduler of a leader.
+    /// Returns the empty state for the scheduler of a leader, which waits for searches for volumes.
     pub fn of_leader() -> Self {
         Self { needs_searches: true, ..Self::default() }
     }
@@ -91,15 +92,10 @@ impl SchedulerState {
     /// Applies committed changes; `now` is the time of the failures among them.
     pub fn apply_changes(&mut self, view: View, changes: &Changes, now: Instant) {
         self.has_new_room |= !changes.nodes.is_empty() || !changes.volumes.is_empty();
-        self.has_new_room |= !changes.clusters.is_empty()
-            && encrypts_networks(&view) != encrypts_networks(&self.view);
-        if !changes.clusters.is_empty()
-            || changes.resources.keys().any(|id| state_key::<VolumeRecord>(id).is_some())
-        {
-            self.queue.bound.all_due();
-        }
+        self.follow_settings_and_records(&view, changes);
         // After a rollback, superseded tasks are up to date again.
         self.has_new_room |= changes.services.values().any(has_other_spec);
+
         for (id, touched) in &changes.tasks {
             self.follow_task(&view, id, touched, now);
         }
@@ -127,6 +123,7 @@ impl SchedulerState {
             }
             self.released.insert(id.clone());
         }
+
         self.view = view;
         self.follow_vacated(changes);
         self.join_predecessors();
@@ -136,6 +133,21 @@ impl SchedulerState {
         } else if !self.freed.is_empty() && !self.queue.has_tasks() {
             // The check reads all classes, and most changes free nothing.
             self.freed.clear();
+        }
+    }
+
+    /// Schedules the pending tasks for evaluation that depend on a changed setting of the cluster,
+    /// or on a changed record of a local volume.
+    fn follow_settings_and_records(&mut self, new_view: &View, changes: &Changes) {
+        let has_cluster_changed = !changes.clusters.is_empty();
+        if has_cluster_changed && encrypts_networks(new_view) != encrypts_networks(&self.view) {
+            self.has_new_room = true;
+        }
+
+        // The cluster has the default for `sticky`. A record ends a search or a hold.
+        let mut resource_ids = changes.resources.keys();
+        if has_cluster_changed || resource_ids.any(|id| state_key::<VolumeRecord>(id).is_some()) {
+            self.queue.bound.all_due();
         }
     }
 

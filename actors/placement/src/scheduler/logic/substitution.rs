@@ -18,15 +18,22 @@ impl Filter {
     /// Whether the node of `old` could run `task` if `old` were gone. Reads the tasks of that node.
     pub fn all_pass_without(view: &View, task: &Task, old: &Task) -> bool {
         let Some(node) = view.node(&old.node_id) else { return false };
-        // The volumes of the old task are free once it is gone. Who uses others is not looked up.
+        if Self::first_on(view, node, &[task], |other| other.id == old.id).is_some() {
+            return false;
+        }
+
+        // The cluster volumes of the old task are free once it is gone. Any other counts as taken,
+        // because its users are not looked up.
         let kind = EquivalenceClass::of(task);
-        let mut mounts = kind.requirements.mounts.iter();
-        Self::first_on(view, node, &[task], |other| other.id == old.id).is_none()
-            && mounts.all(|mount| old.volumes.iter().any(|own| own.source == mount.source))
-            && claim(view, task).admits(&node.id)
+        let is_freed = |source: &str| old.volumes.iter().any(|volume| volume.source == source);
+        let gets_cluster_volumes =
+            kind.requirements.mounts.iter().all(|mount| is_freed(&mount.source));
+
+        gets_cluster_volumes && claim(view, task).admits(&node.id)
     }
 
-    /// The first filter that keeps a node from running all of these tasks once some of its own are gone.
+    /// Returns the first filter that keeps a node from running all of `tasks` together, once those
+    /// of its present tasks have ended that `is_gone` selects. Cluster volumes are not checked.
     pub fn first_on(
         view: &View,
         node: &Arc<Node>,
@@ -38,21 +45,33 @@ impl Filter {
         for other in view.tasks_on_node(&node.id).filter(|other| counts(other) && !is_gone(other)) {
             nodes.add(&node.id, &TaskUsage::of(other));
         }
-        tasks.iter().find_map(|task| {
+
+        for task in tasks {
             let kind = EquivalenceClass::of(task);
-            // An old task may be older than the first engine of the cluster. If its node can route, it
-            // has kept its networks on that side.
-            let has_engines =
-                !kind.side_keys.is_empty() && view.nodes().any(|other| is_engine(other));
-            let side = match has_engines && !can_route(node) {
-                true => NetworkSide::Engines(None),
-                false => nodes.side(&kind, view),
-            };
+            let side = side_on(view, node, &nodes, &kind);
             let static_failure = first_static_failure(&kind, node, &side);
             let failure = nodes.all().find_map(|place| first_failure(&kind, place, static_failure));
+            if failure.is_some() {
+                return failure;
+            }
+
+            // The next task has to fit beside this one.
             nodes.add(&node.id, &TaskUsage::for_class(&kind, &[]));
-            failure
-        })
+        }
+        None
+    }
+}
+
+/// Returns the side of a class for the check of one node. `alone` has only that node, and so does
+/// not know whether the cluster has engines.
+fn side_on(view: &View, node: &Node, alone: &NodeSet, kind: &EquivalenceClass) -> NetworkSide {
+    // An old task may be older than the first engine of the cluster. If its node can route, it
+    // has kept its networks on that side.
+    let has_engines = !kind.side_keys.is_empty() && view.nodes().any(|other| is_engine(other));
+    if has_engines && !can_route(node) {
+        NetworkSide::Engines(None)
+    } else {
+        alone.side(kind, view)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Overlay networks belong to Docker engines or to `swarmd` nodes.
 
 use protocol::{
-    objects::Kind,
+    objects::{Cluster, Kind},
     overlay::{DataPath, SIDE_LABEL, key_label},
 };
 
@@ -124,33 +124,50 @@ fn swarmd_node_needs_routers_and_for_an_encrypted_network_a_key() {
     assert_eq!(outcome([swarmd(None), attached("t", &["a"], None).into()]), ["t@d"]);
 }
 
-#[test]
-fn encryption_selects_nodes_with_a_key_and_leaves_the_networks_of_engines() {
+/// Returns the `swarmd` node `k`, which has a key for WireGuard.
+fn swarmd_with_key() -> Object {
     let mut labels = DataPath { address: 2.into(), mtu: 1500, obstacle: None }.labels();
     labels.extend([key_label(Ok([1; 32]))]);
-    let keyed = described(
-        "k",
-        wire::EngineDescription {
-            labels,
-            plugins: plugin("Runtime", "docker"),
-            ..Default::default()
-        },
-    );
-    let annotations = Some(wire::Annotations { name: "default".into(), ..Default::default() });
-    let spec =
-        Some(wire::ClusterSpec { annotations, encrypt_networks: Some(true), ..Default::default() });
-    let all = Object::from(protocol::objects::Cluster::from(wire::Cluster {
-        id: "c".into(),
-        spec,
+
+    let plugins = plugin("Runtime", "docker");
+    described("k", wire::EngineDescription { labels, plugins, ..Default::default() })
+}
+
+fn cluster_that_encrypts_all_networks() -> Object {
+    let spec = wire::ClusterSpec {
+        annotations: Some(wire::Annotations { name: "default".into(), ..Default::default() }),
+        encrypt_networks: Some(true),
         ..Default::default()
-    }));
-    for (network, objects, expected) in [
-        ("encrypted", vec![keyed.clone()], "t@k"),
-        ("a", vec![all.clone(), engine(), keyed.clone()], "t@k"),
-        ("encrypted", vec![all.clone(), engine(), keyed], "t@e"),
-        ("a", vec![all], "no suitable node (encrypted networks not supported on 1 node)"),
-    ] {
-        let others = [swarmd(None), attached("t", &[network], None).into()];
-        assert_eq!(outcome(objects.into_iter().chain(others)), [expected]);
-    }
+    };
+    Cluster::from(wire::Cluster { id: "c".into(), spec: Some(spec), ..Default::default() }).into()
+}
+
+#[test]
+fn encrypted_network_selects_a_node_with_a_key() {
+    let task = attached("t", &["encrypted"], None).into();
+    assert_eq!(outcome([swarmd_with_key(), swarmd(None), task]), ["t@k"]);
+}
+
+#[test]
+fn encryption_by_the_cluster_keeps_a_plain_network_off_engines() {
+    let cluster = cluster_that_encrypts_all_networks();
+    let task = attached("t", &["a"], None).into();
+    assert_eq!(outcome([cluster, engine(), swarmd_with_key(), swarmd(None), task]), ["t@k"]);
+}
+
+#[test]
+fn encryption_by_the_cluster_leaves_engines_a_network_that_they_encrypt() {
+    let cluster = cluster_that_encrypts_all_networks();
+    let task = attached("t", &["encrypted"], None).into();
+    assert_eq!(outcome([cluster, engine(), swarmd_with_key(), swarmd(None), task]), ["t@e"]);
+}
+
+#[test]
+fn encryption_by_the_cluster_lets_a_task_wait_for_a_node_with_a_key() {
+    let cluster = cluster_that_encrypts_all_networks();
+    let task = attached("t", &["a"], None).into();
+    assert_eq!(
+        outcome([cluster, swarmd(None), task]),
+        ["no suitable node (encrypted networks not supported on 1 node)"]
+    );
 }
