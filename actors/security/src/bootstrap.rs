@@ -81,7 +81,8 @@ pub struct InitialSettings {
     pub address_pools: Vec<String>,
     /// The prefix length of these subnets.
     pub subnet_size: u32,
-    /// The subnet of the ingress network, which is allocated before any node has reported its routes.
+    /// The subnet of the ingress network, which is allocated before any node has reported its
+    /// routes.
     pub ingress_subnet: Option<String>,
     /// The UDP port of overlay networks.
     pub data_path_port: u32,
@@ -183,10 +184,15 @@ fn cluster(founding: &BootstrapConfig) -> wire::Cluster {
     }
 }
 
+/// Returns the ingress network of a new cluster. Without a subnet in the settings, the allocator
+/// chooses one.
 fn ingress(founding: &BootstrapConfig) -> wire::Network {
-    let family = wire::ipam_config::AddressFamily::Ipv4.into();
-    let config = |subnet| wire::IpamConfig { family, subnet, ..Default::default() };
-    let configs = Vec::from_iter(founding.settings.ingress_subnet.clone().map(config));
+    let mut configs = Vec::new();
+    if let Some(subnet) = founding.settings.ingress_subnet.clone() {
+        let family = wire::ipam_config::AddressFamily::Ipv4.into();
+        configs.push(wire::IpamConfig { family, subnet, ..Default::default() });
+    }
+
     wire::Network {
         id: founding.ingress_id.to_string(),
         spec: Some(NetworkSpec {

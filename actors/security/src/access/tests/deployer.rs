@@ -7,7 +7,10 @@ use prost_types::Timestamp;
 use protocol::{
     objects::{Network, Service, Task, Volume},
     rpc::{RPCS, find},
-    swarm::{ExecInput, ExecStart, PauseRequest, PlanRequest, StableSpec, exec_input::Input},
+    swarm::{
+        ExecInput, ExecStart, PauseRequest, PlanRequest, StableSpec, StartRunRequest,
+        exec_input::Input,
+    },
     wire::{
         self, ContainerSpec, Driver, Mount, ServiceSpec, TaskSpec, mount, privileges,
         task_spec::Runtime,
@@ -147,15 +150,19 @@ const SPECS: &[(Change, &str)] = &[
         "",
     ),
     (|_, it| it.privileges.get_or_insert_default().no_new_privileges = true, ""),
-    (|_, it| it.options = vec!["shm-size=1".into()], ""),
-    (|_, it| it.options = vec!["device=/dev/fuse".into()], "use device"),
-    (|_, it| it.options = vec!["gpus=1".into()], "use gpus"),
-    (|_, it| it.options = vec!["privileged=true".into()], "use privileged"),
-    (|_, it| it.options = vec!["runtime=a".into()], "use runtime"),
-    (|_, it| it.options = vec!["pid=host".into()], "use pid"),
-    (|_, it| it.options = vec!["ipc=host".into()], "use ipc"),
-    (|_, it| it.options = vec!["cgroup-parent=a".into()], "use cgroup-parent"),
-    (|_, it| it.mounts = volume("agent.1.agent_data", None), "only admins may change"),
+    (|_, container| container.options = vec!["shm-size=1".into()], ""),
+    (|_, container| container.options = vec!["device=/dev/fuse".into()], "use device"),
+    (|_, container| container.options = vec!["gpus=1".into()], "use gpus"),
+    (|_, container| container.options = vec!["privileged=true".into()], "use privileged"),
+    (|_, container| container.options = vec!["runtime=a".into()], "use runtime"),
+    (|_, container| container.options = vec!["pid=host".into()], "use pid"),
+    (|_, container| container.options = vec!["ipc=host".into()], "use ipc"),
+    (|_, container| container.options = vec!["cgroup-parent=a".into()], "use cgroup-parent"),
+    // A volume that the image of the service `agent` declares.
+    (
+        |_, container| container.mounts = volume("agent.1.agent_data", None),
+        "only admins may change",
+    ),
     (|_, it| it.image = "host".into(), "host processes"),
     (|_, it| it.image = String::new(), "host processes"),
     (
@@ -303,64 +310,90 @@ proptest! {
     }
 }
 
+/// Returns a spec that a deployer may use, but for one label of the service.
+fn spec_with_label(key: &str, value: &str) -> ServiceSpec {
+    let mut spec = spec(|_, _| {});
+    spec.annotations.get_or_insert_default().labels.insert(key.into(), value.into());
+    spec
+}
+
+/// Whether a deployer may send a request to the method whose path ends with `method`.
+fn is_allowed(method: &str, request: &impl Message, view: &View) -> bool {
+    let rpc = RPCS.iter().find(|rpc| rpc.path.ends_with(method)).expect("a method");
+    check(rpc, &request.encode_to_vec(), view).is_ok()
+}
+
 #[test]
 fn label_gives_no_option_that_the_field_would_not() {
-    let mut spec = spec(|_, _| {});
-    let labels = &mut spec.annotations.get_or_insert_default().labels;
-    labels.insert("swarm.container-options".into(), "shm-size=1;privileged=true".into());
+    let spec = spec_with_label("swarm.container-options", "shm-size=1;privileged=true");
     assert_verdict("/CreateService", wire::CreateServiceRequest { spec: Some(spec) }, "privileged");
 }
 
-#[test]
-fn hosts_and_certificates_of_admins_are_protected() {
+/// Returns a view in which `agent`, a service of admins, serves the hosts `a.b` and `*.c`, the
+/// second with the certificate in the secret `key`.
+fn view_with_routes_of_admin() -> View {
     let mut tx = Transaction::begin(&view());
     let mut agent = Service::clone(tx.service(&"agent".into()).unwrap());
-    std::sync::Arc::make_mut(&mut agent.spec).http =
-        protocol::http::read_routes("a.b/x;host=*.c,tls=secret:key").unwrap();
+    let routes = protocol::http::read_routes("a.b/x;host=*.c,tls=secret:key").unwrap();
+    std::sync::Arc::make_mut(&mut agent.spec).http = routes;
+
     tx.update(agent).unwrap();
-    let allows = |method, message: Vec<u8>| {
-        check(find(&format!("/docker.swarmkit.v1.Control/{method}")).unwrap(), &message, &tx)
-            .is_ok()
-    };
-    for (route, is_allowed) in [("a.b/y", false), ("*.b", false), ("a.c", false), ("c.b", true)] {
-        let [mut direct, mut labelled] = [(); 2].map(|()| spec(|_, _| {}));
-        direct.http.extend(route.parse());
-        labelled
-            .annotations
-            .get_or_insert_default()
-            .labels
-            .insert("swarm.http".into(), route.into());
-        for spec in [direct, labelled].map(Some) {
-            assert_eq!(
-                allows("CreateService", wire::CreateServiceRequest { spec }.encode_to_vec()),
-                is_allowed,
-                "{route}"
-            );
+    View::clone(&tx)
+}
+
+#[test]
+fn hosts_of_admins_are_protected_in_the_field_and_in_the_label() {
+    let view = view_with_routes_of_admin();
+    for (route, is_free) in [("a.b/y", false), ("*.b", false), ("a.c", false), ("c.b", true)] {
+        let in_field = ServiceSpec { http: vec![route.parse().unwrap()], ..spec(|_, _| {}) };
+        let in_label = spec_with_label("swarm.http", route);
+
+        for spec in [in_field, in_label] {
+            let request = wire::CreateServiceRequest { spec: Some(spec) };
+            assert_eq!(is_allowed("/CreateService", &request, &view), is_free, "{route}");
         }
-    }
-    for (name, is_allowed) in [("key.2", false), ("keys", true)] {
-        let mut request = wire::CreateSecretRequest::default();
-        request.spec.get_or_insert_default().annotations.get_or_insert_default().name = name.into();
-        assert_eq!(allows("CreateSecret", request.encode_to_vec()), is_allowed);
     }
 }
 
 #[test]
-fn run_needs_a_service_and_an_image_that_a_deployer_could_use() {
-    for (service, image, service_version, is_allowed) in [
-        ("web", "other", 7, true),
-        ("web", "host", 7, false),
-        ("agent", "", 7, false),
-        ("web", "", 8, false),
-    ] {
-        let request = protocol::swarm::StartRunRequest {
-            service_id: service.into(),
-            image: image.into(),
-            service_version,
-            ..Default::default()
-        };
-        let checked =
-            check(find("/swarm.v1.Updates/StartRun").unwrap(), &request.encode_to_vec(), &view());
-        assert_eq!(checked.is_ok(), is_allowed, "{request:?}");
-    }
+fn deployer_cannot_add_a_version_to_the_certificate_of_an_admin() {
+    let view = view_with_routes_of_admin();
+    let may_create = |name: &str| {
+        let mut request = wire::CreateSecretRequest::default();
+        request.spec.get_or_insert_default().annotations.get_or_insert_default().name = name.into();
+        is_allowed("/CreateSecret", &request, &view)
+    };
+
+    assert!(!may_create("key.2"));
+    assert!(may_create("keys"));
+}
+
+/// Returns the request for a run of the stored version of a service.
+fn run_of(service_id: &str) -> StartRunRequest {
+    let service_version = view().service(&service_id.into()).unwrap().meta.version;
+    StartRunRequest { service_id: service_id.into(), service_version, ..Default::default() }
+}
+
+#[test]
+fn deployer_can_run_its_service_with_another_image() {
+    let request = StartRunRequest { image: "other".into(), ..run_of("web") };
+    assert!(is_allowed("/StartRun", &request, &view()));
+}
+
+#[test]
+fn deployer_cannot_run_its_service_as_a_host_process() {
+    let request = StartRunRequest { image: "host".into(), ..run_of("web") };
+    assert!(!is_allowed("/StartRun", &request, &view()));
+}
+
+#[test]
+fn deployer_cannot_run_a_service_of_admins() {
+    assert!(!is_allowed("/StartRun", &run_of("agent"), &view()));
+}
+
+#[test]
+fn deployer_cannot_run_a_future_version_of_its_service() {
+    let mut request = run_of("web");
+    request.service_version += 1;
+    assert!(!is_allowed("/StartRun", &request, &view()));
 }

@@ -36,11 +36,11 @@ pub fn check(rpc: &Rpc, message: &[u8], view: &View) -> Result<(), Error> {
             let swarm::PlanRequest { spec, service_id, .. } = decode(message)?;
             DeployerLimits::new(view).check_planned(&service_id, spec.unwrap_or_default())
         }
-        // Each service of a revision passes `check_planned` when it is stored, and again when it is written.
+        // The services of a revision pass `check_planned` when they are stored and when written.
         "/swarm.v1.Stacks/Deploy" | "/swarm.v1.Stacks/Rollback" | "/swarm.v1.Stacks/Forget" => {
             Ok(())
         }
-        // Their transactions protect the images and tags of admins.
+        // The transactions of these calls protect the images and tags of admins.
         "/swarm.v1.ClusterImages/UploadBlob"
         | "/swarm.v1.ClusterImages/CommitPush"
         | "/swarm.v1.ClusterImages/RemoveImage" => Ok(()),
@@ -91,12 +91,10 @@ pub fn check(rpc: &Rpc, message: &[u8], view: &View) -> Result<(), Error> {
             refuse_unless(spec.driver.is_none(), "use a secret driver")
         }
         "/docker.swarmkit.v1.Control/UpdateSecret" => {
-            let id = decode::<wire::UpdateSecretRequest>(message)?.secret_id;
-            check_secret(view.secret(&id.as_str().into()).map_or("", |it| it.name()), view)
+            check_stored_secret(&decode::<wire::UpdateSecretRequest>(message)?.secret_id, view)
         }
         "/docker.swarmkit.v1.Control/RemoveSecret" => {
-            let id = decode::<wire::RemoveSecretRequest>(message)?.secret_id;
-            check_secret(view.secret(&id.as_str().into()).map_or("", |it| it.name()), view)
+            check_stored_secret(&decode::<wire::RemoveSecretRequest>(message)?.secret_id, view)
         }
         // Updates change only labels, and what a service uses cannot be removed.
         "/docker.swarmkit.v1.Control/CreateConfig"
@@ -106,7 +104,8 @@ pub fn check(rpc: &Rpc, message: &[u8], view: &View) -> Result<(), Error> {
     }
 }
 
-/// Checks any number of services, and reads the volumes of the others once.
+/// The checks of the services that a deployer writes. One value serves any number of services, and
+/// searches the view only once for the volumes of admins.
 pub struct DeployerLimits<'v> {
     view: &'v View,
     volumes: SharedVolumes<'v>,
@@ -117,17 +116,42 @@ impl<'v> DeployerLimits<'v> {
         Self { view, volumes: SharedVolumes::of(view) }
     }
 
-    /// Checks that a service may get a spec. The ID of a new one is empty, and its networks may not exist yet.
+    /// Checks that a deployer may give a service a spec. The ID of a new service is empty.
     pub fn check_planned(&self, id: &str, mut spec: wire::ServiceSpec) -> Result<(), Error> {
-        if !id.is_empty() {
-            service_with(id, self.view, &self.volumes)?;
+        let is_update = !id.is_empty();
+        if is_update {
+            self.changeable_service(id)?;
         }
+
+        // A plan can name networks that do not exist yet. Their creation is checked on its own.
         if let Some(task) = &mut spec.task {
-            task.networks.retain(|it| self.view.network(&it.target.as_str().into()).is_some());
+            task.networks
+                .retain(|network| self.view.network(&network.target.as_str().into()).is_some());
         }
-        check_service(&spec, self.view, &self.volumes)
-            .and_then(|()| spec::check_routes(&spec, self.view, &self.volumes))
-            .map_err(|it| denied(&format!("use {it}")))
+        self.check_spec(&spec)
+    }
+
+    /// Checks that a deployer may use all fields and HTTP routes of a spec.
+    fn check_spec(&self, spec: &wire::ServiceSpec) -> Result<(), Error> {
+        let refuse = |forbidden| denied(&format!("use {forbidden}"));
+
+        check_service(spec, self.view, &self.volumes).map_err(refuse)?;
+        spec::check_routes(spec, self.view, &self.volumes).map_err(refuse)
+    }
+
+    /// Returns a service if a deployer could have written both its spec and the spec that an
+    /// automatic rollback restores.
+    fn changeable_service(&self, id: &str) -> Result<&'v Service, Error> {
+        let service =
+            self.view.service(&id.into()).ok_or_else(|| Error::not_found("service", id))?;
+        let name = service.name();
+        let refuse =
+            |forbidden| denied(&format!("change or enter service {name}, which has {forbidden}"));
+
+        for spec in [&*service.spec].into_iter().chain(stable_spec(service)) {
+            check_service(spec, self.view, &self.volumes).map_err(refuse)?;
+        }
+        Ok(service)
     }
 }
 
@@ -143,7 +167,8 @@ fn refuse_unless(is_allowed: bool, what: &str) -> Result<(), Error> {
     if is_allowed { Ok(()) } else { Err(denied(what)) }
 }
 
-/// Routes follow the newest version of a secret, which its name and a label decide.
+/// Checks that a deployer may write a secret with this name. Routes use the newest version of a
+/// secret, so creating, relabelling or removing a version can replace a certificate.
 fn check_secret(name: &str, view: &View) -> Result<(), Error> {
     refuse_unless(
         !spec::is_certificate_of_admin(name, view),
@@ -151,30 +176,20 @@ fn check_secret(name: &str, view: &View) -> Result<(), Error> {
     )
 }
 
+/// Checks that a deployer may change or remove the secret with this ID.
+fn check_stored_secret(id: &str, view: &View) -> Result<(), Error> {
+    let name = view.secret(&id.into()).map(|secret| secret.name());
+    check_secret(name.unwrap_or_default(), view)
+}
+
+/// Checks that a deployer may create a service with this spec.
 fn check_new(spec: &wire::ServiceSpec, view: &View) -> Result<(), Error> {
-    let volumes = SharedVolumes::of(view);
-    check_service(spec, view, &volumes)
-        .and_then(|()| spec::check_routes(spec, view, &volumes))
-        .map_err(|it| denied(&format!("use {it}")))
+    DeployerLimits::new(view).check_spec(spec)
 }
 
-/// Returns a service if a deployer could have created it, and the spec that an automatic rollback restores.
+/// Returns a service if a deployer may change it.
 fn service<'a>(id: &str, view: &'a View) -> Result<&'a Service, Error> {
-    service_with(id, view, &SharedVolumes::of(view))
-}
-
-fn service_with<'a>(
-    id: &str,
-    view: &'a View,
-    volumes: &SharedVolumes<'_>,
-) -> Result<&'a Service, Error> {
-    let service = view.service(&id.into()).ok_or_else(|| Error::not_found("service", id))?;
-    for spec in [&*service.spec].into_iter().chain(stable_spec(service)) {
-        check_service(spec, view, volumes).map_err(|it| {
-            denied(&format!("change or enter service {}, which has {it}", service.name()))
-        })?;
-    }
-    Ok(service)
+    DeployerLimits::new(view).changeable_service(id)
 }
 
 /// The spec that an automatic rollback restores, unless it is the current one. Tasks may still run with it.
@@ -202,12 +217,17 @@ fn check_update(request: wire::UpdateServiceRequest, view: &View) -> Result<(), 
     check_new(&request.spec.unwrap_or_default(), view)
 }
 
+/// Checks that a deployer may start a run: it must be allowed to change the service, and to create
+/// the job that the request makes from the service.
 fn check_run(request: &swarm::StartRunRequest, view: &View) -> Result<(), Error> {
     let source = service(&request.service_id, view)?;
-    // A later version could still reach the transaction unchecked. An earlier one passes there only as a repetition.
+
+    // The service could reach a later version after this check, and the transaction would accept
+    // it. The transaction accepts an earlier version only if the request is a repetition.
     if request.service_version > source.meta.version {
         return Err(store::Error::OutOfSequence.into());
     }
+
     check_new(&request.job_spec(source), view)
 }
 

@@ -5,10 +5,11 @@ use std::cell::OnceCell;
 
 use actors_state::store::View;
 use protocol::{
-    container_option,
+    container_option::{self, admin_option_in},
     http::{ROUTES_MAX, read_routes},
     image::is_host,
-    objects::Kind,
+    objects::{Kind, Service},
+    swarm::HttpRoute,
     wire::{
         self, ContainerSpec, Mount, Privileges, ServiceSpec, TaskSpec,
         config_reference::Target,
@@ -39,29 +40,23 @@ impl<'a> SharedVolumes<'a> {
         Self { view: Some(view), sources: OnceCell::new() }
     }
 
+    /// Returns the empty set, with which a spec is checked only for its own access to nodes.
+    fn none() -> Self {
+        Self { view: None, sources: OnceCell::new() }
+    }
+
+    /// Whether a service with access to its nodes may use the volume with this name.
     fn contains(&self, name: &str) -> bool {
         let Some(view) = self.view else { return false };
-        // The volumes of images are called SERVICE.SLOT.ID_PATH.
-        let owner =
-            name.split('.').nth(2).and_then(|it| view.service(&it.split('_').next()?.into()));
-        let none = Self { view: None, sources: OnceCell::new() };
-        if owner.is_some_and(|it| check_service(&it.spec, view, &none).is_err()) {
+        if owner_of_image_volume(name, view).is_some_and(|owner| has_node_access(&owner.spec, view))
+        {
             return true;
         }
-        let sources = self.sources.get_or_init(|| {
-            let specs = view.services().flat_map(|it| {
-                let stable = it.stable.as_ref().and_then(|stable| stable.spec.as_ref());
-                [Some(&*it.spec), it.previous_spec.as_deref(), stable].into_iter().flatten()
-            });
-            let restricted = specs.filter(|spec| check_service(spec, view, &none).is_err());
-            let mounts = restricted.filter_map(|spec| spec.container()).flat_map(|it| &it.mounts);
-            mounts
-                .filter(|mount| mount.r#type() != Type::Bind && !mount.source.is_empty())
-                .map(|mount| &*mount.source)
-                .collect()
-        });
+
+        // A source is a name, a group of cluster volumes, or a template, of which the start counts.
+        let sources = self.sources.get_or_init(|| sources_with_node_access(view));
         let volume = view.named(Kind::Volume, name).and_then(|id| view.volume(&id.as_str().into()));
-        let group = volume.and_then(|it| it.body.spec.as_ref()).map(|spec| &*spec.group);
+        let group = volume.and_then(|volume| volume.body.spec.as_ref()).map(|spec| &*spec.group);
         sources.iter().any(|source| {
             match (source.split_once("{{"), source.strip_prefix("group:")) {
                 (Some((start, _)), _) => name.starts_with(start),
@@ -70,6 +65,36 @@ impl<'a> SharedVolumes<'a> {
             }
         })
     }
+}
+
+/// Whether a spec needs an admin, whoever else uses its volumes.
+fn has_node_access(spec: &ServiceSpec, view: &View) -> bool {
+    check_service(spec, view, &SharedVolumes::none()).is_err()
+}
+
+/// Returns the service whose image has declared a volume. No spec names such a volume; nodes call
+/// it `SERVICE.SLOT.ID_PATH`.
+fn owner_of_image_volume<'v>(name: &str, view: &'v View) -> Option<&'v Service> {
+    let id_and_path = name.split('.').nth(2)?;
+    let service_id = id_and_path.split('_').next()?;
+    view.service(&service_id.into()).map(AsRef::as_ref)
+}
+
+/// Returns the sources of the volumes in all specs with access to their nodes, including the specs
+/// that a rollback can restore.
+fn sources_with_node_access(view: &View) -> Vec<&str> {
+    let specs = view.services().flat_map(|service| {
+        let stable = service.stable.as_ref().and_then(|stable| stable.spec.as_ref());
+        [Some(&*service.spec), service.previous_spec.as_deref(), stable].into_iter().flatten()
+    });
+
+    specs
+        .filter(|spec| has_node_access(spec, view))
+        .filter_map(ServiceSpec::container)
+        .flat_map(|container| &container.mounts)
+        .filter(|mount| mount.r#type() != Type::Bind && !mount.source.is_empty())
+        .map(|mount| &*mount.source)
+        .collect()
 }
 
 fn first_refused<const N: usize>(checks: [(bool, &'static str); N]) -> Verdict {
@@ -135,9 +160,13 @@ pub(super) fn check_service(
         networks,
         task,
     } = spec;
+
     // The leader turns this label into options after the check.
     let labelled = spec.label(&format!("swarm.{}", container_option::SETTING));
-    check_options(labelled.into_iter().flat_map(|it| it.split(';')))?;
+    if let Some(option) = labelled.and_then(admin_option_in) {
+        return Err(option.name);
+    }
+
     check_networks(networks, view, volumes)?;
     task.iter().try_for_each(|task| check_task(task, view, volumes))
 }
@@ -149,35 +178,50 @@ pub(super) fn check_routes(
     volumes: &SharedVolumes<'_>,
 ) -> Verdict {
     // The leader turns this label into routes after the check.
-    let labelled = spec.label("swarm.http").and_then(|it| read_routes(it).ok()).unwrap_or_default();
-    let present = view.service_named(spec.name()).map_or(&[][..], |it| &it.spec.http);
-    if spec.http.len().max(labelled.len()) > ROUTES_MAX {
+    let label = spec.label("swarm.http");
+    let labelled = label.and_then(|text| read_routes(text).ok()).unwrap_or_default();
+    if spec.http.len() > ROUTES_MAX || labelled.len() > ROUTES_MAX {
         return Err("that many HTTP routes");
     }
-    let new =
-        Vec::from_iter(spec.http.iter().chain(&labelled).filter(|it| {
-            !present.iter().any(|old| (&old.host, &old.path) == (&it.host, &it.path))
-        }));
-    let is_taken = |other: &ServiceSpec| {
-        other.http.iter().any(|route| new.iter().any(|it| it.shares_host(route)))
-            && check_service(other, view, volumes).is_err()
+
+    // The routes that the service has already may stay.
+    let stored = view.service_named(spec.name()).map_or(&[][..], |service| &service.spec.http);
+    let is_stored = |route: &HttpRoute| {
+        stored.iter().any(|old| old.host == route.host && old.path == route.path)
     };
-    first_refused([(
-        new.is_empty() || !view.services().any(|it| is_taken(&it.spec)),
-        "a host of a service that only admins may change",
-    )])
+    let added = Vec::from_iter(spec.http.iter().chain(&labelled).filter(|route| !is_stored(route)));
+    if added.is_empty() {
+        return Ok(());
+    }
+
+    let shares_host = |route: &HttpRoute| added.iter().any(|new| new.shares_host(route));
+    let mut on_same_hosts = view.services().filter(|other| other.spec.http.iter().any(shares_host));
+    if on_same_hosts.any(|other| needs_admin(&other.spec, view, volumes)) {
+        return Err("a host of a service that only admins may change");
+    }
+    Ok(())
 }
 
-/// Whether a service that only admins may change has its certificate in a secret of which `name` can be a version.
+/// Whether only admins may change a service with this spec.
+fn needs_admin(spec: &ServiceSpec, view: &View, volumes: &SharedVolumes<'_>) -> bool {
+    check_service(spec, view, volumes).is_err()
+}
+
+/// Whether the secret `name` can be a version of the certificate of a service that only admins may
+/// change.
 pub(super) fn is_certificate_of_admin(name: &str, view: &View) -> bool {
-    let is_version = |shared: &str| {
-        name.strip_prefix(shared).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
-    };
-    let (volumes, mut specs) = (SharedVolumes::of(view), view.services().map(|it| &it.spec));
-    specs.any(|spec| {
-        spec.http.iter().filter_map(|it| it.secret()).any(is_version)
-            && check_service(spec, view, &volumes).is_err()
+    let volumes = SharedVolumes::of(view);
+    view.services().any(|service| {
+        let mut certificates = service.spec.http.iter().filter_map(HttpRoute::secret);
+        certificates.any(|certificate| can_be_version_of(name, certificate))
+            && needs_admin(&service.spec, view, &volumes)
     })
+}
+
+/// Whether a name is `SHARED_NAME` or `SHARED_NAME.SUFFIX`, as those of the versions of a secret
+/// are.
+fn can_be_version_of(name: &str, shared_name: &str) -> bool {
+    name.strip_prefix(shared_name).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
 pub(super) fn check_task(task: &TaskSpec, view: &View, volumes: &SharedVolumes<'_>) -> Verdict {
@@ -211,11 +255,16 @@ fn check_container(container: &ContainerSpec) -> Verdict {
         command: _, args: _, env: _, dir: _, user: _, groups: _, hostname: _, hosts: _, dns_config: _,
         stop_grace_period: _, stop_signal: _, pull_options: _, secrets: _, tty: _, open_stdin: _, read_only: _,
         healthcheck: _, init: _, isolation: _, pids_limit: _, ulimits: _, capability_drop: _, mounts: _,
-        image, labels, configs, privileges, sysctls, capability_add, oom_score_adj, options,
+        image, labels, configs, privileges, sysctls, capability_add, oom_score_adj, options: _,
     } = container;
     let Privileges { no_new_privileges: _, credential_spec, selinux_context, seccomp, apparmor } =
         privileges.clone().unwrap_or_default();
-    check_options(options.iter().map(String::as_str))?;
+
+    // Invalid options pass here, because the validation of the spec refuses them.
+    if let Some(option) = container.admin_option() {
+        return Err(option.name);
+    }
+
     let has_defaults = credential_spec.unwrap_or_default() == Default::default()
         && selinux_context.unwrap_or_default() == Default::default()
         && seccomp.unwrap_or_default() == Default::default()
@@ -232,12 +281,6 @@ fn check_container(container: &ContainerSpec) -> Verdict {
             "container labels that begin with swarm. or com.docker.swarm.",
         ),
     ])
-}
-
-/// Invalid options are refused later.
-fn check_options<'o>(items: impl Iterator<Item = &'o str>) -> Verdict {
-    let refused = items.flat_map(container_option::read).find(|(option, _)| option.needs_admin);
-    refused.map_or(Ok(()), |(option, _)| Err(option.name))
 }
 
 fn check_mount(mount: &Mount, volumes: &SharedVolumes<'_>) -> Verdict {
