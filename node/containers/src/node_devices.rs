@@ -7,43 +7,67 @@ use protocol::{
     wire::{GenericResource, NamedGenericResource, NodeDescription, generic_resource::Resource},
 };
 
-use super::cdi;
+use super::cdi::{self, CdiDevices};
 
+/// The maximum size of the list of devices, which managers store for every node.
 const LABEL_BYTES_MAX: usize = 8 << 10;
 
-/// Adds the label with the devices of a node that runs containers, and its GPUs unless it has such a resource.
+/// Adds the devices and the GPUs of this machine to its description, for the scheduler.
 pub fn describe_devices(node: &mut NodeDescription) {
-    let devices = cdi::devices();
-    if let Some(engine) =
-        node.engine.as_mut().filter(|it| it.plugins.iter().any(|it| it.name == "docker"))
+    let cdi_devices = cdi::devices();
+
+    // Only containers can ask for devices.
+    if let Some(engine) = &mut node.engine
+        && engine.plugins.iter().any(|plugin| plugin.name == "docker")
     {
-        let mut names = Vec::from_iter(devices.keys().cloned());
-        add_names("", &mut names);
-        names.sort();
-        let list = Some(names.join(",")).filter(|it| it.len() <= LABEL_BYTES_MAX);
-        engine.labels.insert(LABEL.to_owned(), list.unwrap_or(UNLISTED.to_owned()));
+        engine.labels.insert(LABEL.to_owned(), device_list(&cdi_devices));
     }
-    let generic = &mut node.resources.get_or_insert_default().generic;
-    let is_gpu = |resource: &Resource| match resource {
-        Resource::NamedResourceSpec(it) => it.kind == GPU,
-        Resource::DiscreteResourceSpec(it) => it.kind == GPU,
-    };
-    if !generic.iter().flat_map(|it| &it.resource).any(is_gpu) {
-        generic.extend(cdi::gpus(&devices).into_iter().map(|name| {
-            let named = NamedGenericResource { kind: GPU.to_owned(), value: name.to_owned() };
-            GenericResource { resource: Some(Resource::NamedResourceSpec(named)) }
-        }));
+
+    // The GPUs that the operator has declared take precedence.
+    let resources = &mut node.resources.get_or_insert_default().generic;
+    if !resources.iter().any(is_gpu) {
+        resources.extend(cdi::gpus(&cdi_devices).into_iter().map(gpu_resource));
     }
 }
 
-fn add_names(folder: &str, names: &mut Vec<String>) {
-    for entry in fs::read_dir(Path::new("/dev").join(folder)).into_iter().flatten().flatten() {
-        let name = format!("{folder}{}", entry.file_name().display());
-        if is_reported(&name) {
-            if entry.file_type().is_ok_and(|it| it.is_dir()) {
-                add_names(&format!("{name}/"), names);
-            }
-            names.push(name);
+/// Returns the value of the label with the devices. It is sorted, so that the description of the
+/// node changes only when the devices do.
+fn device_list(cdi_devices: &CdiDevices) -> String {
+    let mut names = Vec::from_iter(cdi_devices.keys().cloned());
+    add_device_files(Path::new(""), &mut names);
+    names.sort();
+
+    let list = names.join(",");
+    if list.len() <= LABEL_BYTES_MAX { list } else { UNLISTED.to_owned() }
+}
+
+/// Adds the names that nodes report from a folder and its subfolders. Both the folder and the names
+/// are relative to `/dev`.
+fn add_device_files(folder: &Path, names: &mut Vec<String>) {
+    let Ok(entries) = fs::read_dir(Path::new("/dev").join(folder)) else { return };
+    for entry in entries.filter_map(Result::ok) {
+        let name = folder.join(entry.file_name()).display().to_string();
+        if !is_reported(&name) {
+            continue;
         }
+
+        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            add_device_files(Path::new(&name), names);
+        }
+        names.push(name);
     }
+}
+
+fn is_gpu(generic: &GenericResource) -> bool {
+    match &generic.resource {
+        Some(Resource::NamedResourceSpec(named)) => named.kind == GPU,
+        Some(Resource::DiscreteResourceSpec(counted)) => counted.kind == GPU,
+        None => false,
+    }
+}
+
+/// Returns the resource for one GPU. It has the CDI name, so that an assignment names the device.
+fn gpu_resource(cdi_name: &str) -> GenericResource {
+    let named = NamedGenericResource { kind: GPU.to_owned(), value: cdi_name.to_owned() };
+    GenericResource { resource: Some(Resource::NamedResourceSpec(named)) }
 }

@@ -72,6 +72,9 @@ pub const OWNER_LABEL: &str = "swarm.executor";
 /// The value of that label.
 pub const OWNER: &str = "swarmd";
 
+/// The version of the API from which an engine accepts names for the interfaces of a container.
+const NAMES_INTERFACES_SINCE: ClientVersion = ClientVersion { major_version: 1, minor_version: 48 };
+
 /// What the engine needs for the container of a task.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct ContainerPlan {
@@ -110,15 +113,18 @@ pub(super) fn container_plan(
     if is_host(&container.image) {
         return Err(UnsupportedContainer::Host);
     }
+
     let context = Context::of_task(task, node);
     let container = expand_container(container, &context)?;
     let mounts = mounts(&container.mounts)?;
     check_mounts(&mounts, version)?;
+
     let mut networks = container_networks(task, routers)?;
-    if version >= (ClientVersion { major_version: 1, minor_version: 48 }) {
+    if version >= NAMES_INTERFACES_SINCE {
         networks.name_interfaces();
     }
     let first = networks.mode.as_ref().and_then(|mode| networks.endpoints.remove_entry(mode));
+
     let grace_period = container.stop_grace_period.as_ref().map_or(GRACE_PERIOD_MS, milliseconds);
     // Rounded up, because the engine kills a container at once if it has 0 seconds.
     let grace_period_seconds = i32::try_from(grace_period.div_ceil(1_000)).unwrap_or(i32::MAX);
@@ -141,9 +147,11 @@ pub(super) fn container_plan(
         host.dns = Some(vec![server.to_string()]);
     }
     options::apply(&container, &mut body).map_err(UnsupportedContainer::Option)?;
+
     let labels = body.labels.get_or_insert_default();
     labels.remove(INGRESS_LABEL);
     labels.extend(networks.ingress.map(|address| (INGRESS_LABEL.to_owned(), address.to_string())));
+
     let pull = container.pull_options.clone().unwrap_or_default();
     Ok(ContainerPlan {
         name: context.task_name,
@@ -161,11 +169,15 @@ pub(super) fn container_plan(
     })
 }
 
-/// The name of an image in the engine. One of the cluster has its digest as its tag, which cannot contain `@`.
+/// Returns the name of an image in the engine. An image of the cluster has the hash of its digest
+/// as its tag there, because a tag cannot contain `@`. All other names stay as they are.
 pub(super) fn local_name(image: &str) -> String {
-    let pinned = cluster_image::reference(image)
-        .and_then(|it| Some((it.name, cluster_image::hex(it.digest?)?)));
-    pinned.map_or(image.to_owned(), |(name, hex)| format!("{}{name}:{hex}", cluster_image::PREFIX))
+    if let Some(reference) = cluster_image::reference(image)
+        && let Some(hash) = reference.digest.and_then(cluster_image::hex)
+    {
+        return format!("{}{}:{hash}", cluster_image::PREFIX, reference.name);
+    }
+    image.to_owned()
 }
 
 /// The settings of the process in the container.

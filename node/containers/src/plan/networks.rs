@@ -18,6 +18,9 @@ use super::{
     text,
 };
 
+/// The driver option with the name of an interface in the container.
+const INTERFACE_NAME_OPTION: &str = "com.docker.network.endpoint.ifname";
+
 /// The routers that a container joins, by the ID of their network.
 pub(crate) type Routers = BTreeMap<String, RouterLink>;
 
@@ -59,17 +62,15 @@ pub(crate) fn network_names(task: &wire::Task, has_ingress: bool) -> BTreeSet<St
     if (has_ingress || has_overlays(task)) && needs_gateway(task, &Vec::from_iter(others)) {
         names.insert(GATEWAY.to_owned());
     }
+
     if names.is_empty() {
-        names.insert(
-            task.container()
-                .and_then(|it| it.option(protocol::container_option::NETWORK).next())
-                .unwrap_or("bridge")
-                .to_owned(),
-        );
+        let predefined = if task.engine_flags().is_network_disabled() { "none" } else { "bridge" };
+        names.insert(predefined.to_owned());
     }
     names
 }
 
+/// Returns the name of a network, or its ID if it has no spec.
 pub(crate) fn network_name(network: &wire::Network) -> &String {
     let annotations = network.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
     annotations.map_or(&network.id, |annotations| &annotations.name)
@@ -121,18 +122,23 @@ pub(crate) fn container_networks(
 }
 
 impl ContainerNetworks {
-    /// Names the interfaces in the order of the spec, for engines from 28 on. Earlier ones sort them by network.
+    /// Names the interfaces of a container in an overlay network `eth0`, `eth1` and so on, in the
+    /// order of the spec. The engine would sort them by the names of their networks.
     pub(super) fn name_interfaces(&mut self) {
-        if self.name_server.is_none()
-            || self.created.len() != self.endpoints.len()
-            || self.endpoints.values().any(|it| it.driver_opts.is_some())
-        {
+        let has_overlay = self.name_server.is_some();
+        // The order is that of `created`, which lacks the predefined networks of the engine.
+        let is_order_known = self.created.len() == self.endpoints.len();
+        // The driver options of the spec must not be replaced.
+        let has_own_options =
+            self.endpoints.values().any(|endpoint| endpoint.driver_opts.is_some());
+        if !has_overlay || !is_order_known || has_own_options {
             return;
         }
+
         for (number, network) in self.created.iter().enumerate() {
-            let option = ("com.docker.network.endpoint.ifname".to_owned(), format!("eth{number}"));
-            self.endpoints.entry(network.name.clone()).or_default().driver_opts =
-                Some([option].into());
+            let options = [(INTERFACE_NAME_OPTION.to_owned(), format!("eth{number}"))];
+            let endpoint = self.endpoints.entry(network.name.clone()).or_default();
+            endpoint.driver_opts = Some(options.into());
         }
     }
 

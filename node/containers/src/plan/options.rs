@@ -1,13 +1,19 @@
-//! Translates the options that the engine takes as they are.
+//! Translates the engine flags of a container. `cdi.rs` adds the GPUs and the CDI devices.
 
-use bollard::models::{ContainerCreateBody, DeviceMapping};
+use bollard::models::{ContainerCreateBody, DeviceMapping, HostConfig};
 use protocol::{
-    container_option::{self, DEVICE, OptionKind},
-    device,
+    container_option::{EngineFlags, HostConfigField, HostConfigValue, RequestedDevice},
     wire::ContainerSpec,
 };
 use serde_json::{Value, json};
 
+use super::{list, text};
+use crate::answers::texts;
+
+/// The security option that uncovers the paths in `/proc` and `/sys` which the engine protects.
+const UNCONFINED_PATHS: &str = "systempaths=unconfined";
+
+/// Adds the engine flags of a container to the request that creates it.
 pub(super) fn apply(
     container: &ContainerSpec,
     body: &mut ContainerCreateBody,
@@ -15,45 +21,69 @@ pub(super) fn apply(
     if container.options.is_empty() {
         return Ok(());
     }
-    let mut host = json!(body.host_config);
-    for item in &container.options {
-        let (option, value) = container_option::read(item)?;
-        if option.field.is_empty() {
-            continue;
-        }
-        let field = &mut host[option.field];
-        match option.kind {
-            OptionKind::Switch => *field = true.into(),
-            OptionKind::Number | OptionKind::Bytes => {
-                *field = container_option::number(value).into()
-            }
-            OptionKind::List => *field = crate::answers::texts(field).chain([value]).collect(),
-            OptionKind::Pairs => {
-                value.split_once('=').into_iter().for_each(|(key, it)| field[key] = it.into())
-            }
-            OptionKind::Text | OptionKind::Word(_) | OptionKind::Device | _ => {
-                *field = Value::from(value)
-            }
-        }
+    let flags = container.engine_flags();
+
+    // Flags name their fields as the Engine API does, so they are written to the JSON form.
+    let mut host_json = json!(body.host_config);
+    for field in flags.host_config_fields() {
+        write_field(&mut host_json, field?)?;
     }
-    let host =
-        body.host_config.insert(serde_json::from_value(host).map_err(|error| error.to_string())?);
-    host.devices = super::list(
-        container.option(DEVICE).filter_map(device::mapping).map(device_mapping).collect(),
-    );
-    // Docker's command line translates this one.
-    if host
-        .security_opt
-        .iter_mut()
-        .any(|all| all.extract_if(.., |it| it == "systempaths=unconfined").count() > 0)
-    {
-        (host.masked_paths, host.readonly_paths) = (Some(Vec::new()), Some(Vec::new()));
-    }
-    body.domainname = container.option(container_option::DOMAIN_NAME).next().map(str::to_owned);
+    let mut host: HostConfig =
+        serde_json::from_value(host_json).map_err(|error| error.to_string())?;
+
+    host.devices = list(device_files(flags));
+    translate_unconfined_paths(&mut host);
+
+    body.host_config = Some(host);
+    body.domainname = flags.domain_name().map(str::to_owned);
     Ok(())
 }
 
-pub(crate) fn device_mapping(parts: [&str; 3]) -> DeviceMapping {
-    let [path_on_host, path_in_container, cgroup_permissions] = parts.map(super::text);
-    DeviceMapping { path_on_host, path_in_container, cgroup_permissions }
+/// Writes one flag to a `HostConfig` in its JSON form. Lists and maps keep what they have.
+fn write_field(host: &mut Value, field: HostConfigField<'_>) -> Result<(), String> {
+    let target = &mut host[field.name];
+    match field.value {
+        HostConfigValue::On => *target = true.into(),
+        HostConfigValue::Number(number) => *target = number.into(),
+        HostConfigValue::Text(text) => *target = text.into(),
+        HostConfigValue::ListItem(item) => *target = texts(target).chain([item]).collect(),
+        HostConfigValue::MapEntry { key, value } => target[key] = value.into(),
+        _ => return Err(format!("this node cannot set {} of a container", field.name)),
+    }
+    Ok(())
+}
+
+/// Returns the devices that a container names by their paths, in the form for the engine.
+fn device_files(flags: EngineFlags<'_>) -> Vec<DeviceMapping> {
+    let mut files = Vec::new();
+    for device in flags.devices() {
+        if let RequestedDevice::Path(file) = device {
+            files.push(device_mapping(file.on_node, file.in_container, file.permissions));
+        }
+    }
+    files
+}
+
+/// Replaces [`UNCONFINED_PATHS`] by empty lists of protected paths. The engine does not know this
+/// option; Docker's command line translates it in the same way.
+fn translate_unconfined_paths(host: &mut HostConfig) {
+    let Some(options) = &mut host.security_opt else { return };
+    if options.iter().any(|option| option == UNCONFINED_PATHS) {
+        options.retain(|option| option != UNCONFINED_PATHS);
+        host.masked_paths = Some(Vec::new());
+        host.readonly_paths = Some(Vec::new());
+    }
+}
+
+/// Returns a device file in the form for the engine.
+pub(crate) fn device_mapping(
+    on_node: &str,
+    in_container: &str,
+    permissions: &str,
+) -> DeviceMapping {
+    DeviceMapping {
+        path_on_host: text(on_node),
+        path_in_container: text(in_container),
+        cgroup_permissions: text(permissions),
+    }
 }
