@@ -32,6 +32,12 @@ pub(super) struct Confinement {
 #[derive(Clone, Debug)]
 struct IdRanges(Vec<Range<u32>>);
 
+/// The owner of a file, as the machine sees it.
+pub(super) struct HostOwner {
+    pub(super) uid: u32,
+    pub(super) gid: u32,
+}
+
 impl Confinement {
     pub(super) async fn ask(engine: &Engine) -> Result<Self, EngineError> {
         let info = read(engine, |docker| answers::get(docker, "/info")).await?;
@@ -78,10 +84,11 @@ impl Confinement {
         Ok(files)
     }
 
-    /// The user and the group on the machine that root has under `userns-remap`.
-    pub(super) fn remapped_root(&self) -> Option<(u32, u32)> {
+    /// Returns who the root of a container is on the machine; `None` without `userns-remap`.
+    pub(super) fn remapped_root(&self) -> Option<HostOwner> {
+        const ROOT_ID: u32 = 0;
         let (users, groups) = self.remapping.as_ref()?;
-        users.on_host(0).zip(groups.on_host(0))
+        Some(HostOwner { uid: users.on_host(ROOT_ID)?, gid: groups.on_host(ROOT_ID)? })
     }
 
     /// Adds the mounts of files that belong to this container alone.
@@ -95,6 +102,7 @@ impl Confinement {
             host.mounts.get_or_insert_default().extend(files);
             return Ok(());
         }
+
         // Only this notation has `Z`, with which the engine labels a file for the container.
         for Mount { source, target, read_only, .. } in files {
             let paths = [source, target].map(Option::unwrap_or_default);

@@ -1,6 +1,6 @@
 //! What a container does, according to the engine, and how it is stopped and removed.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, ops::RangeInclusive, time::Duration};
 
 use actors_agent::agent::traits::ExecutorError;
 use bollard::{
@@ -37,6 +37,9 @@ const REMOVE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a call that stops a container counts as beginning. The engine then only waits.
 const STOP_BEGINNING: Duration = Duration::from_secs(1);
 
+/// The exit code of a container that SIGKILL has ended.
+const KILLED_CODE: i32 = 137;
+
 /// After how many failed health checks a container without a number of its own is unhealthy.
 const CHECK_FAILURES_MAX: i64 = 3;
 
@@ -48,7 +51,7 @@ const CHECK_OUTPUT_CHARACTERS_MAX: usize = 500;
 pub(super) struct ObservedContainer {
     pub(super) phase: ContainerPhase,
     /// When it started and ended, in seconds since 1970.
-    pub(super) lifetime: Option<(i64, i64)>,
+    pub(super) lifetime: Option<RangeInclusive<i64>>,
     pub(super) has_health_check: bool,
     /// Whether it was created in the ingress network.
     pub(super) has_ingress: bool,
@@ -146,6 +149,7 @@ impl ObservedContainer {
         ignore_missing(engine.call(REMOVE_TIMEOUT, remove).await)
     }
 
+    /// Reads the engine's answer to the inspection of a container.
     pub(super) fn new(container: &Value) -> Self {
         let (state, config) = (&container["State"], &container["Config"]);
         let failures = config["Healthcheck"]["Retries"].as_i64();
@@ -155,16 +159,15 @@ impl ObservedContainer {
             grace_period.map_or(defaults::STOP_GRACE_PERIOD.as_secs(), i64::unsigned_abs);
         let number =
             |name: &str| state[name].as_i64().and_then(|number| i32::try_from(number).ok());
+
         let ingress = config["Labels"][INGRESS_LABEL].as_str().map(str::to_owned);
         let mut ports = port_status(&container["NetworkSettings"]["Ports"]);
         if let Some(address) = &ingress {
             ports.get_or_insert_default().relay.clone_from(address);
         }
-        let time = |key: &str| {
-            Some(OffsetDateTime::parse(text(&state[key]), &Rfc3339).ok()?.unix_timestamp())
-        };
+
         Self {
-            lifetime: time("StartedAt").zip(time("FinishedAt")),
+            lifetime: lifetime(state),
             has_ingress: ingress.is_some(),
             phase: phase(state, failures),
             has_health_check: state["Health"].is_object(),
@@ -211,18 +214,28 @@ fn has_ended_before(state: &Value) -> bool {
     text(&state["FinishedAt"]).starts_with('2')
 }
 
+/// Returns when a container started and ended, in seconds since 1970.
+fn lifetime(state: &Value) -> Option<RangeInclusive<i64>> {
+    let started = OffsetDateTime::parse(text(&state["StartedAt"]), &Rfc3339).ok()?;
+    let ended = OffsetDateTime::parse(text(&state["FinishedAt"]), &Rfc3339).ok()?;
+    Some(started.unix_timestamp()..=ended.unix_timestamp())
+}
+
+/// Returns the result of a container that has ended, with the reason for a failure if it is known.
 fn exit(state: &Value) -> Result<(), ExecutorError> {
-    match state["ExitCode"].as_i64().unwrap_or_default() {
-        0 => Ok(()),
-        // The flag is also set if the kernel only killed a child at some earlier time.
-        137 if state["OOMKilled"] == true => {
-            Err(ExecutorError::Exit { code: 137, reason: Some(OUT_OF_MEMORY.to_owned()) })
-        }
-        code => Err(ExecutorError::Exit {
-            code: i32::try_from(code).unwrap_or(i32::MAX),
-            reason: state["Error"].as_str().filter(|error| !error.is_empty()).map(str::to_owned),
-        }),
+    let code = state["ExitCode"].as_i64().unwrap_or_default();
+    let code = i32::try_from(code).unwrap_or(i32::MAX);
+    if code == 0 {
+        return Ok(());
     }
+
+    // The flag is also set if the kernel only killed a child at some earlier time.
+    let reason = if code == KILLED_CODE && state["OOMKilled"] == true {
+        Some(OUT_OF_MEMORY)
+    } else {
+        state["Error"].as_str().filter(|error| !error.is_empty())
+    };
+    Err(ExecutorError::Exit { code, reason: reason.map(str::to_owned) })
 }
 
 /// Returns the error of a container whose health checks fail. The failures count, because engines
@@ -284,13 +297,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kill_at_the_memory_limit_is_named() {
-        for (code, is_killed, is_named) in
-            [(137, true, true), (137, false, false), (1, true, false)]
-        {
-            let error = exit(&json!({ "ExitCode": code, "OOMKilled": is_killed })).unwrap_err();
-            assert_eq!(error.to_string().contains("memory limit"), is_named, "{error}");
-        }
+    fn only_a_kill_with_the_flag_of_the_engine_names_the_memory_limit() {
+        let names_limit = |state| exit(&state).unwrap_err().to_string().contains("memory limit");
+
+        assert!(names_limit(json!({ "ExitCode": 137, "OOMKilled": true })));
+        assert!(!names_limit(json!({ "ExitCode": 137, "OOMKilled": false })));
+        assert!(!names_limit(json!({ "ExitCode": 1, "OOMKilled": true })));
     }
 
     fn observed(state: Value, ports: Value) -> ObservedContainer {

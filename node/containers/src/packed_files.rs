@@ -1,9 +1,10 @@
-//! Secrets that stand for a file or a folder: a tar archive with gzip, whose only top entry has a fixed name.
+//! Secrets that stand for a file or a folder: a tar archive with gzip, whose only top entry has a
+//! fixed name.
 
 use std::{
     fs,
     io::{self, Read},
-    path::{Component, Path},
+    path::{Component, Path, PathBuf},
 };
 
 use actors_agent::agent::traits::ExecutorError;
@@ -13,78 +14,124 @@ use nix::unistd::geteuid;
 use node_task_inputs::payloads::PayloadFile;
 use protocol::{
     cluster_image::FILL_FOLDER,
-    container_option::{UNPACK, UNPACKED_BYTES_MAX, UNPACKED_ENTRY_BYTES},
+    container_option::{UNPACKED_BYTES_MAX, UNPACKED_ENTRY_BYTES},
     wire::Task,
 };
 use tar::{Archive, EntryType};
 
-fn is_packed(task: &Task, target: &str) -> bool {
-    task.container().is_some_and(|it| it.option(UNPACK).any(|it| it == target))
-}
+/// The extension of the folder beside a packed secret that has its whole content.
+const UNPACKED: &str = "d";
 
-/// Lets the mounts of these secrets show their content.
+/// The extension of that folder while it is written.
+const UNFINISHED: &str = "new";
+
+/// The maximum size of a decompressed archive. It also bounds the headers, which no entry counts.
+const ARCHIVE_BYTES_MAX: u64 = 2 * UNPACKED_BYTES_MAX;
+
+const MIB: u64 = 1 << 20;
+
+/// Points the mounts of packed secrets at their unpacked content, and not at the archives.
 pub(super) fn redirect(task: &Task, mounts: &mut [Mount]) {
-    for mount in
-        mounts.iter_mut().filter(|it| is_packed(task, it.target.as_deref().unwrap_or_default()))
-    {
-        mount.source = mount.source.take().map(|file| format!("{file}.d/{FILL_FOLDER}"));
+    for mount in mounts {
+        let Mount { source: Some(source), target: Some(target), .. } = mount else { continue };
+        if task.instructions().is_packed(target) {
+            *source = format!("{source}.{UNPACKED}/{FILL_FOLDER}");
+        }
     }
 }
 
-/// Unpacks each beside its file in the folder of the task. A repetition changes nothing.
+/// Unpacks each packed secret beside its file in the folder of the task. A repetition changes
+/// nothing.
 pub(super) fn unpack_all(
     task: &Task,
     folder: &Path,
     files: &[PayloadFile],
 ) -> Result<(), ExecutorError> {
-    let mut left = UNPACKED_BYTES_MAX;
-    files.iter().filter(|it| is_packed(task, &it.target)).try_for_each(|file| {
-        unpack(&folder.join(&file.path), &mut left).map_err(|error| {
-            ExecutorError::Failed(format!("cannot unpack {}: {error}", file.target))
-        })
-    })
+    let mut budget = UnpackBudget { bytes_left: UNPACKED_BYTES_MAX };
+    for file in files.iter().filter(|file| task.instructions().is_packed(&file.target)) {
+        let failed =
+            |error| ExecutorError::Failed(format!("cannot unpack {}: {error}", file.target));
+        unpack(&folder.join(&file.path), &mut budget).map_err(failed)?;
+    }
+    Ok(())
 }
 
-fn unpack(file: &Path, left: &mut u64) -> io::Result<()> {
-    let [whole, folder] = ["d", "new"].map(|it| file.with_extension(it));
-    if whole.exists() {
+/// How much the secrets of one task may still unpack. Their folder is in memory.
+struct UnpackBudget {
+    bytes_left: u64,
+}
+
+impl UnpackBudget {
+    /// Counts an entry, or fails if it does not fit. Even an empty entry takes memory.
+    fn take_entry(&mut self, data_bytes: u64) -> io::Result<()> {
+        let bytes = data_bytes.saturating_add(UNPACKED_ENTRY_BYTES);
+        if bytes > self.bytes_left {
+            let limit = UNPACKED_BYTES_MAX / MIB;
+            return Err(io::Error::other(format!("the files of a task have at most {limit} MiB")));
+        }
+
+        self.bytes_left -= bytes;
+        Ok(())
+    }
+}
+
+/// Unpacks an archive into a folder beside it, unless that folder exists. The folder gets its name
+/// only when it is complete, because the daemon can be killed at any time.
+fn unpack(file: &Path, budget: &mut UnpackBudget) -> io::Result<()> {
+    let unpacked = file.with_extension(UNPACKED);
+    if unpacked.exists() {
         return Ok(());
     }
-    fs::remove_dir_all(&folder).ok();
-    fs::create_dir(&folder)?;
-    let mut archive =
-        Archive::new(GzDecoder::new(fs::File::open(file)?).take(2 * UNPACKED_BYTES_MAX));
+
+    let unfinished = file.with_extension(UNFINISHED);
+    fs::remove_dir_all(&unfinished).ok();
+    fs::create_dir(&unfinished)?;
+
+    for entry in open_archive(file)?.entries()? {
+        let mut entry = entry?;
+        // Collecting drops a trailing slash, with which a link would be followed.
+        let path: PathBuf = entry.path()?.components().collect();
+        budget.take_entry(entry.size())?;
+
+        if !is_safe(entry.header().entry_type(), &path, &unfinished) {
+            let text = format!("{} is no plain file, folder or link within it", path.display());
+            return Err(io::Error::other(text));
+        }
+        entry.unpack(unfinished.join(path))?;
+    }
+
+    fs::rename(unfinished, unpacked)
+}
+
+/// Opens a packed secret for unpacking.
+fn open_archive(file: &Path) -> io::Result<Archive<impl Read>> {
+    let decompressed = GzDecoder::new(fs::File::open(file)?).take(ARCHIVE_BYTES_MAX);
+
+    let mut archive = Archive::new(decompressed);
+    // Only root can give a file away.
     archive.set_preserve_ownerships(geteuid().is_root());
     // Caches that go by the time of a file must see a change.
     archive.set_preserve_mtime(false);
     archive.set_overwrite(false);
-    for entry in archive.entries()? {
-        let mut entry = entry?;
-        let (kind, path) = (entry.header().entry_type(), entry.path()?.into_owned());
-        let too_large = || {
-            io::Error::other(format!(
-                "the files of a task have at most {} MiB",
-                UNPACKED_BYTES_MAX >> 20
-            ))
-        };
-        *left = left
-            .checked_sub(entry.size().saturating_add(UNPACKED_ENTRY_BYTES))
-            .ok_or_else(too_large)?;
-        // The engine would follow a link at the top on the node, and this daemon one that an entry lies in or on.
-        let is_allowed = matches!(kind, EntryType::Regular | EntryType::Directory)
-            || kind.is_symlink() && path != Path::new(FILL_FOLDER);
-        let is_inside = path.starts_with(FILL_FOLDER)
-            && path.components().all(|it| matches!(it, Component::Normal(_)));
-        let path: std::path::PathBuf = path.components().collect();
-        if !is_allowed || !is_inside || path.ancestors().any(|it| folder.join(it).is_symlink()) {
-            return Err(io::Error::other(format!(
-                "{} is no plain file, folder or link within it",
-                path.display()
-            )));
-        }
-        entry.unpack(folder.join(path))?;
+    Ok(archive)
+}
+
+/// Whether an entry can be unpacked into `folder` without giving access to other files of the node.
+fn is_safe(kind: EntryType, path: &Path, folder: &Path) -> bool {
+    let is_plain = matches!(kind, EntryType::Regular | EntryType::Directory);
+    // The top entry is the source of a mount, so the engine would follow a link there on the node.
+    let is_inner_link = kind.is_symlink() && path != Path::new(FILL_FOLDER);
+    if !is_plain && !is_inner_link {
+        return false;
     }
-    fs::rename(folder, whole)
+
+    let only_descends = path.components().all(|part| matches!(part, Component::Normal(_)));
+    if !path.starts_with(FILL_FOLDER) || !only_descends {
+        return false;
+    }
+
+    // This daemon would follow a link that an earlier entry has put on the path.
+    !path.ancestors().any(|ancestor| folder.join(ancestor).is_symlink())
 }
 
 #[cfg(test)]
@@ -94,38 +141,64 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn only_plain_entries_within_the_folder_and_the_limit_are_unpacked() {
-        let top = ("content", Directory);
-        for (entries, is_valid) in [
-            (&[top, ("content/a", Regular), ("content/b", Symlink)][..], true),
-            (&[("content", Symlink)], false),
-            (&[top, ("content/b", Symlink), ("content/b/a", Regular)], false),
-            (&[top, ("content/b", Symlink), ("content/b/", Directory)], false),
-            (&[top, ("content/a", Char)], false),
-            (&[top, ("content/a", Link)], false),
-            (&[("other", Regular)], false),
-            (&[top; 4], false),
-        ] {
-            let folder = tempfile::tempdir().unwrap();
-            let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::fast()));
-            for (path, kind) in entries {
-                let mut header = tar::Header::new_gnu();
-                header.set_metadata(&folder.path().metadata().unwrap());
-                header.set_entry_type(*kind);
-                archive.append_link(&mut header, path, folder.path()).unwrap();
-            }
-            let file = folder.path().join("0");
-            fs::write(&file, archive.into_inner().unwrap().finish().unwrap()).unwrap();
-            assert_eq!(
-                unpack(&file, &mut (3 * UNPACKED_ENTRY_BYTES)).is_ok(),
-                is_valid,
-                "{entries:?}"
-            );
-            assert_eq!(
-                ["0.d/content/a", "a"].map(|it| folder.path().join(it).exists()),
-                [is_valid, false]
-            );
+    const TOP: (&str, EntryType) = ("content", Directory);
+
+    /// The number of entries that fit into the budget of these tests.
+    const ENTRIES_MAX: usize = 3;
+
+    /// Returns an archive of empty entries with these paths. All links point to `outside`.
+    fn pack(entries: &[(&str, EntryType)], outside: &Path) -> Vec<u8> {
+        let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::fast()));
+        for (path, kind) in entries {
+            let mut header = tar::Header::new_gnu();
+            header.set_metadata(&outside.metadata().unwrap());
+            header.set_entry_type(*kind);
+            archive.append_link(&mut header, path, outside).unwrap();
         }
+        archive.into_inner().unwrap().finish().unwrap()
+    }
+
+    /// Whether an archive with these entries is unpacked. Also checks that the file `a` appears
+    /// only if it is, and never at the target of a link.
+    #[track_caller]
+    fn is_accepted(entries: &[(&str, EntryType)]) -> bool {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("secret");
+        fs::write(&file, pack(entries, folder.path())).unwrap();
+
+        let mut budget = UnpackBudget { bytes_left: ENTRIES_MAX as u64 * UNPACKED_ENTRY_BYTES };
+        let is_accepted = unpack(&file, &mut budget).is_ok();
+
+        assert_eq!(folder.path().join("secret.d/content/a").exists(), is_accepted);
+        assert!(!folder.path().join("a").exists());
+        is_accepted
+    }
+
+    #[test]
+    fn files_and_links_within_the_top_folder_are_unpacked() {
+        assert!(is_accepted(&[TOP, ("content/a", Regular), ("content/b", Symlink)]));
+    }
+
+    #[test]
+    fn link_that_would_be_followed_on_the_node_is_refused() {
+        assert!(!is_accepted(&[("content", Symlink)]));
+        assert!(!is_accepted(&[TOP, ("content/b", Symlink), ("content/b/a", Regular)]));
+        assert!(!is_accepted(&[TOP, ("content/b", Symlink), ("content/b/", Directory)]));
+    }
+
+    #[test]
+    fn devices_and_hard_links_are_refused() {
+        assert!(!is_accepted(&[TOP, ("content/a", Char)]));
+        assert!(!is_accepted(&[TOP, ("content/a", Link)]));
+    }
+
+    #[test]
+    fn entry_beside_the_top_folder_is_refused() {
+        assert!(!is_accepted(&[("other", Regular)]));
+    }
+
+    #[test]
+    fn empty_entries_count_towards_the_limit() {
+        assert!(!is_accepted(&[TOP; ENTRIES_MAX + 1]));
     }
 }

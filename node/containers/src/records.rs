@@ -1,10 +1,16 @@
 //! Remembers which tasks may have something on the engine, also when the machine restarts. All
 //! others end without the engine.
 
-use std::{fs, io, os::unix::fs::MetadataExt, path::PathBuf};
+use std::{
+    fs, io,
+    ops::RangeInclusive,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+};
 
 use actors_agent::agent::traits::ExecutorError;
 
+/// What follows the ID of a task in the name of its container's `hosts`.
 const HOSTS_SUFFIX: &str = ".hosts";
 
 /// The extension of the file beside the folder that has the time of the last shutdown.
@@ -13,8 +19,9 @@ const SHUTDOWN: &str = "shutdown";
 /// How long the processes and then the engine may take to stop.
 const SHUTDOWN_SECONDS_MAX: i64 = 20 * 60;
 
-/// Records that the machine shuts down, beside the folder of the records.
-pub fn mark_shutdown(folder: &std::path::Path) {
+/// Records that the machine shuts down now, as the time of a file beside the folder of the records.
+/// The next daemon then knows which containers did not end by themselves.
+pub fn mark_shutdown(folder: &Path) {
     fs::write(folder.with_extension(SHUTDOWN), "\n").ok();
 }
 
@@ -28,15 +35,19 @@ impl ContainerRecords {
         self.0.join(task_id)
     }
 
+    /// Returns the file that the container of a task mounts as its `hosts`.
     pub(super) fn hosts_path(&self, task_id: &str) -> PathBuf {
         self.0.join(format!("{task_id}{HOSTS_SUFFIX}"))
     }
 
-    /// Whether a shutdown has stopped a container that ran between these seconds since 1970.
-    pub(super) fn is_interrupted(&self, started: i64, ended: i64) -> bool {
-        let is_meant =
-            |time| (started..=ended).contains(&time) && ended < time + SHUTDOWN_SECONDS_MAX;
-        fs::metadata(self.0.with_extension(SHUTDOWN)).is_ok_and(|mark| is_meant(mark.mtime()))
+    /// Whether a shutdown of the machine has stopped a container that ran in these seconds since
+    /// 1970.
+    pub(super) fn is_interrupted(&self, lifetime: &RangeInclusive<i64>) -> bool {
+        let Ok(mark) = fs::metadata(self.0.with_extension(SHUTDOWN)) else { return false };
+        let shutdown = mark.mtime();
+
+        let has_ended_soon_after = *lifetime.end() < shutdown + SHUTDOWN_SECONDS_MAX;
+        lifetime.contains(&shutdown) && has_ended_soon_after
     }
 
     /// Whether the task may have a container.
@@ -69,6 +80,8 @@ impl ContainerRecords {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries.map_err(|error| self.failed(&error))?,
         };
+
+        // A `hosts` also counts as a record of its task, so that it is removed with the task.
         let names = entries.map(|entry| {
             Ok(entry?.file_name().to_string_lossy().trim_end_matches(HOSTS_SUFFIX).to_owned())
         });

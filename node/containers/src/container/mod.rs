@@ -4,6 +4,7 @@
 mod creation;
 mod mount_sources;
 mod name_files;
+mod volume_fill;
 
 use std::{
     cell::{Cell, RefCell},
@@ -112,6 +113,7 @@ impl TaskContainer {
         if self.look().await?.is_some() {
             return Err(ExecutorError::AlreadyPrepared);
         }
+
         let routers = self.overlays().routers(None).await?;
         let mut plan = self.plan(&routers).await?;
         let NodeEngine { config, engine, images, networks, records, .. } = &*self.node;
@@ -119,6 +121,7 @@ impl TaskContainer {
         if !(self.is_pulled.get() && is_present(engine, &plan.image).await?) {
             images.ensure(&plan.image, &plan.registry_auth).await?;
         }
+
         self.write_files(&plan).await?;
         records.insert(&self.task.id)?;
         for volume in plan.volumes.clone() {
@@ -127,6 +130,7 @@ impl TaskContainer {
             engine.call(CHANGE_TIMEOUT, create).await?;
         }
         Box::pin(self.create_mount_sources(&plan)).await?;
+
         let networks = match networks.ensure(engine, &config.node_id, &plan.networks).await {
             // The engine may have another network with the name or the subnet of the ingress network.
             Err(ExecutorError::Failed(error))
@@ -137,13 +141,10 @@ impl TaskContainer {
             }
             ensured => ensured?,
         };
-        let mut mounts = payload_mounts(&config.payload_folder.join(&self.task.id), &plan.payloads);
-        packed_files::redirect(&self.task, &mut mounts);
-        mounts.extend(Box::pin(self.name_file_mounts(&plan)).await?);
-        if !mounts.is_empty() {
-            self.confinement().await?.mount_files(&mut plan.body, mounts)?;
-        }
+
+        Box::pin(self.mount_own_files(&mut plan)).await?;
         Box::pin(self.name_image_volumes(&mut plan)).await?;
+
         match self.create(&plan, networks).await {
             // The removal of another task may have taken the image away.
             Err(error) if error.is_not_found() && plan.image.starts_with(cluster_image::PREFIX) => {
@@ -154,6 +155,20 @@ impl TaskContainer {
         }
     }
 
+    /// Adds the mounts of the files that this daemon writes for the container: its secrets and
+    /// configs, `resolv.conf` and `hosts`.
+    async fn mount_own_files(&self, plan: &mut ContainerPlan) -> Result<(), ExecutorError> {
+        let folder = self.node.config.payload_folder.join(&self.task.id);
+        let mut mounts = payload_mounts(&folder, &plan.payloads);
+        packed_files::redirect(&self.task, &mut mounts);
+        mounts.extend(self.name_file_mounts(plan).await?);
+
+        if mounts.is_empty() {
+            return Ok(());
+        }
+        self.confinement().await?.mount_files(&mut plan.body, mounts)
+    }
+
     /// Starts the container, and waits until it is healthy if it has a health check.
     pub(super) async fn start(&self) -> Result<(), ExecutorError> {
         if self.guard.take().is_some_and(|guard| guard.has_killed()) {
@@ -161,16 +176,20 @@ impl TaskContainer {
                 "the container was started outside of swarmd".into(),
             ));
         }
+
         self.shown.replace(Some(String::new()));
         self.unfinished.finish().await;
         let container = self.look().await?.ok_or_else(destroyed)?;
         if container.phase == ContainerPhase::Created {
             let routers = self.overlays().routers(Some(&container)).await?;
-            let (plan, id) = (self.plan(&routers).await?, container.status.container_id);
+            let plan = self.plan(&routers).await?;
+            let id = container.status.container_id;
+
             // A reboot deletes the files.
             self.write_files(&plan).await?;
             Box::pin(self.write_hosts(&id, &plan.body)).await?;
             self.overlays().set_name_sources(None).await;
+
             let networks = self.join_networks(&id, &plan).await?;
             let start = move |docker: Docker| async move {
                 let started = docker.start_container(&id, None).await;
@@ -183,6 +202,7 @@ impl TaskContainer {
                 return Err(start_error(error));
             }
         }
+
         if !self.task.networks.is_empty() {
             self.overlays().complete(&self.look().await?.ok_or_else(destroyed)?).await?;
         }
@@ -264,6 +284,7 @@ impl TaskContainer {
         let NodeEngine { engine, networks, config, records, .. } = &*self.node;
         // If the removal fails, the agent has the rest removed as that of an unknown task.
         self.node.forget(&self.task.id);
+
         // First, because the engine may need long. A container that still runs keeps its mounts.
         let files = payload_files::remove(&config.payload_folder, &self.task.id);
         self.api_socket.remove();
@@ -280,6 +301,7 @@ impl TaskContainer {
             self.node.persist(remove).await?;
             records.remove(&self.task.id)?;
         }
+
         self.node.images.remove_user(&self.task.id).await;
         files
     }
@@ -335,6 +357,7 @@ impl TaskContainer {
         if plan.payloads.is_empty() {
             return Ok(());
         }
+
         let files = self.confinement().await?.with_host_owners(&plan.payloads)?;
         let node = &self.node.description().await?;
         let payloads = TaskPayloads { task: &self.task, node, payloads: &self.payloads };
@@ -394,17 +417,15 @@ impl TaskContainer {
                 ContainerPhase::Ended(_) if until_running && !container.has_health_check => {
                     return Ok(());
                 }
-                ContainerPhase::Ended(Ok(()))
-                    if container
-                        .lifetime
-                        .is_some_and(|(from, to)| self.node.records.is_interrupted(from, to)) =>
-                {
+                // A container that exits with 0 at a shutdown has not completed its work.
+                ContainerPhase::Ended(Ok(())) if self.is_interrupted(&container) => {
                     return Err(ExecutorError::Failed(INTERRUPTED.into()));
                 }
                 ContainerPhase::Ended(ref result) => return result.clone(),
                 // An engine that crashes can forget that it has started a container.
                 ContainerPhase::Created | ContainerPhase::Removing => return Err(destroyed()),
             }
+
             let subscribe = || self.node.events.subscribe(&container.status.container_id);
             let changed =
                 pin!(timeout(LOOK_INTERVAL, events.get_or_insert_with(subscribe).changed()));
@@ -418,6 +439,12 @@ impl TaskContainer {
                 return self.fail(&container, error).await;
             }
         }
+    }
+
+    /// Whether a shutdown of the machine has ended the container.
+    fn is_interrupted(&self, container: &ObservedContainer) -> bool {
+        let Some(lifetime) = &container.lifetime else { return false };
+        self.node.records.is_interrupted(lifetime)
     }
 
     /// Corrects what an operator has changed in a running container, or fails it. Returns `InProgress`

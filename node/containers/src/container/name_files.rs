@@ -1,8 +1,10 @@
-//! The `resolv.conf` and the `hosts` of a container in an overlay network. With the engine's, it would get the names
-//! of all containers on the gateway bridge, and its host name would have the addresses there and in the ingress network.
+//! The `resolv.conf` and the `hosts` of a container in an overlay network. With the engine's, it
+//! would get the names of all containers on the gateway bridge, and its host name would have the
+//! addresses there and in the ingress network.
 
 use std::{
     fs,
+    net::Ipv4Addr,
     os::unix::fs::{PermissionsExt, chown},
     path::{Path, PathBuf},
 };
@@ -10,108 +12,153 @@ use std::{
 use actors_agent::agent::traits::ExecutorError;
 use bollard::models::{ContainerCreateBody, Mount, MountType};
 use network::{ContainerSetup, resolv_conf};
-use protocol::container_option::OWN_NAMES;
+use protocol::wire::container_spec::DnsConfig;
 
 use super::TaskContainer;
-use crate::{answers, engine_settings::EngineSettings, plan::ContainerPlan, read};
+use crate::{answers, engine_settings::EngineSettings, gateway, plan::ContainerPlan, read};
 
 /// The paths on the host and in containers.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 const HOSTS: &str = "/etc/hosts";
 
-const USUAL_HOSTS: &str = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\nfe00::0\tip6-localnet\n\
-    ff00::0\tip6-mcastprefix\nff02::1\tip6-allnodes\nff02::2\tip6-allrouters\n";
+/// The lines with which the engine begins every `hosts`.
+const USUAL_HOSTS: &str = "\
+    127.0.0.1\tlocalhost\n\
+    ::1\tlocalhost ip6-localhost ip6-loopback\n\
+    fe00::0\tip6-localnet\n\
+    ff00::0\tip6-mcastprefix\n\
+    ff02::1\tip6-allnodes\n\
+    ff02::2\tip6-allrouters\n";
+
+/// Every user in the container can read both files, and its root can change them.
+const FILE_MODE: u32 = 0o644;
 
 impl TaskContainer {
-    /// Creates the files, and returns the mounts of those that the container does not bring itself.
+    /// Creates `resolv.conf` and `hosts` for a container in an overlay network, and returns their
+    /// mounts. A file that the spec mounts itself is left out.
     pub(super) async fn name_file_mounts(
         &self,
         plan: &ContainerPlan,
     ) -> Result<Vec<Mount>, ExecutorError> {
-        let Some(((server, mut spec), host)) =
-            plan.resolver.clone().zip(plan.body.host_config.as_ref())
-        else {
-            return Ok(Vec::new());
+        let Some((server, dns_config)) = plan.resolver.clone() else { return Ok(Vec::new()) };
+        let Some(host) = &plan.body.host_config else { return Ok(Vec::new()) };
+
+        let resolv_conf = self.resolv_conf_text(server, dns_config).await;
+        let records = &self.node.records;
+        let bind = |source: PathBuf, target: &str| Mount {
+            typ: Some(MountType::BIND),
+            source: Some(source.to_string_lossy().into_owned()),
+            target: Some(target.to_owned()),
+            read_only: host.readonly_rootfs,
+            ..Mount::default()
         };
-        let settings = EngineSettings::read(&self.node.config.engine).await;
-        for (list, flag) in [(&mut spec.search, "dns-search"), (&mut spec.options, "dns-opt")] {
-            if list.is_empty() {
-                *list = settings.get(flag);
-            }
+
+        let mut mounts = Vec::new();
+        if !is_mounted(plan, RESOLV_CONF) {
+            let file = self.write_name_file(records.path(&self.task.id), &resolv_conf).await?;
+            mounts.push(bind(file, RESOLV_CONF));
         }
-        let text = resolv_conf(server, &spec, &fs::read_to_string(RESOLV_CONF).unwrap_or_default());
-        let own = host.mounts.iter().flatten().filter_map(|mount| mount.target.as_deref());
-        let own = Vec::from_iter(
-            own.chain(plan.payloads.iter().map(|file| &*file.target)).map(Path::new),
-        );
-        let (records, id, mut mounts) = (&self.node.records, &self.task.id, Vec::new());
-        for (path, target, text) in
-            [(records.path(id), RESOLV_CONF, &*text), (records.hosts_path(id), HOSTS, USUAL_HOSTS)]
-        {
-            if !own.contains(&Path::new(target)) {
-                mounts.push(Mount {
-                    typ: Some(MountType::BIND),
-                    source: Some(
-                        self.write_name_file(path, text).await?.to_string_lossy().into_owned(),
-                    ),
-                    target: Some(target.to_owned()),
-                    read_only: host.readonly_rootfs,
-                    ..Mount::default()
-                });
-            }
+        if !is_mounted(plan, HOSTS) {
+            // `write_hosts` completes this file when the container has its ID.
+            let file = self.write_name_file(records.hosts_path(&self.task.id), USUAL_HOSTS).await?;
+            mounts.push(bind(file, HOSTS));
         }
         Ok(mounts)
     }
 
-    /// Completes `hosts` before the start. The default host name is the beginning of the ID.
+    /// Returns a `resolv.conf` that names our resolver. As in the engine's own file, what the spec
+    /// leaves open comes from the settings of the engine, and then from the machine.
+    async fn resolv_conf_text(&self, server: Ipv4Addr, mut config: DnsConfig) -> String {
+        let settings = EngineSettings::read(&self.node.config.engine).await;
+        if config.search.is_empty() {
+            config.search = settings.get("dns-search");
+        }
+        if config.options.is_empty() {
+            config.options = settings.get("dns-opt");
+        }
+
+        let of_machine = fs::read_to_string(RESOLV_CONF).unwrap_or_default();
+        resolv_conf(server, &config, &of_machine)
+    }
+
+    /// Completes the `hosts` of a container in an overlay network with the extra hosts of its spec,
+    /// and with its own names. This follows the creation, because the host name may need the ID.
     pub(super) async fn write_hosts(
         &self,
-        id: &str,
+        container_id: &str,
         body: &ContainerCreateBody,
     ) -> Result<(), ExecutorError> {
-        let (setup, mut text) = (ContainerSetup::of(&self.task), USUAL_HOSTS.to_owned());
+        let setup = ContainerSetup::of(&self.task);
         if setup.overlays.is_empty() {
             return Ok(());
         }
+
+        let mut text = USUAL_HOSTS.to_owned();
         let extra = body.host_config.iter().flat_map(|host| host.extra_hosts.iter().flatten());
         for (name, address) in extra.filter_map(|line| line.split_once(':')) {
             let address =
                 if address == "host-gateway" { &self.host_gateway().await? } else { address };
             text += &format!("{address}\t{name}\n");
         }
-        let name = body.hostname.clone().unwrap_or(format!("{id:.12}"));
-        let mut aliases =
-            name.split_once('.').map(|(short, _)| format!(" {short}")).unwrap_or_default();
-        if self.task.spec.as_ref().is_some_and(|it| it.has_option(OWN_NAMES)) {
-            aliases.extend(
-                self.task.networks.iter().flat_map(|it| &it.aliases).map(|it| format!(" {it}")),
-            );
+
+        let short_id = format!("{container_id:.12}");
+        let names = self.own_names(body.hostname.as_deref().unwrap_or(&short_id));
+        for overlay in &setup.overlays {
+            text += &format!("{}\t{names}\n", overlay.address);
         }
-        text.extend(
-            setup.overlays.iter().map(|overlay| format!("{}\t{name}{aliases}\n", overlay.address)),
-        );
-        self.write_name_file(self.node.records.hosts_path(&self.task.id), &text).await.map(drop)
+
+        self.write_name_file(self.node.records.hosts_path(&self.task.id), &text).await?;
+        Ok(())
     }
 
-    /// Without such an address, the engine refuses to start the container.
+    /// Returns the names that resolve to the container itself, as a line of `hosts` lists them.
+    fn own_names(&self, hostname: &str) -> String {
+        let mut names = vec![hostname];
+        if let Some((short_name, _domain)) = hostname.split_once('.') {
+            names.push(short_name);
+        }
+        if self.task.instructions().has_own_names() {
+            let aliases = self.task.networks.iter().flat_map(|network| &network.aliases);
+            names.extend(aliases.map(String::as_str));
+        }
+        names.join(" ")
+    }
+
+    /// Returns the address that `host-gateway` stands for: the one in the engine's settings, or
+    /// that of its default bridge. Without either it is empty, and the engine refuses the start
+    /// anyway.
     async fn host_gateway(&self) -> Result<String, ExecutorError> {
-        if let Some(address) =
-            EngineSettings::read(&self.node.config.engine).await.get("host-gateway-ip").first()
-        {
+        let settings = EngineSettings::read(&self.node.config.engine).await;
+        if let Some(address) = settings.get("host-gateway-ip").first() {
             return Ok(address.clone());
         }
+
         let bridge =
             read(&self.node.engine, |docker| answers::get(docker, "/networks/bridge")).await?;
-        Ok(crate::gateway::router_of(&bridge).unwrap_or_default())
+        Ok(gateway::router_of(&bridge).unwrap_or_default())
     }
 
+    /// Writes a file that belongs to the root of the container, also under `userns-remap`. Returns
+    /// its absolute path, which a bind mount needs.
     async fn write_name_file(&self, path: PathBuf, text: &str) -> Result<PathBuf, ExecutorError> {
-        let (user, group) = self.confinement().await?.remapped_root().unzip();
-        let written = fs::write(&path, text)
-            .and_then(|()| fs::set_permissions(&path, PermissionsExt::from_mode(0o644)))
-            .and_then(|()| chown(&path, user, group));
-        written.and_then(|()| path.canonicalize()).map_err(|error| {
-            ExecutorError::Temporary(format!("cannot write {}: {error}", path.display()))
-        })
+        let root = self.confinement().await?.remapped_root();
+        let failed =
+            |error| ExecutorError::Temporary(format!("cannot write {}: {error}", path.display()));
+
+        fs::write(&path, text).map_err(failed)?;
+        fs::set_permissions(&path, PermissionsExt::from_mode(FILE_MODE)).map_err(failed)?;
+        if let Some(root) = root {
+            chown(&path, Some(root.uid), Some(root.gid)).map_err(failed)?;
+        }
+        path.canonicalize().map_err(failed)
     }
+}
+
+/// Whether a mount, a secret or a config of the spec has this path in the container.
+fn is_mounted(plan: &ContainerPlan, path: &str) -> bool {
+    let mounts = plan.body.host_config.iter().flat_map(|host| host.mounts.iter().flatten());
+    let of_mounts = mounts.filter_map(|mount| mount.target.as_deref());
+    let of_payloads = plan.payloads.iter().map(|file| file.target.as_str());
+
+    of_mounts.chain(of_payloads).any(|target| Path::new(target) == Path::new(path))
 }
