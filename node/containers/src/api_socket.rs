@@ -48,14 +48,23 @@ pub(super) fn plugin(config: &Config) -> Option<wire::PluginDescription> {
     paths(config).map(|_| wire::PluginDescription { r#type, name })
 }
 
-/// The socket of one task, which may need none, or that of all other containers with a role.
+/// Where a substitute for the socket of the engine is, and what it stands for.
+struct SocketPaths {
+    /// The folder with the substitute.
+    folder: PathBuf,
+    /// The socket of the engine.
+    engine: PathBuf,
+}
+
+/// The socket that a container gets in place of the engine's. Each task has its own, if it needs
+/// one. Containers that are no tasks share one for each role.
 pub struct SocketMount {
     task_id: String,
     role: SocketRole,
     /// Whether the spec has one of the usual paths.
     is_named: bool,
-    /// The folder of the task and the socket of the engine, if the task may get a socket.
-    paths: Option<(PathBuf, PathBuf)>,
+    /// `None` if the task keeps the socket of the engine.
+    paths: Option<SocketPaths>,
     api: ApiChannels,
 }
 
@@ -65,38 +74,57 @@ impl SocketMount {
         let runtime = task.spec.as_ref().and_then(|spec| spec.runtime.as_ref());
         let is_named = matches!(runtime, Some(Runtime::Container(it)) if it.mounts.iter().any(is_engine_socket));
         let paths = paths(config).filter(|_| role != SocketRole::Engine);
-        let paths = paths.map(|(folder, engine)| (folder.join(&task.id), engine.to_owned()));
+        let paths = paths.map(|(folder, engine)| SocketPaths {
+            folder: folder.join(&task.id),
+            engine: engine.to_owned(),
+        });
         Self { task_id: task.id.clone(), role, is_named, paths, api: config.api.clone() }
     }
 
-    /// Returns the socket in `folder` for the containers that are no tasks.
+    /// Returns the socket in `folder` for all containers with a role that are no tasks.
     pub fn shared(folder: &Path, engine: &Path, role: SocketRole, api: ApiChannels) -> Self {
-        let paths = Some((folder.join(role.name()), engine.to_owned()));
-        Self { task_id: format!("containers/{}", role.name()), role, is_named: false, paths, api }
+        // The slash tells this key from the ID of a task.
+        let key = format!("containers/{}", role.name());
+        let paths = SocketPaths { folder: folder.join(role.name()), engine: engine.to_owned() };
+        Self { task_id: key, role, is_named: false, paths: Some(paths), api }
     }
 
-    /// Whether the key of a served socket is the ID of a task. The leader answers a worker only for those.
+    /// Whether the key of a served socket is the ID of a task, and not `containers/ROLE`. The
+    /// leader answers a worker only on behalf of tasks.
     pub fn is_of_task(key: &str) -> bool {
         !key.contains('/')
     }
 
-    /// The path of the socket.
+    /// Returns the path of the socket; `None` if the task keeps the socket of the engine.
     pub fn path(&self) -> Option<PathBuf> {
-        Some(self.paths.as_ref()?.0.join(SOCKET))
+        Some(self.paths.as_ref()?.folder.join(SOCKET))
     }
 
-    /// Returns what a container gets if this source is the engine's socket. Refuses a viewer that would reach
-    /// that socket anyway.
+    /// Returns the folder of the socket, if this daemon or an earlier one has created it.
+    fn existing_folder(&self) -> Option<&Path> {
+        let folder = self.paths.as_ref()?.folder.as_path();
+        folder.exists().then_some(folder)
+    }
+
+    /// Returns the path to mount in place of `source`, if that is the socket of the engine. Fails
+    /// for a viewer that would reach the engine's socket through a folder.
     pub fn substitute_for(&self, source: &str) -> Result<Option<String>, ExecutorError> {
-        let Some((folder, engine)) = &self.paths else { return Ok(None) };
-        let named = wire::Mount { source: source.to_owned(), ..wire::Mount::default() };
-        let found = fs::canonicalize(source).ok().zip(engine.canonicalize().ok());
-        if is_engine_socket(&named) || found.as_ref().is_some_and(|(path, engine)| path == engine) {
-            return Ok(Some(folder.join(SOCKET).to_string_lossy().into_owned()));
+        let Some(SocketPaths { folder, engine }) = &self.paths else { return Ok(None) };
+        let substitute = || folder.join(SOCKET).to_string_lossy().into_owned();
+
+        let mount = wire::Mount { source: source.to_owned(), ..wire::Mount::default() };
+        if is_engine_socket(&mount) {
+            return Ok(Some(substitute()));
         }
-        if self.role == SocketRole::Viewer
-            && found.is_some_and(|(path, engine)| engine.starts_with(path))
-        {
+
+        // Beside its usual paths, any link can lead to the socket.
+        let Ok(real_source) = fs::canonicalize(source) else { return Ok(None) };
+        let Ok(real_socket) = engine.canonicalize() else { return Ok(None) };
+        if real_source == real_socket {
+            return Ok(Some(substitute()));
+        }
+
+        if self.role == SocketRole::Viewer && real_socket.starts_with(real_source) {
             return Err(ExecutorError::Failed(format!(
                 "a viewer cannot mount {source}, which contains the socket of the engine"
             )));
@@ -104,9 +132,10 @@ impl SocketMount {
         Ok(None)
     }
 
-    /// Serves the socket if this daemon or a keeper has it. Returns whether one does.
+    /// Serves the socket again that running containers have mounted. Returns false if neither this
+    /// daemon nor a keeper has it open.
     pub async fn adopt(&self) -> io::Result<bool> {
-        let Some((folder, _)) = self.paths.as_ref().filter(|(folder, _)| folder.exists()) else {
+        let Some(folder) = self.existing_folder() else {
             return Ok(false);
         };
         Ok(self.reclaim(folder).await?.is_some())
@@ -118,6 +147,7 @@ impl SocketMount {
             let text = "this node cannot enforce the role viewer: its engine has no Unix socket";
             return Err(ExecutorError::Failed(text.to_owned()));
         }
+
         let mounts = body.host_config.iter_mut().flat_map(|host| host.mounts.iter_mut().flatten());
         let binds = mounts.filter(|mount| mount.typ == Some(MountType::BIND));
         for source in binds.filter_map(|mount| mount.source.as_mut()) {
@@ -140,7 +170,7 @@ impl SocketMount {
 
     /// Creates the socket in place of an earlier one, and serves it.
     pub async fn create(&self) -> Result<(), ExecutorError> {
-        let Some((folder, engine)) = &self.paths else { return Ok(()) };
+        let Some(SocketPaths { folder, engine }) = &self.paths else { return Ok(()) };
         let path = folder.join(SOCKET);
         let created = async {
             // The folder above it is private. A container under `userns-remap` has to pass this one.
@@ -174,7 +204,7 @@ impl SocketMount {
     /// Serves the socket of a container that runs, and replaces its keeper if that ends. Returns if the
     /// container has a socket that cannot be served.
     pub(super) async fn loss(&self) -> ExecutorError {
-        let Some((folder, _)) = self.paths.as_ref().filter(|(folder, _)| folder.exists()) else {
+        let Some(folder) = self.existing_folder() else {
             if self.role != SocketRole::Viewer || !self.is_named {
                 return pending().await;
             }
@@ -218,7 +248,7 @@ impl SocketMount {
     /// Closes the socket and its connections. The keeper ends when it misses the folder.
     pub(super) fn remove(&self) {
         self.api.sockets.send_if_modified(|sockets| sockets.remove(&self.task_id).is_some());
-        if let Some((folder, _)) = &self.paths {
+        if let Some(SocketPaths { folder, .. }) = &self.paths {
             fs::remove_dir_all(folder).ok();
         }
     }

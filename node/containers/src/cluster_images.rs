@@ -7,8 +7,8 @@ use bollard::{Docker, auth::DockerCredentials, query_parameters::ImportImageOpti
 use futures_util::TryStreamExt;
 use http::Method;
 use node_images::{ImageSources, LoopbackRegistry, docker_archive};
-use protocol::image::ImageReference;
-use tonic::{Code, Status};
+use protocol::{image::ImageReference, swarm::StoredImage};
+use tonic::Code;
 
 use super::{
     CALL_TIMEOUT, answers,
@@ -16,72 +16,89 @@ use super::{
     plan::local_name,
 };
 
+/// How long the engine may take to load a whole image from an archive.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// Has the engine `pull` the layers that it lacks, and names the image. The engine verifies every digest.
+/// Gets an image of the cluster into the engine, under its local name. The engine does a `pull`
+/// from a temporary registry on loopback, so it fetches only the layers that it lacks, and verifies
+/// every digest.
 pub(super) async fn hand_over(
     engine: &Engine,
     sources: &ImageSources,
     name: &str,
     pull: impl AsyncFnOnce(&str, DockerCredentials) -> Result<(), EngineError>,
 ) -> Result<(), ExecutorError> {
-    let later = |why: &str| ExecutorError::Temporary(format!("cannot get image {name}: {why}"));
-    let image = sources.get(name).await.map_err(|status: Status| {
-        match status.code() == Code::NotFound {
-            true => ExecutorError::Failed(status.message().to_owned()),
-            false => later(status.message()),
+    let temporary = |why: &str| ExecutorError::Temporary(format!("cannot get image {name}: {why}"));
+    let image = match sources.get(name).await {
+        Ok(image) => image,
+        Err(status) if status.code() == Code::NotFound => {
+            return Err(ExecutorError::Failed(status.message().to_owned()));
         }
-    })?;
-    let registry = LoopbackRegistry::bind(sources, name, &image)
-        .await
-        .map_err(|error| later(&error.to_string()))?;
-    let (pulled_as, local) = (format!("{}/{}", registry.address, image.key()), local_name(name));
-    let password = Some(registry.password.clone());
+        Err(status) => return Err(temporary(status.message())),
+    };
+
+    let bound = LoopbackRegistry::bind(sources, name, &image).await;
+    let registry = bound.map_err(|error| temporary(&error.to_string()))?;
+    let name_in_registry = format!("{}/{}", registry.address, image.key());
     let credentials = DockerCredentials {
-        username: password.clone(),
-        password,
+        username: Some(registry.password.clone()),
+        password: Some(registry.password.clone()),
         serveraddress: Some(registry.address.to_string()),
         ..Default::default()
     };
     let pulled = tokio::select! {
         biased;
-        status = registry.serve() => return Err(later(status.message())),
-        pulled = pull(&pulled_as, credentials) => pulled,
+        failure = registry.serve() => return Err(temporary(failure.message())),
+        pulled = pull(&name_in_registry, credentials) => pulled,
     };
+
     let outcome = match pulled {
-        Ok(()) => {
-            let ImageReference { name, tag, .. } = ImageReference::of(&local);
-            let target =
-                format!("/images/{pulled_as}/tag?repo={name}&tag={}", tag.unwrap_or("latest"));
-            let tagged = send(engine, Method::POST, &target).await;
-            untag(engine, &pulled_as).await;
-            tagged
-        }
+        Ok(()) => rename(engine, &name_in_registry, &local_name(name)).await,
         // A rootless or remote engine has another loopback.
-        Err(_) if !registry.is_reached.get() => {
-            let archive = docker_archive(sources, name, &image, &local);
-            let options = ImportImageOptions { quiet: true, ..Default::default() };
-            let load = async |docker: Docker| {
-                docker.import_image_stream(options, archive, None).map_ok(drop).try_collect().await
-            };
-            Box::pin(engine.call(LOAD_TIMEOUT, load)).await
-        }
-        failed => failed,
+        Err(_) if !registry.is_reached.get() => load_archive(engine, sources, name, &image).await,
+        Err(error) => Err(error),
     };
-    outcome.map_err(|error| later(&error.to_string()))
+    outcome.map_err(|error| temporary(&error.to_string()))
 }
 
-/// Removes a name, and with the last one the image.
+/// Gives a pulled image its local name. The name in the temporary registry is removed even if that
+/// fails, because nothing would remove it later.
+async fn rename(engine: &Engine, pulled_as: &str, local: &str) -> Result<(), EngineError> {
+    let ImageReference { name, tag, .. } = ImageReference::of(local);
+    let target = format!("/images/{pulled_as}/tag?repo={name}&tag={}", tag.unwrap_or("latest"));
+    let tagged = send(engine, Method::POST, &target).await;
+
+    untag(engine, pulled_as).await;
+    tagged
+}
+
+/// Sends a whole image, as `docker load` does, to an engine that cannot reach the registry.
+async fn load_archive(
+    engine: &Engine,
+    sources: &ImageSources,
+    name: &str,
+    image: &StoredImage,
+) -> Result<(), EngineError> {
+    let local = local_name(name);
+    let archive = docker_archive(sources, name, image, &local);
+    let options = ImportImageOptions { quiet: true, ..Default::default() };
+
+    let load = async |docker: Docker| {
+        docker.import_image_stream(options, archive, None).map_ok(drop).try_collect().await
+    };
+    Box::pin(engine.call(LOAD_TIMEOUT, load)).await
+}
+
+/// Removes a name of an image, and with its last name the image. A failure is only logged: the
+/// engine keeps an image that a container uses.
 pub(super) async fn untag(engine: &Engine, image: &str) {
     if let Err(error) = send(engine, Method::DELETE, &format!("/images/{image}")).await {
         tracing::debug!(image, %error, "image stays in the engine");
     }
 }
 
+/// Sends a request without a body to the engine, and discards the content of the answer.
 pub(super) async fn send(engine: &Engine, method: Method, target: &str) -> Result<(), EngineError> {
-    engine
-        .call(CALL_TIMEOUT, |docker| {
-            answers::lines(docker, method, target, None).map_ok(drop).try_collect()
-        })
-        .await
+    let request = |docker| answers::lines(docker, method, target, None).map_ok(drop).try_collect();
+    engine.call(CALL_TIMEOUT, request).await
 }

@@ -1,4 +1,5 @@
-//! The settings of an engine that its API does not tell: those in its `daemon.json` and on its command line.
+//! The settings of an engine that its API does not tell: those in its `daemon.json` and on its
+//! command line.
 
 use std::{fs, path::Path};
 
@@ -10,50 +11,80 @@ use super::{EngineAddress, answers::texts};
 /// The usual folder of `daemon.json` and `certs.d`.
 pub const SETTINGS_FOLDER: &str = "/etc/docker";
 
-/// What cannot be read counts as not set.
+const PID_FILE: &str = "/run/docker.pid";
+const INIT_PID: i32 = 1;
+
+/// The character with which some editors begin a file.
+const BYTE_ORDER_MARK: char = '\u{feff}';
+
+/// The settings of the engine on this machine. What cannot be read counts as not set.
 #[derive(Debug, Default)]
 pub(super) struct EngineSettings {
+    /// The content of `daemon.json`.
     file: Value,
+    /// The command line, in which `--flag=value` is two words.
     words: Vec<String>,
 }
 
 impl EngineSettings {
+    /// Reads the command line of the engine's process, and its `daemon.json`.
     pub(super) async fn read(address: &EngineAddress) -> Self {
-        let peer = async {
-            let EngineAddress::Unix(path) = address else { return None };
-            UnixStream::connect(path).await.ok()?.peer_cred().ok()?.pid()
-        };
-        // systemd may have created the socket.
-        let pid = peer.await.filter(|pid| *pid > 1);
-        let pid = pid.or_else(|| fs::read_to_string("/run/docker.pid").ok()?.trim().parse().ok());
-        Self::of_command(
-            &pid.and_then(|pid| fs::read_to_string(format!("/proc/{pid}/cmdline")).ok())
-                .unwrap_or_default(),
-        )
+        let pid = engine_pid(address).await;
+        let command = pid.and_then(|pid| fs::read_to_string(format!("/proc/{pid}/cmdline")).ok());
+        Self::of_command(&command.unwrap_or_default())
     }
 
+    /// Parses a command line as `/proc` has it, and reads the file that it names or the usual one.
     fn of_command(line: &str) -> Self {
-        let words =
-            line.split('\0').flat_map(|word| word.splitn(2, '=')).map(str::to_owned).collect();
-        let flags = Self { words, file: Value::Null };
-        let path = flags
-            .get("config-file")
-            .pop()
-            .map_or(Path::new(SETTINGS_FOLDER).join("daemon.json"), Into::into);
+        let words = line.split('\0').flat_map(|word| word.splitn(2, '='));
+        let only_flags = Self { words: words.map(str::to_owned).collect(), file: Value::Null };
+
+        let path = match only_flags.get("config-file").pop() {
+            Some(named) => named.into(),
+            None => Path::new(SETTINGS_FOLDER).join("daemon.json"),
+        };
         let text = fs::read_to_string(path).unwrap_or_default();
-        Self {
-            file: serde_json::from_str(text.trim_start_matches('\u{feff}')).unwrap_or_default(),
-            ..flags
-        }
+        let file =
+            serde_json::from_str(text.trim_start_matches(BYTE_ORDER_MARK)).unwrap_or_default();
+        Self { file, ..only_flags }
     }
 
-    /// The values of a flag. Its key in the file can be the plural.
+    /// Returns the values of a flag on the command line, then those in the file.
     pub(super) fn get(&self, flag: &str) -> Vec<String> {
-        let pairs = self.words.windows(2).filter(|pair| pair[0].strip_prefix("--") == Some(flag));
-        let keys = [&self.file[flag], &self.file[format!("{flag}s")]];
-        let of_file = keys.into_iter().flat_map(|value| texts(value).chain(value.as_str()));
-        pairs.flat_map(|pair| pair[1].split(',')).chain(of_file).map(str::to_owned).collect()
+        let mut values = Vec::new();
+        for pair in self.words.windows(2) {
+            if let [name, value] = pair
+                && name.strip_prefix("--") == Some(flag)
+            {
+                values.extend(value.split(',').map(str::to_owned));
+            }
+        }
+
+        // The key in the file can be the plural, and can have one text or a list.
+        for entry in [&self.file[flag], &self.file[format!("{flag}s")]] {
+            match entry.as_str() {
+                Some(value) => values.push(value.to_owned()),
+                None => values.extend(texts(entry).map(str::to_owned)),
+            }
+        }
+        values
     }
+}
+
+/// Finds the process of the engine by its socket, or else by its PID file.
+async fn engine_pid(address: &EngineAddress) -> Option<i32> {
+    match socket_creator(address).await {
+        Some(pid) if pid > INIT_PID => Some(pid),
+        // systemd may have created the socket.
+        Some(_) | None => fs::read_to_string(PID_FILE).ok()?.trim().parse().ok(),
+    }
+}
+
+/// Returns the process that has created the Unix socket of an engine.
+async fn socket_creator(address: &EngineAddress) -> Option<i32> {
+    let EngineAddress::Unix(path) = address else { return None };
+    let connection = UnixStream::connect(path).await.ok()?;
+    connection.peer_cred().ok()?.pid()
 }
 
 #[cfg(test)]
@@ -63,13 +94,16 @@ mod tests {
     #[test]
     fn settings_come_from_flags_and_from_the_file_that_they_name() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        fs::write(&file, "\u{feff}{\"dns-opts\": [\"a\"],\r\n\"host-gateway-ip\": \"b\"}").unwrap();
-        let settings = EngineSettings::of_command(&format!(
-            "dockerd\0--dns=c\0--dns\0d\0--config-file\0{}\0",
-            file.path().display()
-        ));
-        let found = ["dns-opt", "host-gateway-ip", "dns", "dns-search"]
-            .map(|flag| settings.get(flag).concat());
-        assert_eq!(found, ["a", "b", "cd", ""]);
+        let saved_on_windows = "\u{feff}{\"dns-opts\": [\"a\"],\r\n\"host-gateway-ip\": \"b\"}";
+        fs::write(&file, saved_on_windows).unwrap();
+        let command =
+            format!("dockerd\0--dns=c\0--dns\0d\0--config-file\0{}\0", file.path().display());
+
+        let settings = EngineSettings::of_command(&command);
+
+        assert_eq!(settings.get("dns-opt"), ["a"]);
+        assert_eq!(settings.get("host-gateway-ip"), ["b"]);
+        assert_eq!(settings.get("dns"), ["c", "d"]);
+        assert!(settings.get("dns-search").is_empty());
     }
 }

@@ -92,16 +92,19 @@ impl Images {
         Self { engine, sources, users: RefCell::default(), pulls: RefCell::default() }
     }
 
+    /// Records which images of the cluster a task needs, so that they stay in the engine.
     pub(super) fn add_user(&self, task: &wire::Task) {
-        let images = task.container().into_iter().flat_map(|it| it.cluster_images());
+        let images = task.container().into_iter().flat_map(wire::ContainerSpec::cluster_images);
         self.users.borrow_mut().insert(task.id.clone(), images.map(local_name).collect());
     }
 
-    /// Removes the images of the cluster that no other task needs. The engine keeps those with containers.
+    /// Forgets a task, and removes those of its cluster images from the engine that no other task
+    /// needs. The engine refuses to remove an image that a container uses.
     pub(super) async fn remove_user(&self, task_id: &str) {
         let images = self.users.borrow_mut().remove(task_id).unwrap_or_default();
         for image in images {
-            if self.users.borrow().values().all(|other| !other.contains(&image)) {
+            let is_needed = self.users.borrow().values().any(|needed| needed.contains(&image));
+            if !is_needed {
                 cluster_images::untag(&self.engine, &image).await;
             }
         }
@@ -154,31 +157,26 @@ impl Images {
 }
 
 impl Pull {
+    /// Starts a pull in the background. It is cancelled when no task asks for it any more.
+    /// `failures` is the number of pulls that have failed in a row before it.
     fn start(images: &Images, (image, registry_auth): (String, String), failures: u32) -> Self {
         let (sender, state) = watch::channel(PullState::Running(PullProgress::default()));
         let is_wanted = Rc::new(Cell::new(true));
         let wanted = is_wanted.clone();
-        let (mut task, engine, sources) =
-            (JoinSet::new(), images.engine.clone(), images.sources.clone());
+        let engine = images.engine.clone();
+        let sources = images.sources.clone();
+
+        let mut task = JoinSet::new();
         task.spawn_local(async move {
-            let is_stored = image.starts_with(cluster_image::PREFIX);
-            let from_loopback = async |name: &str, credentials| request_pull(&engine, name, Some(credentials), &sender).await;
             let result = tokio::select! {
                 biased;
-                result = pull(&engine, &image, &registry_auth, &sender), if !is_stored => result,
-                result = cluster_images::hand_over(&engine, &sources, &image, from_loopback), if is_stored => result,
+                result = fetch(&engine, &sources, &image, &registry_auth, &sender) => result,
                 () = until_unwanted(&wanted) => {
                     let text = format!("pull of image {image} cancelled: no task needs it");
                     Err(ExecutorError::Temporary(text))
                 }
             };
-            let validity = match &result {
-                Ok(()) if !is_stored => SUCCESS_VALIDITY,
-                Err(ExecutorError::Temporary(_)) => RETRY_BACKOFF.delay(failures + 1),
-                // The next task tries again, because the image may have been pushed since.
-                Ok(()) | Err(_) => Duration::ZERO,
-            };
-            let valid_until = Instant::now() + validity;
+            let valid_until = Instant::now() + validity(&image, &result, failures);
             sender.send_replace(PullState::Ended { result, valid_until });
         });
         Self { begun: Instant::now(), failures, state, is_wanted, _task: task }
@@ -238,6 +236,35 @@ async fn until_unwanted(is_wanted: &Cell<bool>) {
     }
 }
 
+/// Returns how long the result of a pull also answers later tasks.
+fn validity(image: &str, result: &Result<(), ExecutorError>, earlier_failures: u32) -> Duration {
+    match result {
+        // An image of the cluster leaves the engine with its last task.
+        Ok(()) if image.starts_with(cluster_image::PREFIX) => Duration::ZERO,
+        Ok(()) => SUCCESS_VALIDITY,
+        Err(ExecutorError::Temporary(_)) => RETRY_BACKOFF.delay(earlier_failures + 1),
+        // The next task tries again, because the image may have been pushed since.
+        Err(_) => Duration::ZERO,
+    }
+}
+
+/// Gets an image into the engine: from its registry, or from the managers if the cluster keeps it.
+async fn fetch(
+    engine: &Engine,
+    sources: &ImageSources,
+    image: &str,
+    registry_auth: &str,
+    state: &watch::Sender<PullState>,
+) -> Result<(), ExecutorError> {
+    if !image.starts_with(cluster_image::PREFIX) {
+        return pull(engine, image, registry_auth, state).await;
+    }
+
+    let pull_from_loopback =
+        async |name: &str, credentials| request_pull(engine, name, Some(credentials), state).await;
+    cluster_images::hand_over(engine, sources, image, pull_from_loopback).await
+}
+
 async fn pull(
     engine: &Engine,
     image: &str,
@@ -249,8 +276,10 @@ async fn pull(
     if !has_credentials {
         tracing::warn!(image, "credential helper does not answer, pulling without");
     }
+
     let pulled = request_pull(engine, image, credentials.unwrap_or_default(), state);
     let Err(error) = pulled.await else { return Ok(()) };
+
     // Images are often built on the machine and in no registry.
     if matches!(is_present(engine, image).await, Ok(true)) {
         tracing::warn!(image, %error, "image pull failed, using the present image");
@@ -259,6 +288,7 @@ async fn pull(
     Err(pull_error(image, &error, has_credentials))
 }
 
+/// Has the engine pull an image, and records the progress in `state` for the statuses of tasks.
 async fn request_pull(
     engine: &Engine,
     image: &str,

@@ -14,6 +14,7 @@ use bollard::{
     query_parameters::{ListContainersOptions, RemoveVolumeOptions},
 };
 use protocol::swarm::LocalVolume;
+use serde_json::Value;
 
 use super::{
     CALL_TIMEOUT, NodeEngine,
@@ -34,10 +35,16 @@ pub struct EngineVolumes {
 impl EngineVolumes {
     /// Whether this node has an engine that it uses.
     pub async fn is_available(&self) -> Result<bool, StorageError> {
-        Ok(self.node.has_socket() && !self.is_left_alone().await.map_err(|error| failed(&error))?)
+        if !self.node.has_socket() {
+            return Ok(false);
+        }
+
+        let is_left_alone = self.is_left_alone().await.map_err(|error| failed(&error))?;
+        Ok(!is_left_alone)
     }
 
-    /// Returns the directory of a volume, which is created if necessary.
+    /// Creates a volume with the label of this executor unless it exists, and returns its
+    /// directory.
     pub async fn create(
         &self,
         name: &str,
@@ -49,6 +56,7 @@ impl EngineVolumes {
             labels: Some(labels.collect()),
             ..Default::default()
         };
+
         let target = format!("/volumes/{name}");
         let create = |docker: Docker| async move {
             answers::accepted(docker.create_volume(request).await)?;
@@ -56,10 +64,12 @@ impl EngineVolumes {
         };
         let created =
             self.node.engine.call(CALL_TIMEOUT, create).await.map_err(|error| failed(&error))?;
+
         let path = PathBuf::from(text(&created["Mountpoint"]));
-        path.is_absolute()
-            .then_some(path)
-            .ok_or_else(|| StorageError(format!("the engine names no directory for volume {name}")))
+        if !path.is_absolute() {
+            return Err(StorageError(format!("the engine names no directory for volume {name}")));
+        }
+        Ok(path)
     }
 
     /// Returns the volumes of tasks, and those with these names. Without an engine there are none.
@@ -67,21 +77,15 @@ impl EngineVolumes {
         if !self.is_available().await? {
             return Ok(Vec::new());
         }
+
         let found = read(&self.node.engine, |docker| answers::get(docker, "/volumes")).await;
         let found = found.map_err(|error| failed(&error))?;
-        let volumes = items(&found["Volumes"]).filter_map(|volume| {
-            let mut local = LocalVolume {
-                name: volume["Name"].as_str()?.to_owned(),
-                driver: text(&volume["Driver"]).to_owned(),
-                path: text(&volume["Mountpoint"]).to_owned(),
-                labels: pairs(&volume["Labels"]),
-                options: pairs(&volume["Options"]),
-                ..LocalVolume::default()
-            };
-            local.is_foreign = local.labels.remove(OWNER_LABEL).is_none_or(|owner| owner != OWNER);
-            (!local.is_foreign || names.contains(&*local.name)).then(|| (local.name.clone(), local))
-        });
-        let mut volumes = volumes.collect();
+        let mut volumes = items(&found["Volumes"])
+            .filter_map(local_volume)
+            .filter(|volume| !volume.is_foreign || names.contains(&*volume.name))
+            .map(|volume| (volume.name.clone(), volume))
+            .collect();
+
         self.add_users(&mut volumes).await.map_err(|error| failed(&error))?;
         Ok(volumes.into_values().collect())
     }
@@ -108,15 +112,19 @@ impl EngineVolumes {
                 labels[NODE_LABEL] == self.node.config.node_id && container["State"] != "exited";
             let task = labels[TASK_LABEL].as_str().filter(|_| is_task);
             let name = text(&container["Names"][0]).trim_start_matches('/');
-            let runs = ["running", "paused", "restarting"].contains(&text(&container["State"]));
+            let is_running =
+                ["running", "paused", "restarting"].contains(&text(&container["State"]));
+
             for mount in items(&container["Mounts"]) {
                 let Some(volume) = volumes.get_mut(text(&mount["Name"])) else { continue };
                 match task {
                     Some(task) => volume.task_ids.push(task.to_owned()),
                     None => volume.containers.push(name.to_owned()),
                 }
-                volume.is_open |= runs;
-                volume.outside_containers.extend((runs && task.is_none()).then(|| name.to_owned()));
+                volume.is_open |= is_running;
+                if is_running && task.is_none() {
+                    volume.outside_containers.push(name.to_owned());
+                }
             }
         }
         Ok(())
@@ -129,6 +137,23 @@ impl EngineVolumes {
         };
         self.node.engine.call(CALL_TIMEOUT, remove).await.map_err(|error| failed(&error))
     }
+}
+
+/// Converts a volume that the engine has listed. It is foreign unless it has the label of this
+/// executor, which is not shown among its labels.
+fn local_volume(listed: &Value) -> Option<LocalVolume> {
+    let mut labels: BTreeMap<String, String> = pairs(&listed["Labels"]);
+    let owner = labels.remove(OWNER_LABEL);
+
+    Some(LocalVolume {
+        name: listed["Name"].as_str()?.to_owned(),
+        driver: text(&listed["Driver"]).to_owned(),
+        path: text(&listed["Mountpoint"]).to_owned(),
+        labels,
+        options: pairs(&listed["Options"]),
+        is_foreign: owner.as_deref() != Some(OWNER),
+        ..LocalVolume::default()
+    })
 }
 
 fn failed(error: &EngineError) -> StorageError {
