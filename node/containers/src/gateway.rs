@@ -1,5 +1,5 @@
-//! The subnet of the gateway bridge. Operators name it in firewalls and access lists, so it must not depend on
-//! which other bridges happen to exist.
+//! The subnet of the gateway bridge. Operators name it in firewalls and access lists, so it must
+//! not depend on which other bridges happen to exist.
 
 use bollard::models::Network;
 use ipnet::Ipv4Net;
@@ -8,37 +8,58 @@ use serde_json::Value;
 
 use super::{answers::items, network_step::id_in_cluster, plan::PREFIX_OPTION};
 
+/// Returns the IPv4 subnets of a network of the engine.
 pub(super) fn subnets(network: &Network) -> impl Iterator<Item = Ipv4Net> {
     let configs = network.ipam.iter().flat_map(|ipam| ipam.config.iter().flatten());
     configs.filter_map(|config| config.subnet.as_ref()?.parse().ok())
 }
 
-/// The address of the host on a bridge. An engine leaves it out after its first start.
+/// Returns the address that the machine has on a bridge.
 pub(super) fn router_of(bridge: &Value) -> Option<String> {
     let config = &bridge["IPAM"]["Config"][0];
-    let first =
-        || Some(config["Subnet"].as_str()?.parse::<Ipv4Net>().ok()?.hosts().next()?.to_string());
-    config["Gateway"].as_str().map(str::to_owned).or_else(first)
+    if let Some(address) = config["Gateway"].as_str() {
+        return Some(address.to_owned());
+    }
+
+    // After its first start, an engine leaves the address out. It is the first of the subnet.
+    let subnet: Ipv4Net = config["Subnet"].as_str()?.parse().ok()?;
+    Some(subnet.hosts().next()?.to_string())
 }
 
-/// Whether this is the gateway of an earlier release, or has another subnet than the operator has set.
-pub(super) fn is_outdated(network: &Network, fixed: Option<Ipv4Net>) -> bool {
-    id_in_cluster(network) == Some(GATEWAY)
-        && (network.options.as_ref().is_none_or(|options| !options.contains_key(PREFIX_OPTION))
-            || fixed.is_some_and(|fixed| subnets(network).all(|subnet| subnet != fixed)))
+/// Whether a network is a gateway bridge that should be replaced: one of an earlier release, or one
+/// without the subnet that the operator has set.
+pub(super) fn is_outdated(network: &Network, configured: Option<Ipv4Net>) -> bool {
+    if id_in_cluster(network) != Some(GATEWAY) {
+        return false;
+    }
+
+    let is_of_earlier_release =
+        network.options.as_ref().is_none_or(|options| !options.contains_key(PREFIX_OPTION));
+    let has_other_subnet =
+        configured.is_some_and(|wanted| subnets(network).all(|subnet| subnet != wanted));
+    is_of_earlier_release || has_other_subnet
 }
 
-/// Selects it from the defaults, or from the ends of the address pools in the description of an engine that has any.
-pub(super) fn select_subnet(info: &Value, present: &[Network]) -> Option<Ipv4Net> {
-    let last = |pool: &Value| {
-        let base: Ipv4Net = pool["Base"].as_str()?.parse().ok()?;
-        Some(Ipv4Net::new(base.broadcast(), pool["Size"].as_u64()?.try_into().ok()?).ok()?.trunc())
-    };
-    let mut candidates = Vec::from_iter(items(&info["DefaultAddressPools"]).filter_map(last));
+/// Selects a free subnet for the gateway bridge: from the address pools of the engine if the
+/// operator has set any, and else from our defaults.
+pub(super) fn select_subnet(engine_info: &Value, present: &[Network]) -> Option<Ipv4Net> {
+    let pools = items(&engine_info["DefaultAddressPools"]);
+    let mut candidates = Vec::from_iter(pools.filter_map(last_subnet));
     if candidates.is_empty() {
         candidates.extend(GATEWAY_SUBNETS);
     }
-    free_subnet(candidates, &Vec::from_iter(present.iter().flat_map(subnets)))
+
+    let taken = Vec::from_iter(present.iter().flat_map(subnets));
+    free_subnet(candidates, &taken)
+}
+
+/// Returns the last subnet of an address pool, which the engine gives to other bridges last.
+fn last_subnet(pool: &Value) -> Option<Ipv4Net> {
+    let range: Ipv4Net = pool["Base"].as_str()?.parse().ok()?;
+    let prefix_length = u8::try_from(pool["Size"].as_u64()?).ok()?;
+
+    let around_last_address = Ipv4Net::new(range.broadcast(), prefix_length).ok()?;
+    Some(around_last_address.trunc())
 }
 
 #[cfg(test)]
@@ -51,12 +72,12 @@ mod tests {
     fn subnet_is_the_last_of_a_pool_that_has_room() {
         let pools =
             ["198.51.100.0/24", "203.0.113.0/24"].map(|base| json!({ "Base": base, "Size": 26 }));
-        let taken =
-            from_value(json!({ "IPAM": { "Config": [{ "Subnet": "198.51.100.128/25" }] } }))
-                .unwrap();
-        assert_eq!(
-            select_subnet(&json!({ "DefaultAddressPools": pools }), &[taken]),
-            "203.0.113.192/26".parse().ok()
-        );
+        let engine_info = json!({ "DefaultAddressPools": pools });
+        let at_end_of_first_pool =
+            json!({ "IPAM": { "Config": [{ "Subnet": "198.51.100.128/25" }] } });
+
+        let subnet = select_subnet(&engine_info, &[from_value(at_end_of_first_pool).unwrap()]);
+
+        assert_eq!(subnet.unwrap().to_string(), "203.0.113.192/26");
     }
 }

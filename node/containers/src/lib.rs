@@ -138,7 +138,7 @@ pub struct ApiChannels {
 }
 
 impl ApiChannels {
-    /// Returns a network of any task.
+    /// Returns the first network, among those of the tasks of this node, that `is_wanted` accepts.
     pub fn find_network(
         &self,
         is_wanted: impl Fn(&wire::Network) -> bool,
@@ -236,20 +236,15 @@ impl Executor for DockerExecutor {
         if Path::new(&task.id).file_name() != Some(OsStr::new(&task.id)) {
             return Err(ExecutorError::Failed(format!("invalid task ID {:?}", task.id)));
         }
-        self.node.tasks.borrow_mut().insert(task.id.clone());
-        let networks =
-            task.networks.iter().filter_map(|attachment| attachment.network.clone()).collect();
-        self.node
-            .config
-            .api
-            .networks
-            .send_modify(|all| drop(all.insert(task.id.clone(), networks)));
+        self.node.remember(task);
+
         if matches!(
             task.spec.as_ref().and_then(|it| it.runtime.as_ref()),
             Some(Runtime::Attachment(_))
         ) {
             return Ok(Rc::new(AttachmentController::new(self.node.clone(), task.clone())));
         }
+
         self.node.images.add_user(task);
         let container = TaskContainer::new(self.node.clone(), task.clone(), payloads.clone());
         Ok(Rc::new(DockerController(Rc::new(container))))
@@ -386,11 +381,21 @@ async fn ask_description(engine: Rc<Engine>) -> Result<wire::NodeDescription, En
 }
 
 impl NodeEngine {
+    /// Records a task of this node, and tells the Docker API its networks.
+    fn remember(&self, task: &wire::Task) {
+        self.tasks.borrow_mut().insert(task.id.clone());
+
+        let networks = task.networks.iter().filter_map(|attachment| attachment.network.clone());
+        self.config.api.networks.send_modify(|by_task| {
+            by_task.insert(task.id.clone(), networks.collect());
+        });
+    }
+
     /// Forgets a task that is being removed.
     fn forget(&self, task_id: &str) {
         self.tasks.borrow_mut().remove(task_id);
-        self.networks.held.borrow_mut().remove(task_id);
-        self.config.api.networks.send_modify(|all| drop(all.remove(task_id)));
+        self.networks.release(task_id);
+        self.config.api.networks.send_modify(|by_task| drop(by_task.remove(task_id)));
     }
 
     /// Describes the machine as the engine sees it, or at least with the labels that it had.

@@ -42,10 +42,12 @@ pub(super) struct EngineNetworks {
     lock: Arc<RwLock<()>>,
     /// Has the same kind of lock for all nodes of the machine.
     machine: Option<NodeNetwork>,
+    /// The subnet of the gateway bridge, if the operator has set it.
     gateway_subnet: Option<Ipv4Net>,
+    /// Whether the log says already that an outdated gateway bridge is in use.
     has_warned: Cell<bool>,
     /// The networks of each attachment, whose container may have yet to join them.
-    pub(super) held: RefCell<BTreeMap<String, BTreeSet<String>>>,
+    held: RefCell<BTreeMap<String, BTreeSet<String>>>,
 }
 
 impl EngineNetworks {
@@ -57,6 +59,16 @@ impl EngineNetworks {
             has_warned: Cell::default(),
             held: RefCell::default(),
         }
+    }
+
+    /// Keeps the networks of an attachment from being removed, even while no container is in them.
+    pub(super) fn hold(&self, task_id: &str, names: BTreeSet<String>) {
+        self.held.borrow_mut().insert(task_id.to_owned(), names);
+    }
+
+    /// Lets the networks that an attachment has held be removed again.
+    pub(super) fn release(&self, task_id: &str) {
+        self.held.borrow_mut().remove(task_id);
     }
 
     async fn lock_machine(&self, is_exclusive: bool) -> Option<File> {
@@ -74,14 +86,16 @@ impl EngineNetworks {
         if wanted.is_empty() {
             return Ok(None);
         }
+
+        // Usually all networks exist, and a shared lock is enough.
         let shared = (self.lock.clone().read_owned().await, self.lock_machine(false).await);
         let present = list(engine).await?;
         let outdated = self.replaceable_gateway(engine, wanted, &present).await;
-        if outdated.is_none()
-            && wanted.iter().all(|one| network_step(one, &present, node_id) == NetworkStep::Join)
-        {
+        let can_join = |network| network_step(network, &present, node_id) == NetworkStep::Join;
+        if outdated.is_none() && wanted.iter().all(can_join) {
             return Ok(Some(shared));
         }
+
         drop(shared);
         let exclusive = self.lock.clone().write_owned().await;
         let machine = self.lock_machine(true).await;
@@ -92,47 +106,65 @@ impl EngineNetworks {
             }
             provide(engine, node_id, &network).await?;
         }
+
         // This replaces the exclusive lock.
         let machine = machine.filter(|file| file.try_lock_shared().is_ok());
         Ok(Some((exclusive.downgrade(), machine)))
     }
 
-    /// Returns the gateway if it is wanted and outdated, and no container runs in it.
+    /// Returns the gateway bridge if it is wanted, outdated, and can be replaced because no
+    /// container runs in it. Warns once of an outdated bridge that is in use.
     async fn replaceable_gateway<'n>(
         &self,
         engine: &Engine,
         wanted: &[NetworkCreateRequest],
         present: &'n [Network],
     ) -> Option<&'n Network> {
-        wanted.iter().find(|network| network.name == GATEWAY)?;
-        let outdated = present.iter().find(|it| gateway::is_outdated(it, self.gateway_subnet))?;
+        if !wanted.iter().any(|network| network.name == GATEWAY) {
+            return None;
+        }
+        let outdated =
+            present.iter().find(|network| gateway::is_outdated(network, self.gateway_subnet))?;
+
         let target = format!("/networks/{}", outdated.id.as_ref()?);
-        let found = read(engine, |docker| answers::get(docker, &target)).await.ok()?;
-        let is_idle = found["Containers"].as_object().is_none_or(|all| all.is_empty());
-        if !is_idle && !self.has_warned.replace(true) {
+        let inspected = read(engine, |docker| answers::get(docker, &target)).await.ok()?;
+        if inspected["Containers"].as_object().is_none_or(|running| running.is_empty()) {
+            return Some(outdated);
+        }
+
+        if !self.has_warned.get() {
+            self.has_warned.set(true);
             tracing::warn!("swarm_gateway keeps its earlier settings until the node is drained");
         }
-        is_idle.then_some(outdated)
+        None
     }
 
-    /// Removes an outdated gateway, and returns the addresses for a new one.
+    /// Removes an outdated gateway bridge, and returns the addresses for a new one; `None` lets the
+    /// engine choose them.
     async fn make_room_for_gateway(
         &self,
         engine: &Engine,
         outdated: Option<&Network>,
     ) -> Result<Option<Ipam>, EngineError> {
-        remove_one(engine, outdated.and_then(|it| it.id.clone()).as_slice()).await?;
-        let mut subnet = self.gateway_subnet.or_else(|| gateway::subnets(outdated?).next());
+        if let Some(id) = outdated.and_then(|network| network.id.clone()) {
+            remove_one(engine, &[id]).await?;
+        }
+
+        // Firewalls may name the previous subnet, so only the operator's setting changes it.
+        let previous = outdated.and_then(|network| gateway::subnets(network).next());
+        let mut subnet = self.gateway_subnet.or(previous);
         if subnet.is_none() {
             let info = read(engine, |docker| answers::get(docker, "/info")).await?;
             subnet = gateway::select_subnet(&info, &list(engine).await?);
         }
-        let config =
-            subnet.map(|it| IpamConfig { subnet: Some(it.to_string()), ..IpamConfig::default() });
-        Ok(config.map(|config| Ipam { config: Some(vec![config]), ..Ipam::default() }))
+
+        let Some(subnet) = subnet else { return Ok(None) };
+        let config = IpamConfig { subnet: Some(subnet.to_string()), ..IpamConfig::default() };
+        Ok(Some(Ipam { config: Some(vec![config]), ..Ipam::default() }))
     }
 
-    /// Returns the IDs of the networks that `remove_unused` removes.
+    /// Returns the IDs of the networks that no container uses and no attachment holds, among those
+    /// that this node has created or that have one of the IDs `attached_ids` in the cluster.
     async fn unused(
         &self,
         engine: &Engine,
@@ -143,6 +175,7 @@ impl EngineNetworks {
             is_created_by(network, node_id)
                 || id_in_cluster(network).is_some_and(|id| attached_ids.contains(&id))
         };
+
         let mut unused = Vec::new();
         for network in list(engine).await?.into_iter().filter(is_ours) {
             let name = network.name.as_deref().unwrap_or_default();
@@ -233,25 +266,39 @@ async fn remove(engine: &Engine, id: &str) -> Result<bool, EngineError> {
     }
 }
 
-/// A container without an address in an overlay network gets a new attachment when it starts, and does not count.
+/// Whether any container, running or not, needs a network. In an overlay network, a container
+/// without an address does not: it gets a new attachment when it starts.
 async fn has_users(engine: &Engine, network: &Network) -> Result<bool, EngineError> {
     // A container that has yet to start only knows the name.
-    let name = network.name.clone().unwrap_or_default();
+    let name = network.name.as_deref().unwrap_or_default();
     let is_overlay =
         network.labels.as_ref().is_some_and(|labels| labels.contains_key(ROUTER_LABEL));
-    let is_user = |it: &Value| {
-        !is_overlay
-            || it["NetworkSettings"]["Networks"][&name]["IPAMConfig"]["IPv4Address"].is_string()
+    let is_user = |container: &Value| {
+        let endpoint = &container["NetworkSettings"]["Networks"][name];
+        !is_overlay || endpoint["IPAMConfig"]["IPv4Address"].is_string()
     };
-    for limit in [Some(1), None] {
-        let filters = Some([("network".to_owned(), vec![name.clone()])].into());
-        let options = ListContainersOptions { all: true, limit, filters, ..Default::default() };
-        let found = read(engine, |docker| answers::list_containers(docker, options)).await?;
-        if found.is_empty() || found.iter().any(is_user) {
-            return Ok(!found.is_empty());
-        }
+
+    // One container usually answers the question, and the whole list can be long.
+    let sample = containers_in(engine, name, Some(1)).await?;
+    if sample.is_empty() {
+        return Ok(false);
     }
-    Ok(false)
+    if sample.iter().any(is_user) {
+        return Ok(true);
+    }
+
+    Ok(containers_in(engine, name, None).await?.iter().any(is_user))
+}
+
+/// Lists up to `limit` containers in a network, including those that do not run.
+async fn containers_in(
+    engine: &Engine,
+    network: &str,
+    limit: Option<i32>,
+) -> Result<Vec<Value>, EngineError> {
+    let filters = Some([("network".to_owned(), vec![network.to_owned()])].into());
+    let options = ListContainersOptions { all: true, limit, filters, ..Default::default() };
+    read(engine, |docker| answers::list_containers(docker, options)).await
 }
 
 async fn list(engine: &Engine) -> Result<Vec<Network>, EngineError> {

@@ -8,11 +8,14 @@ use protocol::wire;
 use tokio::net::UnixStream;
 
 use super::{
-    Config, EngineAddress, NodeEngine,
+    EngineAddress, NodeEngine,
     engine_settings::EngineSettings,
     observed_container::ObservedContainer,
     plan::{Routers, has_overlays, joins_host, network_name, network_names},
 };
+
+/// The PID of a container that does not run, for both the engine and the resolver.
+const NO_PROCESS: i32 = 0;
 
 /// One task in the network of its node, which tests of the executor leave out.
 pub(super) struct TaskOverlays<'t> {
@@ -35,9 +38,12 @@ impl TaskOverlays<'_> {
         &self,
         container: &ObservedContainer,
     ) -> Option<(&NodeNetwork, i32, ContainerSetup)> {
-        let (setup, pid) = (self.setup(Some(container)), container.status.pid);
-        let is_routed = pid != 0 && setup.addresses().next().is_some();
-        self.node.network.as_ref().filter(|_| is_routed).map(|network| (network, pid, setup))
+        let network = self.node.network.as_ref()?;
+        let setup = self.setup(Some(container));
+        let pid = container.status.pid;
+
+        let is_routed = pid != NO_PROCESS && setup.addresses().next().is_some();
+        is_routed.then_some((network, pid, setup))
     }
 
     /// Waits for the routers. A new container that only has ports in ingress mode does without them on a
@@ -47,11 +53,11 @@ impl TaskOverlays<'_> {
         container: Option<&ObservedContainer>,
     ) -> Result<Routers, ExecutorError> {
         let setup = self.setup(container);
-        let Some(network) =
-            self.node.network.as_ref().filter(|_| setup.addresses().next().is_some())
-        else {
+        let Some(network) = &self.node.network else { return Ok(Routers::new()) };
+        if setup.addresses().next().is_none() {
             return Ok(Routers::new());
-        };
+        }
+
         match network.routers(&self.task.id, &setup).await {
             Ok(routers) => Ok(routers),
             Err(NotRouted::Unavailable(error))
@@ -88,35 +94,49 @@ impl TaskOverlays<'_> {
         })
     }
 
-    /// Reverts that for the container with this process, which has left the networks of an attachment.
+    /// Removes what [`Self::complete`] has added from the container with this process, because it
+    /// has left the network of an attachment and may go on running.
     pub(super) async fn detach(&self, pid: i32) {
-        if let Some(network) = &self.node.network
-            && let Err(error) = network.detach(pid, self.setup(None)).await
-        {
-            tracing::warn!(task_id = self.task.id, %error, "removal of rules from a container failed");
+        let Some(network) = &self.node.network else { return };
+        if let Err(error) = network.detach(pid, self.setup(None)).await {
+            let task_id = &self.task.id;
+            tracing::warn!(task_id, %error, "removal of rules from a container failed");
         }
     }
 
-    /// Tells the resolver about a container, or about one that is about to start.
+    /// Tells our resolver where to look up the names outside the cluster for a container in an
+    /// overlay network. `None` stands for a container that is about to start.
     pub(super) async fn set_name_sources(&self, container: Option<&ObservedContainer>) {
-        let Some(network) = self.node.network.as_ref().filter(|_| has_overlays(self.task)) else {
+        let Some(network) = &self.node.network else { return };
+        if !has_overlays(self.task) {
             return;
-        };
-        let Config { engine, api, .. } = &self.node.config;
-        let joined = container
-            .and_then(|it| it.settings.networks.clone())
-            .unwrap_or_else(|| network_names(self.task, false));
-        let is_overlay = |name: &str| {
-            api.find_network(|it| it.is_overlay() && network_name(it) == name).is_some()
-        };
+        }
+
         let sources = NameSources {
-            servers: EngineSettings::read(engine).await.get("dns"),
-            has_engine_names: joined.iter().any(|name| name != GATEWAY && !is_overlay(name)),
-            pid: container.map_or(0, |container| container.status.pid),
+            servers: EngineSettings::read(&self.node.config.engine).await.get("dns"),
+            has_engine_names: self.has_engine_names(container),
+            pid: container.map_or(NO_PROCESS, |container| container.status.pid),
         };
         if let Err(error) = network.set_name_sources(&self.setup(None), &sources) {
-            tracing::warn!(task_id = self.task.id, %error, "container does not get the names of its engine");
+            let task_id = &self.task.id;
+            tracing::warn!(task_id, %error, "container does not get the names of its engine");
         }
+    }
+
+    /// Whether a container is also in a network whose names only the engine knows, such as a
+    /// bridge.
+    fn has_engine_names(&self, container: Option<&ObservedContainer>) -> bool {
+        // An operator may have connected the container to more networks than its task has.
+        let observed = container.and_then(|container| container.settings.networks.clone());
+        let has_ingress = false;
+        let joined = observed.unwrap_or_else(|| network_names(self.task, has_ingress));
+
+        let api = &self.node.config.api;
+        let is_overlay = |name: &str| {
+            api.find_network(|network| network.is_overlay() && network_name(network) == name)
+                .is_some()
+        };
+        joined.iter().any(|name| name != GATEWAY && !is_overlay(name))
     }
 
     /// Returns the error of a container that has lost an interface, once it has.

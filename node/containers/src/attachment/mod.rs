@@ -1,23 +1,20 @@
-//! A task that gives a container of a user an address in a network of the cluster. The Docker API of this
-//! node creates it before the container starts, and removes it when the container has stopped or left the network.
+//! A task that gives a container of a user an address in a network of the cluster. The Docker API
+//! of this node creates it before the container starts, and removes it when the container has
+//! stopped or left the network.
+
+mod endpoint;
 
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
-    fs,
     future::pending,
     net::Ipv4Addr,
-    os::unix::fs::FileExt,
     rc::Rc,
     time::Duration,
 };
 
 use actors_agent::agent::traits::{Controller, ExecutorError};
-use bollard::{
-    Docker,
-    models::{EndpointSettings, NetworkConnectRequest, NetworkDisconnectRequest},
-    query_parameters::ListContainersOptions,
-};
+use bollard::query_parameters::ListContainersOptions;
 use futures_util::future::LocalBoxFuture;
 use network::{ContainerSetup, GATEWAY};
 use protocol::wire;
@@ -27,13 +24,14 @@ use tokio::{
     time::{Instant, sleep},
 };
 
+use self::endpoint::RunningEndpoint;
 use super::{
     CALL_TIMEOUT, NodeEngine,
     answers::{self, text},
     engine::{Engine, EngineError},
-    observed_container::ObservedContainer,
+    events::EventSubscription,
     overlay::TaskOverlays,
-    plan::{TASK_LABEL, container_networks, network_names},
+    plan::{container_networks, network_names},
     read,
 };
 
@@ -43,12 +41,10 @@ const CREATION_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a container must stay stopped to lose its address. One that only restarts keeps it.
 const RELEASE_DELAY: Duration = Duration::from_secs(1);
 
-/// The driver option in which the engine keeps what the client has asked for, for the next start. A container
-/// without it is from before 0.3.0 or has a MAC address, and keeps its address while it is stopped.
+/// The driver option in which the engine keeps the client's request for a network, so that the next
+/// start can get a new attachment. A container without the option is from before 0.3.0 or has a MAC
+/// address, and keeps its address while it is stopped.
 pub const REQUEST_OPTION: &str = "swarm.attachment";
-
-/// The container can write to its `hosts`.
-const HOSTS_BYTES_MAX: u64 = 1 << 20;
 
 /// How far an attachment is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,7 +53,7 @@ pub enum AttachmentState {
     Waiting(String),
     /// A container can be created in its network.
     Ready(AttachedNetwork),
-    /// The API has done that for the container with this ID, or has given up.
+    /// The API has put the container with this ID into the network, or has given up.
     Taken(String),
     /// It has to be removed, for this reason.
     Unused(String),
@@ -115,15 +111,28 @@ struct Attachment {
     is_new: Cell<bool>,
     /// Whether it has let go of its container, which may get the same address again.
     is_released: Cell<bool>,
-    /// The process and the interface with which the container was last set up.
-    completed: RefCell<Option<(i32, Value)>>,
+    /// The endpoint for which the container was last set up.
+    completed: RefCell<Option<RunningEndpoint>>,
+}
+
+/// The container whose events wake an attachment.
+struct FollowedContainer {
+    id: String,
+    events: EventSubscription,
 }
 
 impl AttachmentController {
+    /// Creates the controller, and keeps the networks of the task from being removed before its
+    /// container has joined them.
     pub(super) fn new(node: Rc<NodeEngine>, task: wire::Task) -> Self {
-        let (mut names, setup) = (network_names(&task, false), ContainerSetup::of(&task));
-        node.networks.held.borrow_mut().insert(task.id.clone(), names.clone());
-        let (needs_gateway, overlay) = (names.remove(GATEWAY), setup.overlays.first());
+        let has_ingress = false;
+        let mut names = network_names(&task, has_ingress);
+        node.networks.hold(&task.id, names.clone());
+
+        // Beside the gateway bridge, an attachment has exactly one network.
+        let needs_gateway = names.remove(GATEWAY);
+        let setup = ContainerSetup::of(&task);
+        let overlay = setup.overlays.first();
         let network = AttachedNetwork {
             id: overlay.map(|overlay| overlay.network_id.clone()).unwrap_or_default(),
             name: names.pop_first().unwrap_or_default(),
@@ -131,6 +140,7 @@ impl AttachmentController {
             name_server: overlay.map(|overlay| overlay.gateway),
             needs_gateway,
         };
+
         Self(Rc::new(Attachment {
             node,
             task,
@@ -170,57 +180,8 @@ impl Attachment {
         })
     }
 
-    fn endpoint<'c>(&self, container: &'c Value) -> &'c Value {
-        &container["NetworkSettings"]["Networks"][&self.network.name]
-    }
-
-    /// Whether a container has stopped, and would get another attachment at its next start.
-    fn has_stopped(&self, container: &Value) -> bool {
-        container["State"]["Running"] == false
-            && self.endpoint(container)["DriverOpts"][REQUEST_OPTION].is_string()
-    }
-
-    /// Inspects the container that has the address.
-    async fn container(&self) -> Result<Option<Value>, EngineError> {
-        let AttachedNetwork { name, address, .. } = &self.network;
-        let containers = self.node.attached.get(&self.node.engine, name).await?;
-        let state = self.node.config.api.attachments.borrow().get(&self.task.id).cloned();
-        let has_it = |container: &Value| {
-            let found = text(&self.endpoint(container)["IPAMConfig"]["IPv4Address"]);
-            address.is_none_or(|address| address.to_string() == found)
-                && match &state {
-                    Some(AttachmentState::Taken(own)) => container["Id"] == **own,
-                    // Without an address, and after a restart, any container of a user in the network counts.
-                    Some(_) | None => {
-                        address.is_some() || container["Labels"][TASK_LABEL].is_null()
-                    }
-                }
-        };
-        let Some(listed) = containers.iter().find(|container| has_it(container)) else {
-            return Ok(None);
-        };
-        let target = format!("/containers/{}/json", text(&listed["Id"]));
-        match read(&self.node.engine, |docker| answers::get(docker, &target)).await {
-            Err(error) if error.is_not_found() => Ok(None),
-            found => Ok(Some(found?).filter(has_it)),
-        }
-    }
-
-    /// Sets up a container that may have started.
-    async fn complete(&self, container: &Value) -> Result<(), ExecutorError> {
-        let observed = ObservedContainer::new(container);
-        self.overlays().set_name_sources(Some(&observed)).await;
-        let current = Some((observed.status.pid, self.endpoint(container)["EndpointID"].clone()));
-        if *self.completed.borrow() != current {
-            hide_gateway_address(container);
-            self.overlays().complete(&observed).await?;
-            self.completed.replace(current);
-        }
-        Ok(())
-    }
-
-    /// Sets up the container after each start, until it is gone. The task ends only by its removal: that
-    /// alone deletes it.
+    /// Offers the network to the Docker API, serves the container that joins it, and reports when
+    /// the address is unused. It then waits for ever, because only a removal deletes the task.
     async fn wait(&self) -> Result<(), ExecutorError> {
         if self.is_new.take() {
             self.publish(AttachmentState::Ready(self.network.clone()));
@@ -230,70 +191,55 @@ impl Attachment {
             !matches!(states.get(&self.task.id), Some(AttachmentState::Ready(_)))
         };
         tokio::time::timeout(CREATION_TIMEOUT, states.wait_for(is_taken)).await.ok();
-        let (mut followed, mut had_stopped) = (None, false);
-        loop {
-            let found = self.container().await.map_err(temporary)?;
-            if let Some(container) = found.as_ref().filter(|_| self.network.address.is_some()) {
-                self.publish(AttachmentState::Taken(text(&container["Id"]).to_owned()));
-            }
-            let is_gone = found.is_none() && followed.is_some();
-            let Some(container) = found.filter(|container| !self.has_stopped(container)) else {
-                if is_gone || std::mem::replace(&mut had_stopped, true) {
-                    break;
-                }
-                // One that was only made to create a container keeps the router for its start.
-                sleep(RELEASE_DELAY).await;
-                continue;
-            };
-            had_stopped = false;
-            self.complete(&container).await?;
-            let id = text(&container["Id"]).to_owned();
-            followed.take_if(|(earlier, _)| *earlier != id);
-            let subscribe = || (id.clone(), self.node.events.subscribe(&id));
-            followed.get_or_insert_with(subscribe).1.changed().await;
-        }
+
+        self.follow_container().await?;
+
         self.disconnect().await.map_err(temporary)?;
         self.publish(AttachmentState::Unused("no container has its address".to_owned()));
         pending().await
     }
 
-    /// Takes the address from its container, because another one may get it.
-    async fn disconnect(&self) -> Result<(), EngineError> {
-        if !self.node.records.contains(&self.task.id)
-            || self.network.address.is_none()
-            || self.is_released.get()
-        {
-            return Ok(());
+    /// Sets up the container after each of its starts. Returns when the container is gone, or when
+    /// none has needed the address for [`RELEASE_DELAY`].
+    async fn follow_container(&self) -> Result<(), ExecutorError> {
+        let mut followed = None;
+        let mut has_delayed_release = false;
+        loop {
+            let found = self.container().await.map_err(temporary)?;
+            // Only an address identifies the container for certain.
+            if let Some(container) = &found
+                && self.network.address.is_some()
+            {
+                self.publish(AttachmentState::Taken(text(&container["Id"]).to_owned()));
+            }
+
+            match found {
+                Some(container) if !self.can_release(&container) => {
+                    has_delayed_release = false;
+                    self.complete(&container).await?;
+                    self.next_event(&mut followed, text(&container["Id"])).await;
+                }
+                None if followed.is_some() => return Ok(()),
+                Some(_) | None if has_delayed_release => return Ok(()),
+                // The container may be restarting, or may need the router for its first start.
+                Some(_) | None => {
+                    has_delayed_release = true;
+                    sleep(RELEASE_DELAY).await;
+                }
+            }
         }
-        if let Some(found) = self.container().await? {
-            let (name, container) = (&self.network.name, text(&found["Id"]).to_owned());
-            let request = self.endpoint(&found)["DriverOpts"][REQUEST_OPTION]
-                .as_str()
-                .filter(|_| self.has_stopped(&found));
-            let kept = request.map(|request| {
-                let driver_opts = Some([(REQUEST_OPTION.to_owned(), request.to_owned())].into());
-                let endpoint_config = Some(EndpointSettings { driver_opts, ..Default::default() });
-                NetworkConnectRequest { container: container.clone(), endpoint_config }
-            });
-            let disconnect = |docker: Docker| {
-                Box::pin(async move {
-                    docker
-                        .disconnect_network(
-                            name,
-                            NetworkDisconnectRequest { container, force: Some(true) },
-                        )
-                        .await?;
-                    let Some(kept) = kept else { return Ok(()) };
-                    docker.connect_network(name, kept).await
-                })
-            };
-            self.node.engine.call(CALL_TIMEOUT, disconnect).await?;
+    }
+
+    /// Waits for an event of a container. The subscription stays in `followed`, so that no event
+    /// between two calls is lost.
+    async fn next_event(&self, followed: &mut Option<FollowedContainer>, id: &str) {
+        if followed.as_ref().is_some_and(|earlier| earlier.id != id) {
+            *followed = None;
         }
-        if let Some((pid, _)) = self.completed.take() {
-            self.overlays().detach(pid).await;
-        }
-        self.is_released.set(true);
-        Ok(())
+
+        let subscribe =
+            || FollowedContainer { id: id.to_owned(), events: self.node.events.subscribe(id) };
+        followed.get_or_insert_with(subscribe).events.changed().await;
     }
 
     async fn shutdown(&self) -> Result<(), ExecutorError> {
@@ -314,26 +260,6 @@ impl Attachment {
             self.node.persist(remove).await?;
         }
         records.remove(&self.task.id)
-    }
-}
-
-/// Takes the address on the gateway bridge from the host name of a container. Others cannot reach it.
-fn hide_gateway_address(container: &Value) {
-    let address = text(&container["NetworkSettings"]["Networks"][GATEWAY]["IPAddress"]);
-    let (path, line) = (text(&container["HostsPath"]), format!("{address}\t"));
-    let is_of_engine = path.ends_with(&format!("/{}/hosts", text(&container["Id"])));
-    if is_of_engine
-        && !address.is_empty()
-        && fs::metadata(path).is_ok_and(|file| file.len() < HOSTS_BYTES_MAX)
-        && let Ok(hosts) = fs::read_to_string(path)
-        && let Some(at) = hosts.find(&format!("\n{line}"))
-    {
-        // It becomes a comment, so that no reader sees an incomplete file.
-        fs::File::options()
-            .write(true)
-            .open(path)
-            .and_then(|file| file.write_at(b"#", at as u64 + 1))
-            .ok();
     }
 }
 
