@@ -96,6 +96,7 @@ impl Executor for NodeExecutor {
         let Some(volumes) = self.volumes.clone() else { return machine };
         Box::pin(async move {
             let (machine, csi_info) = join(machine, volumes.cluster.describe()).await;
+
             let mut node = wire::NodeDescription { csi_info, ..machine? };
             node.set_own_version();
             docker::describe_devices(&mut node);

@@ -1,5 +1,5 @@
-//! Packs and unpacks directories with GNU tar. No library keeps all of hard links, holes, devices, extended attributes
-//! and exact times. In an empty directory, tar writes nothing outside of it.
+//! Packs and unpacks directories with GNU tar. No library keeps all of hard links, holes, devices,
+//! extended attributes and exact times. In an empty directory, tar writes nothing outside of it.
 
 use std::{io, os::fd::AsFd, path::Path, process::Stdio};
 
@@ -12,12 +12,13 @@ use protocol::{
 };
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
-    process::{Child, Command},
+    process::{Child, ChildStdin, ChildStdout, Command},
     sync::mpsc,
     try_join,
 };
 
-/// Access control lists are extended attributes. Labels of `SELinux` belong to their machine.
+/// The options for both packing and unpacking. The extended attributes include access control
+/// lists, but not the labels of `SELinux`, which belong to their machine.
 const OPTIONS: [&str; 6] = [
     "--file=-",
     "--blocking-factor=128",
@@ -27,11 +28,48 @@ const OPTIONS: [&str; 6] = [
     "--xattrs-exclude=security.selinux",
 ];
 
-/// A complete archive ends with this many zeros. Without them, tar accepts one that was cut between two files.
+const PACK_OPTIONS: [&str; 4] =
+    ["--create", "--format=posix", "--sparse", "--warning=no-file-ignored"];
+
+/// The options that keep tar silent about files which change while it reads them.
+const LIVE_OPTIONS: [&str; 3] =
+    ["--warning=no-file-changed", "--warning=no-file-removed", "--warning=no-file-shrank"];
+
+const UNPACK_OPTIONS: [&str; 7] = [
+    "--extract",
+    "--read-full-records",
+    "--ignore-zeros",
+    "--same-owner",
+    "--same-permissions",
+    "--warning=no-timestamp",
+    "--warning=no-unknown-keyword",
+];
+
+/// The exit codes of tar after a success, and after files have changed while it read them.
+const EXIT_SUCCESS: i32 = 0;
+const EXIT_FILES_CHANGED: i32 = 1;
+
+/// A complete archive ends with this many zeros. Without them, tar accepts one that was cut between
+/// two files.
 const END_BYTES: usize = 1024;
 
+/// How much of a message of tar becomes the error.
 const ERROR_BYTES_MAX: u64 = 2000;
 
+const PIPE_BYTES: i32 = 1 << 20;
+const KIB: u64 = 1024;
+
+/// What it means if files change while they are packed.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum FileChanges {
+    /// The volume is in use, and the archive has each file as tar found it.
+    Tolerated,
+    /// The archive has to be an exact copy, so packing fails.
+    Refused,
+}
+
+/// Returns a command whose output does not depend on the daemon's environment. Its process is
+/// killed when the transfer is dropped.
 fn command(program: &str) -> Command {
     let mut command = Command::new(program);
     command.env_remove("TAR_OPTIONS").env("LC_ALL", "C").kill_on_drop(true);
@@ -44,161 +82,224 @@ fn failed(error: io::Error) -> StorageError {
     StorageError(format!("cannot run tar: {error}"))
 }
 
-/// A larger pipe saves most switches between the two processes.
+/// Enlarges a pipe if the kernel allows it, which saves most switches between this process and tar.
 fn widen(pipe: impl AsFd) {
-    fcntl(pipe, FcntlArg::F_SETPIPE_SZ(1 << 20)).ok();
+    fcntl(pipe, FcntlArg::F_SETPIPE_SZ(PIPE_BYTES)).ok();
 }
 
+/// Fails unless the node has GNU tar. Other implementations lack the options that are used here.
 pub(super) async fn check_program() -> Result<(), StorageError> {
-    let version = command("tar").arg("--version").output().await;
-    let is_gnu = version.is_ok_and(|it| it.stdout.starts_with(b"tar (GNU tar)"));
-    is_gnu
-        .then_some(())
-        .ok_or_else(|| StorageError("it needs GNU tar: install the package tar".to_owned()))
+    match command("tar").arg("--version").output().await {
+        Ok(version) if version.stdout.starts_with(b"tar (GNU tar)") => Ok(()),
+        Ok(_) | Err(_) => Err(StorageError("it needs GNU tar: install the package tar".to_owned())),
+    }
 }
 
-/// The space that a directory takes. Files may vanish meanwhile.
+/// Returns the space that a directory takes on the disk.
 pub(super) async fn disk_bytes(directory: &Path) -> Result<u64, StorageError> {
-    let output = command("du")
-        .args(["-sk", "."])
-        .current_dir(directory)
-        .stderr(Stdio::null())
-        .output()
-        .await;
-    let kib = output.ok().and_then(|it| {
-        String::from_utf8_lossy(&it.stdout).split_whitespace().next()?.parse::<u64>().ok()
-    });
-    kib.map(|it| it.saturating_mul(1024))
-        .ok_or_else(|| StorageError(format!("cannot measure {} with du", directory.display())))
+    let unmeasured = || StorageError(format!("cannot measure {} with du", directory.display()));
+
+    // The exit code is ignored: du fails if a file vanishes, but still prints the total.
+    let mut du = command("du");
+    du.args(["-sk", "."]).current_dir(directory).stderr(Stdio::null());
+    let output = du.output().await.map_err(|_| unmeasured())?;
+
+    let line = String::from_utf8_lossy(&output.stdout);
+    let first_word = line.split_whitespace().next().ok_or_else(unmeasured)?;
+    let kibibytes: u64 = first_word.parse().map_err(|_| unmeasured())?;
+    Ok(kibibytes.saturating_mul(KIB))
 }
 
-/// Waits for tar. It only warns of attributes that it loses, so any message is an error, and ends it at once.
+/// Waits for the end of tar. Any message counts as an error and ends tar at once, because tar only
+/// warns when it loses attributes.
 async fn finish(tar: &mut Child, accepted_codes: &[i32]) -> Result<(), StorageError> {
-    let (mut message, errors) = (Vec::new(), tar.stderr.take().expect("it is piped"));
-    BufReader::new(errors.take(ERROR_BYTES_MAX))
-        .read_until(b'\n', &mut message)
-        .await
-        .map_err(failed)?;
-    if !message.is_empty() {
+    let stderr = tar.stderr.take().expect("it is piped");
+    let mut messages = BufReader::new(stderr.take(ERROR_BYTES_MAX));
+    let mut first_message = Vec::new();
+    messages.read_until(b'\n', &mut first_message).await.map_err(failed)?;
+    if !first_message.is_empty() {
         tar.kill().await.ok();
-        return Err(StorageError(String::from_utf8_lossy(&message).trim().to_owned()));
+        return Err(StorageError(String::from_utf8_lossy(&first_message).trim().to_owned()));
     }
-    match tar.wait().await.map_err(failed)? {
-        status if status.code().is_some_and(|code| accepted_codes.contains(&code)) => Ok(()),
-        status => Err(StorageError(format!("tar has failed: {status}"))),
+
+    let status = tar.wait().await.map_err(failed)?;
+    match status.code() {
+        Some(code) if accepted_codes.contains(&code) => Ok(()),
+        Some(_) | None => Err(StorageError(format!("tar has failed: {status}"))),
     }
 }
 
-/// Sends the archive of a directory, and returns its last part. Sockets are left out.
+/// Sends the archive of a directory, without its sockets. The last part is returned and not sent:
+/// it makes the archive valid, and the caller may have more to check.
 pub(super) async fn pack(
     directory: &Path,
-    may_change: bool,
+    changes: FileChanges,
     output: &mpsc::Sender<ExecOutput>,
 ) -> Result<ArchivePart, StorageError> {
-    let changes =
-        ["--warning=no-file-changed", "--warning=no-file-removed", "--warning=no-file-shrank"];
     let mut tar = command("tar");
-    tar.args(["--create", "--format=posix", "--sparse", "--warning=no-file-ignored"]).args(OPTIONS);
-    tar.args(changes.iter().filter(|_| may_change)).arg("--directory").arg(directory).arg(".");
-    let mut tar = tar.spawn().map_err(failed)?;
-    let (mut pipe, mut checksum) =
-        (tar.stdout.take().expect("it is piped"), ArchiveChecksum::default());
+    tar.args(PACK_OPTIONS).args(OPTIONS);
+    let mut accepted_codes: &[i32] = &[EXIT_SUCCESS];
+    if changes == FileChanges::Tolerated {
+        tar.args(LIVE_OPTIONS);
+        accepted_codes = &[EXIT_SUCCESS, EXIT_FILES_CHANGED];
+    }
+
+    let mut tar = tar.arg("--directory").arg(directory).arg(".").spawn().map_err(failed)?;
+    let pipe = tar.stdout.take().expect("it is piped");
     widen(&pipe);
-    let send = async {
-        loop {
-            let mut data = BytesMut::with_capacity(PART_BYTES_MAX);
-            pipe.read_buf(&mut data).await.map_err(failed)?;
-            let part = checksum.part(data.freeze());
-            if part.checksum.is_some() {
-                return Ok(part);
-            }
-            output
-                .send(Output::Archive(part).into())
-                .await
-                .map_err(|_| StorageError("the session has ended".to_owned()))?;
-        }
-    };
-    Ok(try_join!(finish(&mut tar, if may_change { &[0, 1] } else { &[0] }), send)?.1)
+
+    let ((), last_part) = try_join!(finish(&mut tar, accepted_codes), send_parts(pipe, output))?;
+    Ok(last_part)
 }
 
-/// Unpacks an archive in an empty directory.
+/// Sends what tar writes, in parts. Returns the last part, which has only the checksum.
+async fn send_parts(
+    mut pipe: ChildStdout,
+    output: &mpsc::Sender<ExecOutput>,
+) -> Result<ArchivePart, StorageError> {
+    let mut checksum = ArchiveChecksum::default();
+    loop {
+        let mut data = BytesMut::with_capacity(PART_BYTES_MAX);
+        pipe.read_buf(&mut data).await.map_err(failed)?;
+
+        let part = checksum.part(data.freeze());
+        if part.checksum.is_some() {
+            return Ok(part);
+        }
+        if output.send(Output::Archive(part).into()).await.is_err() {
+            return Err(StorageError("the session has ended".to_owned()));
+        }
+    }
+}
+
+/// Unpacks an archive in an empty directory. Fails if the archive is damaged or incomplete.
 pub(super) async fn unpack(
     directory: &Path,
-    mut parts: mpsc::Receiver<ArchivePart>,
+    parts: mpsc::Receiver<ArchivePart>,
 ) -> Result<(), StorageError> {
     let mut tar = command("tar");
-    tar.args([
-        "--extract",
-        "--read-full-records",
-        "--ignore-zeros",
-        "--same-owner",
-        "--same-permissions",
-    ])
-    .args(OPTIONS);
-    tar.args(["--warning=no-timestamp", "--warning=no-unknown-keyword", "--directory"])
-        .arg(directory);
+    tar.args(UNPACK_OPTIONS).args(OPTIONS).arg("--directory").arg(directory);
     let mut tar = tar.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().map_err(failed)?;
-    let (mut pipe, mut checksum) =
-        (tar.stdin.take().expect("it is piped"), ArchiveChecksum::default());
+    let pipe = tar.stdin.take().expect("it is piped");
     widen(&pipe);
-    let write = async move {
-        let mut zeros = 0;
-        while let Some(part) = parts.recv().await {
-            let is_last = checksum.verify(&part).map_err(|why| StorageError(why.to_owned()))?;
-            let at_end = part.data.iter().rev().take(END_BYTES).take_while(|it| **it == 0).count();
-            zeros = if at_end == part.data.len() { zeros + at_end } else { at_end };
-            // If the pipe is closed, tar says why.
-            let is_written = pipe.write_all(&part.data).await.is_ok();
-            if is_last || !is_written {
-                return Ok(is_written && zeros >= END_BYTES);
-            }
+
+    let ((), is_complete) = try_join!(finish(&mut tar, &[EXIT_SUCCESS]), write_parts(parts, pipe))?;
+    if !is_complete {
+        return Err(StorageError("the input is not a complete tar archive".to_owned()));
+    }
+    Ok(())
+}
+
+/// Verifies the parts of an archive and passes them to tar. Returns whether tar has got a complete
+/// archive. An incomplete one is no error here, so that the message of tar takes precedence.
+async fn write_parts(
+    mut parts: mpsc::Receiver<ArchivePart>,
+    mut pipe: ChildStdin,
+) -> Result<bool, StorageError> {
+    let mut checksum = ArchiveChecksum::default();
+    let mut zeros_at_end = 0;
+    while let Some(part) = parts.recv().await {
+        let is_last = checksum.verify(&part).map_err(|why| StorageError(why.to_owned()))?;
+        zeros_at_end = trailing_zeros(zeros_at_end, &part.data);
+
+        if pipe.write_all(&part.data).await.is_err() {
+            return Ok(false);
         }
-        Ok(false)
-    };
-    let is_complete = try_join!(finish(&mut tar, &[0]), write)?.1;
-    is_complete
-        .then_some(())
-        .ok_or_else(|| StorageError("the input is not a complete tar archive".to_owned()))
+        if is_last {
+            return Ok(zeros_at_end >= END_BYTES);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns how many zeros end an archive once `data` is appended, because its end mark can span
+/// several parts. The count is exact only up to [`END_BYTES`].
+fn trailing_zeros(zeros_before: usize, data: &[u8]) -> usize {
+    let zeros = data.iter().rev().take(END_BYTES).take_while(|byte| **byte == 0).count();
+    let has_only_zeros = zeros == data.len();
+    if has_only_zeros { zeros_before + zeros } else { zeros }
 }
 
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use tempfile::TempDir;
 
     use super::*;
 
-    /// Unpacks what a script prints. Nothing may appear in the folder `outside` beside the volume.
-    async fn unpacked(script: &str, is_damaged: bool) -> Result<(), StorageError> {
-        let top = tempfile::tempdir().unwrap();
-        let script = format!("mkdir volume outside; echo text > file; {script}");
-        let data = command("sh").args(["-ec", &script]).current_dir(&top).output().await.unwrap();
-        assert!(data.status.success(), "{data:?}");
-        let ((sender, parts), mut checksum) = (mpsc::channel(2), ArchiveChecksum::default());
-        sender.try_send(checksum.part(data.stdout.into())).unwrap();
-        checksum.part(vec![1; usize::from(is_damaged)].into());
-        sender.try_send(checksum.part(Bytes::new())).unwrap();
-        let result = unpack(&top.path().join("volume"), parts).await;
-        assert_eq!(top.path().join("outside").read_dir().unwrap().count(), 0, "{script}");
-        result
+    /// An archive on its way into the folder `volume`, beside which are `outside` and `file`.
+    struct Delivery {
+        top: TempDir,
+        content: ArchivePart,
+        last_part: ArchivePart,
+    }
+
+    impl Delivery {
+        /// Creates the folders, and takes what a script prints there as the archive.
+        async fn of(script: &str) -> Self {
+            let top = tempfile::tempdir().unwrap();
+            let script = format!("mkdir volume outside; echo text > file; {script}");
+            let output =
+                command("sh").args(["-ec", &script]).current_dir(&top).output().await.unwrap();
+            assert!(output.status.success(), "{output:?}");
+
+            let mut checksum = ArchiveChecksum::default();
+            let content = checksum.part(output.stdout.into());
+            Self { top, content, last_part: checksum.part(Bytes::new()) }
+        }
+
+        /// Unpacks the archive, and checks that nothing has appeared in `outside`.
+        async fn unpack(self) -> Result<(), StorageError> {
+            let (sender, parts) = mpsc::channel(2);
+            sender.try_send(self.content).unwrap();
+            sender.try_send(self.last_part).unwrap();
+
+            let result = unpack(&self.top.path().join("volume"), parts).await;
+            assert_eq!(self.top.path().join("outside").read_dir().unwrap().count(), 0);
+            result
+        }
     }
 
     #[tokio::test]
-    async fn only_a_whole_archive_that_stays_in_its_volume_is_accepted() {
-        assert_eq!(unpacked("tar c file", false).await, Ok(()));
-        assert!(unpacked("tar c file", true).await.unwrap_err().0.contains("damaged"));
+    async fn whole_archive_is_accepted() {
+        assert_eq!(Delivery::of("tar c file").await.unpack().await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn archive_with_a_wrong_checksum_is_refused() {
+        let mut delivery = Delivery::of("tar c file").await;
+        delivery.last_part.checksum = delivery.last_part.checksum.map(|right| !right);
+
+        let StorageError(error) = delivery.unpack().await.unwrap_err();
+        assert!(error.contains("damaged"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn input_that_is_no_whole_archive_is_refused() {
+        for (case, script) in [
+            ("empty", "true"),
+            ("text", "seq 5000"),
+            ("text with an end mark", "seq 5000; head -c 9000 /dev/zero"),
+            ("cut after a file", "tar c file | head -c 1024"),
+            ("compressed", "tar cz file"),
+        ] {
+            assert!(Delivery::of(script).await.unpack().await.is_err(), "{case}");
+        }
+    }
+
+    #[tokio::test]
+    async fn archive_that_leaves_its_volume_is_refused() {
         for script in [
-            "true",
-            "seq 5000",
-            "seq 5000; head -c 9000 /dev/zero",
-            "tar c file | head -c 1024",
-            "tar cz file",
+            // A relative and an absolute path.
             "tar cP --transform s,^,../outside/, file",
             "tar cP --transform s,^,$PWD/outside/, file",
+            // A file below a link, in the same archive and in an appended one.
             "ln -s ../outside link; tar c --transform s,^file,link/file, link file",
             "ln -s $PWD/outside link; tar c link; tar c --transform s,^file,link/file, file",
+            // A hard link to a file beside the volume.
             "ln file hard; tar cP --transform s,^file,../file,RS file hard",
         ] {
-            assert!(unpacked(script, false).await.is_err(), "{script}");
+            assert!(Delivery::of(script).await.unpack().await.is_err(), "{script}");
         }
     }
 }

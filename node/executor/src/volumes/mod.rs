@@ -1,6 +1,7 @@
 //! The volumes of this node: those of the cluster, and the local ones of both executors.
 
 mod archive;
+mod receive;
 mod transfer;
 
 use std::{
@@ -27,6 +28,9 @@ use super::{
     docker::{DockerExecutor, EngineVolumes},
     process::ProcessVolumes,
 };
+
+/// The executor in a request that names none.
+const ANY_EXECUTOR: &str = "";
 
 /// The adapter for the agent's `NodeStorage`. Clones share it.
 #[derive(Clone)]
@@ -56,7 +60,9 @@ impl NodeVolumes {
         }
     }
 
-    /// Lists the volumes of one executor, or of both if `executor` is empty. `names` adds those that no task has created.
+    /// Lists the volumes of one executor, or of both for [`ANY_EXECUTOR`]. Volumes that no task has
+    /// created are listed only if they are in `names`. If an executor fails, its error is returned
+    /// beside the volumes of the other.
     async fn list(
         &self,
         executor: &str,
@@ -66,27 +72,49 @@ impl NodeVolumes {
         if executor != DOCKER {
             lists.push((PROCESS, self.processes.list()));
         }
-        if let Some(containers) = self.containers.as_ref().filter(|_| executor != PROCESS) {
+        if let Some(containers) = &self.containers
+            && executor != PROCESS
+        {
             lists.push((DOCKER, containers.list(names).await));
         }
-        let (mut volumes, mut result) = (Vec::new(), Ok(()));
+
+        let mut volumes = Vec::new();
+        let mut result = Ok(());
         for (executor, list) in lists {
             let named = |volume| LocalVolume { executor: executor.to_owned(), ..volume };
-            result = result.and(list.map(|list| volumes.extend(list.into_iter().map(named))));
+            match list {
+                Ok(list) => volumes.extend(list.into_iter().map(named)),
+                Err(error) => result = result.and(Err(error)),
+            }
         }
         (volumes, result)
     }
 
+    /// Lists volumes as [`Self::list`] does, but fails if any executor does, so that a volume which
+    /// is not listed does not exist.
+    async fn list_completely(
+        &self,
+        executor: &str,
+        names: &BTreeSet<&str>,
+    ) -> Result<Vec<LocalVolume>, StorageError> {
+        let (volumes, result) = self.list(executor, names).await;
+        result?;
+        Ok(volumes)
+    }
+
+    /// Deletes a local volume, if the request names exactly one and nothing uses it.
     async fn remove(&self, request: RemoveLocalVolumeRequest) -> Result<(), StorageError> {
         let RemoveLocalVolumeRequest { name, executor, node_id, is_adopted } = request;
-        if !["", PROCESS, DOCKER].contains(&&*executor) {
+        if ![ANY_EXECUTOR, PROCESS, DOCKER].contains(&&*executor) {
             let text = format!("unknown executor {executor}: must be {PROCESS} or {DOCKER}");
             return Err(StorageError(text));
         }
-        let (mut volumes, listed) =
-            self.list(&executor, &is_adopted.then_some(&*name).into_iter().collect()).await;
-        listed?;
+
+        // A volume that no task has created may be removed only if the cluster has adopted it.
+        let adopted = if is_adopted { BTreeSet::from([name.as_str()]) } else { BTreeSet::new() };
+        let mut volumes = self.list_completely(&executor, &adopted).await?;
         volumes.retain(|volume| volume.name == name);
+
         let removed = match (&volumes[..], &self.containers) {
             ([], _) => Err(StorageError(format!("volume {name} not found"))),
             ([volume], _) if !volume.task_ids.is_empty() => {
@@ -152,8 +180,10 @@ impl NodeStorage for NodeVolumes {
         let volumes = self.clone();
         Box::pin(async move {
             let names = request.names.iter().map(String::as_str).collect();
-            let (mut found, result) = volumes.list("", &names).await;
-            found.retain(|it| !request.only_names || names.contains(&*it.name));
+            let (mut found, result) = volumes.list(ANY_EXECUTOR, &names).await;
+            if request.only_names {
+                found.retain(|volume| names.contains(&*volume.name));
+            }
             (found, result)
         })
     }
