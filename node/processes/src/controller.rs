@@ -96,14 +96,19 @@ impl Controller for ProcessController {
     }
 
     fn port_status(&self) -> Option<wire::PortStatus> {
-        match self.forwarding.as_ref().and_then(|forwarding| forwarding.relays()) {
-            Some([relay, http_relay]) => Some(wire::PortStatus {
-                relay,
-                http_relay,
-                ..self.ports.clone().unwrap_or_default()
-            }),
-            None => self.ports.clone(),
+        let Some(relays) = self.forwarding.as_ref().and_then(|forwarding| forwarding.relays())
+        else {
+            return self.ports.clone();
+        };
+
+        let mut status = self.ports.clone().unwrap_or_default();
+        if let Some(address) = relays.published_ports {
+            status.relay = address.to_string();
         }
+        if let Some(address) = relays.http_routes {
+            status.http_relay = address.to_string();
+        }
+        Some(status)
     }
 
     fn logs(&self, options: LogOptions) -> LocalBoxStream<'static, Result<LogLine, ExecutorError>> {

@@ -45,20 +45,46 @@ pub(super) fn add_own_ports(
     Ok(())
 }
 
+/// The relays of this node through which other nodes reach a task.
+#[derive(Clone, Copy, Default)]
+pub(super) struct TaskRelays {
+    pub(super) published_ports: Option<SocketAddr>,
+    pub(super) http_routes: Option<SocketAddr>,
+}
+
+impl TaskRelays {
+    /// Returns the relays that the ports of a task need. One that is unavailable is left out, and
+    /// the task runs without it.
+    fn of(task_id: &str, ports: &[TaskPort], ingress: &Ingress) -> Self {
+        let warn = |error: &io::Error| {
+            tracing::warn!(task_id, %error, "relay unavailable, task gets no connections");
+        };
+
+        let mut relays = Self::default();
+        if ports.iter().any(|port| !port.is_http()) {
+            relays.published_ports = ingress.relay().inspect_err(warn).ok();
+        }
+        if ports.iter().any(TaskPort::is_http) {
+            relays.http_routes = ingress.http_relay().inspect_err(warn).ok();
+        }
+        relays
+    }
+}
+
 /// The forwarded ports of one task.
 pub(super) struct TaskForwarding {
     ingress: Ingress,
     id: TaskId,
     ports: Vec<TaskPort>,
     grace_period: Duration,
-    /// For published ports and for HTTP routes; empty if it has none.
-    relays: [String; 2],
+    relays: TaskRelays,
     directory: TaskDirectory,
     shared: Rc<Shared>,
 }
 
 impl TaskForwarding {
-    /// Returns `None` for a task without such ports.
+    /// Returns the forwarding for the published ports and the HTTP routes of a task; `None` if it
+    /// has neither, or if the node has no proxy.
     pub(super) fn of(
         task: &wire::Task,
         process: &ProcessSpec,
@@ -74,16 +100,8 @@ impl TaskForwarding {
                 port.listener = TaskListener::Unknown;
             }
         }
-        let reported = |relay: io::Result<SocketAddr>| {
-            if let Err(error) = &relay {
-                tracing::warn!(task_id = task.id, %error, "relay unavailable, task gets no connections");
-            }
-            relay.map(|relay| relay.to_string()).unwrap_or_default()
-        };
-        let relay = ports.iter().any(|port| !port.is_http()).then(|| reported(ingress.relay()));
-        let http_relay =
-            ports.iter().any(TaskPort::is_http).then(|| reported(ingress.http_relay()));
-        let relays = [relay, http_relay].map(Option::unwrap_or_default);
+
+        let relays = TaskRelays::of(&task.id, &ports, &ingress);
         Some(Self {
             id: task.id.as_str().into(),
             ports,
@@ -97,8 +115,9 @@ impl TaskForwarding {
 
     /// The relays that the task reports. One that has ended reports none, so that another relay of
     /// the next daemon does not change its status.
-    pub(super) fn relays(&self) -> Option<[String; 2]> {
-        Some(self.relays.clone()).filter(|_| !matches!(self.directory.read::<Exit>(), Ok(Some(_))))
+    pub(super) fn relays(&self) -> Option<TaskRelays> {
+        let has_ended = matches!(self.directory.read::<Exit>(), Ok(Some(_)));
+        if has_ended { None } else { Some(self.relays) }
     }
 
     /// Runs an operation while the task takes connections, and closes its ports if the task fails.

@@ -155,21 +155,25 @@ impl ProcessExecutor {
         ProcessVolumes { folder: volume_folder.clone(), tasks: folder.clone() }
     }
 
-    /// Stops all tasks for a shutdown of the machine, each with its signal and its grace period.
+    /// Stops all tasks at the same time for a shutdown of the machine. Returns the first error.
     pub async fn interrupt_all(&self) -> Result<(), ExecutorError> {
-        let interrupt = async |name: String| {
-            let directory = TaskDirectory::new(self.shared.config.folder.join(name));
-            if matches!(
-                (directory.read::<Started>(), directory.read::<Exit>()),
-                (Ok(None), _) | (_, Ok(Some(_)))
-            ) {
-                return Ok(());
-            }
-            directory.mark_interrupted();
-            TaskProcess::found(directory, self.shared.clone()).shutdown().await
-        };
-        let names = self.folder_names().map_err(|error| self.unreadable(&error))?;
-        join_all(names.into_iter().map(interrupt)).await.into_iter().collect()
+        let task_ids = self.folder_names().map_err(|error| self.unreadable(&error))?;
+        let results = join_all(task_ids.iter().map(|task_id| self.interrupt(task_id))).await;
+        results.into_iter().collect()
+    }
+
+    /// Stops a task that may be running, with its signal and its grace period. The task is marked
+    /// first, so that an exit with 0 does not count as its completion.
+    async fn interrupt(&self, task_id: &str) -> Result<(), ExecutorError> {
+        let directory = TaskDirectory::new(self.shared.config.folder.join(task_id));
+        let has_never_started = matches!(directory.read::<Started>(), Ok(None));
+        let has_ended = matches!(directory.read::<Exit>(), Ok(Some(_)));
+        if has_never_started || has_ended {
+            return Ok(());
+        }
+
+        directory.mark_interrupted();
+        TaskProcess::found(directory, self.shared.clone()).shutdown().await
     }
 
     fn instructions(&self, task: &wire::Task) -> Result<ProcessSpec, ExecutorError> {

@@ -160,6 +160,7 @@ impl TaskProcess {
             self.bound_output().await;
         }
         match exit {
+            // A task that exits with 0 at a shutdown of the machine has not completed its work.
             Some(ExitOutcome::Code(0)) if self.directory.is_interrupted() => {
                 Err(ExecutorError::Failed(INTERRUPTED.into()))
             }

@@ -26,6 +26,7 @@ pub struct ProcessVolumes {
 }
 
 impl ProcessVolumes {
+    /// Returns all volumes of processes, each with the tasks that use it.
     pub fn list(&self) -> Result<Vec<LocalVolume>, StorageError> {
         let mut names = entry_names(&self.folder)?;
         names.retain(|name| is_name(name));
@@ -44,7 +45,8 @@ impl ProcessVolumes {
         Ok(volumes.collect())
     }
 
-    /// Returns the directory of a volume with a valid name, which is created if necessary.
+    /// Creates a volume unless it exists, and returns its directory. The caller has checked the
+    /// name.
     pub fn create(&self, name: &str) -> Result<PathBuf, StorageError> {
         let path = self.folder.join(name);
         fs::create_dir_all(&path).map_err(|error| failed(&path, &error))?;

@@ -174,12 +174,13 @@ impl TaskDirectory {
         self.path.join(SWEPT).exists()
     }
 
-    /// Records that a shutdown of the machine ends the task, which has then failed with any exit code.
+    /// Records that a shutdown of the machine ends the task, which has then failed with any exit
+    /// code.
     pub fn mark_interrupted(&self) {
         File::create(self.path.join(INTERRUPTED)).ok();
     }
 
-    /// Returns whether that is recorded.
+    /// Returns whether it is recorded that a shutdown of the machine has ended the task.
     pub fn is_interrupted(&self) -> bool {
         self.path.join(INTERRUPTED).exists()
     }

@@ -55,7 +55,8 @@ const END_MS: u16 = 10_000;
 /// while the list was read, the shim adopts them.
 const HANDOVER_MS: u16 = 100;
 
-/// How long after its SIGTERM a shutdown can last; systemd waits 90 seconds. A later end is the task's own.
+/// How long a shutdown of the machine can last after its SIGTERM; systemd waits 90 seconds. A task
+/// that ends later has ended by itself.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(120);
 
 /// The delay before a stop signal that could not be sent is tried again.
@@ -225,7 +226,7 @@ struct Task<'signals> {
 impl Task<'_> {
     /// Supervises the task to its end.
     fn supervise(mut self, directory: &TaskDirectory) -> Result<(), Error> {
-        let mut terminated_at = None;
+        let mut shutdown_began = None;
         let code = loop {
             let check = self.checking.step(directory, self.instructions);
             let (ask, end) = match self.stop {
@@ -237,15 +238,20 @@ impl Task<'_> {
             let others = [self.signals.as_fd()].into_iter().chain(self.checking.output());
             self.pump.carry(others, timeout);
             self.checking.read_output();
+
             let received = take_signals(self.signals);
             let asked = received.contains(&STOP_REQUEST);
-            terminated_at =
-                received.contains(&Signal::TERM).then(clock::monotonic).or(terminated_at);
+            // The daemon has a signal of its own, so SIGTERM means that the machine shuts down.
+            if received.contains(&Signal::TERM) {
+                shutdown_began = Some(clock::monotonic());
+            }
+
             if let Some(code) = self.reap(directory)? {
                 break code;
             }
             self.step_stop(asked || self.checking.unhealthy().is_some());
         };
+
         // The exit is recorded first: the next steps may take a while, and must not affect the exit code. A
         // task that ended before it was stopped as unhealthy has ended by itself.
         let stopped = matches!(self.stop, StopState::Grace { .. } | StopState::Killed);
@@ -254,14 +260,14 @@ impl Task<'_> {
         let groups = &self.instructions.control_groups;
         let exit = Exit {
             outcome: Some(outcome),
-
             out_of_memory: groups.iter().any(Cgroup::has_oom_kill),
             failed_check: unhealthy.unwrap_or_default().to_owned(),
         };
-        if terminated_at.is_some_and(|at| clock::monotonic() < at + SHUTDOWN_MAX) {
+        if shutdown_began.is_some_and(|began| clock::monotonic() < began + SHUTDOWN_MAX) {
             directory.mark_interrupted();
         }
         let recorded = record_exit(directory, &exit);
+
         self.checking.release_starting();
         clean_up(directory, self.signals, groups);
         self.pump.finish();
