@@ -12,11 +12,17 @@ use crate::{
 /// The limit of routes in a cluster.
 pub const ROUTES_MAX: usize = 5_000;
 
-const PATH_BYTES_MAX: usize = 256;
-const TARGET: u32 = 80;
-const TIMEOUT_MS: u32 = 60_000;
+/// The limits of DNS for a name, and for each part between its dots.
+const HOST_BYTES_MAX: usize = 253;
+const LABEL_BYTES_MAX: usize = 63;
 
-/// Errors continue a sentence that begins with the setting.
+const PATH_BYTES_MAX: usize = 256;
+const SECRET_NAME_BYTES_MAX: usize = 64;
+
+const DEFAULT_TARGET: u32 = 80;
+const DEFAULT_TIMEOUT_MS: u32 = 60_000;
+
+/// Why a route is refused. The text continues a sentence that begins with the name of the setting.
 type Invalid = &'static str;
 
 /// Parses routes that semicolons separate.
@@ -24,71 +30,145 @@ pub fn read_routes(text: &str) -> Result<Vec<HttpRoute>, Invalid> {
     text.split(';').map(|item| item.trim().parse()).collect()
 }
 
-fn host(text: &str) -> Result<String, Invalid> {
-    let text = text.strip_suffix('.').unwrap_or(text);
-    let name = text.strip_prefix("*.").unwrap_or(text);
-    let is_label = |label: &str| {
-        (1..64).contains(&label.len())
-            && label.trim_matches('-') == label
-            && label.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-')
-    };
-    let is_address =
-        name.rsplit('.').next().is_some_and(|last| last.bytes().all(|it| it.is_ascii_digit()));
-    if text.len() > 253 || is_address || !name.split('.').all(is_label) {
-        return Err(
-            "needs a host name such as shop.example.com or *.example.com, in ASCII and without a scheme",
-        );
-    }
-    Ok(text.to_ascii_lowercase())
+/// Whether a text has only ASCII letters, digits and the given punctuation.
+pub(super) fn is_alphanumeric_or(text: &str, punctuation: &[u8]) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_alphanumeric() || punctuation.contains(&byte))
 }
 
-fn path(text: &str) -> Result<String, Invalid> {
-    let text = text.strip_suffix('/').unwrap_or(text);
-    let is_segment = |segment: &str| {
-        !["", ".", ".."].contains(&segment)
-            && segment.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._~@+".contains(&it))
-    };
-    let mut segments = text.split('/');
-    if text.len() > PATH_BYTES_MAX || segments.next() != Some("") || !segments.all(is_segment) {
-        return Err(
-            "needs a path such as /api/v1, of at most 256 letters, digits and -._~@+; it includes all paths below it",
-        );
+fn is_dns_label(label: &str) -> bool {
+    (1..=LABEL_BYTES_MAX).contains(&label.len())
+        && !label.starts_with('-')
+        && !label.ends_with('-')
+        && is_alphanumeric_or(label, b"-")
+}
+
+/// Returns a host name or wildcard in lower case and without a final dot, so that it has one form.
+fn parse_host(text: &str) -> Result<String, Invalid> {
+    let host = text.strip_suffix('.').unwrap_or(text);
+    let domain = host.strip_prefix("*.").unwrap_or(host);
+
+    let last_label = domain.rsplit('.').next().unwrap_or(domain);
+    let is_ip_address = last_label.bytes().all(|byte| byte.is_ascii_digit());
+    if host.len() > HOST_BYTES_MAX || is_ip_address || !domain.split('.').all(is_dns_label) {
+        return Err("needs a host name such as shop.example.com or *.example.com, in ASCII and \
+                    without a scheme");
     }
-    Ok(text.to_owned())
+    Ok(host.to_ascii_lowercase())
+}
+
+fn is_path_segment(segment: &str) -> bool {
+    !matches!(segment, "" | "." | "..") && is_alphanumeric_or(segment, b"-._~@+")
+}
+
+/// Returns a path without its final slash, so that it has one form. The root becomes empty.
+fn parse_path(text: &str) -> Result<String, Invalid> {
+    let path = text.strip_suffix('/').unwrap_or(text);
+
+    let is_well_formed = match path.strip_prefix('/') {
+        Some(segments) => segments.split('/').all(is_path_segment),
+        None => path.is_empty(),
+    };
+    if path.len() > PATH_BYTES_MAX || !is_well_formed {
+        return Err("needs a path such as /api/v1, of at most 256 letters, digits and -._~@+; it \
+                    includes all paths below it");
+    }
+    Ok(path.to_owned())
+}
+
+fn parse_target(text: &str) -> Result<u32, Invalid> {
+    match text.parse() {
+        Ok(port @ 1..=65_535) => Ok(port),
+        _ => Err("needs a target port from 1 to 65535, as in HOST[/PATH][:TARGET]"),
+    }
+}
+
+fn is_secret_name(name: &str) -> bool {
+    (1..=SECRET_NAME_BYTES_MAX).contains(&name.len()) && is_alphanumeric_or(name, b"-_.")
+}
+
+/// Returns the stored form of `tls`, in which the default `auto` is empty.
+fn parse_tls(text: &str) -> Result<String, Invalid> {
+    let names_secret = text.strip_prefix("secret:").is_some_and(is_secret_name);
+    if text == "auto" {
+        Ok(String::new())
+    } else if text == "off" || names_secret {
+        Ok(text.to_owned())
+    } else {
+        Err("needs auto, off or secret:NAME for tls")
+    }
+}
+
+/// Returns a duration in milliseconds. A finer one is refused, because it could be rounded to 0,
+/// which means no timeout.
+fn parse_timeout_ms(text: &str) -> Result<u32, Invalid> {
+    let invalid = "needs a timeout such as 90s, or 0 for none";
+    let nanos_per_milli = 1_000_000;
+
+    let nanos = duration::nanoseconds(text).ok_or(invalid)?;
+    if nanos % nanos_per_milli != 0 {
+        return Err(invalid);
+    }
+    u32::try_from(nanos / nanos_per_milli).map_err(|_| invalid)
+}
+
+/// Whether `pattern` is a wildcard that matches `host`. The star stands for exactly one label.
+fn is_wildcard_for(pattern: &str, host: &str) -> bool {
+    let Some(domain) = pattern.strip_prefix("*.") else { return false };
+    host.split_once('.').is_some_and(|(_first_label, parent)| parent == domain)
 }
 
 impl HttpRoute {
-    fn set(&mut self, key: &str, value: &str) -> Result<(), Invalid> {
-        let is_name = |name: &str| {
-            (1..=64).contains(&name.len())
-                && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it))
+    /// Sets the fields that `HOST[/PATH][:TARGET]` names.
+    fn read_short_form(&mut self, text: &str) -> Result<(), Invalid> {
+        // A URL is not split at its colon, so that it gets the error about the scheme.
+        let (name, target) = match text.rsplit_once(':') {
+            Some((name, target)) if !text.contains("://") => (name, Some(target)),
+            _ => (text, None),
         };
-        match (key, value) {
-            ("host", _) => self.host = host(value)?,
-            ("path", _) => self.path = path(value)?,
-            ("target", _) => {
-                self.target = value
-                    .parse()
-                    .ok()
-                    .filter(|it| (1..=65_535).contains(it))
-                    .ok_or("needs a target port from 1 to 65535, as in HOST[/PATH][:TARGET]")?
+        let path_start = name.find('/').unwrap_or(name.len());
+        let (host, path) = name.split_at(path_start);
+
+        self.host = parse_host(host)?;
+        self.path = parse_path(path)?;
+        if let Some(target) = target {
+            self.target = parse_target(target)?;
+        }
+        Ok(())
+    }
+
+    /// Sets the fields that a record such as `host=a.test,path=/api,strip` names.
+    fn read_record(&mut self, text: &str) -> Result<(), Invalid> {
+        let mut seen_keys = BTreeSet::new();
+        for field in text.split(',') {
+            let (key, value) = match field.split_once('=') {
+                Some(pair) => pair,
+                None if field == "strip" => (field, "true"),
+                None => (field, ""),
+            };
+            self.set_field(key, value)?;
+            if !seen_keys.insert(key) {
+                return Err("has a key twice: write one record for each route");
             }
-            ("tls", "auto") => self.tls.clear(),
-            ("tls", _) if value == "off" || value.strip_prefix("secret:").is_some_and(is_name) => {
-                value.clone_into(&mut self.tls)
-            }
-            ("tls", _) => return Err("needs auto, off or secret:NAME for tls"),
-            ("protocol", "http" | "h2c") => self.h2c = value == "h2c",
-            ("protocol", _) => return Err("needs http or h2c for protocol"),
-            ("strip", _) => {
-                self.strip = value.parse().map_err(|_| "needs true or false for strip")?
-            }
-            ("timeout", _) => {
-                let nanos = duration::nanoseconds(value).filter(|it| it % 1_000_000 == 0);
-                self.timeout_ms = nanos
-                    .and_then(|it| (it / 1_000_000).try_into().ok())
-                    .ok_or("needs a timeout such as 90s, or 0 for none")?;
-            }
+        }
+
+        // A record without a host gets the same error as one with an invalid host.
+        parse_host(&self.host)?;
+        Ok(())
+    }
+
+    fn set_field(&mut self, key: &str, value: &str) -> Result<(), Invalid> {
+        match key {
+            "host" => self.host = parse_host(value)?,
+            "path" => self.path = parse_path(value)?,
+            "target" => self.target = parse_target(value)?,
+            "tls" => self.tls = parse_tls(value)?,
+            "protocol" => match value {
+                "http" => self.h2c = false,
+                "h2c" => self.h2c = true,
+                _ => return Err("needs http or h2c for protocol"),
+            },
+            "strip" => self.strip = value.parse().map_err(|_| "needs true or false for strip")?,
+            "timeout" => self.timeout_ms = parse_timeout_ms(value)?,
             _ => {
                 return Err(
                     "has an unknown key: use host, path, target, tls, protocol, strip and timeout",
@@ -98,7 +178,7 @@ impl HttpRoute {
         Ok(())
     }
 
-    /// Its host and path, which no other route may have.
+    /// Returns the host and path, which identify a route in the cluster.
     pub fn name(&self) -> String {
         format!("{}{}", self.host, self.path)
     }
@@ -108,25 +188,21 @@ impl HttpRoute {
         self.tls != "off"
     }
 
-    /// The name of the secret with its certificate.
+    /// Returns the name of the secret that holds the route's certificate.
     pub fn secret(&self) -> Option<&str> {
         self.tls.strip_prefix("secret:")
     }
 
-    /// Whether both keep other services from the same routes.
+    /// Whether two routes agree in all that can conflict with the route of another service.
     pub fn has_same_claim(&self, other: &Self) -> bool {
         (&self.host, &self.path, &self.tls) == (&other.host, &other.path, &other.tls)
     }
 
-    /// Whether some name matches the hosts of both.
+    /// Whether some name matches the hosts of both routes.
     pub fn shares_host(&self, other: &Self) -> bool {
-        let covers = |one: &str, other: &str| {
-            one.strip_prefix("*.")
-                .is_some_and(|rest| other.split_once('.').is_some_and(|it| it.1 == rest))
-        };
         self.host == other.host
-            || covers(&self.host, &other.host)
-            || covers(&other.host, &self.host)
+            || is_wildcard_for(&self.host, &other.host)
+            || is_wildcard_for(&other.host, &self.host)
     }
 }
 
@@ -134,49 +210,49 @@ impl FromStr for HttpRoute {
     type Err = Invalid;
 
     fn from_str(text: &str) -> Result<Self, Invalid> {
-        let mut route = Self { target: TARGET, timeout_ms: TIMEOUT_MS, ..Self::default() };
-        if !text.contains('=') {
-            let (name, target) =
-                text.rsplit_once(':').filter(|_| !text.contains("://")).unwrap_or((text, "80"));
-            let (host, path) = name.split_at(name.find('/').unwrap_or(name.len()));
-            [("host", host), ("path", path), ("target", target)]
-                .into_iter()
-                .try_for_each(|(key, value)| route.set(key, value))?;
-            return Ok(route);
+        let mut route =
+            Self { target: DEFAULT_TARGET, timeout_ms: DEFAULT_TIMEOUT_MS, ..Self::default() };
+        if text.contains('=') {
+            route.read_record(text)?;
+        } else {
+            route.read_short_form(text)?;
         }
-        let mut keys = BTreeSet::new();
-        for field in text.split(',') {
-            let (key, value) = field
-                .split_once('=')
-                .unwrap_or((field, if field == "strip" { "true" } else { "" }));
-            route.set(key, value)?;
-            if !keys.insert(key) {
-                return Err("has a key twice: write one record for each route");
-            }
-        }
-        host(&route.host).map(|_| route)
+        Ok(route)
     }
 }
 
 impl fmt::Display for HttpRoute {
+    /// Writes the short form if it can express the route, and a record otherwise.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { host, path, target, tls, h2c, strip, timeout_ms } = self;
-        let options = [
-            (!tls.is_empty()).then(|| format!(",tls={tls}")),
-            h2c.then(|| ",protocol=h2c".to_owned()),
-            strip.then(|| ",strip=true".to_owned()),
-            (*timeout_ms != TIMEOUT_MS).then(|| format!(",timeout={timeout_ms}ms")),
-        ];
-        match (&*String::from_iter(options.into_iter().flatten()), &**path) {
-            ("", _) => write!(f, "{host}{path}:{target}"),
-            (options, "") => write!(f, "host={host},target={target}{options}"),
-            (options, _) => write!(f, "host={host},path={path},target={target}{options}"),
+
+        let mut options = String::new();
+        if !tls.is_empty() {
+            options += &format!(",tls={tls}");
+        }
+        if *h2c {
+            options += ",protocol=h2c";
+        }
+        if *strip {
+            options += ",strip=true";
+        }
+        if *timeout_ms != DEFAULT_TIMEOUT_MS {
+            options += &format!(",timeout={timeout_ms}ms");
+        }
+
+        if options.is_empty() {
+            write!(f, "{host}{path}:{target}")
+        } else if path.is_empty() {
+            write!(f, "host={host},target={target}{options}")
+        } else {
+            write!(f, "host={host},path={path},target={target}{options}")
         }
     }
 }
 
 impl ServiceSpec {
-    /// Replaces its routes. Its tasks change only if the set of targets does.
+    /// Replaces the routes of the service. The task spec gets only the set of their targets, so
+    /// that other changes of routes replace no task.
     pub fn set_http(&mut self, routes: Vec<HttpRoute>) {
         let targets = BTreeSet::from_iter(routes.iter().map(|route| route.target));
         self.task.get_or_insert_default().http_targets = Vec::from_iter(targets);
@@ -185,8 +261,10 @@ impl ServiceSpec {
 }
 
 impl TaskSpec {
-    /// Whether it is a container that proxies reach through the ingress network.
+    /// Whether the task is a container with routes, which proxies reach through the ingress
+    /// network.
     pub fn is_proxied_container(&self) -> bool {
-        !self.http_targets.is_empty() && self.container().is_some_and(|it| !is_host(&it.image))
+        !self.http_targets.is_empty()
+            && self.container().is_some_and(|container| !is_host(&container.image))
     }
 }

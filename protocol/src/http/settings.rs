@@ -4,81 +4,105 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
+use super::route::is_alphanumeric_or;
 use crate::{
     constraint::Constraint,
     objects::Node,
     swarm::{HttpRoute, HttpSettings},
 };
 
-const PORTS: [u16; 2] = [80, 443];
+const DEFAULT_HTTP_PORT: u16 = 80;
+const DEFAULT_HTTPS_PORT: u16 = 443;
 
+/// Returns the URL of the ACME directory that a value of `--acme` names.
 pub(crate) fn directory(text: &str) -> Option<&str> {
-    let is_plain = |rest: &str| {
-        !rest.is_empty()
-            && rest.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._~/:[]%".contains(&it))
-    };
     match text {
         "letsencrypt" => Some("https://acme-v02.api.letsencrypt.org/directory"),
         "letsencrypt-staging" => Some("https://acme-staging-v02.api.letsencrypt.org/directory"),
-        url => url.strip_prefix("https://").is_some_and(is_plain).then_some(url),
+        url if is_plain_https_url(url) => Some(url),
+        _ => None,
     }
 }
 
+/// Whether a text is an HTTPS URL without credentials, query or fragment.
+fn is_plain_https_url(text: &str) -> bool {
+    let Some(rest) = text.strip_prefix("https://") else { return false };
+    !rest.is_empty() && is_alphanumeric_or(rest, b"-._~/:[]%")
+}
+
+/// Whether a text looks like a single email address.
 pub(crate) fn is_email(text: &str) -> bool {
-    text.split_once('@').is_some_and(|(user, domain)| !user.is_empty() && domain.contains('.'))
-        && text.bytes().all(|it| it.is_ascii_graphic() && it != b',')
+    let Some((user, domain)) = text.split_once('@') else { return false };
+    let is_one_word = text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',');
+    is_one_word && !user.is_empty() && domain.contains('.')
 }
 
+/// Parses the ports for HTTP and HTTPS, such as `80,443`.
 pub(crate) fn ports(text: &str) -> Option<[u16; 2]> {
-    let (plain, tls) = text.split_once(',')?;
-    Some([plain.parse().ok()?, tls.parse().ok()?]).filter(|it| it[0] != it[1] && !it.contains(&0))
+    let (http, https) = text.split_once(',')?;
+    let http: u16 = http.parse().ok()?;
+    let https: u16 = https.parse().ok()?;
+
+    let are_usable = http != 0 && https != 0 && http != https;
+    are_usable.then_some([http, https])
 }
 
-/// A node chooses its own host name and engine labels, so those cannot decide who gets keys.
+/// Parses the constraint that selects the listening nodes, which get private keys. A node chooses
+/// its own host name and engine labels, so constraints on those are refused.
 pub(crate) fn constraint(text: &str) -> Option<Constraint> {
-    let is_trusted =
-        ["node.role", "node.id", "node.labels."].iter().any(|key| text.starts_with(key));
-    Constraint::parse_all(&[text.to_owned()]).ok().filter(|_| is_trusted)?.pop()
+    let trusted_keys = ["node.role", "node.id", "node.labels."];
+    if !trusted_keys.iter().any(|key| text.starts_with(key)) {
+        return None;
+    }
+    Constraint::parse_all(&[text.to_owned()]).ok()?.pop()
 }
 
+/// Parses subnets and single addresses that commas separate.
 pub(crate) fn subnets(text: &str) -> Option<Vec<IpNet>> {
-    let subnet =
-        |item: &str| item.parse().ok().or_else(|| item.parse::<IpAddr>().ok().map(IpNet::from));
-    text.split(',').map(str::trim).map(subnet).collect()
+    let parse_item = |item: &str| match item.parse::<IpAddr>() {
+        Ok(address) => Some(IpNet::from(address)),
+        Err(_) => item.parse().ok(),
+    };
+    text.split(',').map(str::trim).map(parse_item).collect()
 }
 
 impl HttpSettings {
-    /// The URL of the ACME directory that signs for a host; `None` for the local authority.
+    /// Returns the URL of the ACME directory that signs for a host; `None` for the local authority.
+    /// Challenges over HTTP or TLS can prove neither a wildcard nor a name under `localhost`.
     pub fn directory_for(&self, host: &str) -> Option<&str> {
+        let is_wildcard = host.starts_with('*');
+        let is_local = host.rsplit('.').next() == Some("localhost");
+        if is_wildcard || is_local {
+            return None;
+        }
         directory(&self.acme)
-            .filter(|_| !host.starts_with('*') && host.rsplit('.').next() != Some("localhost"))
     }
 
-    /// The ports for HTTP and HTTPS.
+    /// Returns the ports for HTTP and HTTPS, in that order.
     pub fn port_numbers(&self) -> [u16; 2] {
-        ports(&self.ports).unwrap_or(PORTS)
+        ports(&self.ports).unwrap_or([DEFAULT_HTTP_PORT, DEFAULT_HTTPS_PORT])
     }
 
-    /// Whether a node listens and gets keys.
+    /// Whether a node listens and gets private keys. Without a constraint, all nodes do.
     pub fn selects(&self, node: &Node) -> bool {
-        self.nodes.is_empty() || constraint(&self.nodes).is_some_and(|it| it.matches(node))
+        self.nodes.is_empty() || constraint(&self.nodes).is_some_and(|rule| rule.matches(node))
     }
 
-    /// The clients whose forwarding headers count.
+    /// Returns the subnets of the clients whose forwarding headers the proxy keeps.
     pub fn trusted_subnets(&self) -> Vec<IpNet> {
         subnets(&self.trusted_proxies).unwrap_or_default()
     }
 
-    /// The address of a route for a browser.
+    /// Returns the address of a route for a browser, without the default port of its scheme.
     pub fn url(&self, route: &HttpRoute) -> String {
-        let index = usize::from(route.has_tls());
-        let port = Some(self.port_numbers()[index]).filter(|it| *it != PORTS[index]);
-        format!(
-            "{}://{}{}{}",
-            ["http", "https"][index],
-            route.host,
-            port.map(|it| format!(":{it}")).unwrap_or_default(),
-            route.path
-        )
+        let HttpRoute { host, path, .. } = route;
+        let [http_port, https_port] = self.port_numbers();
+
+        match route.has_tls() {
+            true if https_port == DEFAULT_HTTPS_PORT => format!("https://{host}{path}"),
+            true => format!("https://{host}:{https_port}{path}"),
+            false if http_port == DEFAULT_HTTP_PORT => format!("http://{host}{path}"),
+            false => format!("http://{host}:{http_port}{path}"),
+        }
     }
 }

@@ -6,45 +6,64 @@ use ipnet::Ipv4Net;
 
 use crate::swarm::{HttpRoute, HttpTable, HttpTask, HttpUpdate};
 
-/// The addresses under which a host reaches containers through its ingress router. No network uses this range, whereas
-/// that of the ingress network may also be one of the host's.
+/// The addresses under which a host reaches containers through its ingress router. No network uses
+/// this range, whereas that of the ingress network may also be one of the host's.
 pub const PROXY_SUBNET: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(253, 240, 0, 0), 12);
 
-/// That address for a container with an IP in the ingress network.
+/// Returns the address in [`PROXY_SUBNET`] for a container with this IP in the ingress network. It
+/// has the same low bits, so no address needs to be allocated.
 pub fn proxy_address(ingress: Ipv4Addr) -> Ipv4Addr {
-    PROXY_SUBNET.network() | ingress & PROXY_SUBNET.hostmask()
+    let low_bits = ingress & PROXY_SUBNET.hostmask();
+    PROXY_SUBNET.network() | low_bits
 }
 
 impl HttpTask {
-    /// Its port for a route. A task from before a change of the target keeps the old one.
+    /// Returns the port on which the task serves a route, if it does. A task from before a change
+    /// of the route's target keeps the old port.
     pub fn port(&self, route: &HttpRoute) -> Option<u16> {
-        let earlier = Some(&self.earlier_targets)
-            .filter(|it| !it.is_empty())
-            .and_then(|it| it.get(&route.name()));
-        let target = earlier.unwrap_or(&route.target);
-        (*target).try_into().ok().filter(|_| self.targets.contains(target))
+        // Proxies call this for requests, so the usual case does not allocate the route's name.
+        let target = if self.earlier_targets.is_empty() {
+            route.target
+        } else {
+            self.earlier_targets.get(&route.name()).copied().unwrap_or(route.target)
+        };
+
+        if !self.targets.contains(&target) {
+            return None;
+        }
+        u16::try_from(target).ok()
     }
 }
 
 impl HttpTable {
-    /// Applies an update. A relay without an IP is on the machine of the leader.
+    /// Applies an update of the leader, which this node reaches at `leader_ip`.
     pub fn apply(&mut self, update: HttpUpdate, leader_ip: &str) {
         let mut changed = update.changed.unwrap_or_default();
-        let leader: IpAddr = leader_ip.parse().unwrap_or(Ipv4Addr::LOCALHOST.into());
-        for task in changed.services.values_mut().flat_map(|it| it.tasks.values_mut()) {
-            if let Some(relay) =
-                task.address.parse::<SocketAddr>().ok().filter(|it| it.ip().is_unspecified())
-            {
-                task.address = SocketAddr::new(leader, relay.port()).to_string();
-            }
-        }
+        changed.fill_in_leader_ip(leader_ip.parse().unwrap_or(Ipv4Addr::LOCALHOST.into()));
         if update.complete {
             *self = changed;
             return;
         }
-        update.removed_services.iter().for_each(|id| _ = self.services.remove(id));
-        update.removed_hosts.iter().for_each(|host| _ = self.hosts.remove(host));
+
+        for id in &update.removed_services {
+            self.services.remove(id);
+        }
         self.services.extend(changed.services);
+
+        for host in &update.removed_hosts {
+            self.hosts.remove(host);
+        }
         self.hosts.extend(changed.hosts);
+    }
+
+    /// Completes the addresses of the relays on the leader's machine, which it sends without an IP.
+    fn fill_in_leader_ip(&mut self, leader_ip: IpAddr) {
+        for task in self.services.values_mut().flat_map(|service| service.tasks.values_mut()) {
+            if let Ok(relay) = task.address.parse::<SocketAddr>()
+                && relay.ip().is_unspecified()
+            {
+                task.address = SocketAddr::new(leader_ip, relay.port()).to_string();
+            }
+        }
     }
 }

@@ -43,34 +43,44 @@ fn old_task_serves_a_changed_target_but_no_added_one() {
         earlier_targets: [("a".into(), 2)].into(),
         ..Default::default()
     };
-    assert_eq!(
-        ["a:3", "b:1", "b:3"].map(|it| task.port(&it.parse().unwrap())),
-        [Some(2), Some(1), None]
-    );
+    let port_for = |route: &str| task.port(&route.parse().unwrap());
+
+    assert_eq!(port_for("a:3"), Some(2), "the target of this route has changed");
+    assert_eq!(port_for("b:1"), Some(1), "the task has this target");
+    assert_eq!(port_for("b:3"), None, "this target was added later");
 }
 
 #[test]
 fn node_cannot_select_itself() {
     assert!(settings::constraint("node.labels.edge==true").is_some());
-    assert!(
-        settings::constraint("node.hostname==a")
-            .or(settings::constraint("engine.labels.a==b"))
-            .is_none()
-    );
+    assert!(settings::constraint("node.hostname==a").is_none());
+    assert!(settings::constraint("engine.labels.a==b").is_none());
 }
 
 #[test]
 fn figures_cover_the_time_since_a_reading() {
     let mut traffic =
         HttpTraffic { buckets: vec![198, 0, 2], errors: 7, rate: 2.0, ..Default::default() };
-    traffic.subtract(&HttpTraffic { buckets: vec![100], errors: 2, ..Default::default() });
+    let earlier = HttpTraffic { buckets: vec![100], errors: 2, ..Default::default() };
+
+    traffic.subtract(&earlier);
+
     assert_eq!(traffic.figures(), ["2.0/s", "5.0%", "<1ms", "<5ms"]);
 }
 
+/// Generates texts from pieces of the notation, so that many of them are valid or nearly so.
+const ROUTE_LIKE: &str =
+    r"(host=)?[aB*.é]{1,4}(,path=|,tls=secret:|,timeout=|,strip|[/:;,.a1s]){0,6}";
+
 proptest! {
     #[test]
-    fn any_text_is_refused_or_read_back_unchanged(text in r"(host=)?[aB*.é]{1,4}(,path=|,tls=secret:|,timeout=|,strip|[/:;,.a1s]){0,6}") {
-        let _ = (settings::ports(&text), settings::subnets(&text));
+    fn no_text_makes_the_parsers_of_settings_panic(text in ROUTE_LIKE) {
+        settings::ports(&text);
+        settings::subnets(&text);
+    }
+
+    #[test]
+    fn any_text_is_refused_or_read_back_unchanged(text in ROUTE_LIKE) {
         for route in read_routes(&text).unwrap_or_default() {
             prop_assert_eq!(route.to_string().parse(), Ok(route));
         }

@@ -7,7 +7,7 @@ pub const BUCKETS_MS: [u64; 13] =
     [1, 2, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 10_000, 60_000];
 
 impl HttpTraffic {
-    /// The number of responses.
+    /// Returns the number of answered requests. Each is counted in the bucket of its response time.
     pub fn requests(&self) -> u64 {
         self.buckets.iter().copied().fold(0, u64::saturating_add)
     }
@@ -24,31 +24,46 @@ impl HttpTraffic {
         self.combine(earlier, u64::saturating_sub);
     }
 
-    fn combine(&mut self, other: &Self, with: fn(u64, u64) -> u64) {
+    /// Applies `operation` to each cumulative counter and its counterpart in `other`.
+    fn combine(&mut self, other: &Self, operation: fn(u64, u64) -> u64) {
         self.buckets.resize(BUCKETS_MS.len() + 1, 0);
-        self.buckets
-            .iter_mut()
-            .zip(&other.buckets)
-            .for_each(|(own, other)| *own = with(*own, *other));
-        (self.errors, self.micros) =
-            (with(self.errors, other.errors), with(self.micros, other.micros));
+        for (count, other_count) in self.buckets.iter_mut().zip(&other.buckets) {
+            *count = operation(*count, *other_count);
+        }
+
+        self.errors = operation(self.errors, other.errors);
+        self.micros = operation(self.micros, other.micros);
     }
 
-    /// The rate, the share of errors, the median and the 99th percentile, for people.
+    /// Formats the rate, the share of errors, and the median and 99th percentile of response times.
     pub fn figures(&self) -> [String; 4] {
-        let percentile = |percent: u64| {
-            let (wanted, mut sum) = (self.requests().saturating_mul(percent).div_ceil(100), 0_u64);
-            let bucket = self.buckets.iter().position(|count| {
-                sum = sum.saturating_add(*count);
-                sum >= wanted
-            });
-            match bucket.and_then(|it| BUCKETS_MS.get(it)) {
-                _ if wanted == 0 => "-".to_owned(),
-                Some(end) => format!("<{end}ms"),
-                None => ">1m".to_owned(),
+        // The share is at most 100%, and 0% without requests.
+        let total = self.requests().max(self.errors).max(1);
+        let error_percent = 100.0 * self.errors as f64 / total as f64;
+
+        [
+            format!("{:.1}/s", self.rate),
+            format!("{error_percent:.1}%"),
+            self.format_percentile(50),
+            self.format_percentile(99),
+        ]
+    }
+
+    /// Formats the time within which `percent` of the requests were answered, as the end of a
+    /// bucket.
+    fn format_percentile(&self, percent: u64) -> String {
+        let rank = self.requests().saturating_mul(percent).div_ceil(100);
+        if rank == 0 {
+            return "-".to_owned();
+        }
+
+        let mut answered = 0_u64;
+        for (count, end_ms) in self.buckets.iter().zip(BUCKETS_MS) {
+            answered = answered.saturating_add(*count);
+            if answered >= rank {
+                return format!("<{end_ms}ms");
             }
-        };
-        let errors = 100.0 * self.errors as f64 / self.requests().max(self.errors).max(1) as f64;
-        [format!("{:.1}/s", self.rate), format!("{errors:.1}%"), percentile(50), percentile(99)]
+        }
+        ">1m".to_owned()
     }
 }
