@@ -116,11 +116,12 @@ impl RaftGroup {
         Duration::from_millis(self.0.disk_wait_millis.load(Ordering::Relaxed))
     }
 
-    /// Whether that is longer than a working disk needs.
+    /// Whether the current write of this member's log takes longer than a working disk needs.
     pub fn is_disk_stalled(&self) -> bool {
         self.disk_wait() >= DISK_STALL_TIMEOUT
     }
 
+    /// Publishes how long the current write of the log has taken, for readers on other threads.
     pub(crate) fn set_disk_wait(&self, wait: Duration) {
         self.0.disk_wait_millis.store(wait.as_millis() as u64, Ordering::Relaxed);
     }

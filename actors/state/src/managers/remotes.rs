@@ -40,7 +40,7 @@ pub enum Observation {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Remotes {
     weights: BTreeMap<Remote, f64>,
-    /// Those that have failed since the last success of any, the latest failure last.
+    /// The managers that have failed since any manager last succeeded, the latest failure last.
     failed: Vec<Remote>,
 }
 
@@ -72,15 +72,20 @@ impl Remotes {
         chosen.or_else(|| others().next_back()).map(|(remote, _)| remote)
     }
 
-    /// Returns all other managers in the order of their next attempts: first the selected one, and last those that
-    /// have failed, so that none is tried twice before each has had its turn.
+    /// Returns all other managers in the order of their next attempts: first the selected one, and
+    /// last those that have failed, so that none is tried twice before each has had its turn.
     pub fn in_order(&self, own: &NodeId, draw: f64) -> Vec<Remote> {
-        let mut all = Vec::from_iter(self.known().filter(|it| it.node_id != *own).cloned());
+        let others = self.known().filter(|remote| remote.node_id != *own);
+        let mut ordered: Vec<Remote> = others.cloned().collect();
+
         let selected = self.select(own, draw);
-        let first = all.iter().position(|it| Some(it) == selected).unwrap_or_default();
-        all.rotate_left(first);
-        all.sort_by_key(|remote| self.failed.iter().position(|failed| failed == remote));
-        all
+        if let Some(position) = ordered.iter().position(|remote| Some(remote) == selected) {
+            ordered.rotate_left(position);
+        }
+
+        // Managers without a failure have no position, so they sort first and keep their order.
+        ordered.sort_by_key(|remote| self.failed.iter().position(|failed| failed == remote));
+        ordered
     }
 
     /// Adds a manager of which only the address is known.
@@ -92,19 +97,21 @@ impl Remotes {
 
     /// Records an observation of a manager, unless it is no longer known.
     pub fn observe_if_known(&mut self, remote: &Remote, outcome: Observation) {
-        if self.weights.contains_key(remote) {
-            let weight = match outcome {
-                Observation::Success => {
-                    self.failed.clear();
-                    SUCCESS
-                }
-                Observation::Failure => {
-                    self.failed.retain(|failed| failed != remote);
-                    self.failed.push(remote.clone());
-                    FAILURE
-                }
-            };
-            self.observe(remote.clone(), weight);
+        if !self.weights.contains_key(remote) {
+            return;
+        }
+
+        match outcome {
+            Observation::Success => {
+                self.failed.clear();
+                self.observe(remote.clone(), SUCCESS);
+            }
+            Observation::Failure => {
+                // The manager moves to the end, so that all others are tried before it.
+                self.failed.retain(|failed| failed != remote);
+                self.failed.push(remote.clone());
+                self.observe(remote.clone(), FAILURE);
+            }
         }
     }
 
@@ -218,12 +225,13 @@ mod tests {
     #[test]
     fn managers_that_fail_take_turns_whatever_is_drawn() {
         let mut remotes = Remotes::new(["a", "b", "c", "self"].map(remote));
-        let attempt = |_| {
-            let next = remotes.in_order(&"self".into(), 0.0).remove(0);
+        let same_draw = 0.0;
+
+        for expected in ["a", "b", "c"].repeat(3) {
+            let next = remotes.in_order(&"self".into(), same_draw).remove(0);
+            assert_eq!(next, remote(expected));
             remotes.observe_if_known(&next, Observation::Failure);
-            next.node_id.to_string()
-        };
-        assert_eq!(String::from_iter((0..9).map(attempt)), "abcabcabc");
+        }
     }
 
     #[test]

@@ -64,7 +64,12 @@ pub fn state_keys<T: State, K: Ord>(
     key: impl Fn(&str) -> K,
 ) -> KeyPage<K> {
     let resources = view.resources_from(T::KIND.into(), after.cloned());
-    key_page(resources, count, |it| it.id.as_id(), |it| state_key::<T>(&it.id).map(&key))
+    key_page(
+        resources,
+        count,
+        |resource| resource.id.as_id(),
+        |resource| state_key::<T>(&resource.id).map(&key),
+    )
 }
 
 /// Returns the keys of the first `count` objects, which are ordered by their IDs.

@@ -1,5 +1,5 @@
-//! Reads and writes typed state. The ID of its resource is `KIND/KEY`, so the table of resources is also the
-//! index by kind and key.
+//! Reads and writes typed state. The ID of its resource is `KIND/KEY`, so the table of resources is
+//! also the index by kind and key.
 
 use std::{ops::Bound, sync::Arc};
 
@@ -13,88 +13,118 @@ use protocol::{
 
 use super::{Error, Transaction, View};
 
-fn id<T: State>(key: &str) -> ResourceId {
+fn resource_id<T: State>(key: &str) -> ResourceId {
     format!("{}/{key}", T::KIND).into()
 }
 
-/// The key of a resource whose kind begins with that of `T`. Such kinds belong to one control loop.
+/// Returns a unique name for a resource. The store compares names without regard to case, and keys
+/// may differ only in case, so capitals are escaped.
+fn resource_name(id: &ResourceId) -> String {
+    const ESCAPE: char = '^';
+
+    let mut name = String::with_capacity(id.as_str().len());
+    for character in id.as_str().chars() {
+        if character.is_uppercase() || character == ESCAPE {
+            name.push(ESCAPE);
+        }
+        name.push(character);
+    }
+    name
+}
+
+/// Returns the key of a resource whose kind is that of `T` or begins with it. Such kinds belong to
+/// one control loop.
 pub fn state_key<T: State>(id: &ResourceId) -> Option<&str> {
-    Some(id.as_str().strip_prefix(T::KIND)?.split_once('/')?.1)
+    let (_rest_of_kind, key) = id.as_str().strip_prefix(T::KIND)?.split_once('/')?;
+    Some(key)
 }
 
 impl View {
-    /// The value under a key.
+    /// Returns the value under a key; `None` if it is missing or cannot be decoded.
     pub fn state<T: State>(&self, key: &str) -> Option<T> {
-        T::decode(&*self.resource(&id::<T>(key))?.body.payload.as_ref()?.value).ok()
+        let resource = self.resource(&resource_id::<T>(key))?;
+        let payload = resource.body.payload.as_ref()?;
+        T::decode(&*payload.value).ok()
     }
 
-    /// All values of a kind.
+    /// Returns all values of a kind, ordered by their keys.
     pub fn all_states<T: State>(&self) -> impl Iterator<Item = T> + use<'_, T> {
         self.states::<T>("").filter_map(|(key, _)| self.state(key))
     }
 
-    /// The index of the log at which it was written.
+    /// Returns the index of the log at which the value under a key was last written.
     pub fn state_version<T: State>(&self, key: &str) -> Option<u64> {
-        Some(self.resource(&id::<T>(key))?.meta.version)
+        let resource = self.resource(&resource_id::<T>(key))?;
+        Some(resource.meta.version)
     }
 
-    /// The keys that begin with a text, in order, with their resources.
+    /// Returns the keys that begin with `prefix`, in order, with their undecoded resources.
     pub fn states<T: State>(
         &self,
-        start: &str,
+        prefix: &str,
     ) -> impl Iterator<Item = (&str, &Arc<Resource>)> + use<'_, T> {
-        self.resources_from(id::<T>(start), None)
-            .filter_map(|it| Some((state_key::<T>(&it.id)?, it)))
+        self.resources_from(resource_id::<T>(prefix), None).filter_map(|resource| {
+            let key = state_key::<T>(&resource.id)?;
+            Some((key, resource))
+        })
     }
 
-    /// The resources after an ID whose IDs begin with `start`.
+    /// Returns the resources whose IDs begin with `prefix`, in order. A scan in pages passes the
+    /// last ID that it has seen as `after`.
     pub(crate) fn resources_from(
         &self,
-        start: ResourceId,
+        prefix: ResourceId,
         after: Option<Id>,
     ) -> impl Iterator<Item = &Arc<Resource>> {
-        let from = after.map_or(Bound::Included(start.clone()), |id| Bound::Excluded(id.into()));
-        let rest = self.moment.tables.resources.range((from, Bound::Unbounded));
-        rest.map(|(_, it)| it).take_while(move |it| it.id.as_str().starts_with(start.as_str()))
+        let start = match after {
+            Some(id) => Bound::Excluded(id.into()),
+            None => Bound::Included(prefix.clone()),
+        };
+
+        let entries = self.moment.tables.resources.range((start, Bound::Unbounded));
+        entries
+            .map(|(_, resource)| resource)
+            .take_while(move |resource| resource.id.as_str().starts_with(prefix.as_str()))
     }
 }
 
 impl Transaction {
     /// Creates or replaces the value under a key.
     pub fn put_state<T: State>(&mut self, key: &str, value: &T) -> Result<(), Error> {
-        let named = |name| Some(wire::Annotations { name, ..Default::default() });
-        let (kind, id) = (T::KIND.to_owned(), id::<T>(key));
-        if self.named(Kind::Extension, &kind).is_none() {
-            let (id, annotations) = (kind.clone(), named(kind.clone()));
-            self.create(Extension::from(wire::Extension {
-                id,
-                annotations,
-                ..Default::default()
-            }))?;
-        }
-        // Names must differ in more than case.
-        let marked = id
-            .as_str()
-            .chars()
-            .flat_map(|it| (it.is_uppercase() || it == '^').then_some('^').into_iter().chain([it]));
-        let payload = Some(Any { type_url: kind.clone(), value: value.encode_to_vec() });
-        let annotations = named(marked.collect());
-        let new = Resource::from(wire::Resource {
+        self.ensure_extension(T::KIND)?;
+
+        let id = resource_id::<T>(key);
+        let resource = Resource::from(wire::Resource {
             id: id.to_string(),
             meta: None,
-            annotations,
-            kind,
-            payload,
+            annotations: Some(wire::Annotations { name: resource_name(&id), ..Default::default() }),
+            kind: T::KIND.to_owned(),
+            payload: Some(Any { type_url: T::KIND.to_owned(), value: value.encode_to_vec() }),
         });
+
+        // An update must carry the version that it replaces.
         match self.resource(&id).map(|stored| stored.meta) {
-            Some(meta) => self.update(Resource { meta, ..new }),
-            None => self.create(new),
+            Some(meta) => self.update(Resource { meta, ..resource }),
+            None => self.create(resource),
         }
+    }
+
+    /// Declares a kind on its first use, because every resource needs the extension of its kind.
+    fn ensure_extension(&mut self, kind: &str) -> Result<(), Error> {
+        if self.named(Kind::Extension, kind).is_some() {
+            return Ok(());
+        }
+
+        self.create(Extension::from(wire::Extension {
+            id: kind.to_owned(),
+            annotations: Some(wire::Annotations { name: kind.to_owned(), ..Default::default() }),
+            ..Default::default()
+        }))
     }
 
     /// Removes the value under a key, if there is one.
     pub fn remove_state<T: State>(&mut self, key: &str) -> Result<(), Error> {
-        match self.remove(Kind::Resource, id::<T>(key).as_id()) {
+        match self.remove(Kind::Resource, resource_id::<T>(key).as_id()) {
             Err(Error::NotExist) => Ok(()),
             removed => removed,
         }
@@ -107,15 +137,44 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn keys_are_found_by_kind_and_start_with_regard_to_case() {
+    fn stack(name: &str) -> Stack {
+        Stack { name: name.into(), ..Default::default() }
+    }
+
+    /// Returns a transaction that has a stack under each of these names.
+    fn with_stacks(names: &[&str]) -> Transaction {
         let mut tx = Transaction::begin(&View::default());
-        for key in ["a", "A", "ab", "b", "a"] {
-            tx.put_state(key, &Stack { name: key.into(), ..Default::default() }).unwrap();
+        for name in names {
+            tx.put_state(name, &stack(name)).unwrap();
         }
+        tx
+    }
+
+    #[test]
+    fn keys_are_found_by_kind_and_prefix() {
+        let mut tx = with_stacks(&["a", "A", "ab", "b"]);
         tx.put_state("ac", &StackPart::default()).unwrap();
-        assert_eq!(Vec::from_iter(tx.states::<Stack>("a").map(|(key, _)| key)), ["a", "ab"]);
+
+        let keys: Vec<&str> = tx.states::<Stack>("a").map(|(key, _)| key).collect();
+        assert_eq!(keys, ["a", "ab"]);
+    }
+
+    #[test]
+    fn second_write_replaces_the_value() {
+        let mut tx = with_stacks(&["a"]);
+
+        tx.put_state("a", &stack("new")).unwrap();
+
+        assert_eq!(Vec::from_iter(tx.all_states::<Stack>()), [stack("new")]);
+    }
+
+    #[test]
+    fn keys_that_differ_only_in_case_have_separate_values() {
+        let mut tx = with_stacks(&["a", "A"]);
+
         tx.remove_state::<Stack>("a").unwrap();
-        assert_eq!((tx.state::<Stack>("a"), &*tx.state::<Stack>("A").unwrap().name), (None, "A"));
+
+        assert_eq!(tx.state::<Stack>("a"), None);
+        assert_eq!(tx.state("A"), Some(stack("A")));
     }
 }

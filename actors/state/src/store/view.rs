@@ -106,12 +106,12 @@ impl View {
         self.moment.tables.ids_by_name(kind, name).next()
     }
 
-    /// The hostname of a node, or else its ID.
+    /// Returns the name of a node for messages: its hostname, or its ID if that is unknown.
     pub fn node_name<'a>(&'a self, id: &'a str) -> &'a str {
-        self.node(&id.into())
-            .map(|node| node.hostname())
-            .filter(|name| !name.is_empty())
-            .unwrap_or(id)
+        match self.node(&id.into()) {
+            Some(node) if !node.hostname().is_empty() => node.hostname(),
+            _ => id,
+        }
     }
 
     /// The service with this name, without regard to case.

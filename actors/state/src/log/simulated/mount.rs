@@ -10,6 +10,7 @@ use super::{
     DirectoryChange, DiskOperation, DiskState, FileState,
 };
 
+/// How often a long sync checks whether the disk has become faster.
 const HUNG_SYNC_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The disk as one incarnation of its member uses it.
@@ -53,19 +54,26 @@ impl Mount {
                 let Range { start, end } = state.behavior.sync_time;
                 Ok(if start < end { state.random.gen_range(start..end) } else { start })
             })?;
-            // A sync that hangs ends soon after the disk has become faster.
-            let (mut waited, mut time) = (Duration::ZERO, time);
-            while waited < time {
-                let step = (time - waited).min(HUNG_SYNC_POLL_INTERVAL);
-                tokio::time::sleep(step).await;
-                waited += step;
-                time = time.min(mount.if_mounted(|state| {
-                    Ok(state.behavior.sync_time.end.max(state.behavior.sync_time.start))
-                })?);
-            }
+            mount.wait_for_sync(time).await?;
             mount.change(then)
         }
         .boxed_local()
+    }
+
+    /// Waits for the duration of a sync in steps, so that a hanging sync ends soon after a test has
+    /// made the disk faster again.
+    async fn wait_for_sync(&self, mut duration: Duration) -> io::Result<()> {
+        let mut waited = Duration::ZERO;
+        while waited < duration {
+            let step = (duration - waited).min(HUNG_SYNC_POLL_INTERVAL);
+            tokio::time::sleep(step).await;
+            waited += step;
+
+            let sync_time = self.if_mounted(|state| Ok(state.behavior.sync_time.clone()))?;
+            let longest_sync = sync_time.end.max(sync_time.start);
+            duration = duration.min(longest_sync);
+        }
+        Ok(())
     }
 
     fn handle(&self, file: u64) -> Box<dyn File> {

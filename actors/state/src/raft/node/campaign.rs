@@ -24,14 +24,16 @@ pub(super) struct CampaignState {
     last_leader: Option<(u64, u64)>,
     /// Whether a campaign to replace that leader is scheduled.
     is_scheduled: bool,
-    /// The latest term, and how many have begun since this member last knew a leader.
+    /// The latest term that this member has seen.
     term: Option<u64>,
+    /// How many terms have begun since this member last knew a leader.
     elections: u32,
 }
 
 impl CampaignState {
-    /// Each election without a result makes the next one longer, because voters sync before they answer. A term
-    /// begins only after a majority has granted a pre-vote, so a partition does not count.
+    /// Returns the factor for the election timeout. It grows with each election without a result,
+    /// because voters sync before they answer and their disks may be slow. A partition does not
+    /// raise it: a term begins only after a majority has granted a pre-vote.
     pub(super) fn timeout_factor(&self) -> u32 {
         self.elections.clamp(1, TIMEOUT_FACTOR_MAX)
     }
@@ -126,12 +128,15 @@ impl RaftCore {
         can_campaign && waits && self.campaign.last_leader == Some((raft.term, leader))
     }
 
-    /// Records the current leader, for the time after it is cleared, and counts the elections without one.
+    /// Records the current leader, for the time after it is cleared, and counts the elections
+    /// without one.
     pub(super) fn record_leader(&mut self) {
         let term = self.node.raft.term;
-        if self.campaign.term.replace(term).is_some_and(|before| before != term) {
+        let previous_term = self.campaign.term.replace(term);
+        if previous_term.is_some_and(|previous| previous != term) {
             self.campaign.elections += 1;
         }
+
         if let Some(leader) = self.leader() {
             self.campaign.elections = 0;
             self.campaign.last_leader = Some((term, leader));

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use raft::{INVALID_ID, StateRole};
+use raft::{
+    INVALID_ID, StateRole,
+    eraftpb::{Message, MessageType},
+};
 
 use crate::{
     managers::group::DISK_STALL_TIMEOUT,
@@ -12,35 +15,54 @@ use crate::{
 /// How long a stalled leader tries to transfer its leadership before it just steps down.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// After this time a follower takes no more entries and sends nothing, because both would pile up in its memory.
+/// After this time a follower takes no more entries and sends nothing, because both would pile up
+/// in its memory.
 const HANG_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The times of the write in progress. They are sums of ticks, so a suspended process does not blame its disk.
+/// The times of the write in progress. They are sums of ticks, so a suspended process does not
+/// blame its disk.
 #[derive(Default)]
 pub(super) struct DiskWait {
+    /// How long the write has taken so far.
     pending: Duration,
-    /// The part of it in which the other members had committed entries that this leader has not written.
+    /// The part of `pending` in which other members had committed entries that this leader has not
+    /// written.
     overtaken: Duration,
 }
 
 impl RaftCore {
-    /// Reports a stalled disk. A leader gives way if the others commit without it. If they need its disk, or
-    /// are as slow, another leader would not help.
+    /// Counts a tick against the write in progress, and reacts if the disk has stalled.
     pub(super) fn tick_disk(&mut self, group: &RaftGroup, tick: Duration) {
         if !self.pending_writes.is_empty() {
             self.disk_wait.pending += tick;
         }
+
+        self.publish_disk_wait(group);
+        self.give_way_if_overtaken(tick);
+    }
+
+    /// Publishes how long the write has taken, and logs the beginning and the end of a stall.
+    fn publish_disk_wait(&self, group: &RaftGroup) {
         let was_stalled = group.is_disk_stalled();
         group.set_disk_wait(self.disk_wait.pending);
+
         match (was_stalled, group.is_disk_stalled()) {
             (false, true) => tracing::error!("disk of the raft log is stalled"),
             (true, false) => tracing::info!("disk of the raft log responds again"),
             (false, false) | (true, true) => {}
         }
+    }
+
+    /// Gives up the leadership if the other members keep committing without this leader's disk:
+    /// first by a transfer, then by stepping down. If they need its disk, or are as slow, another
+    /// leader would not help.
+    fn give_way_if_overtaken(&mut self, tick: Duration) {
         let raft = &mut self.node.raft;
-        if raft.state != StateRole::Leader || raft.raft_log.committed <= raft.raft_log.persisted {
+        let is_overtaken = raft.raft_log.committed > raft.raft_log.persisted;
+        if raft.state != StateRole::Leader || !is_overtaken {
             return;
         }
+
         self.disk_wait.overtaken += tick;
         if self.disk_wait.overtaken >= DISK_STALL_TIMEOUT + TRANSFER_TIMEOUT {
             raft.become_follower(raft.term, INVALID_ID);
@@ -52,8 +74,17 @@ impl RaftCore {
         }
     }
 
-    /// Whether this member does nothing but learn who leads, so that it can still forward calls.
+    /// Whether the disk has hung for so long that this member takes no entries and sends nothing.
     pub(super) fn only_listens(&self) -> bool {
         self.disk_wait.pending >= HANG_TIMEOUT && self.node.raft.state != StateRole::Leader
+    }
+
+    /// Learns from a heartbeat who leads, so that this member can still forward calls. Other
+    /// messages and all responses are dropped.
+    pub(super) fn step_without_response(&mut self, message: Message) {
+        if message.get_msg_type() == MessageType::MsgHeartbeat {
+            self.node.step(message).ok();
+            self.node.raft.msgs.clear();
+        }
     }
 }

@@ -134,13 +134,9 @@ impl RaftCore {
         let may_campaign = self.may_campaign();
         let checked = logic::from_wire(message)
             .and_then(|message| logic::validate(&message, &ours, committed_term).map(|()| message));
+
         match checked {
-            Ok(message) if self.only_listens() => {
-                if message.get_msg_type() == MessageType::MsgHeartbeat {
-                    self.node.step(message).ok();
-                    self.node.raft.msgs.clear();
-                }
-            }
+            Ok(message) if self.only_listens() => self.step_without_response(message),
             Ok(message)
                 if !may_campaign && message.get_msg_type() == MessageType::MsgTimeoutNow =>
             {
@@ -151,19 +147,7 @@ impl RaftCore {
                 if message.get_msg_type() == MessageType::MsgSnapshot && is_newcomer {
                     self.snapshot_receiver.add_learner(message.mut_snapshot(), ours.id);
                 }
-                let leads = matches!(
-                    message.get_msg_type(),
-                    MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
-                );
-                // A member that asks its leader for a vote does not receive the leader's messages.
-                let is_deaf = raft.state == StateRole::Leader
-                    && message.get_msg_type() == MessageType::MsgRequestPreVote;
-                if !is_deaf {
-                    self.membership_queue.record_contact(message.get_from(), leads);
-                }
-                if leads {
-                    self.leader_commit = self.leader_commit.max(message.get_commit());
-                }
+                self.record_sender(&message);
                 if let Err(error) = self.node.step(message) {
                     tracing::debug!(raft_id = from, %error, "raft does not take a message");
                 }
@@ -172,17 +156,41 @@ impl RaftCore {
         }
     }
 
+    /// Records that the sender of a message is reachable and, if it leads, what it has committed.
+    fn record_sender(&mut self, message: &Message) {
+        let kind = message.get_msg_type();
+        let leads = matches!(
+            kind,
+            MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
+        );
+
+        // A member that asks its leader for a vote does not receive the leader's messages.
+        let is_one_way =
+            self.node.raft.state == StateRole::Leader && kind == MessageType::MsgRequestPreVote;
+        if !is_one_way {
+            self.membership_queue.record_contact(message.get_from(), leads);
+        }
+
+        if leads {
+            self.leader_commit = self.leader_commit.max(message.get_commit());
+        }
+    }
+
     /// Advances the clock of raft-rs. A follower campaigns after an election timeout without a leader.
     pub(super) fn tick(&mut self, group: &RaftGroup, tick: Duration) {
         self.membership_queue.tick();
         self.tick_sending();
         self.tick_disk(group, tick);
-        // The requests and votes of an election leave only when its term is durable.
-        let awaits_disk = self.leader().is_none()
-            && (self.pending_writes.changes_term_or_vote() || group.is_disk_stalled());
-        if !self.may_campaign() || awaits_disk {
+
+        // The requests and votes of an election leave only when its term is durable, so the wait
+        // for the disk does not count against the election.
+        let awaits_disk = || self.pending_writes.changes_term_or_vote() || group.is_disk_stalled();
+        let is_election_paused = self.leader().is_none() && awaits_disk();
+        if !self.may_campaign() || is_election_paused {
             return;
         }
+
+        // Skipping ticks lengthens the election timeout of raft-rs.
         self.skipped_ticks += 1;
         let is_swarmkit = group.is_swarmkit(self.node.raft.leader_id);
         if self.skipped_ticks >= self.campaign.timeout_factor()

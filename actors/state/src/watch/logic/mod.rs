@@ -116,16 +116,22 @@ impl SelectorEntry {
     }
 
     fn matches(&self, action: WatchActionKind, object: &objects::Object) -> bool {
-        let is_private =
-            matches!(object, objects::Object::Resource(it) if is_reserved(&it.body.kind));
-        !is_private
-            && includes(self.actions, action)
-            && match &self.of {
-                SelectorTarget::Kind(kind) => *kind == object.kind(),
-                SelectorTarget::Extension(name) => {
-                    matches!(object, objects::Object::Resource(it) if it.body.kind == *name)
-                }
+        // Reserved kinds hold the cluster's own state, including private keys.
+        if let objects::Object::Resource(resource) = object
+            && is_reserved(&resource.body.kind)
+        {
+            return false;
+        }
+
+        let is_target = match (&self.of, object) {
+            (SelectorTarget::Kind(kind), _) => *kind == object.kind(),
+            (SelectorTarget::Extension(name), objects::Object::Resource(resource)) => {
+                resource.body.kind == *name
             }
+            (SelectorTarget::Extension(_), _) => false,
+        };
+        is_target
+            && includes(self.actions, action)
             && self.conditions.iter().all(|condition| matches(condition, object))
     }
 }
