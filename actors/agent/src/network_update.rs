@@ -7,10 +7,14 @@ pub fn apply_update(state: &mut NetworkUpdate, update: NetworkUpdate) {
     if update.complete {
         state.networks.clear();
     }
+    // A partial update has settings only if they have changed.
     if update.complete || update.settings.is_some() {
         state.settings = update.settings;
     }
-    (state.version, state.complete, state.host) = (update.version, true, update.host);
+    state.version = update.version;
+    state.complete = true;
+    state.host = update.host;
+
     for id in &update.removed_networks {
         state.networks.remove(id);
     }

@@ -8,7 +8,7 @@ use futures_util::{Stream, StreamExt, stream};
 use protocol::{
     exec::{DATA_BYTES_MAX, QUESTIONS_MAX, SESSIONS_MAX},
     swarm::{
-        ArchivePart, ExecInput, ExecOffer, ExecOutput, ExecSignal, ProxyStatus, exec_input::Input,
+        ExecInput, ExecOffer, ExecOutput, ExecSignal, ExecStart, exec_input::Input,
         exec_output::Output,
     },
 };
@@ -19,10 +19,8 @@ use tokio::{
 
 use super::{
     logs::TaskControllers,
-    traits::{
-        ExecControl, ExecStreams, ExecutorError, Manager, ManagerStream, NodeFacilities,
-        NodeStorage, ProxyChannels, StorageError,
-    },
+    questions::serve_question,
+    traits::{ExecControl, ExecStreams, ExecutorError, Manager, ManagerStream, NodeFacilities},
     usage::SharedUsage,
 };
 
@@ -31,7 +29,7 @@ use super::{
 const CREDITS: u32 = 16;
 
 /// How many messages of output, and how many signals and sizes, can wait.
-const MESSAGES_MAX: usize = 4;
+pub(super) const MESSAGES_MAX: usize = 4;
 
 /// The delay before a manager that has failed to send offers is asked again.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -75,19 +73,23 @@ async fn serve(
     for first in [Output::SessionId(offer.session_id), Output::Credits(CREDITS)] {
         output.try_send(first.into()).expect("a new channel has room");
     }
+
     let mut inputs = manager.attach_exec(outputs);
     let Some(Ok(ExecInput { input: Some(first) })) = inputs.next().await else { return };
-    let Input::Start(start) = first else {
-        let Some(storage) = node.storage.as_deref() else { return };
-        // The manager ends the call when it has the answer.
-        let (archive, parts) = mpsc::channel(MESSAGES_MAX);
-        let mut ended = pin!(pass_archive(inputs, archive));
-        return tokio::select! {
-            biased;
-            () = &mut ended => {}
-            () = answer(first, parts, storage, usage, &node.proxy, &output) => ended.await,
-        };
-    };
+    if let Input::Start(start) = first {
+        serve_command(start, inputs, &output, tasks).await;
+    } else {
+        serve_question(first, inputs, &output, node, usage).await;
+    }
+}
+
+/// Runs a command in a task and sends its result. The command is killed if the session ends first.
+async fn serve_command(
+    start: ExecStart,
+    inputs: ManagerStream<ExecInput>,
+    output: &mpsc::Sender<ExecOutput>,
+    tasks: &TaskControllers,
+) {
     let (stdin, waiting) = mpsc::channel(CREDITS as usize);
     let (control, controls) = mpsc::channel(MESSAGES_MAX);
     let stdin_stream = credited(waiting, output.clone()).boxed_local();
@@ -96,6 +98,7 @@ async fn serve(
         Some(controller) => controller.exec(start, streams),
         None => Box::pin(ready(Err(ExecutorError::not_running()))),
     };
+
     let mut passing = pin!(pass_inputs(inputs, stdin, control));
     let result = tokio::select! {
         biased;
@@ -107,6 +110,7 @@ async fn serve(
         }
     };
     drop(running);
+
     let last = result.map_or_else(|error| Output::Failure(error.to_string()), Output::ExitCode);
     // The manager ends the call when the client has the result.
     tokio::select! {
@@ -114,52 +118,6 @@ async fn serve(
         () = &mut passing => {}
         _ = output.send(last.into()) => passing.await,
     }
-}
-
-/// Passes on the parts of an archive until the session ends.
-async fn pass_archive(mut inputs: ManagerStream<ExecInput>, archive: mpsc::Sender<ArchivePart>) {
-    while let Some(Ok(message)) = inputs.next().await {
-        if let Some(Input::Archive(part)) = message.input {
-            archive.send(part).await.ok();
-        }
-    }
-}
-
-/// Answers a question of the leader.
-async fn answer(
-    question: Input,
-    parts: mpsc::Receiver<ArchivePart>,
-    storage: &dyn NodeStorage,
-    usage: &SharedUsage,
-    proxy: &ProxyChannels,
-    output: &mpsc::Sender<ExecOutput>,
-) {
-    let result = if let Input::RemoveVolume(request) = question {
-        storage.remove_local(request).await
-    } else if let Input::GetUsage(request) = question {
-        let parts = usage.borrow().report(&request.service_id);
-        for part in parts {
-            output.send(Output::Usage(part).into()).await.ok();
-        }
-        Ok(())
-    } else if let Input::GetProxy(_) = question {
-        // The counters of routes are only for the metrics of this node.
-        let status = ProxyStatus { routes: Default::default(), ..proxy.status.borrow().clone() };
-        output.send(Output::Proxy(status).into()).await.ok();
-        Ok(())
-    } else if let Input::Transfer(request) = question {
-        storage.transfer(request, parts, output.clone()).await
-    } else if let Input::ListVolumes(request) = question {
-        let (volumes, result) = storage.list_local(request).await;
-        for volume in volumes {
-            output.send(Output::Volume(volume).into()).await.ok();
-        }
-        result
-    } else {
-        Err(StorageError("the session does not begin with a question".to_owned()))
-    };
-    let last = result.map_or_else(|error| Output::Failure(error.0), |()| Output::ExitCode(0));
-    output.send(last.into()).await.ok();
 }
 
 /// Returns the standard input of a command. For each part that it takes, the client gets a credit.

@@ -13,6 +13,7 @@ mod logic;
 mod logs;
 mod networks;
 mod payloads;
+mod questions;
 mod reporter;
 mod routes;
 mod saving;

@@ -21,8 +21,10 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long a call that wakes services may take.
 const WAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Tells a manager for which sleeping services the proxy holds requests. Its status repeats them every second.
+/// Asks a manager to wake the sleeping services for which the proxy holds requests. A failed call
+/// needs no retry, because the status of the proxy names them again every second.
 pub(super) async fn report_demand(manager: &dyn Manager, mut status: watch::Receiver<ProxyStatus>) {
+    // Requests may have arrived before this session.
     status.mark_changed();
     while status.changed().await.is_ok() {
         let demanded = status.borrow_and_update().demanded.clone();
@@ -32,7 +34,18 @@ pub(super) async fn report_demand(manager: &dyn Manager, mut status: watch::Rece
     }
 }
 
-/// Writes the routes of a manager to `table` and `callers`. The last ones stay there when this future is dropped.
+/// Applies the HTTP part of an update to the table of the proxy.
+fn apply_http_update(http: &watch::Sender<Option<HttpTable>>, update: &mut RouteUpdate) {
+    if let Some(changes) = update.http.take() {
+        http.send_modify(|table| table.get_or_insert_default().apply(changes, &update.leader_ip));
+    } else if update.complete {
+        // A leader that does not know HTTP routes would never remove the earlier ones.
+        http.send_replace(Some(HttpTable::default()));
+    }
+}
+
+/// Writes the routes of a manager to `table`, `callers` and `http`. The last ones stay there when
+/// this future is dropped.
 pub(super) async fn follow_routes(
     listen: impl Fn() -> ManagerStream<RouteUpdate>,
     table: watch::Sender<RouteTable>,
@@ -44,13 +57,7 @@ pub(super) async fn follow_routes(
         match update {
             Ok(mut update) => {
                 callers.send_if_modified(|callers| callers.apply(&update));
-                if let Some(changes) = update.http.take() {
-                    http.send_modify(|table| {
-                        table.get_or_insert_default().apply(changes, &update.leader_ip)
-                    });
-                } else if update.complete {
-                    http.send_replace(Some(HttpTable::default()));
-                }
+                apply_http_update(&http, &mut update);
                 table.send_modify(|table| apply_update(table, update));
             }
             Err(error) => {
@@ -60,6 +67,7 @@ pub(super) async fn follow_routes(
             }
         }
     }
+
     // Routes that no manager removes would keep their ports from later tasks.
     table.send_if_modified(|table| !std::mem::take(table).is_empty());
     callers.send_replace(RelayCallers::default());
@@ -76,13 +84,12 @@ mod tests {
     #[tokio::test]
     async fn routes_are_forgotten_under_a_manager_that_has_none() {
         let table = watch::Sender::new(RouteTable::from([(80, Route::default())]));
-        follow_routes(
-            || Box::pin(stream::empty()),
-            table.clone(),
-            Default::default(),
-            Default::default(),
-        )
-        .await;
+        let no_routes = || stream::empty().boxed_local();
+        let callers = watch::Sender::default();
+        let http = watch::Sender::default();
+
+        follow_routes(no_routes, table.clone(), callers, http).await;
+
         assert!(table.borrow().is_empty());
     }
 }

@@ -199,8 +199,13 @@ impl State {
     ) -> Result<OperationGuard, ExecutorError> {
         self.journal.borrow_mut().push((task.clone(), operation));
         let at_work = OperationGuard::enter(self.clone(), task.clone());
-        let stops = ["shutdown", "remove"].contains(&operation) && self.process(&task).is_running();
-        sleep(self.latency.get() + self.stop_time.get() * u32::from(stops)).await;
+
+        let mut duration = self.latency.get();
+        if matches!(operation, "shutdown" | "remove") && self.process(&task).is_running() {
+            duration += self.stop_time.get();
+        }
+        sleep(duration).await;
+
         assert!(!self.cursed.borrow().contains_key(&task), "the task is cursed");
         let refused = self.refusals.borrow().get(&task).cloned();
         refused.map_or(Ok(at_work), Err)

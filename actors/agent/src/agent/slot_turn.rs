@@ -1,6 +1,6 @@
 //! Lets a task wait until the earlier ones of its slot have stopped on this node.
 
-use std::{mem, time::Duration};
+use std::time::Duration;
 
 use actix::{Handler, Message};
 use actors_runtime::supervision::Address;
@@ -11,6 +11,7 @@ use super::Agent;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Asks whether an earlier task in the slot of this one has yet to stop.
 #[derive(Debug, Message)]
 #[rtype(result = "bool")]
 struct IsSlotTaken(TaskId);
@@ -23,11 +24,16 @@ impl Handler<IsSlotTaken> for Agent {
     }
 }
 
+/// Waits until the slot of a task is free, so that it never starts beside a stopping task (DATA-4).
 pub(super) async fn await_turn(agent: Address<Agent>, task: TaskId) {
-    let mut is_logged = false;
-    while agent.send(IsSlotTaken(task.clone())).await.unwrap_or(true) {
-        if !mem::replace(&mut is_logged, true) {
+    // An agent that restarts gives no answer, and the slot may still be taken.
+    let is_slot_taken = async || agent.send(IsSlotTaken(task.clone())).await.unwrap_or(true);
+
+    let mut has_logged = false;
+    while is_slot_taken().await {
+        if !has_logged {
             tracing::info!(task_id = %task, "task waits for an earlier task of its slot to stop");
+            has_logged = true;
         }
         sleep(POLL_INTERVAL).await;
     }

@@ -153,7 +153,7 @@ pub trait Manager: Send + Sync + 'static {
         Box::pin(stream::empty())
     }
 
-    /// Asks for a task of each of these services, if it sleeps.
+    /// Asks the leader to scale each of these services to one task if it sleeps.
     fn wake(&self, _service_ids: Vec<String>) -> ManagerFuture<()> {
         Box::pin(async { Ok(()) })
     }
@@ -214,16 +214,17 @@ pub trait Executor: 'static {
 /// Connects the agent with the proxy of its node.
 #[derive(Clone, Debug, Default)]
 pub struct ProxyChannels {
-    /// The agent writes it. `None` until a leader has sent one.
+    /// The routes that the agent receives for the proxy; `None` until a leader has sent them.
     pub table: watch::Sender<Option<HttpTable>>,
-    /// The agent reads it.
+    /// The latest status of the proxy, which the agent passes on to the leader.
     pub status: watch::Sender<ProxyStatus>,
 }
 
 /// What a node has beside its executor.
 #[derive(Clone, Default)]
 pub struct NodeFacilities {
-    /// Get the routes of published ports, and the addresses that may call the relay.
+    /// Where the agent writes the routes of published ports and the addresses that may call the
+    /// relay.
     pub ingress: Option<(watch::Sender<RouteTable>, watch::Sender<RelayCallers>)>,
     /// The channels for HTTP routes.
     pub proxy: ProxyChannels,

@@ -7,9 +7,14 @@ use protocol::{
     wire::{
         self,
         port_config::{Protocol, PublishMode},
-        task_spec::Runtime,
     },
 };
+
+/// The published port of a target of HTTP routes.
+const NOT_PUBLISHED: u16 = 0;
+
+/// The keys of the targets of HTTP routes begin above all port numbers.
+const HTTP_KEYS_START: u32 = 1 << 16;
 
 /// What is known about the socket on which a task serves a published port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,25 +43,43 @@ pub struct TaskPort {
 }
 
 impl TaskPort {
-    /// Whether it is the target of HTTP routes.
+    /// Describes a port of a process that has no own port for it yet.
+    fn new(process: &wire::ContainerSpec, port: &wire::PortConfig, published: u16) -> Self {
+        let variable = variable(port);
+        let target = u16::try_from(port.target_port).unwrap_or_default();
+
+        // A spec that names the variable was written for it.
+        let mut texts = process.command.iter().chain(&process.args).chain(&process.env);
+        let is_named = texts.any(|text| has_word(text, &variable));
+        let listener = if is_named { TaskListener::OwnPort } else { TaskListener::Unknown };
+
+        Self { published, target, variable, own: None, listener }
+    }
+
+    /// Whether this port is the target of HTTP routes.
     pub fn is_http(&self) -> bool {
-        self.published == 0
+        self.published == NOT_PUBLISHED
     }
 
-    /// Identifies it among the ports of its task: the published port, or a number above all ports.
+    /// Returns a number that no other port of the task has, even if a target equals a published
+    /// port.
     pub fn key(&self) -> u32 {
-        if self.is_http() { (1 << 16) + u32::from(self.target) } else { self.published.into() }
+        if self.is_http() {
+            HTTP_KEYS_START + u32::from(self.target)
+        } else {
+            self.published.into()
+        }
     }
 
-    /// Where its node may reach it.
+    /// Returns the addresses that the node tries for this port. A process may open its own port
+    /// with either IP version.
     pub fn addresses(&self) -> Vec<SocketAddr> {
-        match (self.listener, self.own) {
-            (TaskListener::Fixed(address), _) => vec![address],
-            (_, Some(own)) => {
-                vec![(Ipv4Addr::LOCALHOST, own).into(), (Ipv6Addr::LOCALHOST, own).into()]
-            }
-            (_, None) => Vec::new(),
+        if let TaskListener::Fixed(address) = self.listener {
+            return vec![address];
         }
+
+        let Some(own) = self.own else { return Vec::new() };
+        vec![(Ipv4Addr::LOCALHOST, own).into(), (Ipv6Addr::LOCALHOST, own).into()]
     }
 
     /// Whether the task uses this port of its machine, or may still do so.
@@ -75,34 +98,27 @@ pub fn task_ports(
     spec: Option<&wire::TaskSpec>,
     endpoint: Option<&wire::Endpoint>,
 ) -> Vec<TaskPort> {
-    let Some(Runtime::Container(process)) = spec.and_then(|spec| spec.runtime.as_ref()) else {
+    let Some(spec) = spec else { return Vec::new() };
+    let Some(process) = spec.container().filter(|container| is_host(&container.image)) else {
         return Vec::new();
     };
-    if !is_host(&process.image) {
-        return Vec::new();
+    let configs = endpoint.map(|endpoint| endpoint.ports.as_slice()).unwrap_or_default();
+
+    let mut ports = Vec::new();
+    for config in configs {
+        if let Some(published) = forwarded_port(config) {
+            ports.push(TaskPort::new(process, config, published));
+        }
     }
-    let convert = |published, port: &wire::PortConfig| {
-        let variable = variable(port);
-        // A spec that names the variable was written for it.
-        let mut texts = process.command.iter().chain(&process.args).chain(&process.env);
-        let is_named = texts.any(|text| has_word(text, &variable));
-        let listener = if is_named { TaskListener::OwnPort } else { TaskListener::Unknown };
-        let target = u16::try_from(port.target_port).unwrap_or_default();
-        TaskPort { published, target, variable, own: None, listener }
-    };
-    let forwarded = endpoint
-        .into_iter()
-        .flat_map(|it| &it.ports)
-        .filter_map(|port| Some((forwarded_port(port)?, port)));
-    // A target that is also published has the variable of that port.
-    let routed = spec.into_iter().flat_map(|it| &it.http_targets).map(|target| {
-        let own = wire::PortConfig { target_port: *target, ..Default::default() };
-        convert(
-            0,
-            forwarded.clone().map(|it| it.1).find(|it| it.target_port == *target).unwrap_or(&own),
-        )
-    });
-    forwarded.clone().map(|(published, port)| convert(published, port)).chain(routed).collect()
+
+    for &target in &spec.http_targets {
+        // A target that is also published has the variable of that port.
+        let mut forwarded = configs.iter().filter(|config| forwarded_port(config).is_some());
+        let also_published = forwarded.find(|config| config.target_port == target);
+        let only_routed = wire::PortConfig { target_port: target, ..Default::default() };
+        ports.push(TaskPort::new(process, also_published.unwrap_or(&only_routed), NOT_PUBLISHED));
+    }
+    ports
 }
 
 /// Returns the published port if it is an allocated TCP port in ingress mode.

@@ -11,7 +11,7 @@ use std::{collections::VecDeque, future::Future, rc::Rc, sync::Arc, time::Durati
 
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, fut::wrap_future};
 use actors_runtime::{supervised, supervision::Incarnation};
-use futures_util::{FutureExt, StreamExt};
+use futures_util::{FutureExt, StreamExt, future::join};
 use protocol::wire;
 use rand::{Rng, rngs::StdRng};
 use tokio::{
@@ -415,16 +415,17 @@ impl Session {
         id
     }
 
+    /// Follows the routes of the manager, and tells it which sleeping services have requests.
     fn read_routes(&mut self, ctx: &mut Context<Self>) {
-        let Some((table, callers)) = self.shared.dependencies.facilities.ingress.clone() else {
-            return;
-        };
+        let facilities = &self.shared.dependencies.facilities;
+        let Some((table, callers)) = facilities.ingress.clone() else { return };
+        let proxy = facilities.proxy.clone();
         let manager = self.active().manager.clone();
-        let proxy = self.shared.dependencies.facilities.proxy.clone();
+
         let followed = async move {
             let routes = follow_routes(|| manager.listen_routes(), table, callers, proxy.table);
-            futures_util::future::join(routes, report_demand(&*manager, proxy.status.subscribe()))
-                .await;
+            let demand = report_demand(&*manager, proxy.status.subscribe());
+            join(routes, demand).await;
         };
         self.active().routing = Some(AbortOnDrop::spawn(ctx, followed, |_: &mut Self, (), _| {}));
     }

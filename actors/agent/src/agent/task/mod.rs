@@ -206,9 +206,9 @@ impl TaskRunner {
             Operation::Pull => controller.pull(),
             Operation::Prepare => self.volumes.when_published(task, move || controller.prepare()),
             Operation::Start => {
-                let turn = await_turn(self.agent.clone(), self.id.clone());
-                self.volumes
-                    .when_published(task, move || Box::pin(turn.then(move |()| controller.start())))
+                let slot_is_free = await_turn(self.agent.clone(), self.id.clone());
+                let start = move || slot_is_free.then(move |()| controller.start()).boxed_local();
+                self.volumes.when_published(task, start)
             }
             Operation::Wait => controller.wait(),
             Operation::Shutdown | Operation::End => controller.shutdown(),

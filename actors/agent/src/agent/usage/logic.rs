@@ -11,8 +11,12 @@ use protocol::{
 /// The most tasks in one message to the leader.
 const TASKS_PER_PART: usize = 1_000;
 
-/// The samples of 30 seconds.
+/// How many samples the average of a task's processor use covers: those of 30 seconds.
 const AVERAGED_SAMPLES: usize = 6;
+
+/// How many of a task's first samples the average leaves out, because a start is not its usual
+/// load.
+const STARTUP_SAMPLES: usize = 6;
 
 /// A running task.
 #[derive(Clone, Debug, Default)]
@@ -44,10 +48,23 @@ struct MeasuredTask {
 }
 
 impl MeasuredTask {
-    /// The average of up to 30 seconds. The 30 before them are kept only to leave out those of the start.
+    /// Takes the next reading of the task, `elapsed` after the previous one.
+    fn record(&mut self, reading: UsageReading, elapsed: Duration) {
+        let cpus = reading.cpu_time.saturating_sub(self.cpu_time).div_duration_f64(elapsed);
+        let nano_cpus = (cpus * 1e9) as u64;
+        self.cpu_time = reading.cpu_time;
+        self.sample = Some(UsageSample { nano_cpus, memory_bytes: reading.memory_bytes });
+
+        self.recent.insert(0, nano_cpus);
+        self.recent.truncate(AVERAGED_SAMPLES + STARTUP_SAMPLES);
+    }
+
+    /// Returns the average processor use for the autoscaler, or `None` while the task is starting.
+    /// The oldest samples never count, because in a new task they are those of the start.
     fn settled_nano_cpus(&self) -> Option<u64> {
-        let settled = &self.recent[..self.recent.len().saturating_sub(AVERAGED_SAMPLES)];
-        settled.iter().copied().fold(0, u64::saturating_add).checked_div(settled.len() as u64)
+        let count = self.recent.len().saturating_sub(STARTUP_SAMPLES);
+        let sum = self.recent[..count].iter().copied().fold(0, u64::saturating_add);
+        sum.checked_div(count as u64)
     }
 }
 
@@ -61,28 +78,31 @@ pub(in crate::agent) struct UsageHistory {
 impl UsageHistory {
     /// Records the readings of all running tasks, `elapsed` after the previous ones.
     pub(super) fn record(&mut self, readings: Vec<(MeteredTask, UsageReading)>, elapsed: Duration) {
-        let before = mem::take(&mut self.tasks);
         for history in self.services.values_mut() {
             history.insert(0, UsageSample::default());
             history.truncate(SAMPLES_MAX);
         }
-        for (MeteredTask { id, service_id, .. }, UsageReading { cpu_time, memory_bytes }) in
-            readings
-        {
-            let sample = before.get(&id).map(|before| {
-                let cpus = cpu_time.saturating_sub(before.cpu_time).div_duration_f64(elapsed);
-                UsageSample { nano_cpus: (cpus * 1e9) as u64, memory_bytes }
-            });
-            add_history(self.services.entry(service_id.clone()).or_default(), sample.as_slice());
-            let earlier = before.get(&id).into_iter().flat_map(|it| it.recent.iter().copied());
-            let recent = sample
-                .map(|it| it.nano_cpus)
-                .into_iter()
-                .chain(earlier)
-                .take(2 * AVERAGED_SAMPLES)
-                .collect();
-            self.tasks.insert(id, MeasuredTask { service_id, cpu_time, sample, recent });
+
+        // Tasks without a reading have ended, and are dropped with `before`.
+        let mut before = mem::take(&mut self.tasks);
+        for (MeteredTask { id, service_id, .. }, reading) in readings {
+            let task = match before.remove(&id) {
+                Some(mut task) => {
+                    task.record(reading, elapsed);
+                    task
+                }
+                None => MeasuredTask {
+                    service_id,
+                    cpu_time: reading.cpu_time,
+                    sample: None,
+                    recent: Vec::new(),
+                },
+            };
+            let history = self.services.entry(task.service_id.clone()).or_default();
+            add_history(history, task.sample.as_slice());
+            self.tasks.insert(id, task);
         }
+
         self.services.retain(|_, history| history.iter().any(|sample| sample.memory_bytes > 0));
     }
 
@@ -93,16 +113,22 @@ impl UsageHistory {
         for (_, history) in self.services.iter().filter(|(id, _)| is_selected(id)) {
             add_history(&mut sum.history, history);
         }
+
         let tasks = self.tasks.iter().filter(|(_, task)| is_selected(&task.service_id));
         let tasks = Vec::from_iter(tasks.filter_map(|(id, task)| Some((id.clone(), task.sample?))));
-        let parts = tasks.chunks(TASKS_PER_PART).map(|part| NodeUsage {
-            tasks: part.iter().cloned().collect(),
-            settled_nano_cpus: part
-                .iter()
-                .filter_map(|(id, _)| Some((id.clone(), self.tasks[id].settled_nano_cpus()?)))
-                .collect(),
-            history: Vec::new(),
-        });
+        let parts = tasks.chunks(TASKS_PER_PART).map(|samples| self.report_part(samples));
         parts.chain([sum]).collect()
+    }
+
+    /// Returns one message with the latest samples of some tasks, and the averages that they have.
+    fn report_part(&self, samples: &[(String, UsageSample)]) -> NodeUsage {
+        let mut part = NodeUsage::default();
+        for (id, sample) in samples {
+            part.tasks.insert(id.clone(), *sample);
+            if let Some(average) = self.tasks[id].settled_nano_cpus() {
+                part.settled_nano_cpus.insert(id.clone(), average);
+            }
+        }
+        part
     }
 }

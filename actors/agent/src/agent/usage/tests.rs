@@ -38,10 +38,22 @@ fn history_has_the_rates_of_a_service_and_outlasts_its_tasks_for_a_limited_time(
 #[test]
 fn average_leaves_out_the_start_of_a_task() {
     let mut history = UsageHistory::default();
-    let averages = [0, 9, 9, 9, 9, 9, 9, 15, 15, 15, 15, 15, 15, 15].map(|seconds| {
-        let reading = UsageReading { cpu_time: Duration::from_secs(seconds), memory_bytes: 1 };
-        history.record(vec![(MeteredTask::default(), reading)], Duration::from_secs(1));
-        history.report("")[0].settled_nano_cpus.get("").map_or(-1, |it| *it as i64 / 100_000_000)
-    });
-    assert_eq!(averages, [-1, -1, -1, -1, -1, -1, -1, 60, 30, 20, 15, 12, 10, 0]);
+    let task = MeteredTask::default();
+    let mut average_after_reading = |total_cpu_seconds| {
+        let reading =
+            UsageReading { cpu_time: Duration::from_secs(total_cpu_seconds), memory_bytes: 1 };
+        history.record(vec![(task.clone(), reading)], Duration::from_secs(1));
+        let nano_cpus = *history.report("")[0].settled_nano_cpus.get(&task.id)?;
+        Some(nano_cpus as f64 / 1e9)
+    };
+
+    // The start takes nine seconds of processor time, which never count.
+    for total_cpu_seconds in [0, 9, 9, 9, 9, 9, 9] {
+        assert_eq!(average_after_reading(total_cpu_seconds), None);
+    }
+
+    // A burst of six more seconds is spread over up to six samples, and then leaves the average.
+    for expected_cpus in [6.0, 3.0, 2.0, 1.5, 1.2, 1.0, 0.0] {
+        assert_eq!(average_after_reading(15), Some(expected_cpus));
+    }
 }

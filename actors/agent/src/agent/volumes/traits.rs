@@ -45,7 +45,8 @@ pub trait NodeStorage: 'static {
     /// Deletes a local volume with its data, unless a task uses it.
     fn remove_local(&self, request: RemoveLocalVolumeRequest) -> StorageFuture<()>;
 
-    /// Measures, sends or receives a local volume. One that was not received completely stays as it was.
+    /// Measures, sends or receives a local volume. An incomplete archive leaves the volume as it
+    /// was.
     fn transfer(
         &self,
         request: VolumeTransfer,

@@ -1,6 +1,8 @@
 //! The task table: the tasks of this node, their unsaved changes, and the commands that follow a
 //! database write.
 
+mod slots;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -16,6 +18,7 @@ use protocol::{
     },
 };
 
+use self::slots::StoppingTask;
 use super::{
     Assignment,
     traits::{DatabaseChange, StoredTask},
@@ -85,8 +88,8 @@ pub(super) struct TaskTable {
     unsaved: BTreeSet<TaskId>,
     /// The tasks that have not ended.
     unfinished: BTreeSet<TaskId>,
-    /// Those of them that should stop, by the name of their service and their slot.
-    stopping: BTreeSet<(String, u64, TaskId)>,
+    /// The tasks that should stop and have not ended.
+    stopping: BTreeSet<StoppingTask>,
     /// Removed tasks that are still in the database.
     departed: BTreeSet<TaskId>,
     /// The tasks, also removed ones, whose changes a failed write has left out.
@@ -128,42 +131,13 @@ impl TaskTable {
         (table, commands)
     }
 
+    /// Adds a task to the table and its indexes.
     fn insert(&mut self, id: TaskId, held: TaskRecord) {
         if held.assignment.status.state() <= TaskState::Running {
             self.unfinished.insert(id.clone());
         }
         self.tasks.insert(id.clone(), held);
-        self.index(&id);
-    }
-
-    /// Updates the entry of a task in `stopping`.
-    fn index(&mut self, id: &TaskId) {
-        let Some(Assignment { task, is_assigned, .. }) = self.assignment(id) else { return };
-        let should_stop = !is_assigned || task.desired_state() >= TaskState::Shutdown;
-        let Some(service) =
-            task.service_annotations.as_ref().filter(|it| should_stop && !it.name.is_empty())
-        else {
-            return;
-        };
-        let entry = (service.name.clone(), task.slot, id.clone());
-        if self.unfinished.contains(id) {
-            self.stopping.insert(entry);
-        } else {
-            self.stopping.remove(&entry);
-        }
-    }
-
-    /// Whether an earlier task of the slot has yet to stop. Managers do not wait for one on a node that was down (DATA-4).
-    pub(super) fn is_slot_taken(&self, id: &TaskId) -> bool {
-        let Some(Assignment { task, .. }) = self.assignment(id) else { return false };
-        let Some(service) = &task.service_annotations else { return false };
-        let from = self.stopping.range((service.name.clone(), task.slot, TaskId::default())..);
-        let mut in_slot =
-            from.take_while(|(name, slot, _)| (name, *slot) == (&service.name, task.slot));
-        in_slot.any(|(.., other)| {
-            other != id
-                && self.assignment(other).is_some_and(|it| it.status.state() >= TaskState::Starting)
-        }) && !injected_bug!(StartsBesideStopping)
+        self.update_stopping(&id);
     }
 
     /// The assignments of the tasks that have not ended.
@@ -214,6 +188,7 @@ impl TaskTable {
         }
     }
 
+    /// Records a task that a manager has sent. Its desired state never decreases.
     fn update(&mut self, id: TaskId, mut task: wire::Task) {
         let status = task.status.take().unwrap_or_default();
         let task = without_bookkeeping(task);
@@ -226,7 +201,7 @@ impl TaskTable {
                 if held.assignment.is_assigned && !lowered && task != *known {
                     held.assignment.task = Arc::new(task);
                     held.task_unsaved = true;
-                    self.index(&id);
+                    self.update_stopping(&id);
                     self.unsaved.insert(id);
                 }
             }
@@ -245,6 +220,8 @@ impl TaskTable {
         }
     }
 
+    /// Marks a task for removal from this node. A task that has lost its actor gets another one for
+    /// that.
     fn unassign(&mut self, id: &TaskId) {
         let Some(held) = self.tasks.get_mut(id).filter(|held| held.assignment.is_assigned) else {
             return;
@@ -255,7 +232,7 @@ impl TaskTable {
         if held.presence == RunnerState::Lost {
             held.presence = RunnerState::Awaited;
         }
-        self.index(id);
+        self.update_stopping(id);
     }
 
     /// Records a status that the task's actor has observed.
@@ -271,7 +248,7 @@ impl TaskTable {
         held.status_unsaved = true;
         held.observed = true;
         self.unsaved.insert(id.clone());
-        self.index(id);
+        self.update_stopping(id);
     }
 
     /// Handles the failure of a task's supervision tree (AGENT-7). Another actor then stops or
@@ -301,8 +278,10 @@ impl TaskTable {
 
     /// Removes a task whose removal from this node has finished.
     pub(super) fn remove(&mut self, id: &TaskId) {
+        // The entry in `stopping` is found through the task's record, so it goes first.
         self.unfinished.remove(id);
-        self.index(id);
+        self.update_stopping(id);
+
         if self.tasks.remove(id).is_some() {
             self.unsaved.remove(id);
             self.departed.insert(id.clone());

@@ -1,0 +1,62 @@
+//! Which slots still have a task that is stopping on this node (DATA-4).
+
+use protocol::{id::TaskId, wire::TaskState};
+
+use super::TaskTable;
+use crate::agent::Assignment;
+
+/// A task that should stop and has not ended. The order of the fields keeps those of a slot
+/// together.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct StoppingTask {
+    service_name: String,
+    slot: u64,
+    id: TaskId,
+}
+
+impl TaskTable {
+    /// Adds a task to `stopping` once it should stop, and removes it once it has ended.
+    pub(super) fn update_stopping(&mut self, id: &TaskId) {
+        let Some(Assignment { task, is_assigned, .. }) = self.assignment(id) else { return };
+        let Some(service) = &task.service_annotations else { return };
+        let should_stop = !is_assigned || task.desired_state() >= TaskState::Shutdown;
+        if !should_stop || service.name.is_empty() {
+            return;
+        }
+
+        let entry =
+            StoppingTask { service_name: service.name.clone(), slot: task.slot, id: id.clone() };
+        if self.unfinished.contains(id) {
+            self.stopping.insert(entry);
+        } else {
+            self.stopping.remove(&entry);
+        }
+    }
+
+    /// Whether another task in the slot of this one has started and has yet to stop. The agent
+    /// checks this itself, because managers do not wait for a task on a node that was down.
+    pub(in crate::agent) fn is_slot_taken(&self, id: &TaskId) -> bool {
+        let Some(Assignment { task, .. }) = self.assignment(id) else { return false };
+        let Some(service) = &task.service_annotations else { return false };
+
+        let is_taken = self
+            .stopping_in_slot(&service.name, task.slot)
+            .filter(|other| other.id != *id)
+            .filter_map(|other| self.assignment(&other.id))
+            .any(|other| other.status.state() >= TaskState::Starting);
+        is_taken && !injected_bug!(StartsBesideStopping)
+    }
+
+    /// Returns the stopping tasks of one slot, without reading those of other slots.
+    fn stopping_in_slot(
+        &self,
+        service_name: &str,
+        slot: u64,
+    ) -> impl Iterator<Item = &StoppingTask> {
+        let start =
+            StoppingTask { service_name: service_name.to_owned(), slot, id: TaskId::default() };
+        self.stopping
+            .range(start..)
+            .take_while(move |task| task.service_name == service_name && task.slot == slot)
+    }
+}
