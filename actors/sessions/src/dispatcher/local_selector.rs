@@ -124,7 +124,8 @@ impl Manager for LocalDispatcherConnection {
     }
 
     fn listen_routes(&self) -> ManagerStream<RouteUpdate> {
-        let (node, broker) = (self.node.clone(), self.handle.route_broker().clone());
+        let node = self.node.clone();
+        let broker = self.handle.route_broker().clone();
         let opened = async move { broker.listen(Some(node)).await };
         opened.try_flatten_stream().map_err(broker_error).boxed_local()
     }

@@ -348,9 +348,12 @@ impl Handler<OpenAssignments> for Dispatcher {
         let OpenAssignments { node, session } = message;
         self.registry.check(&node, &session)?;
         let connection = self.connections.get_mut(&node).ok_or(Error::SessionInvalid)?;
+
+        // Each opening sends all tasks and secrets of the node again, so their rate is limited.
         if !self.openings.admit(&node, now()) {
             return Err(Error::TooManyRegistrations(node));
         }
+
         let stream = connection.open_assignments(node.clone());
         self.deliver_on_open(node, ctx);
         Ok(stream)

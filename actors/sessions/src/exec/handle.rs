@@ -44,7 +44,8 @@ impl ExecBrokerHandle {
 
     /// Whether this process has a transfer with this ID that makes progress.
     pub fn has_lease(&self, id: &str) -> bool {
-        self.shared.leases.borrow().get(id).is_some_and(|renewed| renewed.elapsed() < STALL_TIMEOUT)
+        let leases = self.shared.leases.borrow();
+        leases.get(id).is_some_and(|renewed_at| renewed_at.elapsed() < STALL_TIMEOUT)
     }
 
     /// Runs the command that the first of `inputs` names. The returned stream ends with the result

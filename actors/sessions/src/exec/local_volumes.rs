@@ -30,6 +30,9 @@ const VOLUMES_MAX: usize = 50_000;
 /// The most volumes that one node can list.
 const VOLUMES_PER_NODE_MAX: usize = 10_000;
 
+/// A node can have two volumes with one name: one for processes, and one for containers.
+const VOLUMES_PER_NAME_MAX: usize = 2;
+
 impl ExecBrokerHandle {
     /// Lists the local volumes of one node or of all. A node that does not answer costs one warning.
     pub async fn list_volumes(
@@ -40,17 +43,21 @@ impl ExecBrokerHandle {
         self.list_at_most(view, request, VOLUMES_MAX).await
     }
 
+    /// Lists the volumes of the requested nodes, up to `volumes_max` in all. A node that fails or
+    /// exceeds a limit only costs a warning, so that the others are still listed.
     pub(super) async fn list_at_most(
         &self,
         view: &View,
         request: ListLocalVolumesRequest,
         volumes_max: usize,
     ) -> Result<ListLocalVolumesResponse, Error> {
-        let (deadline, total) = (Instant::now() + LISTING_TIMEOUT, &AtomicUsize::new(0));
+        let deadline = Instant::now() + LISTING_TIMEOUT;
+        let total = &AtomicUsize::new(0);
         let nodes: Vec<NodeId> = match request.node_id.as_str() {
             "" => view.nodes().map(|node| node.id.clone()).collect(),
             id => vec![id.into()],
         };
+
         let request = &request;
         let answers = stream::iter(nodes).map(|node| async move {
             let mut volumes = Vec::new();
@@ -66,6 +73,7 @@ impl ExecBrokerHandle {
                 volumes.push(LocalVolume { node_id: node.to_string(), ..volume });
                 Ok(())
             };
+
             let result = timeout_at(deadline, self.ask_node(view, &node, question, add)).await;
             let result = result.unwrap_or_else(|_| {
                 let reason = format!("its answer was not complete after {LISTING_TIMEOUT:?}");
@@ -73,6 +81,7 @@ impl ExecBrokerHandle {
             });
             (volumes, result)
         });
+
         let mut answers = answers.buffer_unordered(QUESTIONS_MAX);
         let mut response = ListLocalVolumesResponse::default();
         while let Some((volumes, result)) = answers.next().await {
@@ -83,13 +92,15 @@ impl ExecBrokerHandle {
                 Err(error) => response.warnings.push(format!("cannot list volumes of {error}")),
             }
         }
+
         let order = |one: &LocalVolume| (one.name.clone(), one.node_id.clone());
         response.volumes.sort_by_cached_key(order);
         response.warnings.sort();
         Ok(response)
     }
 
-    /// Returns the volumes of a node with these names, whoever has created them.
+    /// Returns the volumes of a node that have one of these names, also if no task has created
+    /// them.
     pub async fn find_volumes(
         &self,
         view: &View,
@@ -97,34 +108,39 @@ impl ExecBrokerHandle {
         names: &[String],
         limit: Duration,
     ) -> Result<Vec<LocalVolume>, QuestionError> {
-        let (id, mut volumes) = (NodeId::from(node), Vec::new());
-        let refused = |reason: &str| QuestionError::Node(name(view, &id), reason.to_owned());
-        let description = view.node(&id).and_then(|it| it.description.as_ref());
-        if !description.is_some_and(|it| features::contains(it.features(), FEATURE)) {
-            return Err(refused(if description.is_some() {
-                "it needs swarmd 0.3.0 or later"
-            } else {
-                "it is not in the cluster"
-            }));
+        let node_id = NodeId::from(node);
+        let node_error =
+            |reason: &str| QuestionError::Node(name(view, &node_id), reason.to_owned());
+
+        let description = view.node(&node_id).and_then(|node| node.description.as_ref());
+        let Some(description) = description else {
+            return Err(node_error("it is not in the cluster"));
+        };
+        if !features::contains(description.features(), FEATURE) {
+            return Err(node_error("it needs swarmd 0.3.0 or later"));
         }
-        let question = ListLocalVolumesRequest {
+
+        let question = Input::ListVolumes(ListLocalVolumesRequest {
             names: names.to_vec(),
             only_names: true,
             ..Default::default()
-        };
-        let add = |part| {
-            // Each executor can have each name.
+        });
+        let mut volumes = Vec::new();
+        let keep_requested = |part| {
             if let Output::Volume(volume) = part
                 && names.contains(&volume.name)
-                && volumes.len() < 2 * names.len()
+                && volumes.len() < VOLUMES_PER_NAME_MAX * names.len()
             {
                 volumes.push(LocalVolume { node_id: node.to_owned(), ..volume });
             }
             Ok(())
         };
-        let answer =
-            timeout(limit, self.ask_node(view, &id, Input::ListVolumes(question), add)).await;
-        answer.unwrap_or_else(|_| Err(refused("it did not answer in time"))).map(|()| volumes)
+
+        match timeout(limit, self.ask_node(view, &node_id, question, keep_requested)).await {
+            Ok(Ok(())) => Ok(volumes),
+            Ok(Err(error)) => Err(error),
+            Err(_) => Err(node_error("it did not answer in time")),
+        }
     }
 
     /// Has a node delete one of its volumes.

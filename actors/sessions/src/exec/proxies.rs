@@ -17,30 +17,36 @@ use super::{ExecBrokerHandle, logic::name};
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(1500);
 
 impl ExecBrokerHandle {
-    /// Returns the name of each node with its answer. That of a node that gives none has an error.
+    /// Returns the name of each node with the status of its proxy, ordered by name.
     pub async fn proxies(&self, view: &View, nodes: Vec<NodeId>) -> Vec<(String, ProxyStatus)> {
         let deadline = Instant::now() + ANSWER_TIMEOUT;
-        let answers = stream::iter(nodes).map(|node| async move {
-            let mut status = ProxyStatus {
-                error: "it does not answer, and may have outdated routes".to_owned(),
-                ..Default::default()
-            };
-            let asked = self.ask_node(
-                view,
-                &node,
-                Input::GetProxy(ListHttpRoutesRequest::default()),
-                |part| {
-                    if let Output::Proxy(part) = part {
-                        status = part;
-                    }
-                    Ok(())
-                },
-            );
-            timeout_at(deadline, asked).await.ok();
+        let questions = stream::iter(nodes).map(|node| async move {
+            let status = self.proxy_status(view, &node, deadline).await;
             (name(view, &node), status)
         });
-        let mut answers: Vec<_> = answers.buffer_unordered(QUESTIONS_MAX / 2).collect().await;
-        answers.sort_by(|one, other| one.0.cmp(&other.0));
+
+        // Half of the permits stay free for other questions.
+        let mut answers: Vec<_> = questions.buffer_unordered(QUESTIONS_MAX / 2).collect().await;
+        answers.sort_by(|(name, _), (other_name, _)| name.cmp(other_name));
         answers
+    }
+
+    /// Asks one node. If it gives no answer, the status has an error that says so to the operator.
+    async fn proxy_status(&self, view: &View, node: &NodeId, deadline: Instant) -> ProxyStatus {
+        let mut answer = None;
+        let keep_status = |part| {
+            if let Output::Proxy(status) = part {
+                answer = Some(status);
+            }
+            Ok(())
+        };
+
+        let question = Input::GetProxy(ListHttpRoutesRequest::default());
+        timeout_at(deadline, self.ask_node(view, node, question, keep_status)).await.ok();
+
+        answer.unwrap_or_else(|| ProxyStatus {
+            error: "it does not answer, and may have outdated routes".to_owned(),
+            ..Default::default()
+        })
     }
 }

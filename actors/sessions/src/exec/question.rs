@@ -28,6 +28,29 @@ pub enum QuestionError {
     Broker(Error),
 }
 
+/// What the errors of a question say about its node.
+struct AskedNode {
+    name: String,
+    /// The `docker` command that answers the question on a Docker engine.
+    docker_command: &'static str,
+}
+
+impl AskedNode {
+    fn new(view: &View, node: &NodeId, question: &Input) -> Self {
+        let docker_command =
+            if matches!(question, Input::GetUsage(_)) { "stats" } else { "volume" };
+        Self { name: name(view, node), docker_command }
+    }
+
+    /// Attributes the error of a session to this node or to the broker.
+    fn attribute(&self, error: Error) -> QuestionError {
+        match reason(&error, self.docker_command) {
+            Some(reason) => QuestionError::Node(self.name.clone(), reason),
+            None => QuestionError::Broker(error),
+        }
+    }
+}
+
 impl ExecBrokerHandle {
     /// Passes the parts of the answer of a node to `add`, which can end it with a reason.
     pub(super) async fn ask_node(
@@ -44,7 +67,8 @@ impl ExecBrokerHandle {
         Ok(())
     }
 
-    /// Sends a question and then `inputs`. The answer ends without an error only if it is complete.
+    /// Sends a node a question and then `inputs`, and streams the parts of its answer. The stream
+    /// ends without an error only if the answer is complete.
     pub async fn open_question(
         &self,
         view: &View,
@@ -52,26 +76,25 @@ impl ExecBrokerHandle {
         question: Input,
         inputs: BoxStream<'static, ExecInput>,
     ) -> Result<BoxStream<'static, Result<Output, QuestionError>>, QuestionError> {
-        let (name, command) = (
-            name(view, node),
-            if matches!(question, Input::GetUsage(_)) { "stats" } else { "volume" },
-        );
-        let refused = move |reason: String| QuestionError::Node(name.clone(), reason);
-        let failed = {
-            let refused = refused.clone();
-            move |error: Error| {
-                reason(&error, command).map_or(QuestionError::Broker(error), &refused)
-            }
-        };
-        check_node(view, node).map_err(&failed)?;
-        let turn = self.shared.permits.clone().acquire_owned().await;
+        let asked = AskedNode::new(view, node, &question);
+        check_node(view, node).map_err(|error| asked.attribute(error))?;
+        let permit = self.shared.permits.clone().acquire_owned().await;
+
+        // The end of the inputs would end the session before the node has answered.
         let inputs = inputs.chain(stream::pending()).boxed();
-        let client = self.send(AskNode { node: node.clone(), question, inputs }).await;
-        let client = client.unwrap_or(Err(Error::Stopped)).map_err(&failed)?;
-        let parts = client.into_stream().map_err(failed).try_filter_map(move |message| {
-            let _kept = &turn;
+        let reply = self.send(AskNode { node: node.clone(), question, inputs }).await;
+        let client =
+            reply.unwrap_or(Err(Error::Stopped)).map_err(|error| asked.attribute(error))?;
+
+        let node_name = asked.name.clone();
+        let messages = client.into_stream().map_err(move |error| asked.attribute(error));
+        let parts = messages.try_filter_map(move |message| {
+            // The stream owns the permit, so the question counts until the stream is dropped.
+            let _permit = &permit;
             ready(match message.output {
-                Some(Output::Failure(reason)) => Err(refused(reason)),
+                Some(Output::Failure(reason)) => {
+                    Err(QuestionError::Node(node_name.clone(), reason))
+                }
                 part => Ok(part),
             })
         });

@@ -29,27 +29,13 @@ impl ExecBrokerHandle {
         request: &GetUsageRequest,
     ) -> Result<(NodeUsage, Vec<String>), Error> {
         let deadline = Instant::now() + USAGE_TIMEOUT;
-        let answers = stream::iter(nodes).map(|node| async move {
-            let mut usage = NodeUsage::default();
-            let is_its_task = |id: &str| view.task(&id.into()).is_some_and(|it| it.node_id == node);
-            let asked = self.ask_node(view, &node, Input::GetUsage(request.clone()), |part| {
-                if let Output::Usage(part) = part {
-                    usage.tasks.extend(part.tasks.into_iter().filter(|(id, _)| is_its_task(id)));
-                    usage.settled_nano_cpus.extend(
-                        part.settled_nano_cpus.into_iter().filter(|(id, _)| is_its_task(id)),
-                    );
-                    add_history(&mut usage.history, &part.history);
-                }
-                Ok(())
-            });
-            let late =
-                |_| QuestionError::Node(name(view, &node), "it did not answer in time".into());
-            timeout_at(deadline, asked).await.map_err(late)??;
-            Ok(usage)
-        });
+        let answers =
+            stream::iter(nodes).map(|node| self.node_usage(view, node, request, deadline));
         // Other questions get their turn meanwhile.
         let mut answers = answers.buffer_unordered(QUESTIONS_MAX / 2);
-        let (mut sum, mut warnings) = (NodeUsage::default(), Vec::new());
+
+        let mut sum = NodeUsage::default();
+        let mut warnings = Vec::new();
         while let Some(answer) = answers.next().await {
             match answer {
                 Ok(usage) => {
@@ -61,11 +47,39 @@ impl ExecBrokerHandle {
                 Err(error) => warnings.push(format!("no usage of {error}")),
             }
         }
+
         warnings.sort();
         if warnings.len() > WARNINGS_MAX + 1 {
             let others = warnings.split_off(WARNINGS_MAX).len();
             warnings.push(format!("no usage of {others} more nodes"));
         }
         Ok((sum, warnings))
+    }
+
+    /// Asks one node for its usage. Figures about the tasks of other nodes are ignored.
+    async fn node_usage(
+        &self,
+        view: &View,
+        node: NodeId,
+        request: &GetUsageRequest,
+        deadline: Instant,
+    ) -> Result<NodeUsage, QuestionError> {
+        let is_its_task = |id: &str| view.task(&id.into()).is_some_and(|task| task.node_id == node);
+        let mut usage = NodeUsage::default();
+        let add_part = |part| {
+            if let Output::Usage(part) = part {
+                let samples = part.tasks.into_iter().filter(|(id, _)| is_its_task(id));
+                let averages = part.settled_nano_cpus.into_iter().filter(|(id, _)| is_its_task(id));
+                usage.tasks.extend(samples);
+                usage.settled_nano_cpus.extend(averages);
+                add_history(&mut usage.history, &part.history);
+            }
+            Ok(())
+        };
+
+        let asked = self.ask_node(view, &node, Input::GetUsage(request.clone()), add_part);
+        let late = |_| QuestionError::Node(name(view, &node), "it did not answer in time".into());
+        timeout_at(deadline, asked).await.map_err(late)??;
+        Ok(usage)
     }
 }

@@ -1,4 +1,5 @@
-//! Limits how often a node opens its assignment stream. Each time, all its tasks and secrets are sent again.
+//! Limits how often a node opens its assignment stream. Each time, all its tasks and secrets are
+//! sent again.
 
 use std::{
     collections::BTreeMap,
@@ -7,6 +8,7 @@ use std::{
 
 use protocol::id::NodeId;
 
+/// A node may open its stream `OPENINGS_MAX` times in a window of this length.
 const WINDOW: Duration = Duration::from_secs(10);
 const OPENINGS_MAX: u32 = 20;
 
@@ -20,9 +22,12 @@ pub(crate) struct AssignmentOpenings {
 impl AssignmentOpenings {
     /// Counts an opening, and returns whether it is allowed.
     pub(crate) fn admit(&mut self, node: &NodeId, now: Instant) -> bool {
-        if self.window_end.is_none_or(|end| end <= now) {
-            *self = Self { window_end: Some(now + WINDOW), counts: BTreeMap::new() };
+        let has_window_ended = self.window_end.is_none_or(|end| end <= now);
+        if has_window_ended {
+            self.window_end = Some(now + WINDOW);
+            self.counts.clear();
         }
+
         let count = self.counts.entry(node.clone()).or_default();
         *count += 1;
         *count <= OPENINGS_MAX

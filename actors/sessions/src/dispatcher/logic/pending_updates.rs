@@ -226,28 +226,40 @@ pub(crate) fn write(
             }
             Ok(None)
         }
-        UpdateBatch::Orphans(node) => {
-            let is_removed = match tx.node(&node).map(|node| node.status.state()) {
-                None => true,
-                Some(State::Down) => false,
-                // The node has returned, so its tasks are not lost.
-                Some(State::Unknown | State::Ready | State::Disconnected) => return Ok(None),
-            };
-            let lost = tx.tasks_on_node(&node).filter(|task| is_lost(task, is_removed));
-            let lost = lost.filter(|task| is_removed || !is_singleton(tx, task));
-            let mut written = Vec::new();
-            let mut is_whole = true;
-            for task in lost.map(|task| orphaned_task(task, is_removed, stamp)) {
-                is_whole = capacity.reserve([&task]);
-                if !is_whole {
-                    break;
-                }
-                written.push(task);
-            }
-            written.into_iter().try_for_each(|task| tx.update(task))?;
-            Ok((!is_whole).then_some(UpdateBatch::Orphans(node)))
-        }
+        UpdateBatch::Orphans(node) => write_orphans(tx, node, stamp, &mut capacity),
     }
+}
+
+/// Marks the tasks of a lost node as orphaned. Returns the batch again if not all of them fit.
+fn write_orphans(
+    tx: &mut Transaction,
+    node: NodeId,
+    stamp: &AppliedBy,
+    capacity: &mut TransactionCapacity,
+) -> Result<Option<UpdateBatch>, Error> {
+    let is_removed = match tx.node(&node).map(|node| node.status.state()) {
+        None => true,
+        Some(State::Down) => false,
+        // The node has returned, so its tasks are not lost.
+        Some(State::Unknown | State::Ready | State::Disconnected) => return Ok(None),
+    };
+
+    let lost = tx.tasks_on_node(&node).filter(|task| is_lost(task, is_removed));
+    // A singleton may still run on a node that is only down, so it must not be replaced (DATA-3).
+    let lost = lost.filter(|task| is_removed || !is_singleton(tx, task));
+
+    let mut written = Vec::new();
+    let mut is_whole = true;
+    for task in lost.map(|task| orphaned_task(task, is_removed, stamp)) {
+        is_whole = capacity.reserve([&task]);
+        if !is_whole {
+            break;
+        }
+        written.push(task);
+    }
+
+    written.into_iter().try_for_each(|task| tx.update(task))?;
+    Ok((!is_whole).then_some(UpdateBatch::Orphans(node)))
 }
 
 /// Returns the task with a status that its node has reported. `None` if the status is unchanged or its state

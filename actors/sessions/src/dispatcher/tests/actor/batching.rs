@@ -100,14 +100,17 @@ fn nodes_of_a_busy_cluster_get_all_tasks_in_few_messages() {
 fn node_that_keeps_reopening_its_assignments_is_refused_for_a_while() {
     run(two_nodes(), async |rig| {
         let (session, _messages) = rig.register("").await;
-        let open = async || {
-            let opened = OpenAssignments { node: "n".into(), session: session.clone() };
-            rig.dispatcher.send(opened).await.unwrap().is_ok()
+        let can_open = async || {
+            let request = OpenAssignments { node: "n".into(), session: session.clone() };
+            rig.dispatcher.send(request).await.unwrap().is_ok()
         };
-        for count in 1..30 {
-            assert_eq!(open().await, count <= 20);
+
+        let allowed_per_window = 20;
+        for attempt in 1..30 {
+            assert_eq!(can_open().await, attempt <= allowed_per_window, "attempt {attempt}");
         }
+
         sleep(Duration::from_secs(10)).await;
-        assert!(open().await);
+        assert!(can_open().await, "a new window has begun");
     });
 }
