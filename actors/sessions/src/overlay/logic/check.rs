@@ -26,12 +26,43 @@ pub(in crate::overlay) struct NetworkCheck {
     settings: OverlaySettings,
     /// The data path address of each node that takes part.
     nodes: BTreeMap<NodeId, u32>,
-    /// The name of each machine, and its result.
-    machines: BTreeMap<u32, (String, Option<NetworkCheckResult>)>,
+    /// The machines that take part, by their data path addresses.
+    machines: BTreeMap<u32, CheckedMachine>,
     skipped: Vec<String>,
 }
 
+#[derive(Debug)]
+struct CheckedMachine {
+    name: String,
+    result: Option<NetworkCheckResult>,
+}
+
+impl CheckedMachine {
+    /// Returns the result of the machine if it could send its packets.
+    fn measured(&self) -> Option<&NetworkCheckResult> {
+        self.result.as_ref().filter(|result| result.error.is_empty())
+    }
+
+    /// Says what is wrong on the machine itself.
+    fn failure(&self) -> Option<String> {
+        let name = &self.name;
+        let Some(NetworkCheckResult { error, firewall, .. }) = &self.result else {
+            return Some(format!("{name} has sent no result: check that swarmd runs"));
+        };
+
+        if !error.is_empty() {
+            Some(format!("{name} cannot send packets: {error}"))
+        } else if !firewall.is_empty() {
+            Some(format!("on {name}: {firewall}"))
+        } else {
+            None
+        }
+    }
+}
+
 impl NetworkCheck {
+    /// Begins a check with all machines that can carry a network, and notes why the others are
+    /// skipped.
     pub(in crate::overlay) fn new(
         view: &View,
         cluster: &ClusterNetworks,
@@ -39,9 +70,13 @@ impl NetworkCheck {
     ) -> Result<Self, Error> {
         let network =
             view.network(&id.into()).ok_or_else(|| Error::UnknownNetwork(id.to_owned()))?;
-        let settings = cluster.networks.get(id).and_then(|it| it.overlay.settings.clone());
+        let settings =
+            cluster.networks.get(id).and_then(|carried| carried.overlay.settings.clone());
         let settings = settings.ok_or_else(|| Error::NotCarried(network.name().to_owned()))?;
-        let (mut nodes, mut machines, mut skipped) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+
+        let mut nodes = BTreeMap::new();
+        let mut machines = BTreeMap::new();
+        let mut skipped = Vec::new();
         for node in view.nodes() {
             let reason = match cluster.nodes.get(&node.id) {
                 Some(routing) if routing.is_down => "it is down".to_owned(),
@@ -51,7 +86,8 @@ impl NetworkCheck {
                 Some(routing) if routing.can_route => {
                     nodes.insert(node.id.clone(), routing.host);
                     let label = format!("{} ({})", name(node), Ipv4Addr::from(routing.host));
-                    machines.entry(routing.host).or_insert((label, None));
+                    let machine = CheckedMachine { name: label, result: None };
+                    machines.entry(routing.host).or_insert(machine);
                     continue;
                 }
                 None if is_engine(node) => "it is a Docker engine".to_owned(),
@@ -62,6 +98,7 @@ impl NetworkCheck {
         if machines.len() > MACHINES_MAX {
             return Err(Error::TooManyMachines(machines.len(), MACHINES_MAX));
         }
+
         let settings = OverlaySettings { check: cluster.version, ..settings };
         Ok(Self { settings, nodes, machines, skipped: limited(skipped.into_iter()) })
     }
@@ -75,9 +112,11 @@ impl NetworkCheck {
     pub(in crate::overlay) fn record(&mut self, node: &NodeId, result: NetworkCheckResult) -> bool {
         let NetworkCheckResult { check, mut failed_hosts, error, firewall } = result;
         failed_hosts.retain(|host, _| self.machines.contains_key(host));
+
         let machine = self.nodes.get(node).and_then(|host| self.machines.get_mut(host));
-        if let Some((_, known)) = machine.filter(|_| check == self.settings.check) {
-            *known = Some(NetworkCheckResult {
+        let is_for_this_check = check == self.settings.check;
+        if is_for_this_check && let Some(machine) = machine {
+            machine.result = Some(NetworkCheckResult {
                 check,
                 failed_hosts,
                 error: shortened(&error),
@@ -89,52 +128,51 @@ impl NetworkCheck {
 
     /// Whether every machine has sent its result.
     pub(in crate::overlay) fn is_complete(&self) -> bool {
-        self.machines.values().all(|(_, result)| result.is_some())
+        self.machines.values().all(|machine| machine.result.is_some())
     }
 
+    /// Reports the failures of single machines, and then those of the paths between them.
     pub(in crate::overlay) fn response(self) -> CheckNetworkResponse {
-        let (mut failures, mut pairs) = (Vec::new(), BTreeMap::new());
-        let has_taken_part =
-            |host: &u32| self.machines[host].1.as_ref().is_some_and(|it| it.error.is_empty());
-        for (host, (name, result)) in &self.machines {
-            match result {
-                None => failures.push(format!("{name} has sent no result: check that swarmd runs")),
-                Some(result) if !result.error.is_empty() => {
-                    failures.push(format!("{name} cannot send packets: {}", result.error));
-                }
-                Some(result) => {
-                    failures.extend(
-                        (!result.firewall.is_empty())
-                            .then(|| format!("on {name}: {}", result.firewall)),
-                    );
-                    let failed = result.failed_hosts.iter();
-                    for (peer, size) in failed.filter(|(peer, _)| has_taken_part(peer)) {
-                        let smallest =
-                            pairs.entry((host.min(peer), host.max(peer))).or_insert(size);
-                        *smallest = size.min(smallest);
-                    }
-                }
-            }
-        }
-        let pairs = pairs.into_iter().map(|((one, other), size)| {
-            let (one, other) = (&self.machines[one].0, &self.machines[other].0);
-            format!("between {one} and {other}: {}", self.cause(*size))
+        let machine_failures = self.machines.values().filter_map(CheckedMachine::failure);
+        let path_failures = self.failed_paths().into_iter().map(|((one, other), size)| {
+            let one = &self.machines[&one].name;
+            let other = &self.machines[&other].name;
+            format!("between {one} and {other}: {}", self.cause(size))
         });
+
         CheckNetworkResponse {
             machines: u32::try_from(self.machines.len()).unwrap_or(u32::MAX),
             mtu: self.settings.mtu,
-            failures: limited(failures.into_iter().chain(pairs)),
+            failures: limited(machine_failures.chain(path_failures)),
             skipped: self.skipped.clone(),
         }
+    }
+
+    /// Returns each failed pair of machines once, with the size up to which packets pass both ways.
+    /// A machine that has not taken part is left out, because all its paths would fail.
+    fn failed_paths(&self) -> BTreeMap<(u32, u32), u32> {
+        let mut paths = BTreeMap::new();
+        for (&host, machine) in &self.machines {
+            let Some(result) = machine.measured() else { continue };
+            for (&peer, &size) in &result.failed_hosts {
+                if self.machines[&peer].measured().is_some() {
+                    let smallest = paths.entry((host.min(peer), host.max(peer))).or_insert(size);
+                    *smallest = size.min(*smallest);
+                }
+            }
+        }
+        paths
     }
 
     /// Says what it means that packets were answered only up to a size.
     fn cause(&self, size: u32) -> String {
         let OverlaySettings { port, mtu, encrypted, .. } = self.settings;
         let headers = TUNNEL_BYTES + if encrypted { ENCRYPTION_BYTES } else { 0 };
+
         match size {
             0 => format!(
-                "no packet is answered: allow UDP port {port} in both directions; behind NAT, set --data-path-addr"
+                "no packet is answered: allow UDP port {port} in both directions; behind NAT, \
+                 set --data-path-addr"
             ),
             _ => format!(
                 "packets of {size} bytes are answered, but not those of the MTU {mtu}: raise the \

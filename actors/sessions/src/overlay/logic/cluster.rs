@@ -35,7 +35,7 @@ pub(in crate::overlay) type OverlayChanges = BTreeMap<String, Overlay>;
 pub(in crate::overlay) struct ClusterNetworks {
     pub(super) version: u64,
     pub(super) settings: MachineSettings,
-    /// The version in which they last changed.
+    /// The version in which `settings` last changed.
     pub(super) settings_version: u64,
     pub(super) nodes: BTreeMap<NodeId, RoutingNode>,
     pub(super) networks: BTreeMap<String, CarriedNetwork>,
@@ -72,6 +72,13 @@ pub(super) struct CarriedNetwork {
 impl CarriedNetwork {
     pub(super) fn is_encrypted(&self) -> bool {
         self.overlay.settings.as_ref().is_some_and(|settings| settings.encrypted)
+    }
+
+    /// Whether a node gets the network. A node without a key gets no encrypted one, because it may
+    /// run an earlier release, which would carry that network in plain text.
+    pub(super) fn is_for(&self, node: &RoutingNode) -> bool {
+        let can_carry = node.key.is_some() || !self.is_encrypted();
+        can_carry && self.is_on(node.host)
     }
 
     /// Whether a machine needs the network.
@@ -114,22 +121,26 @@ impl ClusterNetworks {
                 self.outdated.nodes.insert(id.clone());
             }
         }
+
         for (id, change) in &changes.services {
             let service = change.after.as_deref();
             let has_entries = service.is_some_and(|service| !entries::services(service).is_empty());
             if has_entries || self.of_service.contains_key(id) {
                 self.outdated.services.insert(id.clone());
             }
+
+            // The endpoints of tasks depend on the service's ports, and on which tasks get traffic.
             let affects_tasks = service.is_none()
-                || change
-                    .may_have_changed(|it| (&it.endpoint, it.canary_status(), &it.spec.canary));
+                || change.may_have_changed(|service| {
+                    (&service.endpoint, service.canary_status(), &service.spec.canary)
+                });
             if affects_tasks && !self.of_task.is_empty() {
                 self.mark_tasks(view.tasks_of_service(id).map(|task| &**task));
             }
         }
-        self.mark_tasks(
-            changes.tasks.values().filter_map(|change| change.latest()).map(|it| &**it),
-        );
+
+        let changed_tasks = changes.tasks.values().filter_map(|change| change.latest());
+        self.mark_tasks(changed_tasks.map(|task| &**task));
     }
 
     /// Marks everything.
@@ -213,6 +224,8 @@ impl ClusterNetworks {
         changes
     }
 
+    /// Derives the settings of all networks and machines again, and adds the differences to
+    /// `changes`.
     fn refresh_settings(&mut self, view: &View, changes: &mut OverlayChanges) {
         let common = CommonSettings::of(view, self.nodes.values());
         let mut before = mem::take(&mut self.networks);
@@ -235,6 +248,7 @@ impl ClusterNetworks {
             }
             self.networks.insert(id, carried);
         }
+
         // The tasks of a removed network keep it while they stop, unless another one needs its VXLAN ID.
         let vxlan_id =
             |network: &CarriedNetwork| network.overlay.settings.as_ref().map(|it| it.vxlan_id);
@@ -248,12 +262,20 @@ impl ClusterNetworks {
                 self.networks.insert(id, network);
             }
         }
-        let mut settings = common.machines;
+
+        self.set_machine_settings(common.machines);
+    }
+
+    /// Stores the settings that all machines share. Keys are left out while no network is
+    /// encrypted, so that a new key then causes no update.
+    fn set_machine_settings(&mut self, mut settings: MachineSettings) {
         if !self.networks.values().any(CarriedNetwork::is_encrypted) {
             settings.public_keys.clear();
         }
+
         if settings != self.settings {
-            (self.settings, self.settings_version) = (settings, self.version);
+            self.settings = settings;
+            self.settings_version = self.version;
         }
     }
 
@@ -281,18 +303,25 @@ impl ClusterNetworks {
         }
     }
 
-    /// Returns whether the drain of the task begins.
+    /// Derives the endpoints of a task again, and adds the differences to `changes`. Returns
+    /// whether the drain of the task begins.
     fn refresh_task(&mut self, view: &View, id: &TaskId, changes: &mut OverlayChanges) -> bool {
         let task = view.task(id).filter(|task| is_live(task));
-        let placed = task.and_then(|task| Some((task, *self.nodes.get(&task.node_id)?)));
-        let state = placed.map(|(task, node)| self.state_of(task, node));
-        // A task that stands by keeps its connections. No drain begins, so that it can serve again.
-        let stands_by =
-            state == Some(State::Serving) && task.is_some_and(|it| !gets_traffic(view, it));
-        let endpoints = placed.zip(if stands_by { Some(State::Draining) } else { state });
-        let endpoints =
-            endpoints.map(|((task, node), to)| entries::endpoints(view, task, node, to));
-        let endpoints = endpoints.unwrap_or_default();
+        let mut endpoints = BTreeMap::new();
+        let mut is_draining = false;
+        if let Some(task) = task
+            && let Some(&node) = self.nodes.get(&task.node_id)
+        {
+            let state = self.state_of(task, node);
+            is_draining = state == State::Draining;
+
+            // Nodes see a task that a canary update keeps from traffic as draining, so it keeps its
+            // connections. No drain begins here, so that the task can serve again.
+            let stands_by = state == State::Serving && !gets_traffic(view, task);
+            let state_for_nodes = if stands_by { State::Draining } else { state };
+            endpoints = entries::endpoints(view, task, node, state_for_nodes);
+        }
+
         let before = self.of_task.remove(id).unwrap_or_default();
         for network_id in before.iter().chain(endpoints.keys()) {
             let Some(network) = self.networks.get_mut(network_id) else { continue };
@@ -305,12 +334,13 @@ impl ClusterNetworks {
                 }
             }
         }
+
         if endpoints.is_empty() {
             self.drains.forget(id);
             return false;
         }
         self.of_task.insert(id.clone(), endpoints.into_keys().collect());
-        state == Some(State::Draining) && self.drains.is_drained(id).is_none()
+        is_draining && self.drains.is_drained(id).is_none()
     }
 
     fn state_of(&self, task: &Task, node: RoutingNode) -> State {

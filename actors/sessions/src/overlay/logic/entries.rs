@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    iter,
     net::Ipv4Addr,
 };
 
@@ -44,36 +45,34 @@ pub(super) struct RoutingNode {
     mtu: u32,
     pub(super) can_route: bool,
     pub(super) is_down: bool,
+    /// The public key of its machine, if it can encrypt.
     pub(super) key: Option<TunnelKey>,
+    /// The address of its interface, if the machine is behind NAT.
     private_address: Option<Ipv4Addr>,
-    /// From where it calls its manager.
+    /// The address from which it calls its manager.
     seen_address: Option<Ipv4Addr>,
 }
 
 impl RoutingNode {
+    /// Reads what a node has reported. Returns `None` if it has no usable data path address.
     pub(super) fn of(node: &Node) -> Option<Self> {
-        let DataPath { address, mtu, obstacle } = DataPath::of(node.description.as_ref()?)?;
-        let is_down = node.status.state() == node_status::State::Down;
-        let private_address = node
-            .description
-            .as_ref()?
-            .engine
-            .as_ref()?
-            .labels
-            .get(PRIVATE_ADDRESS_LABEL)
-            .and_then(|it| ipv4(it));
-        let key = node.description.as_ref()?.tunnel_key().ok();
-        let node = Self {
+        let description = node.description.as_ref()?;
+        let DataPath { address, mtu, obstacle } = DataPath::of(description)?;
+        // One route that cannot be added fails a router, on every machine.
+        if !is_data_path_address(address) {
+            return None;
+        }
+
+        let labels = &description.engine.as_ref()?.labels;
+        Some(Self {
             host: address.into(),
             mtu,
             can_route: obstacle.is_none(),
-            is_down,
-            key,
-            private_address,
-            seen_address: ipv4(&node.status.addr).filter(|it| !it.is_loopback()),
-        };
-        // One route that cannot be added fails a router, on every machine.
-        is_data_path_address(address).then_some(node)
+            is_down: node.status.state() == node_status::State::Down,
+            key: description.tunnel_key().ok(),
+            private_address: labels.get(PRIVATE_ADDRESS_LABEL).and_then(|text| ipv4(text)),
+            seen_address: ipv4(&node.status.addr).filter(|ip| !ip.is_loopback()),
+        })
     }
 }
 
@@ -86,39 +85,73 @@ pub(super) struct CommonSettings {
     pub(super) machines: MachineSettings,
 }
 
-/// Returns one key for each machine, and none twice. A node that is down may have passed its address or its key on.
+/// The key that a node reports for its machine. Claims of nodes that are down sort last.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct KeyClaim {
+    is_down: bool,
+    host: u32,
+    key: TunnelKey,
+}
+
+/// Returns one key for each machine, and no key twice. A node that is down loses a conflict,
+/// because another node may have taken over its address or its key.
 fn public_keys<'n>(nodes: impl Iterator<Item = &'n RoutingNode>) -> BTreeMap<u32, TunnelKey> {
-    let claims =
-        BTreeSet::from_iter(nodes.filter_map(|node| Some((node.is_down, node.host, node.key?))));
-    let (mut keys, mut used) = (BTreeMap::new(), BTreeSet::new());
-    for (_, host, key) in claims {
-        if !keys.contains_key(&host) && used.insert(key) {
+    let mut claims = BTreeSet::new();
+    for node in nodes {
+        if let Some(key) = node.key {
+            claims.insert(KeyClaim { is_down: node.is_down, host: node.host, key });
+        }
+    }
+
+    let mut keys = BTreeMap::new();
+    let mut used_keys = BTreeSet::new();
+    for KeyClaim { host, key, .. } in claims {
+        if !keys.contains_key(&host) && used_keys.insert(key) {
             keys.insert(host, key);
         }
     }
     keys
 }
 
+/// Returns the sources that machines accept beside data path addresses. In a private network, a
+/// machine behind NAT sends from its private address, and is called from the public addresses of
+/// the others.
+fn nat_sources<'n>(nodes: impl Iterator<Item = &'n RoutingNode> + Clone) -> Vec<u32> {
+    let has_nat = nodes.clone().any(|node| node.private_address.is_some());
+    if !has_nat {
+        return Vec::new();
+    }
+
+    let addresses = nodes.flat_map(|node| [node.private_address, node.seen_address]).flatten();
+    let distinct: BTreeSet<u32> = addresses.map(u32::from).collect();
+    distinct.into_iter().collect()
+}
+
+/// Returns the settings that apply to each machine as a whole.
+fn machine_settings<'n>(
+    view: &View,
+    nodes: impl Iterator<Item = &'n RoutingNode> + Clone,
+) -> MachineSettings {
+    let spec = view.default_cluster().map(|cluster| cluster.spec.clone()).unwrap_or_default();
+    let keys = public_keys(nodes.clone());
+
+    MachineSettings {
+        public_keys: keys.into_iter().map(|(host, key)| (host, key.to_vec().into())).collect(),
+        encrypt_networks: spec.encrypt_networks,
+        other_sources: nat_sources(nodes),
+        publish_ipv6: spec.publish_ipv6.unwrap_or(false),
+        task_docker_api: spec.task_docker_api.unwrap_or(true),
+    }
+}
+
 impl CommonSettings {
+    /// Derives the settings from the cluster and its nodes. Packets must fit the smallest link.
     pub(super) fn of<'n>(
         view: &View,
         nodes: impl Iterator<Item = &'n RoutingNode> + Clone,
     ) -> Self {
-        let spec = view.default_cluster().map(|cluster| cluster.spec.clone()).unwrap_or_default();
-        let keys = public_keys(nodes.clone()).into_iter();
-        // In a private network, a machine behind NAT sends from its private address and is called from public ones.
-        let has_nat = nodes.clone().any(|node| node.private_address.is_some());
-        let sources = nodes
-            .clone()
-            .filter(|_| has_nat)
-            .flat_map(|node| [node.private_address, node.seen_address]);
-        let machines = MachineSettings {
-            public_keys: keys.map(|(host, key)| (host, key.to_vec().into())).collect(),
-            encrypt_networks: spec.encrypt_networks,
-            other_sources: Vec::from_iter(BTreeSet::from_iter(sources.flatten().map(u32::from))),
-            publish_ipv6: spec.publish_ipv6 == Some(true),
-            task_docker_api: spec.task_docker_api != Some(false),
-        };
+        let machines = machine_settings(view, nodes.clone());
+
         let nodes = nodes.filter(|node| node.can_route);
         let port = view.default_cluster().map(|cluster| cluster.rest.vxlanudp_port);
         Self {
@@ -135,34 +168,44 @@ impl CommonSettings {
         if !body.is_overlay() {
             return None;
         }
+
         let options = &body.driver_state.as_ref()?.options;
         let subnets = body.ipam.as_ref()?.configs.iter().filter_map(|config| {
             let prefix_length = config.subnet.parse::<Ipv4Net>().ok()?.prefix_len().into();
             Some(OverlaySubnet { gateway: ipv4(&config.gateway)?.into(), prefix_length })
         });
-        let link_mtu = options.get(MTU_OPTION).and_then(|mtu| mtu.parse().ok());
-        let ingress = body.is_ingress();
+
         let encrypted = body.is_encrypted() || self.machines.encrypt_networks();
-        let link_mtu = link_mtu.unwrap_or(self.link_mtu).saturating_sub(if encrypted {
-            ENCRYPTION_BYTES
+        let requested_mtu = options.get(MTU_OPTION).and_then(|mtu| mtu.parse().ok());
+        let mut link_mtu = requested_mtu.unwrap_or(self.link_mtu);
+        let mut port = self.port;
+        if encrypted {
+            // Encrypted packets have further headers, and use the port after the plain one.
+            link_mtu = link_mtu.saturating_sub(ENCRYPTION_BYTES);
+            port = port.saturating_add(1);
+        }
+
+        let ingress = body.is_ingress();
+        let is_being_checked = check != 0;
+        let is_on_all_machines = ingress || is_being_checked;
+        let can_carry = |host: &u32| !encrypted || self.machines.public_keys.contains_key(host);
+        let hosts = if is_on_all_machines {
+            self.hosts.iter().copied().filter(can_carry).collect()
         } else {
-            0
-        });
-        let hosts = self
-            .hosts
-            .iter()
-            .filter(|host| !encrypted || self.machines.public_keys.contains_key(host));
+            Vec::new()
+        };
+
         Some(OverlaySettings {
             encrypted,
             name: network.name().to_owned(),
             subnets: subnets.collect(),
             // One router serves all subnets of a network.
             vxlan_id: *vxlan_ids(options)?.first()?,
-            port: self.port.saturating_add(encrypted.into()),
+            port,
             mtu: link_mtu.clamp(LINK_MTU_MIN, LINK_MTU_MAX) - TUNNEL_BYTES,
             internal: body.spec.as_ref().is_some_and(|spec| spec.internal),
             ingress,
-            hosts: if ingress || check != 0 { hosts.copied().collect() } else { Vec::new() },
+            hosts,
             check,
         })
     }
@@ -209,6 +252,7 @@ pub(super) fn endpoints(
     if container.is_none() && !matches!(task.spec.runtime, Some(Runtime::Attachment(_))) {
         return BTreeMap::new();
     }
+
     let is_running = task.status.state == TaskState::RUNNING;
     let has_ports = if is_running { has_joined_ingress(task) } else { node.can_route };
     let endpoint = |attachment: &wire::NetworkAttachment| {
@@ -220,22 +264,15 @@ pub(super) fn endpoints(
             state: state.into(),
             ..OverlayEndpoint::default()
         };
+
         if network.is_ingress() {
             // A leader of Docker drops the field that says so, and the router must outlast that.
             let without_ports = || node.can_route.then(Vec::new);
             endpoint.ports = has_ports.then(|| ports(view, task)).or_else(without_ports)?;
         } else if let Some(container) = container {
             endpoint.names = names(view, task, container);
-            if is_running
-                && task.desired_state < TaskState::SHUTDOWN
-                && view.service(&task.service_id).is_some_and(|it| is_canary(it, task))
-            {
-                endpoint.names.extend(
-                    [&task.service_annotations.name]
-                        .into_iter()
-                        .chain(&attachment.aliases)
-                        .map(|it| format!("canary.{it}")),
-                );
+            if is_running_canary(view, task) {
+                endpoint.names.extend(canary_names(task, attachment));
             }
             let servers = container.dns_config.iter().flat_map(|config| &config.nameservers);
             endpoint.name_servers = servers.cloned().collect();
@@ -246,12 +283,28 @@ pub(super) fn endpoints(
             let servers = servers.iter().flat_map(|servers| servers.split_whitespace());
             endpoint.name_servers = servers.map(str::to_owned).collect();
         }
+
+        // Names must not lead to a machine that does not answer.
         if node.is_down {
             endpoint.names.clear();
         }
         Some((network.id.clone(), endpoint))
     };
     task.networks.iter().filter_map(endpoint).collect()
+}
+
+/// Whether a task is a canary that runs and is not about to stop.
+fn is_running_canary(view: &View, task: &Task) -> bool {
+    task.status.state == TaskState::RUNNING
+        && task.desired_state < TaskState::SHUTDOWN
+        && view.service(&task.service_id).is_some_and(|service| is_canary(service, task))
+}
+
+/// Returns `canary.NAME` for the service and its aliases, so that clients can reach only the
+/// canaries.
+fn canary_names(task: &Task, attachment: &wire::NetworkAttachment) -> Vec<String> {
+    let names = iter::once(&task.service_annotations.name).chain(&attachment.aliases);
+    names.map(|name| format!("canary.{name}")).collect()
 }
 
 /// Returns the ports in ingress mode.
@@ -273,13 +326,12 @@ fn ports(view: &View, task: &Task) -> Vec<OverlayPort> {
     let current = BTreeSet::from_iter(current.iter().map(|port| (port.protocol, port.published)));
     let mut ports = ingress_ports(task.endpoint.as_deref());
     ports.retain(|port| current.contains(&(port.protocol, port.published)));
+
     // The targets of HTTP routes have no published port.
     let protocol = wire::port_config::Protocol::Tcp.ip_number();
-    ports.extend(task.spec.http_targets.iter().map(|target| OverlayPort {
-        protocol,
-        published: 0,
-        target: *target,
-    }));
+    for &target in &task.spec.http_targets {
+        ports.push(OverlayPort { protocol, published: 0, target });
+    }
     ports
 }
 

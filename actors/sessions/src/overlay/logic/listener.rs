@@ -33,44 +33,43 @@ impl NetworkListener {
         cluster: &ClusterNetworks,
         changes: &OverlayChanges,
     ) -> Option<NetworkUpdate> {
-        let Some((host, has_key)) =
-            cluster.nodes.get(node).map(|node| (node.host, node.key.is_some()))
-        else {
+        let Some(node) = cluster.nodes.get(node) else {
             self.host = None;
             return None;
         };
-        let complete = (self.host, self.had_key) != (Some(host), has_key);
-        (self.host, self.had_key) = (Some(host), has_key);
-        let version = cluster.version;
 
-        let settings =
-            (complete || cluster.settings_version == version).then(|| cluster.settings.clone());
-        let mut update =
-            NetworkUpdate { version, complete, host, settings, ..NetworkUpdate::default() };
-        let ids = match complete {
-            true => Vec::from_iter(cluster.networks.keys()),
-            false => Vec::from_iter(changes.keys()),
-        };
-        if complete {
-            self.networks.clear();
+        // The address and the key decide which networks a node gets, so a change starts over.
+        let host = node.host;
+        let has_key = node.key.is_some();
+        let complete = self.host != Some(host) || self.had_key != has_key;
+        self.host = Some(host);
+        self.had_key = has_key;
+
+        let version = cluster.version;
+        let mut update = NetworkUpdate { version, complete, host, ..NetworkUpdate::default() };
+        if complete || cluster.settings_version == version {
+            update.settings = Some(cluster.settings.clone());
         }
+
+        let ids = if complete {
+            self.networks.clear();
+            Vec::from_iter(cluster.networks.keys())
+        } else {
+            Vec::from_iter(changes.keys())
+        };
         for id in ids {
-            // An earlier release would carry an encrypted network in plain text.
-            match cluster
-                .networks
-                .get(id)
-                .filter(|it| it.is_on(host) && (has_key || !it.is_encrypted()))
-            {
-                Some(network) => {
+            match cluster.networks.get(id) {
+                Some(network) if network.is_for(node) => {
                     let is_new = self.networks.insert(id.clone());
                     let entries = if is_new { &network.overlay } else { &changes[id] };
                     update.networks.insert(id.clone(), entries.clone());
                 }
-                None => update.removed_networks.extend(self.networks.take(id)),
+                _ => update.removed_networks.extend(self.networks.take(id)),
             }
         }
-        let is_empty = update.networks.is_empty() && update.removed_networks.is_empty();
-        (update.settings.is_some() || !is_empty).then_some(update)
+
+        let changes_networks = !update.networks.is_empty() || !update.removed_networks.is_empty();
+        (changes_networks || update.settings.is_some()).then_some(update)
     }
 
     pub(in crate::overlay) fn set_problems(&mut self, problems: &[NetworkProblem]) {

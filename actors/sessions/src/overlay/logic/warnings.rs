@@ -39,19 +39,49 @@ pub(in crate::overlay) fn warnings<'p>(
     problems: impl Fn(&NodeId) -> Option<&'p [NetworkProblem]>,
 ) -> Vec<String> {
     let Some(service) = view.service(id) else { return Vec::new() };
-    let ports = ingress_ports(service.endpoint.as_deref());
-    let is_container = service.task_spec().and_then(container).is_some();
+    let is_container = is_container_service(service);
+    let is_published = is_published(service);
+
     let mut findings = Findings::new();
-    // A service that was written a moment ago has only its spec.
-    let mut requested = service.spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-    let is_published = requested.any(|port| port.publish_mode() == PublishMode::Ingress)
-        || service.task_spec().is_some_and(|it| it.is_proxied_container());
     if is_container && is_published {
         find_unreached_tasks(view, service, &mut findings);
     }
     if is_container {
         find_missing_routers(view, service, &mut findings);
     }
+    find_reported_problems(view, service, problems, &mut findings);
+
+    // The published ports of processes pass through relays, which do not encrypt.
+    let bypasses_encryption = !is_container && is_published && encrypts_networks(view);
+    let relay_warning = bypasses_encryption.then(|| RELAY_WARNING.to_owned());
+    let sentences = findings
+        .iter()
+        .map(|((before, after), nodes)| format!("{before} on {}{after}", node_list(nodes)));
+    limited(relay_warning.into_iter().chain(sentences))
+}
+
+fn is_container_service(service: &Service) -> bool {
+    service.task_spec().and_then(container).is_some()
+}
+
+/// Whether a service has a port in ingress mode, or is a container with HTTP routes.
+fn is_published(service: &Service) -> bool {
+    // A service that was written a moment ago has only its spec.
+    let mut requested = service.spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    requested.any(|port| port.publish_mode() == PublishMode::Ingress)
+        || service.task_spec().is_some_and(|spec| spec.is_proxied_container())
+}
+
+/// Finds the problems that concern a service and that all nodes of a machine report.
+fn find_reported_problems<'v, 'p>(
+    view: &'v View,
+    service: &Service,
+    problems: impl Fn(&NodeId) -> Option<&'p [NetworkProblem]>,
+    findings: &mut Findings<'v>,
+) {
+    let ports = ingress_ports(service.endpoint.as_deref());
+    let is_container = is_container_service(service);
+
     // Only one node of a machine can open the port of a process.
     let mut machines = BTreeMap::<_, Vec<_>>::new();
     for node in view.nodes().filter(|node| node.status.state() != State::Down) {
@@ -60,6 +90,7 @@ pub(in crate::overlay) fn warnings<'p>(
             machines.entry(path.address).or_default().push((node, problems));
         }
     }
+
     for nodes in machines.values() {
         let (node, problems) = nodes[0];
         for problem in problems {
@@ -72,12 +103,6 @@ pub(in crate::overlay) fn warnings<'p>(
             }
         }
     }
-    let relay = (!is_container && is_published && encrypts_networks(view))
-        .then(|| RELAY_WARNING.to_owned());
-    let findings = findings
-        .iter()
-        .map(|((before, after), nodes)| format!("{before} on {}{after}", node_list(nodes)));
-    limited(relay.into_iter().chain(findings))
 }
 
 /// Finds the running containers that their published ports do not reach, and the nodes that do not
@@ -86,7 +111,9 @@ fn find_unreached_tasks<'v>(view: &'v View, service: &Service, findings: &mut Fi
     let mut add = |before: &str, after: String, node: &'v Node| {
         findings.entry((before.to_owned(), after)).or_default().insert(name(node));
     };
-    let (mut is_routed, mut is_running) = (false, false);
+
+    let mut is_routed = false;
+    let mut is_running = false;
     let tasks = view.tasks_of_service(&service.id);
     let tasks = tasks.filter(|task| task.status.state == TaskState::RUNNING);
     for task in tasks.filter(|task| task.desired_state < TaskState::SHUTDOWN) {
@@ -106,12 +133,12 @@ fn find_unreached_tasks<'v>(view: &'v View, service: &Service, findings: &mut Fi
             add("ports in ingress mode do not reach the tasks", format!(": {reason}"), node);
         }
     }
+
     let is_encrypted = encrypts_networks(view)
-        || view.networks().any(|it| it.body.is_ingress() && it.body.is_encrypted());
+        || view.networks().any(|network| network.body.is_ingress() && network.body.is_encrypted());
     let will_be_routed = !is_running && !view.nodes().any(|node| is_engine(node));
-    for node in view.nodes().filter(|node| (is_routed || will_be_routed) && !is_engine(node)) {
-        let reason = obstacle(node).or_else(|| encryption_obstacle(node).filter(|_| is_encrypted));
-        if let Some(reason) = reason.filter(|_| node.status.state() == State::Ready) {
+    if is_routed || will_be_routed {
+        for (node, reason) in nodes_that_cannot_carry(view, is_encrypted) {
             add("ports in ingress mode do not answer", format!(": {reason}"), node);
         }
     }
@@ -124,28 +151,38 @@ fn is_on_host(task: &Task) -> bool {
 
 /// Finds the nodes that cannot route, if a task with an overlay network waits for a node.
 fn find_missing_routers<'v>(view: &'v View, service: &Service, findings: &mut Findings<'v>) {
-    let mut networks = networks_of_service(&service.spec)
-        .iter()
-        .filter_map(|it| view.network(&it.target.as_str().into()));
+    let attachments = networks_of_service(&service.spec).iter();
+    let mut networks =
+        attachments.filter_map(|attachment| view.network(&attachment.target.as_str().into()));
+    let has_overlay = networks.clone().any(|network| network.body.is_overlay());
     let is_pending = |task: &Arc<Task>| {
         task.status.state == TaskState::PENDING && task.desired_state < TaskState::SHUTDOWN
     };
-    let is_encrypted =
-        encrypts_networks(view) || networks.clone().any(|network| network.body.is_encrypted());
-    if !networks.any(|network| network.body.is_overlay())
-        || !view.tasks_of_service(&service.id).any(is_pending)
-    {
+    if !has_overlay || !view.tasks_of_service(&service.id).any(is_pending) {
         return;
     }
-    for node in view.nodes().filter(|node| node.status.state() == State::Ready && !is_engine(node))
-    {
-        if let Some(reason) =
-            obstacle(node).or_else(|| encryption_obstacle(node).filter(|_| is_encrypted))
-        {
-            let texts = ("overlay networks are not available".to_owned(), format!(": {reason}"));
-            findings.entry(texts).or_default().insert(name(node));
+
+    let is_encrypted =
+        encrypts_networks(view) || networks.any(|network| network.body.is_encrypted());
+    for (node, reason) in nodes_that_cannot_carry(view, is_encrypted) {
+        let texts = ("overlay networks are not available".to_owned(), format!(": {reason}"));
+        findings.entry(texts).or_default().insert(name(node));
+    }
+}
+
+/// Returns the ready `swarmd` nodes that cannot carry a network, each with the reason.
+fn nodes_that_cannot_carry(view: &View, is_encrypted: bool) -> Vec<(&Node, String)> {
+    let ready = view.nodes().filter(|node| node.status.state() == State::Ready && !is_engine(node));
+
+    let mut unable = Vec::new();
+    for node in ready {
+        if let Some(reason) = obstacle(node) {
+            unable.push((&**node, reason));
+        } else if is_encrypted && let Some(reason) = encryption_obstacle(node) {
+            unable.push((&**node, reason));
         }
     }
+    unable
 }
 
 /// Returns why a node that is no Docker engine cannot route containers.
@@ -159,10 +196,10 @@ pub fn obstacle(node: &Node) -> Option<String> {
 
 /// Returns why a node cannot carry the encrypted networks of `swarmd` nodes.
 pub fn encryption_obstacle(node: &Node) -> Option<String> {
-    let reason = node
-        .description
-        .as_ref()
-        .map_or(Some("it has not reported yet"), |it| it.tunnel_key().err())?;
+    let reason = match &node.description {
+        Some(description) => description.tunnel_key().err()?,
+        None => "it has not reported yet",
+    };
     Some(format!("it cannot encrypt: {reason}"))
 }
 
@@ -181,16 +218,21 @@ fn subject(
         let protocol = protocol.as_str_name().to_lowercase();
         return Some(format!("port {published}/{protocol} has a problem"));
     }
-    if problem.network_id.is_empty() {
-        let is_routed = !ports.is_empty() || !networks_of_service(&service.spec).is_empty();
-        return (is_container && is_routed)
-            .then(|| "the traffic of containers has a problem".to_owned());
+    if !is_container {
+        return None;
     }
-    let network = view.network(&problem.network_id.as_str().into()).filter(|_| is_container)?;
-    let mut attachments = networks_of_service(&service.spec).iter();
-    let is_used = attachments.any(|attachment| attachment.target == problem.network_id)
-        || network.body.is_ingress() && !ports.is_empty();
-    is_used.then(|| format!("network {} has an error", network.name()))
+
+    let attachments = networks_of_service(&service.spec);
+    let concerns_whole_machine = problem.network_id.is_empty();
+    if concerns_whole_machine {
+        let is_routed = !ports.is_empty() || !attachments.is_empty();
+        return is_routed.then(|| "the traffic of containers has a problem".to_owned());
+    }
+
+    let network = view.network(&problem.network_id.as_str().into())?;
+    let is_attached = attachments.iter().any(|attachment| attachment.target == problem.network_id);
+    let carries_its_ports = network.body.is_ingress() && !ports.is_empty();
+    (is_attached || carries_its_ports).then(|| format!("network {} has an error", network.name()))
 }
 
 /// The hostname of a node, or else its ID.

@@ -1,5 +1,7 @@
 //! Tests of the leader's decisions about overlay networks, as its nodes receive them.
 
+mod machines;
+
 use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc, time::Instant};
 
 use actors_state::store::Transaction;
@@ -8,7 +10,10 @@ use prost_types::Timestamp;
 use protocol::{
     objects::{Kind, Network, Node, Object, Service, Task, TaskState},
     overlay::DataPath,
-    swarm::{NetworkCheckResult, NetworkProblem, OverlayPort, overlay_endpoint::State},
+    swarm::{
+        NetworkCheckResult, NetworkProblem, OverlayPort, canary_status::Phase,
+        overlay_endpoint::State,
+    },
     wire::{self, node_status, task_spec::Runtime},
 };
 
@@ -376,91 +381,39 @@ fn node_with_an_address_that_kernels_refuse_is_no_peer() {
     }
 }
 
-fn with_key(mut node: Node, key: u8) -> Node {
-    let engine = Arc::make_mut(node.description.as_mut().unwrap()).engine.as_mut().unwrap();
-    engine.labels.extend([protocol::overlay::key_label(Ok([key; 32]))]);
-    node
-}
-
-#[test]
-fn encrypted_network_reaches_only_nodes_with_a_key_and_a_removed_one_loses_access() {
-    let annotations = Some(wire::Annotations { name: "default".into(), ..Default::default() });
-    let spec =
-        Some(wire::ClusterSpec { annotations, encrypt_networks: Some(true), ..Default::default() });
-    let cluster = protocol::objects::Cluster::from(wire::Cluster {
-        id: "c".into(),
-        spec,
-        ..Default::default()
-    });
-    let mut former = with_key(node("former", 4, 1500, None), 5);
-    former.status.set_state(node_status::State::Down);
-    let tasks = [task("t", "a", &["ingress"]), task("u", "b", &["front"])].map(Object::from);
-    let mut rig = Rig::new(
-        tasks.into_iter().chain([former.into(), with_key(node("e", 5, 1500, None), 5).into()]),
-    );
-    let keyed = with_key(Node::clone(rig.view.node(&"a".into()).unwrap()), 1);
-    rig.commit(|tx| tx.update(keyed).unwrap());
-    let machines = |rig: &Rig| {
-        Vec::from_iter(
-            rig.state("a").settings.as_ref().unwrap().public_keys.keys().map(|host| host & 0xff),
-        )
-    };
-    assert!(machines(&rig).is_empty(), "nothing is encrypted");
-    rig.commit(|tx| tx.create(cluster).unwrap());
-    assert!(rig.networks_of("b").is_empty() && rig.networks_of("a2").is_empty());
-    let ingress = rig.state("a").networks["ingress"].settings.as_ref().unwrap();
-    assert_eq!(
-        (ingress.encrypted, ingress.mtu, ingress.port, machines(&rig)),
-        (true, 1390, 4790, vec![1, 5])
-    );
-    rig.commit(|tx| {
-        ["e", "former"].into_iter().for_each(|id| tx.remove(Kind::Node, &id.into()).unwrap())
-    });
-    assert_eq!(machines(&rig), [1]);
-}
-
 #[test]
 fn task_on_a_node_that_is_down_has_no_names() {
     let mut down = node("d", 4, 1500, None);
     down.status.set_state(node_status::State::Down);
-    let rig = Rig::new([
-        down.into(),
-        task("t", "d", &["front"]).into(),
-        task("u", "a", &["front"]).into(),
-    ]);
-    assert!(rig.state("a").networks["front"].endpoints["t"].names.is_empty());
+    let lost = task("lost", "d", &["front"]);
+    let client = task("client", "a", &["front"]);
+
+    let rig = Rig::new([down.into(), lost.into(), client.into()]);
+
+    assert!(rig.state("a").networks["front"].endpoints["lost"].names.is_empty());
 }
 
-#[test]
-fn machines_accept_private_and_public_sources_while_one_is_behind_nat() {
-    let (mut caller, mut behind) = (node("d", 4, 1500, None), node("e", 5, 1500, None));
-    caller.status.addr = "0.0.0.7".into();
-    let engine = Arc::make_mut(behind.description.as_mut().unwrap()).engine.as_mut().unwrap();
-    engine.labels.insert(protocol::overlay::PRIVATE_ADDRESS_LABEL.into(), "0.0.0.8".into());
-    let mut rig = Rig::new([caller.into()]);
-    assert!(rig.state("a").settings.as_ref().unwrap().other_sources.is_empty());
-    rig.commit(|tx| tx.create(behind).unwrap());
-    assert_eq!(rig.state("a").settings.as_ref().unwrap().other_sources, [7, 8]);
+/// Puts the service `web` into a phase of an update with one canary that gets no traffic.
+fn set_canary_phase(tx: &mut Transaction, phase: Phase) {
+    let mut web = Service::clone(tx.service(&"web".into()).unwrap());
+    let rules = [("tasks".into(), "1".into()), ("traffic".into(), "0".into())];
+    Arc::make_mut(&mut web.spec).canary = rules.into();
+    web.workload_mut().canary.get_or_insert_default().set_phase(phase);
+    tx.update(web).unwrap();
 }
 
 #[test]
 fn canary_without_traffic_has_only_its_own_name_until_the_promotion() {
-    use protocol::swarm::canary_status::Phase;
     let mut rig = Rig::new([task("t", "a", &["front"]).into()]);
-    for (phase, expected) in
-        [(Phase::Testing, (State::Draining, true)), (Phase::None, (State::Serving, false))]
-    {
-        rig.commit(|tx| {
-            let mut web = Service::clone(tx.service(&"web".into()).unwrap());
-            Arc::make_mut(&mut web.spec).canary =
-                [("tasks".into(), "1".into()), ("traffic".into(), "0".into())].into();
-            web.workload_mut().canary.get_or_insert_default().set_phase(phase);
-            tx.update(web).unwrap();
-        });
-        let endpoint = &rig.nodes[&NodeId::from("a")].1.networks["front"].endpoints["t"];
-        assert_eq!(
-            (endpoint.state(), endpoint.names.iter().any(|it| it.starts_with("canary."))),
-            expected
-        );
-    }
+    let is_canary_name = |name: &String| name.starts_with("canary.");
+
+    rig.commit(|tx| set_canary_phase(tx, Phase::Testing));
+    let canary = &rig.state("a").networks["front"].endpoints["t"];
+    assert_eq!(canary.state(), State::Draining);
+    assert!(canary.names.iter().any(is_canary_name));
+
+    rig.commit(|tx| set_canary_phase(tx, Phase::None));
+    let promoted = &rig.state("a").networks["front"].endpoints["t"];
+    assert_eq!(promoted.state(), State::Serving);
+    assert!(!promoted.names.iter().any(is_canary_name));
 }
