@@ -1,5 +1,7 @@
 //! Keys and certificates: the local authority, signing requests, and the check of a chain.
 
+use std::ops::RangeInclusive;
+
 use actors_manager::http::traits::{AcmeError, IssuedCertificate};
 use actors_sessions::ingress::logic::http::PEM_BYTES_MAX;
 use protocol::swarm::HttpIssuer;
@@ -11,106 +13,146 @@ use rustls::pki_types::{CertificateDer, pem::PemObject};
 use time::{Duration, OffsetDateTime};
 use x509_parser::{extensions::GeneralName, parse_x509_certificate};
 
-const ROOT_DAYS: i64 = 20 * 365;
-const HOST_DAYS: i64 = 90;
+use crate::transport::order_ended;
 
-/// The certificate is dated back for clients whose clock is slow.
-fn fields(
+const ROOT_LIFETIME: Duration = Duration::days(20 * 365);
+const HOST_LIFETIME: Duration = Duration::days(90);
+
+/// The limit of X.509 for a common name.
+const COMMON_NAME_CHARS_MAX: usize = 64;
+
+/// Returns the names and validity of a new certificate. It is dated back for clients with a slow
+/// clock.
+fn certificate_params(
     hosts: Vec<String>,
-    name: String,
+    common_name: String,
     now: i64,
-    days: i64,
+    lifetime: Duration,
 ) -> Result<CertificateParams, rcgen::Error> {
-    let (mut fields, now) =
-        (CertificateParams::new(hosts)?, OffsetDateTime::UNIX_EPOCH + Duration::seconds(now));
-    fields.distinguished_name.push(DnType::CommonName, name);
-    (fields.not_before, fields.not_after) = (now - Duration::HOUR, now + Duration::days(days));
-    Ok(fields)
+    let now = OffsetDateTime::UNIX_EPOCH + Duration::seconds(now);
+
+    let mut params = CertificateParams::new(hosts)?;
+    params.distinguished_name.push(DnType::CommonName, common_name);
+    params.not_before = now - Duration::HOUR;
+    params.not_after = now + lifetime;
+    Ok(params)
 }
 
+/// Creates the local authority, which can sign for hosts but not for further authorities.
 pub(crate) fn create_root(now: i64) -> Result<HttpIssuer, rcgen::Error> {
-    let (key, mut fields) = (
-        KeyPair::generate()?,
-        fields(Vec::new(), format!("swarm local HTTP authority {now}"), now, ROOT_DAYS)?,
-    );
-    (fields.is_ca, fields.key_usages) =
-        (IsCa::Ca(BasicConstraints::Constrained(0)), vec![KeyUsagePurpose::KeyCertSign]);
-    Ok(HttpIssuer {
-        root: fields.self_signed(&key)?.pem(),
-        credentials: key.serialize_pem(),
-        orders: Vec::new(),
-    })
+    let key = KeyPair::generate()?;
+
+    let common_name = format!("swarm local HTTP authority {now}");
+    let mut params = certificate_params(Vec::new(), common_name, now, ROOT_LIFETIME)?;
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+
+    let certificate = params.self_signed(&key)?;
+    Ok(HttpIssuer { root: certificate.pem(), credentials: key.serialize_pem(), orders: Vec::new() })
 }
 
+/// Creates a key for a host, and a server certificate that the local authority signs.
 pub(crate) fn sign(
-    root: &HttpIssuer,
+    authority: &HttpIssuer,
     host: &str,
     now: i64,
 ) -> Result<IssuedCertificate, rcgen::Error> {
-    let issuer = Issuer::from_ca_cert_pem(&root.root, KeyPair::from_pem(&root.credentials)?)?;
-    let (key, mut fields) = (
-        KeyPair::generate()?,
-        fields(vec![host.to_owned()], format!("{host:.64}"), now, HOST_DAYS)?,
-    );
-    (fields.key_usages, fields.extended_key_usages) =
-        (vec![KeyUsagePurpose::DigitalSignature], vec![ExtendedKeyUsagePurpose::ServerAuth]);
-    fields.use_authority_key_identifier_extension = true;
+    let authority_key = KeyPair::from_pem(&authority.credentials)?;
+    let issuer = Issuer::from_ca_cert_pem(&authority.root, authority_key)?;
+    let key = KeyPair::generate()?;
+
+    let common_name = host.chars().take(COMMON_NAME_CHARS_MAX).collect();
+    let mut params = certificate_params(vec![host.to_owned()], common_name, now, HOST_LIFETIME)?;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    params.use_authority_key_identifier_extension = true;
+
+    let certificate = params.signed_by(&key, &issuer)?;
     Ok(IssuedCertificate {
-        pem: fields.signed_by(&key, &issuer)?.pem() + &key.serialize_pem(),
-        validity: now..=fields.not_after.unix_timestamp(),
+        pem: certificate.pem() + &key.serialize_pem(),
+        validity: now..=params.not_after.unix_timestamp(),
     })
 }
 
+/// Returns the signing request for a host and its private key, in DER.
 pub(crate) fn signing_request(host: &str, key: &str) -> Result<Vec<u8>, rcgen::Error> {
-    let mut fields = CertificateParams::new([host.to_owned()])?;
-    fields.distinguished_name = DistinguishedName::new();
-    Ok(fields.serialize_request(&KeyPair::from_pem(key)?)?.der().to_vec())
+    let mut params = CertificateParams::new([host.to_owned()])?;
+    // The library's default subject has a common name that is not part of the order.
+    params.distinguished_name = DistinguishedName::new();
+
+    let request = params.serialize_request(&KeyPair::from_pem(key)?)?;
+    Ok(request.der().to_vec())
 }
 
-/// Accepts the chain of an authority if it is for this host and key.
-pub(crate) fn checked(chain: &str, host: &str, key: &str) -> Result<IssuedCertificate, AcmeError> {
-    let read = || {
-        let (first, pem) =
-            (CertificateDer::from_pem_slice(chain.as_bytes()).ok()?, format!("{key}{chain}"));
-        let (_, certificate) = parse_x509_certificate(&first).ok()?;
-        let is_right = certificate
-            .subject_alternative_name()
-            .ok()??
-            .value
-            .general_names
-            .contains(&GeneralName::DNSName(host))
-            && certificate.public_key().raw
-                == KeyPair::from_pem(key).ok()?.subject_public_key_info()
-            && pem.len() <= PEM_BYTES_MAX;
-        let validity = certificate.validity();
-        is_right.then(|| IssuedCertificate {
-            pem,
-            validity: validity.not_before.timestamp()..=validity.not_after.timestamp(),
-        })
-    };
-    read().ok_or_else(|| AcmeError {
-        ends_order: true,
-        ..AcmeError::new(
+/// Joins the chain of an authority with its private key. A chain that proxies could not use is
+/// refused, so that it does not replace a working certificate.
+pub(crate) fn accept_chain(
+    chain: &str,
+    host: &str,
+    key: &str,
+) -> Result<IssuedCertificate, AcmeError> {
+    let pem = format!("{key}{chain}");
+    match validity_for(chain, host, key) {
+        Some(validity) if pem.len() <= PEM_BYTES_MAX => Ok(IssuedCertificate { pem, validity }),
+        _ => Err(order_ended(
             "the authority sent a chain that is too long, or not for this host and key",
-        )
-    })
+        )),
+    }
+}
+
+/// Returns the validity of the first certificate of a chain, if it is for this host and key.
+fn validity_for(chain: &str, host: &str, key: &str) -> Option<RangeInclusive<i64>> {
+    let der = CertificateDer::from_pem_slice(chain.as_bytes()).ok()?;
+    let (_, certificate) = parse_x509_certificate(&der).ok()?;
+    let Ok(Some(names)) = certificate.subject_alternative_name() else { return None };
+    let key = KeyPair::from_pem(key).ok()?;
+
+    let is_for_host = names.value.general_names.contains(&GeneralName::DNSName(host));
+    let is_for_key = certificate.public_key().raw == key.subject_public_key_info();
+    if !is_for_host || !is_for_key {
+        return None;
+    }
+
+    let validity = certificate.validity();
+    Some(validity.not_before.timestamp()..=validity.not_after.timestamp())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const NOW: i64 = 1_000_000;
+
+    struct SignedHost {
+        chain: String,
+        key: String,
+    }
+
+    /// Has a new local authority sign for a host, and separates the chain from its key.
+    fn signed(host: &str) -> SignedHost {
+        let authority = create_root(NOW).unwrap();
+        let pem = sign(&authority, host, NOW).unwrap().pem;
+        let (chain, key) = pem.split_at(pem.find("-----BEGIN PRIVATE").unwrap());
+        SignedHost { chain: chain.to_owned(), key: key.to_owned() }
+    }
+
+    #[test]
+    fn local_certificate_is_valid_from_an_hour_ago() {
+        let SignedHost { chain, key } = signed("a.test");
+
+        let validity = accept_chain(&chain, "a.test", &key).unwrap().validity;
+
+        assert_eq!(*validity.start(), NOW - Duration::HOUR.whole_seconds());
+        assert_eq!(*validity.end(), NOW + HOST_LIFETIME.whole_seconds());
+    }
+
     #[test]
     fn chain_for_another_host_or_key_is_refused() {
-        let root = create_root(0).unwrap();
-        let pem = sign(&root, "a.test", 3600).unwrap().pem;
-        let (chain, key) = pem.split_at(pem.find("-----BEGIN PRIVATE").unwrap());
-        assert_eq!(checked(chain, "a.test", key).unwrap().validity, 0..=3600 + HOST_DAYS * 86_400);
-        assert!(
-            checked(chain, "b.test", key)
-                .or(checked(chain, "a.test", &root.credentials))
-                .or(checked("", "a.test", key))
-                .is_err()
-        );
+        let SignedHost { chain, key } = signed("a.test");
+        let other_key = signed("a.test").key;
+
+        assert!(accept_chain(&chain, "b.test", &key).is_err());
+        assert!(accept_chain(&chain, "a.test", &other_key).is_err());
+        assert!(accept_chain("", "a.test", &key).is_err());
     }
 }

@@ -1,4 +1,5 @@
-//! The HTTP client for an authority. Its errors keep `Retry-After`, which those of the library omit.
+//! The HTTP client for an authority. Its errors keep `Retry-After`, which those of the library
+//! omit.
 
 use std::{
     error, fmt,
@@ -9,7 +10,7 @@ use std::{
 use actors_manager::http::traits::{AcmeAccount, AcmeError};
 use actors_runtime::environment::Clock;
 use bytes::Bytes;
-use http::{Request, Response, StatusCode, Uri, header::RETRY_AFTER};
+use http::{Request, Response, StatusCode, Uri, header::RETRY_AFTER, response};
 use http_body_util::{BodyExt, Limited};
 use instant_acme::{
     Account, AccountBuilder, BodyWrapper, BytesResponse, Error, HttpClient, Problem,
@@ -28,6 +29,21 @@ const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// The authority is overloaded, or a rate limit is reached.
 #[derive(Debug)]
 struct AuthorityBusy(AcmeError);
+
+impl AuthorityBusy {
+    /// Reads from a response why the authority refuses, and how long to wait.
+    fn from_response(head: &response::Parts, body: &[u8]) -> Self {
+        let text = match serde_json::from_slice(body) {
+            Ok(Problem { detail: Some(detail), .. }) => detail,
+            _ => format!("the authority answers {}", head.status),
+        };
+
+        let header = head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+        let wait = header.and_then(|value| parse_retry_after(value, SystemClock.now().seconds));
+
+        Self(AcmeError { retry_after: wait.unwrap_or_default(), ..AcmeError::new(text) })
+    }
+}
 
 impl fmt::Display for AuthorityBusy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -49,76 +65,93 @@ impl HttpClient for AuthorityClient {
     }
 }
 
+/// Sends a request of the ACME library. The answer of a busy authority becomes an error here,
+/// because the library would drop its `Retry-After`.
 async fn call(
     client: reqwest::Client,
     request: Request<BodyWrapper<Bytes>>,
 ) -> Result<BytesResponse, Box<dyn error::Error + Send + Sync>> {
     let (head, body) = request.into_parts();
-    let request = Request::from_parts(head, body.collect().await?.to_bytes()).try_into()?;
-    let (parts, body) =
-        Response::<reqwest::Body>::from(client.execute(request).await?).into_parts();
+    let request = Request::from_parts(head, body.collect().await?.to_bytes());
+    let response = client.execute(request.try_into()?).await?;
+
+    let (head, body) = Response::<reqwest::Body>::from(response).into_parts();
     let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await?.to_bytes();
-    if parts.status == StatusCode::TOO_MANY_REQUESTS || parts.status.is_server_error() {
-        let detail = serde_json::from_slice::<Problem>(&body).ok().and_then(|it| it.detail);
-        let wait = parts
-            .headers
-            .get(RETRY_AFTER)
-            .and_then(|it| retry_after(it.to_str().ok()?, SystemClock.now().seconds));
-        let error = AcmeError::new(
-            detail.unwrap_or_else(|| format!("the authority answers {}", parts.status)),
-        );
-        return Err(
-            AuthorityBusy(AcmeError { retry_after: wait.unwrap_or_default(), ..error }).into()
-        );
+
+    if head.status == StatusCode::TOO_MANY_REQUESTS || head.status.is_server_error() {
+        return Err(AuthorityBusy::from_response(&head, &body).into());
     }
-    Ok(BytesResponse { parts, body: Box::new(body) })
+    Ok(BytesResponse { parts: head, body: Box::new(body) })
 }
 
-fn retry_after(text: &str, now: i64) -> Option<i64> {
-    text.parse().ok().or_else(|| {
-        Some(
-            httpdate::parse_http_date(text).ok()?.duration_since(UNIX_EPOCH).ok()?.as_secs() as i64
-                - now,
-        )
-    })
+/// Returns the seconds to wait. The header has either that number or a date.
+fn parse_retry_after(text: &str, now: i64) -> Option<i64> {
+    if let Ok(seconds) = text.parse() {
+        return Some(seconds);
+    }
+
+    let date = httpdate::parse_http_date(text).ok()?;
+    let retry_at = date.duration_since(UNIX_EPOCH).ok()?.as_secs() as i64;
+    Some(retry_at - now)
 }
 
-pub(crate) async fn builder(account: &AcmeAccount) -> Result<AccountBuilder, AcmeError> {
-    // The library panics on an invalid one.
-    Uri::try_from(&account.directory)
-        .map_err(|error| AcmeError::new(format!("--acme has no valid URL: {error}")))?;
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(
-        spawn_blocking(rustls_native_certs::load_native_certs).await.map_err(AcmeError::new)?.certs,
-    );
-    roots.add_parsable_certificates(
-        CertificateDer::pem_slice_iter(account.roots.as_bytes()).flatten(),
-    );
-    let tls = ClientConfig::builder_with_provider(default_provider().into())
-        .with_safe_default_protocol_versions()
-        .map_err(AcmeError::new)?;
+/// Returns the library's builder for an account, with the HTTP client of this module.
+pub(crate) async fn account_builder(account: &AcmeAccount) -> Result<AccountBuilder, AcmeError> {
+    // The library panics on an invalid URL.
+    if let Err(error) = Uri::try_from(&account.directory) {
+        return Err(AcmeError::new(format!("--acme has no valid URL: {error}")));
+    }
+
+    let tls = tls_config(&account.roots).await?;
     let client = reqwest::Client::builder()
-        .use_preconfigured_tls(tls.with_root_certificates(roots).with_no_client_auth());
-    let client = client.https_only(true).timeout(CALL_TIMEOUT).build().map_err(AcmeError::new)?;
+        .use_preconfigured_tls(tls)
+        .https_only(true)
+        .timeout(CALL_TIMEOUT)
+        .build()
+        .map_err(AcmeError::new)?;
     Ok(Account::builder_with_http(Box::new(AuthorityClient(client))))
 }
 
-pub(crate) fn failure(error: Error) -> AcmeError {
+/// Returns TLS settings that trust the roots of this machine, and those of a private authority.
+async fn tls_config(extra_roots_pem: &str) -> Result<ClientConfig, AcmeError> {
+    let native =
+        spawn_blocking(rustls_native_certs::load_native_certs).await.map_err(AcmeError::new)?;
+    let extra = CertificateDer::pem_slice_iter(extra_roots_pem.as_bytes()).flatten();
+
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(native.certs);
+    roots.add_parsable_certificates(extra);
+
+    let builder = ClientConfig::builder_with_provider(default_provider().into())
+        .with_safe_default_protocol_versions()
+        .map_err(AcmeError::new)?;
+    Ok(builder.with_root_certificates(roots).with_no_client_auth())
+}
+
+/// Returns an error after which the next attempt needs a new order.
+pub(crate) fn order_ended(text: &str) -> AcmeError {
+    AcmeError { ends_order: true, ..AcmeError::new(text) }
+}
+
+/// Converts an error of the library. Only a refusal by the authority ends the order: after an
+/// outage or a stale nonce, the same order can still succeed.
+pub(crate) fn to_acme_error(error: Error) -> AcmeError {
     if let Error::Api(problem) = &error {
-        let is = |kind| problem.r#type.as_ref().is_some_and(|it| it.ends_with(kind));
-        let text = problem.detail.clone().unwrap_or_else(|| problem.to_string());
+        let kind = problem.r#type.as_deref().unwrap_or_default();
         return AcmeError {
-            text,
-            ends_order: !is(":badNonce"),
-            ends_account: is(":accountDoesNotExist"),
+            text: problem.detail.clone().unwrap_or_else(|| problem.to_string()),
+            ends_order: !kind.ends_with(":badNonce"),
+            ends_account: kind.ends_with(":accountDoesNotExist"),
             retry_after: 0,
         };
     }
+
     if let Error::Other(other) = &error
         && let Some(AuthorityBusy(busy)) = other.downcast_ref()
     {
         return busy.clone();
     }
+
     AcmeError::new(error_chain(&error))
 }
 
@@ -128,9 +161,9 @@ mod tests {
 
     #[test]
     fn retry_after_is_seconds_or_a_date() {
-        assert_eq!(
-            ["7", "Thu, 01 Jan 1970 00:01:00 GMT", "soon"].map(|it| retry_after(it, 10)),
-            [Some(7), Some(50), None]
-        );
+        let now = 10;
+        assert_eq!(parse_retry_after("7", now), Some(7));
+        assert_eq!(parse_retry_after("Thu, 01 Jan 1970 00:01:00 GMT", now), Some(50));
+        assert_eq!(parse_retry_after("soon", now), None);
     }
 }
