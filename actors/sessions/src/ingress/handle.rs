@@ -8,7 +8,7 @@ use futures_util::{
 };
 use protocol::{id::NodeId, swarm::RouteUpdate};
 
-use super::{ListenForRoutes, RouteBroker, WakeServices, logic::http::filter_for};
+use super::{ListenForRoutes, RouteBroker, WakeServices, logic::http::KeyFilter};
 use crate::LeaderHandle;
 
 /// Why a stream of routes has ended. The agent opens another one.
@@ -20,13 +20,13 @@ pub struct RoutesInterrupted;
 pub type RouteBrokerHandle = LeaderHandle<RouteBroker>;
 
 impl RouteBrokerHandle {
-    /// Gives a task to those of these services that sleep.
+    /// Scales each of these services to one task if it sleeps, because a request waits for it.
     pub async fn wake(&self, service_ids: Vec<String>) -> Result<(), RoutesInterrupted> {
         self.send(WakeServices(service_ids)).await.ok_or(RoutesInterrupted)
     }
 
-    /// Streams the routes: complete at first, then as changes. The last item is an error. Only a call that names the
-    /// node of a `proxy` gets HTTP routes.
+    /// Streams the routes: complete at first, then as changes. The last item is an error. Only a
+    /// call that names the node of a `proxy` gets HTTP routes.
     pub async fn listen(
         &self,
         proxy: Option<NodeId>,
@@ -36,11 +36,16 @@ impl RouteBrokerHandle {
             updates.recv().await.ok().map(|update| (update, updates))
         });
         let updates = stream::iter([Arc::unwrap_or_clone(all)]).chain(updates);
-        let mut filter = proxy.map(filter_for);
+
+        let mut key_filter = proxy.map(KeyFilter::new);
         let updates = updates.map(move |mut update| {
-            update.http = update.http.zip(filter.as_mut()).map(|(http, filter)| filter(http));
+            match (&mut key_filter, &mut update.http) {
+                (Some(filter), Some(http)) => filter.apply(http),
+                _ => update.http = None,
+            }
             Ok(update)
         });
+
         Ok(updates.chain(stream::iter([Err(RoutesInterrupted)])).boxed())
     }
 }

@@ -16,10 +16,13 @@ use actors_runtime::{
 };
 use actors_state::store::{Store, StoreEvent, View};
 use futures_util::{FutureExt, future::join_all};
-use protocol::{objects::Service, swarm::RouteUpdate};
+use protocol::swarm::RouteUpdate;
 use tokio::sync::broadcast;
 
-use self::logic::routes::ClusterRoutes;
+use self::logic::{
+    routes::ClusterRoutes,
+    waking::{sleeping_service, wake},
+};
 
 pub use handle::{RouteBrokerHandle, RoutesInterrupted};
 
@@ -53,7 +56,7 @@ supervised!(RouteBroker, mailbox = 1024);
 #[rtype(result = "(Arc<RouteUpdate>, broadcast::Receiver<RouteUpdate>)")]
 struct ListenForRoutes;
 
-/// Gives a task to those of these services that sleep.
+/// Scales each of these services to one task if it sleeps.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct WakeServices(Vec<String>);
@@ -73,12 +76,15 @@ impl RouteBroker {
         }
     }
 
+    /// Sends agents the changes up to the pending view. There is none if an urgent update came
+    /// first.
     fn send_update(&mut self) {
-        if let Some(update) = self.pending.take().and_then(|view| self.routes.refresh(&view)) {
-            self.complete = None;
-            // No agent may be listening.
-            self.updates.send(update).ok();
-        }
+        let Some(view) = self.pending.take() else { return };
+        let Some(update) = self.routes.refresh(&view) else { return };
+
+        self.complete = None;
+        // The send fails if no agent listens.
+        self.updates.send(update).ok();
     }
 }
 
@@ -113,8 +119,10 @@ impl Handler<StoreEvent> for RouteBroker {
         if !self.routes.is_outdated() {
             return;
         }
+
         let is_scheduled = self.pending.replace(event.view().clone()).is_some();
-        if self.routes.http.is_urgent(event.view()) {
+        if self.routes.http.has_woken_service(event.view()) {
+            // Requests are waiting for this update.
             self.send_update();
         } else if !is_scheduled {
             ctx.run_later(UPDATE_DELAY, |broker, _| broker.send_update());
@@ -126,20 +134,14 @@ impl Handler<WakeServices> for RouteBroker {
     type Result = ResponseFuture<()>;
 
     fn handle(&mut self, WakeServices(ids): WakeServices, _: &mut Self::Context) -> Self::Result {
-        let (store, view, now) = (self.store.clone(), self.store.view(), self.clock.now().seconds);
-        let asleep = |view: &View, id: &str| {
-            view.service(&id.into()).filter(|it| it.spec.is_asleep()).map(|it| Service::clone(it))
-        };
+        let view = self.store.view();
+        let now = self.clock.now().seconds;
+
+        let sleeping = ids.into_iter().filter(|id| sleeping_service(&view, id).is_some());
         let writes =
-            ids.into_iter().filter(|id| asleep(&view, id).is_some()).take(WOKEN_MAX).map(|id| {
-                store.transact(move |tx| {
-                    asleep(tx, &id).map_or(Ok(()), |mut service| {
-                        service.autoscale(1, now, "a request is waiting");
-                        tx.update(service)
-                    })
-                })
-            });
-        // Nodes ask again while requests wait.
+            sleeping.take(WOKEN_MAX).map(|id| self.store.transact(move |tx| wake(tx, &id, now)));
+
+        // Failed writes are ignored, because nodes ask again while requests wait.
         Box::pin(join_all(writes).map(drop))
     }
 }

@@ -7,7 +7,10 @@ use std::{
 };
 
 use actors_agent::published_ports::callers::RelayCallers;
-use actors_runtime::supervision::{ActorRegistry, RestartBudget, Tree};
+use actors_runtime::{
+    environment::testing::environment,
+    supervision::{ActorRegistry, RestartBudget, Tree},
+};
 use actors_state::store::{Transaction, testing};
 use futures_util::StreamExt;
 use proptest::prelude::*;
@@ -15,7 +18,7 @@ use prost_types::Timestamp;
 use protocol::{
     id::TaskId,
     objects::{Kind, Node, Object, Service, Task, TaskState},
-    swarm::RouteChange,
+    swarm::{HttpHost, HttpSettings, HttpTable, HttpUpdate, RouteChange},
     wire::{
         self,
         node_status::State,
@@ -27,6 +30,7 @@ use tokio::{task::LocalSet, time::timeout};
 
 use super::{
     logic::{
+        http::KeyFilter,
         listeners::{PortUsages, wanted_ports},
         table::{Route, RouteTable, apply_update, difference},
         task_ports::{TaskListener, TaskPort, task_ports},
@@ -218,13 +222,7 @@ fn broker_sends_all_routes_and_then_only_changes() {
         testing::wait_for_leader(&store).await;
         let (of, broker) = (store.clone(), RouteBrokerHandle::default());
         assert!(broker.listen(None).await.is_err());
-        let new = move |_, own: &_| {
-            RouteBroker::new(
-                of.clone(),
-                actors_runtime::environment::testing::environment().clock,
-                own,
-            )
-        };
+        let new = move |_, own: &_| RouteBroker::new(of.clone(), environment().clock, own);
         broker.attach(tree.child_with_address("route-broker", new));
         let mut updates = broker.listen(None).await.unwrap();
         let mut table = RouteTable::new();
@@ -307,23 +305,25 @@ fn relays_accept_the_addresses_of_all_nodes_once_every_running_daemon_reports_th
 
 #[test]
 fn only_selected_nodes_get_keys() {
-    use protocol::swarm::{HttpSettings, HttpTable, HttpUpdate};
-    let settings = Some(HttpSettings { nodes: "node.role==manager".into(), ..Default::default() });
-    let table = HttpTable { settings, hosts: [Default::default()].into(), ..Default::default() };
-    let mut filter = logic::http::filter_for("n".into());
-    for (selected, gets_keys) in
-        [(None, false), (Some("n"), true), (None, true), (Some("other"), false), (None, false)]
-    {
-        let selected_nodes = Vec::from_iter(selected.map(String::from));
-        let update = HttpUpdate {
-            complete: selected.is_some(),
-            changed: Some(table.clone()),
-            selected_nodes,
-            ..Default::default()
-        };
-        assert_eq!(
-            filter(update).changed,
-            Some(if gets_keys { table.clone() } else { HttpTable::default() })
-        );
+    let with_keys = HttpTable {
+        settings: Some(HttpSettings { nodes: "node.role==manager".into(), ..Default::default() }),
+        hosts: [("a.test".into(), HttpHost::default())].into(),
+        ..Default::default()
+    };
+    let without_keys = HttpTable::default();
+    let partial = || HttpUpdate { changed: Some(with_keys.clone()), ..Default::default() };
+    let selecting =
+        |node: &str| HttpUpdate { complete: true, selected_nodes: vec![node.into()], ..partial() };
+
+    let mut filter = KeyFilter::new("own".into());
+    for (step, mut update, expected) in [
+        ("before any selection", partial(), &without_keys),
+        ("selected", selecting("own"), &with_keys),
+        ("still selected", partial(), &with_keys),
+        ("excluded", selecting("other"), &without_keys),
+        ("still excluded", partial(), &without_keys),
+    ] {
+        filter.apply(&mut update);
+        assert_eq!(update.changed.as_ref(), Some(expected), "{step}");
     }
 }

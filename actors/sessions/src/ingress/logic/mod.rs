@@ -4,5 +4,6 @@ mod callers;
 pub mod http;
 pub mod routes;
 mod serving;
+pub(super) mod waking;
 
 pub use actors_agent::published_ports::{listeners, table, task_ports};

@@ -17,7 +17,7 @@ use protocol::{
 use super::{
     callers::{callers_of, sources},
     http::ClusterTable,
-    serving::{address, relay_of},
+    serving::{changes_node_address, relay_of},
     table::{Route, RouteTable, difference},
     task_ports::{TaskListener, forwarded_port, task_ports},
 };
@@ -37,6 +37,7 @@ impl ClusterRoutes {
     /// Marks the services that the changes concern.
     pub(in crate::ingress) fn observe(&mut self, changes: &Changes) {
         self.http.observe(changes);
+
         for (id, change) in &changes.services {
             if self.services.contains_key(id) || change.after.as_deref().is_some_and(has_ports) {
                 self.outdated.insert(id.clone());
@@ -45,15 +46,16 @@ impl ClusterRoutes {
         if self.services.is_empty() {
             return;
         }
+
         let tasks = changes.tasks.values().flat_map(|task| task.before.iter().chain(&task.after));
         for task in tasks.filter(|task| self.services.contains_key(&task.service_id)) {
             self.outdated.insert(task.service_id.clone());
         }
+
         self.are_callers_outdated |= changes.nodes.values().any(|node| {
             node.before.as_deref().and_then(sources) != node.after.as_deref().and_then(sources)
         });
-        let mut nodes = changes.nodes.values();
-        if nodes.any(|node| address(node.before.as_deref()) != address(node.after.as_deref())) {
+        if changes_node_address(changes) {
             self.outdated.extend(self.services.keys().cloned());
         }
     }
@@ -74,7 +76,8 @@ impl ClusterRoutes {
 
     /// Derives the routes of the marked services. Returns the changes, if there are any.
     pub(in crate::ingress) fn refresh(&mut self, view: &View) -> Option<RouteUpdate> {
-        let (mut before, mut after) = (RouteTable::new(), RouteTable::new());
+        let mut before = RouteTable::new();
+        let mut after = RouteTable::new();
         let had_routes = !self.services.is_empty();
         for id in mem::take(&mut self.outdated) {
             before.extend(self.services.remove(&id).unwrap_or_default());
@@ -83,18 +86,18 @@ impl ClusterRoutes {
                 self.services.insert(id, routes);
             }
         }
-        let (has_routes, mut callers) = (!self.services.is_empty(), None);
+
+        let has_routes = !self.services.is_empty();
+        let mut callers = None;
         if mem::take(&mut self.are_callers_outdated) || has_routes != had_routes {
             let new = if has_routes { callers_of(view) } else { RelayCallers::default() };
             callers = (new != self.callers).then(|| new.change_from(&self.callers));
             self.callers = new;
         }
+
         let http = self.http.refresh(view);
-        (before != after || callers.is_some() || http.is_some()).then(|| RouteUpdate {
-            callers,
-            http,
-            ..difference(&before, &after)
-        })
+        let has_changed = before != after || callers.is_some() || http.is_some();
+        has_changed.then(|| RouteUpdate { callers, http, ..difference(&before, &after) })
     }
 
     /// Returns all routes, as of the last refresh.
@@ -110,6 +113,7 @@ impl ClusterRoutes {
     }
 }
 
+/// Whether a service has published ports or HTTP routes. Both can use the relays of nodes.
 fn has_ports(service: &Service) -> bool {
     service.endpoint.as_ref().is_some_and(|endpoint| !endpoint.ports.is_empty())
         || !service.spec.http.is_empty()
@@ -124,18 +128,20 @@ fn routes_of(view: &View, service: &Service) -> Option<RouteTable> {
         routes.insert(port.published, Route { is_contested, ..Route::default() });
     }
     if routes.is_empty() {
-        // The relays for HTTP routes need the callers too.
-        return (!ports.is_empty()).then_some(routes);
+        // A process with only HTTP routes gets an empty table, because its relay needs the callers
+        // too.
+        let has_http_targets = !ports.is_empty();
+        return has_http_targets.then_some(routes);
     }
-    let (mut is_running, mut has_relay) = (false, false);
+
+    let mut is_running = false;
+    let mut has_relay = false;
     for task in view.tasks_of_service(&service.id) {
         is_running |= task.status.state == TaskState::RUNNING;
-        has_relay |= task.status.port_status.as_ref().is_some_and(|ports| !ports.relay.is_empty());
-        let Some(relay) =
-            task.status.port_status.as_ref().and_then(|it| relay_of(view, task, &it.relay))
-        else {
-            continue;
-        };
+        let Some(port_status) = &task.status.port_status else { continue };
+        has_relay |= !port_status.relay.is_empty();
+
+        let Some(relay) = relay_of(view, task, &port_status.relay) else { continue };
         let ports = task.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
         for port in ports.filter_map(forwarded_port) {
             if let Some(route) = routes.get_mut(&port) {
@@ -143,6 +149,7 @@ fn routes_of(view: &View, service: &Service) -> Option<RouteTable> {
             }
         }
     }
+
     // Older daemons have no relay. A port that refuses lets clients look for the node with the task.
     Some(if is_running && !has_relay { RouteTable::new() } else { routes })
 }

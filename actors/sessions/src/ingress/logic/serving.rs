@@ -3,23 +3,28 @@
 use std::net::{IpAddr, SocketAddr};
 
 use actors_placement::canary::gets_traffic;
-use actors_state::store::View;
+use actors_state::store::{Changes, View};
 use protocol::{
     objects::{Node, Task, TaskState},
     wire::node_status::State,
 };
 
+/// Whether a task should get new connections.
 pub(super) fn is_serving(view: &View, task: &Task) -> bool {
     task.status.state == TaskState::RUNNING
         && task.desired_state < TaskState::SHUTDOWN
         && gets_traffic(view, task)
-        && address(view.node(&task.node_id).map(|node| &**node)).is_some()
+        && view.node(&task.node_id).is_some_and(|node| node.status.state() != State::Down)
 }
 
-/// Returns the relay that a task reports, if it takes connections. An unspecified IP becomes the one from which
-/// the node calls, and stays for a node that calls from the leader's machine.
+/// Returns the relay that a task reports, if it takes connections. An unspecified IP becomes the
+/// one from which the node calls, and stays for a node that calls from the leader's machine.
 pub(super) fn relay_of(view: &View, task: &Task, reported: &str) -> Option<SocketAddr> {
-    let mut relay: SocketAddr = reported.parse().ok().filter(|_| is_serving(view, task))?;
+    let mut relay: SocketAddr = reported.parse().ok()?;
+    if !is_serving(view, task) {
+        return None;
+    }
+
     if relay.ip().is_unspecified() {
         let ip = view.node(&task.node_id)?.status.addr.parse::<IpAddr>().ok()?.to_canonical();
         if !ip.is_loopback() {
@@ -29,7 +34,14 @@ pub(super) fn relay_of(view: &View, task: &Task, reported: &str) -> Option<Socke
     Some(relay)
 }
 
+/// Whether a node has gone down, has returned or has another address. That can change where the
+/// tasks of any service are reached.
+pub(super) fn changes_node_address(changes: &Changes) -> bool {
+    let mut nodes = changes.nodes.values();
+    nodes.any(|node| address(node.before.as_deref()) != address(node.after.as_deref()))
+}
+
 /// Returns the address of a node that exists and is not down.
-pub(super) fn address(node: Option<&Node>) -> Option<&str> {
+fn address(node: Option<&Node>) -> Option<&str> {
     node.filter(|node| node.status.state() != State::Down).map(|node| node.status.addr.as_str())
 }
