@@ -1,4 +1,5 @@
-//! The certificates of HTTP routes: the leader's loop that orders and renews them, and what operators see of routes.
+//! The certificates of HTTP routes: the leader's loop that orders and renews them, and what
+//! operators see of routes.
 
 mod logic;
 pub mod overview;
@@ -7,38 +8,37 @@ mod steps;
 mod tests;
 pub mod traits;
 
-use std::{collections::BTreeMap, mem, rc::Rc, sync::Arc, time::Duration};
+use std::{mem, rc::Rc, sync::Arc, time::Duration};
 
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, SpawnHandle, fut::wrap_future};
 use actors_runtime::{environment::Clock, supervised, supervision::Address};
-use actors_sessions::{exec::ExecBrokerHandle, ingress::logic::http::settings};
-use actors_state::store::{Store, StoreEvent, state_key};
+use actors_sessions::exec::ExecBrokerHandle;
+use actors_state::store::{Changes, Store, StoreEvent, state_key};
 use protocol::swarm::HostCertificate;
 
 pub use self::logic::listening_nodes;
-use self::{logic::CertificateStep, steps::StepRunner, traits::SharedAuthorities};
+use self::{
+    logic::plan::{CertificateStep, RunningSteps, plan},
+    steps::StepRunner,
+    traits::SharedAuthorities,
+};
 
-/// How many steps run at once that call an ACME authority, and how many others.
-const CALLS_MAX: usize = 4;
-const LOCAL_STEPS_MAX: usize = 64;
-
-/// How long changes are collected.
+/// How long changes are collected for one plan.
 const PLAN_DELAY: Duration = Duration::from_millis(50);
 
-/// The longest sleep in seconds. The wall clock may be set meanwhile.
-const SLEEP_MAX: i64 = 600;
-
-/// The actor of the loop. A host has one step at a time.
+/// The actor of the certificate loop. It runs one step at a time for each host.
 pub struct CertificateKeeper {
     runner: Rc<StepRunner>,
-    running: BTreeMap<String, CertificateStep>,
-    is_plan_due: bool,
+    running: RunningSteps,
+    is_plan_scheduled: bool,
+    /// Fires when the next step becomes due.
     timer: Option<SpawnHandle>,
 }
 
 supervised!(CertificateKeeper, mailbox = 1024);
 
 impl CertificateKeeper {
+    /// Creates the loop of the leader. The first event of the store starts its first plan.
     pub fn new(
         store: Store,
         clock: Arc<dyn Clock>,
@@ -48,73 +48,49 @@ impl CertificateKeeper {
     ) -> Self {
         store.subscribe("certificates", own.recipient());
         let runner =
-            Rc::new(StepRunner { store, clock, authorities, broker, creation: Default::default() });
-        Self { runner, running: BTreeMap::new(), is_plan_due: false, timer: None }
+            StepRunner { store, clock, authorities, broker, registration: Default::default() };
+        Self {
+            runner: Rc::new(runner),
+            running: RunningSteps::new(),
+            is_plan_scheduled: false,
+            timer: None,
+        }
     }
 
+    /// Plans after a short delay, so that a burst of changes costs one plan.
     fn plan_soon(&mut self, ctx: &mut Context<Self>) {
-        if !mem::replace(&mut self.is_plan_due, true) {
-            ctx.run_later(PLAN_DELAY, Self::plan);
+        if !self.is_plan_scheduled {
+            self.is_plan_scheduled = true;
+            ctx.run_later(PLAN_DELAY, Self::run_plan);
         }
     }
 
     /// Starts the steps that are due, and sets the timer for the next one.
-    fn plan(&mut self, ctx: &mut Context<Self>) {
-        self.is_plan_due = false;
-        let (view, now) = (self.runner.store.view(), self.runner.now());
-        let (settings, hosts) = (settings(&view), logic::automatic_hosts(&view));
-        let key = logic::account_key(&settings);
-        let next_order_at = logic::next_order_at(&view.state(&key).unwrap_or_default());
-        let unused =
-            view.states::<HostCertificate>("").map(|it| it.0).filter(|it| !hosts.contains(it));
-        let (mut due, mut later) = (Vec::new(), Vec::new());
-        for host in hosts.iter().copied().chain(unused) {
-            let stored: HostCertificate = view.state(host).unwrap_or_default();
-            let steps = match hosts.contains(host) {
-                true => logic::steps(&stored, settings.directory_for(host), &key, next_order_at),
-                // A route may return, and a new order would count against the limits of the authority.
-                false if stored.issuer.is_empty() => {
-                    vec![(stored.next_attempt_at + logic::HOUR, CertificateStep::Remove)]
-                }
-                false => vec![(stored.expires_at, CertificateStep::Remove)],
-            };
-            later.extend(steps.iter().map(|it| it.0 - now).filter(|wait| *wait > 0));
-            // Names that have never worked cannot keep renewals waiting.
-            due.extend(
-                steps
-                    .iter()
-                    .find(|it| it.0 <= now)
-                    .map(|it| (stored.issuer.is_empty(), stored.attempts, it.1, host)),
-            );
+    fn run_plan(&mut self, ctx: &mut Context<Self>) {
+        self.is_plan_scheduled = false;
+        let view = self.runner.store.view();
+        let plan = plan(&view, &self.running, self.runner.now());
+
+        for due in plan.starts {
+            self.start_step(due.host.to_owned(), due.step, ctx);
         }
-        due.sort_unstable();
-        for (_, _, step, host) in due {
-            self.start(host, step, ctx);
-        }
-        let wait = later.into_iter().min().map(|it| Duration::from_secs(it.min(SLEEP_MAX) as u64));
-        if let Some(old) =
-            mem::replace(&mut self.timer, wait.map(|it| ctx.run_later(it, Self::plan_soon)))
-        {
-            ctx.cancel_future(old);
+
+        let timer = plan.wait.map(|wait| ctx.run_later(wait, Self::plan_soon));
+        if let Some(previous) = mem::replace(&mut self.timer, timer) {
+            ctx.cancel_future(previous);
         }
     }
 
-    fn start(&mut self, host: &str, step: CertificateStep, ctx: &mut Context<Self>) {
-        let is_call = |step| matches!(step, CertificateStep::Order | CertificateStep::AskForWindow);
-        let alike = self.running.values().filter(|it| is_call(**it) == is_call(step)).count();
-        if self.running.contains_key(host)
-            || alike >= if is_call(step) { CALLS_MAX } else { LOCAL_STEPS_MAX }
-        {
-            return;
-        }
-        let host = host.to_owned();
+    /// Runs a step in the background. A plan follows it, because other steps may wait for its
+    /// place.
+    fn start_step(&mut self, host: String, step: CertificateStep, ctx: &mut Context<Self>) {
         self.running.insert(host.clone(), step);
-        ctx.spawn(wrap_future::<_, Self>(self.runner.clone().run(host.clone(), step)).map(
-            move |(), keeper, ctx| {
-                keeper.running.remove(&host);
-                keeper.plan_soon(ctx);
-            },
-        ));
+
+        let work = self.runner.clone().run(host.clone(), step);
+        ctx.spawn(wrap_future::<_, Self>(work).map(move |(), keeper, ctx| {
+            keeper.running.remove(&host);
+            keeper.plan_soon(ctx);
+        }));
     }
 }
 
@@ -126,14 +102,22 @@ impl Handler<StoreEvent> for CertificateKeeper {
     type Result = ();
 
     fn handle(&mut self, event: StoreEvent, ctx: &mut Self::Context) {
-        let StoreEvent::Committed { changes, .. } = event else { return self.plan_soon(ctx) };
-        let mut services =
-            changes.services.values().flat_map(|it| it.before.iter().chain(&it.after));
-        if !changes.clusters.is_empty()
-            || services.any(|it| !it.spec.http.is_empty())
-            || changes.resources.keys().any(|id| state_key::<HostCertificate>(id).is_some())
-        {
+        let needs_plan = match event {
+            StoreEvent::Committed { changes, .. } => can_affect_plan(&changes),
+            StoreEvent::Resync { .. } => true,
+        };
+        if needs_plan {
             self.plan_soon(ctx);
         }
     }
+}
+
+/// Whether the changes touch the cluster's settings, a service with routes, or a certificate.
+fn can_affect_plan(changes: &Changes) -> bool {
+    let mut services =
+        changes.services.values().flat_map(|change| change.before.iter().chain(&change.after));
+
+    !changes.clusters.is_empty()
+        || services.any(|service| !service.spec.http.is_empty())
+        || changes.resources.keys().any(|id| state_key::<HostCertificate>(id).is_some())
 }

@@ -1,4 +1,5 @@
-//! Carries out the steps for certificates. Each commits what a new leader needs before it calls the authority.
+//! Carries out the steps for certificates. Each commits what a new leader needs before it calls the
+//! authority.
 
 use std::{rc::Rc, sync::Arc, time::Duration};
 
@@ -7,7 +8,7 @@ use actors_sessions::{exec::ExecBrokerHandle, ingress::logic::http::settings};
 use actors_state::store::Store;
 use protocol::{
     state::State,
-    swarm::{HostCertificate, HttpIssuer},
+    swarm::{AcmeOrder, HostCertificate, HttpIssuer},
 };
 use tokio::{
     sync::Mutex,
@@ -15,7 +16,13 @@ use tokio::{
 };
 
 use super::{
-    logic::{self, CertificateStep, LOCAL},
+    logic::{
+        LOCAL_ISSUER_KEY,
+        account::{account_key, record_order},
+        listening_nodes,
+        plan::CertificateStep,
+        records::{self, SignedBy},
+    },
     traits::{AcmeAccount, AcmeError, IssuedCertificate, SharedAuthorities},
 };
 
@@ -29,13 +36,20 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(180);
 /// The pause after a step whose result could not be stored.
 const FAILURE_DELAY: Duration = Duration::from_secs(5);
 
+/// An account with the ACME authority, and the key under which the store has its credentials.
+struct KeyedAccount {
+    key: String,
+    acme: AcmeAccount,
+}
+
+/// What the running steps share.
 pub(super) struct StepRunner {
     pub(super) store: Store,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) authorities: SharedAuthorities,
     pub(super) broker: ExecBrokerHandle,
-    /// Held while an issuer is created.
-    pub(super) creation: Mutex<()>,
+    /// Held while a step logs in, so that concurrent steps register only one account.
+    pub(super) registration: Mutex<()>,
 }
 
 impl StepRunner {
@@ -43,32 +57,37 @@ impl StepRunner {
         self.clock.now().seconds
     }
 
+    /// Runs a step. If its result is not stored, the step stays due, so a pause prevents a busy
+    /// loop.
     pub(super) async fn run(self: Rc<Self>, host: String, step: CertificateStep) {
         let result = match step {
-            CertificateStep::SignLocally => self.sign(&host).await,
-            CertificateStep::Order => self.attempt(&host).await,
+            CertificateStep::SignLocally => self.sign_locally(&host).await,
+            CertificateStep::Order => self.attempt_order(&host).await,
             CertificateStep::AskForWindow => self.ask_for_window(&host).await,
-            CertificateStep::Remove => {
-                let key = host.clone();
-                self.store
-                    .transact(move |tx| tx.remove_state::<HostCertificate>(&key))
-                    .await
-                    .map_err(AcmeError::new)
-            }
+            CertificateStep::Remove => self.remove_certificate(host.clone()).await,
         };
+
         if let Err(error) = result {
             tracing::warn!(host, error = error.text, "certificate of a host not stored, retrying");
             sleep(FAILURE_DELAY).await;
         }
     }
 
-    /// Changes a stored value, and returns it.
+    async fn remove_certificate(&self, host: String) -> Result<(), AcmeError> {
+        let removed = self.store.transact(move |tx| tx.remove_state::<HostCertificate>(&host));
+        removed.await.map_err(AcmeError::new)
+    }
+
+    /// Commits a change of the value under `key`, and returns the new value. `change` gets the
+    /// stored value or its default, and the current time.
     async fn change<T: State + 'static>(
         &self,
         key: &str,
         change: impl FnOnce(&mut T, i64) + Send + 'static,
     ) -> Result<T, AcmeError> {
-        let (key, now) = (key.to_owned(), self.now());
+        let key = key.to_owned();
+        let now = self.now();
+
         let written = self.store.transact(move |tx| {
             let mut value = tx.state(&key).unwrap_or_default();
             change(&mut value, now);
@@ -77,65 +96,96 @@ impl StepRunner {
         written.await.map_err(AcmeError::new)
     }
 
-    async fn sign(&self, host: &str) -> Result<(), AcmeError> {
-        let root = match self.store.view().state(LOCAL) {
-            Some(root) => root,
-            None => {
-                let new = self.authorities.create_root(self.now())?;
-                self.change(LOCAL, |it: &mut HttpIssuer, _| {
-                    if it.root.is_empty() {
-                        *it = new
-                    }
-                })
-                .await?
-            }
-        };
-        let issued = self.authorities.sign(&root, host, self.now())?;
-        self.change(host, |it, now| logic::record_issued(it, issued, String::new(), now))
-            .await
-            .map(drop)
-    }
+    /// Stores a certificate of the local authority for a host.
+    async fn sign_locally(&self, host: &str) -> Result<(), AcmeError> {
+        let authority = self.local_authority().await?;
+        let issued = self.authorities.sign(&authority, host, self.now())?;
 
-    /// The account for a host, without credentials, and its key.
-    fn account(&self, host: &str) -> Option<(AcmeAccount, String)> {
-        let settings = settings(&self.store.view());
-        let (directory, key) =
-            (settings.directory_for(host)?.to_owned(), logic::account_key(&settings));
-        Some((
-            AcmeAccount {
-                directory,
-                email: settings.acme_email,
-                roots: settings.acme_ca,
-                credentials: String::new(),
-            },
-            key,
-        ))
-    }
-
-    async fn log_in(&self, account: &mut AcmeAccount, key: &str) -> Result<(), AcmeError> {
-        let _only = self.creation.lock().await;
-        account.credentials =
-            self.store.view().state::<HttpIssuer>(key).unwrap_or_default().credentials;
-        if account.credentials.is_empty() {
-            let new = self.authorities.register(account).await?;
-            account.credentials =
-                self.change(key, |it: &mut HttpIssuer, _| it.credentials = new).await?.credentials;
-        }
+        self.change(host, |stored, now| {
+            records::record_issued(stored, issued, SignedBy::Local, now)
+        })
+        .await?;
         Ok(())
     }
 
-    async fn attempt(&self, host: &str) -> Result<(), AcmeError> {
-        let Some((mut account, key)) = self.account(host) else { return Ok(()) };
-        let own = key.clone();
-        let stored = self.change(host, |it, now| logic::begin_attempt(it, own, now)).await?;
-        let result =
-            timeout(ATTEMPT_TIMEOUT, Box::pin(self.order(&mut account, &key, host, stored))).await;
-        match result.unwrap_or_else(|_| {
-            Err(AcmeError::new("the authority did not finish within three minutes"))
-        }) {
+    /// Returns the local authority, and creates it on its first use.
+    async fn local_authority(&self) -> Result<HttpIssuer, AcmeError> {
+        if let Some(authority) = self.store.view().state(LOCAL_ISSUER_KEY) {
+            return Ok(authority);
+        }
+
+        // Concurrent steps may each create a root. All of them use the first one that is stored.
+        let created = self.authorities.create_root(self.now())?;
+        let keep_first = |stored: &mut HttpIssuer, _| {
+            if stored.root.is_empty() {
+                *stored = created;
+            }
+        };
+        self.change(LOCAL_ISSUER_KEY, keep_first).await
+    }
+
+    /// Returns the account that orders for a host, still without credentials. Returns `None` if the
+    /// settings no longer name an ACME authority for the host.
+    fn account_for(&self, host: &str) -> Option<KeyedAccount> {
+        let settings = settings(&self.store.view());
+        let key = account_key(&settings);
+        let acme = AcmeAccount {
+            directory: settings.directory_for(host)?.to_owned(),
+            email: settings.acme_email,
+            roots: settings.acme_ca,
+            credentials: String::new(),
+        };
+        Some(KeyedAccount { key, acme })
+    }
+
+    /// Fills in the credentials of an account. If the store has none, it registers the account
+    /// first.
+    async fn log_in(&self, account: &mut KeyedAccount) -> Result<(), AcmeError> {
+        let _registration = self.registration.lock().await;
+
+        let mut issuer: HttpIssuer = self.store.view().state(&account.key).unwrap_or_default();
+        if issuer.credentials.is_empty() {
+            let credentials = self.authorities.register(&account.acme).await?;
+            let set_credentials = |stored: &mut HttpIssuer, _| stored.credentials = credentials;
+            issuer = self.change(&account.key, set_credentials).await?;
+        }
+
+        account.acme.credentials = issuer.credentials;
+        Ok(())
+    }
+
+    /// Deletes credentials that no longer work, so that the next attempt registers again.
+    async fn forget_credentials(&self, account: KeyedAccount) -> Result<(), AcmeError> {
+        let refused = account.acme.credentials;
+        let forget = move |stored: &mut HttpIssuer, _| {
+            // Another step may have registered again already.
+            if stored.credentials == refused {
+                stored.credentials.clear();
+            }
+        };
+        self.change(&account.key, forget).await?;
+        Ok(())
+    }
+
+    /// Tries once to get a certificate from the ACME authority, and stores the certificate or the
+    /// failure. Only a failed write is returned as an error.
+    async fn attempt_order(&self, host: &str) -> Result<(), AcmeError> {
+        let Some(mut account) = self.account_for(host) else { return Ok(()) };
+        let key = account.key.clone();
+        let stored =
+            self.change(host, |stored, now| records::begin_attempt(stored, key, now)).await?;
+
+        let ordering = Box::pin(self.obtain_certificate(&mut account, host, stored));
+        let result = match timeout(ATTEMPT_TIMEOUT, ordering).await {
+            Ok(result) => result,
+            Err(_) => Err(AcmeError::new("the authority did not finish within three minutes")),
+        };
+
+        match result {
             Ok(issued) => {
-                self.change(host, |it, now| {
-                    logic::record_issued(it, issued, account.directory, now)
+                let signer = SignedBy::Acme { directory: account.acme.directory };
+                self.change(host, |stored, now| {
+                    records::record_issued(stored, issued, signer, now)
                 })
                 .await?;
                 tracing::info!(host, "certificate of a host issued");
@@ -143,71 +193,85 @@ impl StepRunner {
             Err(error) => {
                 tracing::warn!(host, error = error.text, "certificate of a host not issued");
                 if error.ends_account {
-                    self.change(&key, move |it: &mut HttpIssuer, _| {
-                        if it.credentials == account.credentials {
-                            it.credentials.clear()
-                        }
-                    })
-                    .await?;
+                    self.forget_credentials(account).await?;
                 }
-                self.change(host, move |it, now| logic::record_failure(it, &error, now)).await?;
+                self.change(host, move |stored, now| records::record_failure(stored, &error, now))
+                    .await?;
             }
         }
         Ok(())
     }
 
-    async fn order(
+    /// Takes the stored order of a host, or else a new one, to its certificate.
+    async fn obtain_certificate(
         &self,
-        account: &mut AcmeAccount,
-        key: &str,
+        account: &mut KeyedAccount,
         host: &str,
         stored: HostCertificate,
     ) -> Result<IssuedCertificate, AcmeError> {
-        self.log_in(account, key).await?;
+        self.log_in(account).await?;
         let order = match stored.order {
             Some(order) => order,
-            None => {
-                self.change(key, logic::record_order).await?;
-                let replaces = (stored.issuer == account.directory).then_some(&*stored.pem);
-                let order = self
-                    .authorities
-                    .order(account, host, stored.attempts.is_multiple_of(2), replaces)
-                    .await?;
-                let new = Some(order.clone());
-                self.change(host, |it: &mut HostCertificate, _| {
-                    (it.order, it.next_attempt_at) = (new, 0)
-                })
-                .await?;
-                order
-            }
+            None => self.create_order(account, host, &stored).await?,
         };
+
+        // The authority may call any proxy, but one silent node must not block the order.
         if !order.challenge.is_empty() {
             timeout(CHALLENGE_TIMEOUT, self.await_proxies(&order.challenge)).await.ok();
         }
-        self.authorities.complete(account, host, &order).await
+
+        self.authorities.complete(&account.acme, host, &order).await
     }
 
+    /// Creates an order and stores it. The order is counted first, because the answer may be lost.
+    async fn create_order(
+        &self,
+        account: &KeyedAccount,
+        host: &str,
+        stored: &HostCertificate,
+    ) -> Result<AcmeOrder, AcmeError> {
+        self.change(&account.key, record_order).await?;
+
+        // HTTP-01 and TLS-ALPN-01 take turns, so that one reachable port is enough.
+        let is_alpn = stored.attempts.is_multiple_of(2);
+        let is_renewal = stored.issuer == account.acme.directory;
+        let replaces = is_renewal.then_some(stored.pem.as_str());
+        let order = self.authorities.order(&account.acme, host, is_alpn, replaces).await?;
+
+        let copy = order.clone();
+        self.change(host, |stored, _| records::record_open_order(stored, copy)).await?;
+        Ok(order)
+    }
+
+    /// Waits until every listening proxy can answer a challenge.
     async fn await_proxies(&self, challenge: &String) {
         loop {
             sleep(CHALLENGE_INTERVAL).await;
+
             let view = self.store.view();
-            let answers =
-                self.broker.proxies(&view, logic::listening_nodes(&view, &settings(&view))).await;
+            let nodes = listening_nodes(&view, &settings(&view));
+            let answers = self.broker.proxies(&view, nodes).await;
             if answers.iter().all(|(_, status)| status.challenges.contains(challenge)) {
                 return;
             }
         }
     }
 
+    /// Asks the authority when to renew a host's certificate, and stores the answer or the failure.
     async fn ask_for_window(&self, host: &str) -> Result<(), AcmeError> {
-        let Some((mut account, key)) = self.account(host) else { return Ok(()) };
+        let Some(mut account) = self.account_for(host) else { return Ok(()) };
         let stored: HostCertificate = self.store.view().state(host).unwrap_or_default();
-        let asked = async {
-            self.log_in(&mut account, &key).await?;
-            self.authorities.renewal_window(&account, &stored.pem).await
+
+        let asking = async {
+            self.log_in(&mut account).await?;
+            self.authorities.renewal_window(&account.acme, &stored.pem).await
         };
-        let answer =
-            timeout(ATTEMPT_TIMEOUT, asked).await.unwrap_or_else(|late| Err(AcmeError::new(late)));
-        self.change(host, |it, now| logic::record_window(it, answer, now)).await.map(drop)
+        let answer = match timeout(ATTEMPT_TIMEOUT, asking).await {
+            Ok(answer) => answer,
+            Err(elapsed) => Err(AcmeError::new(elapsed)),
+        };
+
+        self.change(host, |stored, now| records::record_window(stored, answer, now)).await?;
+        Ok(())
     }
 }

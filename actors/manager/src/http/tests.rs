@@ -1,34 +1,222 @@
 //! Single decisions about certificates. The scenario `certificates` runs the whole loop.
 
-use protocol::swarm::{AcmeOrder, HostCertificate};
+use std::time::Duration;
+
+use actors_state::store::{Transaction, View};
+use protocol::{
+    objects::{Cluster, Service},
+    swarm::{AcmeOrder, HostCertificate, HttpIssuer, HttpSettings},
+    wire,
+};
 
 use super::{
-    logic::{self, DAY, HOUR},
+    logic::{
+        DAY, HOUR, MINUTE,
+        account::{CurrentAccount, account_key},
+        plan::{
+            CALLS_MAX,
+            CertificateStep::{self, AskForWindow, Order, Remove, SignLocally},
+            LOCAL_STEPS_MAX, RunningSteps, WAIT_MAX, plan,
+        },
+        records::{self, SignedBy},
+    },
     traits::{AcmeError, IssuedCertificate},
 };
+
+const NOW: i64 = 1_000 * DAY;
+const DIRECTORY: &str = "https://acme.test/directory";
+
+fn acme_settings() -> HttpSettings {
+    HttpSettings { acme: DIRECTORY.into(), ..Default::default() }
+}
+
+/// Returns a certificate of the local authority that needs no renewal yet.
+fn local() -> HostCertificate {
+    HostCertificate {
+        renew_at: NOW + 60 * DAY,
+        expires_at: NOW + 90 * DAY,
+        account_key: account_key(&acme_settings()),
+        ..Default::default()
+    }
+}
+
+/// Returns a certificate of the ACME authority that needs no renewal yet.
+fn trusted() -> HostCertificate {
+    HostCertificate { issuer: DIRECTORY.into(), ..local() }
+}
+
+/// The inputs of a plan.
+struct PlanInputs {
+    store: Transaction,
+    running: RunningSteps,
+}
+
+impl PlanInputs {
+    /// Creates a cluster that has an ACME authority and no routes.
+    fn new() -> Self {
+        let annotations = Some(wire::Annotations { name: "default".into(), ..Default::default() });
+        let spec =
+            wire::ClusterSpec { annotations, http: Some(acme_settings()), ..Default::default() };
+        let cluster = wire::Cluster { id: "c".into(), spec: Some(spec), ..Default::default() };
+
+        let mut store = Transaction::begin(&View::default());
+        store.create(Cluster::from(cluster)).unwrap();
+        Self { store, running: RunningSteps::new() }
+    }
+
+    /// Adds a service with a route for `host`, and the stored certificate of that host.
+    fn with_route(mut self, host: &str, stored: HostCertificate) -> Self {
+        let annotations = Some(wire::Annotations { name: host.into(), ..Default::default() });
+        let mut spec = wire::ServiceSpec { annotations, ..Default::default() };
+        spec.set_http(vec![host.parse().unwrap()]);
+        let service = wire::Service { id: host.into(), spec: Some(spec), ..Default::default() };
+
+        self.store.create(Service::from(service)).unwrap();
+        self.store.put_state(host, &stored).unwrap();
+        self
+    }
+
+    fn started_steps(&self) -> Vec<CertificateStep> {
+        plan(&self.store, &self.running, NOW).starts.iter().map(|due| due.step).collect()
+    }
+
+    fn started_hosts(&self) -> Vec<&str> {
+        plan(&self.store, &self.running, NOW).starts.iter().map(|due| due.host).collect()
+    }
+}
+
+#[test]
+fn routed_host_gets_the_first_step_that_is_due() {
+    let backing_off = HostCertificate { next_attempt_at: NOW + 1, ..local() };
+    let other_account = HostCertificate { account_key: "other".into(), ..backing_off.clone() };
+    let other_authority = HostCertificate { issuer: "https://other.test".into(), ..trusted() };
+    let expired = HostCertificate { renew_at: NOW - DAY, expires_at: NOW, ..trusted() };
+
+    for (case, stored, expected) in [
+        ("no certificate", HostCertificate::default(), Some(SignLocally)),
+        ("local certificate", local(), Some(Order)),
+        ("back-off", backing_off, None),
+        ("back-off of another account", other_account, Some(Order)),
+        ("trusted certificate", trusted(), None),
+        ("another authority", other_authority, Some(Order)),
+        ("time to ask", HostCertificate { ask_at: NOW, ..trusted() }, Some(AskForWindow)),
+        ("time to renew", HostCertificate { renew_at: NOW, ask_at: NOW, ..trusted() }, Some(Order)),
+        ("expired", expired, Some(SignLocally)),
+    ] {
+        let inputs = PlanInputs::new().with_route("a.test", stored);
+        assert_eq!(inputs.started_steps(), expected.as_slice(), "{case}");
+    }
+}
+
+#[test]
+fn wildcards_and_localhost_are_never_ordered() {
+    for host in ["*.a.test", "localhost", "a.localhost"] {
+        assert_eq!(PlanInputs::new().with_route(host, local()).started_steps(), [], "{host}");
+    }
+}
+
+#[test]
+fn certificate_without_a_route_stays_while_it_could_save_an_order() {
+    for (case, stored, expected) in [
+        ("valid", HostCertificate { renew_at: NOW, ..trusted() }, None),
+        ("expired", HostCertificate { expires_at: NOW, ..trusted() }, Some(Remove)),
+        ("recent attempt", HostCertificate { next_attempt_at: NOW - MINUTE, ..local() }, None),
+        ("old attempt", HostCertificate { next_attempt_at: NOW - HOUR, ..local() }, Some(Remove)),
+    ] {
+        let mut inputs = PlanInputs::new();
+        inputs.store.put_state("a.test", &stored).unwrap();
+        assert_eq!(inputs.started_steps(), expected.as_slice(), "{case}");
+    }
+}
+
+#[test]
+fn renewals_start_first_and_hosts_that_keep_failing_last() {
+    let inputs = PlanInputs::new()
+        .with_route("failing", HostCertificate { attempts: 3, ..local() })
+        .with_route("new", local())
+        .with_route("renewed", HostCertificate { renew_at: NOW, attempts: 9, ..trusted() });
+
+    assert_eq!(inputs.started_hosts(), ["renewed", "new", "failing"]);
+}
+
+#[test]
+fn host_with_a_running_step_gets_no_second_one() {
+    let mut inputs = PlanInputs::new().with_route("busy", local()).with_route("idle", local());
+    inputs.running.insert("busy".into(), SignLocally);
+
+    assert_eq!(inputs.started_hosts(), ["idle"]);
+}
+
+#[test]
+fn calls_and_local_steps_have_separate_limits() {
+    let mut inputs = PlanInputs::new()
+        .with_route("a", HostCertificate::default())
+        .with_route("b", local())
+        .with_route("c", local());
+
+    for (running_step, count, expected) in [
+        (Order, CALLS_MAX - 1, vec![SignLocally, Order]),
+        (AskForWindow, CALLS_MAX, vec![SignLocally]),
+        (Remove, LOCAL_STEPS_MAX - 1, vec![SignLocally, Order, Order]),
+        (SignLocally, LOCAL_STEPS_MAX, vec![Order, Order]),
+    ] {
+        inputs.running = (0..count).map(|index| (format!("other{index}"), running_step)).collect();
+        assert_eq!(inputs.started_steps(), expected, "beside {count} of {running_step:?}");
+    }
+}
+
+#[test]
+fn account_at_its_rate_limit_only_resumes_orders() {
+    let open = HostCertificate { order: Some(AcmeOrder::default()), ..local() };
+    let mut inputs = PlanInputs::new().with_route("new", local()).with_route("open", open);
+    let account = HttpIssuer { orders: vec![NOW - HOUR; 300], ..Default::default() };
+    inputs.store.put_state(&account_key(&acme_settings()), &account).unwrap();
+
+    assert_eq!(inputs.started_hosts(), ["open"]);
+}
+
+#[test]
+fn loop_waits_for_the_next_step_up_to_a_limit() {
+    for (renewal_in, expected) in [(MINUTE, MINUTE), (DAY, WAIT_MAX)] {
+        let stored = HostCertificate { renew_at: NOW + renewal_in, ..trusted() };
+        let inputs = PlanInputs::new().with_route("a.test", stored);
+
+        let wait = plan(&inputs.store, &inputs.running, NOW).wait;
+        assert_eq!(wait, Some(Duration::from_secs(expected as u64)));
+    }
+}
+
+#[test]
+fn loop_without_hosts_sets_no_timer() {
+    assert_eq!(plan(&View::default(), &RunningSteps::new(), NOW).wait, None);
+}
 
 #[test]
 fn stuck_order_gets_its_attempts_whatever_came_before() {
     for attempts in 0..20 {
         let mut stored =
             HostCertificate { attempts, order: Some(AcmeOrder::default()), ..Default::default() };
-        let last = (1..20).find(|_| {
-            logic::begin_attempt(&mut stored, String::new(), 0);
-            logic::record_failure(&mut stored, &AcmeError::new("lost"), 0);
-            stored.order.is_none()
-        });
-        assert_eq!(last, Some(8), "after {attempts}");
+
+        for _ in 0..8 {
+            assert!(stored.order.is_some(), "after {attempts} earlier attempts");
+            records::begin_attempt(&mut stored, String::new(), NOW);
+            records::record_failure(&mut stored, &AcmeError::new("lost"), NOW);
+        }
+
+        assert!(stored.order.is_none(), "after {attempts} earlier attempts");
     }
 }
 
 #[test]
 fn next_order_is_never_due_at_once() {
-    for (end, expected) in [(90 * DAY, 60 * DAY), (3 * HOUR, 2 * HOUR), (-HOUR, DAY)] {
-        let (mut stored, issued) = (
-            HostCertificate::default(),
-            IssuedCertificate { pem: String::new(), validity: -DAY..=end },
-        );
-        logic::record_issued(&mut stored, issued, "acme".into(), 0);
-        assert_eq!(logic::attempt_at(&stored, "acme", "", 0), expected);
+    for (expires_in, next_order_in) in [(90 * DAY, 60 * DAY), (3 * HOUR, 2 * HOUR), (-HOUR, DAY)] {
+        let mut stored = HostCertificate::default();
+        let issued =
+            IssuedCertificate { pem: String::new(), validity: NOW - DAY..=NOW + expires_in };
+        let signed_by = SignedBy::Acme { directory: DIRECTORY.into() };
+
+        records::record_issued(&mut stored, issued, signed_by, NOW);
+
+        assert_eq!(CurrentAccount::default().attempt_at(&stored, DIRECTORY), NOW + next_order_in);
     }
 }

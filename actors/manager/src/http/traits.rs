@@ -19,7 +19,7 @@ pub struct AcmeAccount {
     pub email: String,
     /// Further roots for the connection, in PEM.
     pub roots: String,
-    /// Empty before it is registered.
+    /// The private key of the account. It is empty until the account is registered.
     pub credentials: String,
 }
 
@@ -27,7 +27,8 @@ pub struct AcmeAccount {
 #[derive(Clone, Debug, Default)]
 pub struct AcmeError {
     pub text: String,
-    /// Whether the order can no longer succeed. Any other is resumed, because it may have its certificate already.
+    /// Whether the order can no longer succeed. Otherwise the next attempt resumes it, because the
+    /// authority may have issued its certificate already.
     pub ends_order: bool,
     /// Whether the authority no longer knows the account.
     pub ends_account: bool,
@@ -36,6 +37,7 @@ pub struct AcmeError {
 }
 
 impl AcmeError {
+    /// Creates an error after which the same order can be resumed.
     pub fn new(text: impl ToString) -> Self {
         Self { text: text.to_string(), ..Self::default() }
     }
@@ -44,7 +46,7 @@ impl AcmeError {
 /// When an authority wants a certificate to be renewed (RFC 9773).
 pub struct RenewalWindow {
     pub window: RangeInclusive<i64>,
-    /// The seconds until it wants to be asked again.
+    /// The seconds until the authority wants to be asked again.
     pub retry_after: i64,
 }
 
@@ -63,7 +65,8 @@ pub trait HostAuthorities: Send + Sync {
     /// Creates an account, and returns its credentials.
     fn register<'a>(&'a self, account: &'a AcmeAccount) -> AcmeFuture<'a, String>;
 
-    /// Creates an order for a new key. It `replaces` a certificate, if the authority allows that.
+    /// Creates an order for a new key, with the challenge TLS-ALPN-01 or else HTTP-01. `replaces`
+    /// is the PEM of the certificate to renew, which the order names if the authority allows that.
     fn order<'a>(
         &'a self,
         account: &'a AcmeAccount,
@@ -80,7 +83,7 @@ pub trait HostAuthorities: Send + Sync {
         order: &'a AcmeOrder,
     ) -> AcmeFuture<'a, IssuedCertificate>;
 
-    /// Returns `None` if the authority has no such service.
+    /// Asks when to renew a certificate. Returns `None` if the authority has no such service.
     fn renewal_window<'a>(
         &'a self,
         account: &'a AcmeAccount,

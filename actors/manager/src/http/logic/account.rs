@@ -1,0 +1,62 @@
+//! The cluster's account with an ACME authority, and when it may order a certificate.
+
+use actors_runtime::environment::stable_hash;
+use actors_state::store::View;
+use protocol::swarm::{HostCertificate, HttpIssuer, HttpSettings};
+
+use super::{AT_ONCE, HOUR};
+
+/// Let's Encrypt allows an account 300 orders in three hours. This limit leaves a margin.
+const ORDERS_MAX: usize = 280;
+const ORDERS_WINDOW: i64 = 3 * HOUR;
+
+/// The account that the cluster's current settings select.
+#[derive(Default)]
+pub(in crate::http) struct CurrentAccount {
+    key: String,
+    /// When the rate limit allows the next new order.
+    next_order_at: i64,
+}
+
+impl CurrentAccount {
+    pub(in crate::http) fn of(view: &View, settings: &HttpSettings) -> Self {
+        let key = account_key(settings);
+        let stored: HttpIssuer = view.state(&key).unwrap_or_default();
+        Self { key, next_order_at: next_order_at(&stored) }
+    }
+
+    /// Returns when this account next tries to get a host's certificate from `directory`.
+    pub(in crate::http) fn attempt_at(&self, stored: &HostCertificate, directory: &str) -> i64 {
+        // Resuming an order does not count against the rate limit.
+        let made_last_attempt = stored.account_key == self.key;
+        if made_last_attempt && stored.order.is_some() {
+            return stored.next_attempt_at;
+        }
+
+        let needed_at = if stored.issuer == directory { stored.renew_at } else { AT_ONCE };
+        let backoff_end = if made_last_attempt { stored.next_attempt_at } else { AT_ONCE };
+        needed_at.max(backoff_end).max(self.next_order_at)
+    }
+}
+
+/// Returns the key under which the account is stored. Corrected settings have another key, so their
+/// first attempt does not wait for the back-off of the wrong ones.
+pub(in crate::http) fn account_key(settings: &HttpSettings) -> String {
+    let hash = stable_hash((&settings.acme, &settings.acme_email, &settings.acme_ca));
+    format!("{hash:016x}")
+}
+
+/// Returns the time from which the window holds fewer than `ORDERS_MAX` orders of the account.
+fn next_order_at(account: &HttpIssuer) -> i64 {
+    let mut newest_first = account.orders.iter().rev();
+    match newest_first.nth(ORDERS_MAX - 1) {
+        Some(ordered_at) => ordered_at + ORDERS_WINDOW,
+        None => AT_ONCE,
+    }
+}
+
+/// Counts a new order against the rate limit, and forgets the orders that no longer count.
+pub(in crate::http) fn record_order(account: &mut HttpIssuer, now: i64) {
+    account.orders.retain(|ordered_at| ordered_at + ORDERS_WINDOW > now);
+    account.orders.push(now);
+}

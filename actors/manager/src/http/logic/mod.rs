@@ -1,0 +1,62 @@
+//! What the certificate of a host needs next, and when. Times are Unix seconds. All of them are
+//! stored, so a new leader keeps them.
+
+pub(super) mod account;
+pub(super) mod plan;
+pub(super) mod records;
+
+use std::collections::BTreeSet;
+
+use actors_state::store::View;
+use protocol::{
+    features,
+    http::FEATURE,
+    id::NodeId,
+    objects::Node,
+    swarm::{HostCertificate, HttpSettings},
+    wire::node_status::State,
+};
+
+pub(super) const MINUTE: i64 = 60;
+pub(super) const HOUR: i64 = 60 * MINUTE;
+pub(super) const DAY: i64 = 24 * HOUR;
+
+/// The stored time of a renewal or an attempt that does not have to wait.
+pub(super) const AT_ONCE: i64 = 0;
+
+/// The value of `ask_at` if the authority suggests no renewal windows.
+const NEVER_ASK: i64 = 0;
+
+/// The key under which the local authority is stored.
+pub(super) const LOCAL_ISSUER_KEY: &str = "local";
+
+/// Whether an ACME authority has signed the certificate. Otherwise the local authority has, or the
+/// host has no certificate yet.
+pub(super) fn is_from_acme(stored: &HostCertificate) -> bool {
+    !stored.issuer.is_empty()
+}
+
+/// Returns the hosts of the routes with `tls=auto`, which is stored as an empty text.
+pub(super) fn automatic_hosts(view: &View) -> BTreeSet<&str> {
+    view.services()
+        .flat_map(|service| &service.spec.http)
+        .filter(|route| route.tls.is_empty())
+        .map(|route| route.host.as_str())
+        .collect()
+}
+
+/// Whether the daemon of a node can serve HTTP routes.
+pub(super) fn has_proxy(node: &Node) -> bool {
+    let Some(description) = &node.description else { return false };
+    features::contains(description.features(), FEATURE)
+}
+
+/// Returns the nodes whose proxies should listen. A node need not be ready, because after an
+/// election its state is unknown until it calls.
+pub fn listening_nodes(view: &View, settings: &HttpSettings) -> Vec<NodeId> {
+    view.nodes()
+        .filter(|node| node.status.state() != State::Down)
+        .filter(|node| has_proxy(node) && settings.selects(node))
+        .map(|node| node.id.clone())
+        .collect()
+}

@@ -1,0 +1,149 @@
+//! Which steps the certificate loop starts now, and when it plans again.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use actors_sessions::ingress::logic::http::settings;
+use actors_state::store::View;
+use protocol::swarm::HostCertificate;
+
+use super::{HOUR, MINUTE, NEVER_ASK, account::CurrentAccount, automatic_hosts, is_from_acme};
+
+/// How many steps that call an ACME authority run at once.
+pub(in crate::http) const CALLS_MAX: usize = 4;
+
+/// How many other steps run at once.
+pub(in crate::http) const LOCAL_STEPS_MAX: usize = 64;
+
+/// The longest wait for a later step, because the wall clock may be set meanwhile.
+pub(in crate::http) const WAIT_MAX: i64 = 10 * MINUTE;
+
+/// What the loop can do for a host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::http) enum CertificateStep {
+    /// Get a certificate from the local authority.
+    SignLocally,
+    /// Delete the certificate of a host without a route.
+    Remove,
+    /// Create or resume an order with the ACME authority.
+    Order,
+    /// Ask the ACME authority when it wants the certificate to be renewed.
+    AskForWindow,
+}
+
+impl CertificateStep {
+    fn calls_authority(self) -> bool {
+        matches!(self, Self::Order | Self::AskForWindow)
+    }
+}
+
+/// The step in progress for each host.
+pub(in crate::http) type RunningSteps = BTreeMap<String, CertificateStep>;
+
+pub(in crate::http) struct CertificatePlan<'v> {
+    /// The steps to start, the most urgent first.
+    pub(in crate::http) starts: Vec<DueStep<'v>>,
+    /// The time until the next plan; `None` if no step lies in the future.
+    pub(in crate::http) wait: Option<Duration>,
+}
+
+/// A step whose time has come. The order of the fields is the order of urgency, so that names that
+/// have never worked cannot keep renewals waiting.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::http) struct DueStep<'v> {
+    lacks_acme_certificate: bool,
+    attempts: u32,
+    pub(in crate::http) step: CertificateStep,
+    pub(in crate::http) host: &'v str,
+}
+
+struct ScheduledStep {
+    step: CertificateStep,
+    due_at: i64,
+}
+
+/// Plans for every host that has or needs an automatic certificate.
+pub(in crate::http) fn plan<'v>(
+    view: &'v View,
+    running: &RunningSteps,
+    now: i64,
+) -> CertificatePlan<'v> {
+    let settings = settings(view);
+    let account = CurrentAccount::of(view, &settings);
+    let routed_hosts = automatic_hosts(view);
+    let stored_hosts = view.states::<HostCertificate>("").map(|(host, _)| host);
+    let unrouted_hosts = stored_hosts.filter(|host| !routed_hosts.contains(host));
+
+    let mut due = Vec::new();
+    let mut later_times = Vec::new();
+    for host in routed_hosts.iter().copied().chain(unrouted_hosts) {
+        let stored: HostCertificate = view.state(host).unwrap_or_default();
+        let schedule = if routed_hosts.contains(host) {
+            schedule_renewal(&stored, settings.directory_for(host), &account)
+        } else {
+            vec![schedule_removal(&stored)]
+        };
+
+        if let Some(first) = schedule.iter().find(|step| step.due_at <= now) {
+            due.push(DueStep {
+                lacks_acme_certificate: !is_from_acme(&stored),
+                attempts: stored.attempts,
+                step: first.step,
+                host,
+            });
+        }
+        later_times.extend(schedule.iter().map(|step| step.due_at).filter(|time| *time > now));
+    }
+
+    let next_time = later_times.into_iter().min();
+    let wait = next_time.map(|time| Duration::from_secs((time - now).min(WAIT_MAX) as u64));
+    CertificatePlan { starts: select_starts(due, running), wait }
+}
+
+/// Returns the steps that keep a routed host's certificate valid. If several are due, the first
+/// runs.
+fn schedule_renewal(
+    stored: &HostCertificate,
+    directory: Option<&str>,
+    account: &CurrentAccount,
+) -> Vec<ScheduledStep> {
+    // The local authority stands in, but replaces no trusted certificate that is still valid.
+    let sign_at = if is_from_acme(stored) { stored.expires_at } else { stored.renew_at };
+    let mut steps = vec![ScheduledStep { step: CertificateStep::SignLocally, due_at: sign_at }];
+
+    let Some(directory) = directory else { return steps };
+    let order_at = account.attempt_at(stored, directory);
+    steps.push(ScheduledStep { step: CertificateStep::Order, due_at: order_at });
+
+    if stored.issuer == directory && stored.ask_at != NEVER_ASK {
+        steps.push(ScheduledStep { step: CertificateStep::AskForWindow, due_at: stored.ask_at });
+    }
+    steps
+}
+
+/// Keeps the record of a host without a route until its ACME certificate or its back-off is over.
+/// The route may return, and a new order would count against the limits of the authority.
+fn schedule_removal(stored: &HostCertificate) -> ScheduledStep {
+    let due_at =
+        if is_from_acme(stored) { stored.expires_at } else { stored.next_attempt_at + HOUR };
+    ScheduledStep { step: CertificateStep::Remove, due_at }
+}
+
+/// Returns the most urgent steps that fit beside the running ones. Calls have a limit of their own,
+/// so that a slow authority does not delay local certificates.
+fn select_starts<'v>(mut due: Vec<DueStep<'v>>, running: &RunningSteps) -> Vec<DueStep<'v>> {
+    let running_calls = running.values().filter(|step| step.calls_authority()).count();
+    let mut free_calls = CALLS_MAX.saturating_sub(running_calls);
+    let mut free_local_steps = LOCAL_STEPS_MAX.saturating_sub(running.len() - running_calls);
+
+    due.sort_unstable();
+    let mut starts = Vec::new();
+    for candidate in due {
+        let free =
+            if candidate.step.calls_authority() { &mut free_calls } else { &mut free_local_steps };
+        if *free > 0 && !running.contains_key(candidate.host) {
+            *free -= 1;
+            starts.push(candidate);
+        }
+    }
+    starts
+}

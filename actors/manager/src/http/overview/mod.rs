@@ -1,0 +1,185 @@
+//! What `swarmctl http` shows and changes.
+
+mod certificates;
+
+use actors_sessions::ingress::logic::http::{serving_tasks, settings};
+use actors_state::store::View;
+use protocol::{
+    http::NO_TASK,
+    objects::Service,
+    swarm::{
+        HttpIssuer, HttpOverview, HttpRoute, HttpRouteStatus, HttpSettings, HttpTraffic,
+        ProxyStatus, ServiceLoad,
+    },
+};
+
+pub use self::certificates::renew;
+use super::logic::{LOCAL_ISSUER_KEY, has_proxy};
+
+/// How many nodes with problems are named.
+const NODES_MAX: usize = 5;
+
+/// Returns the service with this ID if it has routes. An empty ID selects all services with routes.
+pub fn routed_services<'v>(view: &'v View, id: &str) -> Vec<&'v Service> {
+    let has_routes = |service: &&Service| !service.spec.http.is_empty();
+    if id.is_empty() {
+        view.services().map(AsRef::as_ref).filter(has_routes).collect()
+    } else {
+        Vec::from_iter(view.service(&id.into()).map(AsRef::as_ref).filter(has_routes))
+    }
+}
+
+/// Describes the routes of one service, or of all if the ID is empty. `proxies` has the name and
+/// the answer of each listening node.
+pub fn overview(
+    view: &View,
+    service_id: &str,
+    proxies: &[(String, ProxyStatus)],
+    now: i64,
+) -> HttpOverview {
+    let sources = OverviewSources { view, settings: settings(view), proxies, now };
+    let local_authority: HttpIssuer = view.state(LOCAL_ISSUER_KEY).unwrap_or_default();
+    let mut overview = HttpOverview { local_root: local_authority.root, ..Default::default() };
+
+    for service in routed_services(view, service_id) {
+        let tasks = serving_tasks(view, service);
+        for route in &service.spec.http {
+            let task_count = tasks.values().filter(|task| task.port(route).is_some()).count();
+            overview.routes.push(sources.route_status(service, route, task_count as u32));
+        }
+        overview.traffic.push(sources.recent_traffic(service));
+
+        if service.id.as_str() == service_id {
+            overview.measurements = sources.measurements(service);
+        }
+    }
+
+    overview.routes.sort_by_cached_key(|status| status.route.as_ref().map(HttpRoute::name));
+    overview.traffic.sort_by(|one, other| {
+        let busiest_first = other.rate.total_cmp(&one.rate);
+        busiest_first.then(one.service.cmp(&other.service))
+    });
+
+    if !overview.routes.is_empty() {
+        overview.warnings = sources.node_warnings();
+    }
+    overview
+}
+
+/// The facts from which an overview is made.
+struct OverviewSources<'a> {
+    view: &'a View,
+    settings: HttpSettings,
+    /// The name and the answer of each listening node.
+    proxies: &'a [(String, ProxyStatus)],
+    now: i64,
+}
+
+impl OverviewSources<'_> {
+    fn proxy_statuses(&self) -> impl Iterator<Item = &ProxyStatus> {
+        self.proxies.iter().map(|(_node, status)| status)
+    }
+
+    /// Describes a route, with the problems of its tasks and then those of its certificate.
+    fn route_status(
+        &self,
+        service: &Service,
+        route: &HttpRoute,
+        serving_tasks: u32,
+    ) -> HttpRouteStatus {
+        let mut status = HttpRouteStatus {
+            route: Some(route.clone()),
+            url: self.settings.url(route),
+            service: service.name().to_owned(),
+            serving_tasks,
+            ..Default::default()
+        };
+
+        if serving_tasks == 0 && !service.spec.is_asleep() {
+            status.problems.push(NO_TASK.to_owned());
+        } else if let Some(problem) = self.connection_problem(route) {
+            status.problems.push(problem);
+        }
+
+        if let Some(secret) = route.secret() {
+            self.add_secret_certificate(&mut status, route, secret);
+        } else if route.has_tls() {
+            self.add_automatic_certificate(&mut status, &route.host);
+        }
+        status
+    }
+
+    /// Returns the error of the first proxy that could not connect to a task of the route.
+    fn connection_problem(&self, route: &HttpRoute) -> Option<String> {
+        let name = route.name();
+        self.proxies.iter().find_map(|(node, proxy)| {
+            let error = proxy.route_errors.get(&name)?;
+            Some(format!("{error:.300} (seen by node {node})"))
+        })
+    }
+
+    /// Adds up the recent traffic of a service over all proxies.
+    fn recent_traffic(&self, service: &Service) -> HttpTraffic {
+        let mut sum = HttpTraffic {
+            service: service.name().to_owned(),
+            service_id: service.id.to_string(),
+            ..Default::default()
+        };
+        for proxy in self.proxy_statuses() {
+            if let Some(traffic) = proxy.recent.get(service.id.as_str()) {
+                sum.add(traffic);
+            }
+        }
+        sum
+    }
+
+    /// Returns the figures by which the canaries of a service are judged and the service is scaled.
+    fn measurements(&self, service: &Service) -> Vec<String> {
+        let loads = self.proxy_statuses().filter_map(|proxy| proxy.loads.get(service.id.as_str()));
+        let load = ServiceLoad::sum(loads, service.update_iteration);
+
+        let mut lines = Vec::new();
+        if service.is_on_trial() {
+            lines.push(load.comparison());
+        }
+        if service.spec.autoscale_rules().is_some() {
+            lines.push(format!("{:.2} concurrent requests in the last 30s", load.concurrent));
+        }
+        lines
+    }
+
+    /// Returns warnings about the nodes that should serve routes and do not.
+    fn node_warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (node, proxy) in self.proxies {
+            if !proxy.error.is_empty() {
+                warnings.push(format!("HTTP on node {node}: {:.300}", proxy.error));
+            }
+        }
+
+        for node in self.view.nodes() {
+            let Some(description) = &node.description else { continue };
+            if self.settings.selects(node) && !has_proxy(node) {
+                warnings.push(format!(
+                    "HTTP on node {:.64}: {:.64} serves no routes; upgrade it, or exclude it with \
+                     --http-nodes",
+                    description.hostname,
+                    description.version()
+                ));
+            }
+        }
+
+        // The summary takes a line too, so it never replaces a single warning.
+        if warnings.len() > NODES_MAX + 1 {
+            let others = warnings.split_off(NODES_MAX).len();
+            warnings.push(format!("{others} more nodes have problems with HTTP"));
+        }
+
+        if self.proxies.is_empty() {
+            let warning =
+                "no node serves HTTP routes: check --http-nodes of `swarmctl cluster update`";
+            warnings.push(warning.to_owned());
+        }
+        warnings
+    }
+}
