@@ -4,43 +4,69 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
-use protocol::swarm::StoredImage;
+use protocol::swarm::{Blob, StoredImage};
 use tonic::Status;
 
 use crate::sources::ImageSources;
 
-/// Streams the image that a task calls `name`, with a tag.
+/// A tar archive consists of blocks of this size, and ends with two empty ones.
+const BLOCK_BYTES: u64 = 512;
+
+/// Streams the image that a task calls `name` as an archive, which gives it `tag` in the engine. Each blob is
+/// fetched from the managers when the archive reaches it.
 pub fn docker_archive(
     sources: &ImageSources,
     name: &str,
     image: &StoredImage,
     tag: &str,
 ) -> impl Stream<Item = Result<Bytes, Status>> + use<> {
-    let files = Vec::from_iter(image.blobs.iter().map(|it| it.digest.replace(':', "-")));
-    let manifest =
-        format!(r#"[{{"Config":{:?},"RepoTags":[{tag:?}],"Layers":{:?}}}]"#, files[0], &files[1..]);
-    let blobs = Vec::from_iter(
-        BTreeMap::from_iter(files.iter().zip(&image.blobs)).into_iter().map(|(file, blob)| {
-            entry(file, blob.bytes, sources.fetch(name, &blob.digest, 0).map_ok(|part| part.data))
-        }),
-    );
-    entry("manifest.json", manifest.len() as u64, stream::iter([Ok(manifest.into())]))
-        .chain(stream::iter(blobs).flatten())
-        .chain(stream::iter([Ok(vec![0; 1024].into())]))
+    let manifest = manifest(image, tag);
+    let manifest_entry =
+        entry("manifest.json", manifest.len() as u64, stream::iter([Ok(manifest.into())]));
+
+    // An image can have the same layer twice, and the archive needs it once.
+    let files = BTreeMap::from_iter(image.blobs.iter().map(|blob| (file_name(blob), blob)));
+    let mut blob_entries = Vec::new();
+    for (file, blob) in files {
+        let data = sources.fetch(name, &blob.digest, 0).map_ok(|part| part.data);
+        blob_entries.push(entry(&file, blob.bytes, data));
+    }
+
+    manifest_entry.chain(stream::iter(blob_entries).flatten()).chain(zeros(2 * BLOCK_BYTES))
 }
 
+/// Returns the archive's table of contents. Valid digests and tags need no escaping, so `Debug` writes JSON.
+fn manifest(image: &StoredImage, tag: &str) -> String {
+    let files = Vec::from_iter(image.blobs.iter().map(file_name));
+    let (config, layers) = files.split_first().expect("a stored image has a configuration");
+
+    format!(r#"[{{"Config":{config:?},"RepoTags":[{tag:?}],"Layers":{layers:?}}}]"#)
+}
+
+fn file_name(blob: &Blob) -> String {
+    blob.digest.replace(':', "-")
+}
+
+/// Streams one file of a tar archive: its header, its data, and zeros up to the end of the last block.
 fn entry<S: Stream<Item = Result<Bytes, Status>>>(
     name: &str,
     bytes: u64,
     data: S,
 ) -> impl Stream<Item = S::Item> + use<S> {
+    let padding = zeros(bytes.next_multiple_of(BLOCK_BYTES) - bytes);
+    stream::iter([header(name, bytes)]).chain(data).chain(padding)
+}
+
+fn header(name: &str, bytes: u64) -> Result<Bytes, Status> {
     let mut header = tar::Header::new_gnu();
-    let named = header.set_path(name).map_err(Status::from);
+    header.set_path(name)?;
     header.set_size(bytes);
     header.set_mode(0o600);
     header.set_cksum();
-    let padding = vec![0; (bytes.next_multiple_of(512) - bytes) as usize];
-    stream::iter([named.map(|()| header.as_bytes().to_vec().into())])
-        .chain(data)
-        .chain(stream::iter([Ok(padding.into())]))
+
+    Ok(Bytes::copy_from_slice(header.as_bytes()))
+}
+
+fn zeros(count: u64) -> impl Stream<Item = Result<Bytes, Status>> {
+    stream::iter([Ok(vec![0; count as usize].into())])
 }

@@ -2,15 +2,19 @@
 //! (`docs/internals/design/cluster-images.md`).
 
 mod archive;
+mod reader;
 mod registry;
 mod sources;
 mod store;
 #[cfg(test)]
 mod tests;
+mod writer;
 
 pub use self::{
     archive::docker_archive,
+    reader::PartStream,
     registry::LoopbackRegistry,
     sources::{ImageSources, ManagerCalls, ManagerDial},
-    store::{BlobStore, BlobWriter, PartStream, blocking, digest_of},
+    store::{BlobStore, blocking, digest_of},
+    writer::BlobWriter,
 };

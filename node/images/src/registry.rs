@@ -15,15 +15,22 @@ use futures_util::{
     StreamExt, TryStreamExt,
     stream::{self, BoxStream, FuturesUnordered},
 };
-use http::{Request, Response, StatusCode, header};
+use http::{Request, Response, StatusCode, header, response::Builder};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use protocol::{cluster_image::MANIFEST_TYPE, id::Id, swarm::StoredImage};
+use protocol::{
+    cluster_image::MANIFEST_TYPE,
+    id::Id,
+    swarm::{Blob, StoredImage},
+};
 use rand::rngs::OsRng;
 use subtle::ConstantTimeEq;
-use tokio::{net::TcpListener, sync::mpsc};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    sync::mpsc,
+};
 use tonic::Status;
 
 use crate::sources::ImageSources;
@@ -33,10 +40,11 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 type RegistryAnswer = Response<StreamBody<BoxStream<'static, Result<Frame<Bytes>, Status>>>>;
 
+/// Serves the manifest of one image, and streams its blobs from the managers.
 pub struct LoopbackRegistry<'i> {
     listener: TcpListener,
     pub address: SocketAddr,
-    /// It is also the name of the user.
+    /// The password, which is also the name of the user.
     pub password: String,
     /// Whether a client with the password has called.
     pub is_reached: Cell<bool>,
@@ -47,32 +55,32 @@ pub struct LoopbackRegistry<'i> {
 }
 
 impl<'i> LoopbackRegistry<'i> {
+    /// Listens on a free port of loopback, with a new password.
     pub async fn bind(
         sources: &'i ImageSources,
         name: &'i str,
         image: &'i StoredImage,
     ) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-        let (address, password) = (listener.local_addr()?, Id::random(&mut OsRng).to_string());
+        let address = listener.local_addr()?;
+        let password = Id::random(&mut OsRng).to_string();
+
         Ok(Self { listener, address, password, is_reached: false.into(), sources, name, image })
     }
 
-    /// Serves until no manager sends a blob, and returns why. An engine would retry for minutes.
+    /// Serves until a blob cannot be fetched from any manager, and returns why. The caller then ends the pull,
+    /// which an engine would retry for minutes.
     pub async fn serve(&self) -> Status {
         let (failures, mut failed) = mpsc::channel(1);
         let mut connections = FuturesUnordered::new();
+
         loop {
+            let has_room = connections.len() < CONNECTIONS_MAX;
             tokio::select! {
                 biased;
                 Some(status) = failed.recv() => return status,
-                accepted = self.listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
-                    Ok((stream, _)) => {
-                        stream.set_nodelay(true).ok();
-                        let answer = |request| ready(Ok::<_, Infallible>(self.answer(&request, failures.clone())));
-                        let mut server = http1::Builder::new();
-                        server.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
-                        connections.push(server.serve_connection(TokioIo::new(stream), service_fn(answer)));
-                    }
+                accepted = self.listener.accept(), if has_room => match accepted {
+                    Ok((stream, _)) => connections.push(self.serve_connection(stream, &failures)),
                     Err(error) => return error.into(),
                 },
                 Some(_) = connections.next() => {}
@@ -80,43 +88,88 @@ impl<'i> LoopbackRegistry<'i> {
         }
     }
 
+    async fn serve_connection(
+        &self,
+        stream: TcpStream,
+        failures: &mpsc::Sender<Status>,
+    ) -> hyper::Result<()> {
+        stream.set_nodelay(true).ok();
+        let answer = |request| ready(Ok::<_, Infallible>(self.answer(&request, failures)));
+
+        let mut server = http1::Builder::new();
+        server.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
+        server.serve_connection(TokioIo::new(stream), service_fn(answer)).await
+    }
+
+    /// Answers the three requests of a pull: for `/v2/`, which probes the registry, for the manifest and for a blob.
     fn answer(
         &self,
         request: &Request<Incoming>,
-        failures: mpsc::Sender<Status>,
+        failures: &mpsc::Sender<Status>,
     ) -> RegistryAnswer {
-        let head = Response::builder().header("docker-distribution-api-version", "registry/2.0");
-        let expected =
-            format!("Basic {}", BASE64_STANDARD.encode(format!("{0}:{0}", self.password)));
-        let given = request.headers().get(header::AUTHORIZATION);
-        let is_allowed = given.is_some_and(|it| it.as_bytes().ct_eq(expected.as_bytes()).into());
-        self.is_reached.update(|it| it || is_allowed);
-        let digest = request.uri().path().rsplit('/').next().unwrap_or_default();
-        let (head, bytes, data) = if !is_allowed {
-            let head = head.header(header::WWW_AUTHENTICATE, r#"Basic realm="swarmd""#);
-            (head.status(StatusCode::UNAUTHORIZED), 0, stream::empty().boxed())
-        } else if digest == self.image.digest
-            && request.uri().path().ends_with(&format!("/manifests/{digest}"))
-        {
-            let head = head
-                .header(header::CONTENT_TYPE, MANIFEST_TYPE)
-                .header("docker-content-digest", digest);
-            let manifest = self.image.manifest();
-            (head, manifest.len() as u64, stream::iter([Ok(manifest.into())]).boxed())
-        } else if let Some(blob) = self.image.blobs.iter().find(|it| it.digest == digest) {
-            let parts = self
-                .sources
-                .fetch(self.name, digest, 0)
-                .inspect_err(move |it| _ = failures.try_send(it.clone()));
-            (head, blob.bytes, parts.map_ok(|part| part.data).boxed())
-        } else {
-            (
-                head.status(if digest.is_empty() { StatusCode::OK } else { StatusCode::NOT_FOUND }),
-                0,
-                stream::empty().boxed(),
-            )
-        };
-        let body = StreamBody::new(data.map_ok(Frame::data).boxed());
-        head.header(header::CONTENT_LENGTH, bytes).body(body).expect("a path is a valid header")
+        if !self.has_password(request) {
+            let challenge = head(StatusCode::UNAUTHORIZED)
+                .header(header::WWW_AUTHENTICATE, r#"Basic realm="swarmd""#);
+            return without_body(challenge);
+        }
+        self.is_reached.set(true);
+
+        let path = request.uri().path();
+        if path.ends_with(&format!("/manifests/{}", self.image.digest)) {
+            return self.answer_with_manifest();
+        }
+
+        let last_segment = path.rsplit('/').next().unwrap_or_default();
+        if let Some(blob) = self.image.blobs.iter().find(|blob| blob.digest == last_segment) {
+            return self.answer_with_blob(blob, failures.clone());
+        }
+
+        let is_probe = last_segment.is_empty();
+        without_body(head(if is_probe { StatusCode::OK } else { StatusCode::NOT_FOUND }))
     }
+
+    /// Compares in constant time, so that a client cannot find the password by timing its attempts.
+    fn has_password(&self, request: &Request<Incoming>) -> bool {
+        let Some(given) = request.headers().get(header::AUTHORIZATION) else { return false };
+
+        let user_and_password = format!("{0}:{0}", self.password);
+        let expected = format!("Basic {}", BASE64_STANDARD.encode(user_and_password));
+        given.as_bytes().ct_eq(expected.as_bytes()).into()
+    }
+
+    fn answer_with_manifest(&self) -> RegistryAnswer {
+        let manifest = self.image.manifest();
+        let head = head(StatusCode::OK)
+            .header(header::CONTENT_TYPE, MANIFEST_TYPE)
+            .header("docker-content-digest", &self.image.digest);
+
+        with_body(head, manifest.len() as u64, stream::iter([Ok(manifest.into())]).boxed())
+    }
+
+    /// Streams a blob from the managers. The first failure is also reported to [`Self::serve`].
+    fn answer_with_blob(&self, blob: &Blob, failures: mpsc::Sender<Status>) -> RegistryAnswer {
+        let parts = self.sources.fetch(self.name, &blob.digest, 0).inspect_err(move |status| {
+            failures.try_send(status.clone()).ok();
+        });
+
+        with_body(head(StatusCode::OK), blob.bytes, parts.map_ok(|part| part.data).boxed())
+    }
+}
+
+/// Begins a response with the header by which engines recognise a registry.
+fn head(status: StatusCode) -> Builder {
+    Response::builder().status(status).header("docker-distribution-api-version", "registry/2.0")
+}
+
+fn with_body(
+    head: Builder,
+    bytes: u64,
+    data: BoxStream<'static, Result<Bytes, Status>>,
+) -> RegistryAnswer {
+    let body = StreamBody::new(data.map_ok(Frame::data).boxed());
+    head.header(header::CONTENT_LENGTH, bytes).body(body).expect("a digest is a valid header")
+}
+
+fn without_body(head: Builder) -> RegistryAnswer {
+    with_body(head, 0, stream::empty().boxed())
 }

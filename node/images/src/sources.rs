@@ -19,7 +19,11 @@ use tokio::time::{sleep, timeout};
 use tonic::{Code, Status, Streaming, body::Body};
 use tower::util::BoxCloneSyncService;
 
-use crate::store::{BlobStore, PartStream, blocking};
+use crate::{
+    reader::PartStream,
+    store::{BlobStore, blocking},
+    writer::BlobWriter,
+};
 
 /// How long a manager may take for an answer or a part, before the next one is asked.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -37,7 +41,8 @@ pub type ManagerDial = BoxFuture<'static, Result<ManagerCalls, Status>>;
 #[derive(Clone)]
 pub struct ImageSources {
     managers: Arc<dyn Fn() -> Vec<ManagerDial> + Send + Sync>,
-    first: Arc<AtomicUsize>,
+    /// The position of the manager that has answered last. It is asked first.
+    preferred: Arc<AtomicUsize>,
 }
 
 impl fmt::Debug for ImageSources {
@@ -52,81 +57,110 @@ impl Default for ImageSources {
     }
 }
 
+/// Gives up on a manager that hangs, so that the next one can be asked.
 async fn in_time<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     timeout(ANSWER_TIMEOUT, call)
         .await
         .map_err(|_| Status::unavailable("a manager does not answer"))?
 }
 
+/// A manager that can be asked.
+struct Candidate {
+    /// Its position in the list of all managers.
+    position: usize,
+    dial: ManagerDial,
+}
+
 impl ImageSources {
+    /// `managers` returns the current managers. It is called for every request.
     pub fn new(managers: impl Fn() -> Vec<ManagerDial> + Send + Sync + 'static) -> Self {
-        Self { managers: Arc::new(managers), first: Arc::default() }
+        Self { managers: Arc::new(managers), preferred: Arc::default() }
     }
 
-    fn in_order(&self) -> Vec<(usize, ManagerDial)> {
-        let mut managers = Vec::from_iter((self.managers)().into_iter().enumerate());
-        let first = self.first.load(Relaxed).min(managers.len());
-        managers.rotate_left(first);
-        managers
+    /// Returns all managers, beginning with the one that has answered last.
+    fn candidates(&self) -> Vec<Candidate> {
+        let managers = (self.managers)().into_iter().enumerate();
+        let mut candidates =
+            Vec::from_iter(managers.map(|(position, dial)| Candidate { position, dial }));
+
+        let preferred = self.preferred.load(Relaxed).min(candidates.len());
+        candidates.rotate_left(preferred);
+        candidates
     }
 
-    /// Describes an image. NotFound means that no manager knows it.
+    /// Describes an image. NotFound means that all managers have answered, and none knows it.
     pub async fn get(&self, image: &str) -> Result<StoredImage, Status> {
-        let mut failure = None::<Status>;
-        for (position, dial) in self.in_order() {
+        let mut not_found = None;
+        let mut other_failure = None;
+
+        for Candidate { position, dial } in self.candidates() {
             let request = ImageRequest { image: image.to_owned(), with_users: false };
-            match in_time(async { ClusterImagesClient::new(dial.await?).get_image(request).await })
-                .await
-            {
+            let call = async { ClusterImagesClient::new(dial.await?).get_image(request).await };
+
+            match in_time(call).await {
                 Ok(found) => {
-                    self.first.store(position, Relaxed);
+                    self.preferred.store(position, Relaxed);
                     return Ok(found.into_inner());
                 }
-                Err(status) => {
-                    failure = failure.filter(|it| it.code() != Code::NotFound).or(Some(status))
-                }
+                Err(status) if status.code() == Code::NotFound => not_found = Some(status),
+                Err(status) => other_failure = other_failure.or(Some(status)),
             }
         }
-        Err(failure.unwrap_or_else(no_manager))
+
+        Err(other_failure.or(not_found).unwrap_or_else(no_manager))
     }
 
     /// Streams a blob of an image. If a manager fails, the next one continues.
     pub fn fetch(&self, image: &str, digest: &str, offset: u64) -> PartStream {
-        let request =
-            FetchBlobRequest { image: image.to_owned(), digest: digest.to_owned(), offset };
-        let fetch = BlobFetch {
-            request,
-            others: self.in_order().into_iter(),
-            first: self.first.clone(),
-            parts: None,
-        };
-        stream::try_unfold(Some(fetch), async |fetch| {
-            let Some(mut fetch) = fetch else { return Ok(None) };
-            let part = fetch.next().await?;
-            fetch.request.offset += part.data.len() as u64;
-            let rest = (!part.is_last).then_some(fetch);
-            Ok(Some((part, rest)))
-        })
-        .boxed()
+        self.stream(FetchBlobRequest { image: image.to_owned(), digest: digest.to_owned(), offset })
     }
 
-    /// Copies a blob into a store that lacks it.
-    pub async fn copy(&self, digest: &str, store: &BlobStore) -> Result<(), Status> {
-        loop {
-            let (store, name) = (store.clone(), digest.to_owned());
-            match blocking(move || {
-                store.size(&name).is_none().then(|| store.writer(&name)).transpose()
-            })
-            .await
-            {
-                Ok(None) => return Ok(()),
-                Ok(Some(writer)) => {
-                    let parts = self.fetch("", digest, writer.offset);
-                    return writer.receive(parts).await;
-                }
-                Err(status) if status.code() == Code::Aborted => sleep(POLL_INTERVAL).await,
-                Err(status) => return Err(status),
+    fn stream(&self, request: FetchBlobRequest) -> PartStream {
+        let fetch = BlobFetch {
+            request,
+            candidates: self.candidates().into_iter(),
+            preferred: self.preferred.clone(),
+            parts: None,
+            is_finished: false,
+        };
+
+        let parts = stream::try_unfold(fetch, async |mut fetch| {
+            if fetch.is_finished {
+                return Ok(None);
             }
+            let part = fetch.next_part().await?;
+            Ok(Some((part, fetch)))
+        });
+        parts.boxed()
+    }
+
+    /// Copies a blob into the store of a manager, unless the store has it.
+    pub async fn copy(&self, digest: &str, store: &BlobStore) -> Result<(), Status> {
+        let Some(writer) = await_writer(store, digest).await? else { return Ok(()) };
+
+        // Only a worker has to name the image.
+        let request = FetchBlobRequest {
+            digest: digest.to_owned(),
+            offset: writer.offset,
+            ..Default::default()
+        };
+        writer.receive(self.stream(request)).await
+    }
+}
+
+/// Waits until no other transfer writes a blob. Returns `None` if the blob is then complete.
+async fn await_writer(store: &BlobStore, digest: &str) -> Result<Option<BlobWriter>, Status> {
+    loop {
+        let store = store.clone();
+        let digest = digest.to_owned();
+        let attempt = blocking(move || match store.size(&digest) {
+            Some(_) => Ok(None),
+            None => store.writer(&digest).map(Some),
+        });
+
+        match attempt.await {
+            Err(status) if status.code() == Code::Aborted => sleep(POLL_INTERVAL).await,
+            outcome => return outcome,
         }
     }
 }
@@ -135,40 +169,65 @@ fn no_manager() -> Status {
     Status::unavailable("there is no other manager to get it from")
 }
 
+/// The download of one blob.
 struct BlobFetch {
+    /// The request for the rest of the blob.
     request: FetchBlobRequest,
-    others: std::vec::IntoIter<(usize, ManagerDial)>,
-    first: Arc<AtomicUsize>,
+    /// The managers that have not been asked yet.
+    candidates: std::vec::IntoIter<Candidate>,
+    preferred: Arc<AtomicUsize>,
+    /// The stream from the current manager.
     parts: Option<Streaming<BlobPart>>,
+    is_finished: bool,
 }
 
 impl BlobFetch {
-    async fn next(&mut self) -> Result<BlobPart, Status> {
-        let mut failure = None;
+    /// Returns the next part from the current manager, or else from the next manager that has the blob.
+    async fn next_part(&mut self) -> Result<BlobPart, Status> {
+        let mut last_failure = None;
+
         loop {
-            if let Some(parts) = &mut self.parts {
-                match in_time(parts.message()).await {
-                    Ok(Some(part)) => return Ok(part),
-                    // The damage may be in the parts that were passed on.
-                    Err(status) if status.code() == Code::DataLoss && self.request.offset > 0 => {
-                        return Err(status);
-                    }
-                    ended => (self.parts, failure) = (None, ended.err()),
-                }
-            }
-            let Some((position, dial)) = self.others.next() else {
-                return Err(failure.unwrap_or_else(no_manager));
+            let mut parts = match self.parts.take() {
+                Some(parts) => parts,
+                None => self.call_next_manager(last_failure.take()).await?,
             };
-            let request = self.request.clone();
-            match in_time(async { ClusterImagesClient::new(dial.await?).fetch_blob(request).await })
-                .await
-            {
-                Ok(parts) => {
-                    self.first.store(position, Relaxed);
-                    self.parts = Some(parts.into_inner());
+
+            match in_time(parts.message()).await {
+                Ok(Some(part)) => {
+                    self.parts = Some(parts);
+                    self.request.offset += part.data.len() as u64;
+                    self.is_finished = part.is_last;
+                    return Ok(part);
                 }
-                Err(status) => failure = Some(status),
+                // The manager has ended its stream before the last part.
+                Ok(None) => {}
+                // No other manager can help: the damage may be in the parts that were passed on.
+                Err(status) if status.code() == Code::DataLoss && self.request.offset > 0 => {
+                    return Err(status);
+                }
+                Err(status) => last_failure = Some(status),
             }
         }
+    }
+
+    /// Asks one manager after the other for the rest of the blob. If none is left, returns the last failure.
+    async fn call_next_manager(
+        &mut self,
+        mut last_failure: Option<Status>,
+    ) -> Result<Streaming<BlobPart>, Status> {
+        for Candidate { position, dial } in &mut self.candidates {
+            let request = self.request.clone();
+            let call = async { ClusterImagesClient::new(dial.await?).fetch_blob(request).await };
+
+            match in_time(call).await {
+                Ok(parts) => {
+                    self.preferred.store(position, Relaxed);
+                    return Ok(parts.into_inner());
+                }
+                Err(status) => last_failure = Some(status),
+            }
+        }
+
+        Err(last_failure.unwrap_or_else(no_manager))
     }
 }

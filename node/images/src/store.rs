@@ -1,51 +1,65 @@
-//! Blobs as files that are named by their digests. A file gets its name when it is verified and synced.
+//! The folder of blobs and its quota. A file is named after its digest once it is verified and synced.
 
 use std::{
-    fs::{self, DirBuilder, File},
-    io::{self, Read, Seek, SeekFrom, Write},
+    fs::{self, DirBuilder, DirEntry, File},
+    io::{self, Read},
     os::unix::fs::DirBuilderExt,
     path::PathBuf,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
-    time::{Duration, SystemTime},
+    time::SystemTime,
 };
 
-use futures_util::{
-    Stream, StreamExt, TryStreamExt,
-    stream::{self, BoxStream},
-};
 use node_os::{atomic_file::sync_folder, free_space::available_and_size};
-use protocol::{
-    cluster_image::{self, PART_BYTES_MAX},
-    swarm::BlobPart,
-};
-use ring::digest::{Context, SHA256};
-use tokio::{task::spawn_blocking, time::timeout};
+use protocol::cluster_image::{self, PART_BYTES_MAX};
+use ring::digest::SHA256;
+use tokio::task::spawn_blocking;
 use tonic::Status;
 
-/// A tenth of the disk stays free for the log, within these limits.
-const RESERVE_BYTES: [u64; 2] = [256 << 20, 4 << 30];
+const MIB: u64 = 1 << 20;
+
+// A tenth of the disk stays free for the log, within these limits.
+const RESERVE_BYTES_MIN: u64 = 256 * MIB;
+const RESERVE_BYTES_MAX: u64 = 4096 * MIB;
 
 /// What each file counts beside its content, so that the quota limits their number.
-const FILE_BYTES: u64 = 64 << 10;
-
-/// How much is written between two syncs. A sync of the log may have to wait for that much.
-const UNSYNCED_BYTES_MAX: u64 = 8 << 20;
-
-/// How long the next part may take. A client reads what it skips before the first.
-const PART_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// The parts of one blob.
-pub type PartStream = BoxStream<'static, Result<BlobPart, Status>>;
+pub(crate) const FILE_BYTES: u64 = 64 << 10;
 
 /// A folder of blobs. Methods that are not `async` block.
 #[derive(Clone, Debug)]
 pub struct BlobStore {
-    folder: PathBuf,
+    pub(crate) folder: PathBuf,
     pub quota_bytes: u64,
     used_bytes: Arc<AtomicU64>,
+}
+
+/// The two names that the file of a blob can have.
+pub(crate) struct BlobPaths {
+    pub(crate) complete: PathBuf,
+    /// The name while the blob is being received.
+    pub(crate) partial: PathBuf,
+}
+
+/// A complete or partial blob that was found in the folder.
+struct BlobFile {
+    path: PathBuf,
+    digest: String,
+    bytes: u64,
+    last_used: SystemTime,
+}
+
+impl BlobFile {
+    /// Returns `None` for a file that is no blob, or has just been deleted.
+    fn of(entry: &DirEntry) -> Option<Self> {
+        let path = entry.path();
+        let digest = format!("sha256:{}", path.file_stem()?.to_str()?);
+        cluster_image::hex(&digest)?;
+
+        let metadata = entry.metadata().ok()?;
+        Some(Self { path, digest, bytes: metadata.len(), last_used: metadata.modified().ok()? })
+    }
 }
 
 /// Runs work on files away from the threads that answer calls.
@@ -55,265 +69,142 @@ pub async fn blocking<T: Send + 'static>(
     spawn_blocking(work).await.map_err(|error| Status::internal(error.to_string()))?
 }
 
+/// Returns the digest that names this data, as `sha256:HEX`.
 pub fn digest_of(data: &[u8]) -> String {
     cluster_image::digest(ring::digest::digest(&SHA256, data).as_ref())
 }
 
-fn disk_error(error: io::Error) -> Status {
+pub(crate) fn disk_error(error: io::Error) -> Status {
     Status::failed_precondition(format!("a manager cannot use its folder of images: {error}"))
 }
 
+/// Reads as much as one message can carry. At the end of the file, the result is empty.
+pub(crate) fn read_part(file: &File) -> Result<Vec<u8>, Status> {
+    let mut data = Vec::with_capacity(PART_BYTES_MAX);
+    file.take(PART_BYTES_MAX as u64).read_to_end(&mut data).map_err(disk_error)?;
+    Ok(data)
+}
+
 impl BlobStore {
-    /// The first blob creates the folder.
+    /// Opens the store, and counts the space that it uses. The folder need not exist: the first blob creates it.
     pub fn open(folder: PathBuf, quota_bytes: u64) -> Self {
         let store = Self { folder, quota_bytes, used_bytes: Arc::default() };
         store.retain(|_, _| true);
         store
     }
 
-    /// The paths of a blob and of its beginning.
-    fn paths(&self, digest: &str) -> Result<[PathBuf; 2], Status> {
-        let hex =
-            cluster_image::hex(digest).ok_or_else(|| Status::invalid_argument("invalid digest"))?;
-        Ok([self.folder.join(hex), self.folder.join(format!("{hex}.part"))])
+    /// Creates the folder if it is absent. The sync of its parent lets it survive a power cut.
+    pub(crate) fn create_folder(&self) -> io::Result<()> {
+        if self.folder.exists() {
+            return Ok(());
+        }
+
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
+        sync_folder(&self.folder.join(".."))
     }
 
+    /// Fails for an invalid digest, so that a client cannot name a file outside the folder.
+    pub(crate) fn paths(&self, digest: &str) -> Result<BlobPaths, Status> {
+        let Some(hex) = cluster_image::hex(digest) else {
+            return Err(Status::invalid_argument("invalid digest"));
+        };
+
+        Ok(BlobPaths {
+            complete: self.folder.join(hex),
+            partial: self.folder.join(format!("{hex}.part")),
+        })
+    }
+
+    /// How much of the quota is used.
     pub fn used_bytes(&self) -> u64 {
         self.used_bytes.load(Relaxed)
     }
 
-    /// The size of a blob, if it is here.
+    /// The size of a blob, if it is complete.
     pub fn size(&self, digest: &str) -> Option<u64> {
-        Some(self.paths(digest).ok()?[0].metadata().ok()?.len())
+        let path = self.paths(digest).ok()?.complete;
+        Some(path.metadata().ok()?.len())
     }
 
-    /// The same for a blob that a push needs. It then counts as new.
+    /// Records in the time of its file that a push needs a blob. Returns its size, if it is complete.
     pub fn lease(&self, digest: &str, now: SystemTime) -> Option<u64> {
-        File::open(&self.paths(digest).ok()?[0]).ok()?.set_modified(now).ok()?;
+        let path = self.paths(digest).ok()?.complete;
+        File::open(path).ok()?.set_modified(now).ok()?;
+
         self.size(digest)
     }
 
     /// The bytes that an interrupted transfer has left.
     pub fn received_bytes(&self, digest: &str) -> u64 {
-        self.paths(digest).ok().and_then(|[_, part]| part.metadata().ok()).map_or(0, |it| it.len())
+        let Ok(paths) = self.paths(digest) else { return 0 };
+        paths.partial.metadata().map_or(0, |metadata| metadata.len())
     }
 
-    /// Keeps the files for which `is_kept` holds, given the digest and the time of the last write or lease.
+    /// Deletes the files that `is_kept` rejects, and counts the used space again. `is_kept` gets the digest and the
+    /// time of the last write or lease.
     pub fn retain(&self, mut is_kept: impl FnMut(&str, SystemTime) -> bool) {
-        let kept = fs::read_dir(&self.folder).into_iter().flatten().flatten().filter_map(|file| {
-            let (path, found) = (file.path(), file.metadata().ok()?);
-            let digest = format!("sha256:{}", path.file_stem()?.to_str()?);
-            cluster_image::hex(&digest)?;
-            (is_kept(&digest, found.modified().ok()?) || fs::remove_file(path).is_err())
-                .then(|| found.len() + FILE_BYTES)
-        });
-        self.used_bytes.store(kept.sum(), Relaxed);
+        let readable_entries = fs::read_dir(&self.folder).into_iter().flatten().flatten();
+
+        let mut used_bytes = 0;
+        for file in readable_entries.filter_map(|entry| BlobFile::of(&entry)) {
+            let is_unwanted = !is_kept(&file.digest, file.last_used);
+            if is_unwanted && fs::remove_file(&file.path).is_ok() {
+                continue;
+            }
+            used_bytes += file.bytes + FILE_BYTES;
+        }
+
+        self.used_bytes.store(used_bytes, Relaxed);
     }
 
-    /// Fails unless this many more bytes fit.
+    /// Fails unless this many more bytes fit into the quota and on the disk.
     pub fn check_room(&self, bytes: u64) -> Result<(), Status> {
-        let (used, advice) = (self.used_bytes(), "remove images with `swarmctl image rm`");
-        if used.saturating_add(bytes) > self.quota_bytes {
-            return Err(Status::resource_exhausted(format!(
-                "the image does not fit into the quota of {} MiB, of which {} MiB are used: {advice}, or raise --image-quota on every manager. Failed pushes count for an hour",
-                self.quota_bytes >> 20,
-                used >> 20
-            )));
-        }
-        let Some([free, size]) =
-            self.folder.ancestors().find_map(available_and_size).filter(|[_, size]| *size > 0)
-        else {
+        self.check_quota(bytes)?;
+        self.check_disk(bytes)
+    }
+
+    fn check_quota(&self, bytes: u64) -> Result<(), Status> {
+        let used_bytes = self.used_bytes();
+        if used_bytes.saturating_add(bytes) <= self.quota_bytes {
             return Ok(());
-        };
-        let reserve = (size / 10).clamp(RESERVE_BYTES[0], RESERVE_BYTES[1]);
-        if free < reserve.saturating_add(bytes) {
-            return Err(Status::resource_exhausted(format!(
-                "the image does not fit on the disk of a manager, which keeps {} MiB free for its log: {advice}, or free other space",
-                reserve >> 20
-            )));
         }
+
+        Err(Status::resource_exhausted(format!(
+            "the image does not fit into the quota of {} MiB, of which {} MiB are used: \
+             remove images with `swarmctl image rm`, or raise --image-quota on every manager. \
+             Failed pushes count for an hour",
+            self.quota_bytes / MIB,
+            used_bytes / MIB
+        )))
+    }
+
+    /// Keeps a reserve free for the raft log. A file system that reports no size is not checked.
+    fn check_disk(&self, bytes: u64) -> Result<(), Status> {
+        // The folder itself may not exist yet.
+        let disk = self.folder.ancestors().find_map(available_and_size);
+        let Some([free, size]) = disk else { return Ok(()) };
+
+        let reserve = (size / 10).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX);
+        if size == 0 || free >= reserve.saturating_add(bytes) {
+            return Ok(());
+        }
+
+        Err(Status::resource_exhausted(format!(
+            "the image does not fit on the disk of a manager, which keeps {} MiB free for its log: \
+             remove images with `swarmctl image rm`, or free other space",
+            reserve / MIB
+        )))
+    }
+
+    /// Counts bytes that are about to be written, if they fit.
+    pub(crate) fn reserve(&self, bytes: u64) -> Result<(), Status> {
+        self.check_room(bytes)?;
+        self.used_bytes.fetch_add(bytes, Relaxed);
         Ok(())
     }
 
-    fn count(&self, bytes: u64) -> Result<(), Status> {
-        self.check_room(bytes).map(|()| _ = self.used_bytes.fetch_add(bytes, Relaxed))
-    }
-
-    /// Continues a blob where an earlier transfer has stopped. Aborted means that another one has it.
-    pub fn writer(&self, digest: &str) -> Result<BlobWriter, Status> {
-        let [whole, part] = self.paths(digest)?;
-        if !self.folder.exists() {
-            DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(&self.folder)
-                .map_err(disk_error)?;
-            sync_folder(&self.folder.join("..")).map_err(disk_error)?;
-        }
-        let taken = || Status::aborted("another transfer of the same layer is in progress");
-        if whole.exists() {
-            return Err(taken());
-        } else if !part.exists() {
-            self.count(FILE_BYTES)?;
-        }
-        let file =
-            File::options().read(true).append(true).create(true).open(part).map_err(disk_error)?;
-        // The last holder of the lock may have renamed the file.
-        if file.try_lock().is_err() || whole.exists() {
-            return Err(taken());
-        }
-        let (mut hash, mut offset) = (Context::new(&SHA256), 0);
-        while let data = next_data(&file)?
-            && !data.is_empty()
-        {
-            hash.update(&data);
-            offset += data.len() as u64;
-        }
-        Ok(BlobWriter {
-            store: self.clone(),
-            digest: digest.to_owned(),
-            file,
-            hash,
-            offset,
-            is_resumed: offset > 0,
-        })
-    }
-
-    /// Streams a blob. One that is read from its beginning is verified before its last part, and deleted if it is damaged.
-    pub fn read(&self, digest: String, offset: u64) -> PartStream {
-        let hash = (offset == 0).then(|| Context::new(&SHA256));
-        let reader = BlobReader { store: self.clone(), digest, offset, hash };
-        stream::try_unfold(Some(reader), async |reader| match reader {
-            Some(mut reader) => {
-                blocking(move || {
-                    let part = reader.next()?;
-                    let rest = (!part.is_last).then_some(reader);
-                    Ok(Some((part, rest)))
-                })
-                .await
-            }
-            None => Ok(None),
-        })
-        .boxed()
-    }
-}
-
-fn next_data(file: &File) -> Result<Vec<u8>, Status> {
-    let mut data = Vec::with_capacity(PART_BYTES_MAX);
-    file.take(PART_BYTES_MAX as u64).read_to_end(&mut data).map_err(disk_error)?;
-    Ok(data)
-}
-
-/// It holds no file open while it waits for its client.
-struct BlobReader {
-    store: BlobStore,
-    digest: String,
-    offset: u64,
-    hash: Option<Context>,
-}
-
-impl BlobReader {
-    fn next(&mut self) -> Result<BlobPart, Status> {
-        let ([path, _], digest, offset) =
-            (self.store.paths(&self.digest)?, self.digest.clone(), self.offset);
-        let mut file =
-            File::open(&path).map_err(|error| match error.kind() == io::ErrorKind::NotFound {
-                true => Status::not_found(format!(
-                    "blob {digest} is missing: push the image again if no manager has it"
-                )),
-                false => disk_error(error),
-            })?;
-        file.seek(SeekFrom::Start(offset)).map_err(disk_error)?;
-        let data = next_data(&file)?;
-        self.hash.iter_mut().for_each(|hash| hash.update(&data));
-        self.offset += data.len() as u64;
-        let is_last = self.offset >= file.metadata().map_err(disk_error)?.len();
-        if self
-            .hash
-            .take_if(|_| is_last)
-            .is_some_and(|it| cluster_image::digest(it.finish().as_ref()) != digest)
-        {
-            tracing::warn!(digest, "damaged blob deleted");
-            fs::remove_file(path).ok();
-            return Err(Status::data_loss(format!(
-                "blob {digest} was damaged on a manager: push the image again if no other has it"
-            )));
-        }
-        Ok(BlobPart { digest, offset, data: data.into(), is_last, is_deflated: false })
-    }
-}
-
-/// The only writer of a blob.
-pub struct BlobWriter {
-    store: BlobStore,
-    digest: String,
-    file: File,
-    hash: Context,
-    pub(crate) offset: u64,
-    is_resumed: bool,
-}
-
-impl BlobWriter {
-    /// Appends a part. After an error of the disk or of the data, nothing of the blob stays.
-    pub fn write(&mut self, part: &BlobPart) -> Result<(), Status> {
-        if (&part.digest, part.offset) != (&self.digest, self.offset) {
-            return Err(Status::aborted("the manager expects another part of the layer"));
-        }
-        let [whole, partial] = self.store.paths(&self.digest)?;
-        if let Err(status) = self.append(part) {
-            fs::remove_file(partial).ok();
-            let freed = self.offset + FILE_BYTES;
-            self.store
-                .used_bytes
-                .fetch_update(Relaxed, Relaxed, |it| Some(it.saturating_sub(freed)))
-                .ok();
-            return Err(status);
-        }
-        if part.is_last {
-            fs::rename(partial, whole)
-                .and_then(|()| sync_folder(&self.store.folder))
-                .map_err(disk_error)?;
-        }
-        Ok(())
-    }
-
-    fn append(&mut self, part: &BlobPart) -> Result<(), Status> {
-        self.store.count(part.data.len() as u64)?;
-        self.offset += part.data.len() as u64;
-        self.file.write_all(&part.data).map_err(disk_error)?;
-        self.hash.update(&part.data);
-        if part.is_last && cluster_image::digest(self.hash.clone().finish().as_ref()) != self.digest
-        {
-            let text = format!("the data does not have the digest {}", self.digest);
-            // The fault may be in what an earlier transfer has left.
-            return Err(if self.is_resumed {
-                Status::aborted(text)
-            } else {
-                Status::data_loss(text)
-            });
-        }
-        if part.is_last || part.offset / UNSYNCED_BYTES_MAX != self.offset / UNSYNCED_BYTES_MAX {
-            self.file.sync_data().map_err(disk_error)?;
-        }
-        Ok(())
-    }
-
-    /// Appends parts up to the last one.
-    pub async fn receive(
-        mut self,
-        mut parts: impl Stream<Item = Result<BlobPart, Status>> + Unpin,
-    ) -> Result<(), Status> {
-        let cut = || Status::aborted("the transfer of a layer has stopped");
-        loop {
-            let part = timeout(PART_TIMEOUT, parts.try_next())
-                .await
-                .map_err(|_| cut())??
-                .ok_or_else(cut)?;
-            let is_last = part.is_last;
-            self = blocking(move || self.write(&part).map(|()| self)).await?;
-            if is_last {
-                return Ok(());
-            }
-        }
+    /// Stops counting deleted bytes. A recount by `retain` may have dropped them already.
+    pub(crate) fn release(&self, bytes: u64) {
+        self.used_bytes.update(Relaxed, Relaxed, |used| used.saturating_sub(bytes));
     }
 }

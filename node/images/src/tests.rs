@@ -10,55 +10,137 @@ use tonic::Code;
 
 use super::*;
 
-fn part(offset: u64, data: &'static str, is_last: bool) -> BlobPart {
-    BlobPart { digest: digest_of(b"abcd"), offset, data: data.into(), is_last, is_deflated: false }
+/// Has room for one small blob, and not for two.
+const QUOTA_BYTES: u64 = 100 << 10;
+
+/// The digest of the blob in all tests.
+fn digest() -> String {
+    digest_of(b"abcd")
+}
+
+fn part(offset: u64, data: &'static str) -> BlobPart {
+    BlobPart { digest: digest(), offset, data: data.into(), is_last: false, is_deflated: false }
+}
+
+fn last_part(offset: u64, data: &'static str) -> BlobPart {
+    BlobPart { is_last: true, ..part(offset, data) }
+}
+
+/// A store in a temporary folder.
+struct Fixture {
+    folder: tempfile::TempDir,
+    store: BlobStore,
+}
+
+impl Fixture {
+    fn empty() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let store = BlobStore::open(folder.path().to_owned(), QUOTA_BYTES);
+        Self { folder, store }
+    }
+
+    fn with(part: BlobPart) -> Self {
+        let fixture = Self::empty();
+        fixture.transfer(part).unwrap();
+        fixture
+    }
+
+    /// Writes a part with a new writer, as a transfer does that follows an interrupted one.
+    fn transfer(&self, part: BlobPart) -> Result<(), Code> {
+        let written = self.store.writer(&digest()).and_then(|mut writer| writer.write(&part));
+        written.map_err(|status| status.code())
+    }
+}
+
+#[test]
+fn damaged_upload_leaves_nothing() {
+    let fixture = Fixture::empty();
+
+    assert_eq!(fixture.transfer(last_part(0, "abcx")), Err(Code::DataLoss));
+    assert_eq!(fixture.store.used_bytes(), 0);
+}
+
+#[test]
+fn interrupted_upload_continues_only_where_it_has_stopped() {
+    let fixture = Fixture::with(part(0, "ab"));
+    assert_eq!(fixture.store.size(&digest()), None);
+
+    assert_eq!(fixture.transfer(part(0, "ab")), Err(Code::Aborted));
+
+    assert_eq!(fixture.transfer(last_part(2, "cd")), Ok(()));
+    assert_eq!(fixture.store.size(&digest()), Some(4));
+}
+
+#[test]
+fn blob_has_one_writer_at_a_time() {
+    let fixture = Fixture::empty();
+
+    let other_writer = fixture.store.writer(&digest());
+    assert_eq!(fixture.transfer(last_part(0, "abcd")), Err(Code::Aborted));
+
+    drop(other_writer);
+    assert_eq!(fixture.transfer(last_part(0, "abcd")), Ok(()));
+}
+
+#[test]
+fn quota_limits_the_number_of_small_blobs() {
+    let fixture = Fixture::with(last_part(0, "abcd"));
+
+    let refusal = fixture.store.writer(&digest_of(b"")).err().unwrap();
+
+    assert_eq!(refusal.code(), Code::ResourceExhausted);
 }
 
 #[tokio::test]
-async fn blob_is_resumed_by_one_writer_and_verified_in_both_directions() {
-    let (folder, digest) = (tempfile::tempdir().unwrap(), digest_of(b"abcd"));
-    let store = BlobStore::open(folder.path().to_owned(), 100 << 10);
-    let write =
-        |part| store.writer(&digest).and_then(|mut it| it.write(&part)).map_err(|it| it.code());
-    assert_eq!((write(part(0, "abcx", true)), store.used_bytes()), (Err(Code::DataLoss), 0));
-    assert_eq!((write(part(0, "ab", false)), store.size(&digest)), (Ok(()), None));
-    assert_eq!(write(part(0, "ab", false)), Err(Code::Aborted));
-    let other = store.writer(&digest);
-    assert_eq!(write(part(2, "cd", true)), Err(Code::Aborted));
-    drop(other);
-    assert_eq!((write(part(2, "cd", true)), store.size(&digest)), (Ok(()), Some(4)));
-    assert_eq!(store.writer(&digest_of(b"")).err().unwrap().code(), Code::ResourceExhausted);
+async fn blob_is_read_from_an_offset() {
+    let fixture = Fixture::with(last_part(0, "abcd"));
 
-    assert_eq!(store.read(digest.clone(), 1).try_next().await.unwrap(), Some(part(1, "bcd", true)));
-    std::fs::write(folder.path().join(&digest[7..]), "abcx").unwrap();
-    assert_eq!(store.read(digest.clone(), 0).try_next().await.unwrap_err().code(), Code::DataLoss);
-    assert_eq!(store.size(&digest), None);
+    let parts: Vec<_> = fixture.store.read(digest(), 1).try_collect().await.unwrap();
+
+    assert_eq!(parts, [last_part(1, "bcd")]);
+}
+
+#[tokio::test]
+async fn damaged_blob_is_deleted_when_it_is_read() {
+    let fixture = Fixture::with(last_part(0, "abcd"));
+    let file = fixture.folder.path().join(digest().trim_start_matches("sha256:"));
+    std::fs::write(file, "abcx").unwrap();
+
+    let failure = fixture.store.read(digest(), 0).try_next().await.unwrap_err();
+
+    assert_eq!(failure.code(), Code::DataLoss);
+    assert_eq!(fixture.store.size(&digest()), None);
 }
 
 #[test]
 fn end_of_the_disk_is_kept_for_the_log() {
     let folder = tempfile::tempdir().unwrap();
     let [free, _] = node_os::free_space::available_and_size(folder.path()).unwrap();
-    let refusal =
-        BlobStore::open(folder.path().join("absent"), u64::MAX).check_room(free - 1).unwrap_err();
+    let store = BlobStore::open(folder.path().join("absent"), u64::MAX);
+
+    let refusal = store.check_room(free - 1).unwrap_err();
+
     assert!(refusal.message().contains("free for its log"));
 }
 
 #[tokio::test]
 async fn registry_gives_nothing_without_its_password() {
-    let (sources, image) =
-        (ImageSources::default(), StoredImage { digest: "d".into(), ..Default::default() });
+    let sources = ImageSources::default();
+    let image = StoredImage { digest: "d".into(), ..Default::default() };
     let registry = LoopbackRegistry::bind(&sources, "a", &image).await.unwrap();
-    let (mut stream, mut answer) =
-        (TcpStream::connect(registry.address).await.unwrap(), String::new());
-    stream
-        .write_all(b"GET /v2/a/manifests/d HTTP/1.0\r\nAuthorization: Basic YTph\r\n\r\n")
-        .await
-        .unwrap();
+
+    let with_wrong_password =
+        b"GET /v2/a/manifests/d HTTP/1.0\r\nAuthorization: Basic YTph\r\n\r\n";
+    let mut stream = TcpStream::connect(registry.address).await.unwrap();
+    stream.write_all(with_wrong_password).await.unwrap();
+
+    let mut answer = String::new();
     tokio::select! {
         biased;
         _ = registry.serve() => {}
         _ = stream.read_to_string(&mut answer) => {}
     }
-    assert!(answer.starts_with("HTTP/1.0 401") && answer.ends_with("\r\n\r\n"), "{answer}");
+
+    assert!(answer.starts_with("HTTP/1.0 401"), "{answer}");
+    assert!(answer.ends_with("\r\n\r\n"), "the answer has a body: {answer}");
 }
