@@ -8,7 +8,7 @@ use protocol::{
     cluster_image::{FEATURE, LAYERS_MAX, hex, is_name, is_tag, reference},
     operator::OperatorRole,
     swarm::StoredImage,
-    wire::NodeRole,
+    wire::{ContainerSpec, NodeRole},
 };
 
 use crate::control::{Error, logic::features::manager_without};
@@ -17,82 +17,81 @@ const IMAGES_MAX: usize = 5_000;
 const TAGS_MAX: usize = 100;
 const PLATFORM_BYTES_MAX: usize = 64;
 
-/// The images with a name.
+/// Returns all versions of the image with this name.
 pub fn named<'v>(view: &'v View, name: &str) -> impl Iterator<Item = StoredImage> + use<'v> {
     view.states::<StoredImage>(&format!("{name}@")).filter_map(|(key, _)| view.state(key))
 }
 
-/// The image that a spec means.
+/// Returns the image that a spec means by `swarm.invalid/NAME[:TAG][@DIGEST]`.
 pub fn find(view: &View, image: &str) -> Result<StoredImage, Error> {
-    let found = reference(image).and_then(|wanted| match wanted.digest {
-        Some(digest) => view.state(&format!("{}@{digest}", wanted.name)),
-        None => named(view, wanted.name)
-            .find(|it| it.tags.iter().any(|tag| tag == wanted.tag.unwrap_or("latest"))),
-    });
-    found.ok_or_else(|| Error::NotFound(format!("the cluster has no image {image:.400}: `swarmctl image ls` lists those that were pushed")))
+    look_up(view, image).ok_or_else(|| {
+        Error::NotFound(format!(
+            "the cluster has no image {image:.400}: \
+             `swarmctl image ls` lists those that were pushed"
+        ))
+    })
 }
 
-/// Refuses a worker without a task that names the image in this way. With a blob, the image must have it.
+/// As in Docker, a digest overrides the tag, and the default tag is `latest`.
+fn look_up(view: &View, image: &str) -> Option<StoredImage> {
+    let wanted = reference(image)?;
+    if let Some(digest) = wanted.digest {
+        return view.state(&format!("{}@{digest}", wanted.name));
+    }
+
+    let wanted_tag = wanted.tag.unwrap_or("latest");
+    named(view, wanted.name).find(|version| version.tags.iter().any(|tag| tag == wanted_tag))
+}
+
+/// Lets a worker read only the images that its tasks name, and only the blobs of these images. Other callers may
+/// read everything.
 pub fn check_reader(
     view: &View,
     caller: &Caller,
     image: &str,
-    blob: Option<&str>,
+    blob_digest: Option<&str>,
 ) -> Result<(), Error> {
     let Caller::Node { id, role: NodeRole::Worker } = caller else { return Ok(()) };
-    let mut needed = view
-        .tasks_on_node(id)
-        .filter_map(|it| it.spec.container())
-        .flat_map(|it| it.cluster_images());
-    let has =
-        |digest| find(view, image).is_ok_and(|it| it.blobs.iter().any(|it| it.digest == digest));
-    if needed.any(|it| it == image) && blob.is_none_or(has) {
+
+    let containers = view.tasks_on_node(id).filter_map(|task| task.spec.container());
+    let is_needed = containers.flat_map(ContainerSpec::cluster_images).any(|name| name == image);
+    if is_needed && blob_digest.is_none_or(|digest| has_blob(view, image, digest)) {
         return Ok(());
     }
+
     Err(Error::PermissionDenied(format!("this manager knows no task of node {id} that needs it")))
 }
 
-pub fn is_admin(caller: &Caller) -> bool {
-    !matches!(caller, Caller::Operator { role, .. } if *role < OperatorRole::Admin)
+fn has_blob(view: &View, image: &str, digest: &str) -> bool {
+    let Some(stored) = look_up(view, image) else { return false };
+    stored.blobs.iter().any(|blob| blob.digest == digest)
 }
 
-/// Checks an image that a client pushes.
-pub fn check_push(view: &View, new: &StoredImage) -> Result<(), Error> {
-    if !is_name(&new.name) || new.tags.len() > 1 || !new.tags.iter().all(|it| is_tag(it)) {
-        return Err(Error::invalid(
-            "invalid image name: use NAME[:TAG], where NAME has at most 200 lower-case letters and digits, with . _ - or / between them",
-        ));
-    }
-    let platform = new.platform.clone().unwrap_or_default();
-    if !(2..=LAYERS_MAX + 1).contains(&new.blobs.len())
-        || new.blobs.iter().any(|it| hex(&it.digest).is_none())
-        || platform.os.len() + platform.architecture.len() > PLATFORM_BYTES_MAX
-    {
-        return Err(Error::invalid(format!(
-            "an image needs a valid platform, and 1 to {LAYERS_MAX} layers with SHA-256 digests"
-        )));
-    }
+/// Whether a caller who may push images has an admin's rights over them. Only an operator can have fewer.
+pub fn is_admin(caller: &Caller) -> bool {
+    let Caller::Operator { role, .. } = caller else { return true };
+    *role >= OperatorRole::Admin
+}
+
+/// Checks that a pushed image is valid, that its client may set the tag, and that the cluster can keep it.
+pub fn check_push(view: &View, pushed: &StoredImage) -> Result<(), Error> {
+    check_name(pushed)?;
+    check_content(pushed)?;
+
     if let Some(node) = manager_without(view, FEATURE) {
         return Err(Error::FailedPrecondition(format!(
             "manager {} cannot keep images: upgrade or demote it first",
             node.id
         )));
     }
-    let is_same = |it: &StoredImage| {
-        it.blobs.iter().map(|it| &it.digest).eq(new.blobs.iter().map(|it| &it.digest))
-    };
-    let (same, others): (Vec<_>, Vec<_>) = named(view, &new.name).partition(is_same);
-    if let Some(tag) = others
-        .iter()
-        .flat_map(|it| &it.admin_tags)
-        .find(|it| !new.is_from_admin && new.tags.contains(it))
-    {
-        return Err(Error::PermissionDenied(format!(
-            "Permission denied: a deployer cannot move the tag {}:{tag}, which an admin has pushed: use another tag",
-            new.name
-        )));
+
+    let versions = Vec::from_iter(named(view, &pushed.name));
+    if !pushed.is_from_admin {
+        check_admin_tags_stay(&versions, pushed)?;
     }
-    if same.is_empty() && view.states::<StoredImage>("").count() >= IMAGES_MAX {
+
+    let is_new = !versions.iter().any(|version| has_same_blobs(version, pushed));
+    if is_new && view.states::<StoredImage>("").count() >= IMAGES_MAX {
         return Err(Error::FailedPrecondition(format!(
             "a cluster keeps at most {IMAGES_MAX} images: remove some with `swarmctl image rm`"
         )));
@@ -100,36 +99,105 @@ pub fn check_push(view: &View, new: &StoredImage) -> Result<(), Error> {
     Ok(())
 }
 
-/// Stores an image, and moves its tag to it. It keeps the tags that it has.
-pub fn commit(tx: &mut Transaction, mut new: StoredImage) -> Result<(), Error> {
-    check_push(tx, &new)?;
-    let pushed = new.tags.clone();
-    new.admin_tags = if new.is_from_admin { pushed.clone() } else { Vec::new() };
-    for mut old in Vec::from_iter(named(tx, &new.name)) {
-        if old.digest == new.digest {
-            if old.is_from_admin && !new.is_from_admin {
-                (new.is_from_admin, new.platform, new.pushed_at) =
-                    (true, old.platform, old.pushed_at);
-            }
-            merge(&mut new.tags, old.tags);
-            merge(&mut new.admin_tags, old.admin_tags);
-            merge(&mut new.holders, old.holders);
-        } else if old.tags.iter().any(|it| pushed.contains(it)) {
-            old.tags.retain(|it| !pushed.contains(it));
-            old.admin_tags.retain(|it| !pushed.contains(it));
-            tx.put_state(&old.key(), &old)?;
+fn check_name(pushed: &StoredImage) -> Result<(), Error> {
+    let has_valid_tag = match pushed.tags.as_slice() {
+        [] => true,
+        [tag] => is_tag(tag),
+        _ => false,
+    };
+    if is_name(&pushed.name) && has_valid_tag {
+        return Ok(());
+    }
+
+    Err(Error::invalid(
+        "invalid image name: use NAME[:TAG], where NAME has at most 200 lower-case letters \
+         and digits, with . _ - or / between them",
+    ))
+}
+
+/// Bounds what the log has to store. Digests must be valid, because they become the names of files.
+fn check_content(pushed: &StoredImage) -> Result<(), Error> {
+    // The first blob is the configuration.
+    let layers = pushed.blobs.len().saturating_sub(1);
+    let has_valid_digests = pushed.blobs.iter().all(|blob| hex(&blob.digest).is_some());
+    let platform = pushed.platform.clone().unwrap_or_default();
+    let has_valid_platform = platform.os.len() + platform.architecture.len() <= PLATFORM_BYTES_MAX;
+
+    if (1..=LAYERS_MAX).contains(&layers) && has_valid_digests && has_valid_platform {
+        return Ok(());
+    }
+
+    Err(Error::invalid(format!(
+        "an image needs a valid platform, and 1 to {LAYERS_MAX} layers with SHA-256 digests"
+    )))
+}
+
+/// Refuses a deployer's push that would give an admin's tag another content, which the admin's services would run.
+fn check_admin_tags_stay(versions: &[StoredImage], pushed: &StoredImage) -> Result<(), Error> {
+    let other_versions = versions.iter().filter(|version| !has_same_blobs(version, pushed));
+    let mut admin_tags = other_versions.flat_map(|version| &version.admin_tags);
+    let Some(tag) = admin_tags.find(|tag| pushed.tags.contains(tag)) else { return Ok(()) };
+
+    Err(Error::PermissionDenied(format!(
+        "Permission denied: a deployer cannot move the tag {}:{tag}, \
+         which an admin has pushed: use another tag",
+        pushed.name
+    )))
+}
+
+/// Compares images by their blobs, because a push has no digest of its own until all sizes are known.
+fn has_same_blobs(one: &StoredImage, other: &StoredImage) -> bool {
+    let digests = one.blobs.iter().map(|blob| &blob.digest);
+    digests.eq(other.blobs.iter().map(|blob| &blob.digest))
+}
+
+/// Stores a pushed image, and takes its tag from the version that had it.
+pub fn commit(tx: &mut Transaction, mut pushed: StoredImage) -> Result<(), Error> {
+    check_push(tx, &pushed)?;
+
+    let pushed_tag = pushed.tags.first().cloned();
+    pushed.admin_tags = if pushed.is_from_admin { pushed.tags.clone() } else { Vec::new() };
+
+    for mut version in Vec::from_iter(named(tx, &pushed.name)) {
+        if version.digest == pushed.digest {
+            merge_earlier_push(&mut pushed, version);
+        } else if let Some(tag) = &pushed_tag
+            && version.tags.contains(tag)
+        {
+            remove_tag(&mut version, tag);
+            tx.put_state(&version.key(), &version)?;
         }
     }
-    if new.tags.len() > TAGS_MAX {
+
+    if pushed.tags.len() > TAGS_MAX {
         return Err(Error::FailedPrecondition(format!(
             "an image has at most {TAGS_MAX} tags: remove some with `swarmctl image rm`"
         )));
     }
-    Ok(tx.put_state(&new.key(), &new)?)
+    Ok(tx.put_state(&pushed.key(), &pushed)?)
 }
 
-fn merge<T: Ord>(list: &mut Vec<T>, other: Vec<T>) {
-    list.extend(other);
+/// Keeps the tags and holders from an earlier push of the same content.
+fn merge_earlier_push(pushed: &mut StoredImage, earlier: StoredImage) {
+    // A deployer must not take over or alter an admin's image by pushing it again.
+    if earlier.is_from_admin && !pushed.is_from_admin {
+        pushed.is_from_admin = true;
+        pushed.platform = earlier.platform;
+        pushed.pushed_at = earlier.pushed_at;
+    }
+
+    add_distinct(&mut pushed.tags, earlier.tags);
+    add_distinct(&mut pushed.admin_tags, earlier.admin_tags);
+    add_distinct(&mut pushed.holders, earlier.holders);
+}
+
+pub(super) fn remove_tag(image: &mut StoredImage, removed: &str) {
+    image.tags.retain(|tag| tag != removed);
+    image.admin_tags.retain(|tag| tag != removed);
+}
+
+fn add_distinct<T: Ord>(list: &mut Vec<T>, added: Vec<T>) {
+    list.extend(added);
     list.sort();
     list.dedup();
 }

@@ -9,137 +9,245 @@ use actors_state::store::{Transaction, View};
 use prost_types::Timestamp;
 use protocol::{
     cluster_image::reference,
+    image::ImageReference,
     objects::{TaskState, unix_nanos},
     swarm::{Stack, StoredImage},
     wire::ContainerSpec,
 };
 
-use super::catalog::{find, named};
+use super::catalog::{find, named, remove_tag};
 use crate::{control::Error, stacks::logic::content};
 
 /// How many pushes of a name stay while it has any tag or user. Those of admins count separately.
 const PUSHES_KEPT: usize = 3;
 
-/// How long the others stay.
+/// How long an image stays after nothing keeps it any more.
 const UNUSED_SECONDS: i64 = 24 * 60 * 60;
 
-/// One user of each image that has any, by its key. It reads all tasks and revisions.
+/// Describes one user of each image that has any, by the key of the image. It reads all tasks and revisions.
 pub fn users(view: &View) -> BTreeMap<String, String> {
-    let mut users = BTreeMap::new();
-    let mut add = |container: Option<&ContainerSpec>, user: &dyn Fn() -> String| {
-        for image in container.into_iter().flat_map(ContainerSpec::cluster_images) {
-            if !users.contains_key(image) {
-                users.insert(image.to_owned(), user());
-            }
-        }
-    };
-    view.services().for_each(|it| add(it.spec.container(), &|| format!("service {}", it.name())));
-    for stack in view.all_states::<Stack>() {
-        for revision in &stack.revisions {
-            let services = content::load(view, &stack.name, revision).unwrap_or_default().services;
-            for spec in services.iter().flat_map(|it| &it.spec) {
-                add(spec.container(), &|| {
-                    format!("revision {} of stack {}", revision.number, stack.name)
-                });
-            }
+    // The first user of an image is reported, so the most telling kinds come first.
+    let mut users = ImageUsers::default();
+    users.add_services(view);
+    users.add_stack_revisions(view);
+    users.add_service_histories(view);
+    users.add_tasks(view);
+
+    let mut by_key = BTreeMap::new();
+    for (name, user) in users.by_name {
+        if let Ok(image) = find(view, &name) {
+            by_key.insert(image.key(), user);
         }
     }
-    for service in view.services() {
-        let earlier =
-            service.history.iter().map(|it| &*it.spec).chain(service.previous_spec.as_deref());
-        for spec in earlier.chain(service.stable.iter().flat_map(|it| &it.spec)) {
-            add(spec.container(), &|| format!("the history of service {}", service.name()));
-        }
-    }
-    for task in view.tasks().filter(|it| it.desired_state <= TaskState::COMPLETE) {
-        add(task.spec.container(), &|| format!("task {}", task.id));
-    }
-    users
-        .into_iter()
-        .filter_map(|(image, user)| Some((find(view, &image).ok()?.key(), user)))
-        .collect()
+    by_key
 }
 
-/// A write that was decided on a view.
+/// The first user that was found for each name of an image in a spec.
+#[derive(Default)]
+struct ImageUsers {
+    by_name: BTreeMap<String, String>,
+}
+
+impl ImageUsers {
+    fn add(&mut self, container: Option<&ContainerSpec>, describe_user: impl Fn() -> String) {
+        let Some(container) = container else { return };
+
+        for name in container.cluster_images() {
+            if !self.by_name.contains_key(name) {
+                self.by_name.insert(name.to_owned(), describe_user());
+            }
+        }
+    }
+
+    fn add_services(&mut self, view: &View) {
+        for service in view.services() {
+            self.add(service.spec.container(), || format!("service {}", service.name()));
+        }
+    }
+
+    /// Adds the images that a rollback of a stack may need.
+    fn add_stack_revisions(&mut self, view: &View) {
+        for stack in view.all_states::<Stack>() {
+            for revision in &stack.revisions {
+                let content = content::load(view, &stack.name, revision).unwrap_or_default();
+                let user = || format!("revision {} of stack {}", revision.number, stack.name);
+
+                for spec in content.services.iter().flat_map(|service| &service.spec) {
+                    self.add(spec.container(), user);
+                }
+            }
+        }
+    }
+
+    /// Adds the images that a rollback of a service may need.
+    fn add_service_histories(&mut self, view: &View) {
+        for service in view.services() {
+            let history = service.history.iter().map(|version| &*version.spec);
+            let previous = service.previous_spec.as_deref();
+            let stable = service.stable.iter().flat_map(|stable| &stable.spec);
+
+            for spec in history.chain(previous).chain(stable) {
+                self.add(spec.container(), || format!("the history of service {}", service.name()));
+            }
+        }
+    }
+
+    /// Adds the images of the tasks that are not shut down. Their service may have changed since.
+    fn add_tasks(&mut self, view: &View) {
+        for task in view.tasks().filter(|task| task.desired_state <= TaskState::COMPLETE) {
+            self.add(task.spec.container(), || format!("task {}", task.id));
+        }
+    }
+}
+
+/// A write of one image that was decided on a view, outside a transaction.
 #[derive(Debug)]
 pub struct ImageChange {
     pub before: StoredImage,
-    /// `None` removes it.
+    /// `None` removes the image.
     pub after: Option<StoredImage>,
 }
 
 impl ImageChange {
-    /// Fails if the image has changed since, or if a service has begun to use one that would go.
+    pub fn is_removal(&self) -> bool {
+        self.after.is_none()
+    }
+
+    /// Writes the change, unless the decision is outdated: the image has changed since, or a service has begun
+    /// to use an image that would be removed.
     pub fn apply(&self, tx: &mut Transaction) -> Result<(), Error> {
         let key = self.before.key();
-        let is_meant = |image| {
-            reference(image).is_some_and(|it| it.name == self.before.name)
-                && find(tx, image).is_ok_and(|it| it.key() == key)
-        };
-        let is_used = || {
-            tx.services()
-                .filter_map(|it| it.spec.container())
-                .flat_map(|it| it.cluster_images())
-                .any(is_meant)
-        };
-        if tx.state(&key).as_ref() != Some(&self.before) || self.after.is_none() && is_used() {
+        let has_changed = tx.state(&key).as_ref() != Some(&self.before);
+        let removes_used_image = self.is_removal() && is_used_by_a_service(tx, &self.before);
+        if has_changed || removes_used_image {
             return Err(Error::FailedPrecondition(format!(
                 "image {key} has just changed: try again"
             )));
         }
-        Ok(match &self.after {
-            Some(image) => tx.put_state(&key, image),
-            None => tx.remove_state::<StoredImage>(&key),
-        }?)
+
+        match &self.after {
+            Some(image) => tx.put_state(&key, image)?,
+            None => tx.remove_state::<StoredImage>(&key)?,
+        }
+        Ok(())
     }
+}
+
+/// Looks only at current specs, so that it is fast enough for a transaction, unlike [`users`].
+fn is_used_by_a_service(view: &View, image: &StoredImage) -> bool {
+    let containers = view.services().filter_map(|service| service.spec.container());
+
+    containers
+        .flat_map(ContainerSpec::cluster_images)
+        .filter(|name| reference(name).is_some_and(|parts| parts.name == image.name))
+        .filter_map(|name| find(view, name).ok())
+        .any(|used| used.digest == image.digest)
 }
 
 /// Marks the images that nothing keeps, and removes those that have been marked for a day.
 pub fn collect(view: &View, now: Timestamp) -> Vec<ImageChange> {
-    let (users, mut images) = (users(view), Vec::from_iter(view.all_states::<StoredImage>()));
-    images.sort_by_key(|it| Reverse(it.pushed_at.as_ref().map(unix_nanos)));
-    let live = images.iter().filter(|it| !it.tags.is_empty() || users.contains_key(&it.key()));
-    let live = BTreeSet::from_iter(live.map(|it| it.name.clone()));
-    let mut pushes = BTreeMap::<_, usize>::new();
-    let change = |before: StoredImage| {
-        let rank = pushes.entry((before.name.clone(), before.is_from_admin)).or_default();
-        *rank += 1;
-        let is_recent = *rank <= PUSHES_KEPT && live.contains(&before.name);
-        let is_unused =
-            !is_recent && before.admin_tags.is_empty() && !users.contains_key(&before.key());
-        let unused_since = is_unused.then(|| before.unused_since.unwrap_or(now));
-        let stays = unused_since.is_none_or(|it| now.seconds - it.seconds < UNUSED_SECONDS);
-        let after = stays.then(|| StoredImage { unused_since, ..before.clone() });
-        (after.as_ref() != Some(&before)).then_some(ImageChange { before, after })
-    };
-    images.into_iter().filter_map(change).collect()
+    let users = users(view);
+    let mut images = Vec::from_iter(view.all_states::<StoredImage>());
+    images.sort_by_key(|image| Reverse(image.pushed_at.as_ref().map(unix_nanos)));
+    let recent = recent_pushes(&images, &users);
+
+    let mut changes = Vec::new();
+    for before in images {
+        let key = before.key();
+        let has_admin_tag = !before.admin_tags.is_empty();
+        let is_kept = has_admin_tag || recent.contains(&key) || users.contains_key(&key);
+
+        let after = if is_kept {
+            Some(StoredImage { unused_since: None, ..before.clone() })
+        } else {
+            mark_or_expire(&before, now)
+        };
+        if after.as_ref() != Some(&before) {
+            changes.push(ImageChange { before, after });
+        }
+    }
+    changes
 }
 
-/// Removes one of several tags, an image, or all images of a name that can go.
-pub fn remove(view: &View, image: &str, is_admin: bool) -> Result<Vec<ImageChange>, Error> {
-    let (users, wanted) = (users(view), reference(image).filter(|it| it.digest.is_none()));
-    let mut meant = Vec::from_iter(
-        wanted.iter().filter(|it| it.tag.is_none()).flat_map(|it| named(view, it.name)),
-    );
-    if meant.is_empty() {
-        meant.push(find(view, image)?);
+/// Returns the keys of the last `PUSHES_KEPT` pushes of each name that still has a tag or a user.
+fn recent_pushes(
+    newest_first: &[StoredImage],
+    users: &BTreeMap<String, String>,
+) -> BTreeSet<String> {
+    let live_names: BTreeSet<_> = newest_first
+        .iter()
+        .filter(|image| !image.tags.is_empty() || users.contains_key(&image.key()))
+        .map(|image| &image.name)
+        .collect();
+
+    let mut push_counts = BTreeMap::<_, usize>::new();
+    let mut recent = BTreeSet::new();
+    for image in newest_first.iter().filter(|image| live_names.contains(&image.name)) {
+        // Separate counts keep a deployer's pushes from displacing an admin's.
+        let count = push_counts.entry((&image.name, image.is_from_admin)).or_default();
+        *count += 1;
+        if *count <= PUSHES_KEPT {
+            recent.insert(image.key());
+        }
     }
-    let change = |before: StoredImage| {
-        if before.is_from_admin && !is_admin {
-            return Err(Error::PermissionDenied("Permission denied: a deployer cannot remove an image that an admin has pushed: ask an admin".to_owned()));
+    recent
+}
+
+/// Returns an unused image with the time since which it is unused, or `None` if that is a day ago.
+fn mark_or_expire(image: &StoredImage, now: Timestamp) -> Option<StoredImage> {
+    let unused_since = image.unused_since.unwrap_or(now);
+    if now.seconds - unused_since.seconds >= UNUSED_SECONDS {
+        return None;
+    }
+    Some(StoredImage { unused_since: Some(unused_since), ..image.clone() })
+}
+
+/// Plans `swarmctl image rm`. Of several versions, it removes those that can go, and fails only if none can.
+pub fn remove(view: &View, image: &str, is_admin: bool) -> Result<Vec<ImageChange>, Error> {
+    let users = users(view);
+
+    let mut changes = Vec::new();
+    let mut first_refusal = None;
+    for version in versions_to_remove(view, image)? {
+        if version.is_from_admin && !is_admin {
+            let refusal = "Permission denied: a deployer cannot remove an image \
+                           that an admin has pushed: ask an admin";
+            first_refusal.get_or_insert(Error::PermissionDenied(refusal.to_owned()));
+        } else if let Some(user) = users.get(&version.key()) {
+            let refusal = format!("image {image} is in use by {user}");
+            first_refusal.get_or_insert(Error::FailedPrecondition(refusal));
+        } else {
+            changes.push(untag_or_remove(version, image));
         }
-        if let Some(user) = users.get(&before.key()) {
-            return Err(Error::FailedPrecondition(format!("image {image} is in use by {user}")));
+    }
+
+    match first_refusal {
+        Some(refusal) if changes.is_empty() => Err(refusal),
+        Some(_) | None => Ok(changes),
+    }
+}
+
+/// In a removal, a name without tag and digest means all its versions, and not `latest`.
+fn versions_to_remove(view: &View, image: &str) -> Result<Vec<StoredImage>, Error> {
+    if let Some(ImageReference { name, tag: None, digest: None, .. }) = reference(image) {
+        let versions = Vec::from_iter(named(view, name));
+        if !versions.is_empty() {
+            return Ok(versions);
         }
-        let after = wanted.and_then(|it| it.tag).filter(|_| before.tags.len() > 1).map(|tag| {
-            let mut after = before.clone();
-            after.tags.retain(|it| it != tag);
-            after.admin_tags.retain(|it| it != tag);
-            after
-        });
-        Ok(ImageChange { before, after })
-    };
-    let (allowed, refused): (Vec<_>, Vec<_>) =
-        meant.into_iter().map(change).partition(Result::is_ok);
-    if allowed.is_empty() { refused } else { allowed }.into_iter().collect()
+    }
+
+    Ok(vec![find(view, image)?])
+}
+
+/// As in Docker, a version that the user names by one of several tags loses only that tag.
+fn untag_or_remove(before: StoredImage, named_as: &str) -> ImageChange {
+    if let Some(ImageReference { tag: Some(tag), digest: None, .. }) = reference(named_as)
+        && before.tags.len() > 1
+    {
+        let mut untagged = before.clone();
+        remove_tag(&mut untagged, tag);
+        return ImageChange { before, after: Some(untagged) };
+    }
+
+    ImageChange { before, after: None }
 }
