@@ -119,6 +119,10 @@ mod bugs {
         UnpromotedSpecUsed,
         /// An update resets the replicas of an autoscaled service.
         AutoscaledReplicasReset,
+        /// A push succeeds as soon as the leader has the image.
+        ImageOnLeaderOnly,
+        /// A manager does not fetch the images that it has missed or lost.
+        LostImageNotFetched,
     }
 
     thread_local! {

@@ -2,7 +2,7 @@
 
 use std::{net::IpAddr, rc::Rc};
 
-use actors_manager::{monitor::ServiceMonitor, tree};
+use actors_manager::{images::ImageKeeper, monitor::ServiceMonitor, tree};
 use actors_runtime::supervision::{Recipient, Tree};
 use actors_state::{raft::DeliveryReport, store::Store};
 use anyhow::{Context, Result};
@@ -59,7 +59,9 @@ impl PeerTasks {
             });
             supervise(&tree, "announcer", move || announcer.clone().run());
             supervise(&tree, "key-keeper", move || keys.clone().run());
-            supervise(&tree, "image-keeper", move || images.clone().keep());
+            tree.child_with_address("image-keeper", move |_, own| {
+                ImageKeeper::new(images.replication.clone(), own)
+            });
             supervise(&tree, "gossip-relay", {
                 let (store, clock) = (store.clone(), clock.clone());
                 move || relay_gossip(ip, store.clone(), clock.clone())

@@ -1,59 +1,58 @@
-//! The copies of blobs on this manager and on the others.
+//! The adapters of image replication: blobs as files, and other managers over gRPC.
 
 use std::{
-    collections::BTreeSet,
     sync::Arc,
     time::{Duration, SystemTime},
 };
 
+use actors_manager::images::{
+    ImageReplication,
+    logic::sweep::Sweep,
+    retention::ImageChange,
+    traits::{BlobError, BlobFuture, ImagePeers, LocalBlobs, UnusedImageSearch},
+};
 use actors_runtime::environment::Clock;
-use actors_state::store::Store;
-use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
+use futures_util::{FutureExt, TryFutureExt, future::BoxFuture};
 use node_images::{BlobStore, ImageSources, ManagerCalls, ManagerDial, blocking};
 use node_transport::remote::{ExpectedPeer, MemberAddresses, dial, error_chain};
-use protocol::swarm::{
-    Blob, HoldBlobsRequest, StoredImage, cluster_images_client::ClusterImagesClient,
-};
+use protocol::swarm::{Blob, HoldBlobsRequest, cluster_images_client::ClusterImagesClient};
 use rustls::ClientConfig;
 use tokio::time::timeout;
 use tonic::Status;
 use tower::ServiceExt;
 
-use crate::service::{RaftReader, status::not_leader};
+use crate::service::RaftReader;
 
-/// Longer than a push waits for copies.
+/// How long another manager may take to answer. It is longer than a push waits for copies.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long a blob without an image stays after its last use by a push.
-pub(super) const LEASE: Duration = Duration::from_secs(3600);
-
-/// Returns a new connection to a manager.
+/// Returns a new connection to a manager. Failures of the connection reach callers as the status Unavailable.
 pub fn dial_for_images(address: String, tls: Arc<ClientConfig>) -> ManagerDial {
-    async move {
+    Box::pin(async move {
         let connection = dial(&address, ExpectedPeer::Manager, tls).await;
         let channel = connection.map_err(|error| Status::unavailable(error_chain(&error)))?.channel;
-        Ok(ManagerCalls::new(tower::service_fn(move |request| {
-            channel.clone().oneshot(request).map(|answer| {
-                Ok(answer
-                    .unwrap_or_else(|error| Status::unavailable(error_chain(&error)).into_http()))
+
+        let calls = tower::service_fn(move |request| {
+            channel.clone().oneshot(request).map(|answer| match answer {
+                Ok(response) => Ok(response),
+                Err(error) => Ok(Status::unavailable(error_chain(&error)).into_http()),
             })
-        })))
-    }
-    .boxed()
+        });
+        Ok(ManagerCalls::new(calls))
+    })
 }
 
+/// The blobs of this manager.
 #[derive(Clone)]
 pub struct ImageCopies {
+    /// The files, for the calls that stream their content.
     pub blobs: BlobStore,
-    pub(super) store: Store,
-    pub(super) raft: RaftReader,
-    pub(super) clock: Arc<dyn Clock>,
-    pub(super) others: ImageSources,
-    directory: MemberAddresses,
-    tls: Arc<ClientConfig>,
+    /// Decides which blobs are copied and deleted.
+    pub replication: ImageReplication,
 }
 
 impl ImageCopies {
+    /// Connects image replication to a folder of blobs and to the managers in `directory`.
     pub fn new(
         blobs: BlobStore,
         raft: RaftReader,
@@ -61,123 +60,126 @@ impl ImageCopies {
         tls: Arc<ClientConfig>,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let (members, own) = (directory.clone(), tls.clone());
-        let others = ImageSources::new(move || {
-            members
-                .other_addresses()
-                .into_iter()
-                .map(|it| dial_for_images(it, own.clone()))
-                .collect()
+        let group = directory.group().clone();
+        let peers = Arc::new(OtherManagers { directory, tls });
+        let sources = ImageSources::new({
+            let peers = peers.clone();
+            move || peers.dial_all()
         });
-        Self { blobs, store: raft.store.clone(), raft, clock, others, directory, tls }
+
+        let replication = ImageReplication {
+            store: raft.store,
+            group,
+            raft: raft.status,
+            clock,
+            blobs: Arc::new(BlobFiles { store: blobs.clone(), sources }),
+            peers,
+            run_search,
+        };
+        Self { blobs, replication }
+    }
+}
+
+/// Searches on the blocking pool. A search that panics changes nothing.
+fn run_search(search: UnusedImageSearch) -> BoxFuture<'static, Vec<ImageChange>> {
+    blocking(|| Ok(search())).map(Result::unwrap_or_default).boxed()
+}
+
+/// Converts the gRPC status of a failed operation to the error of `actors`, which do not know gRPC.
+fn blob_future<'a, T>(
+    operation: impl Future<Output = Result<T, Status>> + Send + 'a,
+) -> BlobFuture<'a, T> {
+    let convert = |status: Status| BlobError {
+        code: status.code().into(),
+        message: status.message().to_owned(),
+    };
+    operation.map_err(convert).boxed()
+}
+
+/// The folder of blobs, and the managers from which it is filled.
+struct BlobFiles {
+    store: BlobStore,
+    sources: ImageSources,
+}
+
+impl LocalBlobs for BlobFiles {
+    fn is_empty(&self) -> bool {
+        self.store.used_bytes() == 0
     }
 
-    pub(super) fn now(&self) -> SystemTime {
-        self.clock.now().try_into().unwrap_or(SystemTime::UNIX_EPOCH)
-    }
-
-    /// Returns the blobs that this manager lacks.
-    pub(super) async fn hold(
-        &self,
-        HoldBlobsRequest { mut blobs, fetch }: HoldBlobsRequest,
-    ) -> Result<Vec<Blob>, Status> {
-        let (store, now) = (self.blobs.clone(), self.now());
-        let missing = blocking(move || {
-            blobs.retain(|it| {
-                if fetch { store.lease(&it.digest, now) } else { store.size(&it.digest) }.is_none()
-            });
+    fn missing(&self, mut blobs: Vec<Blob>) -> BlobFuture<'_, Vec<Blob>> {
+        let store = self.store.clone();
+        blob_future(blocking(move || {
+            blobs.retain(|blob| store.size(&blob.digest).is_none());
             Ok(blobs)
-        })
-        .await?;
-        if !fetch {
-            return Ok(missing);
-        }
-        for blob in missing {
-            self.fetch(blob).await?;
-        }
-        Ok(Vec::new())
+        }))
     }
 
-    pub(super) async fn fetch(&self, Blob { digest, bytes }: Blob) -> Result<(), Status> {
-        let (store, name) = (self.blobs.clone(), digest.clone());
-        blocking(move || store.check_room(bytes.saturating_sub(store.received_bytes(&name))))
-            .await?;
-        self.others.copy(&digest, &self.blobs).await
-    }
-
-    /// The same as `hold` for any member.
-    pub(super) async fn ask(
-        &self,
-        raft_id: u64,
-        request: HoldBlobsRequest,
-    ) -> Result<Vec<Blob>, Status> {
-        if raft_id == self.directory.group().status().raft_id {
-            return self.hold(request).await;
-        }
-        let address = self
-            .directory
-            .address(raft_id)
-            .ok_or_else(|| Status::unavailable("its address is unknown"))?;
-        let mut client =
-            ClusterImagesClient::new(dial_for_images(address, self.tls.clone()).await?);
-        let answer = timeout(ANSWER_TIMEOUT, client.hold_blobs(request));
-        Ok(answer.await.map_err(|_| Status::unavailable("it does not answer"))??.into_inner().blobs)
-    }
-
-    /// Returns a majority of the voters, which have the blobs. The keepers of the others continue later.
-    pub(super) async fn copy_to_majority(&self, blobs: &[Blob]) -> Result<Vec<u64>, Status> {
-        let voters = self.raft.status().await.map_err(not_leader)?.voters;
-        let (mut calls, mut holders, mut reasons) =
-            (FuturesUnordered::new(), Vec::new(), Vec::new());
-        for &id in &voters {
-            calls.push(
-                self.ask(id, HoldBlobsRequest { blobs: blobs.to_vec(), fetch: true })
-                    .map(move |it| (id, it)),
-            );
-        }
-        while let Some((id, answer)) = calls.next().await {
-            match answer {
-                Ok(_) => holders.push(id),
-                Err(status) => {
-                    let node = self.directory.node_id(id).unwrap_or_default();
-                    reasons.push(format!(
-                        "{}: {}",
-                        self.store.view().node_name(node.as_str()),
-                        status.message()
-                    ));
+    fn lease(&self, blobs: Vec<Blob>, now: SystemTime) -> BlobFuture<'_, Vec<Blob>> {
+        let store = self.store.clone();
+        blob_future(blocking(move || {
+            let mut missing = Vec::new();
+            for blob in blobs {
+                let is_present = store.lease(&blob.digest, now).is_some();
+                if !is_present {
+                    missing.push(blob);
                 }
             }
-            if holders.len() > voters.len() / 2 {
-                return Ok(holders);
-            }
-        }
-        Err(Status::failed_precondition(format!(
-            "too few managers can store the image; {}",
-            reasons.join("; ")
-        )))
+            Ok(missing)
+        }))
     }
 
-    /// Deletes the blobs that only removed images had, and if `with_abandoned`, those whose lease has ended.
-    pub(super) async fn sweep(&self, removed: &[StoredImage], with_abandoned: bool) {
-        let freed = BTreeSet::from_iter(
-            removed.iter().flat_map(|it| &it.blobs).map(|it| it.digest.clone()),
-        );
-        let (store, blobs, now) = (self.store.clone(), self.blobs.clone(), self.now());
-        let sweep = blocking(move || {
-            let needed = BTreeSet::from_iter(
-                store
-                    .view()
-                    .all_states::<StoredImage>()
-                    .flat_map(|it| it.blobs)
-                    .map(|it| it.digest),
-            );
-            blobs.retain(|digest, used| {
-                needed.contains(digest)
-                    || used >= now
-                    || !(freed.contains(digest) || with_abandoned && used + LEASE < now)
-            });
+    /// Checks the space first, so that a blob that cannot fit is not transferred again and again.
+    fn fetch(&self, blob: Blob) -> BlobFuture<'_, ()> {
+        let store = self.store.clone();
+        let digest = blob.digest.clone();
+        let check_room = move || {
+            let remaining_bytes = blob.bytes.saturating_sub(store.received_bytes(&blob.digest));
+            store.check_room(remaining_bytes)
+        };
+
+        blob_future(async move {
+            blocking(check_room).await?;
+            self.sources.copy(&digest, &self.store).await
+        })
+    }
+
+    fn sweep(&self, sweep: Sweep) -> BoxFuture<'_, ()> {
+        let store = self.store.clone();
+        let deletion = blocking(move || {
+            store.retain(|digest, last_used| sweep.keeps(digest, last_used));
             Ok(())
         });
-        sweep.await.ok();
+        deletion.map(drop).boxed()
+    }
+}
+
+/// The other members of the raft group. Every call opens a connection of its own.
+struct OtherManagers {
+    directory: MemberAddresses,
+    tls: Arc<ClientConfig>,
+}
+
+impl OtherManagers {
+    fn dial_all(&self) -> Vec<ManagerDial> {
+        let addresses = self.directory.other_addresses().into_iter();
+        addresses.map(|address| dial_for_images(address, self.tls.clone())).collect()
+    }
+}
+
+impl ImagePeers for OtherManagers {
+    fn hold(&self, raft_id: u64, request: HoldBlobsRequest) -> BlobFuture<'_, Vec<Blob>> {
+        blob_future(async move {
+            let Some(address) = self.directory.address(raft_id) else {
+                return Err(Status::unavailable("its address is unknown"));
+            };
+            let connection = dial_for_images(address, self.tls.clone()).await?;
+            let mut client = ClusterImagesClient::new(connection);
+
+            let Ok(answer) = timeout(ANSWER_TIMEOUT, client.hold_blobs(request)).await else {
+                return Err(Status::unavailable("it does not answer"));
+            };
+            Ok(answer?.into_inner().blobs)
+        })
     }
 }

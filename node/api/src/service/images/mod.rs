@@ -1,18 +1,14 @@
 //! `swarm.v1.ClusterImages`: pushes to the leader, and reads from any manager.
 
 mod copies;
-mod keeper;
+mod transfer_limit;
 
-use std::{
-    collections::BTreeMap,
-    future::ready,
-    io::Read,
-    sync::{Arc, Weak},
-    time::Duration,
+use std::{collections::BTreeMap, future::ready, io::Read};
+
+use actors_manager::images::{
+    PushError, catalog, logic::sweep::SweepScope, retention, traits::BlobError,
 };
-
-use actors_manager::images::{catalog, retention};
-use actors_state::api::Caller;
+use actors_state::raft::NotLeader;
 use flate2::read::DeflateDecoder;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use node_images::{blocking, digest_of};
@@ -23,90 +19,103 @@ use protocol::{
         StoredImage, cluster_images_server::ClusterImages,
     },
 };
-use tokio::{sync::Mutex, time::timeout};
 use tonic::{Request, Response, Status, Streaming};
 
+use self::transfer_limit::TransferLimit;
 use super::{
     Control, ShutdownSignal,
     access::caller,
     advisor::run_blocking,
     control::checked,
     operator_turns::OperatorTurns,
+    status::{not_leader, transaction_error},
     streams::{ResponseStream, until_shutdown},
 };
 
 pub use self::copies::{ImageCopies, dial_for_images};
 
-/// How many blobs one node or operator transfers at once.
-const TRANSFERS_MAX: usize = 32;
-
-/// Shorter than a follower waits for the leader. The next call continues the copies.
-const COPY_TIMEOUT: Duration = Duration::from_secs(45);
-
 type ImageResult<T> = Result<Response<T>, Status>;
 
+/// The gRPC service for the images of the cluster.
 #[derive(Clone)]
 pub struct ImageCalls {
     control: Control,
     copies: ImageCopies,
     turns: OperatorTurns,
-    /// Each transfer holds a reference of its caller.
-    transfers: Arc<Mutex<BTreeMap<String, Weak<()>>>>,
+    transfers: TransferLimit,
     end: ShutdownSignal,
+}
+
+/// How far a push has come on the leader.
+struct PushProgress {
+    /// The pushed image. The blobs that the leader has carry their true sizes.
+    image: StoredImage,
+    /// The blobs that the client has yet to upload, each once.
+    missing: Vec<Blob>,
 }
 
 impl ImageCalls {
     pub fn new(control: Control, copies: ImageCopies, end: ShutdownSignal) -> Self {
-        Self { control, copies, turns: OperatorTurns::default(), transfers: Arc::default(), end }
+        let turns = OperatorTurns::default();
+        Self { control, copies, turns, transfers: TransferLimit::default(), end }
     }
 
-    async fn begin_transfer(&self, caller: &Caller) -> Result<Arc<()>, Status> {
-        let mut all = self.transfers.lock().await;
-        all.retain(|_, it| it.strong_count() > 0);
-        let own = all.entry(format!("{caller:?}")).or_default();
-        if own.strong_count() >= TRANSFERS_MAX {
-            return Err(Status::aborted(format!(
-                "this client already transfers {TRANSFERS_MAX} layers"
-            )));
-        }
-        let transfer = own.upgrade().unwrap_or_default();
-        *own = Arc::downgrade(&transfer);
-        Ok(transfer)
-    }
-
-    /// Returns what a client may say about an image, with the sizes of the present blobs, and the other blobs.
-    async fn check_push(
-        &self,
-        request: Request<StoredImage>,
-    ) -> Result<(StoredImage, Vec<Blob>), Status> {
+    /// Validates a push, and returns its image with only the fields that a client may set.
+    async fn check_push(&self, request: Request<StoredImage>) -> Result<StoredImage, Status> {
         let is_from_admin = catalog::is_admin(&caller(&request)?);
         let StoredImage { name, tags, blobs, platform, .. } = request.into_inner();
-        let mut image =
+        let image =
             StoredImage { name, tags, blobs, platform, is_from_admin, ..Default::default() };
-        checked(catalog::check_push(&self.control.read().await?, &image))?;
-        let (store, now) = (self.copies.blobs.clone(), self.copies.now());
+
+        let view = self.control.read().await?;
+        checked(catalog::check_push(&view, &image))?;
+        Ok(image)
+    }
+
+    /// Finds the blobs of a push that the leader has, and leases them so that they do not count as abandoned.
+    async fn lease_blobs(&self, mut image: StoredImage) -> Result<PushProgress, Status> {
+        let store = self.copies.blobs.clone();
+        let now = self.copies.replication.now();
+
         blocking(move || {
             let mut missing = Vec::new();
             for blob in &mut image.blobs {
-                match store.lease(&blob.digest, now) {
-                    Some(bytes) => blob.bytes = bytes,
-                    None if missing.contains(blob) => {}
-                    None => missing.push(blob.clone()),
+                if let Some(bytes) = store.lease(&blob.digest, now) {
+                    blob.bytes = bytes;
+                } else if !missing.contains(blob) {
+                    missing.push(blob.clone());
                 }
             }
-            Ok((image, missing))
+            Ok(PushProgress { image, missing })
         })
         .await
     }
 }
 
+/// Decompresses a part of an upload. Data beyond the limit of a part is dropped, and the upload then fails.
 fn inflated(part: BlobPart) -> Result<BlobPart, Status> {
     if !part.is_deflated {
         return Ok(part);
     }
+
     let mut data = Vec::with_capacity(PART_BYTES_MAX);
     DeflateDecoder::new(&*part.data).take(PART_BYTES_MAX as u64).read_to_end(&mut data)?;
     Ok(BlobPart { data: data.into(), ..part })
+}
+
+/// Returns the status of a failed push. Aborted makes the client begin again.
+fn push_error(error: PushError) -> Status {
+    match error {
+        PushError::NotLeader => not_leader(NotLeader),
+        PushError::LayerMissing | PushError::StillCopying => Status::aborted(error.to_string()),
+        PushError::TooFewCopies { .. } => Status::failed_precondition(error.to_string()),
+        PushError::Disk(error) => blob_error(error),
+        PushError::NotStored(error) => transaction_error(&error),
+    }
+}
+
+fn blob_error(error: BlobError) -> Status {
+    Status::new(error.code.into(), error.message)
 }
 
 #[tonic::async_trait]
@@ -114,12 +123,16 @@ impl ClusterImages for ImageCalls {
     type FetchBlobStream = ResponseStream<BlobPart>;
 
     async fn list_images(&self, request: Request<ImageRequest>) -> ImageResult<ImageList> {
-        let (turn, view) =
-            (self.turns.take(Some(&caller(&request)?)).await?, self.control.read().await?);
-        let (used_bytes, quota_bytes) =
-            (self.copies.blobs.used_bytes(), self.copies.blobs.quota_bytes);
+        let turn = self.turns.take(Some(&caller(&request)?)).await?;
+        let view = self.control.read().await?;
+        let ImageRequest { image, with_users } = request.into_inner();
+        let used_bytes = self.copies.blobs.used_bytes();
+        let quota_bytes = self.copies.blobs.quota_bytes;
+
         run_blocking(move || {
-            let (ImageRequest { image, with_users }, _turn) = (request.into_inner(), turn);
+            // The turn lasts until the work ends, also if the client has left.
+            let _turn = turn;
+
             let images = if image.is_empty() {
                 view.all_states().collect()
             } else {
@@ -131,78 +144,91 @@ impl ClusterImages for ImageCalls {
         .await
     }
 
+    /// Tells the client which blobs to upload, and from which offset. Fails before any upload if they do not fit.
     async fn begin_push(&self, request: Request<StoredImage>) -> ImageResult<BlobList> {
-        let ((_, mut blobs), store) = (self.check_push(request).await?, self.copies.blobs.clone());
+        let image = self.check_push(request).await?;
+        let missing = self.lease_blobs(image).await?.missing;
+        let store = self.copies.blobs.clone();
+
         blocking(move || {
-            let mut needed = 0_u64;
-            for blob in &mut blobs {
-                let received = store.received_bytes(&blob.digest);
-                needed = needed.saturating_add(blob.bytes.saturating_sub(received));
-                blob.bytes = received;
-                store.check_room(needed)?;
+            let mut needed_bytes = 0_u64;
+            let mut uploads = Vec::new();
+            for Blob { digest, bytes } in missing {
+                let received_bytes = store.received_bytes(&digest);
+                needed_bytes = needed_bytes.saturating_add(bytes.saturating_sub(received_bytes));
+                store.check_room(needed_bytes)?;
+
+                uploads.push(Blob { digest, bytes: received_bytes });
             }
-            Ok(Response::new(BlobList { blobs }))
+            Ok(Response::new(BlobList { blobs: uploads }))
         })
         .await
     }
 
     async fn upload_blob(&self, request: Request<Streaming<BlobPart>>) -> ImageResult<BlobList> {
-        let _transfer = self.begin_transfer(&caller(&request)?).await?;
-        let (mut parts, store) = (request.into_inner(), self.copies.blobs.clone());
-        let first = parts.message().await?.unwrap_or_default();
+        let _transfer = self.transfers.begin(&caller(&request)?).await?;
+        let mut incoming = request.into_inner();
+
+        // The first part says which blob this is.
+        let first = incoming.message().await?.unwrap_or_default();
         let digest = first.digest.clone();
+        let store = self.copies.blobs.clone();
         let writer = blocking(move || store.writer(&digest)).await?;
-        let parts = stream::iter([Ok(first)]).chain(parts).map(|it| inflated(it?));
-        writer.receive(parts.try_filter(|it| ready(it.is_last || !it.data.is_empty()))).await?;
+
+        // Empty parts are no progress: they must not keep the writer's timeout from ending the upload.
+        let parts = stream::iter([Ok(first)])
+            .chain(incoming)
+            .map(|part| inflated(part?))
+            .try_filter(|part| ready(part.is_last || !part.data.is_empty()));
+        writer.receive(parts).await?;
+
         Ok(Response::new(BlobList::default()))
     }
 
     async fn commit_push(&self, request: Request<StoredImage>) -> ImageResult<StoredImage> {
-        let _transfer = self.begin_transfer(&caller(&request)?).await?;
-        let (mut image, missing) = self.check_push(request).await?;
+        let _transfer = self.transfers.begin(&caller(&request)?).await?;
+        let image = self.check_push(request).await?;
+
+        let PushProgress { mut image, missing } = self.lease_blobs(image).await?;
         if !missing.is_empty() {
-            return Err(Status::aborted("the leader lacks a layer"));
+            return Err(push_error(PushError::LayerMissing));
         }
-        let copied = timeout(COPY_TIMEOUT, self.copies.copy_to_majority(&image.blobs)).await;
-        image.holders =
-            copied.map_err(|_| Status::aborted("other managers are still copying the image"))??;
-        (image.digest, image.pushed_at) =
-            (digest_of(image.manifest().as_bytes()), Some(self.control.now()));
-        let new = image.clone();
-        self.control.write(|tx| catalog::commit(tx, new)).await?;
-        // The removal of another image may have deleted a layer that both have.
-        if !self
-            .copies
-            .hold(HoldBlobsRequest { blobs: image.blobs.clone(), fetch: false })
-            .await?
-            .is_empty()
-        {
-            return Err(Status::aborted("the leader lacks a layer"));
-        }
-        Ok(Response::new(image))
+        image.digest = digest_of(image.manifest().as_bytes());
+
+        let stored = self.copies.replication.commit_push(image).await.map_err(push_error)?;
+        Ok(Response::new(stored))
     }
 
     async fn remove_image(&self, request: Request<ImageRequest>) -> ImageResult<ImageList> {
         let caller = caller(&request)?;
-        let (_turn, view) = (self.turns.take(Some(&caller)).await?, self.control.read().await?);
-        let changes = run_blocking(move || {
-            retention::remove(&view, &request.get_ref().image, catalog::is_admin(&caller))
-        });
-        let mut images = Vec::new();
-        for change in changes.await?.into_inner() {
-            images.extend(change.after.is_none().then(|| change.before.clone()));
+        let _turn = self.turns.take(Some(&caller)).await?;
+        let view = self.control.read().await?;
+
+        let name = request.into_inner().image;
+        let is_admin = catalog::is_admin(&caller);
+        let changes = run_blocking(move || retention::remove(&view, &name, is_admin)).await?;
+
+        let mut removed = Vec::new();
+        for change in changes.into_inner() {
+            if change.is_removal() {
+                removed.push(change.before.clone());
+            }
             self.control.write(move |tx| change.apply(tx)).await?;
         }
-        // The next push can use the space at once.
-        self.copies.sweep(&images, false).await;
-        Ok(Response::new(ImageList { images, ..Default::default() }))
+
+        // The next push can use the space at once, without waiting for the keeper.
+        self.copies.replication.sweep(&removed, SweepScope::Removed).await;
+        Ok(Response::new(ImageList { images: removed, ..Default::default() }))
     }
 
     async fn get_image(&self, request: Request<ImageRequest>) -> ImageResult<StoredImage> {
-        let (view, image) = (self.copies.store.view(), &request.get_ref().image);
+        // A store that is still being loaded must not answer that the image does not exist.
+        let view = self.copies.replication.store.view();
         if view.default_cluster().is_none() {
             return Err(Status::unavailable("the manager is starting"));
         }
+
+        let image = &request.get_ref().image;
         checked(catalog::check_reader(&view, &caller(&request)?, image, None))?;
         checked(catalog::find(&view, image)).map(Response::new)
     }
@@ -211,15 +237,22 @@ impl ClusterImages for ImageCalls {
         &self,
         request: Request<FetchBlobRequest>,
     ) -> ImageResult<Self::FetchBlobStream> {
-        let (caller, FetchBlobRequest { image, digest, offset }) =
-            (caller(&request)?, request.into_inner());
-        checked(catalog::check_reader(&self.copies.store.view(), &caller, &image, Some(&digest)))?;
-        let transfer = self.begin_transfer(&caller).await?;
-        let parts = self.copies.blobs.read(digest, offset).inspect(move |_| _ = &transfer);
+        let caller = caller(&request)?;
+        let FetchBlobRequest { image, digest, offset } = request.into_inner();
+        let view = self.copies.replication.store.view();
+        checked(catalog::check_reader(&view, &caller, &image, Some(&digest)))?;
+
+        let transfer = self.transfers.begin(&caller).await?;
+        let parts = self.copies.blobs.read(digest, offset).inspect(move |_| {
+            // The stream owns the permit, so the transfer counts until the stream is dropped.
+            let _transfer = &transfer;
+        });
         Ok(until_shutdown(parts, self.end.clone()))
     }
 
     async fn hold_blobs(&self, request: Request<HoldBlobsRequest>) -> ImageResult<BlobList> {
-        self.copies.hold(request.into_inner()).await.map(|blobs| Response::new(BlobList { blobs }))
+        let missing =
+            self.copies.replication.hold(request.into_inner()).await.map_err(blob_error)?;
+        Ok(Response::new(BlobList { blobs: missing }))
     }
 }

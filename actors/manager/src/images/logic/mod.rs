@@ -1,0 +1,5 @@
+//! The decisions of image replication.
+
+pub(super) mod holders;
+pub(super) mod pacing;
+pub mod sweep;

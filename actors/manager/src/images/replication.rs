@@ -1,0 +1,158 @@
+//! The operations on the copies of blobs that pushes and the image keeper share.
+
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use actors_runtime::{environment::Clock, supervision::Recipient};
+use actors_state::{
+    raft::{self, GetStatus, RaftGroup},
+    store::{Store, TransactError},
+};
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use protocol::swarm::{Blob, HoldBlobsRequest, StoredImage};
+use tokio::time::timeout;
+
+use super::{
+    catalog,
+    logic::{
+        holders::copies_needed,
+        sweep::{Sweep, SweepScope},
+    },
+    traits::{BlobError, ImagePeers, LocalBlobs, SearchRunner},
+};
+use crate::control;
+
+/// How long a push waits for copies: less than a follower that forwards it waits for the leader.
+const COPY_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// Why a push is not acknowledged.
+#[derive(Debug, thiserror::Error)]
+pub enum PushError {
+    #[error("this manager does not lead")]
+    NotLeader,
+    /// The client must begin again, and upload the layer.
+    #[error("the leader lacks a layer")]
+    LayerMissing,
+    /// The next attempt of the client continues the copies.
+    #[error("other managers are still copying the image")]
+    StillCopying,
+    #[error("too few managers can store the image; {}", reasons.join("; "))]
+    TooFewCopies { reasons: Vec<String> },
+    #[error(transparent)]
+    Disk(#[from] BlobError),
+    #[error("{0}")]
+    NotStored(TransactError<control::Error>),
+}
+
+/// One manager's access to its own blobs and to those of the other managers.
+#[derive(Clone)]
+pub struct ImageReplication {
+    pub store: Store,
+    pub group: RaftGroup,
+    pub raft: Recipient<GetStatus>,
+    pub clock: Arc<dyn Clock>,
+    pub blobs: Arc<dyn LocalBlobs>,
+    pub peers: Arc<dyn ImagePeers>,
+    pub run_search: SearchRunner,
+}
+
+impl ImageReplication {
+    /// The wall clock, in the form that the times of blobs have.
+    pub fn now(&self) -> SystemTime {
+        self.clock.now().try_into().unwrap_or(SystemTime::UNIX_EPOCH)
+    }
+
+    /// Stores an image whose blobs were uploaded to the leader. On success, a majority of the voters has them.
+    pub async fn commit_push(&self, mut image: StoredImage) -> Result<StoredImage, PushError> {
+        let copies = timeout(COPY_TIMEOUT, self.copy_to_majority(&image.blobs));
+        image.holders = copies.await.map_err(|_| PushError::StillCopying)??;
+        image.pushed_at = Some(self.clock.now());
+
+        let pushed = image.clone();
+        self.store
+            .transact(|tx| catalog::commit(tx, pushed))
+            .await
+            .map_err(PushError::NotStored)?;
+
+        // The removal of another image may have deleted a layer that both have.
+        let missing = self.blobs.missing(image.blobs.clone()).await?;
+        if !missing.is_empty() {
+            return Err(PushError::LayerMissing);
+        }
+        Ok(image)
+    }
+
+    /// Asks all voters to fetch the blobs, and returns the first majority that has them. The keepers of the other
+    /// voters finish their copies later.
+    async fn copy_to_majority(&self, blobs: &[Blob]) -> Result<Vec<u64>, PushError> {
+        let voters = self.raft_status().await.ok_or(PushError::NotLeader)?.voters;
+
+        let mut answers = FuturesUnordered::new();
+        for &voter in &voters {
+            let request = HoldBlobsRequest { blobs: blobs.to_vec(), fetch: true };
+            answers.push(async move { (voter, self.hold_on(voter, request).await) });
+        }
+
+        let mut holders = Vec::new();
+        let mut reasons = Vec::new();
+        while let Some((voter, answer)) = answers.next().await {
+            match answer {
+                Ok(_) => holders.push(voter),
+                Err(error) => reasons.push(format!("{}: {error}", self.member_name(voter))),
+            }
+            if holders.len() >= copies_needed(voters.len()) {
+                return Ok(holders);
+            }
+        }
+        Err(PushError::TooFewCopies { reasons })
+    }
+
+    /// Answers the leader with the blobs that this manager lacks, after fetching them if the request says so.
+    pub async fn hold(&self, request: HoldBlobsRequest) -> Result<Vec<Blob>, BlobError> {
+        if !request.fetch {
+            return self.blobs.missing(request.blobs).await;
+        }
+
+        let missing = self.blobs.lease(request.blobs, self.now()).await?;
+        for blob in missing {
+            self.blobs.fetch(blob).await?;
+        }
+        Ok(Vec::new())
+    }
+
+    /// Calls [`Self::hold`] on any member, which may be this manager.
+    pub(super) async fn hold_on(
+        &self,
+        raft_id: u64,
+        request: HoldBlobsRequest,
+    ) -> Result<Vec<Blob>, BlobError> {
+        if raft_id == self.group.status().raft_id {
+            self.hold(request).await
+        } else {
+            self.peers.hold(raft_id, request).await
+        }
+    }
+
+    /// Deletes blobs of this manager that no image needs. Those of the `earlier_images` that the store now lacks
+    /// count as removed.
+    pub async fn sweep(&self, earlier_images: &[StoredImage], scope: SweepScope) {
+        let began = self.now();
+        let sweep = Sweep::new(&self.store.view(), earlier_images, scope, began);
+        self.blobs.sweep(sweep).await;
+    }
+
+    /// Returns `None` while raft does not run.
+    pub(super) async fn raft_status(&self) -> Option<raft::Status> {
+        self.raft.send(GetStatus).await.ok().flatten()
+    }
+
+    /// The name by which operators know the node of a member.
+    fn member_name(&self, raft_id: u64) -> String {
+        match self.group.status().member(raft_id) {
+            Some(member) => self.store.view().node_name(&member.node_id).to_string(),
+            None => "a former manager".to_owned(),
+        }
+    }
+}

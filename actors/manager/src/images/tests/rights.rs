@@ -1,0 +1,98 @@
+//! Who may move, remove and read images, and which managers may leave or join.
+
+use actors_state::{api::Caller, store::Transaction};
+use protocol::{
+    objects::{Node, Task},
+    wire::{self, NodeRole},
+};
+
+use super::{admin_image, image, spec, with_images};
+use crate::{
+    control::logic::{features::check_manager, node::check_image_copies},
+    images::{
+        catalog::{check_reader, commit, find},
+        retention::remove,
+    },
+};
+
+const AS_ADMIN: bool = true;
+const AS_DEPLOYER: bool = false;
+
+/// Versions 0 and 1 are a deployer's. Version 2 has the tag, and stays an admin's although a deployer repeats its push.
+fn with_admin_image() -> Transaction {
+    let mut tx = with_images(2);
+    commit(&mut tx, admin_image(2)).unwrap();
+    commit(&mut tx, image(2)).unwrap();
+    tx
+}
+
+#[test]
+fn deployer_cannot_move_the_tag_of_an_admin() {
+    let mut tx = with_admin_image();
+
+    let refusal = commit(&mut tx, image(3)).unwrap_err();
+
+    assert!(refusal.to_string().contains("cannot move"));
+    assert_eq!(find(&tx, "swarm.invalid/a").unwrap().digest, admin_image(2).digest);
+}
+
+#[test]
+fn deployer_cannot_remove_the_image_of_an_admin() {
+    assert!(remove(&with_admin_image(), "swarm.invalid/a:latest", AS_DEPLOYER).is_err());
+}
+
+#[test]
+fn removal_of_a_name_takes_the_versions_that_the_caller_may_remove() {
+    let tx = with_admin_image();
+
+    assert_eq!(remove(&tx, "swarm.invalid/a", AS_DEPLOYER).unwrap().len(), 2);
+    assert_eq!(remove(&tx, "swarm.invalid/a", AS_ADMIN).unwrap().len(), 3);
+}
+
+#[test]
+fn worker_reads_only_the_blobs_of_its_tasks() {
+    let mut tx = with_images(2);
+    let needed = image(0);
+    let other = image(1);
+    let task = wire::Task {
+        id: "t".into(),
+        node_id: "busy".into(),
+        spec: spec(0).task,
+        ..Default::default()
+    };
+    tx.create(Task::from(task)).unwrap();
+
+    let can_read = |node: &str, image: String, blob: &str| {
+        let caller = Caller::Node { id: node.into(), role: NodeRole::Worker };
+        check_reader(&tx, &caller, &image, Some(blob)).is_ok()
+    };
+
+    assert!(can_read("busy", needed.pinned(), &needed.blobs[0].digest));
+    assert!(!can_read("busy", needed.pinned(), &other.blobs[0].digest));
+    assert!(!can_read("busy", other.pinned(), &other.blobs[0].digest));
+    assert!(!can_read("idle", needed.pinned(), &needed.blobs[0].digest));
+}
+
+#[test]
+fn last_holder_of_an_image_cannot_be_demoted() {
+    let mut tx = with_images(1);
+    for id in ["holder", "other"] {
+        let spec = wire::NodeSpec { desired_role: NodeRole::Manager.into(), ..Default::default() };
+        let node = wire::Node { id: id.into(), spec: Some(spec), ..Default::default() };
+        tx.create(Node::from(node)).unwrap();
+    }
+    let status = |raft_id| wire::ManagerStatus { raft_id, leader: true, ..Default::default() };
+    let managers = [("holder".into(), status(1)), ("other".into(), status(2))].into();
+
+    assert!(check_image_copies(&tx, &"holder".into(), &managers).is_err());
+    assert!(check_image_copies(&tx, &"other".into(), &managers).is_ok());
+}
+
+#[test]
+fn manager_needs_the_feature_to_join_a_cluster_with_images() {
+    let tx = with_images(1);
+    let can_join_with = |features| check_manager(&tx, "new", features).is_ok();
+
+    assert!(!can_join_with(""));
+    assert!(can_join_with("images"));
+}
