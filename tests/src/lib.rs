@@ -17,6 +17,7 @@ pub mod faults;
 pub mod fleet;
 pub mod hunt;
 pub mod identity;
+mod images;
 pub mod machine;
 pub mod membership;
 pub mod network;

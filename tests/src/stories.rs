@@ -4,9 +4,9 @@ use std::{panic::catch_unwind, thread, time::Duration};
 
 use clap::ValueEnum;
 
-use crate::{automation, data, run::wall_clock};
+use crate::{automation, data, images, run::wall_clock};
 
-/// A kind of such runs.
+/// The subject of a seeded run without a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 #[non_exhaustive]
 pub enum Story {
@@ -14,32 +14,46 @@ pub enum Story {
     Data,
     /// Schedules, one-off runs, canaries and autoscaling.
     Automation,
+    /// The copies of pushed images on the managers.
+    Images,
 }
 
 impl Story {
-    /// Runs a seed. Returns the violated invariant.
+    /// Runs a seed. Returns the text of the violated invariant, if there is one.
     pub fn failure(self, seed: u64) -> Option<String> {
-        let panic = catch_unwind(|| match self {
+        let outcome = catch_unwind(|| match self {
             Self::Data => _ = data::run(seed),
             Self::Automation => automation::run(seed),
+            Self::Images => _ = images::run(seed),
         });
-        Some(panic.err()?.downcast_ref::<String>().cloned().unwrap_or_default())
+
+        let panic = outcome.err()?;
+        Some(panic.downcast_ref::<String>().cloned().unwrap_or_default())
     }
 
-    /// Runs seeds on all processors until time is up. Returns each with its failure.
+    /// Runs up to `seeds` consecutive seeds on all processors, until time is up. Returns each seed that has run,
+    /// with its failure.
     pub fn hunt(self, from: u64, seeds: u64, time: Duration) -> Vec<(u64, Option<String>)> {
-        let (began, threads) =
-            (wall_clock(), thread::available_parallelism().map_or(1, usize::from));
-        let share = |first: u64| {
-            let own = (first..seeds).step_by(threads).map(|it| from.wrapping_add(it));
-            Vec::from_iter(
-                own.take_while(|_| began.elapsed() < time).map(|seed| (seed, self.failure(seed))),
-            )
+        let began = wall_clock();
+        let threads = thread::available_parallelism().map_or(1, usize::from);
+
+        // Of n threads, each takes every n-th seed.
+        let run_share = |thread_number: u64| -> Vec<_> {
+            (thread_number..seeds)
+                .step_by(threads)
+                .map(|offset| from.wrapping_add(offset))
+                .take_while(|_| began.elapsed() < time)
+                .map(|seed| (seed, self.failure(seed)))
+                .collect()
         };
+
         thread::scope(|scope| {
-            let workers =
-                Vec::from_iter((0..threads as u64).map(|first| scope.spawn(move || share(first))));
-            workers.into_iter().flat_map(|it| it.join().expect("panics are caught")).collect()
+            let workers: Vec<_> =
+                (0..threads as u64).map(|number| scope.spawn(move || run_share(number))).collect();
+            workers
+                .into_iter()
+                .flat_map(|worker| worker.join().expect("panics are caught"))
+                .collect()
         })
     }
 }

@@ -117,18 +117,19 @@ fn every_injected_bug_is_found() {
 
 #[test]
 fn every_injected_bug_of_a_story_is_found() {
-    for (bug, invariant) in [
-        (Bug::RequiredVolumeLeft, "DATA-1"),
-        (Bug::FailedCopyBound, "DATA-2"),
-        (Bug::LostSingletonReplaced, "DATA-3"),
-        (Bug::StartsBesideStopping, "DATA-4"),
-        (Bug::DueTimeRepeated, "CRON-1"),
-        (Bug::RequestRepeated, "RUN-1"),
-        (Bug::UnpromotedSpecUsed, "CANARY-1"),
-        (Bug::AutoscaledReplicasReset, "SCALE-1"),
+    for (bug, story, invariant) in [
+        (Bug::RequiredVolumeLeft, Story::Data, "DATA-1"),
+        (Bug::FailedCopyBound, Story::Data, "DATA-2"),
+        (Bug::LostSingletonReplaced, Story::Data, "DATA-3"),
+        (Bug::StartsBesideStopping, Story::Data, "DATA-4"),
+        (Bug::DueTimeRepeated, Story::Automation, "CRON-1"),
+        (Bug::RequestRepeated, Story::Automation, "RUN-1"),
+        (Bug::UnpromotedSpecUsed, Story::Automation, "CANARY-1"),
+        (Bug::AutoscaledReplicasReset, Story::Automation, "SCALE-1"),
+        (Bug::ImageOnLeaderOnly, Story::Images, "IMAGE-1"),
+        (Bug::LostImageNotFetched, Story::Images, "IMAGE-2"),
     ] {
         inject(Some(bug));
-        let story = if invariant.starts_with("DATA") { Story::Data } else { Story::Automation };
         let mut failures = (1..=SEEDS_MAX).filter_map(|seed| story.failure(seed));
         assert!(failures.any(|text| text.starts_with(invariant)), "{bug:?} is not found");
     }

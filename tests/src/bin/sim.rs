@@ -27,7 +27,14 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 /// How many runs it may take to shorten a plan.
 const SHRINK_RUNS_MAX: usize = 300;
 
-/// The flags of random runs.
+/// The flags that concern a plan of faults, which a story does not have.
+const FOR_PLANS: [&str; 9] =
+    ["loops", "swarm", "networks", "minutes", "faults", "only", "shrink", "record", "check"];
+
+/// How many seeds of a story run by default.
+const STORY_SEEDS: u64 = 200;
+
+/// The flags of random runs, which do not apply to the report on a compose file.
 const FOR_SEEDS: [&str; 13] = [
     "story", "seeds", "from", "hunt", "minutes", "loops", "swarm", "networks", "faults", "only",
     "shrink", "record", "check",
@@ -35,7 +42,7 @@ const FOR_SEEDS: [&str; 13] = [
 
 /// Runs simulated clusters in virtual time, injects faults, and checks invariants.
 #[derive(Parser)]
-#[command(name = "sim", mut_arg("compose_file", |it| it.conflicts_with_all(FOR_SEEDS)))]
+#[command(name = "sim", mut_arg("compose_file", |file| file.conflicts_with_all(FOR_SEEDS)))]
 struct Options {
     /// Replay this seed.
     #[arg(conflicts_with = "seeds")]
@@ -63,7 +70,7 @@ struct Options {
     #[arg(long, conflicts_with_all = ["loops", "swarm"])]
     networks: bool,
     /// Run this story instead of a plan of faults.
-    #[arg(long, value_enum, conflicts_with_all = ["loops", "swarm", "networks", "minutes", "faults", "only", "shrink", "record", "check"])]
+    #[arg(long, value_enum, conflicts_with_all = FOR_PLANS)]
     story: Option<Story>,
     /// Inject only these kinds of faults.
     #[arg(long, value_enum, value_delimiter = ',')]
@@ -100,16 +107,21 @@ fn main() -> ExitCode {
 #[expect(clippy::print_stdout, reason = "this is a tool")]
 fn answer(options: &Options) -> Result<()> {
     if options.survival.is_requested() {
-        return options.survival.report(options.seed.unwrap_or(1)).map(|report| print!("{report}"));
+        let report = options.survival.report(options.seed.unwrap_or(1))?;
+        print!("{report}");
+        return Ok(());
     }
+
     options.check_faults()?;
     if let Some(minutes) = options.hunt {
         return hunt(options, minutes);
     }
     if let Some(story) = options.story {
-        let seeds = options.seed.map_or(options.seeds.unwrap_or(200), |_| 1);
-        return run_story(story, options.seed.or(options.from).unwrap_or(1), seeds, Duration::MAX);
+        let first_seed = options.seed.or(options.from).unwrap_or(1);
+        let seeds = if options.seed.is_some() { 1 } else { options.seeds.unwrap_or(STORY_SEEDS) };
+        return run_story(story, first_seed, seeds, Duration::MAX);
     }
+
     match (options.seed, &options.check) {
         (Some(seed), _) => replay(options, seed),
         (None, Some(file)) => check(file),
@@ -151,10 +163,20 @@ impl Options {
 
     /// The flags that a run of the same plan needs, each with a leading space.
     fn flags(&self, family: ClusterSetup) -> String {
-        let kinds = self.faults.iter().filter_map(ValueEnum::to_possible_value);
-        let faults = kinds.map(|kind| format!(" --faults {}", kind.get_name()));
-        let minutes = (self.minutes != 1).then(|| format!(" --minutes {}", self.minutes));
-        [family.flag().to_owned()].into_iter().chain(minutes).chain(faults).collect()
+        let mut flags = family.flag().to_owned();
+        if self.minutes != 1 {
+            flags += &format!(" --minutes {}", self.minutes);
+        }
+        for kind in self.faults.iter().filter_map(ValueEnum::to_possible_value) {
+            flags += &format!(" --faults {}", kind.get_name());
+        }
+        flags
+    }
+
+    /// The stories that a hunt includes: all of them, unless a flag asks for certain plans of faults.
+    fn stories(&self) -> &'static [Story] {
+        let selects_plans = !self.flags(self.family()).is_empty();
+        if selects_plans { &[] } else { Story::value_variants() }
     }
 
     fn plan(&self, family: ClusterSetup, seed: u64) -> RunPlan {
@@ -222,15 +244,19 @@ fn hunt(options: &Options, minutes: u64) -> Result<()> {
     // Small enough to be typed, and far enough from the last seed.
     let from = options.from.unwrap_or_else(|| StdRng::from_entropy().gen_range(1..1 << 40));
     println!("seeds from {from}");
-    let (seeds, time) = (options.seeds.unwrap_or(u64::MAX), Duration::from_secs(60 * minutes));
+
+    let seeds = options.seeds.unwrap_or(u64::MAX);
+    let time = Duration::from_secs(60 * minutes);
     if let Some(story) = options.story {
         return run_story(story, from, seeds, time);
     }
-    // Each story gets as much time as a setup.
-    let stories =
-        if options.flags(options.family()).is_empty() { Story::value_variants() } else { &[] };
+
+    // Each story gets as much time as a setup. A failed story does not end the hunt.
+    let stories = options.stories();
     let share = time / (stories.len() + options.families().len()) as u32;
-    let of_stories = Vec::from_iter(stories.iter().map(|it| run_story(*it, from, seeds, share)));
+    let story_results: Vec<_> =
+        stories.iter().map(|story| run_story(*story, from, seeds, share)).collect();
+
     let hunt = Hunt {
         families: options.families(),
         from,
@@ -241,19 +267,24 @@ fn hunt(options: &Options, minutes: u64) -> Result<()> {
     let catch = run_seeds(options, &hunt);
     print!("{catch}");
     ensure!(catch.failed.is_empty(), "{} of {} seeds have failed", catch.failed.len(), catch.runs);
-    of_stories.into_iter().collect()
+    story_results.into_iter().collect()
 }
 
+/// Runs seeds of a story, and prints one line for each that fails.
 #[expect(clippy::print_stdout, reason = "this is a tool")]
 fn run_story(story: Story, from: u64, seeds: u64, time: Duration) -> Result<()> {
-    let (runs, flag) = (story.hunt(from, seeds, time), format!("--story {story:?}").to_lowercase());
-    let failed =
-        Vec::from_iter(runs.iter().filter_map(|(seed, text)| Some((seed, text.as_ref()?))));
+    let runs = story.hunt(from, seeds, time);
+    let flag = format!("--story {story:?}").to_lowercase();
     println!("{} seeds of `sim SEED {flag}`", runs.len());
-    failed.iter().for_each(|(seed, text)| {
-        println!("  {seed}  {:.200}", text.lines().next().unwrap_or_default())
-    });
-    ensure!(failed.is_empty(), "{} seeds of {flag} have failed", failed.len());
+
+    let mut failed = 0;
+    for (seed, failure) in runs {
+        let Some(failure) = failure else { continue };
+        println!("  {seed}  {:.200}", failure.lines().next().unwrap_or_default());
+        failed += 1;
+    }
+
+    ensure!(failed == 0, "{failed} seeds of {flag} have failed");
     Ok(())
 }
 
