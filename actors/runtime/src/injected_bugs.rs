@@ -123,6 +123,8 @@ mod bugs {
         ImageOnLeaderOnly,
         /// A manager does not fetch the images that it has missed or lost.
         LostImageNotFetched,
+        /// A push relies on the copies that followers had before the image was stored.
+        ImageCopiesUnconfirmed,
     }
 
     thread_local! {

@@ -80,3 +80,10 @@ fn removal_frees_all_disks_without_waiting_for_a_regular_pass() {
         assert!(world.hosts.values().all(|host| host.borrow().blobs.is_empty()));
     });
 }
+
+#[test]
+fn invariants_hold_for_the_fixed_seeds() {
+    let surviving_images: usize = (1..=12).map(super::run).sum();
+
+    assert!(surviving_images >= 12, "too few pushes have succeeded: {surviving_images}");
+}

@@ -136,7 +136,8 @@ impl PassRunner {
     async fn missing_on(&self, member: u64, blobs: &[Blob]) -> Result<BTreeSet<String>, BlobError> {
         let mut digests = BTreeSet::new();
         for chunk in blobs.chunks(BLOBS_PER_CALL_MAX) {
-            let request = HoldBlobsRequest { blobs: chunk.to_vec(), fetch: false };
+            let request =
+                HoldBlobsRequest { blobs: chunk.to_vec(), fetch: false, applied_index: None };
             let missing = self.replication.hold_on(member, request).await?;
             digests.extend(missing.into_iter().map(|blob| blob.digest));
         }

@@ -5,14 +5,14 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use actors_runtime::{environment::Clock, supervision::Recipient};
+use actors_runtime::{environment::Clock, injected_bug, supervision::Recipient};
 use actors_state::{
     raft::{self, GetStatus, RaftGroup},
     store::{Store, TransactError},
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use protocol::swarm::{Blob, HoldBlobsRequest, StoredImage};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use super::{
     catalog,
@@ -66,32 +66,50 @@ impl ImageReplication {
 
     /// Stores an image whose blobs were uploaded to the leader. On success, a majority of the voters has them.
     pub async fn commit_push(&self, mut image: StoredImage) -> Result<StoredImage, PushError> {
-        let copies = timeout(COPY_TIMEOUT, self.copy_to_majority(&image.blobs));
+        let deadline = Instant::now() + COPY_TIMEOUT;
+        let request =
+            HoldBlobsRequest { blobs: image.blobs.clone(), fetch: true, applied_index: None };
+        let copies = timeout_at(deadline, self.copy_to_majority(request));
         image.holders = copies.await.map_err(|_| PushError::StillCopying)??;
         image.pushed_at = Some(self.clock.now());
 
         let pushed = image.clone();
-        self.store
-            .transact(|tx| catalog::commit(tx, pushed))
-            .await
-            .map_err(PushError::NotStored)?;
+        let stored = self.store.transact(|tx| catalog::commit(tx, pushed));
+        stored.await.map_err(PushError::NotStored)?;
 
-        // The removal of another image may have deleted a layer that both have.
-        let missing = self.blobs.missing(image.blobs.clone()).await?;
-        if !missing.is_empty() {
-            return Err(PushError::LayerMissing);
-        }
+        let confirmation = timeout_at(deadline, self.confirm_copies(&image));
+        confirmation.await.map_err(|_| PushError::StillCopying)??;
         Ok(image)
     }
 
-    /// Asks all voters to fetch the blobs, and returns the first majority that has them. The keepers of the other
+    /// Checks the copies of an image that has just been stored. Until a manager has applied that write, the removal
+    /// of another image can make it delete a layer that both have.
+    async fn confirm_copies(&self, image: &StoredImage) -> Result<(), PushError> {
+        let missing = self.blobs.lease(image.blobs.clone(), self.now()).await?;
+        if !missing.is_empty() {
+            return Err(PushError::LayerMissing);
+        }
+        if injected_bug!(ImageCopiesUnconfirmed) {
+            return Ok(());
+        }
+
+        let applied_index = Some(self.store.view().index());
+        let request = HoldBlobsRequest { blobs: image.blobs.clone(), fetch: true, applied_index };
+        match self.copy_to_majority(request).await {
+            Ok(_) => Ok(()),
+            // The image is stored, so the client must try again and not report a refusal.
+            Err(_) => Err(PushError::StillCopying),
+        }
+    }
+
+    /// Asks all voters to fetch blobs, and returns the first majority that has them. The keepers of the other
     /// voters finish their copies later.
-    async fn copy_to_majority(&self, blobs: &[Blob]) -> Result<Vec<u64>, PushError> {
+    async fn copy_to_majority(&self, request: HoldBlobsRequest) -> Result<Vec<u64>, PushError> {
         let voters = self.raft_status().await.ok_or(PushError::NotLeader)?.voters;
 
         let mut answers = FuturesUnordered::new();
         for &voter in &voters {
-            let request = HoldBlobsRequest { blobs: blobs.to_vec(), fetch: true };
+            let request = request.clone();
             answers.push(async move { (voter, self.hold_on(voter, request).await) });
         }
 
@@ -111,6 +129,12 @@ impl ImageReplication {
 
     /// Answers the leader with the blobs that this manager lacks, after fetching them if the request says so.
     pub async fn hold(&self, request: HoldBlobsRequest) -> Result<Vec<Blob>, BlobError> {
+        if let Some(index) = request.applied_index {
+            // The leader ends its call if this takes too long.
+            let previous_index = index.saturating_sub(1);
+            self.store.watch_cache().changed(previous_index).await;
+        }
+
         if !request.fetch {
             return self.blobs.missing(request.blobs).await;
         }
