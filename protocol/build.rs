@@ -1,7 +1,13 @@
 //! Compiles the `.proto` files with a compiler written in Rust, so that `cargo build` does not need
 //! `protoc`, and generates the table of RPCs with their access rules.
 
-use std::{env, error::Error, fmt::Write, fs, path::PathBuf};
+use std::{
+    env,
+    error::Error,
+    fmt::Write,
+    fs,
+    path::{Path, PathBuf},
+};
 
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, Value};
 
@@ -73,6 +79,21 @@ const OWN: &[&str] = &[
     "swarm/v1/workloads.proto",
 ];
 
+/// Methods that were added to services after their release, each with its generated trait. They get default bodies,
+/// so that earlier implementations of these traits compile. New calls go into new services, and not into this list.
+const METHODS_WITH_DEFAULTS: &[(&str, &str)] = &[
+    ("Ingress", "wake"),
+    ("LocalNode", "add_manager_address"),
+    ("Updates", "promote"),
+    ("Updates", "start_run"),
+    ("Updates", "stop_run"),
+];
+
+const DEFAULT_BODY: &str = r#" {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }"#;
+
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=proto");
     let out = PathBuf::from(env::var("OUT_DIR")?);
@@ -102,19 +123,40 @@ fn main() -> Result<(), Box<dyn Error>> {
         .extern_path(".docker.swarmkit.v1", "crate::wire")
         .extern_path(".raftpb", "crate::raftpb")
         .compile_fds(swarm)?;
-    Ok(())
+    add_default_bodies(&out.join("swarm.v1.rs"))
+}
+
+/// Gives the `METHODS_WITH_DEFAULTS` their bodies in the generated file. tonic's own option for default bodies
+/// would remove the associated types of streams, which implementations name.
+fn add_default_bodies(generated: &Path) -> Result<(), Box<dyn Error>> {
+    let mut code = fs::read_to_string(generated)?;
+
+    for (service, method) in METHODS_WITH_DEFAULTS {
+        let find_after = |start: usize, text: &str| {
+            let found = code[start..].find(text).map(|distance| start + distance);
+            found.ok_or_else(|| format!("{service}::{method} was not generated: no `{text}`"))
+        };
+        let trait_start = find_after(0, &format!("pub trait {service}:"))?;
+        let method_start = find_after(trait_start, &format!("async fn {method}("))?;
+        let semicolon = find_after(method_start, ";")?;
+
+        code.replace_range(semicolon..=semicolon, DEFAULT_BODY);
+    }
+
+    Ok(fs::write(generated, code)?)
 }
 
 fn configure() -> tonic_prost_build::Builder {
     let builder = tonic_prost_build::configure().build_transport(false).btree_map(".").bytes(".");
-    let builder = builder.codec_path("crate::codec::CompactCodec");
+    let mut builder = builder.codec_path("crate::codec::CompactCodec");
+
     // The released `ExecInput` has these traits, which prost does not derive for a message that leads to a map.
     let traits = "#[derive(Eq, Hash)]";
-    let messages = [".swarm.v1.ExecInput", ".swarm.v1.VolumeTransfer", ".swarm.v1.LocalVolume"];
-    let builder = messages
-        .iter()
-        .fold(builder, |builder, it| builder.message_attribute(it, traits))
-        .enum_attribute(".swarm.v1.ExecInput.input", traits);
+    for message in [".swarm.v1.ExecInput", ".swarm.v1.VolumeTransfer", ".swarm.v1.LocalVolume"] {
+        builder = builder.message_attribute(message, traits);
+    }
+    builder = builder.enum_attribute(".swarm.v1.ExecInput.input", traits);
+
     // Few services have these, and they would make every one larger.
     builder
         .boxed(".docker.swarmkit.v1.Service.stable")
