@@ -3,6 +3,12 @@
 # The build that `just bench` measures: `just profile=release bench` begins sooner.
 profile := 'dist'
 
+# The last release, with which `api-check` and `bench` compare.
+last_release := 'fb62fae'
+
+# Where the programs of releases are kept: outside the tree, so that they outlast a checkout.
+releases := env_var_or_default('SWARM_RELEASES', env_var('HOME') + '/.cache/swarm-releases')
+
 # List the recipes.
 default:
     @just --list
@@ -46,17 +52,28 @@ soak: && busy (churn '20')
     for setup in '' --loops --swarm --networks; do cargo run --release --quiet -p tests --bin sim -- --seeds 200 $setup || exit; done
 
 # What breaks programs that use `protocol` or the simulator of the last release. Needs cargo-semver-checks.
-api-check release='a536225':
+api-check release=last_release:
     #!/usr/bin/env bash
     set -uo pipefail
     report=$(cargo semver-checks --color never --release-type minor --baseline-rev {{release}} --default-features -p protocol -p tests)
     status=$?
-    # 100 stands for findings. Generated code may grow as protobuf allows.
+    # 100 stands for findings.
     ((status == 100)) || exit "$status"
-    awk '/^--- failure/ { lint = $3; listed = 0 }
-         /^Failed in:/ { listed = 1; next }
-         listed && NF && !(lint ~ /_adds_field|_added/ && /\/out\//) { print lint, $0; broken = 1 }
-         END { if (!broken) print "only generated code has grown"; exit broken }' <<<"$report"
+    awk -f .ci/api-breaks.awk <<<"$report"
+
+# Builds `swarmd` and `swarmctl` of a release, once, and prints their folder: `just released a536225`.
+released release=last_release:
+    #!/usr/bin/env bash
+    set -euo pipefail
+    folder={{quote(releases + '/' + release + '/' + profile)}}
+    if [[ ! -x $folder/swarmd || ! -x $folder/swarmctl ]]; then
+        source=$(mktemp -d)
+        trap 'rm -r "$source"' EXIT
+        git archive {{quote(release)}} | tar -x -C "$source"
+        (cd "$source" && cargo build --locked --profile {{profile}} --bin swarmd --bin swarmctl --target-dir target)
+        install -D -t "$folder" "$source"/target/{{profile}}/{swarmd,swarmctl}
+    fi
+    echo "$folder"
 
 # Writes the pages with all commands and flags.
 reference:
@@ -76,13 +93,11 @@ bench *parts:
     #!/usr/bin/env bash
     set -euo pipefail
     target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-    export SWARM_BENCH_BINARY=$target/{{profile}}/swarmd SWARM_BENCH_RELEASED=$target/a536225/{{profile}}/swarmd
+    export SWARM_BENCH_BINARY=$target/{{profile}}/swarmd
     cargo build --locked --profile {{profile}} -p swarmd -p swarmctl
-    if [[ ! -x $SWARM_BENCH_RELEASED && '{{parts}}' =~ ^$|tasks ]]; then
-        source=$(mktemp -d)
-        trap 'rm -r "$source"' EXIT
-        git archive a536225 | tar -x -C "$source"
-        (cd "$source" && cargo build --locked --profile {{profile}} --bin swarmd --target-dir "$target/a536225")
+    if [[ '{{parts}}' =~ ^$|tasks ]]; then
+        released=$({{quote(just_executable())}} profile={{profile}} released)
+        export SWARM_BENCH_RELEASED=$released/swarmd
     fi
     cargo bench -p tests --bench targets -- {{parts}}
 
