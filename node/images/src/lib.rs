@@ -1,5 +1,5 @@
 //! The blobs of the cluster's images: their files on a manager, and their way to other nodes and to engines
-//! (`docs/internals/design/cluster-images.md`).
+//! (`docs/internals/design/images.md`).
 
 mod archive;
 mod reader;

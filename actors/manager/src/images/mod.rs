@@ -1,4 +1,4 @@
-//! The images of the cluster (`docs/internals/design/cluster-images.md`). The image keeper runs on every manager,
+//! The images of the cluster (`docs/internals/design/images.md`). The image keeper runs on every manager,
 //! and makes its blobs those that the store names. On the leader, it also records which managers hold each image,
 //! and collects unused images.
 
