@@ -1,0 +1,125 @@
+//! When the steps of a rollout are due, and how long the rollout waits for each.
+
+use std::collections::BTreeMap;
+
+use protocol::swarm::{
+    DependencyCondition, RolloutStep, rollout_options::Wait, rollout_step::Action,
+};
+
+use super::Planner;
+use crate::convergence::Stage;
+
+/// A write for the step at a position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operation {
+    /// The action of the step.
+    Apply(usize),
+    /// The service gives up the ports and routes that its new spec lacks, ahead of its update,
+    /// because another service needs them first.
+    ReleasePorts(usize),
+}
+
+impl Operation {
+    /// Returns the position of the step whose service is written.
+    pub fn position(self) -> usize {
+        match self {
+            Self::Apply(position) | Self::ReleasePorts(position) => position,
+        }
+    }
+}
+
+impl Planner {
+    /// Returns the writes that need not wait any longer, in their order. `has_reached` says whether
+    /// the tasks of a service have come as far as a stage.
+    pub fn due(
+        &self,
+        steps: &[RolloutStep],
+        wait: Wait,
+        has_reached: impl Fn(&str, Stage) -> bool,
+    ) -> Vec<Operation> {
+        let mut progress = StepProgress::new(steps);
+        let mut due = Vec::new();
+        let mut first_holder = None;
+
+        for (position, step) in steps.iter().enumerate().filter(|(_, step)| !step.is_done) {
+            let are_dependencies_met = self.dependencies(step).all(|(name, condition)| {
+                let Some(dependency) = progress.awaited_position(name) else { return true };
+                let is_ready = || wait == Wait::Nothing || has_reached(name, stage(condition));
+                progress.is_written[dependency] && is_ready()
+            });
+            if !are_dependencies_met {
+                continue;
+            }
+
+            if let Some(holder) = progress.port_holder(step) {
+                first_holder.get_or_insert(holder);
+                continue;
+            }
+
+            progress.is_written[position] = true;
+            due.push(Operation::Apply(position));
+        }
+
+        // A release replaces the tasks of the holder once more, so it is the last resort.
+        if due.is_empty()
+            && let Some(holder) = first_holder
+        {
+            due.push(Operation::ReleasePorts(holder));
+        }
+        due
+    }
+}
+
+/// The steps of a rollout while [`Planner::due`] goes through them.
+struct StepProgress<'s> {
+    steps: &'s [RolloutStep],
+    positions: BTreeMap<&'s str, usize>,
+    /// For each step, whether it is done, or among the writes that were found to be due.
+    is_written: Vec<bool>,
+}
+
+impl<'s> StepProgress<'s> {
+    fn new(steps: &'s [RolloutStep]) -> Self {
+        let names = steps.iter().map(|step| step.name.as_str());
+        let positions = names.enumerate().map(|(position, name)| (name, position)).collect();
+        let is_written = steps.iter().map(|step| step.is_done).collect();
+        Self { steps, positions, is_written }
+    }
+
+    /// Returns the position of a dependency, if the rollout waits for it. It does not wait for a
+    /// service that it has no spec for, such as a job that a rollback leaves out.
+    fn awaited_position(&self, name: &str) -> Option<usize> {
+        let position = *self.positions.get(name)?;
+        let is_awaited = self.steps[position].awaited() != DependencyCondition::Unconditional;
+        is_awaited.then_some(position)
+    }
+
+    /// Returns the position of the first service that still has a port or route which `step` needs.
+    fn port_holder(&self, step: &RolloutStep) -> Option<usize> {
+        step.takes_ports_from
+            .iter()
+            .filter_map(|name| self.positions.get(name.as_str()).copied())
+            .find(|&holder| !self.is_written[holder] && !self.steps[holder].has_released_ports)
+    }
+}
+
+/// Returns the stage at which a service meets a condition.
+fn stage(condition: DependencyCondition) -> Stage {
+    match condition {
+        DependencyCondition::Unconditional => Stage::Written,
+        DependencyCondition::Started => Stage::Started,
+        DependencyCondition::Healthy => Stage::Running,
+        DependencyCondition::Completed => Stage::Converged,
+    }
+}
+
+/// Returns how far the service of a step must come before the wait for it ends.
+pub fn goal(step: &RolloutStep, wait: Wait) -> Stage {
+    match (wait, step.action()) {
+        (Wait::Nothing, _) | (_, Action::Remove | Action::Leave) => Stage::Written,
+        (Wait::Dependencies, _) => stage(step.awaited()),
+        // Tasks that ran before need not prove that they are stable.
+        (Wait::All, Action::Keep) if !step.is_job => Stage::Running.max(stage(step.awaited())),
+        (Wait::All, _) => Stage::Converged,
+    }
+}
