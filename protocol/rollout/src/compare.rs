@@ -5,13 +5,16 @@ use logins::registry_of;
 use protocol::{
     image::ImageReference,
     settings,
-    wire::{ContainerSpec, ServiceSpec},
+    wire::{ContainerSpec, ServiceSpec, TaskSpec},
 };
 
 /// The label with the image of a service as the file names it.
 pub const IMAGE_LABEL: &str = "com.docker.stack.image";
 
-/// The image as the files have named it.
+/// The level of a client that knows no settings, and can give them only as labels.
+const LEVEL_WITHOUT_SETTINGS: u32 = 0;
+
+/// Returns the image of a service as its compose file has named it, before a digest was added.
 pub fn named_image(spec: &ServiceSpec) -> Option<&String> {
     spec.annotations.as_ref()?.labels.get(IMAGE_LABEL)
 }
@@ -20,46 +23,66 @@ pub fn named_image(spec: &ServiceSpec) -> Option<&String> {
 /// mean the same stay as they are, so that their tasks stay, too.
 pub fn updated(running: &ServiceSpec, mut wanted: ServiceSpec) -> Option<ServiceSpec> {
     inherit(running, &mut wanted);
-    let (mut before, mut after) = (canonical(running), canonical(&wanted));
+    let mut before = canonical(running);
+    let mut after = canonical(&wanted);
     if before == after {
         return None;
     }
+
     if before.endpoint == after.endpoint {
         wanted.endpoint.clone_from(&running.endpoint);
     }
-    // New credentials replace no task that has its image.
-    let [_, credentials] =
-        [&mut before, &mut after].map(|spec| spec.container_mut()?.pull_options.take());
+
+    // New credentials replace no task that has its image, so tasks are compared without them.
+    let take_credentials = |spec: &mut ServiceSpec| spec.container_mut()?.pull_options.take();
+    take_credentials(&mut before);
+    let new_credentials = take_credentials(&mut after);
     if before.task == after.task {
         wanted.task.clone_from(&running.task);
-        wanted
-            .container_mut()
-            .into_iter()
-            .for_each(|own| own.pull_options.clone_from(&credentials));
+        if let Some(container) = wanted.container_mut() {
+            container.pull_options = new_credentials;
+        }
     }
     Some(wanted)
 }
 
-/// Copies what no file says: autoscaled replicas, forced updates, credentials, and the digest of an earlier look-up.
-fn inherit(running: &ServiceSpec, wanted: &mut ServiceSpec) -> Option<()> {
-    running.replicas().into_iter().for_each(|it| wanted.autoscale_to(it));
-    let keeps_digest = named_image(running) == named_image(wanted);
-    let old_task = running.task.as_ref()?;
-    let (old, new) = (old_task.container()?, wanted.container_mut()?);
+/// Copies what no file says, so that it does not count as a difference: autoscaled replicas, forced
+/// updates, credentials, and the digest of an earlier look-up.
+fn inherit(running: &ServiceSpec, wanted: &mut ServiceSpec) {
+    if let Some(replicas) = running.replicas() {
+        wanted.autoscale_to(replicas);
+    }
+
+    let names_same_image = named_image(running) == named_image(wanted);
+    let Some(old_task) = &running.task else { return };
+    let Some(new_task) = &mut wanted.task else { return };
+    let Some(old) = old_task.container() else { return };
+    let Some(new) = new_task.container_mut() else { return };
+
     if new.pull_options.is_none() && registry_of(&old.image) == registry_of(&new.image) {
         new.pull_options.clone_from(&old.pull_options);
     }
-    let ImageReference { without_digest: name, digest, .. } = ImageReference::of(&old.image);
-    let is_pinned = keeps_digest && digest.is_some() && [name, &old.image].contains(&&*new.image);
-    if is_pinned {
+    if names_same_image && is_pinned_form(&old.image, &new.image) {
         new.image.clone_from(&old.image);
+        inherit_platforms(old_task, new_task);
     }
-    let task = wanted.task.as_mut()?;
-    task.force_update = old_task.force_update;
-    // Docker stores the platforms of the image together with its digest.
-    let placement = task.placement.as_mut().filter(|new| is_pinned && new.platforms.is_empty())?;
-    placement.platforms.clone_from(&old_task.placement.as_ref()?.platforms);
-    Some(())
+    new_task.force_update = old_task.force_update;
+}
+
+/// Whether the image `running` has a digest, and `wanted` is the same image with or without it.
+fn is_pinned_form(running: &str, wanted: &str) -> bool {
+    let ImageReference { without_digest, digest, .. } = ImageReference::of(running);
+    digest.is_some() && [without_digest, running].contains(&wanted)
+}
+
+/// Copies the platforms of a pinned image, which Docker stores together with its digest.
+fn inherit_platforms(running: &TaskSpec, wanted: &mut TaskSpec) {
+    if let Some(old) = &running.placement
+        && let Some(new) = &mut wanted.placement
+        && new.platforms.is_empty()
+    {
+        new.platforms.clone_from(&old.platforms);
+    }
 }
 
 /// Unsets a message that has no content.
@@ -70,8 +93,10 @@ fn unset_empty<M: Default + PartialEq>(message: &mut Option<M>) {
 /// Returns one form for all specs that mean the same.
 pub fn canonical(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = spec.clone();
-    // Leaders that know no settings store only their labels.
-    settings::resolve(None, &mut spec, 0).ok();
+    // Older leaders store a setting only as its label, so labels are turned into settings here.
+    // An invalid label is still compared as a label.
+    settings::resolve(None, &mut spec, LEVEL_WITHOUT_SETTINGS).ok();
+
     for config in spec.update.iter_mut().chain(&mut spec.rollback) {
         unset_empty(&mut config.delay);
     }
@@ -79,7 +104,10 @@ pub fn canonical(spec: &ServiceSpec) -> ServiceSpec {
     ports.sort_by_key(|port| {
         (port.target_port, port.published_port, port.protocol, port.publish_mode)
     });
-    spec.container_mut().into_iter().for_each(make_canonical);
+
+    if let Some(container) = spec.container_mut() {
+        make_canonical(container);
+    }
     let task = spec.task.get_or_insert_default();
     task.networks.sort_by(|one, other| one.target.cmp(&other.target));
     task.placement.get_or_insert_default();

@@ -33,17 +33,19 @@ pub struct ServiceSnapshot {
     /// The IDs of the tasks that match the current spec. Tasks that should stop are included only in the
     /// first poll of a spec version.
     pub up_to_date: BTreeSet<String>,
-    /// The nodes that have tasks to stop or with volumes and are down or removed: they will not report whether the tasks have
-    /// stopped. Filled in once all other tasks run.
+    /// The nodes that are down or removed, and have tasks that should stop or that have volumes.
+    /// They will not report whether these tasks have stopped. Filled in once all other tasks run.
     pub lost_nodes: BTreeSet<String>,
 }
 
 impl ServiceSnapshot {
-    /// Returns the running tasks that may stay on a node that is down.
+    /// Returns the running tasks with local volumes. Such a task may not be replaced when its node
+    /// goes down, and then only seems to run.
     pub fn with_volumes(&self) -> impl Iterator<Item = &Task> {
-        let binds =
-            |task: &Task| task.spec.as_ref().is_some_and(|it| it.binding_mounts().next().is_some());
-        self.tasks.iter().filter(move |task| is_wanted(task) && is_running(task) && binds(task))
+        let running = self.tasks.iter().filter(|task| is_wanted(task) && is_running(task));
+        running.filter(|task| {
+            task.spec.as_ref().is_some_and(|spec| spec.binding_mounts().next().is_some())
+        })
     }
 
     /// Returns the tasks that should stop and have not stopped on their nodes.
@@ -271,7 +273,8 @@ fn progress(
     text
 }
 
-/// Returns the blocker if a task that should stop still runs, or one only seems to run.
+/// Returns the blocker if a task waits with its volumes on a lost node, or should stop and still
+/// runs.
 fn leaving(seen: &ServiceSnapshot) -> Option<Verdict> {
     if let Some(task) = seen.with_volumes().find(|task| seen.lost_nodes.contains(&task.node_id)) {
         let why = format!("task {} is on a node that is down, with its volumes", task.id);
@@ -281,6 +284,7 @@ fn leaving(seen: &ServiceSnapshot) -> Option<Verdict> {
             patience: stop_patience(task),
         });
     }
+
     let task = seen.leaving().find(|task| !seen.lost_nodes.contains(&task.node_id))?;
     let instance = Instance::of(task, is_global(&seen.service));
     let why = format!("task {} {instance} does not stop", task.id);

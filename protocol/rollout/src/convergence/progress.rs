@@ -61,14 +61,20 @@ impl ProgressTracker {
         if let Some(why) = update::failure(&seen.service, self.awaited == version) {
             return Step::Failed(why);
         }
+
+        // The next run of a job, or the decision of an operator, can take any time.
         if seen.service.runs().is_some() || seen.service.awaits_promotion() {
             return Step::Done;
         }
-        // The leader judges canaries, and has deadlines for them.
-        if let Some(message) = seen.service.trial().and(update::in_progress(&seen.service)) {
-            (self.up, self.stuck) = (None, None);
+        // The leader judges canaries by its own deadlines, so this wait measures no time meanwhile.
+        if seen.service.trial().is_some()
+            && let Some(message) = update::in_progress(&seen.service)
+        {
+            self.up = None;
+            self.stuck = None;
             return Step::Wait(message.to_owned());
         }
+
         let verdict = evaluate(seen, &self.ends);
         if !matches!(verdict, Verdict::Running(_)) {
             self.up = None;

@@ -1,7 +1,10 @@
 //! The modes of services.
 
-use protocol::wire::{
-    Service, ServiceSpec, list_service_statuses_response::ServiceStatus, service_spec::Mode,
+use protocol::{
+    swarm::JobRuns,
+    wire::{
+        Service, ServiceSpec, list_service_statuses_response::ServiceStatus, service_spec::Mode,
+    },
 };
 
 /// The mode of a service; a service without one is replicated.
@@ -45,31 +48,19 @@ pub fn shown(service: &Service) -> Option<&'static str> {
 
 /// How many tasks run, or for a job have completed, and how many should.
 pub fn replicas(service: &Service, status: &ServiceStatus) -> String {
-    let (completed, default) = (status.completed_tasks, ServiceSpec::default());
-    let spec = service.spec.as_ref().unwrap_or(&default);
-    if let Some(runs) = service.runs().filter(|it| it.active.is_none()) {
-        let schedule = (!spec.schedule.is_empty()).then_some(if runs.next_at == 0 {
-            "paused"
-        } else {
-            "scheduled"
-        });
-        return match (schedule, runs.all().next().map(|it| it.state())) {
-            (Some(schedule), Some(last)) => format!("{schedule}, last {last}"),
-            (schedule, last) => schedule.or(last).unwrap_or("idle").to_owned(),
-        };
+    if let Some(runs) = service.runs()
+        && runs.active.is_none()
+    {
+        return state_between_runs(service, runs);
     }
-    // They run beside the replicas, so there can be more tasks than desired.
-    let canaries = if service.trial().is_some() { " with canaries" } else { "" };
-    if let Some((range, replicas)) = spec.autoscale.get("replicas").zip(spec.replicas()) {
-        return format!("{}/{replicas}{canaries} (auto {range})", status.running_tasks);
-    }
+
+    let running = status.running_tasks;
+    let completed = status.completed_tasks;
     match mode(service) {
         Some(Mode::Replicated(mode)) => {
-            format!("{}/{}{canaries}", status.running_tasks, mode.replicas)
+            format!("{running}/{}{}", mode.replicas, remarks_on_replicas(service))
         }
-        Some(Mode::Global(_)) => {
-            format!("{}/{} global", status.running_tasks, status.desired_tasks)
-        }
+        Some(Mode::Global(_)) => format!("{running}/{} global", status.desired_tasks),
         Some(Mode::ReplicatedJob(job)) => {
             format!("{completed}/{} completed", job.total_completions)
         }
@@ -81,20 +72,48 @@ pub fn replicas(service: &Service, status: &ServiceStatus) -> String {
     }
 }
 
-/// Why a number of replicas has no effect.
-pub const AUTOSCALED: &str = "the replicas of this service follow its load: change their range with `swarmctl service update --autoscale MIN-MAX`, or use `--autoscale none`";
+/// Describes a job that has no active run, and so no tasks to count: its schedule and its last run.
+fn state_between_runs(service: &Service, runs: &JobRuns) -> String {
+    let last_run = runs.all().next().map(|run| run.state());
+    let has_schedule = service.spec.as_ref().is_some_and(|spec| !spec.schedule.is_empty());
+    if !has_schedule {
+        return last_run.unwrap_or("idle").to_owned();
+    }
+
+    let has_next_run = runs.next_at != 0;
+    let schedule = if has_next_run { "scheduled" } else { "paused" };
+    match last_run {
+        Some(last) => format!("{schedule}, last {last}"),
+        None => schedule.to_owned(),
+    }
+}
+
+/// Returns the text after a count of replicas, which explains surprising numbers: canaries run in
+/// addition to the replicas, and autoscaling changes them.
+fn remarks_on_replicas(service: &Service) -> String {
+    let canaries = if service.trial().is_some() { " with canaries" } else { "" };
+
+    match service.spec.as_ref().and_then(|spec| spec.autoscale.get("replicas")) {
+        Some(range) => format!("{canaries} (auto {range})"),
+        None => canaries.to_owned(),
+    }
+}
+
+/// The error for an attempt to scale an autoscaled service by hand.
+pub const AUTOSCALED: &str = "the replicas of this service follow its load: change their range \
+    with `swarmctl service update --autoscale MIN-MAX`, or use `--autoscale none`";
 
 /// Sets the number of replicas, for a job that of completions.
 pub fn scale_spec(spec: &mut ServiceSpec, replicas: u64) -> Result<(), &'static str> {
     if !spec.autoscale.is_empty() {
         return Err(AUTOSCALED);
     }
+
     match &mut spec.mode {
         Some(Mode::Replicated(mode)) => mode.replicas = replicas,
         Some(Mode::ReplicatedJob(job)) => job.total_completions = replicas,
         Some(Mode::Global(_) | Mode::GlobalJob(_)) | None => {
-            let text = "scale can only be used with replicated or replicated-job mode";
-            return Err(text);
+            return Err("scale can only be used with replicated or replicated-job mode");
         }
     }
     Ok(())
