@@ -12,70 +12,87 @@ use protocol::{
 
 use crate::control::Error;
 
+/// Returns the features that a node has reported, separated by commas.
 pub(super) fn features(node: &Node) -> &str {
-    node.description.as_ref().map_or("", |it| it.features())
+    node.description.as_ref().map_or("", |description| description.features())
 }
 
-/// A manager that lacks a feature. The first commands for a new cluster can arrive before its description.
+/// Returns a manager, or a node that is being promoted, that lacks a feature.
+///
+/// A manager without a description does not count, because the first commands for a new cluster
+/// can arrive before its manager has reported.
 pub(crate) fn manager_without<'v>(view: &'v View, feature: &str) -> Option<&'v Node> {
-    let is_manager =
-        |node: &Node| [node.role, node.spec.desired_role].contains(&NodeRole::Manager.into());
+    let manager = i32::from(NodeRole::Manager);
+
     view.nodes().map(|node| &**node).find(|node| {
-        is_manager(node) && node.description.is_some() && !contains(features(node), feature)
+        let is_manager = node.role == manager || node.spec.desired_role == manager;
+        is_manager && node.description.is_some() && !contains(features(node), feature)
     })
 }
 
-/// Refuses a setting that a spec gets while a manager lacks its feature.
+/// Refuses to add a setting to a spec while a manager lacks its feature, and would lose it.
 pub(super) fn check_settings<S>(
     view: &View,
     table: &[Setting<S>],
     before: Option<&S>,
     after: &S,
 ) -> Result<(), Error> {
-    let is_new = |it: &&Setting<S>| {
-        it.get(after).is_some() && before.and_then(|spec| it.get(spec)).is_none()
-    };
+    for setting in gated(table) {
+        let is_set_in = |spec: &S| setting.get(spec).is_some();
+        let is_added = is_set_in(after) && !before.is_some_and(is_set_in);
 
-    for Setting { name, .. } in gated(table).filter(is_new) {
-        if let Some(node) = manager_without(view, name) {
+        if is_added && let Some(node) = manager_without(view, setting.name) {
             return Err(Error::FailedPrecondition(format!(
-                "manager {} would lose the setting {name}: upgrade or demote it first",
-                node.id
+                "manager {} would lose the setting {}: upgrade or demote it first",
+                node.id, setting.name
             )));
         }
     }
     Ok(())
 }
 
-/// Refuses a node with these features as a new manager if it would lose a setting that is in use.
+/// Refuses a node with these features as a new manager if it would lose the images of the cluster,
+/// or a setting that is in use.
 pub fn check_manager(view: &View, id: &str, features: &str) -> Result<(), Error> {
-    if !contains(features, cluster_image::FEATURE)
-        && view.states::<StoredImage>("").next().is_some()
-    {
+    let can_keep_images = contains(features, cluster_image::FEATURE);
+    let cluster_has_images = || view.states::<StoredImage>("").next().is_some();
+    if !can_keep_images && cluster_has_images() {
         return Err(Error::FailedPrecondition(format!(
-            "node {id} cannot be a manager, because it cannot keep the images of the cluster: upgrade it first"
+            "node {id} cannot be a manager, because it cannot keep the images of the cluster: \
+             upgrade it first"
         )));
     }
-    check_manager_with(SERVICE, view, id, features)
+
+    check_keeps_settings(SERVICE, view, id, features)
 }
 
-fn check_manager_with(
-    table: &[Setting<ServiceSpec>],
+/// Refuses a new manager that lacks the feature of a setting which a service or the cluster has.
+/// `service_settings` is an argument so that tests can pass the settings of a later release.
+fn check_keeps_settings(
+    service_settings: &[Setting<ServiceSpec>],
     view: &View,
     id: &str,
     features: &str,
 ) -> Result<(), Error> {
-    let services = gated(table).filter(|it| !contains(features, it.name)).filter_map(|it| {
-        let user = view.services().find(|service| it.get(&service.spec).is_some())?;
-        Some(format!("{} of service {}", it.name, user.name()))
-    });
-    let cluster = gated(CLUSTER).filter(|it| !contains(features, it.name)).filter_map(|it| {
-        it.get(&view.default_cluster()?.spec).map(|_| format!("{} of the cluster", it.name))
-    });
-    let Some(lost) = services.chain(cluster).next() else { return Ok(()) };
-    Err(Error::FailedPrecondition(format!(
-        "node {id} cannot be a manager, because it would lose the setting {lost}: upgrade it first"
-    )))
+    let refusal = |lost: String| {
+        Error::FailedPrecondition(format!(
+            "node {id} cannot be a manager, because it would lose the setting {lost}: \
+             upgrade it first"
+        ))
+    };
+
+    for unknown in gated(service_settings).filter(|setting| !contains(features, setting.name)) {
+        if let Some(user) = view.services().find(|service| unknown.get(&service.spec).is_some()) {
+            return Err(refusal(format!("{} of service {}", unknown.name, user.name())));
+        }
+    }
+
+    for unknown in gated(CLUSTER).filter(|setting| !contains(features, setting.name)) {
+        if view.default_cluster().is_some_and(|cluster| unknown.get(&cluster.spec).is_some()) {
+            return Err(refusal(format!("{} of the cluster", unknown.name)));
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -89,39 +106,66 @@ mod tests {
     const LATER: &[Setting<ServiceSpec>] =
         &[Setting::new("later", 2, |spec| Some(spec.annotations.clone()?.name), |_, _| Ok(()))];
 
-    fn spec() -> ServiceSpec {
+    /// Returns the spec of the service `web`. Its name gives it the setting in [`LATER`].
+    fn spec_with_setting() -> ServiceSpec {
         let annotations = Some(wire::Annotations { name: "web".into(), ..Default::default() });
         ServiceSpec { annotations, ..Default::default() }
     }
 
+    /// Returns a store whose only node, `n`, has reported these features.
+    fn store_with_node(role: NodeRole, features: &str) -> Transaction {
+        let mut node = wire::Node { id: "n".into(), role: role.into(), ..Default::default() };
+        let engine = node.description.get_or_insert_default().engine.get_or_insert_default();
+        engine.labels.insert("swarm.features".into(), features.into());
+
+        let mut tx = Transaction::begin(&View::default());
+        tx.create(Node::from(node)).unwrap();
+        tx
+    }
+
     #[test]
     fn new_setting_needs_its_feature_on_all_managers() {
-        let check = |role: NodeRole, features: &str, before: Option<&ServiceSpec>| {
-            let mut node = wire::Node { id: "n".into(), role: role.into(), ..Default::default() };
-            let engine = node.description.get_or_insert_default().engine.get_or_insert_default();
-            engine.labels.insert("swarm.features".into(), features.into());
-            let mut tx = Transaction::begin(&View::default());
-            tx.create(Node::from(node)).unwrap();
-            check_settings(&tx, LATER, before, &spec()).map_err(|error| error.to_string())
+        let check = |features| {
+            let store = store_with_node(NodeRole::Manager, features);
+            check_settings(&store, LATER, None, &spec_with_setting())
         };
+
         let refusal = "manager n would lose the setting later: upgrade or demote it first";
-        assert_eq!(check(NodeRole::Manager, "stacks", None), Err(refusal.into()));
-        assert_eq!(check(NodeRole::Manager, "stacks,later", None), Ok(()));
-        assert_eq!(check(NodeRole::Manager, "", Some(&spec())), Ok(()));
-        assert_eq!(check(NodeRole::Worker, "", None), Ok(()));
+        assert_eq!(check("stacks").unwrap_err().to_string(), refusal);
+        assert_eq!(check("stacks,later"), Ok(()));
+    }
+
+    #[test]
+    fn setting_that_a_spec_already_has_needs_no_feature() {
+        let store = store_with_node(NodeRole::Manager, "");
+        let spec = spec_with_setting();
+
+        assert_eq!(check_settings(&store, LATER, Some(&spec), &spec), Ok(()));
+    }
+
+    #[test]
+    fn new_setting_needs_no_feature_on_workers() {
+        let store = store_with_node(NodeRole::Worker, "");
+
+        assert_eq!(check_settings(&store, LATER, None, &spec_with_setting()), Ok(()));
+    }
+
+    #[test]
+    fn new_manager_needs_no_feature_that_is_unused() {
+        assert_eq!(check_keeps_settings(LATER, &View::default(), "n", ""), Ok(()));
     }
 
     #[test]
     fn new_manager_needs_the_features_that_are_in_use() {
+        let spec = Some(spec_with_setting());
+        let service = wire::Service { id: "s".into(), spec, ..Default::default() };
         let mut tx = Transaction::begin(&View::default());
-        assert_eq!(check_manager_with(LATER, &tx, "n", ""), Ok(()));
-        let service = wire::Service { id: "s".into(), spec: Some(spec()), ..Default::default() };
         tx.create(Service::from(service)).unwrap();
-        assert_eq!(check_manager_with(LATER, &tx, "n", "later"), Ok(()));
-        let refusal = check_manager_with(LATER, &tx, "n", "").unwrap_err().to_string();
-        assert!(
-            refusal.starts_with("node n ") && refusal.contains("later of service web"),
-            "{refusal}"
-        );
+
+        assert_eq!(check_keeps_settings(LATER, &tx, "n", "later"), Ok(()));
+
+        let refusal = check_keeps_settings(LATER, &tx, "n", "").unwrap_err().to_string();
+        assert!(refusal.starts_with("node n "), "{refusal}");
+        assert!(refusal.contains("later of service web"), "{refusal}");
     }
 }

@@ -6,86 +6,157 @@ use actors_sessions::ingress::logic::http::{settings, shared_name};
 use actors_state::store::View;
 use protocol::{
     http::ROUTES_MAX,
-    objects::{Secret, Service},
+    objects::Secret,
     settings::CLUSTER,
-    wire::{ClusterSpec, PortConfig, ServiceSpec, port_config::Protocol},
+    swarm::HttpRoute,
+    wire::{ClusterSpec, ServiceSpec, port_config::Protocol},
 };
 
 use super::payload::fallback;
 use crate::control::Error;
 
-fn taken(ports: &[PortConfig], wanted: [u16; 2]) -> Option<u16> {
-    wanted.into_iter().find(|it| {
-        ports
-            .iter()
-            .any(|port| port.protocol() == Protocol::Tcp && port.published_port == u32::from(*it))
-    })
-}
-
-fn port_conflict(port: u16, publisher: &str, routed: &str) -> Error {
-    Error::invalid(format!(
-        "service {publisher} publishes port {port}, which the HTTP routes of service {routed} need: use a route in place of that port, or other ports with `swarmctl cluster update default --http-ports`"
-    ))
-}
-
-fn check_publishers<'s>(
-    services: impl Iterator<Item = &'s Service>,
-    wanted: [u16; 2],
-    routed: &str,
-) -> Result<(), Error> {
-    for service in services {
-        if let Some(port) = taken(service.spec.ports(), wanted) {
-            return Err(port_conflict(port, service.name(), routed));
-        }
-    }
-    Ok(())
-}
-
-/// Checks the new spec of a service.
+/// Checks that the routes and ports in the new spec of a service conflict with no other service.
+/// A spec that changes neither is not compared with the others.
 pub(super) fn check_service(
     view: &View,
     before: Option<&ServiceSpec>,
     spec: &ServiceSpec,
 ) -> Result<(), Error> {
-    if before.map_or((&[][..], &[][..]), |it| (&it.http, it.ports())) == (&spec.http, spec.ports())
-    {
+    let is_unchanged = match before {
+        Some(before) => before.http == spec.http && before.ports() == spec.ports(),
+        None => spec.http.is_empty() && spec.ports().is_empty(),
+    };
+    if is_unchanged {
         return Ok(());
     }
-    let others = || view.services().map(|it| &**it).filter(|it| it.name() != spec.name());
-    let ports = settings(view).port_numbers();
-    if let Some(port) = taken(spec.ports(), ports)
-        && let Some(routed) =
-            others().map(|it| &*it.spec).chain([spec]).find(|it| !it.http.is_empty())
+
+    let others = || all_specs(view).filter(|other| other.name() != spec.name());
+    let proxy_ports = settings(view).port_numbers();
+    if let Some(port) = published_proxy_port(spec, &proxy_ports)
+        && let Some(routed) = others().chain([spec]).find(|candidate| !candidate.http.is_empty())
     {
         return Err(port_conflict(port, spec.name(), routed.name()));
     }
+
     if spec.http.is_empty() {
         return Ok(());
     }
-    check_publishers(others(), ports, spec.name())?;
-    let routes = others().flat_map(|it| {
-        it.spec.http.iter().map(|route| ((&*route.host, &*route.path), (&route.tls, it.name())))
+    check_proxy_ports_free(others(), &proxy_ports, spec.name())?;
+    check_routes_free(others(), spec)
+}
+
+/// Checks changed HTTP settings of the cluster: their values, and that their ports are free.
+pub(super) fn check_cluster(view: &View, spec: &ClusterSpec) -> Result<(), Error> {
+    let Some(http) = &spec.http else { return Ok(()) };
+    if *http == settings(view) {
+        return Ok(());
+    }
+
+    // A setting validates a value when it is set, so each value is set in a scratch spec.
+    for setting in CLUSTER {
+        if let Some(value) = setting.get(spec)
+            && let Err(why) = setting.set(&mut ClusterSpec::default(), &value)
+        {
+            return Err(Error::invalid(format!("{} {why}", setting.name)));
+        }
+    }
+
+    let Some(routed) = all_specs(view).find(|service| !service.http.is_empty()) else {
+        return Ok(());
+    };
+    check_proxy_ports_free(all_specs(view), &http.port_numbers(), routed.name())
+}
+
+/// Refuses to remove the last version of a secret that a route uses for TLS, or would use after an
+/// automatic rollback.
+pub(super) fn check_secret_unused(view: &View, secret: &Secret) -> Result<(), Error> {
+    let name = shared_name(secret);
+    let uses_secret =
+        |spec: &ServiceSpec| spec.http.iter().any(|route| route.secret() == Some(name));
+    let user = view.services().find(|service| {
+        uses_secret(&service.spec) || fallback(service).as_ref().is_some_and(uses_secret)
     });
-    let mut routes = BTreeMap::from_iter(routes);
-    if routes.len() + spec.http.len() > ROUTES_MAX {
+    let Some(user) = user else { return Ok(()) };
+
+    let has_other_version =
+        view.secrets().any(|other| other.id != secret.id && shared_name(other) == name);
+    if has_other_version {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "secret '{name}' is in use by the following service: {}",
+        user.name()
+    )))
+}
+
+fn all_specs(view: &View) -> impl Iterator<Item = &ServiceSpec> {
+    view.services().map(|service| &*service.spec)
+}
+
+/// Checks that no spec publishes a port that the proxy needs for the routes of the service
+/// `routed`.
+fn check_proxy_ports_free<'s>(
+    specs: impl Iterator<Item = &'s ServiceSpec>,
+    proxy_ports: &[u16],
+    routed: &str,
+) -> Result<(), Error> {
+    for spec in specs {
+        if let Some(port) = published_proxy_port(spec, proxy_ports) {
+            return Err(port_conflict(port, spec.name(), routed));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the first port of the HTTP proxy that a spec publishes for TCP.
+fn published_proxy_port(spec: &ServiceSpec, proxy_ports: &[u16]) -> Option<u16> {
+    proxy_ports.iter().copied().find(|&proxy_port| {
+        let mut tcp_ports = spec.ports().iter().filter(|port| port.protocol() == Protocol::Tcp);
+        tcp_ports.any(|port| port.published_port == u32::from(proxy_port))
+    })
+}
+
+fn port_conflict(port: u16, publisher: &str, routed: &str) -> Error {
+    Error::invalid(format!(
+        "service {publisher} publishes port {port}, which the HTTP routes of service {routed} \
+         need: use a route in place of that port, or other ports with \
+         `swarmctl cluster update default --http-ports`"
+    ))
+}
+
+/// Checks that the routes of a spec fit beside those of the other services: each host and path has
+/// one route, and all routes of a host agree on TLS.
+fn check_routes_free<'s>(
+    others: impl Iterator<Item = &'s ServiceSpec>,
+    spec: &'s ServiceSpec,
+) -> Result<(), Error> {
+    let mut claims = RouteClaims::default();
+    for other in others {
+        for route in &other.http {
+            claims.insert(other.name(), route);
+        }
+    }
+
+    if claims.by_host_and_path.len() + spec.http.len() > ROUTES_MAX {
         return Err(Error::invalid(format!(
             "a cluster can have at most {ROUTES_MAX} HTTP routes: remove some, or use a wildcard"
         )));
     }
+
     for route in &spec.http {
-        let of_host =
-            routes.range((&*route.host, "")..).next().filter(|(key, _)| key.0 == route.host);
-        if let Some((_, (_, other))) = of_host.filter(|(_, (tls, _))| **tls != route.tls) {
-            return Err(Error::invalid(format!(
-                "service {other} has another value of tls for {}: use the same, or remove that route first",
-                route.host
-            )));
-        }
-        if let Some((_, other)) =
-            routes.insert((&route.host, &route.path), (&route.tls, spec.name()))
+        if let Some(other) = claims.first_of_host(&route.host)
+            && other.route.tls != route.tls
         {
             return Err(Error::invalid(format!(
-                "service {other} already has the route {}: use another host or path",
+                "service {} has another value of tls for {}: use the same, or remove that route \
+                 first",
+                other.service, route.host
+            )));
+        }
+        if let Some(other) = claims.insert(spec.name(), route) {
+            return Err(Error::invalid(format!(
+                "service {} already has the route {}: use another host or path",
+                other.service,
                 route.name()
             )));
         }
@@ -93,30 +164,27 @@ pub(super) fn check_service(
     Ok(())
 }
 
-/// Refuses to remove the last version of a secret that a route uses, or will after an automatic rollback.
-pub(super) fn check_secret_unused(view: &View, secret: &Secret) -> Result<(), Error> {
-    let name = shared_name(secret);
-    let uses = |spec: &ServiceSpec| spec.http.iter().any(|it| it.secret() == Some(name));
-    let user = view.services().find(|it| uses(&it.spec) || fallback(it).as_ref().is_some_and(uses));
-    match user.filter(|_| view.secrets().all(|it| it.id == secret.id || shared_name(it) != name)) {
-        Some(user) => Err(Error::invalid(format!(
-            "secret '{name}' is in use by the following service: {}",
-            user.name()
-        ))),
-        None => Ok(()),
-    }
+/// A route, with the name of the service that has it.
+struct RouteClaim<'s> {
+    service: &'s str,
+    route: &'s HttpRoute,
 }
 
-/// Checks the new settings of the cluster.
-pub(super) fn check_cluster(view: &View, spec: &ClusterSpec) -> Result<(), Error> {
-    let Some(new) = spec.http.as_ref().filter(|it| **it != settings(view)) else { return Ok(()) };
-    for (setting, value) in CLUSTER.iter().filter_map(|it| Some((it, it.get(spec)?))) {
-        setting
-            .set(&mut ClusterSpec::default(), &value)
-            .map_err(|why| Error::invalid(format!("{} {why}", setting.name)))?;
+/// The routes that are taken.
+#[derive(Default)]
+struct RouteClaims<'s> {
+    by_host_and_path: BTreeMap<(&'s str, &'s str), RouteClaim<'s>>,
+}
+
+impl<'s> RouteClaims<'s> {
+    /// Adds a route. Returns the earlier claim to the same host and path, if there is one.
+    fn insert(&mut self, service: &'s str, route: &'s HttpRoute) -> Option<RouteClaim<'s>> {
+        self.by_host_and_path.insert((&route.host, &route.path), RouteClaim { service, route })
     }
-    let routed = view.services().find(|it| !it.spec.http.is_empty());
-    routed.map_or(Ok(()), |routed| {
-        check_publishers(view.services().map(|it| &**it), new.port_numbers(), routed.name())
-    })
+
+    /// Returns the claim to the path of a host that sorts first.
+    fn first_of_host(&self, host: &'s str) -> Option<&RouteClaim<'s>> {
+        let (_, claim) = self.by_host_and_path.range((host, "")..).next()?;
+        (claim.route.host == host).then_some(claim)
+    }
 }

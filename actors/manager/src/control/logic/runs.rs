@@ -1,5 +1,7 @@
 //! The requests of operators for runs.
 
+use std::ops::RangeInclusive;
+
 use actors_loops::orchestrator::runs;
 use actors_runtime::injected_bug;
 use actors_state::store::{self, Transaction, View};
@@ -7,18 +9,24 @@ use prost_types::Timestamp;
 use protocol::{
     id::ServiceId,
     objects::Service,
-    swarm::{StartRunRequest, StopRunRequest},
+    swarm::{JobRun, StartRunRequest, StopRunRequest},
     workload::SCHEDULE,
 };
 
 use super::{features::manager_without, service, task_payloads, workloads::check_not_one_off};
 use crate::control::{Error, validate::ValidService};
 
-/// How many one-off jobs of a service run at once, and how many exist.
+/// How many one-off jobs of a service can run at once.
 const ACTIVE_MAX: usize = 32;
+
+/// How many one-off jobs of a service can exist, including those that have ended.
 const JOBS_MAX: usize = 256;
 
-/// Returns the job that has the run of a request.
+/// The allowed lengths of the ID of a request.
+const REQUEST_ID_BYTES: RangeInclusive<usize> = 8..=32;
+
+/// Returns the job that has accepted a request: the service itself, or the one-off job that was
+/// made for the command of the request.
 pub fn job_of<'v>(view: &'v View, request: &StartRunRequest) -> Option<&'v Service> {
     let source = view.service(&request.service_id.as_str().into())?;
     let job = if request.command.is_empty() {
@@ -26,56 +34,71 @@ pub fn job_of<'v>(view: &'v View, request: &StartRunRequest) -> Option<&'v Servi
     } else {
         view.service_named(request.job_spec(source).name())?
     };
-    job.runs()?.request_ids.contains(&request.request_id).then_some(job)
+
+    let has_accepted = job.runs()?.request_ids.contains(&request.request_id);
+    has_accepted.then_some(job)
 }
 
-/// Asks for a run, unless the request has one. A one-off job gets the ID `id`.
+/// Asks for a run of a scheduled job, or runs a command in a new one-off job with the ID `id`.
+/// A repeated request changes nothing, so that its command runs at most once (RUN-1).
 pub fn start(
     tx: &mut Transaction,
     id: ServiceId,
     request: &StartRunRequest,
     now: Timestamp,
 ) -> Result<(), Error> {
-    let StartRunRequest { request_id, command, image, entrypoint, env, .. } = request;
-    if !(8..=32).contains(&request_id.len())
-        || !request_id.bytes().all(|it| it.is_ascii_digit() || it.is_ascii_lowercase())
-    {
-        return Err(Error::invalid(
-            "the ID of a request must have 8 to 32 lower-case letters and digits",
-        ));
-    }
+    check_request_id(&request.request_id)?;
     let source = Service::clone(service::get(tx, &request.service_id)?);
-    if job_of(tx, request).is_some() && !injected_bug!(RequestRepeated) {
+
+    let is_repeated = job_of(tx, request).is_some();
+    if is_repeated && !injected_bug!(RequestRepeated) {
         return Ok(());
     }
     // The rights of the caller were checked for this version.
     if source.meta.version != request.service_version {
         return Err(store::Error::OutOfSequence.into());
     }
-    let mut job = match command.is_empty() {
-        false => create_one_off(tx, id, &source, request, now)?,
-        true if !source.spec.schedule.is_empty()
-            && image.is_empty()
-            && entrypoint.is_empty()
-            && env.is_empty() =>
-        {
-            source
-        }
-        true => {
-            return Err(Error::invalid(
-                "name a command after `--`: without one, only a scheduled job runs, and as it is",
-            ));
-        }
+
+    let mut job = if request.command.is_empty() {
+        check_can_run_without_command(&source, request)?;
+        source
+    } else {
+        create_one_off(tx, id, &source, request, now)?
     };
-    runs::request(&mut job, request_id, now.seconds).map_err(|why| {
-        Error::FailedPrecondition(format!(
+
+    if let Err(why) = runs::request(&mut job, &request.request_id, now.seconds) {
+        return Err(Error::FailedPrecondition(format!(
             "skipped, because {why}: wait, or end it with `swarmctl service stop-run {}`",
             job.name()
-        ))
-    })?;
+        )));
+    }
     Ok(tx.update(job)?)
 }
 
+fn check_request_id(id: &str) -> Result<(), Error> {
+    let is_allowed = |byte: u8| byte.is_ascii_digit() || byte.is_ascii_lowercase();
+    if REQUEST_ID_BYTES.contains(&id.len()) && id.bytes().all(is_allowed) {
+        return Ok(());
+    }
+    Err(Error::invalid("the ID of a request must have 8 to 32 lower-case letters and digits"))
+}
+
+/// Checks a request without a command. It runs a scheduled job itself, not a copy, so it can
+/// override nothing.
+fn check_can_run_without_command(source: &Service, request: &StartRunRequest) -> Result<(), Error> {
+    let has_overrides =
+        !request.image.is_empty() || !request.entrypoint.is_empty() || !request.env.is_empty();
+
+    if source.spec.schedule.is_empty() || has_overrides {
+        return Err(Error::invalid(
+            "name a command after `--`: without one, only a scheduled job runs, and as it is",
+        ));
+    }
+    Ok(())
+}
+
+/// Creates the job that runs the command of a request with the settings of `source`. Returns the
+/// job with a link to its source, which the caller stores together with the run.
 fn create_one_off(
     tx: &mut Transaction,
     id: ServiceId,
@@ -83,50 +106,68 @@ fn create_one_off(
     request: &StartRunRequest,
     now: Timestamp,
 ) -> Result<Service, Error> {
-    let refused = |text: String| Err(Error::FailedPrecondition(text));
-    if tx.default_cluster().is_some_and(|it| it.spec.exec == Some(false)) {
-        return refused(
-            "commands are switched off in this cluster: see `swarmctl cluster update --exec`"
-                .to_owned(),
-        );
-    }
-    if let Some(node) = manager_without(tx, SCHEDULE.name()) {
-        return refused(format!(
-            "manager {} does not know one-off runs: upgrade or demote it first",
-            node.id
-        ));
-    }
-    let others = Vec::from_iter(
-        tx.services().filter_map(|it| it.runs()).filter(|it| it.source_id == source.id.as_str()),
-    );
-    if others.len() >= JOBS_MAX
-        || others.iter().filter(|it| it.results.is_empty()).count() >= ACTIVE_MAX
-    {
-        return refused(format!(
-            "a service can have {JOBS_MAX} one-off jobs, and {ACTIVE_MAX} at once: wait, or remove some with `swarmctl service rm`"
-        ));
-    }
+    check_cluster_allows_one_offs(tx)?;
+    check_one_off_limits(tx, source)?;
     check_not_one_off(source)?;
+
     let valid = ValidService::try_from(Some(request.job_spec(source)))?;
     task_payloads::check(tx, id.as_str(), &valid)?;
     service::create(tx, id.clone(), &valid, now)?;
+
     let mut job = Service::clone(service::get(tx, id.as_str())?);
     job.workload_mut().runs.get_or_insert_default().source_id = source.id.to_string();
     Ok(job)
 }
 
-/// Stops a run.
+/// Refuses one-off jobs if commands are switched off, or if a manager is too old to run such jobs.
+fn check_cluster_allows_one_offs(view: &View) -> Result<(), Error> {
+    if view.default_cluster().is_some_and(|cluster| cluster.spec.exec == Some(false)) {
+        let text =
+            "commands are switched off in this cluster: see `swarmctl cluster update --exec`";
+        return Err(Error::FailedPrecondition(text.to_owned()));
+    }
+
+    if let Some(node) = manager_without(view, SCHEDULE.name()) {
+        return Err(Error::FailedPrecondition(format!(
+            "manager {} does not know one-off runs: upgrade or demote it first",
+            node.id
+        )));
+    }
+    Ok(())
+}
+
+/// Refuses another one-off job for a service that has too many.
+fn check_one_off_limits(view: &View, source: &Service) -> Result<(), Error> {
+    let one_offs: Vec<_> = view
+        .services()
+        .filter_map(|service| service.runs())
+        .filter(|runs| runs.source_id == source.id.as_str())
+        .collect();
+    let active = one_offs.iter().filter(|runs| runs.results.is_empty()).count();
+
+    if one_offs.len() >= JOBS_MAX || active >= ACTIVE_MAX {
+        return Err(Error::FailedPrecondition(format!(
+            "a service can have {JOBS_MAX} one-off jobs, and {ACTIVE_MAX} at once: wait, or remove \
+             some with `swarmctl service rm`"
+        )));
+    }
+    Ok(())
+}
+
+/// Stops the run with the given request ID, or the active run if the request names none.
 pub fn stop(tx: &mut Transaction, request: &StopRunRequest, now: Timestamp) -> Result<(), Error> {
-    let (mut job, id) =
-        (Service::clone(service::get(tx, &request.service_id)?), &request.request_id);
-    if job.runs().is_none_or(|it| id.is_empty() && it.active.is_none()) {
+    let mut job = Service::clone(service::get(tx, &request.service_id)?);
+    let names_run = !request.request_id.is_empty();
+
+    let may_have_run = job.runs().is_some_and(|runs| names_run || runs.active.is_some());
+    if !may_have_run {
         return Err(Error::FailedPrecondition(format!("service {} has no active run", job.name())));
     }
-    runs::stop(
-        &mut job,
-        |it| if id.is_empty() { it.number != 0 } else { it.request_id == *id },
-        "an operator has stopped it",
-        now.seconds,
-    );
+
+    let is_meant = |run: &JobRun| {
+        let has_started = run.number != 0;
+        if names_run { run.request_id == request.request_id } else { has_started }
+    };
+    runs::stop(&mut job, is_meant, "an operator has stopped it", now.seconds);
     Ok(tx.update(job)?)
 }

@@ -10,168 +10,294 @@ use protocol::{
     container_option::KEEP_IMAGE_VOLUMES,
     objects::{Service, TaskState},
     swarm::{Sticky, canary_status::Phase},
-    wire::{ReplicatedService, ServiceSpec, port_config::PublishMode, service_spec::Mode},
+    wire::{
+        ReplicatedService, ServiceSpec, TaskSpec, port_config::PublishMode, service_spec::Mode,
+    },
     workload::GROUPS,
 };
 
 use crate::control::Error;
 
+/// Checks that the schedule, the canaries and the autoscaling of a service are valid, and fit the
+/// rest of its spec.
 pub(super) fn check(view: &View, service: &Service) -> Result<(), Error> {
     let spec = &service.spec;
-    GROUPS.iter().try_for_each(|it| {
-        it.check(spec).map_err(|why| Error::invalid(format!("the setting {} {why}", it.name())))
-    })?;
-    let Some(task) = &spec.task else { return Ok(()) };
-    let (has_schedule, has_canary, scaling) =
-        (!spec.schedule.is_empty(), !spec.canary.is_empty(), spec.autoscale_rules());
-    let requires_data = || {
-        task.sticky() == Sticky::Require
-            || VolumeUser::in_slot(view, &service.clone().into(), 1)
-                .is_some_and(|it| it.is_required)
-    };
-    let fills_node = task.placement.as_ref().is_some_and(|it| it.max_replicas == 1)
-        || spec
-            .ports()
-            .iter()
-            .any(|it| it.publish_mode() == PublishMode::Host && it.published_port != 0);
-    let has_no_room = task.networks.iter().any(|it| !it.addresses.is_empty())
-        || fills_node && task.binding_mounts().next().is_some();
-    let mistakes = [
-        (
-            has_canary && has_no_room,
-            "a canary cannot run beside a task with a fixed address, or with a volume and a node to itself: remove canary",
-        ),
-        (
-            has_schedule && !spec.is_job(),
-            "a schedule needs a job: use the mode replicated-job or global-job",
-        ),
-        (
-            has_schedule && spec.update.is_some(),
-            "a scheduled job has no updates: remove its update settings",
-        ),
-        (
-            (has_canary || scaling.is_some()) && spec.replicas().is_none(),
-            "canaries and autoscaling need the mode replicated: remove the setting",
-        ),
-        (
-            has_canary && (task.is_singleton() || requires_data()),
-            "a canary would use the data of its slot beside the old task: remove canary, or set singleton to false and sticky to prefer",
-        ),
-        (
-            has_canary && task.has_option(KEEP_IMAGE_VOLUMES),
-            "a canary would have the volumes of the image open beside the old task: set canary in the compose file",
-        ),
-        (
-            spec.http.is_empty()
-                && (spec.canary.contains_key("errors")
-                    || spec.canary_rules().is_some_and(|it| it.traffic > Some(0.0))),
-            "the traffic and the errors of canaries are those of HTTP routes: add a route, or remove these options",
-        ),
-        (
-            scaling.is_some_and(|it| {
-                it.cpu.or(it.memory).or(it.requests).is_none() && (it.min, it.max) != (0, 1)
-            }),
-            "autoscaling needs a target: set its option cpu, memory or requests, as in --autoscale-cpu 0.5",
-        ),
-        (
-            spec.http.is_empty() && scaling.is_some_and(|it| it.min == 0 || it.requests.is_some()),
-            "autoscaling by requests or to zero needs an HTTP route: add one, as in --http app.example.com",
-        ),
-    ];
-    mistakes.iter().find(|it| it.0).map_or(Ok(()), |it| Err(Error::invalid(it.1)))
-}
-
-/// An autoscaled service keeps its replicas, within the new range. One that sleeps tries a new task.
-pub(super) fn with_kept_replicas(old: &ServiceSpec, new: &Arc<ServiceSpec>) -> Arc<ServiceSpec> {
-    let mut new = new.clone();
-    if !new.autoscale.is_empty() && !injected_bug!(AutoscaledReplicasReset) {
-        let replicas = old.replicas().unwrap_or_default().max((!has_same_tasks(old, &new)).into());
-        Arc::make_mut(&mut new).autoscale_to(replicas);
-    }
-    if old.is_asleep() && new.autoscale.is_empty() && new.replicas() == Some(0) {
-        // Nothing would wake it.
-        Arc::make_mut(&mut new).mode = Some(Mode::Replicated(ReplicatedService { replicas: 1 }));
-    }
-    new
-}
-
-pub(super) fn check_new_schedule(
-    view: &View,
-    old: &Service,
-    new: &ServiceSpec,
-) -> Result<(), Error> {
-    match !new.schedule.is_empty() && old.runs().is_none() {
-        true if !old.spec.is_job() => Err(Error::invalid(
-            "a schedule needs a job, and a service cannot become one: remove it, and create it with the schedule",
-        )),
-        true if view
-            .tasks_of_service(&old.id)
-            .any(|it| is_wanted(it) && it.status.state <= TaskState::RUNNING) =>
-        {
-            Err(Error::FailedPrecondition(
-                "a schedule would stop the tasks of the job: wait for their end".to_owned(),
-            ))
+    for group in GROUPS.iter() {
+        if let Err(why) = group.check(spec) {
+            return Err(Error::invalid(format!("the setting {} {why}", group.name())));
         }
-        _ => Ok(()),
     }
+
+    let Some(task) = &spec.task else { return Ok(()) };
+    check_room_for_canary(spec, task)?;
+    check_schedule(spec)?;
+    check_replicated_mode(spec)?;
+    check_canary_data(view, service, task)?;
+    check_canary_routes(spec)?;
+    check_autoscaling(spec)
 }
 
-/// Refuses canaries that would take traffic from the tasks that have it.
-pub(super) fn check_trial(old: &Service, new: &Service) -> Result<(), Error> {
-    if !new.is_on_trial() || old.update_iteration == new.update_iteration {
+/// Refuses canaries that could never start while the old task of their slot runs.
+fn check_room_for_canary(spec: &ServiceSpec, task: &TaskSpec) -> Result<(), Error> {
+    if spec.canary.is_empty() {
         return Ok(());
     }
-    if old.canary_status().is_some_and(|it| matches!(it.phase(), Phase::Switched | Phase::Retiring))
-    {
-        return Err(Error::FailedPrecondition("the tasks from before the last switch still stand by: wait, or end that with `swarmctl service promote`".to_owned()));
-    }
-    let [before, after] = [new.effective_spec().0, &new.spec].map(|spec| {
-        let ports = spec
-            .ports()
-            .iter()
-            .map(|it| (it.published_port, it.target_port, it.protocol, it.publish_mode));
-        let names =
-            spec.task.iter().flat_map(|it| &it.networks).flat_map(|it| {
-                it.aliases.iter().chain([&it.target]).map(|name| (&it.target, name))
-            });
-        (BTreeSet::from_iter(ports), BTreeSet::from_iter(names))
-    });
-    if before.0 != after.0 || !before.1.is_subset(&after.1) {
+
+    let has_fixed_address = task.networks.iter().any(|network| !network.addresses.is_empty());
+    let is_one_per_node =
+        task.placement.as_ref().is_some_and(|placement| placement.max_replicas == 1);
+    let has_fixed_host_port = spec
+        .ports()
+        .iter()
+        .any(|port| port.publish_mode() == PublishMode::Host && port.published_port != 0);
+    let fills_node = is_one_per_node || has_fixed_host_port;
+    let fills_node_of_volume = fills_node && task.binding_mounts().next().is_some();
+
+    if has_fixed_address || fills_node_of_volume {
         return Err(Error::invalid(
-            "canaries share the ports, networks and aliases of the old tasks: make this change with canary set to none",
+            "a canary cannot run beside a task with a fixed address, or with a volume and a node \
+             to itself: remove canary",
         ));
     }
     Ok(())
 }
 
-/// What follows a write, for a dry run.
-pub(super) fn notes(service: &Service) -> Vec<String> {
-    let (spec, replicas) = (&service.spec, service.spec.replicas().unwrap_or_default());
-    let runs = service.runs().map(|it| {
-        format!(
-            "nothing starts now; next runs: {}",
-            spec.next_runs(it.next_at).as_deref().unwrap_or("none")
-        )
-    });
-    let canaries = spec.canary_rules().filter(|_| service.is_on_trial()).map(|it| {
-        let until = it.promote.map_or("until an operator promotes them".to_owned(), |period| {
-            format!("for {period:?}")
-        });
-        format!("canaries run first, {} beside {replicas} old tasks, {until}", it.count(replicas))
-    });
-    let scaling = spec.autoscale_rules().map(|it| {
-        format!("the replicas are {replicas}, and follow the load from {} to {}", it.min, it.max)
-    });
-    [runs, canaries, scaling].into_iter().flatten().collect()
+/// Checks that a spec with a schedule is a job without update settings.
+fn check_schedule(spec: &ServiceSpec) -> Result<(), Error> {
+    if spec.schedule.is_empty() {
+        return Ok(());
+    }
+
+    if !spec.is_job() {
+        return Err(Error::invalid(
+            "a schedule needs a job: use the mode replicated-job or global-job",
+        ));
+    }
+    if spec.update.is_some() {
+        return Err(Error::invalid("a scheduled job has no updates: remove its update settings"));
+    }
+    Ok(())
 }
 
-/// Refuses a one-off job.
+/// Refuses canaries and autoscaling for a service that has no number of replicas.
+fn check_replicated_mode(spec: &ServiceSpec) -> Result<(), Error> {
+    let needs_replicas = !spec.canary.is_empty() || spec.autoscale_rules().is_some();
+    if needs_replicas && spec.replicas().is_none() {
+        return Err(Error::invalid(
+            "canaries and autoscaling need the mode replicated: remove the setting",
+        ));
+    }
+    Ok(())
+}
+
+/// Refuses canaries that would open the same data as the old task of their slot.
+fn check_canary_data(view: &View, service: &Service, task: &TaskSpec) -> Result<(), Error> {
+    if service.spec.canary.is_empty() {
+        return Ok(());
+    }
+
+    // A setting of the cluster can require the volumes, too. The user of a slot accounts for it.
+    let first_slot = || VolumeUser::in_slot(view, &Arc::new(service.clone()), 1);
+    let requires_data =
+        task.sticky() == Sticky::Require || first_slot().is_some_and(|user| user.is_required);
+    if task.is_singleton() || requires_data {
+        return Err(Error::invalid(
+            "a canary would use the data of its slot beside the old task: remove canary, or set \
+             singleton to false and sticky to prefer",
+        ));
+    }
+
+    if task.has_option(KEEP_IMAGE_VOLUMES) {
+        return Err(Error::invalid(
+            "a canary would have the volumes of the image open beside the old task: set canary in \
+             the compose file",
+        ));
+    }
+    Ok(())
+}
+
+/// Refuses the options of canaries that need the HTTP proxy, if the service has no route.
+fn check_canary_routes(spec: &ServiceSpec) -> Result<(), Error> {
+    if !spec.http.is_empty() {
+        return Ok(());
+    }
+
+    let limits_errors = spec.canary.contains_key("errors");
+    let traffic_share = spec.canary_rules().and_then(|rules| rules.traffic);
+    if limits_errors || traffic_share.is_some_and(|share| share > 0.0) {
+        return Err(Error::invalid(
+            "the traffic and the errors of canaries are those of HTTP routes: add a route, or \
+             remove these options",
+        ));
+    }
+    Ok(())
+}
+
+/// Checks that the autoscaler has a load to follow, and a route if it must see requests.
+fn check_autoscaling(spec: &ServiceSpec) -> Result<(), Error> {
+    let Some(rules) = spec.autoscale_rules() else { return Ok(()) };
+
+    let has_target = rules.cpu.is_some() || rules.memory.is_some() || rules.requests.is_some();
+    let only_sleeps_and_wakes = rules.min == 0 && rules.max == 1;
+    if !has_target && !only_sleeps_and_wakes {
+        return Err(Error::invalid(
+            "autoscaling needs a target: set its option cpu, memory or requests, as in \
+             --autoscale-cpu 0.5",
+        ));
+    }
+
+    let depends_on_requests = rules.min == 0 || rules.requests.is_some();
+    if depends_on_requests && spec.http.is_empty() {
+        return Err(Error::invalid(
+            "autoscaling by requests or to zero needs an HTTP route: add one, as in \
+             --http app.example.com",
+        ));
+    }
+    Ok(())
+}
+
+/// Returns the new spec with the number of replicas to store. An autoscaled service keeps its
+/// replicas, within the new range, so that a deployment does not undo the work of the autoscaler.
+pub(super) fn with_kept_replicas(old: &ServiceSpec, new: &Arc<ServiceSpec>) -> Arc<ServiceSpec> {
+    let mut new = new.clone();
+
+    if !new.autoscale.is_empty() && !injected_bug!(AutoscaledReplicasReset) {
+        let mut replicas = old.replicas().unwrap_or_default();
+        if !has_same_tasks(old, &new) {
+            // A sleeping service wakes up, so that the update tries a task of the new spec.
+            replicas = replicas.max(1);
+        }
+        Arc::make_mut(&mut new).autoscale_to(replicas);
+    }
+
+    // Without autoscaling, no request would wake a sleeping service again.
+    if old.is_asleep() && new.autoscale.is_empty() && new.replicas() == Some(0) {
+        Arc::make_mut(&mut new).mode = Some(Mode::Replicated(ReplicatedService { replicas: 1 }));
+    }
+    new
+}
+
+/// Checks an update that adds a schedule: the service must be a job whose tasks have ended.
+pub(super) fn check_new_schedule(
+    view: &View,
+    old: &Service,
+    new: &ServiceSpec,
+) -> Result<(), Error> {
+    let adds_schedule = !new.schedule.is_empty() && old.runs().is_none();
+    if !adds_schedule {
+        return Ok(());
+    }
+
+    if !old.spec.is_job() {
+        return Err(Error::invalid(
+            "a schedule needs a job, and a service cannot become one: remove it, and create it \
+             with the schedule",
+        ));
+    }
+
+    let mut tasks = view.tasks_of_service(&old.id);
+    if tasks.any(|task| is_wanted(task) && task.status.state <= TaskState::RUNNING) {
+        let text = "a schedule would stop the tasks of the job: wait for their end";
+        return Err(Error::FailedPrecondition(text.to_owned()));
+    }
+    Ok(())
+}
+
+/// Refuses to start canaries if that would take traffic from the tasks that have it.
+pub(super) fn check_trial(old: &Service, new: &Service) -> Result<(), Error> {
+    let starts_trial = new.is_on_trial() && old.update_iteration != new.update_iteration;
+    if !starts_trial {
+        return Ok(());
+    }
+
+    let old_phase = old.canary_status().map(|status| status.phase());
+    if matches!(old_phase, Some(Phase::Switched | Phase::Retiring)) {
+        let text = "the tasks from before the last switch still stand by: wait, or end that with \
+                    `swarmctl service promote`";
+        return Err(Error::FailedPrecondition(text.to_owned()));
+    }
+
+    let (stable, _) = new.effective_spec();
+    let keeps_names = network_names(stable).is_subset(&network_names(&new.spec));
+    if !has_same_ports(stable, &new.spec) || !keeps_names {
+        return Err(Error::invalid(
+            "canaries share the ports, networks and aliases of the old tasks: make this change \
+             with canary set to none",
+        ));
+    }
+    Ok(())
+}
+
+/// Whether two specs publish the same ports, in any order and under any names.
+fn has_same_ports(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let ports = |spec: &ServiceSpec| -> BTreeSet<_> {
+        spec.ports()
+            .iter()
+            .map(|port| (port.published_port, port.target_port, port.protocol, port.publish_mode))
+            .collect()
+    };
+    ports(one) == ports(other)
+}
+
+/// A name under which clients in one network reach a service.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct NameInNetwork<'s> {
+    network: &'s str,
+    /// An alias, or the ID of the network for the attachment itself.
+    name: &'s str,
+}
+
+/// Returns the networks of a spec and its aliases in them, as one set for comparisons.
+fn network_names(spec: &ServiceSpec) -> BTreeSet<NameInNetwork<'_>> {
+    let mut names = BTreeSet::new();
+    for attachment in spec.task.iter().flat_map(|task| &task.networks) {
+        let network = &attachment.target;
+        names.insert(NameInNetwork { network, name: network });
+        names.extend(attachment.aliases.iter().map(|name| NameInNetwork { network, name }));
+    }
+    names
+}
+
+/// Describes for a dry run what the schedule, the canaries and the autoscaling of a service would
+/// do.
+pub(super) fn notes(service: &Service) -> Vec<String> {
+    let spec = &service.spec;
+    let replicas = spec.replicas().unwrap_or_default();
+    let mut notes = Vec::new();
+
+    if let Some(runs) = service.runs() {
+        let times = spec.next_runs(runs.next_at);
+        let times = times.as_deref().unwrap_or("none");
+        notes.push(format!("nothing starts now; next runs: {times}"));
+    }
+
+    if service.is_on_trial()
+        && let Some(rules) = spec.canary_rules()
+    {
+        let count = rules.count(replicas);
+        let until = match rules.promote {
+            Some(period) => format!("for {period:?}"),
+            None => "until an operator promotes them".to_owned(),
+        };
+        notes.push(format!("canaries run first, {count} beside {replicas} old tasks, {until}"));
+    }
+
+    if let Some(rules) = spec.autoscale_rules() {
+        notes.push(format!(
+            "the replicas are {replicas}, and follow the load from {} to {}",
+            rules.min, rules.max
+        ));
+    }
+    notes
+}
+
+/// Refuses to update a one-off job, or to make another job from it: it exists for a single run.
 pub(super) fn check_not_one_off(service: &Service) -> Result<(), Error> {
-    match service.runs().filter(|it| it.is_one_off()) {
-        Some(_) => Err(Error::FailedPrecondition(format!(
+    if service.runs().is_some_and(|runs| runs.is_one_off()) {
+        return Err(Error::FailedPrecondition(format!(
             "{} is a one-off job: use the service that it was made from",
             service.name()
-        ))),
-        None => Ok(()),
+        )));
     }
+    Ok(())
 }

@@ -27,20 +27,25 @@ pub(super) fn check_container(container: &wire::ContainerSpec) -> Result<(), Err
             return Err(Error::invalid(format!("ContainerSpec: duplicate mount point: {target}")));
         }
         targets.push(&mount.target);
-        let driver = mount.volume_options.as_ref().and_then(|it| it.driver_config.as_ref());
-        let is_local = driver.is_none_or(|driver| ["", "local"].contains(&&*driver.name));
-        if mount.r#type() == wire::mount::Type::Volume
-            && is_local
-            && mount.source.starts_with(['/', '.', '~'])
-        {
-            return Err(Error::invalid(format!(
-                "ContainerSpec: the source {:?} of a volume is a path: name a volume, or mount an absolute path \
-                 of the node with type=bind",
-                mount.source
-            )));
-        }
+        check_volume_source(mount)?;
     }
     container.healthcheck.as_ref().map_or(Ok(()), check_health)
+}
+
+/// Refuses a path as the name of a local volume. Other drivers have their own rules for names.
+fn check_volume_source(mount: &wire::Mount) -> Result<(), Error> {
+    let driver = mount.volume_options.as_ref().and_then(|options| options.driver_config.as_ref());
+    let is_local = driver.is_none_or(|driver| driver.name.is_empty() || driver.name == "local");
+    let is_path = mount.source.starts_with(['/', '.', '~']);
+
+    if mount.r#type() == wire::mount::Type::Volume && is_local && is_path {
+        return Err(Error::invalid(format!(
+            "ContainerSpec: the source {:?} of a volume is a path: name a volume, or mount an \
+             absolute path of the node with type=bind",
+            mount.source
+        )));
+    }
+    Ok(())
 }
 
 fn check_health(health: &wire::HealthConfig) -> Result<(), Error> {

@@ -10,6 +10,7 @@ mod endpoint;
 mod network;
 mod payload;
 mod service;
+mod service_settings;
 mod task;
 mod template;
 mod volume;

@@ -4,23 +4,17 @@ use std::sync::Arc;
 
 use actors_loops::orchestrator::replicated::REPLICAS_MAX;
 use actors_placement::spec::{SPEC_BYTES_MAX, spec_bytes};
-use actors_sessions::ingress::logic::http::{PEM_BYTES_MAX, newest_secrets, secret_pem};
 use actors_state::store::View;
 use protocol::{
-    cluster_image, container_option,
     docker_api::{DEFAULT_ROLE_LABEL, ROLE_LABEL, SocketRole},
     image::is_host,
     settings,
-    swarm::Sticky,
-    wire::{
-        ServiceSpec, UpdateConfig, port_config::PublishMode, service_spec::Mode,
-        update_config::UpdateOrder,
-    },
+    wire::{ServiceSpec, UpdateConfig, service_spec::Mode},
 };
 
 use super::{
     annotations::check_name, duration::check_not_negative, endpoint::check_endpoint,
-    task::check_task, template::sample_context,
+    service_settings, task::check_task, template::sample_context,
 };
 use crate::control::Error;
 
@@ -28,43 +22,30 @@ use crate::control::Error;
 #[derive(Clone, Debug)]
 pub struct ValidService {
     spec: Arc<ServiceSpec>,
-    /// Whether the rollback of a stack writes it, which has no canaries.
+    /// Whether the rollback of a stack restores this spec. Such an update starts no canaries.
     pub(crate) is_restored: bool,
 }
 
 impl ValidService {
-    /// For a spec from a revision of a stack, which was checked before it was stored.
+    /// Accepts a spec from a revision of a stack, because it was checked before it was stored.
     pub(crate) fn checked_before(spec: ServiceSpec) -> Self {
         Self { spec: Arc::new(spec), is_restored: false }
     }
 
-    /// Adds the settings of its labels, and those of the service `id` that a client of this level cannot know.
+    /// Completes the spec with the settings in its labels, and with those of the stored service
+    /// `id` that a client of this level cannot know. The settings are then checked again.
     pub fn with_settings(mut self, view: &View, id: &str, level: u32) -> Result<Self, Error> {
         let stored = view.service(&id.into()).map(|service| &*service.spec);
         settings::resolve(stored, Arc::make_mut(&mut self.spec), level).map_err(Error::invalid)?;
-        check_data_settings(&self.spec)?;
-        check_options(&self.spec)?;
-        check_routes(&self.spec)?;
+
+        service_settings::check(&self.spec)?;
         self.check_certificates(view)?;
         Ok(self)
     }
 
-    /// Checks the secrets that its routes did not name before.
+    /// Checks that the secrets which the routes of the spec begin to use hold certificates.
     pub(crate) fn check_certificates(&self, view: &View) -> Result<(), Error> {
-        let (spec, before) = (&self.spec, view.service_named(self.name()).map(|it| &it.spec));
-        let secrets = std::cell::LazyCell::new(|| newest_secrets(view));
-        for name in spec.http.iter().filter_map(|route| route.secret()) {
-            let is_old = || {
-                before.is_some_and(|it| it.http.iter().any(|route| route.secret() == Some(name)))
-            };
-            if secrets.get(name).and_then(|it| secret_pem(it)).is_none() && !is_old() {
-                return Err(Error::invalid(format!(
-                    "tls needs a secret {name} with a certificate chain and its private key in PEM, of at most {} KiB",
-                    PEM_BYTES_MAX >> 10
-                )));
-            }
-        }
-        Ok(())
+        service_settings::check_certificates(view, &self.spec)
     }
 
     /// The spec.
@@ -93,103 +74,15 @@ impl TryFrom<Option<ServiceSpec>> for ValidService {
         check_mode(&spec)?;
         check_endpoint(spec.endpoint.as_ref())?;
         check_socket_role(&spec)?;
-        check_data_settings(&spec)?;
-        check_options(&spec)?;
-        check_routes(&spec)?;
+        service_settings::check(&spec)?;
+
+        // The setter derives the target ports of the task spec, which a client may have left out.
         let routes = std::mem::take(&mut spec.http);
         spec.set_http(routes);
+
         check_size(&spec)?;
         Ok(Self { spec: Arc::new(spec), is_restored: false })
     }
-}
-
-fn check_data_settings(spec: &ServiceSpec) -> Result<(), Error> {
-    let Some(task) = &spec.task else { return Ok(()) };
-    let is_global = matches!(spec.mode, Some(Mode::Global(_) | Mode::GlobalJob(_)));
-    if is_global && (task.is_singleton() || task.sticky() != Sticky::Default) {
-        return Err(Error::invalid(
-            "sticky and singleton have no effect on global tasks, which never change their node: remove the setting",
-        ));
-    }
-    if task.is_singleton()
-        && [spec.update, spec.rollback]
-            .iter()
-            .flatten()
-            .any(|it| it.order() == UpdateOrder::StartFirst)
-    {
-        return Err(Error::invalid(
-            "a singleton cannot start before its old task has stopped: use the order stop-first for updates and rollbacks",
-        ));
-    }
-    Ok(())
-}
-
-fn check_routes(spec: &ServiceSpec) -> Result<(), Error> {
-    const TARGETS_MAX: usize = 32;
-    if spec.is_job() && !spec.http.is_empty() {
-        return Err(Error::invalid(
-            "a job cannot have HTTP routes: use a replicated or global service",
-        ));
-    }
-    if std::collections::BTreeSet::from_iter(spec.http.iter().map(|it| it.target)).len()
-        > TARGETS_MAX
-    {
-        return Err(Error::invalid(format!(
-            "the HTTP routes of a service can have at most {TARGETS_MAX} target ports"
-        )));
-    }
-    for route in &spec.http {
-        let read = protocol::http::read_routes(&route.to_string())
-            .map_err(|why| Error::invalid(format!("an HTTP route {why}")))?;
-        if read != std::slice::from_ref(route) {
-            return Err(Error::invalid(format!(
-                "an HTTP route is not in its canonical form: write {}",
-                read[0]
-            )));
-        }
-    }
-    Ok(())
-}
-
-fn check_options(spec: &ServiceSpec) -> Result<(), Error> {
-    let Some(container) = spec.container() else { return Ok(()) };
-    if container.image.starts_with(cluster_image::PREFIX)
-        && cluster_image::reference(&container.image).is_none()
-    {
-        return Err(Error::invalid(
-            "invalid name of an image of the cluster: use a name of `swarmctl image ls`, with :TAG or @DIGEST",
-        ));
-    }
-    let overlaps = [spec.update, spec.rollback]
-        .iter()
-        .flatten()
-        .any(|it| it.order() == UpdateOrder::StartFirst);
-    if overlaps && container.option(container_option::KEEP_IMAGE_VOLUMES).next().is_some() {
-        return Err(Error::invalid(
-            "with start-first, two tasks would have the volumes of the image open: set the order in the compose file",
-        ));
-    }
-    for item in &container.options {
-        let (option, _) = container_option::read(item).map_err(Error::invalid)?;
-        if is_host(&container.image) {
-            return Err(Error::invalid(format!(
-                "a process cannot have the option {}: remove it, or name an image",
-                option.name
-            )));
-        }
-    }
-    for (key, address) in container.option_pairs(container_option::PORT_ADDRESS) {
-        if !spec
-            .ports()
-            .iter()
-            .any(|it| it.address_key() == key && it.publish_mode() == PublishMode::Host)
-        {
-            return Err(Error::invalid(format!(
-                "port {key:.32} is limited to {address}, so it must stay in host mode: change it in the compose file, or remove port-address with --container-options"
-            )));
-        }
-    }
-    Ok(())
 }
 
 fn check_socket_role(spec: &ServiceSpec) -> Result<(), Error> {

@@ -1,0 +1,168 @@
+//! Checks of the settings of a service that SwarmKit does not have.
+
+use std::{cell::LazyCell, collections::BTreeSet, slice};
+
+use actors_sessions::ingress::logic::http::{PEM_BYTES_MAX, newest_secrets, secret_pem};
+use actors_state::store::View;
+use protocol::{
+    cluster_image, container_option,
+    http::read_routes,
+    image::is_host,
+    swarm::{HttpRoute, Sticky},
+    wire::{
+        ContainerSpec, ServiceSpec, port_config::PublishMode, service_spec::Mode,
+        update_config::UpdateOrder,
+    },
+};
+
+use crate::control::Error;
+
+/// How many different target ports the routes of one service can have.
+const TARGETS_MAX: usize = 32;
+
+/// Runs the checks of settings that do not need the store.
+pub(super) fn check(spec: &ServiceSpec) -> Result<(), Error> {
+    check_data_settings(spec)?;
+    if let Some(container) = spec.container() {
+        check_cluster_image(&container.image)?;
+        check_options(spec, container)?;
+        check_port_addresses(spec, container)?;
+    }
+    check_routes(spec)
+}
+
+/// Checks that each TLS secret of the routes holds a certificate. A secret that the stored service
+/// names already passes, so that a bad version of it does not block other changes.
+pub(super) fn check_certificates(view: &View, spec: &ServiceSpec) -> Result<(), Error> {
+    let stored = view.service_named(spec.name());
+    let stored_routes = stored.map(|service| service.spec.http.as_slice()).unwrap_or_default();
+    let secrets = LazyCell::new(|| newest_secrets(view));
+
+    for name in spec.http.iter().filter_map(HttpRoute::secret) {
+        let has_certificate = secrets.get(name).is_some_and(|secret| secret_pem(secret).is_some());
+        let was_named = || stored_routes.iter().any(|route| route.secret() == Some(name));
+
+        if !has_certificate && !was_named() {
+            return Err(Error::invalid(format!(
+                "tls needs a secret {name} with a certificate chain and its private key in PEM, \
+                 of at most {} KiB",
+                PEM_BYTES_MAX / 1024
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses `sticky` and `singleton` where the mode or the order of updates contradicts them.
+fn check_data_settings(spec: &ServiceSpec) -> Result<(), Error> {
+    let Some(task) = &spec.task else { return Ok(()) };
+
+    let is_global = matches!(spec.mode, Some(Mode::Global(_) | Mode::GlobalJob(_)));
+    let has_data_setting = task.is_singleton() || task.sticky() != Sticky::Default;
+    if is_global && has_data_setting {
+        return Err(Error::invalid(
+            "sticky and singleton have no effect on global tasks, which never change their node: \
+             remove the setting",
+        ));
+    }
+
+    if task.is_singleton() && has_start_first_order(spec) {
+        return Err(Error::invalid(
+            "a singleton cannot start before its old task has stopped: use the order stop-first \
+             for updates and rollbacks",
+        ));
+    }
+    Ok(())
+}
+
+/// Whether an update or a rollback starts a new task while the old one still runs.
+fn has_start_first_order(spec: &ServiceSpec) -> bool {
+    let mut configs = spec.update.iter().chain(&spec.rollback);
+    configs.any(|config| config.order() == UpdateOrder::StartFirst)
+}
+
+/// Refuses an image that has the prefix of the cluster's own images, but not their form.
+fn check_cluster_image(image: &str) -> Result<(), Error> {
+    if image.starts_with(cluster_image::PREFIX) && cluster_image::reference(image).is_none() {
+        return Err(Error::invalid(
+            "invalid name of an image of the cluster: use a name of `swarmctl image ls`, with :TAG \
+             or @DIGEST",
+        ));
+    }
+    Ok(())
+}
+
+/// Checks that the container options are valid, fit the order of updates, and belong to a
+/// container.
+fn check_options(spec: &ServiceSpec, container: &ContainerSpec) -> Result<(), Error> {
+    let keeps_image_volumes =
+        container.option(container_option::KEEP_IMAGE_VOLUMES).next().is_some();
+    if keeps_image_volumes && has_start_first_order(spec) {
+        return Err(Error::invalid(
+            "with start-first, two tasks would have the volumes of the image open: set the order \
+             in the compose file",
+        ));
+    }
+
+    for item in &container.options {
+        let (option, _) = container_option::read(item).map_err(Error::invalid)?;
+        if is_host(&container.image) {
+            return Err(Error::invalid(format!(
+                "a process cannot have the option {}: remove it, or name an image",
+                option.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that each port which is limited to an address is in host mode. In ingress mode it would
+/// be open on all nodes.
+fn check_port_addresses(spec: &ServiceSpec, container: &ContainerSpec) -> Result<(), Error> {
+    for (key, address) in container.option_pairs(container_option::PORT_ADDRESS) {
+        let is_host_port = spec
+            .ports()
+            .iter()
+            .any(|port| port.address_key() == key && port.publish_mode() == PublishMode::Host);
+
+        if !is_host_port {
+            return Err(Error::invalid(format!(
+                "port {key:.32} is limited to {address}, so it must stay in host mode: change it \
+                 in the compose file, or remove port-address with --container-options"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Checks the HTTP routes of a spec, without regard to other services.
+fn check_routes(spec: &ServiceSpec) -> Result<(), Error> {
+    if spec.is_job() && !spec.http.is_empty() {
+        return Err(Error::invalid(
+            "a job cannot have HTTP routes: use a replicated or global service",
+        ));
+    }
+
+    let targets: BTreeSet<_> = spec.http.iter().map(|route| route.target).collect();
+    if targets.len() > TARGETS_MAX {
+        return Err(Error::invalid(format!(
+            "the HTTP routes of a service can have at most {TARGETS_MAX} target ports"
+        )));
+    }
+
+    spec.http.iter().try_for_each(check_route)
+}
+
+/// Checks a route by printing it and reading it back, because the parser has all rules for routes.
+fn check_route(route: &HttpRoute) -> Result<(), Error> {
+    let read_back = read_routes(&route.to_string())
+        .map_err(|why| Error::invalid(format!("an HTTP route {why}")))?;
+
+    if read_back != slice::from_ref(route) {
+        return Err(Error::invalid(format!(
+            "an HTTP route is not in its canonical form: write {}",
+            read_back[0]
+        )));
+    }
+    Ok(())
+}
