@@ -1,10 +1,13 @@
 //! Says where tasks do not have the data that their spec suggests, and what to do.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use actors_loops::orchestrator::task::{awaits_its_node, is_wanted};
 use actors_placement::{
-    bindings::{MAIN, VolumeHome, VolumeUser, binding, doubt, record, ways_out},
+    bindings::{MAIN, UsedVolume, VolumeHome, VolumeUser, binding, doubt, record, ways_out},
     spec::satisfies_constraints,
 };
 use actors_state::store::View;
@@ -12,94 +15,153 @@ use protocol::{
     objects::{Service, Task},
     swarm::{LocalVolume, Sticky},
     template::{Context, expand},
-    wire::{Mount, service_spec::Mode},
+    wire::{Driver, Mount, TaskSpec},
 };
 
 /// The most warnings about one service.
 const WARNINGS_MAX: usize = 10;
 
-/// The tasks of a service that should run and have local volumes. One stands for a whole job.
+/// How many copies of volumes are compared with their definitions. Each costs a call to a node.
+const COMPARED_MAX: usize = 4 * WARNINGS_MAX;
+
+/// Returns the tasks of a service that should run and have local volumes, each with its user.
 fn users<'v>(
     view: &'v View,
     service: &Service,
 ) -> impl Iterator<Item = (&'v Arc<Task>, VolumeUser)> {
-    let count = match service.task_spec().and_then(|it| it.binding_mounts().next()) {
-        None => 0,
-        Some(_) if service.spec.is_job() => 1,
-        Some(_) => usize::MAX,
+    let has_volumes =
+        service.task_spec().is_some_and(|spec| spec.binding_mounts().next().is_some());
+    let tasks_to_read = if !has_volumes {
+        0
+    } else if service.spec.is_job() {
+        // All tasks of a job belong to the same user.
+        1
+    } else {
+        usize::MAX
     };
-    let tasks = view.tasks_of_service(&service.id).filter(|it| is_wanted(it)).take(count);
-    tasks.filter_map(|task| Some((task, VolumeUser::of(view, task)?)))
+
+    view.tasks_of_service(&service.id)
+        .filter(|task| is_wanted(task))
+        .take(tasks_to_read)
+        .filter_map(|task| Some((task, VolumeUser::of(view, task)?)))
 }
 
-/// The first task of a service that has started without its data.
+/// Returns the warning for the first task of a service that has started without its data.
 pub fn first_left_behind(view: &View, service: &Service) -> Option<String> {
-    users(view, service)
-        .find_map(|(_, user)| user.volumes.iter().find_map(|it| left_behind(view, &user, &it.name)))
+    users(view, service).find_map(|(_, user)| {
+        user.volumes.iter().find_map(|volume| left_behind(view, &user, &volume.name))
+    })
 }
 
-fn left_behind(view: &View, user: &VolumeUser, volume: &str) -> Option<String> {
-    let bound = binding(view, volume, &user.name)?;
-    let left = Vec::from_iter(bound.left_node_ids.iter().map(|it| view.node_name(it)));
-    let (first, here) = (left.first()?, view.node_name(&bound.node_id));
-    Some(format!(
-        "{} is on {here}, but its data in volume {volume} stayed behind on {}: return to it with \
-         `swarmctl volume use {volume} --node {first}`, or accept the new copy with `--node {here}`",
-        user.name,
-        left.join(", ")
-    ))
-}
-
-/// All warnings that follow from the store.
+/// Returns the warnings about a service that follow from the store alone, each once.
 pub fn of_service(view: &View, service: &Service) -> Vec<String> {
     let mut seen = BTreeSet::new();
-    let all = users(view, service).flat_map(|(task, user)| of_task(view, task, &user));
-    all.filter(|it| seen.insert(it.clone())).take(WARNINGS_MAX).collect()
+
+    users(view, service)
+        .flat_map(|(task, user)| of_task(view, task, &user))
+        .filter(|warning| seen.insert(warning.clone()))
+        .take(WARNINGS_MAX)
+        .collect()
 }
 
+/// Returns the warnings about each volume of a task: its data was not found for certain, is on
+/// another node, or is on a node that cannot run the task.
 fn of_task(view: &View, task: &Task, user: &VolumeUser) -> Vec<String> {
     let mut warnings = Vec::new();
     for volume in &user.volumes {
         let name = &volume.name;
         warnings.extend(doubt(view, name, &record(view, name)));
-        let Some(own) = binding(view, name, &user.name) else { continue };
-        let here = view.node_name(&own.node_id);
-        let main =
-            binding(view, name, MAIN).filter(|it| volume.follows_main && it.node_id != own.node_id);
-        let separate = main.map(|main| format!("{} has separate data in volume {name} on {here}: its other users have theirs on {}", user.name, view.node_name(&main.node_id)));
-        warnings.extend(left_behind(view, user, name).or(separate));
-        let node = view.node(&own.node_id.as_str().into());
-        if awaits_its_node(view, task) {
-            warnings.push(format!(
-                "{} is not replaced, because volume {name} is on {here}, which is down: start that node, select a \
-                 restored copy with `swarmctl volume use`, or give the data up with `swarmctl volume release {name} --node {here}`",
-                user.name
-            ));
-        } else if let Some((node, spec)) = node.zip(user.service.task_spec())
-            && !satisfies_constraints(spec, node)
-        {
-            warnings.push(format!(
-                "the constraints exclude {here}: {}",
-                consequence(view, user, name, &own.node_id)
-            ));
-        }
+
+        let Some(bound) = binding(view, name, &user.name) else { continue };
+        let data_elsewhere = left_behind(view, user, name)
+            .or_else(|| separate_data(view, user, volume, &bound.node_id));
+        warnings.extend(data_elsewhere);
+        warnings.extend(unusable_node(view, task, user, name, &bound.node_id));
     }
     warnings
 }
 
-/// What happens to the data of a task that has to leave its node.
-pub fn of_drain(view: &View, task: &Task) -> Option<String> {
-    let user = VolumeUser::of(view, task)?;
-    Some(consequence(view, &user, &user.volumes.first()?.name, task.node_id.as_str()))
+/// Returns a warning if a user has changed its node without its data in a volume.
+fn left_behind(view: &View, user: &VolumeUser, volume: &str) -> Option<String> {
+    let bound = binding(view, volume, &user.name)?;
+    let left: Vec<_> = bound.left_node_ids.iter().map(|id| view.node_name(id)).collect();
+    let first = left.first()?;
+    let here = view.node_name(&bound.node_id);
+
+    Some(format!(
+        "{} is on {here}, but its data in volume {volume} stayed behind on {}: return to it with \
+         `swarmctl volume use {volume} --node {first}`, or accept the new copy with \
+         `--node {here}`",
+        user.name,
+        left.join(", ")
+    ))
 }
 
-fn consequence(view: &View, user: &VolumeUser, volume: &str, node_id: &str) -> String {
-    let (name, node) = (&user.name, view.node_name(node_id));
+/// Returns a warning if a user on the node `node_id` should share the main copy of a volume, but
+/// that copy is on another node.
+fn separate_data(
+    view: &View,
+    user: &VolumeUser,
+    volume: &UsedVolume,
+    node_id: &str,
+) -> Option<String> {
+    let main = binding(view, &volume.name, MAIN)?;
+    if !volume.follows_main || main.node_id == node_id {
+        return None;
+    }
+
+    Some(format!(
+        "{} has separate data in volume {} on {}: its other users have theirs on {}",
+        user.name,
+        volume.name,
+        view.node_name(node_id),
+        view.node_name(&main.node_id)
+    ))
+}
+
+/// Returns a warning if the node with the data of a task is down, or excluded by constraints.
+fn unusable_node(
+    view: &View,
+    task: &Task,
+    user: &VolumeUser,
+    volume: &str,
+    node_id: &str,
+) -> Option<String> {
+    let here = view.node_name(node_id);
+    if awaits_its_node(view, task) {
+        return Some(format!(
+            "{} is not replaced, because volume {volume} is on {here}, which is down: start that \
+             node, select a restored copy with `swarmctl volume use`, or give the data up with \
+             `swarmctl volume release {volume} --node {here}`",
+            user.name
+        ));
+    }
+
+    let node = view.node(&node_id.into())?;
+    if satisfies_constraints(user.service.task_spec()?, node) {
+        return None;
+    }
+    let consequence = consequence_of_leaving(view, user, volume, node_id);
+    Some(format!("the constraints exclude {here}: {consequence}"))
+}
+
+/// Says what a drain of its node means for a task with local volumes.
+pub fn of_drain(view: &View, task: &Task) -> Option<String> {
+    let user = VolumeUser::of(view, task)?;
+    let volume = user.volumes.first()?;
+    Some(consequence_of_leaving(view, &user, &volume.name, task.node_id.as_str()))
+}
+
+/// Says what happens if a user must leave the node with its data: it starts empty, or it waits.
+fn consequence_of_leaving(view: &View, user: &VolumeUser, volume: &str, node_id: &str) -> String {
+    let name = &user.name;
+    let node = view.node_name(node_id);
     if !user.is_required {
         return format!(
             "{name} starts elsewhere without its data, because volume {volume} stays on {node}"
         );
     }
+
     let home = VolumeHome { volume: volume.to_owned(), node_id: node_id.to_owned() };
     format!(
         "{name} cannot start elsewhere, because volume {volume} is on {node}; {}",
@@ -107,75 +169,113 @@ fn consequence(view: &View, user: &VolumeUser, volume: &str, node_id: &str) -> S
     )
 }
 
-/// The advice for a single replica that nothing keeps with its data.
+/// Suggests `sticky: require` for a single replica that nothing keeps with its data, unless the
+/// operator has chosen a value.
 pub fn hint(view: &View, service: &Arc<Service>) -> Option<String> {
     let user = VolumeUser::in_slot(view, service, 1)?;
-    let pins = |text: &String| {
-        text.split_once("==")
-            .is_some_and(|(key, _)| ["node.id", "node.hostname"].contains(&key.trim()))
-    };
     let spec = service.task_spec()?;
-    let allowed = view.nodes().filter(|it| satisfies_constraints(spec, it)).count();
-    let is_pinned =
-        user.constraints().iter().any(pins) || !user.constraints().is_empty() && allowed == 1;
-    let is_single = matches!(service.spec.mode, Some(Mode::Replicated(it)) if it.replicas == 1);
-    (is_single && !is_pinned && !user.is_required && spec.sticky() == Sticky::Default).then(|| format!(
-        "if its node is lost or drained, {} starts elsewhere with an empty volume {}; to make it wait instead, use \
-         --sticky require, or `sticky: require` under x-swarm",
-        service.name(), user.volumes[0].name
+
+    let is_single = service.spec.replicas() == Some(1);
+    let has_chosen = spec.sticky() != Sticky::Default;
+    let stays_with_data = user.is_required || is_pinned(view, spec, user.constraints());
+    if !is_single || has_chosen || stays_with_data {
+        return None;
+    }
+
+    Some(format!(
+        "if its node is lost or drained, {} starts elsewhere with an empty volume {}; to make it \
+         wait instead, use --sticky require, or `sticky: require` under x-swarm",
+        service.name(),
+        user.volumes[0].name
     ))
 }
 
-/// The volumes as the spec defines them, on the first nodes of the service. Those without a driver in this spec and
-/// in the previous one are defined elsewhere.
-pub fn defined_volumes(view: &View, service: &Service) -> Vec<LocalVolume> {
-    let mounts = service.spec.container().into_iter().flat_map(|it| &it.mounts);
-    let earlier =
-        service.previous_spec.iter().filter_map(|it| it.container()).flat_map(|it| &it.mounts);
-    let mut defined = Vec::new();
-    for mount in mounts.filter(|it| it.is_named_volume()) {
-        let driver = |it: &Mount| it.volume_options.as_ref()?.driver_config.clone();
-        let had_driver =
-            earlier.clone().any(|it| it.source == mount.source && driver(it).is_some());
-        let Some(driver) = driver(mount).or_else(|| had_driver.then(Default::default)) else {
-            continue;
-        };
-        let mut nodes = BTreeSet::new();
-        let tasks = view
-            .tasks_of_service(&service.id)
-            .filter(|it| !it.node_id.is_empty() && nodes.insert(&it.node_id));
-        defined.extend(tasks.take(WARNINGS_MAX).filter_map(|task| {
-            let context = Context::of_task(
-                &(&**task).into(),
-                view.node(&task.node_id)?.description.as_ref()?,
-            );
-            let options = driver
-                .options
-                .iter()
-                .map(|(key, it)| Some((key.clone(), expand(it, &context).ok()?)));
-            let (name, options) =
-                (expand(&mount.source, &context).ok()?, options.collect::<Option<_>>()?);
-            Some(LocalVolume {
-                name,
-                options,
-                node_id: task.node_id.to_string(),
-                ..Default::default()
-            })
-        }));
+/// Whether the constraints of a spec name a node, or allow only one of the present nodes.
+fn is_pinned(view: &View, spec: &TaskSpec, constraints: &[String]) -> bool {
+    if constraints.is_empty() {
+        return false;
     }
-    defined.truncate(4 * WARNINGS_MAX);
+
+    let mut equalities = constraints.iter().filter_map(|constraint| constraint.split_once("=="));
+    let names_node = equalities.any(|(key, _)| matches!(key.trim(), "node.id" | "node.hostname"));
+    let allowed_nodes = view.nodes().filter(|node| satisfies_constraints(spec, node));
+    names_node || allowed_nodes.count() == 1
+}
+
+/// Returns the volumes that the first nodes of a service should have according to its spec. The
+/// caller compares them with those that exist, through [`other_options`].
+pub fn defined_volumes(view: &View, service: &Service) -> Vec<LocalVolume> {
+    let Some(container) = service.spec.container() else { return Vec::new() };
+
+    let mut defined = Vec::new();
+    for mount in container.mounts.iter().filter(|mount| mount.is_named_volume()) {
+        let Some(driver) = defined_driver(service, mount) else { continue };
+
+        let mut seen_nodes = BTreeSet::new();
+        let one_task_per_node = view
+            .tasks_of_service(&service.id)
+            .filter(|task| !task.node_id.is_empty() && seen_nodes.insert(&task.node_id));
+        for task in one_task_per_node.take(WARNINGS_MAX) {
+            defined.extend(expanded_volume(view, task, mount, &driver));
+        }
+    }
+
+    defined.truncate(COMPARED_MAX);
     defined
 }
 
-/// Names the options that an existing volume does not have as defined. Their values can be passwords.
+/// Returns the driver that a service defines for a mount: the default one if the last update has
+/// removed the driver. A volume without a driver in both specs is defined outside the service.
+fn defined_driver(service: &Service, mount: &Mount) -> Option<Driver> {
+    let driver_of = |mount: &Mount| mount.volume_options.as_ref()?.driver_config.clone();
+    if let Some(driver) = driver_of(mount) {
+        return Some(driver);
+    }
+
+    let old_mounts = &service.previous_spec.as_ref()?.container()?.mounts;
+    let had_driver =
+        old_mounts.iter().any(|old| old.source == mount.source && driver_of(old).is_some());
+    had_driver.then(Driver::default)
+}
+
+/// Returns the volume that a mount means on the node of a task, with its templates expanded.
+/// Returns `None` if the node has not reported, or a template is invalid.
+fn expanded_volume(
+    view: &View,
+    task: &Task,
+    mount: &Mount,
+    driver: &Driver,
+) -> Option<LocalVolume> {
+    let description = view.node(&task.node_id)?.description.as_ref()?;
+    let context = Context::of_task(&task.into(), description);
+
+    let name = expand(&mount.source, &context).ok()?;
+    let mut options = BTreeMap::new();
+    for (key, template) in &driver.options {
+        options.insert(key.clone(), expand(template, &context).ok()?);
+    }
+
+    Some(LocalVolume { name, options, node_id: task.node_id.to_string(), ..Default::default() })
+}
+
+/// Returns a warning if an existing volume has other driver options than its definition. The
+/// warning names only their keys, because the values can be passwords.
 pub fn other_options(view: &View, defined: &LocalVolume, found: &LocalVolume) -> Option<String> {
-    let keys =
-        BTreeSet::from_iter(defined.options.keys().chain(found.options.keys()).map(String::as_str));
-    let keys = Vec::from_iter(
-        keys.into_iter().filter(|it| defined.options.get(*it) != found.options.get(*it)),
-    );
-    (!keys.is_empty()).then(|| format!(
-        "volume {} exists on {} with other driver options ({}), and tasks still use the old ones: give the volume another name",
-        found.name, view.node_name(&found.node_id), keys.join(", ")
+    let all_keys: BTreeSet<_> = defined.options.keys().chain(found.options.keys()).collect();
+    let differing_keys: Vec<_> = all_keys
+        .into_iter()
+        .filter(|key| defined.options.get(*key) != found.options.get(*key))
+        .map(String::as_str)
+        .collect();
+    if differing_keys.is_empty() {
+        return None;
+    }
+
+    Some(format!(
+        "volume {} exists on {} with other driver options ({}), and tasks still use the old ones: \
+         give the volume another name",
+        found.name,
+        view.node_name(&found.node_id),
+        differing_keys.join(", ")
     ))
 }
