@@ -139,8 +139,9 @@ pub fn resources<'a>(view: &'a View, request: &ListResourcesRequest) -> Vec<&'a 
         labels: labels(resource.body.annotations.as_ref()),
     };
     select_any(view.resources(), subject, &filters, |resource| {
-        (wanted.kind.is_empty() || wanted.kind == resource.body.kind)
-            && !is_reserved(&resource.body.kind)
+        let has_wanted_kind = wanted.kind.is_empty() || wanted.kind == resource.body.kind;
+        // Reserved kinds hold the managers' own state, which no listing shows.
+        has_wanted_kind && !is_reserved(&resource.body.kind)
     })
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use actors_placement::scheduler::is_engine;
+use actors_placement::{scheduler::is_engine, singleton::is_live};
 use actors_security::ca::logic::calls::MANAGER_KEYS;
 use actors_sessions::overlay::logic::encryption_obstacle;
 use actors_state::store::{Transaction, View};
@@ -10,7 +10,7 @@ use prost_types::Timestamp;
 use protocol::{
     id::ClusterId,
     image::is_host,
-    objects::{Cluster, Node, Task, TaskState},
+    objects::{Cluster, Node, Task},
     settings::CLUSTER,
     token::{InvalidToken, JoinToken},
     unlock_key::UnlockKey,
@@ -50,18 +50,16 @@ pub fn update(
     let (mut spec, root) = valid.into_parts(&stored.root_ca)?;
     check_expiry(transaction, &stored.spec, &spec)?;
     check_settings(transaction, CLUSTER, Some(&stored.spec), &spec)?;
-    // A client that does not know these settings must not change them.
-    spec.exec = spec.exec.or(stored.spec.exec);
-    spec.task_docker_api = spec.task_docker_api.or(stored.spec.task_docker_api);
-    spec.encrypt_networks = spec.encrypt_networks.or(stored.spec.encrypt_networks);
-    spec.publish_ipv6 = spec.publish_ipv6.or(stored.spec.publish_ipv6);
-    spec.require_volumes = spec.require_volumes.or(stored.spec.require_volumes);
-    spec.http = spec.http.or_else(|| stored.spec.http.clone());
+
+    keep_omitted_settings(&stored.spec, &mut spec);
     super::http::check_cluster(transaction, &spec)?;
-    if spec.encrypt_networks == Some(true) && stored.spec.encrypt_networks != Some(true) {
+    let starts_encryption =
+        spec.encrypt_networks == Some(true) && stored.spec.encrypt_networks != Some(true);
+    if starts_encryption {
         check_encryption(transaction)?;
     }
     spec.data_key_request = spec.data_key_request.min(version).max(stored.spec.data_key_request);
+
     let mut tokens = stored.root_ca.join_tokens.clone().unwrap_or_default();
     if rotation.worker_join_token {
         tokens.worker = rotated(&tokens.worker, random)?;
@@ -69,6 +67,7 @@ pub fn update(
     if rotation.manager_join_token {
         tokens.manager = rotated(&tokens.manager, random)?;
     }
+
     let mut cluster = Cluster::clone(&stored);
     cluster.meta.version = version;
     let rest = Arc::make_mut(&mut cluster.rest);
@@ -79,29 +78,50 @@ pub fn update(
     Ok(transaction.update(cluster)?)
 }
 
-/// Refuses to encrypt all networks while a container would lose one, or keep it in plain text.
+/// Copies the settings that a new spec omits, so that a client which does not know them does not
+/// change them.
+fn keep_omitted_settings(stored: &ClusterSpec, spec: &mut ClusterSpec) {
+    spec.exec = spec.exec.or(stored.exec);
+    spec.task_docker_api = spec.task_docker_api.or(stored.task_docker_api);
+    spec.encrypt_networks = spec.encrypt_networks.or(stored.encrypt_networks);
+    spec.publish_ipv6 = spec.publish_ipv6.or(stored.publish_ipv6);
+    spec.require_volumes = spec.require_volumes.or(stored.require_volumes);
+    if spec.http.is_none() {
+        spec.http.clone_from(&stored.http);
+    }
+}
+
+/// Refuses to encrypt all networks while a container would lose a network, or keep it in plain
+/// text.
 fn check_encryption(view: &View) -> Result<(), Error> {
-    let has_plain_network = |task: &Arc<Task>| {
-        let mut networks =
-            task.networks.iter().filter_map(|attachment| attachment.network.as_ref());
-        (TaskState::ASSIGNED..=TaskState::RUNNING).contains(&task.status.state)
-            && task.spec.container().is_none_or(|container| !is_host(&container.image))
-            && networks.any(|network| network.is_overlay() && !network.is_encrypted())
-    };
     for node in view.nodes() {
-        let is_down = node.status.state() == node_status::State::Down;
-        if let Some(reason) = is_down
-            .then(|| "it is down, so they may go on in plain text".to_owned())
-            .or_else(|| encryption_obstacle(node))
-            && view.tasks_on_node(&node.id).any(has_plain_network)
-        {
+        let obstacle = if node.status.state() == node_status::State::Down {
+            Some("it is down, so they may go on in plain text".to_owned())
+        } else {
+            encryption_obstacle(node)
+        };
+        let Some(reason) = obstacle else { continue };
+
+        if view.tasks_on_node(&node.id).any(|task| uses_plain_overlay(task)) {
             return Err(Error::FailedPrecondition(format!(
-                "node {} has containers in overlay networks, and {reason}; correct that, or drain or remove the node",
+                "node {} has containers in overlay networks, and {reason}; correct that, or drain \
+                 or remove the node",
                 node.id
             )));
         }
     }
     Ok(())
+}
+
+/// Whether a task is a live container in an overlay network that is not encrypted.
+fn uses_plain_overlay(task: &Task) -> bool {
+    let is_process = task.spec.container().is_some_and(|container| is_host(&container.image));
+    if is_process || !is_live(task) {
+        return false;
+    }
+
+    let mut networks = task.networks.iter().filter_map(|attachment| attachment.network.as_ref());
+    networks.any(|network| network.is_overlay() && !network.is_encrypted())
 }
 
 /// Managers lock their keys as long as the cluster has an unlock key.

@@ -93,12 +93,15 @@ pub fn update(
     let stored = get(transaction, id)?.clone();
     let demoted =
         stored.spec.desired_role() == NodeRole::Manager && spec.desired_role() == NodeRole::Worker;
+    let promoted =
+        stored.spec.desired_role() == NodeRole::Worker && spec.desired_role() == NodeRole::Manager;
     if demoted {
         check_demotion(transaction, &stored, managers)?;
         check_image_copies(transaction, &stored.id, managers)?;
-    } else if stored.spec.desired_role() != spec.desired_role() {
+    } else if promoted {
         check_manager(transaction, id, features(&stored))?;
     }
+
     let mut node = Node::clone(&stored);
     node.meta.version = version;
     if spec.drain_deadline.is_some() {
@@ -165,30 +168,48 @@ fn check_demotion(view: &View, node: &Node, managers: &ManagerStatuses) -> Resul
     Ok(())
 }
 
-/// Rejects the demotion of a manager while too few of the others have an image that they can still get from it.
+/// Rejects the demotion of a manager until a majority of the remaining managers have each image
+/// that it holds. An unreachable manager can go at once, because the others cannot copy from it.
 pub fn check_image_copies(
     view: &View,
     id: &NodeId,
     managers: &ManagerStatuses,
 ) -> Result<(), Error> {
-    let Some(own) = managers.get(id).filter(|it| is_reachable(it)) else { return Ok(()) };
-    let stays = |other: &NodeId| {
-        other != id
-            && view.node(other).is_some_and(|it| it.spec.desired_role() == NodeRole::Manager)
+    let Some(leaving) = managers.get(id) else { return Ok(()) };
+
+    let stays_manager = |other: &NodeId| {
+        view.node(other).is_some_and(|node| node.spec.desired_role() == NodeRole::Manager)
     };
-    let others =
-        Vec::from_iter(managers.iter().filter(|(id, _)| stays(id)).map(|(_, it)| it.raft_id));
-    let copies =
-        |image: &StoredImage| others.iter().filter(|it| image.holders.contains(it)).count();
-    let is_scarce = |it: &StoredImage| {
-        !others.is_empty() && it.holders.contains(&own.raft_id) && copies(it) <= others.len() / 2
-    };
-    view.all_states().find(is_scarce).map_or(Ok(()), |image| {
-        Err(Error::FailedPrecondition(format!(
-            "too few other managers have a copy of image {}: try again when `swarmctl image ls` shows more, or see their logs",
-            image.name
-        )))
-    })
+    let remaining: Vec<_> = managers
+        .iter()
+        .filter(|(other, _)| *other != id && stays_manager(other))
+        .map(|(_, status)| status.raft_id)
+        .collect();
+    if !is_reachable(leaving) || remaining.is_empty() {
+        return Ok(());
+    }
+
+    let majority = remaining.len() / 2 + 1;
+    for image in view.all_states::<StoredImage>() {
+        let copies = remaining.iter().filter(|raft_id| image.holders.contains(raft_id)).count();
+        if image.holders.contains(&leaving.raft_id) && copies < majority {
+            return Err(Error::FailedPrecondition(format!(
+                "too few other managers have a copy of image {}: try again when \
+                 `swarmctl image ls` shows more, or see their logs",
+                image.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Rejects the removal of a node that may still run a singleton, because the replacement of that
+/// task would then start beside it (DATA-3).
+fn check_no_live_singleton(view: &View, id: &NodeId) -> Result<(), Error> {
+    match view.tasks_on_node(id).find(|task| is_live(task) && is_singleton(view, task)) {
+        Some(task) => Err(Error::FailedPrecondition(waiting_for(view, task))),
+        None => Ok(()),
+    }
 }
 
 /// Rejects the removal of a node whose vote the raft group still needs. Members ignore the messages of a
@@ -240,13 +261,11 @@ pub fn remove(
         let text = format!("node {id} is not down and can't be removed");
         return Err(Error::FailedPrecondition(text));
     }
-    let singleton = transaction
-        .tasks_on_node(&node.id)
-        .find(|it| !force && is_live(it) && is_singleton(transaction, it));
-    if let Some(task) = singleton {
-        return Err(Error::FailedPrecondition(waiting_for(transaction, task)));
+    if !force {
+        check_no_live_singleton(transaction, &node.id)?;
     }
     check_quorum_without(transaction, &node, managers)?;
+
     if let Some(cluster) = transaction.default_cluster().cloned() {
         transaction.update(blacklist(&cluster, id, now))?;
     }

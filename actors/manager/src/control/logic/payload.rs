@@ -50,16 +50,20 @@ pub(super) fn check_unused(
     Err(Error::invalid(format!("{kind} '{name}' is in use by the following {services}: {users}")))
 }
 
-/// The earlier spec that new tasks still get, or to which a failure of the update in progress returns.
+/// Returns an earlier spec whose secrets and configs a service still needs: the spec that new tasks
+/// get beside canaries or during a run, or else the spec to which a failing update would return.
 pub(super) fn fallback(service: &Service) -> Option<ServiceSpec> {
-    let (held, version) = service.effective_spec();
+    let (effective, version) = service.effective_spec();
     if version != service.spec_version {
-        return Some(held.clone());
+        return Some(effective.clone());
     }
+
     let state = service.update_status.as_ref().map(|status| status.state());
     let action = service.spec.update.map(|update| update.failure_action());
     // A paused update can be resumed.
     let is_updating = matches!(state, Some(UpdateState::Updating | UpdateState::Paused));
-    let returns = is_updating && action == Some(FailureAction::Rollback);
-    returns.then(|| rollback_target(service))?.map(|(_, spec)| spec)
+    if !is_updating || action != Some(FailureAction::Rollback) {
+        return None;
+    }
+    rollback_target(service).map(|(_, spec)| spec)
 }

@@ -12,13 +12,13 @@ use protocol::{
 
 use crate::control::Error;
 
-/// Returns a resource by its id.
+/// Returns a resource by its id. Reserved kinds hold the managers' own state, and are not found.
 pub fn get<'a>(view: &'a View, id: &str) -> Result<&'a Arc<Resource>, Error> {
     if id.is_empty() {
         return Err(Error::invalid("resource ID must be present"));
     }
     view.resource(&ResourceId::from(id))
-        .filter(|it| !is_reserved(&it.body.kind))
+        .filter(|resource| !is_reserved(&resource.body.kind))
         .ok_or_else(|| Error::not_found("resource", id))
 }
 
@@ -41,6 +41,7 @@ pub fn create(
             "kinds and names that begin with {PREFIX} are reserved: use another"
         )));
     }
+
     let unregistered = Error::invalid(format!("Kind {kind} is not registered"));
     let id = id.as_str().to_owned();
     let resource = wire::Resource { id, meta: None, annotations, kind, payload };

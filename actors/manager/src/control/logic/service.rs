@@ -38,7 +38,10 @@ pub fn get<'a>(view: &'a View, id: &str) -> Result<&'a Arc<Service>, Error> {
 /// list long.
 pub fn to_response(service: &Service) -> wire::Service {
     let shown = Service { history: List::default(), stable: None, ..service.clone() };
-    wire::Service { workload: service.workload().cloned().map(Box::new), ..(&shown).into() }
+    // The state of runs, canaries and autoscaling is stored with the stable spec, but clients need
+    // it.
+    let workload = service.workload().cloned().map(Box::new);
+    wire::Service { workload, ..wire::Service::from(&shown) }
 }
 
 /// Creates a service under a new id.
@@ -54,7 +57,6 @@ pub fn create(
     check_ingress(transaction, spec)?;
     check_settings(transaction, SERVICE, None, spec)?;
     http::check_service(transaction, None, spec)?;
-
     check_references(transaction, spec)?;
     readonly_devices::check(transaction, spec)?;
     let name = valid.name();
@@ -63,9 +65,11 @@ pub fn create(
             "name conflicts with an existing object: service {name} already exists"
         )));
     }
+
     let mut service = Service {
         id,
         meta: Meta::default(),
+        // An autoscaled service starts with a number of replicas within its range.
         spec: workloads::with_kept_replicas(spec, spec),
         spec_version: Some(0),
         previous_spec: None,
@@ -80,6 +84,7 @@ pub fn create(
         stable: None,
     };
     workloads::check(transaction, &service)?;
+
     follow_schedule(None, &mut service, now.seconds);
     if is_job(&service) {
         service.job_status = Some(JobStatus { job_iteration: None, last_execution: Some(now) });
@@ -108,76 +113,119 @@ pub fn update(
     check_attachments(transaction, valid.spec())?;
     let stored = with_proven_spec(transaction, get(transaction, id)?, now);
     workloads::check_not_one_off(&stored)?;
-    let (old, new) = (&stored.spec, &workloads::with_kept_replicas(&stored.spec, valid.spec()));
-    if old.endpoint != new.endpoint {
-        check_ports(transaction, &stored.id, new)?;
-    }
-    check_networks(old, new)?;
-    check_references(transaction, new)?;
-    workloads::check_new_schedule(transaction, &stored, new)?;
-    if kind_of(old) != kind_of(new) {
-        return Err(Error::Unimplemented("service mode change is not allowed".to_owned()));
-    }
-    if stored.name() != valid.name() {
-        return Err(Error::Unimplemented("renaming services is not supported".to_owned()));
-    }
-    let mut service = Service::clone(&stored);
-    service.meta.version = version;
-    let continues = direction == UpdateKind::Update && continues_update(&stored, new);
-    if !continues {
-        service.update_iteration = next_iteration(&service);
-    }
-    match direction {
-        UpdateKind::Update => {
-            if old.task != new.task {
-                readonly_devices::check(transaction, new)?;
-            }
-            // No rollback may lead to a spec that only canaries have had.
-            if !amends_update(&stored, new) && !stored.is_on_trial() {
-                service.previous_spec = Some(service.spec);
-                service.previous_spec_version = service.spec_version;
-            } else if let Some(previous) =
-                service.previous_spec.as_mut().filter(|_| old.mode != new.mode)
-            {
-                // A rollback of the update does not undo the scaling.
-                Arc::make_mut(previous).mode = new.mode;
-            }
-            service.spec = new.clone();
-            service.spec_version = Some(version);
-            service.update_status = service.update_status.filter(|_| continues);
-        }
-        UpdateKind::Rollback => {
-            if let Some((version, stable)) =
-                rollback_target(&stored).filter(|_| stored.is_on_trial())
-            {
-                (service.previous_spec, service.previous_spec_version) =
-                    (Some(stable.into()), Some(version));
-            }
-            roll_back(&mut service, now)?;
-            if stored.is_on_trial() {
-                (service.previous_spec, service.previous_spec_version) = (None, None);
-            }
-            service.spec = workloads::with_kept_replicas(old, &service.spec);
-            // What the previous spec refers to may have been removed since.
-            check_references(transaction, &service.spec)?;
-        }
-    }
-    check_settings(transaction, SERVICE, Some(&stored.spec), &service.spec)?;
-    http::check_service(transaction, Some(old), &service.spec)?;
+    let requested = workloads::with_kept_replicas(&stored.spec, valid.spec());
+    check_change(transaction, &stored, &requested)?;
 
+    let mut service = match direction {
+        UpdateKind::Update => with_new_spec(transaction, &stored, requested, version)?,
+        UpdateKind::Rollback => with_earlier_spec(transaction, &stored, version, now)?,
+    };
+
+    // These checks need the resulting spec, which after a rollback is not the requested one.
+    check_settings(transaction, SERVICE, Some(&stored.spec), &service.spec)?;
+    http::check_service(transaction, Some(&stored.spec), &service.spec)?;
     workloads::check(transaction, &service)?;
+
     follow_schedule(Some(&stored), &mut service, now.seconds);
     service.stable = stable_after(transaction, &stored, &service);
     follow_canary_spec(&stored, &mut service, valid.is_restored, now);
     workloads::check_trial(&stored, &service)?;
+
     let specs_max = updates::specs_max(transaction);
     service.history = history_up_to(specs_max, &stored, &service, now);
-    if is_job(&service) && stored.runs().and(service.runs()).is_none() {
+
+    // An update runs a job again, unless its schedule decides when it runs.
+    let keeps_runs = stored.runs().is_some() && service.runs().is_some();
+    if is_job(&service) && !keeps_runs {
         let index = job_iteration(&service).saturating_add(1);
         service.job_status =
             Some(JobStatus { job_iteration: Some(Version { index }), last_execution: Some(now) });
     }
     Ok(transaction.update(service)?)
+}
+
+/// Checks that a stored service can get the spec of a request.
+fn check_change(view: &View, stored: &Service, new: &ServiceSpec) -> Result<(), Error> {
+    let old = &stored.spec;
+    if old.endpoint != new.endpoint {
+        check_ports(view, &stored.id, new)?;
+    }
+    check_networks(old, new)?;
+    check_references(view, new)?;
+    workloads::check_new_schedule(view, stored, new)?;
+
+    if kind_of(old) != kind_of(new) {
+        return Err(Error::Unimplemented("service mode change is not allowed".to_owned()));
+    }
+    if stored.name() != new.name() {
+        return Err(Error::Unimplemented("renaming services is not supported".to_owned()));
+    }
+    Ok(())
+}
+
+/// Returns the service with a new spec, and with the previous spec to which a rollback returns.
+fn with_new_spec(
+    view: &View,
+    stored: &Service,
+    new: Arc<ServiceSpec>,
+    version: u64,
+) -> Result<Service, Error> {
+    if stored.spec.task != new.task {
+        readonly_devices::check(view, &new)?;
+    }
+
+    let mut service = stored.clone();
+    service.meta.version = version;
+    if !continues_update(stored, &new) {
+        service.update_iteration = next_iteration(&service);
+        service.update_status = None;
+    }
+
+    // No rollback may lead to the spec of an amended update, or to one that only canaries have had.
+    let keeps_previous_spec = amends_update(stored, &new) || stored.is_on_trial();
+    if !keeps_previous_spec {
+        service.previous_spec = Some(service.spec);
+        service.previous_spec_version = service.spec_version;
+    } else if stored.spec.mode != new.mode
+        && let Some(previous) = &mut service.previous_spec
+    {
+        // A rollback of the update does not undo the scaling.
+        Arc::make_mut(previous).mode = new.mode;
+    }
+
+    service.spec = new;
+    service.spec_version = Some(version);
+    Ok(service)
+}
+
+/// Returns the service after a manual rollback: with its previous spec, or with its stable spec if
+/// canaries are running.
+fn with_earlier_spec(
+    view: &View,
+    stored: &Service,
+    version: u64,
+    now: Timestamp,
+) -> Result<Service, Error> {
+    let mut service = stored.clone();
+    service.meta.version = version;
+    service.update_iteration = next_iteration(&service);
+
+    let has_canaries = stored.is_on_trial();
+    if has_canaries && let Some((stable_version, stable)) = rollback_target(stored) {
+        service.previous_spec = Some(stable.into());
+        service.previous_spec_version = Some(stable_version);
+    }
+    roll_back(&mut service, now)?;
+    if has_canaries {
+        // A second rollback must not lead to the spec that only the canaries have had.
+        service.previous_spec = None;
+        service.previous_spec_version = None;
+    }
+
+    service.spec = workloads::with_kept_replicas(&stored.spec, &service.spec);
+    // What the previous spec refers to may have been removed since.
+    check_references(view, &service.spec)?;
+    Ok(service)
 }
 
 fn roll_back(service: &mut Service, now: Timestamp) -> Result<(), Error> {
@@ -280,10 +328,10 @@ pub(super) fn ingress_network(view: &View) -> Option<&Arc<Network>> {
     view.networks().find(|network| network.body.is_ingress())
 }
 
-/// Whether a service needs the ingress network.
+/// Whether a service needs the ingress network: for a port, or so that HTTP proxies reach it.
 pub(super) fn publishes_ingress(spec: &ServiceSpec) -> bool {
     spec.ports().iter().any(is_ingress)
-        || spec.task.as_ref().is_some_and(|it| it.is_proxied_container())
+        || spec.task.as_ref().is_some_and(|task| task.is_proxied_container())
 }
 
 fn check_ingress(view: &View, spec: &ServiceSpec) -> Result<(), Error> {

@@ -18,12 +18,16 @@ fn stored(default: std::time::Duration) -> Duration {
 
 /// Returns the spec with defaults for all unset parts.
 pub fn with_defaults(mut spec: ServiceSpec) -> ServiceSpec {
-    let is_scheduled = !spec.schedule.is_empty();
-    if is_scheduled {
-        spec.task.get_or_insert_default().restart.get_or_insert_default();
+    let task = spec.task.get_or_insert_default();
+    if spec.schedule.is_empty() {
+        spec.update = Some(filled_update(spec.update));
+    } else {
+        // A scheduled job has no updates. Its default is the empty policy, which never restarts.
+        spec.update = None;
+        task.restart.get_or_insert_default();
     }
-    fill_task(spec.task.get_or_insert_default());
-    spec.update = (!is_scheduled).then(|| filled_update(spec.update));
+
+    fill_task(task);
     spec.rollback = Some(filled_update(spec.rollback));
     spec
 }

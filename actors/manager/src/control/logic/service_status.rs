@@ -18,10 +18,12 @@ pub fn count(view: &View, id: &str) -> ServiceStatus {
     let Some(service) = view.service(&ServiceId::from(id)) else { return status };
     let tasks = || view.tasks_of_service(&service.id).filter(|task| is_current(service, task));
     for task in tasks() {
-        status.running_tasks +=
-            u64::from(task.status.state == TaskState::RUNNING && !awaits_its_node(view, task));
+        // A task that stays with its volumes on a node that is down keeps its last reported state.
+        let is_running = task.status.state == TaskState::RUNNING && !awaits_its_node(view, task);
+        status.running_tasks += u64::from(is_running);
         status.completed_tasks += u64::from(task.status.state == TaskState::COMPLETE);
     }
+
     status.desired_tasks = match &service.spec.mode {
         _ if service.is_between_runs() => 0,
         Some(Mode::Replicated(mode)) => mode.replicas,

@@ -22,14 +22,16 @@ pub fn get<'a>(view: &'a View, id: &str) -> Result<&'a Arc<Task>, Error> {
 /// Removes a task. The orchestrator creates another one if the service needs it.
 pub fn remove(transaction: &mut Transaction, id: &str) -> Result<(), Error> {
     let task = get(transaction, id)?;
-    // A run would repeat its command.
-    if let Some(job) = transaction
-        .service(&task.service_id)
-        .filter(|it| it.runs().is_some() && is_current(it, task))
+
+    // A replacement for the task of a run would repeat its command, so the run fails instead.
+    if let Some(job) = transaction.service(&task.service_id)
+        && job.runs().is_some()
+        && is_current(job, task)
     {
         let mut job = Service::clone(job);
         runs::fail_active(&mut job, "an operator has removed its task");
         transaction.update(job)?;
     }
+
     Ok(transaction.remove(Kind::Task, TaskId::from(id).as_id())?)
 }

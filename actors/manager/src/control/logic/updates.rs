@@ -110,30 +110,36 @@ pub fn resume(transaction: &mut Transaction, id: &str, now: Timestamp) -> Result
     Ok(transaction.update(service)?)
 }
 
-/// Lets an update go on from its canaries.
+/// Accepts the canaries of a service for an operator, so that the update goes on to all tasks.
 pub fn promote(
     transaction: &mut Transaction,
     request: &PromoteRequest,
     now: Timestamp,
 ) -> Result<(), Error> {
     let mut service = Service::clone(service::get(transaction, &request.service_id)?);
-    let are_ready = are_canaries_ready(transaction, &service);
-    let obstacles = [
-        (
-            !service.is_on_trial(),
+    let refuse =
+        |why: &str| Err(Error::FailedPrecondition(format!("service {} {why}", service.name())));
+
+    if !service.is_on_trial() {
+        return refuse(
             "has no canaries: `swarmctl service explain` shows what became of the last ones",
-        ),
-        (
-            service.spec_version.unwrap_or_default() != request.spec_version,
-            "has been changed meanwhile: look at its canaries again",
-        ),
-        (!is_in_progress(&service), "has a paused update: resume it first"),
-        (!request.force && !are_ready, "has canaries that do not run: wait, or use --force"),
-    ];
-    if let Some((_, text)) = obstacles.iter().find(|it| it.0) {
-        return Err(Error::FailedPrecondition(format!("service {} {text}", service.name())));
+        );
     }
-    let go_on = if are_ready { promote_canaries } else { end_trial };
-    go_on(&mut service, "by an operator", now);
+    if service.spec_version.unwrap_or_default() != request.spec_version {
+        return refuse("has been changed meanwhile: look at its canaries again");
+    }
+    if !is_in_progress(&service) {
+        return refuse("has a paused update: resume it first");
+    }
+
+    let reason = "by an operator";
+    if are_canaries_ready(transaction, &service) {
+        promote_canaries(&mut service, reason, now);
+    } else if request.force {
+        // Canaries that do not run cannot take over the traffic, so an ordinary update follows.
+        end_trial(&mut service, reason, now);
+    } else {
+        return refuse("has canaries that do not run: wait, or use --force");
+    }
     Ok(transaction.update(service)?)
 }

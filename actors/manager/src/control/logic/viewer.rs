@@ -110,22 +110,25 @@ impl Redact for wire::VolumeAccessMode {
     }
 }
 
-/// Removes the cause from the error of a task.
+/// Removes the cause from the error of a task, because it can quote confidential values.
 pub fn redact_error(error: &mut String) {
     error.truncate(protocol::reason::without_cause(error).len());
 }
 
 impl Redact for protocol::swarm::GetStackResponse {
     fn redact(&mut self) {
-        self.services.iter_mut().for_each(|it| it.spec.redact());
-        self.differences
-            .iter_mut()
-            .flat_map(|it| [&mut it.deployed, &mut it.running])
-            .for_each(Redact::redact);
-        self.stack
-            .iter_mut()
-            .flat_map(|it| &mut it.revisions)
-            .for_each(|it| redact_error(&mut it.message));
+        for service in &mut self.services {
+            service.spec.redact();
+        }
+        for difference in &mut self.differences {
+            difference.deployed.redact();
+            difference.running.redact();
+        }
+
+        // The message of a revision can quote the error of a task.
+        for revision in self.stack.iter_mut().flat_map(|stack| &mut stack.revisions) {
+            redact_error(&mut revision.message);
+        }
     }
 }
 
@@ -138,12 +141,14 @@ impl Redact for wire::TaskStatus {
 impl Redact for wire::Node {
     #[expect(deprecated, reason = "old managers still fill `attachment`")]
     fn redact(&mut self) {
-        // The status tells how far a root rotation is.
+        // Only the status of the certificate stays, because it shows the progress of a root
+        // rotation.
         let status = self.certificate.take().and_then(|certificate| certificate.status);
         self.certificate = status.map(|mut status| {
             redact_error(&mut status.err);
             wire::Certificate { status: Some(status), ..Default::default() }
         });
+
         self.attachment.redact();
         self.attachments.redact();
     }
@@ -321,9 +326,9 @@ mod tests {
         }
     }
 
-    #[test]
-    fn options_of_networks_have_no_values_wherever_they_appear() {
-        let options = BTreeMap::from([("key".to_owned(), "planted".to_owned())]);
+    /// Returns an attachment to a network in which every map of options has a confidential value.
+    fn attachment_with_option(key: &str) -> wire::NetworkAttachment {
+        let options = BTreeMap::from([(key.to_owned(), SECRET.to_owned())]);
         let driver = Some(wire::Driver { options: options.clone(), ..Default::default() });
         let ipam = Some(wire::IpamOptions { driver: driver.clone(), ..Default::default() });
         let spec = Some(wire::NetworkSpec {
@@ -331,20 +336,23 @@ mod tests {
             ipam: ipam.clone(),
             ..Default::default()
         });
-        let network =
-            Some(wire::Network { spec, ipam, driver_state: driver, ..Default::default() });
-        let mut response = wire::GetNetworkResponse { network: network.clone() };
-        let attachments = vec![wire::NetworkAttachment {
-            network,
+
+        wire::NetworkAttachment {
+            network: Some(wire::Network { spec, ipam, driver_state: driver, ..Default::default() }),
             driver_attachment_opts: options,
             ..Default::default()
-        }];
-        let mut task = wire::Task { networks: attachments.clone(), ..Default::default() };
-        let mut node = wire::Node { attachments, ..Default::default() };
-        response.redact();
-        task.redact();
-        node.redact();
-        let shown = format!("{response:?}{task:?}{node:?}");
-        assert!(shown.contains("\"key\"") && !shown.contains("planted"), "{shown}");
+        }
+    }
+
+    #[test]
+    fn options_of_networks_have_no_values_wherever_they_appear() {
+        let attachment = attachment_with_option("key");
+        let response = wire::GetNetworkResponse { network: attachment.network.clone() };
+        let task = wire::Task { networks: vec![attachment.clone()], ..Default::default() };
+        let node = wire::Node { attachments: vec![attachment], ..Default::default() };
+
+        for shown in [redacted(response), redacted(task), redacted(node)] {
+            assert!(shown.contains("key") && !shown.contains(SECRET), "{shown}");
+        }
     }
 }

@@ -279,32 +279,38 @@ fn update_without_the_exec_setting_keeps_it() {
     }
 }
 
+/// Updates the cluster with this value of `encrypt_networks`. Older clients send `None`.
+fn send_encryption(view: &View, sent: Option<bool>) -> Result<View, Error> {
+    let spec = spec(|spec| spec.encrypt_networks = sent);
+    update(view, found(view).meta.version, spec, KeyRotation::default())
+}
+
 #[test]
-fn encryption_ends_only_on_request_and_takes_no_network_from_a_container() {
-    let set = |view: &View, sent| {
-        update(
-            view,
-            found(view).meta.version,
-            spec(|spec| spec.encrypt_networks = sent),
-            KeyRotation::default(),
-        )
-    };
+fn encryption_ends_only_on_request() {
     let mut view = stored();
     for (sent, expected) in [(Some(true), true), (None, true), (Some(false), false)] {
-        view = set(&view, sent).unwrap();
+        view = send_encryption(&view, sent).unwrap();
         assert_eq!(found(&view).spec.encrypt_networks, Some(expected));
     }
-    let networks = vec![wire::NetworkAttachment {
-        network: Some(wire::Network::default()),
+}
+
+#[test]
+fn encryption_is_refused_while_a_node_that_cannot_encrypt_has_containers_in_networks() {
+    let node_without_key = wire::Node { id: "n".into(), ..Default::default() };
+    let network = Some(wire::Network::default());
+    let running = wire::TaskStatus { state: wire::TaskState::Running.into(), ..Default::default() };
+    let task = wire::Task {
+        id: "t".into(),
+        node_id: "n".into(),
+        networks: vec![wire::NetworkAttachment { network, ..Default::default() }],
+        status: Some(running),
         ..Default::default()
-    }];
-    let status =
-        Some(wire::TaskStatus { state: wire::TaskState::Running.into(), ..Default::default() });
-    let task =
-        wire::Task { id: "t".into(), node_id: "n".into(), networks, status, ..Default::default() };
-    let mut tx = Transaction::begin(&view);
-    tx.create(Node::from(wire::Node { id: "n".into(), ..Default::default() })).unwrap();
+    };
+    let mut tx = Transaction::begin(&stored());
+    tx.create(Node::from(node_without_key)).unwrap();
     tx.create(protocol::objects::Task::from(task)).unwrap();
-    let refusal = set(&tx, Some(true)).unwrap_err().to_string();
+
+    let refusal = send_encryption(&tx, Some(true)).unwrap_err().to_string();
+
     assert!(refusal.starts_with("node n has containers in overlay networks"), "{refusal}");
 }

@@ -67,7 +67,10 @@ fn of_service(view: &View, id: &str) -> Result<ExplainResponse, Error> {
             .map(|node| nearest(view, node))
             .collect(),
         update: update::clauses(view, service),
-        decisions: service.workload().map(|it| it.decisions.clone()).unwrap_or_default(),
+        decisions: service
+            .workload()
+            .map(|workload| workload.decisions.clone())
+            .unwrap_or_default(),
     })
 }
 
@@ -93,12 +96,8 @@ fn explained(view: &View, task: &Arc<Task>) -> TaskExplanation {
         ..TaskExplanation::default()
     };
     restarts::add(view, task, &mut explanation);
-    // The reason of a task that waits for one node or task says all. Other nodes would not help.
-    let is_free = || {
-        matches!(claim(view, task), Claim::Prefer(_) | Claim::Search)
-            && singleton::awaited(view, task).is_none()
-    };
-    if is_not_running(task) && task.node_id.is_empty() && is_free() {
+
+    if is_not_running(task) && task.node_id.is_empty() && can_use_any_node(view, task) {
         let placement = explain(view, task);
         let counted = |(filter, nodes): &(Filter, usize)| FailedFilter {
             filter: name(*filter).to_owned(),
@@ -109,6 +108,13 @@ fn explained(view: &View, task: &Arc<Task>) -> TaskExplanation {
         explanation.nearest = placement.closest.map(|node| nearest(view, node));
     }
     explanation
+}
+
+/// Whether any suitable node would let a task start. No other node helps a task that waits for its
+/// volumes, or for the old task of a singleton, so its explanation does not compare nodes.
+fn can_use_any_node(view: &View, task: &Task) -> bool {
+    let waits_for_volumes = matches!(claim(view, task), Claim::Require(_) | Claim::Wait(_));
+    !waits_for_volumes && singleton::awaited(view, task).is_none()
 }
 
 /// What a task waits for, otherwise the error or the message of its status.

@@ -9,14 +9,11 @@ use protocol::{id::NodeId, overlay::SIDE_LABEL};
 pub(super) fn lack(view: &View, node: &NodeId, side: &NetworkSide) -> (String, String) {
     let change = "a network changes sides when it has no live task".to_owned();
     match (side, view.node(node)) {
-        (NetworkSide::Encrypted(name), node) => (
-            format!(
-                "network {name} is encrypted, and {}",
-                node.and_then(|node| encryption_obstacle(node).or_else(|| obstacle(node)))
-                    .unwrap_or_default()
-            ),
-            "run swarmd 0.3.0 or newer as root, on a kernel with WireGuard".to_owned(),
-        ),
+        (NetworkSide::Encrypted(name), node) => {
+            let reason = node.and_then(|node| encryption_obstacle(node).or_else(|| obstacle(node)));
+            let text = format!("network {name} is encrypted, and {}", reason.unwrap_or_default());
+            (text, "run swarmd 0.3.0 or newer as root, on a kernel with WireGuard".to_owned())
+        }
         (NetworkSide::Split(engines, swarmd), _) => (
             format!("network {engines} belongs to Docker engines, and {swarmd} to swarmd nodes"),
             format!("create both with the same value of the label {SIDE_LABEL}"),

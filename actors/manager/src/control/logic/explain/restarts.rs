@@ -49,11 +49,13 @@ pub(super) fn awaited(view: &View, task: &Task) -> Option<String> {
         let until = if has_image(task) { "the update goes on" } else { "the image is pulled" };
         return Some(format!("{}; task {} runs until {until}", task.status.message, old.id));
     }
+
     let stopping = tasks_beside(view, task).into_iter().find(|other| is_stopping(view, other))?;
     let node = view.node(&stopping.node_id)?;
     if node.status.state() == State::Down {
         return Some(waiting_for(view, stopping));
     }
+
     let node = view.node_name(node.id.as_str());
     let waiting = format!("waiting for task {} to stop on {node}", stopping.id);
     let error = &stopping.status.err;

@@ -19,7 +19,7 @@ pub(super) fn clauses(view: &View, service: &Service) -> Vec<String> {
     };
     let remedy = "resume it, or update the service again";
     match status.state() {
-        // Its message says all.
+        // While canaries run, the message of the status says what the update waits for.
         UpdateState::Updating if service.is_on_trial() => Vec::new(),
         UpdateState::Updating | UpdateState::RollbackStarted => {
             // The updater adds to its message when tasks stop before their successors start.

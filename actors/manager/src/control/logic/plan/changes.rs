@@ -19,9 +19,13 @@ use protocol::{
 
 /// Returns the slots or nodes of a service whose task changes after another spec was stored.
 pub(super) fn changes(view: &View, service: &Service) -> BTreeMap<Instance, Action> {
+    // A job with runs gets its tasks when a run starts, not when its spec is written.
+    if service.runs().is_some() {
+        return BTreeMap::new();
+    }
+
     let replaced = outdated(view, &service.id).map(|instance| (instance, Action::Replace));
     match service.spec.mode {
-        _ if service.runs().is_some() => BTreeMap::new(),
         Some(Mode::Replicated(_)) => {
             let steps = plan(view, &service.id);
             replaced.chain(steps.filter_map(|step| of_slot(view, &step))).collect()

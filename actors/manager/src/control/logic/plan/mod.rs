@@ -45,25 +45,11 @@ pub fn answer(
     now: PlanTime,
     random: &mut impl RngCore,
 ) -> Result<PlanResponse, Error> {
-    let PlanRequest { spec, service_id, service_version } = request;
-    let (mut tx, id) = (Transaction::begin(view), ServiceId::from(&*service_id));
-    let id = if service_id.is_empty() {
-        let (valid, id) = (
-            ValidService::try_from(spec)?.with_settings(view, &service_id, own_level())?,
-            ServiceId::random(random),
-        );
-        task_payloads::check(view, id.as_str(), &valid)?;
-        service::create(&mut tx, id.clone(), &valid, now.wall)?;
-        id
-    } else {
-        let version = validate::version(&service_id, service_version)?;
-        let valid = ValidService::try_from(spec)?.with_settings(view, &service_id, own_level())?;
-        task_payloads::check(view, &service_id, &valid)?;
-        service::update(&mut tx, &service_id, version, &valid, UpdateKind::Update, now.wall)?;
-        id
-    };
+    let mut tx = Transaction::begin(view);
+    let id = write_spec(&mut tx, request, now, random)?;
     let wished = tx.seal(view.index() + 1, now.wall).view;
     let service = service::get(&wished, id.as_str())?;
+
     let all = changes(&wished, service);
     let planned: Vec<_> = all.iter().take(PLANNED_MAX).collect();
     let places = placed(&wished, service, &planned, now, random)?;
@@ -71,17 +57,38 @@ pub fn answer(
         .into_iter()
         .map(|(instance, action)| to_response(&wished, service, instance, *action, &places))
         .collect();
+
     let kept = wished.tasks_of_service(&id).filter(|task| {
         let is_changed = || all.contains_key(&Instance::of(service, task));
         is_wanted(task) && is_current(service, task) && !is_changed()
     });
     let left_out = (all.len() - tasks.len()) as u64;
-    Ok(PlanResponse {
-        kept: kept.count() as u64,
-        tasks,
-        left_out,
-        notes: super::workloads::notes(service),
-    })
+    let notes = super::workloads::notes(service);
+    Ok(PlanResponse { kept: kept.count() as u64, tasks, left_out, notes })
+}
+
+/// Creates or updates the service of a request, with the checks of the real call. Returns its ID.
+fn write_spec(
+    tx: &mut Transaction,
+    request: PlanRequest,
+    now: PlanTime,
+    random: &mut impl RngCore,
+) -> Result<ServiceId, Error> {
+    let PlanRequest { spec, service_id, service_version } = request;
+
+    if service_id.is_empty() {
+        let valid = ValidService::try_from(spec)?.with_settings(tx, &service_id, own_level())?;
+        let id = ServiceId::random(random);
+        task_payloads::check(tx, id.as_str(), &valid)?;
+        service::create(tx, id.clone(), &valid, now.wall)?;
+        return Ok(id);
+    }
+
+    let version = validate::version(&service_id, service_version)?;
+    let valid = ValidService::try_from(spec)?.with_settings(tx, &service_id, own_level())?;
+    task_payloads::check(tx, &service_id, &valid)?;
+    service::update(tx, &service_id, version, &valid, UpdateKind::Update, now.wall)?;
+    Ok(ServiceId::from(&*service_id))
 }
 
 /// Describes one change. `view` still has the old tasks as they are.
