@@ -2,6 +2,7 @@
 
 mod networks;
 pub(super) mod outages;
+mod page;
 pub mod restarts;
 pub mod summary;
 pub mod tasks;

@@ -5,7 +5,7 @@ use actors_loops::orchestrator::{
     instance::Instance,
     task::{creation_order, is_job},
 };
-use actors_state::store::{StoreEvent, View};
+use actors_state::store::{Changes, StoreEvent, View};
 use imbl::OrdMap;
 use prost_types::Timestamp;
 use protocol::{
@@ -30,6 +30,17 @@ struct ServiceRestarts {
     last_at: OrdMap<Instance, i64>,
     /// The latest of these times that another restart has followed.
     repeated_after: Option<i64>,
+}
+
+impl ServiceRestarts {
+    /// Counts a restart of an instance. `at` is its time in seconds since 1970.
+    fn count(&mut self, instance: Instance, at: i64) {
+        let previous_at = self.last_at.insert(instance.clone(), at);
+        self.repeated_after = self.repeated_after.max(previous_at);
+
+        self.total += 1;
+        *self.instances.entry(instance).or_default() += 1;
+    }
 }
 
 impl RestartCounts {
@@ -59,37 +70,50 @@ impl RestartCounts {
             self.0 = counts.filter(|(id, _)| event.view().service(id).is_some()).collect();
             return;
         };
+
+        self.record_services(changes);
+        self.record_tasks(view, changes, since);
+    }
+
+    /// Forgets removed services. A service with a new task spec keeps its counts but loses the
+    /// times of its restarts, so that it does not count as restarting once it is corrected.
+    fn record_services(&mut self, changes: &Changes) {
         for (id, change) in &changes.services {
             if change.after.is_none() {
                 self.0.remove(id);
             } else if let Some(restarts) = self.0.get_mut(id)
                 && change.may_have_changed(|service| service.spec.task.clone())
             {
-                (restarts.last_at, restarts.repeated_after) = Default::default();
+                restarts.last_at.clear();
+                restarts.repeated_after = None;
             }
         }
-        let is_new = |task: &Task| task.meta.created_at.unwrap_or(since).seconds >= since.seconds;
+    }
+
+    /// Counts each new task whose predecessor needed a restart, and forgets instances without
+    /// tasks.
+    fn record_tasks(&mut self, view: &View, changes: &Changes, since: Timestamp) {
         for change in changes.tasks.values().filter(|change| change.is_creation_or_removal()) {
             let Some(task) = change.latest() else { continue };
             let Some(service) = view.service(&task.service_id) else { continue };
             let instance = Instance::of(service, task);
             let tasks = instance.tasks(view, &service.id);
-            if let Some(restarts) = self.0.get_mut(&service.id).filter(|_| tasks.is_empty()) {
+
+            if tasks.is_empty()
+                && let Some(restarts) = self.0.get_mut(&service.id)
+            {
                 restarts.instances.remove(&instance);
                 restarts.last_at.remove(&instance);
             }
-            let earlier = tasks.into_iter().filter(|it| creation_order(it) < creation_order(task));
-            let previous = earlier.max_by_key(|it| creation_order(it));
-            if change.before.is_none()
-                && is_new(task)
-                && previous.is_some_and(|it| needs_restart(view, service, it))
-            {
-                let restarts = self.0.entry(service.id.clone()).or_default();
-                restarts.total += 1;
-                let at = task.meta.created_at.unwrap_or(since).seconds;
-                restarts.repeated_after =
-                    restarts.repeated_after.max(restarts.last_at.insert(instance.clone(), at));
-                *restarts.instances.entry(instance).or_default() += 1;
+
+            let created_at = task.meta.created_at.unwrap_or(since).seconds;
+            let is_new = change.before.is_none() && created_at >= since.seconds;
+            let previous = tasks
+                .into_iter()
+                .filter(|other| creation_order(other) < creation_order(task))
+                .max_by_key(|other| creation_order(other));
+            if is_new && previous.is_some_and(|previous| needs_restart(view, service, previous)) {
+                self.0.entry(service.id.clone()).or_default().count(instance, created_at);
             }
         }
     }

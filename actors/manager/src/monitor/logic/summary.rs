@@ -139,11 +139,7 @@ fn of_service(view: &View, service: &Service, tally: &TaskTally<'_>) -> ServiceS
         restarts: 0,
         schedule: service.spec.schedule.get("cron").cloned().unwrap_or_default(),
         unplaced: tally.unplaced,
-        runs: service.runs().map(|it| JobRuns {
-            results: Vec::from_iter(it.results.first().cloned()),
-            request_ids: Vec::new(),
-            ..it.clone()
-        }),
+        runs: service.runs().map(without_history),
         autoscale: service.spec.autoscale.get("replicas").cloned().unwrap_or_default(),
         has_canaries: service.is_on_trial(),
         keeps_restarting: false,
@@ -154,6 +150,12 @@ fn of_service(view: &View, service: &Service, tally: &TaskTally<'_>) -> ServiceS
         ports: service.endpoint.as_ref().map(|it| it.ports.clone()).unwrap_or_default(),
         network_ids: networks.map(|network| network.target.clone()).collect(),
     }
+}
+
+/// Returns the runs of a job with only the newest result, to keep the summary of a cluster small.
+fn without_history(runs: &JobRuns) -> JobRuns {
+    let results = runs.results.iter().take(1).cloned().collect();
+    JobRuns { results, request_ids: Vec::new(), ..runs.clone() }
 }
 
 /// The raft group as one member knows it.

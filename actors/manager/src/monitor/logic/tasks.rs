@@ -5,6 +5,7 @@ use std::{cmp::Reverse, sync::Arc};
 use actors_loops::orchestrator::{instance::tasks_beside, task::creation_order};
 use actors_state::store::View;
 use protocol::{
+    id::TaskId,
     objects::{Task, TaskState},
     swarm::{
         GetUsageRequest, GetUsageResponse, ListTaskSummariesRequest, ListTaskSummariesResponse,
@@ -12,96 +13,96 @@ use protocol::{
     },
 };
 
-use super::{is_active, restarts::RestartCounts, shortened, summary::node_name};
+use super::{is_active, page::sorted_page, restarts::RestartCounts, shortened, summary::node_name};
 
-/// From this number of tasks, reading all of the cluster in order is faster than looking each one up.
+/// From this number of tasks, reading all of the cluster in order is faster than looking each one
+/// up.
 const LOOKUPS_MAX: usize = 20_000;
 
-/// The tasks of a service on a node, in any order. An empty ID selects all.
+/// Returns the tasks of a service on a node, in any order. `None` selects all services or nodes.
 fn select<'v>(
     view: &'v View,
-    service_id: &'v str,
-    node_id: &str,
+    service_id: Option<&'v str>,
+    node_id: Option<&str>,
 ) -> impl Iterator<Item = &'v Arc<Task>> {
-    let of_service = || view.tasks_of_service(&service_id.into());
-    let candidates: Box<dyn Iterator<Item = _>> = match node_id {
-        "" if service_id.is_empty() || of_service().nth(LOOKUPS_MAX).is_some() => {
-            Box::new(view.tasks())
-        }
-        "" => Box::new(of_service()),
-        _ => Box::new(view.tasks_on_node(&node_id.into())),
+    let of_service = |id: &str| view.tasks_of_service(&id.into());
+    let has_few_tasks = |id: &str| of_service(id).nth(LOOKUPS_MAX).is_none();
+
+    let candidates: Box<dyn Iterator<Item = _>> = match (node_id, service_id) {
+        (Some(node_id), _) => Box::new(view.tasks_on_node(&node_id.into())),
+        (None, Some(service_id)) if has_few_tasks(service_id) => Box::new(of_service(service_id)),
+        (None, _) => Box::new(view.tasks()),
     };
-    candidates.filter(move |task| ["", task.service_id.as_str()].contains(&service_id))
+    candidates.filter(move |task| service_id.is_none_or(|id| task.service_id.as_str() == id))
 }
 
-/// Returns the lowest `count` items in order, without the first `skipped`, and how many there are. It holds only twice as many.
-fn lowest<K: Ord, T>(
-    items: impl Iterator<Item = (K, T)>,
-    skipped: usize,
-    count: usize,
-) -> (Vec<T>, u64) {
-    let (mut kept, mut total) = (Vec::new(), 0);
-    for item in items {
-        total += 1;
-        kept.push(item);
-        if kept.len() > count.saturating_mul(2) {
-            kept.select_nth_unstable_by(count, |one, other| one.0.cmp(&other.0));
-            kept.truncate(count);
-        }
-    }
-    for (position, is_end) in [(count, true), (skipped, false)] {
-        let position = position.min(kept.len());
-        if position < kept.len() {
-            kept.select_nth_unstable_by(position, |one, other| one.0.cmp(&other.0));
-        }
-        kept.drain(if is_end { position..kept.len() } else { 0..position });
-    }
-    kept.sort_unstable_by(|one, other| one.0.cmp(&other.0));
-    (kept.into_iter().map(|it| it.1).collect(), total)
+/// Reads an ID that a request filters by. An empty ID means no filter.
+fn id_filter(id: &str) -> Option<&str> {
+    if id.is_empty() { None } else { Some(id) }
 }
 
-/// Answers `ListTaskSummaries`.
+/// The place of a task in a listing. Variants and fields are compared in their order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum ListingOrder<'t, C> {
+    /// Tasks that do not run yet come before those that run.
+    Active { is_running: bool, service: Option<&'t String>, slot: u64, id: &'t TaskId },
+    /// Ended tasks come last, the newest first.
+    Ended { creation: Reverse<C> },
+}
+
+/// Returns the key by which the listing for a request sorts a task.
+fn listing_order<'t>(task: &'t Task, request: &ListTaskSummariesRequest) -> impl Ord + use<'t> {
+    if !is_active(task) {
+        return ListingOrder::Ended { creation: Reverse(creation_order(task)) };
+    }
+
+    // The listing of one service saves the time to compare equal names.
+    let has_all_services = request.service_id.is_empty();
+    ListingOrder::Active {
+        is_running: task.status.state == TaskState::RUNNING,
+        service: has_all_services.then_some(&task.service_annotations.name),
+        slot: task.slot,
+        id: &task.id,
+    }
+}
+
+/// Answers `ListTaskSummaries` with one page of tasks for each named node, or one for the cluster.
 pub fn list(
     view: &View,
     restarts: &RestartCounts,
     request: &ListTaskSummariesRequest,
 ) -> ListTaskSummariesResponse {
-    let mut response = ListTaskSummariesResponse::default();
-    let all_nodes = request.node_ids.is_empty().then_some("");
-    for node_id in request.node_ids.iter().map(String::as_str).chain(all_nodes) {
-        let tasks = select(view, &request.service_id, node_id);
-        // Those that do not run yet come first, and ended ones last, the newest of them first.
-        let ranked = tasks.filter(|it| request.with_history || is_active(it)).map(|it| {
-            let name = request.service_id.is_empty().then_some(&it.service_annotations.name);
-            let active = is_active(it).then_some((
-                it.status.state == TaskState::RUNNING,
-                name,
-                it.slot,
-                &it.id,
-            ));
-            (active.ok_or_else(|| Reverse(creation_order(it))), it)
-        });
-        let (page, total) = lowest(
-            ranked,
-            request.offset as usize,
-            request.offset.saturating_add(request.limit.into()) as usize,
-        );
-        response.total += total;
+    let start = request.offset as usize;
+    let end = request.offset.saturating_add(request.limit.into()) as usize;
 
-        response.tasks.extend(page.into_iter().map(|task| summarize(view, restarts, task)));
+    let mut response = ListTaskSummariesResponse::default();
+    let mut add_page = |node_id: Option<&str>| {
+        let tasks = select(view, id_filter(&request.service_id), node_id)
+            .filter(|task| request.with_history || is_active(task));
+        let page = sorted_page(tasks.map(|task| (listing_order(task, request), task)), start..end);
+
+        response.total += page.total;
+        response.tasks.extend(page.items.into_iter().map(|task| summarize(view, restarts, task)));
+    };
+
+    if request.node_ids.is_empty() {
+        add_page(None);
+    }
+    for node_id in &request.node_ids {
+        add_page(id_filter(node_id));
     }
     response
 }
 
 /// The tasks whose usage a request asks for.
 pub fn metered(view: &View, request: &GetUsageRequest) -> Vec<Arc<Task>> {
-    select(view, &request.service_id, &request.node_id)
+    select(view, id_filter(&request.service_id), id_filter(&request.node_id))
         .filter(|task| is_active(task) && !task.service_id.is_empty())
         .cloned()
         .collect()
 }
 
-/// Answers `GetUsage`, without the warnings.
+/// Answers `GetUsage` with the tasks that use the most, without the warnings.
 pub fn rank(
     view: &View,
     restarts: &RestartCounts,
@@ -117,11 +118,16 @@ pub fn rank(
             Order::Memory => sample.memory_bytes,
             Order::Restarts => restarts.of_task(view, task),
         };
-        ((Reverse((value, sample.memory_bytes)), position), task)
+        // Memory breaks ties, and then the position, because the page needs distinct keys.
+        let key = (Reverse(value), Reverse(sample.memory_bytes), position);
+        (key, task)
     });
+    let page = sorted_page(ranked, 0..request.limit as usize);
+
     let omitted = (tasks.len() as u64).saturating_sub(request.limit.into());
-    let rows = lowest(ranked, 0, request.limit as usize).0.into_iter();
-    let tasks = rows
+    let tasks = page
+        .items
+        .into_iter()
         .map(|task| TaskUsage { task: Some(summarize(view, restarts, task)), usage: sample(task) })
         .collect();
     GetUsageResponse { tasks, omitted, history: usage.history, warnings: Vec::new() }
@@ -146,28 +152,22 @@ fn summarize(view: &View, restarts: &RestartCounts, task: &Task) -> TaskSummary 
         error: shortened(&task.status.err),
         since: task.status.timestamp,
         restarts: restarts.of_task(view, task),
-        follows_failure: is_active(task)
-            && task.status.state < TaskState::RUNNING
-            && follows_failure(view, task),
+        follows_failure: is_starting_after_failure(view, task),
     }
 }
 
-fn follows_failure(view: &View, task: &Task) -> bool {
-    let others = tasks_beside(view, task)
+/// Whether a task does not run yet, and replaces a task that has failed or was rejected.
+fn is_starting_after_failure(view: &View, task: &Task) -> bool {
+    let is_starting = is_active(task) && task.status.state < TaskState::RUNNING;
+    if !is_starting {
+        return false;
+    }
+
+    let previous = tasks_beside(view, task)
         .into_iter()
-        .filter(|it| it.id != task.id && !it.service_id.is_empty());
-    others
-        .max_by_key(|it| creation_order(it))
-        .is_some_and(|it| [TaskState::FAILED, TaskState::REJECTED].contains(&it.status.state))
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn lowest_items_are_the_first_of_the_sorted_ones() {
-        for count in [0, 1, 7, 100, usize::MAX] {
-            let shuffled = (0..100).map(|it| it * 37 % 100).map(|it| (it, it));
-            assert_eq!(super::lowest(shuffled, 3, count), (Vec::from_iter(3..count.min(100)), 100));
-        }
-    }
+        .filter(|other| other.id != task.id && !other.service_id.is_empty())
+        .max_by_key(|other| creation_order(other));
+    previous.is_some_and(|previous| {
+        [TaskState::FAILED, TaskState::REJECTED].contains(&previous.status.state)
+    })
 }
