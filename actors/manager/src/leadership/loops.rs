@@ -54,7 +54,7 @@ pub struct LeaderDependencies {
     pub raft: roles::RaftClient,
     /// The CSI plugins of this manager.
     pub csi: CsiControllers,
-    /// Without them, no loop keeps the certificates of hosts.
+    /// The authorities that issue the certificates of HTTP routes. Without them, none is ordered.
     pub authorities: Option<SharedAuthorities>,
 }
 
@@ -123,13 +123,7 @@ impl LeaderLoops {
     pub fn start(parent: &Tree, store: &Store, dependencies: &LeaderDependencies) -> Self {
         let tree = parent.subtree("leader", LOOPS);
         let LeaderDependencies {
-            node_id,
-            environment,
-            dispatcher_handle,
-            signer,
-            raft,
-            csi,
-            authorities,
+            node_id, environment, dispatcher_handle, signer, raft, csi, ..
         } = dependencies;
         macro_rules! child {
             ($name:literal, $actor:ty $(, $more:expr)*) => {{
@@ -144,6 +138,8 @@ impl LeaderLoops {
                 ControlLoop::start(&tree, store, environment, $create)
             };
         }
+
+        // The loops that create, place, replace and delete tasks.
         let allocator = child!("allocator", Allocator);
         let scheduler = child!("scheduler", Scheduler);
         let replicated = control_loop!(|_| ReplicatedOrchestrator::default());
@@ -153,22 +149,30 @@ impl LeaderLoops {
         let meter = Rc::new(BrokerMeter(dispatcher_handle.exec_broker().clone()));
         let for_autoscaler = meter.clone();
         control_loop!(move |_| Autoscaler::new(for_autoscaler.clone()));
-        let updater = control_loop!(move |it| Updater::new(it).with_meter(meter.clone()));
+        let updater =
+            control_loop!(move |environment| Updater::new(environment).with_meter(meter.clone()));
         let restart = control_loop!(RestartSupervisor::new);
         let constraint_enforcer = control_loop!(|_| ConstraintEnforcer::default());
         let reaper = control_loop!(|_| TaskReaper::default());
         let rebalancer = control_loop!(Rebalancer::new);
+
+        // The loops for volumes and stacks.
         let plugins = csi.clone();
         let volumes = control_loop!(move |_| VolumeManager::new(plugins.clone()));
         let broker = dispatcher_handle.exec_broker().clone();
         let volume_binder = control_loop!(move |_| VolumeBinder::new(broker.clone()));
         let stacks = control_loop!(StackController::new);
+
+        // The loops for the certificates and roles of nodes.
         let (signs, reads) = (signer.clone(), signer.clone());
         let ca = control_loop!(move |it| ca::Server::new(signs.clone(), it));
         let root_rotator = control_loop!(move |it| ca::RootRotator::new(reads.clone(), it));
         let raft = raft.clone();
-        let create = move |store, own: &_| RoleManager::new(store, raft.clone(), own);
-        let roles = store_child(&tree, "roles", store, create);
+        let roles = store_child(&tree, "roles", store, move |store, own| {
+            RoleManager::new(store, raft.clone(), own)
+        });
+
+        // The actors that talk to agents.
         let (leader, for_dispatcher) = (node_id.clone(), dispatcher_handle.clone());
         let dispatcher = child!("dispatcher", Dispatcher, leader.clone(), for_dispatcher.clone());
         let log_broker = child!("log-broker", LogBroker);
@@ -178,25 +182,15 @@ impl LeaderLoops {
             RouteBroker::new(store, clock.clone(), own)
         });
         let network_broker = store_child(&tree, "network-broker", store, NetworkBroker::new);
-        if let Some(authorities) = authorities.clone() {
-            let (clock, broker) =
-                (environment.clock.clone(), dispatcher_handle.exec_broker().clone());
-            store_child(&tree, "certificates", store, move |store, own| {
-                CertificateKeeper::new(
-                    store,
-                    clock.clone(),
-                    authorities.clone(),
-                    broker.clone(),
-                    own,
-                )
-            });
-        }
+        start_certificate_keeper(&tree, store, dependencies);
+
         // An agent that reaches the dispatcher also finds the brokers.
         dispatcher_handle.network_broker().attach(network_broker.clone());
         dispatcher_handle.route_broker().attach(route_broker.clone());
         dispatcher_handle.exec_broker().attach(exec_broker.clone());
         dispatcher_handle.log_broker().attach(log_broker.clone());
         dispatcher_handle.attach(dispatcher.clone());
+
         Self {
             tree,
             dispatcher_handle: dispatcher_handle.clone(),
@@ -235,7 +229,18 @@ impl LeaderLoops {
     }
 }
 
-/// Starts an actor that needs only the store.
+/// Starts the actor that orders the certificates of HTTP routes, if the manager has authorities.
+fn start_certificate_keeper(tree: &Tree, store: &Store, dependencies: &LeaderDependencies) {
+    let Some(authorities) = dependencies.authorities.clone() else { return };
+    let clock = dependencies.environment.clock.clone();
+    let broker = dependencies.dispatcher_handle.exec_broker().clone();
+
+    store_child(tree, "certificates", store, move |store, own| {
+        CertificateKeeper::new(store, clock.clone(), authorities.clone(), broker.clone(), own)
+    });
+}
+
+/// Starts an actor that `create` builds from the store and its own address, also after a restart.
 fn store_child<A: Supervised>(
     tree: &Tree,
     name: &str,

@@ -10,6 +10,7 @@ use protocol::{id::NodeId, swarm::GetUsageRequest};
 
 use crate::http::listening_nodes;
 
+/// Measures load by asking the agents through the exec broker. Unanswered questions add nothing.
 pub(super) struct BrokerMeter(pub(super) ExecBrokerHandle);
 
 impl LoadMeter for BrokerMeter {
@@ -21,11 +22,14 @@ impl LoadMeter for BrokerMeter {
     ) -> LocalBoxFuture<'static, Measurements> {
         let broker = self.0.clone();
         Box::pin(async move {
-            let usage =
-                broker.usage(&view, nodes, &GetUsageRequest::default()).await.unwrap_or_default().0;
-            let listening =
+            let (usage, _warnings) =
+                broker.usage(&view, nodes, &GetUsageRequest::default()).await.unwrap_or_default();
+
+            let proxy_nodes =
                 if with_proxies { listening_nodes(&view, &settings(&view)) } else { Vec::new() };
-            Measurements { usage, proxies: broker.proxies(&view, listening).await }
+            let proxies = broker.proxies(&view, proxy_nodes).await;
+
+            Measurements { usage, proxies }
         })
     }
 }
