@@ -1,4 +1,5 @@
-//! The control loop that rolls out the newest revision of each stack. See `docs/internals/design/stacks.md`.
+//! The control loop that rolls out the newest revision of each stack. See
+//! `docs/internals/design/stacks.md`.
 
 pub mod logic;
 #[cfg(test)]
@@ -32,6 +33,7 @@ pub struct StackController {
 }
 
 impl StackController {
+    /// Returns a controller that follows no rollout yet. Its first scan finds those in progress.
     pub fn new(environment: &Environment) -> Self {
         Self {
             rollouts: Rollouts::default(),
@@ -41,7 +43,7 @@ impl StackController {
     }
 }
 
-/// The keys of a stack and of its parts begin with its name.
+/// Returns the name of the stack from its key, or from the key of one of its parts.
 fn stack_name(key: &str) -> String {
     key.split('/').next().unwrap_or_default().to_owned()
 }
@@ -53,26 +55,32 @@ impl Reconciler for StackController {
 
     fn on_changes(&mut self, _: &View, changes: &Changes, queue: &mut WorkQueue<String>) {
         queue.enqueue(changes.resources.keys().filter_map(state_key::<Stack>).map(stack_name));
-        let removed = changes.services.values().filter(|it| it.after.is_none());
-        queue.enqueue(
-            removed.filter_map(|it| Some(it.latest()?.spec.label(NAMESPACE_LABEL)?.to_owned())),
-        );
+
+        // The removal of a service can end a rollout, or leave its stack empty.
+        let removals = changes.services.values().filter(|change| change.after.is_none());
+        let stacks = removals.filter_map(|change| change.latest()?.spec.label(NAMESPACE_LABEL));
+        queue.enqueue(stacks.map(str::to_owned));
     }
 
     fn scan(&mut self, view: &View, after: Option<&Id>, count: usize) -> KeyPage<String> {
         state_keys::<Stack, _>(view, after, count, stack_name)
     }
 
+    /// Decides the next write for a stack, and keeps it for [`Self::reconcile`].
     fn plan(&mut self, view: &View, name: String, reads_left: &mut usize) -> ReconcilePlan<String> {
         let now = PlanTime { wall: self.clock.now(), instant: Instant::now().into_std() };
-        let write = self.rollouts.decide(view, &name, now);
-        // One stack fills a transaction.
-        *reads_left = if write.is_some() { 0 } else { reads_left.saturating_sub(1) };
-        let keys = Vec::from_iter(write.is_some().then(|| name.clone()));
-        self.writes.extend(write.map(|write| (name, write)));
-        ReconcilePlan { keys, remaining: None }
+        let Some(write) = self.rollouts.decide(view, &name, now) else {
+            *reads_left = reads_left.saturating_sub(1);
+            return ReconcilePlan { keys: Vec::new(), remaining: None };
+        };
+
+        // One stack can fill a transaction, so the pass ends here.
+        *reads_left = 0;
+        self.writes.insert(name.clone(), write);
+        ReconcilePlan { keys: vec![name], remaining: None }
     }
 
+    /// Applies the planned write for the first stack, and leaves any others for the next pass.
     fn reconcile(
         &mut self,
         mut names: BTreeSet<String>,
@@ -80,11 +88,14 @@ impl Reconciler for StackController {
     ) -> ReconcileFn<String> {
         let ReconcileContext { view, now, mut random, .. } = context;
         let name = names.pop_first().unwrap_or_default();
-        let (write, version) =
-            (mem::take(&mut self.writes).remove(&name), view.state_version::<Stack>(&name));
+        let write = mem::take(&mut self.writes).remove(&name);
+        let planned_version = view.state_version::<Stack>(&name);
+
         Box::new(move |tx| {
-            // The change that has outdated the decision queues the stack again.
-            if let Some(write) = write.filter(|_| tx.state_version::<Stack>(&name) == version) {
+            // An outdated decision is dropped: the change that has outdated it queues the stack
+            // again.
+            let is_current = tx.state_version::<Stack>(&name) == planned_version;
+            if is_current && let Some(write) = write {
                 write.apply(tx, &name, now, &mut random)?;
             }
             Ok(names)
@@ -97,7 +108,7 @@ impl Reconciler for StackController {
 
     fn on_timer(&mut self, _: &View, queue: &mut WorkQueue<String>) {
         let now = Instant::now().into_std();
-        queue
-            .enqueue(self.rollouts.timers.extract_if(.., |_, at| *at <= now).map(|(name, _)| name));
+        let expired = self.rollouts.timers.extract_if(.., |_, deadline| *deadline <= now);
+        queue.enqueue(expired.map(|(name, _)| name));
     }
 }

@@ -1,4 +1,5 @@
-//! Tests of submissions, rights and stored parts. The scenarios of the simulation cover waits and failures.
+//! Tests of submissions, rights and stored parts. The scenarios of the simulation cover waits and
+//! failures.
 
 use actors_runtime::environment::PlanTime;
 use actors_state::{
@@ -10,9 +11,10 @@ use prost_types::Timestamp;
 use protocol::{
     objects::{Extension, Kind, Resource},
     operator::{self, Operator, OperatorRole},
+    settings::RELEASED_LEVEL,
     swarm::{
-        DeployStackRequest, RevisionAuthor, RollbackStackRequest, Stack, StackPart, StackRevision,
-        StackService,
+        DeployStackRequest, DeploymentTicket, RevisionAuthor, RollbackStackRequest, Stack,
+        StackPart, StackPlaces, StackRevision, StackService,
     },
     wire::{self, service_spec::Mode, task_spec::Runtime},
 };
@@ -23,12 +25,44 @@ use super::logic::{
     content,
     decide::Rollouts,
     read, rights,
-    submit::{Submission, check_forget},
+    submit::{ServiceRefusal, Submission, check_forget},
 };
 use crate::control::{Error, list, logic::resource};
 
 const NOW: Timestamp = Timestamp { seconds: 0, nanos: 0 };
 
+/// The name of the stack in all tests. Its only service is `a_web`.
+const STACK: &str = "a";
+
+/// An image that every author may use.
+const CONTAINER: &str = "nginx";
+
+/// The image of host processes, which deployers may not use.
+const HOST_PROCESS: &str = "host";
+
+/// The name and the ID of the operator that [`StackRig::add_deployer`] creates.
+const DEPLOYER: &str = "ci";
+
+/// Returns an author without an operator. That stands for a manager, which has all rights.
+fn admin() -> RevisionAuthor {
+    RevisionAuthor::default()
+}
+
+/// Returns the spec of `a_web`. It has no replicas, so its rollout completes without tasks.
+fn web_spec(image: &str) -> wire::ServiceSpec {
+    let labels = [(NAMESPACE_LABEL.into(), STACK.into())].into();
+    let container = wire::ContainerSpec { image: image.into(), ..Default::default() };
+    let runtime = Some(Runtime::Container(container));
+
+    wire::ServiceSpec {
+        annotations: Some(wire::Annotations { name: "a_web".into(), labels, ..Default::default() }),
+        task: Some(wire::TaskSpec { runtime, ..Default::default() }),
+        mode: Some(Mode::Replicated(Default::default())),
+        ..Default::default()
+    }
+}
+
+/// A store on which tests make the calls and run the control loop, without actors.
 struct StackRig {
     view: View,
     random: StdRng,
@@ -39,6 +73,14 @@ impl StackRig {
         Self { view: View::default(), random: StdRng::seed_from_u64(1) }
     }
 
+    /// Returns a rig in which an admin has deployed an image. The rollout has not begun.
+    fn with_revision(image: &str) -> Self {
+        let mut rig = Self::new();
+        rig.deploy(image, &admin()).unwrap();
+        rig
+    }
+
+    /// Commits a transaction at the next index.
     fn write<T>(&mut self, change: impl FnOnce(&mut Transaction, &mut StdRng) -> T) -> T {
         let mut tx = Transaction::begin(&self.view);
         let outcome = change(&mut tx, &mut self.random);
@@ -46,173 +88,254 @@ impl StackRig {
         outcome
     }
 
-    /// One service without replicas.
+    /// Returns a ticket and advances the index, so that each ticket is later than the one before.
+    fn ticket(&mut self) -> DeploymentTicket {
+        self.write(|tx, random| read::ticket(tx, NOW, random))
+    }
+
+    /// Returns a request, with a new ticket, that gives `a_web` an image.
     fn request(&mut self, image: &str) -> DeployStackRequest {
-        let labels = [(NAMESPACE_LABEL.into(), "a".into())].into();
-        let runtime = Some(Runtime::Container(wire::ContainerSpec {
-            image: image.into(),
-            ..Default::default()
-        }));
-        let spec = Some(wire::ServiceSpec {
-            annotations: Some(wire::Annotations {
-                name: "a_web".into(),
-                labels,
-                ..Default::default()
-            }),
-            task: Some(wire::TaskSpec { runtime, ..Default::default() }),
-            mode: Some(Mode::Replicated(Default::default())),
-            ..Default::default()
-        });
-        let ticket = Some(self.write(|tx, random| read::ticket(tx, NOW, random)));
         DeployStackRequest {
-            name: "a".into(),
-            ticket,
-            services: vec![StackService { spec, ..Default::default() }],
+            name: STACK.into(),
+            ticket: Some(self.ticket()),
+            services: vec![StackService { spec: Some(web_spec(image)), ..Default::default() }],
             ..Default::default()
         }
     }
 
+    /// Checks a submission as the calls do before they store it.
+    fn check(&mut self, submission: &Submission) -> Result<(), Error> {
+        let needs_objects = true;
+        let checked = submission.check(&self.view, needs_objects, &mut self.random);
+        checked.map_err(|ServiceRefusal { error, .. }| error)
+    }
+
+    /// Prepares, checks and stores a revision, as the call `Deploy` does.
     fn submit(
         &mut self,
         request: DeployStackRequest,
         author: &RevisionAuthor,
-    ) -> Result<(), String> {
-        let submitted = self.write(|tx, random| {
-            let new = Submission::deployment(tx, request, author.clone(), 1, NOW, random)?;
-            new.check(tx, true, random).map_err(|it| it.error)?;
-            new.commit(tx)
-        });
-        submitted.map_err(|error| error.to_string())
+    ) -> Result<(), Error> {
+        let Self { view, random } = self;
+        let submission =
+            Submission::deployment(view, request, author.clone(), RELEASED_LEVEL, NOW, random)?;
+        self.check(&submission)?;
+        self.write(|tx, _| submission.commit(tx))
     }
 
-    fn deploy(&mut self, image: &str, author: &RevisionAuthor) -> Result<(), String> {
+    /// Stores a revision in which `a_web` has this image.
+    fn deploy(&mut self, image: &str, author: &RevisionAuthor) -> Result<(), Error> {
         let request = self.request(image);
         self.submit(request, author)
     }
 
-    /// Runs the control loop until it has nothing to write. Each write has another leader.
-    fn settle(&mut self, seconds: i64) -> Vec<StackRevision> {
+    /// Runs the control loop until it has nothing to write. Returns the revisions, the newest
+    /// first.
+    fn settle(&mut self) -> Vec<StackRevision> {
+        self.settle_after_seconds(0)
+    }
+
+    /// Runs [`Self::settle`] at a later time. Each write is decided without memory of the earlier
+    /// ones, as by a new leader.
+    fn settle_after_seconds(&mut self, seconds: i64) -> Vec<StackRevision> {
         let now = PlanTime {
             wall: Timestamp { seconds, nanos: 0 },
             instant: tokio::time::Instant::now().into_std(),
         };
-        while let Some(write) = Rollouts::default().decide(&self.view, "a", now) {
-            self.write(|tx, random| write.apply(tx, "a", NOW, random)).unwrap();
+
+        while let Some(write) = Rollouts::default().decide(&self.view, STACK, now) {
+            self.write(|tx, random| write.apply(tx, STACK, NOW, random)).unwrap();
         }
-        self.view.state::<Stack>("a").unwrap_or_default().revisions
+        self.view.state::<Stack>(STACK).unwrap_or_default().revisions
     }
 
-    fn deployer(&mut self) -> RevisionAuthor {
-        let (name, role) = ("ci".to_owned(), OperatorRole::Deployer);
-        let resource =
-            Operator { name: name.clone(), role, public_key: Default::default() }.to_resource();
+    /// Stores an operator with the role of a deployer, and returns it as an author.
+    fn add_deployer(&mut self) -> RevisionAuthor {
         let annotations =
             Some(wire::Annotations { name: operator::KIND.into(), ..Default::default() });
-        self.write(|tx, _| {
-            tx.create(Extension::from(wire::Extension { annotations, ..Default::default() }))
-                .unwrap();
-            tx.create(Resource::from(wire::Resource { id: "ci".into(), ..resource })).unwrap();
-        });
-        rights::author(&self.view, &Caller::Operator { name, role }).unwrap()
+        let kind_of_operators = wire::Extension { annotations, ..Default::default() };
+        self.write(|tx, _| tx.create(Extension::from(kind_of_operators))).unwrap();
+
+        let role = OperatorRole::Deployer;
+        let operator = Operator { name: DEPLOYER.into(), role, public_key: Default::default() };
+        let resource = wire::Resource { id: DEPLOYER.into(), ..operator.to_resource() };
+        self.write(|tx, _| tx.create(Resource::from(resource))).unwrap();
+
+        rights::author(&self.view, &Caller::Operator { name: DEPLOYER.into(), role }).unwrap()
     }
 }
 
 #[test]
-fn deployment_that_began_earlier_is_refused_and_a_repeated_one_is_stored_once() {
-    let (mut rig, admin) = (StackRig::new(), RevisionAuthor::default());
-    let [earlier, later] = ["x", "y"].map(|image| rig.request(image));
-    assert_eq!([later.clone(), later].map(|it| rig.submit(it, &admin)), [Ok(()), Ok(())]);
-    assert!(rig.submit(earlier, &admin).unwrap_err().starts_with("superseded"));
-    assert_eq!(rig.settle(0).len(), 1);
+fn repeated_deployment_is_stored_once() {
+    let mut rig = StackRig::new();
+    let request = rig.request(CONTAINER);
+
+    rig.submit(request.clone(), &admin()).unwrap();
+    rig.submit(request, &admin()).unwrap();
+
+    assert_eq!(rig.settle().len(), 1);
 }
 
 #[test]
-fn deployer_gains_nothing_through_a_stack() {
-    let (mut rig, admin) = (StackRig::new(), RevisionAuthor::default());
-    let deployer = rig.deployer();
-    assert!(rig.deploy("host", &deployer).unwrap_err().contains("cannot use host processes"));
-    rig.deploy("host", &admin).unwrap();
-    assert!(rig.deploy("x", &deployer).unwrap_err().contains("until revision 1 is rolled out"));
-    rig.settle(0);
-    assert!(rig.deploy("x", &deployer).unwrap_err().contains("service a_web, which has host"));
-    assert!(check_forget(&rig.view, "a", &deployer).is_err());
-    rig.deploy("x", &admin).unwrap();
-    rig.settle(0);
-    let request = RollbackStackRequest {
-        name: "a".into(),
-        ticket: rig.request("").ticket,
-        ..Default::default()
-    };
+fn deployment_that_began_before_the_stored_one_is_refused() {
+    let mut rig = StackRig::new();
+    let earlier = rig.request("old");
+    let later = rig.request("new");
+    rig.submit(later, &admin()).unwrap();
+
+    let refusal = rig.submit(earlier, &admin()).unwrap_err().to_string();
+
+    assert!(refusal.starts_with("superseded"), "{refusal}");
+    assert_eq!(rig.settle().len(), 1);
+}
+
+#[test]
+fn deployer_cannot_deploy_a_host_process() {
+    let mut rig = StackRig::new();
+    let deployer = rig.add_deployer();
+
+    let refusal = rig.deploy(HOST_PROCESS, &deployer).unwrap_err().to_string();
+
+    assert!(refusal.contains("cannot use host processes"), "{refusal}");
+}
+
+#[test]
+fn deployer_cannot_supersede_the_rollout_of_a_host_process() {
+    let mut rig = StackRig::with_revision(HOST_PROCESS);
+    let deployer = rig.add_deployer();
+
+    let refusal = rig.deploy(CONTAINER, &deployer).unwrap_err().to_string();
+
+    assert!(refusal.contains("until revision 1 is rolled out"), "{refusal}");
+}
+
+#[test]
+fn deployer_cannot_replace_a_host_process() {
+    let mut rig = StackRig::with_revision(HOST_PROCESS);
+    let deployer = rig.add_deployer();
+    rig.settle();
+
+    let refusal = rig.deploy(CONTAINER, &deployer).unwrap_err().to_string();
+
+    assert!(refusal.contains("service a_web, which has host"), "{refusal}");
+}
+
+#[test]
+fn deployer_cannot_forget_a_stack_with_a_host_process() {
+    let mut rig = StackRig::with_revision(HOST_PROCESS);
+    let deployer = rig.add_deployer();
+    rig.settle();
+
+    assert!(check_forget(&rig.view, STACK, &deployer).is_err());
+}
+
+#[test]
+fn deployer_cannot_roll_back_to_a_host_process() {
+    let mut rig = StackRig::with_revision(HOST_PROCESS);
+    let deployer = rig.add_deployer();
+    rig.settle();
+    rig.deploy(CONTAINER, &admin()).unwrap();
+    rig.settle();
+
+    let ticket = Some(rig.ticket());
+    let request = RollbackStackRequest { name: STACK.into(), ticket, ..Default::default() };
     let rollback = Submission::rollback(&rig.view, request, deployer, NOW).unwrap();
-    let refusal = rollback.check(&rig.view, true, &mut rig.random).unwrap_err();
-    assert!(matches!(refusal.error, Error::PermissionDenied(_)));
+
+    assert!(matches!(rig.check(&rollback), Err(Error::PermissionDenied(_))));
+}
+
+#[test]
+fn deployer_cannot_choose_the_paths_that_an_admin_mounts_later() {
+    let deployer = RevisionAuthor { is_deployer: true, ..Default::default() };
+    let check = |path_on_node: &str| {
+        let mut places = StackPlaces::default();
+        places.paths.entry("./data".into()).or_default().path = path_on_node.into();
+        rights::check_places(&View::default(), &deployer, STACK, &places)
+    };
+
+    assert!(check("/etc").is_err());
+    assert!(check("").is_ok(), "a place without a path is a volume");
 }
 
 #[test]
 fn rollout_ends_when_its_author_is_removed() {
     let mut rig = StackRig::new();
-    let deployer = rig.deployer();
-    rig.deploy("x", &deployer).unwrap();
-    rig.write(|tx, _| tx.remove(Kind::Resource, &"ci".into())).unwrap();
-    assert!(rig.settle(0)[0].message.ends_with("operator ci may no longer deploy"));
+    let deployer = rig.add_deployer();
+    rig.deploy(CONTAINER, &deployer).unwrap();
+
+    rig.write(|tx, _| tx.remove(Kind::Resource, &DEPLOYER.into())).unwrap();
+    let revisions = rig.settle();
+
+    assert!(revisions[0].message.ends_with("operator ci may no longer deploy"));
     assert_eq!(rig.view.count(Kind::Service), 0);
 }
 
 #[test]
-fn first_revision_that_no_leader_has_begun_expires() {
-    let mut rig = StackRig::new();
-    rig.deploy("x", &Default::default()).unwrap();
-    assert!(rig.settle(121)[0].message.starts_with("no leader"));
+fn first_revision_that_no_leader_has_begun_expires_after_two_minutes() {
+    let mut rig = StackRig::with_revision(CONTAINER);
+
+    let revisions = rig.settle_after_seconds(121);
+
+    assert!(revisions[0].message.starts_with("no leader"));
     assert_eq!(rig.view.count(Kind::Service), 0);
 }
 
 #[test]
-fn parts_of_an_abandoned_upload_are_deleted_after_a_while() {
+fn parts_of_an_abandoned_upload_are_deleted_after_five_minutes() {
     let mut rig = StackRig::new();
-    rig.write(|tx, _| tx.put_state("a/x/1", &StackPart::default())).unwrap();
-    for (seconds, left) in [(299, 1), (300, 0)] {
-        rig.settle(seconds);
-        assert_eq!(rig.view.count(Kind::Resource), left);
-    }
+    let key = format!("{STACK}/abandoned/1");
+    rig.write(|tx, _| tx.put_state(&key, &StackPart::default())).unwrap();
+
+    rig.settle_after_seconds(299);
+    assert_eq!(rig.view.count(Kind::Resource), 1);
+
+    rig.settle_after_seconds(300);
+    assert_eq!(rig.view.count(Kind::Resource), 0);
 }
 
 #[test]
-fn calls_for_resources_neither_show_nor_write_stacks() {
-    let mut rig = StackRig::new();
-    rig.deploy("x", &Default::default()).unwrap();
-    let stored = rig.view.resources().next().unwrap().clone();
+fn calls_for_resources_do_not_list_stacks() {
+    let rig = StackRig::with_revision(CONTAINER);
+
     assert!(list::resources(&rig.view, &Default::default()).is_empty());
-    assert!(rig.write(|tx, _| resource::remove(tx, stored.id.as_str())).is_err());
+}
+
+#[test]
+fn calls_for_resources_cannot_remove_a_stack() {
+    let mut rig = StackRig::with_revision(CONTAINER);
+    let id = rig.view.resources().next().unwrap().id.clone();
+
+    assert!(rig.write(|tx, _| resource::remove(tx, id.as_str())).is_err());
+}
+
+#[test]
+fn calls_for_resources_cannot_create_the_kind_of_stacks_even_in_upper_case() {
+    let mut rig = StackRig::with_revision(CONTAINER);
+    let kind = rig.view.resources().next().unwrap().body.kind.to_uppercase();
     let annotations = Some(wire::Annotations { name: "x".into(), ..Default::default() });
-    let request = wire::CreateResourceRequest {
-        annotations,
-        kind: stored.body.kind.to_uppercase(),
-        payload: None,
-    };
+    let request = wire::CreateResourceRequest { annotations, kind, payload: None };
+
     assert!(rig.write(|tx, _| resource::create(tx, &"x".into(), request)).is_err());
+}
+
+/// Returns a rig whose only revision has these bytes in place of its encoded specs.
+fn rig_with_stored_part(data: Vec<u8>) -> StackRig {
+    let mut rig = StackRig::with_revision(CONTAINER);
+    let (key, _) = rig.view.states::<StackPart>("").next().unwrap();
+    let key = key.to_owned();
+
+    rig.write(|tx, _| tx.put_state(&key, &StackPart { data: data.into() })).unwrap();
+    rig
 }
 
 proptest! {
     #[test]
     fn no_stored_part_stops_the_loop(data in any::<Vec<u8>>()) {
-        let mut rig = StackRig::new();
-        rig.deploy("x", &Default::default()).unwrap();
-        let key = rig.view.states::<StackPart>("").next().unwrap().0.to_owned();
-        rig.write(|tx, _| tx.put_state(&key, &StackPart { data: data.into() })).unwrap();
-        let newest = rig.settle(0).remove(0);
-        prop_assert_eq!(newest.message.contains("are lost"), content::load(&rig.view, "a", &newest).is_err());
-    }
-}
+        let mut rig = rig_with_stored_part(data);
 
-#[test]
-fn deployer_cannot_choose_the_paths_that_an_admin_mounts_later() {
-    let author = RevisionAuthor { is_deployer: true, ..Default::default() };
-    for (path, is_allowed) in [("", true), ("/etc", false)] {
-        let mut places = protocol::swarm::StackPlaces::default();
-        places.paths.entry("./data".into()).or_default().path = path.into();
-        assert_eq!(
-            rights::check_places(&View::default(), &author, "a", &places).is_ok(),
-            is_allowed
-        );
+        let newest = rig.settle().remove(0);
+
+        let is_unreadable = content::load(&rig.view, STACK, &newest).is_err();
+        prop_assert_eq!(newest.message.contains("are lost"), is_unreadable);
     }
 }

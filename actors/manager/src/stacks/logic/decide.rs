@@ -1,5 +1,5 @@
-//! Decides the next write for a stack from a committed view. It remembers only the waits, which a new leader
-//! begins again.
+//! Decides the next write for a stack from a committed view. It remembers only the waits, which a
+//! new leader begins again.
 
 use std::{
     collections::BTreeMap,
@@ -10,7 +10,7 @@ use std::{
 use actors_runtime::environment::PlanTime;
 use actors_state::store::View;
 use protocol::{
-    swarm::{Stack, StackRevision, rollout_options::Wait, stack_revision::State},
+    swarm::{RolloutStep, Stack, StackRevision, rollout_options::Wait},
     wire::node_status,
 };
 use rollout::{
@@ -19,8 +19,11 @@ use rollout::{
 };
 
 use super::{
-    content, observe,
-    write::{StackWrite, lacks_port},
+    advance::lacks_port,
+    content,
+    ending::{RolloutEnd, interference},
+    observe, revisions,
+    write::StackWrite,
 };
 
 /// The pause between two looks at the tasks of a rollout, and what each task adds to it.
@@ -41,68 +44,109 @@ pub(crate) struct Rollouts {
     pub(crate) timers: BTreeMap<String, Instant>,
 }
 
+/// What this leader remembers about the rollout of one revision.
 struct FollowedRollout {
-    /// The number and the ID of the revision.
-    revision: (u64, String),
+    revision_number: u64,
+    revision_id: String,
     planner: Arc<Planner>,
+    /// The waits for the services that are written, by their names.
     waits: BTreeMap<String, ServiceWait>,
+    /// When this leader began to follow the rollout.
     start: Instant,
     next_poll: Instant,
 }
 
 impl Rollouts {
+    /// Returns the next write for a stack, and sets its timer if it must be looked at again.
     pub(crate) fn decide(&mut self, view: &View, name: &str, now: PlanTime) -> Option<StackWrite> {
         let stack = view.state::<Stack>(name).unwrap_or_default();
+
+        // Parts are deleted from the end, because part 0 is what marks the others as deletable.
         let unused = content::unused(view, name, &stack.revisions, now.wall);
-        if let Some((key, _)) = unused.iter().rfind(|(_, is_due)| *is_due) {
-            return Some(StackWrite::RemovePart(key.clone()));
+        if let Some(part) = unused.iter().rfind(|part| part.can_be_deleted) {
+            return Some(StackWrite::RemovePart(part.key.clone()));
         }
-        let known = self.followed.remove(name);
-        let Some(revision) = stack.revisions.first().filter(|it| it.state() == State::RollingOut)
-        else {
-            if !unused.is_empty() {
-                self.timers.insert(name.to_owned(), now.instant + content::UPLOAD_TIMEOUT);
-            }
-            let has_lost_one = stack.steps.iter().any(|step| observe::is_removed(view, step));
-            return (has_lost_one && observe::running(view, name).is_empty())
-                .then_some(StackWrite::Forget);
-        };
-        let key = (revision.number, revision.id.clone());
-        let mut rollout = match known
-            .filter(|it| it.revision == key || injected_bug!(SupersededSpecsWritten))
-        {
-            Some(known) => known,
-            // Its client has given up, or has written the services itself under an older leader.
-            None if is_stale(&stack, revision, now) => {
-                return Some(StackWrite::Finish(
-                    State::Superseded,
-                    "no leader has begun it in time: deploy again".to_owned(),
-                ));
-            }
-            None => match content::load(view, name, revision) {
-                Ok(content) => FollowedRollout {
-                    revision: key,
-                    planner: Arc::new(Planner::new(content.services)),
-                    waits: BTreeMap::new(),
-                    start: now.instant,
-                    next_poll: now.instant,
-                },
-                Err(error) => return Some(StackWrite::Finish(State::Failed, error.to_string())),
+
+        if let Some(revision) = revisions::in_progress(&stack) {
+            return self.follow(view, &stack, revision, now);
+        }
+
+        self.followed.remove(name);
+        if !unused.is_empty() {
+            self.timers.insert(name.to_owned(), now.instant + content::UPLOAD_TIMEOUT);
+        }
+        has_lost_all_services(view, &stack).then_some(StackWrite::Forget)
+    }
+
+    /// Returns the next write of a rollout. Begins to follow it if it is new to this leader.
+    fn follow(
+        &mut self,
+        view: &View,
+        stack: &Stack,
+        revision: &StackRevision,
+        now: PlanTime,
+    ) -> Option<StackWrite> {
+        let mut rollout = match self.followed.remove(&stack.name) {
+            Some(known) if known.is_for(revision) || injected_bug!(SupersededSpecsWritten) => known,
+            Some(_) | None => match FollowedRollout::begin(view, stack, revision, now) {
+                Ok(new) => new,
+                Err(end) => return Some(StackWrite::Finish(end)),
             },
         };
-        let write = rollout.next_write(view, &stack, revision, now.instant);
-        self.timers.insert(name.to_owned(), rollout.next_poll);
-        self.followed.insert(name.to_owned(), rollout);
+
+        let write = rollout.next_write(view, stack, revision, now.instant);
+
+        self.timers.insert(stack.name.clone(), rollout.next_poll);
+        self.followed.insert(stack.name.clone(), rollout);
         write
     }
 }
 
+/// Whether another client has removed the last service of a stack, as `docker stack rm` does.
+fn has_lost_all_services(view: &View, stack: &Stack) -> bool {
+    let has_lost_any = stack.steps.iter().any(|step| observe::is_removed(view, step));
+    has_lost_any && observe::running(view, &stack.name).is_empty()
+}
+
+/// Whether a revision of a stack without services is too old to begin. Its client has given up by
+/// now, or has written the services itself under an older leader.
 fn is_stale(stack: &Stack, revision: &StackRevision, now: PlanTime) -> bool {
     let age = now.wall.seconds.saturating_sub(revision.created_at.unwrap_or_default().seconds);
     age > BEGIN_SECONDS_MAX && stack.steps.iter().all(|step| step.service_id.is_empty())
 }
 
 impl FollowedRollout {
+    /// Loads the specs of a revision. Returns the end of its rollout if that cannot begin.
+    fn begin(
+        view: &View,
+        stack: &Stack,
+        revision: &StackRevision,
+        now: PlanTime,
+    ) -> Result<Self, RolloutEnd> {
+        if is_stale(stack, revision, now) {
+            let message = "no leader has begun it in time: deploy again";
+            return Err(RolloutEnd::Superseded(message.to_owned()));
+        }
+
+        let content = content::load(view, &stack.name, revision)
+            .map_err(|error| RolloutEnd::Failed(error.to_string()))?;
+        Ok(Self {
+            revision_number: revision.number,
+            revision_id: revision.id.clone(),
+            planner: Arc::new(Planner::new(content.services)),
+            waits: BTreeMap::new(),
+            start: now.instant,
+            next_poll: now.instant,
+        })
+    }
+
+    /// Whether this is the rollout of `revision`. An automatic rollback repeats an ID, and a stack
+    /// that was deleted repeats its numbers, so both must match.
+    fn is_for(&self, revision: &StackRevision) -> bool {
+        self.revision_number == revision.number && self.revision_id == revision.id
+    }
+
+    /// Returns the write that ends the rollout or advances it, or `None` while it waits.
     fn next_write(
         &mut self,
         view: &View,
@@ -110,65 +154,92 @@ impl FollowedRollout {
         revision: &StackRevision,
         now: Instant,
     ) -> Option<StackWrite> {
-        let (options, elapsed) = (revision.options.unwrap_or_default(), now - self.start);
+        let options = revision.options.unwrap_or_default();
+        // The option only delays writes. Once all are made, every service counts for the outcome.
         let wait = if revision.is_written { Wait::All } else { options.wait() };
-        let failure = (now >= self.next_poll).then(|| self.poll(view, stack, wait, now)).flatten();
-        if let Some((state, message)) = observe::interference(view, stack, &self.planner) {
-            return Some(StackWrite::Finish(state, message));
+
+        let failure = if now >= self.next_poll { self.poll(view, stack, wait, now) } else { None };
+        if let Some(end) = interference(view, stack, &self.planner) {
+            return Some(StackWrite::Finish(end));
         }
-        let misses_nodes =
-            || view.nodes().any(|node| node.status.state() == node_status::State::Unknown);
-        if let Some(message) = failure.filter(|_| elapsed >= RECONNECT_TIMEOUT || !misses_nodes()) {
-            return Some(StackWrite::Finish(State::Failed, message));
+        if let Some(message) = failure
+            && !self.is_waiting_for_nodes(view, now)
+        {
+            return Some(StackWrite::Finish(RolloutEnd::Failed(message)));
         }
-        let has_reached = |name: &str, stage| {
-            self.waits.get(name).map_or(Stage::Written, |it| it.reached) >= stage
-        };
+
+        let has_reached = |name: &str, stage| self.has_reached(name, stage);
         let due = self.planner.due(&stack.steps, options.wait(), has_reached);
-        if due.first().is_some_and(|first| !lacks_port(view, stack, &self.planner, *first)) {
-            return Some(StackWrite::Advance(self.planner.clone(), due));
+        if let Some(&first) = due.first()
+            && !lacks_port(view, stack, &self.planner, first)
+        {
+            return Some(StackWrite::Advance { planner: self.planner.clone(), due });
         }
-        let Some(open) =
-            stack.steps.iter().find(|it| !it.is_done || !has_reached(&it.name, goal(it, wait)))
-        else {
-            return Some(StackWrite::Finish(State::Completed, String::new()));
-        };
-        let (name, seconds) = (&open.name, options.timeout_seconds);
-        let status = self.waits.get(name).map_or("not written", |it| &it.status);
-        (seconds > 0 && elapsed.as_secs() >= seconds).then(|| {
-            StackWrite::Finish(
-                State::Failed,
-                format!("timed out after {seconds} s; last status of {name}: {status}"),
-            )
-        })
+
+        let is_finished =
+            |step: &RolloutStep| step.is_done && has_reached(&step.name, goal(step, wait));
+        match stack.steps.iter().find(|step| !is_finished(step)) {
+            None => Some(StackWrite::Finish(RolloutEnd::Completed)),
+            Some(open) => self.timeout(open, options.timeout_seconds, now).map(StackWrite::Finish),
+        }
     }
 
-    /// Looks at every service that has not reached its goal. Returns why one cannot.
+    /// Whether a failure may only mean that nodes have yet to report to this leader.
+    fn is_waiting_for_nodes(&self, view: &View, now: Instant) -> bool {
+        now - self.start < RECONNECT_TIMEOUT
+            && view.nodes().any(|node| node.status.state() == node_status::State::Unknown)
+    }
+
+    /// Whether the polls so far have seen a written service at a stage, or beyond it.
+    fn has_reached(&self, name: &str, stage: Stage) -> bool {
+        let reached = self.waits.get(name).map_or(Stage::Written, |wait| wait.reached);
+        reached >= stage
+    }
+
+    /// Returns the failure of a rollout whose time is up, with the status of a step that is open.
+    fn timeout(&self, open: &RolloutStep, seconds: u64, now: Instant) -> Option<RolloutEnd> {
+        let has_limit = seconds > 0;
+        if !has_limit || (now - self.start).as_secs() < seconds {
+            return None;
+        }
+
+        let name = &open.name;
+        let status = self.waits.get(name).map_or("not written", |wait| &wait.status);
+        let message = format!("timed out after {seconds} s; last status of {name}: {status}");
+        Some(RolloutEnd::Failed(message))
+    }
+
+    /// Updates the wait for each written service that has not reached its goal, and sets the time
+    /// of the next poll. Returns the message for the first service that has failed.
     fn poll(&mut self, view: &View, stack: &Stack, until: Wait, now: Instant) -> Option<String> {
         self.next_poll = now + POLL_INTERVAL;
-        let mut failure = None;
+        let mut first_failure = None;
+
         for step in stack.steps.iter().filter(|step| step.is_done) {
-            let (name, goal) = (&step.name, goal(step, until));
-            let wait = self
-                .waits
-                .entry(name.clone())
-                .or_insert_with(|| ServiceWait::new(Some(step.spec_version), goal));
+            let name = &step.name;
+            let goal = goal(step, until);
+            let new_wait = || ServiceWait::new(Some(step.spec_version), goal);
+            let wait = self.waits.entry(name.clone()).or_insert_with(new_wait);
+            // The goal of an existing wait rises when the last service is written.
             wait.goal = goal;
-            let Some(service) = observe::service(view, step).filter(|_| wait.reached < goal) else {
+            if wait.reached >= goal {
                 continue;
-            };
+            }
+
+            let Some(service) = observe::service(view, step) else { continue };
             let seen = observe::snapshot(view, service);
             self.next_poll += POLL_INTERVAL_PER_TASK * seen.tasks.len() as u32;
+
             match wait.update(seen, now - self.start) {
                 Step::Done => wait.reached = Stage::Converged,
                 Step::Wait(status) => wait.status = status,
                 Step::Failed(why) => {
-                    failure = failure.or(Some(format!(
+                    first_failure.get_or_insert(format!(
                         "service {name}: {why}; `swarmctl service explain {name}` tells more"
-                    )))
+                    ));
                 }
             }
         }
-        failure
+        first_failure
     }
 }

@@ -1,7 +1,10 @@
-//! The decisions about stacks: `submit` and `read` for calls, `decide` and `write` for the control loop.
+//! The decisions about stacks: `submit` and `read` for calls, `decide` and `write` for the control
+//! loop.
 
+mod advance;
 pub mod content;
 pub(super) mod decide;
+mod ending;
 mod observe;
 pub mod read;
 mod revisions;

@@ -3,30 +3,39 @@
 use std::collections::BTreeSet;
 
 use actors_loops::orchestrator::task::is_wanted;
+use actors_sessions::ingress::logic::http::newest_secrets;
 use actors_state::store::View;
 use prost_types::Timestamp;
 use protocol::{
     id::Id,
-    objects::{Meta, unix_nanos},
+    objects::{Meta, Service, unix_nanos},
     swarm::{
         DeploymentTicket, GetStackRequest, GetStackResponse, ListUnusedResponse, ServiceDifference,
-        Stack,
+        Stack, StackContent,
     },
-    wire::{Annotations, ContainerSpec},
+    wire::{Annotations, ContainerSpec, ServiceSpec},
 };
 use rand::RngCore;
-use rollout::{NAMESPACE_LABEL, compare};
+use rollout::{NAMESPACE_LABEL, compare, planner::Running};
 
 use super::{content, observe, revisions};
 use crate::control::Error;
 
+/// The number by which a request asks for the newest revision.
+const NEWEST_REVISION: u64 = 0;
+
+/// Returns a stack that has at least one revision.
 pub(super) fn existing(view: &View, name: &str) -> Result<Stack, Error> {
-    view.state::<Stack>(name).filter(|it| !it.revisions.is_empty()).ok_or_else(|| {
-        Error::NotFound(format!("stack {name} has no revision: `swarmctl stack deploy` stores one"))
-    })
+    match view.state::<Stack>(name) {
+        Some(stack) if !stack.revisions.is_empty() => Ok(stack),
+        Some(_) | None => Err(Error::NotFound(format!(
+            "stack {name} has no revision: `swarmctl stack deploy` stores one"
+        ))),
+    }
 }
 
-/// The ticket for a deployment that begins now.
+/// Returns the ticket for a deployment that begins now. Tickets order deployments by their start,
+/// and let the leader recognize a repeated request.
 pub fn ticket(view: &View, now: Timestamp, random: &mut impl RngCore) -> DeploymentTicket {
     DeploymentTicket {
         id: Id::random(random).to_string(),
@@ -35,7 +44,8 @@ pub fn ticket(view: &View, now: Timestamp, random: &mut impl RngCore) -> Deploym
     }
 }
 
-/// Returns a stack, without a ticket.
+/// Returns a stack, either with the places of its mounts or with the specs of a revision. The
+/// caller adds the ticket.
 pub fn get(view: &View, request: &GetStackRequest) -> Result<GetStackResponse, Error> {
     let name = &request.name;
     if !request.with_specs {
@@ -45,87 +55,110 @@ pub fn get(view: &View, request: &GetStackRequest) -> Result<GetStackResponse, E
             ..Default::default()
         });
     }
+
     let stack = existing(view, name)?;
     let revision = match request.revision {
-        0 => &stack.revisions[0],
+        NEWEST_REVISION => &stack.revisions[0],
         number => revisions::numbered(&stack, number)?,
     };
-    let (services, mut running) =
-        (content::load(view, name, revision)?.services, observe::running(view, name));
-    let differences = services.iter().flat_map(|it| &it.spec).filter_map(|spec| {
-        let running = running.remove(spec.name()).and_then(|it| it.spec);
-        let deployed = match &running {
-            Some(running) => compare::updated(running, spec.clone())?,
-            None => spec.clone(),
-        };
-        Some(ServiceDifference { deployed: Some(deployed), running })
-    });
-    let mut differences = Vec::from_iter(differences);
-    differences.extend(
-        running.into_values().map(|it| ServiceDifference { deployed: None, running: it.spec }),
-    );
-    Ok(GetStackResponse { stack: Some(stack), services, differences, ..Default::default() })
+    let content = content::load(view, name, revision)?;
+
+    Ok(GetStackResponse {
+        stack: Some(stack),
+        differences: differences(&content, observe::running(view, name)),
+        services: content.services,
+        ..Default::default()
+    })
 }
 
-/// Returns the secrets and configs of a stack that nothing names. Those that are newer than its last deployment may
-/// belong to the next one.
-pub fn unused(view: &View, name: &str) -> Result<ListUnusedResponse, Error> {
-    let began = existing(view, name)?.ticket.unwrap_or_default().index;
-    let ids = |container: &ContainerSpec| {
-        let secrets = container.secrets.iter().map(|it| it.secret_id.clone());
-        Vec::from_iter(secrets.chain(container.configs.iter().map(|it| it.config_id.clone())))
-    };
-    let mut named = BTreeSet::new();
-    // Other stacks can use them as external ones.
-    for stack in view.all_states::<Stack>() {
-        for content in
-            stack.revisions.iter().filter_map(|it| content::load(view, &stack.name, it).ok())
-        {
-            named.extend(
-                content
-                    .services
-                    .iter()
-                    .filter_map(|it| it.spec.as_ref()?.container())
-                    .flat_map(ids),
-            );
-            named.extend(content.payload_ids);
+/// Returns the services of a revision that are missing or have another spec, followed by the
+/// running services that the revision does not have.
+fn differences(content: &StackContent, mut unmatched: Running) -> Vec<ServiceDifference> {
+    let mut differences = Vec::new();
+    for spec in content::specs(content) {
+        let running = unmatched.remove(spec.name()).and_then(|service| service.spec);
+        let needed_change = match &running {
+            Some(running) => compare::updated(running, spec.clone()),
+            None => Some(spec.clone()),
+        };
+        if needed_change.is_some() {
+            differences.push(ServiceDifference { deployed: needed_change, running });
         }
     }
-    for service in view.services() {
-        let earlier =
-            service.history.iter().map(|it| &*it.spec).chain(service.previous_spec.as_deref());
-        let specs =
-            earlier.chain(service.stable.iter().flat_map(|it| &it.spec)).chain([&*service.spec]);
-        named.extend(specs.filter_map(|spec| spec.container()).flat_map(ids));
+
+    for service in unmatched.into_values() {
+        differences.push(ServiceDifference { deployed: None, running: service.spec });
     }
-    let (secrets, routes) = (
-        actors_sessions::ingress::logic::http::newest_secrets(view),
-        view.services().flat_map(|it| &it.spec.http),
-    );
-    named.extend(routes.filter_map(|it| Some(secrets.get(it.secret()?)?.id.to_string())));
-    named.extend(
-        view.tasks()
-            .filter(|task| is_wanted(task))
-            .filter_map(|task| task.spec.container())
-            .flat_map(ids),
-    );
-    let entry = |id: &str, meta: &Meta, annotations: &Annotations| {
-        let is_own = annotations.labels.get(NAMESPACE_LABEL).is_some_and(|it| it == name);
-        (is_own && meta.version <= began && !named.contains(id))
-            .then(|| (id.to_owned(), annotations.name.clone()))
+    differences
+}
+
+/// Returns the secrets and configs of a stack that nothing refers to. Those that are newer than its
+/// last deployment are left out, because they may belong to the next one.
+pub fn unused(view: &View, name: &str) -> Result<ListUnusedResponse, Error> {
+    let deployment_index = existing(view, name)?.ticket.unwrap_or_default().index;
+    let mut used = payloads_of_revisions(view);
+    used.append(&mut payloads_of_services_and_tasks(view));
+
+    let entry_if_unused = |id: &str, meta: &Meta, annotations: &Annotations| {
+        let is_own = annotations.labels.get(NAMESPACE_LABEL).is_some_and(|stack| stack == name);
+        let is_unused = is_own && meta.version <= deployment_index && !used.contains(id);
+        is_unused.then(|| (id.to_owned(), annotations.name.clone()))
     };
-    Ok(ListUnusedResponse {
-        secrets: view
-            .secrets()
-            .filter_map(|it| {
-                entry(it.id.as_str(), &it.meta, it.body.spec.as_ref()?.annotations.as_ref()?)
-            })
-            .collect(),
-        configs: view
-            .configs()
-            .filter_map(|it| {
-                entry(it.id.as_str(), &it.meta, it.body.spec.as_ref()?.annotations.as_ref()?)
-            })
-            .collect(),
-    })
+
+    let secrets = view.secrets().filter_map(|secret| {
+        let annotations = secret.body.spec.as_ref()?.annotations.as_ref()?;
+        entry_if_unused(secret.id.as_str(), &secret.meta, annotations)
+    });
+    let configs = view.configs().filter_map(|config| {
+        let annotations = config.body.spec.as_ref()?.annotations.as_ref()?;
+        entry_if_unused(config.id.as_str(), &config.meta, annotations)
+    });
+    Ok(ListUnusedResponse { secrets: secrets.collect(), configs: configs.collect() })
+}
+
+/// Returns the IDs of the secrets and configs in any revision. All stacks count, because a stack
+/// can use those of another as external ones.
+fn payloads_of_revisions(view: &View) -> BTreeSet<String> {
+    let mut ids = BTreeSet::new();
+    for stack in view.all_states::<Stack>() {
+        for revision in &stack.revisions {
+            let Ok(content) = content::load(view, &stack.name, revision) else { continue };
+
+            let containers = content::specs(&content).filter_map(ServiceSpec::container);
+            ids.extend(containers.flat_map(payload_ids));
+            ids.extend(content.payload_ids);
+        }
+    }
+    ids
+}
+
+/// Returns the IDs of the secrets and configs that services, their routes or wanted tasks refer to.
+fn payloads_of_services_and_tasks(view: &View) -> BTreeSet<String> {
+    let specs = view.services().flat_map(|service| kept_specs(service));
+    let mut ids: BTreeSet<_> =
+        specs.filter_map(ServiceSpec::container).flat_map(payload_ids).collect();
+
+    // A route names its TLS secret without a version, and uses the newest.
+    let newest = newest_secrets(view);
+    let routes = view.services().flat_map(|service| &service.spec.http);
+    let tls_secrets = routes.filter_map(|route| newest.get(route.secret()?));
+    ids.extend(tls_secrets.map(|secret| secret.id.to_string()));
+
+    let wanted_tasks = view.tasks().filter(|task| is_wanted(task));
+    ids.extend(wanted_tasks.filter_map(|task| task.spec.container()).flat_map(payload_ids));
+    ids
+}
+
+/// Returns the spec of a service, and all earlier specs to which it can return.
+fn kept_specs(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
+    let history = service.history.iter().map(|entry| &*entry.spec);
+    let stable = service.stable.as_ref().and_then(|stable| stable.spec.as_ref());
+    history.chain(service.previous_spec.as_deref()).chain(stable).chain([&*service.spec])
+}
+
+/// Returns the IDs of the secrets and configs of a container.
+fn payload_ids(container: &ContainerSpec) -> impl Iterator<Item = String> {
+    let secrets = container.secrets.iter().map(|reference| reference.secret_id.clone());
+    let configs = container.configs.iter().map(|reference| reference.config_id.clone());
+    secrets.chain(configs)
 }

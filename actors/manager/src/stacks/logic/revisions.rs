@@ -6,7 +6,7 @@ use actors_loops::orchestrator::task::is_wanted;
 use actors_state::store::View;
 use prost_types::Timestamp;
 use protocol::{
-    objects::{Service, unix_nanos},
+    objects::unix_nanos,
     swarm::{RolloutStep, Stack, StackRevision, rollout_options::Wait, stack_revision::State},
 };
 use rollout::{
@@ -20,77 +20,15 @@ use crate::control::Error;
 /// How many revisions a stack keeps.
 const REVISIONS_MAX: usize = 10;
 
-/// How long the tasks of a revision must have run until it counts as good, in nanoseconds, and how long after a failure.
-const STABLE_AFTER: i64 = 5_000_000_000;
-const RECOVERED_AFTER: i64 = 60_000_000_000;
+/// How long the tasks of a revision in progress must have run until it counts as good.
+const STABLE_NANOS: i64 = 5_000_000_000;
 
+/// How long the tasks of a revision that has failed must have run until it counts as good.
+const RECOVERED_NANOS: i64 = 60_000_000_000;
+
+/// Whether the services have run with the specs of a revision.
 fn is_good(revision: &StackRevision) -> bool {
     matches!(revision.state(), State::Completed | State::Adopted)
-}
-
-/// Whether all services of the newest revision run as it has written them.
-pub(super) fn is_running_well(view: &View, stack: &Stack, now: Timestamp) -> bool {
-    let Some(newest) = stack.revisions.first().filter(|it| it.is_written && !is_good(it)) else {
-        return false;
-    };
-    let runs = |step: &RolloutStep, service: &Service| {
-        let mut wait = ServiceWait::new(Some(step.spec_version), Stage::Running);
-        let is_done = wait.update(observe::snapshot(view, service), Duration::ZERO) == Step::Done;
-        let mut tasks = view.tasks_of_service(&service.id).filter(|task| is_wanted(task));
-        let period =
-            if newest.state() == State::RollingOut { STABLE_AFTER } else { RECOVERED_AFTER };
-        let is_stable =
-            tasks.all(|task| unix_nanos(&now).saturating_sub(task.running_since) >= period);
-        service.spec_version.unwrap_or_default() == step.spec_version
-            && (is_done || wait.reached >= Stage::Running && is_stable)
-    };
-    let mut awaited = stack.steps.iter().filter(|step| goal(step, Wait::All) > Stage::Written);
-    awaited.all(|step| observe::service(view, step).is_some_and(|service| runs(step, service)))
-}
-
-/// Adds a revision, which supersedes the one in progress. The last good one is never dropped.
-pub(super) fn push(stack: &mut Stack, revision: StackRevision) {
-    let number = stack.revisions.first().map_or(1, |newest| newest.number + 1);
-    if let Some(newest) = stack.revisions.first_mut().filter(|it| it.state() == State::RollingOut) {
-        newest.set_state(State::Superseded);
-    }
-    stack.revisions.insert(0, StackRevision { number, ..revision });
-    if stack.revisions.len() > REVISIONS_MAX {
-        let keeps_oldest = stack.revisions.iter().position(is_good) == Some(REVISIONS_MAX);
-        stack.revisions.remove(REVISIONS_MAX - usize::from(keeps_oldest));
-    }
-}
-
-pub(super) fn numbered(stack: &Stack, number: u64) -> Result<&StackRevision, Error> {
-    stack.revisions.iter().find(|it| it.number == number).ok_or_else(|| {
-        let name = &stack.name;
-        Error::NotFound(format!(
-            "stack {name} has no revision {number}: `swarmctl stack history {name}` lists them"
-        ))
-    })
-}
-
-/// What a rollback writes, and the services that it removes: those that have come since. Jobs that the target has
-/// stay as they are, because a write would run them again.
-pub(super) fn restoration(
-    view: &View,
-    stack: &Stack,
-    target: &StackRevision,
-    may_change: impl Fn(&str) -> bool,
-) -> Result<(Planner, BTreeSet<String>), Error> {
-    let mut services = content::load(view, &stack.name, target)?.services;
-    let mut added = BTreeSet::from_iter(
-        stack.steps.iter().map(|step| step.name.clone()).filter(|it| may_change(it)),
-    );
-    for spec in services.iter().flat_map(|it| &it.spec) {
-        added.remove(spec.name());
-    }
-    services.retain(|it| {
-        it.spec.as_ref().is_some_and(|spec| {
-            (!spec.is_job() || !spec.schedule.is_empty()) && may_change(spec.name())
-        })
-    });
-    Ok((Planner::new(services), added))
 }
 
 /// Whether a revision was written without a known failure.
@@ -98,42 +36,153 @@ fn may_be_good(revision: &StackRevision) -> bool {
     revision.is_written && revision.state() != State::Failed
 }
 
-/// The target of `stack rollback`: the last revision with other specs that has not failed.
-pub(super) fn previous(stack: &Stack) -> Option<&StackRevision> {
-    let (newest, earlier) = stack.revisions.split_first()?;
-    earlier.iter().find(|it| it.content_id != newest.content_id && may_be_good(it))
+/// Whether a revision restores an earlier one. Numbers begin at 1, so 0 names no revision.
+pub(super) fn is_rollback(revision: &StackRevision) -> bool {
+    revision.restores != 0
 }
 
-/// The target of an automatic rollback: the last good revision, else the last that has not failed.
-pub(super) fn fallback(stack: &Stack) -> Result<&StackRevision, &'static str> {
-    let (newest, earlier) = (&stack.revisions[0], &stack.revisions[1..]);
-    match earlier
-        .iter()
-        .find(|it| is_good(it))
-        .or_else(|| earlier.iter().find(|it| may_be_good(it)))
-    {
-        None => Err("no earlier revision has worked"),
-        Some(target) if target.content_id == newest.content_id => {
-            Err("the last good revision has the same specs")
-        }
-        Some(target) => Ok(target),
+/// Returns the revision that is being rolled out. Only the newest can be.
+pub(super) fn in_progress(stack: &Stack) -> Option<&StackRevision> {
+    stack.revisions.first().filter(|newest| newest.state() == State::RollingOut)
+}
+
+/// Returns the number of the newest revision if it has not completed, but all its services run as
+/// it has written them. The next deployment marks it as completed, so that rollbacks can return to
+/// it.
+pub(super) fn recovered(view: &View, stack: &Stack, now: Timestamp) -> Option<u64> {
+    let newest = stack.revisions.first()?;
+    if !newest.is_written || is_good(newest) {
+        return None;
     }
+
+    let period = if newest.state() == State::RollingOut { STABLE_NANOS } else { RECOVERED_NANOS };
+    let mut awaited = stack.steps.iter().filter(|step| goal(step, Wait::All) > Stage::Written);
+    let all_run_well = awaited.all(|step| is_running_well(view, step, period, now));
+    all_run_well.then_some(newest.number)
+}
+
+/// Whether the service of a step still has the spec of that step, and has either converged or run
+/// all its tasks for a period.
+fn is_running_well(view: &View, step: &RolloutStep, period_nanos: i64, now: Timestamp) -> bool {
+    let Some(service) = observe::service(view, step) else { return false };
+    if service.spec_version.unwrap_or_default() != step.spec_version {
+        return false;
+    }
+
+    let mut wait = ServiceWait::new(Some(step.spec_version), Stage::Running);
+    if wait.update(observe::snapshot(view, service), Duration::ZERO) == Step::Done {
+        return true;
+    }
+
+    // A single snapshot cannot show that tasks are stable, so their start times decide.
+    let mut tasks = view.tasks_of_service(&service.id).filter(|task| is_wanted(task));
+    wait.reached >= Stage::Running
+        && tasks.all(|task| unix_nanos(&now).saturating_sub(task.running_since) >= period_nanos)
+}
+
+/// Adds a revision with the next number, which supersedes the one in progress. A full history loses
+/// its oldest revision, but never the last good one, which a rollback needs.
+pub(super) fn push(stack: &mut Stack, revision: StackRevision) {
+    if let Some(newest) = stack.revisions.first_mut()
+        && newest.state() == State::RollingOut
+    {
+        newest.set_state(State::Superseded);
+    }
+
+    let number = stack.revisions.first().map_or(1, |newest| newest.number + 1);
+    stack.revisions.insert(0, StackRevision { number, ..revision });
+
+    if stack.revisions.len() > REVISIONS_MAX {
+        let oldest = REVISIONS_MAX;
+        let last_good = stack.revisions.iter().position(is_good);
+        let dropped = if last_good == Some(oldest) { oldest - 1 } else { oldest };
+        stack.revisions.remove(dropped);
+    }
+}
+
+/// Returns the revision that an operator has named by its number.
+pub(super) fn numbered(stack: &Stack, number: u64) -> Result<&StackRevision, Error> {
+    stack.revisions.iter().find(|revision| revision.number == number).ok_or_else(|| {
+        let name = &stack.name;
+        Error::NotFound(format!(
+            "stack {name} has no revision {number}: `swarmctl stack history {name}` lists them"
+        ))
+    })
+}
+
+/// What a rollback changes.
+pub(super) struct Restoration {
+    /// The specs that the rollback writes.
+    pub(super) planner: Planner,
+    /// The services that the target does not have. The rollback removes them.
+    pub(super) added_since: BTreeSet<String>,
+}
+
+/// Returns what a rollback to `target` changes among the services that `may_change` accepts.
+/// Jobs without a schedule stay as they are, because a write would run them again.
+pub(super) fn restoration(
+    view: &View,
+    stack: &Stack,
+    target: &StackRevision,
+    may_change: impl Fn(&str) -> bool,
+) -> Result<Restoration, Error> {
+    let mut content = content::load(view, &stack.name, target)?;
+
+    let present_names = stack.steps.iter().map(|step| step.name.clone());
+    let mut added_since: BTreeSet<_> = present_names.filter(|name| may_change(name)).collect();
+    for spec in content::specs(&content) {
+        added_since.remove(spec.name());
+    }
+
+    content.services.retain(|service| {
+        let Some(spec) = &service.spec else { return false };
+        let would_run_again = spec.is_job() && spec.schedule.is_empty();
+        !would_run_again && may_change(spec.name())
+    });
+    Ok(Restoration { planner: Planner::new(content.services), added_since })
+}
+
+/// Returns the target of `stack rollback`: the last revision with other specs that has not failed.
+pub(super) fn previous(stack: &Stack) -> Option<&StackRevision> {
+    let (newest, earlier) = stack.revisions.split_first()?;
+    earlier
+        .iter()
+        .find(|revision| revision.content_id != newest.content_id && may_be_good(revision))
+}
+
+/// Returns the target of an automatic rollback: the last good revision, or else the last that has
+/// not failed. The error says why no rollback would help.
+pub(super) fn fallback(stack: &Stack) -> Result<&StackRevision, &'static str> {
+    let newest = &stack.revisions[0];
+    let earlier = &stack.revisions[1..];
+
+    let last_good = earlier.iter().find(|revision| is_good(revision));
+    let last_not_failed = || earlier.iter().find(|revision| may_be_good(revision));
+    let target = last_good.or_else(last_not_failed).ok_or("no earlier revision has worked")?;
+
+    if target.content_id == newest.content_id {
+        return Err("the last good revision has the same specs");
+    }
+    Ok(target)
 }
 
 /// Whether a new revision would only repeat the newest one, with the same outcome.
 pub(super) fn is_repetition(stack: &Stack, new: &StackRevision) -> bool {
-    let ending =
-        |it: &StackRevision| it.options.map(|it| (it.rollback_on_failure, it.timeout_seconds));
-    stack.revisions.first().is_some_and(|newest| {
-        let ends_alike = is_good(newest) || may_be_good(newest) && ending(newest) == ending(new);
-        new.restores == 0 && newest.content_id == new.content_id && ends_alike
-    })
+    let Some(newest) = stack.revisions.first() else { return false };
+    if is_rollback(new) || newest.content_id != new.content_id {
+        return false;
+    }
+
+    // While the outcome is open, other options for a failure could still change it.
+    let failure_options = |revision: &StackRevision| {
+        revision.options.map(|options| (options.rollback_on_failure, options.timeout_seconds))
+    };
+    let will_end_alike = may_be_good(newest) && failure_options(newest) == failure_options(new);
+    is_good(newest) || will_end_alike
 }
 
-pub(super) fn with_content_of(other: &StackRevision, new: StackRevision) -> StackRevision {
-    StackRevision {
-        content_id: other.content_id.clone(),
-        content_bytes: other.content_bytes,
-        ..new
-    }
+/// Lets a new revision use the stored parts of another, so that equal specs are stored once.
+pub(super) fn share_content(stored: &StackRevision, new: &mut StackRevision) {
+    new.content_id.clone_from(&stored.content_id);
+    new.content_bytes = stored.content_bytes;
 }

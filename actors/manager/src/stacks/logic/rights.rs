@@ -6,27 +6,35 @@ use prost::Message;
 use protocol::{
     objects::Kind,
     operator::{Operator, OperatorRole, resource_name},
-    swarm::{RevisionAuthor, RolloutStep, Stack, StackPlaces, stack_revision::State},
+    swarm::{MountPlace, RevisionAuthor, RolloutStep, Stack, StackPlaces},
 };
 use rollout::planner::{Planner, is_change};
 
-use super::content;
+use super::{content, revisions};
 use crate::control::Error;
 
-/// Returns the author for a caller.
+/// The largest encoded size of the places of one stack.
+const PLACES_BYTES_MAX: usize = 128 << 10;
+
+/// How many stacks can have stored places.
+const STACKS_MAX: usize = 10_000;
+
+/// How much of a hostname the name of an author contains.
+const HOSTNAME_CHARS_MAX: usize = 64;
+
+/// Returns the author that a revision records for a caller, which is an operator or a manager.
 pub fn author(view: &View, caller: &Caller) -> Result<RevisionAuthor, Error> {
     if let Caller::Operator { name, role } = caller {
         let id = view.named(Kind::Resource, &resource_name(name)).ok_or_else(|| revoked(name))?;
         let is_deployer = *role < OperatorRole::Admin;
         return Ok(RevisionAuthor { name: name.clone(), operator_id: id.to_string(), is_deployer });
     }
+
     let id = caller.node().ok_or_else(Error::incomplete)?;
-    let hostname =
-        view.node(id).and_then(|node| Some(node.description.as_ref()?.hostname.as_str()));
-    Ok(RevisionAuthor {
-        name: format!("node {:.64}", hostname.unwrap_or(id.as_str())),
-        ..Default::default()
-    })
+    let description = view.node(id).and_then(|node| node.description.as_ref());
+    let hostname = description.map_or(id.as_str(), |description| &description.hostname);
+    let name = format!("node {hostname:.HOSTNAME_CHARS_MAX$}");
+    Ok(RevisionAuthor { name, ..Default::default() })
 }
 
 fn revoked(name: &str) -> Error {
@@ -34,84 +42,110 @@ fn revoked(name: &str) -> Error {
 }
 
 /// What an author may do in one state of the store.
-pub(super) struct AuthorRights<'v> {
-    view: &'v View,
-    /// None for an admin.
-    limits: Result<Option<DeployerLimits<'v>>, Error>,
+pub(super) enum AuthorRights<'v> {
+    /// The author is an admin or a manager.
+    Unlimited,
+    Deployer {
+        view: &'v View,
+        limits: DeployerLimits<'v>,
+    },
+    /// The operator with this name was removed, or has become a viewer.
+    Revoked(String),
 }
 
 impl<'v> AuthorRights<'v> {
+    /// Returns the rights of the lower of two roles: the one that the revision has recorded, and
+    /// the one that its author has now.
     pub(super) fn new(view: &'v View, author: &RevisionAuthor) -> Self {
-        let operator = view
-            .resource(&author.operator_id.as_str().into())
-            .and_then(|it| Operator::of(&it.body));
-        let limits = match operator.map(|it| it.role) {
-            _ if author.operator_id.is_empty() => Ok(None),
-            None | Some(OperatorRole::Viewer) => Err(revoked(&author.name)),
-            Some(OperatorRole::Admin) if !author.is_deployer => Ok(None),
+        let is_manager = author.operator_id.is_empty();
+        if is_manager {
+            return Self::Unlimited;
+        }
+
+        let resource = view.resource(&author.operator_id.as_str().into());
+        let operator = resource.and_then(|resource| Operator::of(&resource.body));
+        match operator.map(|operator| operator.role) {
+            None | Some(OperatorRole::Viewer) => Self::Revoked(author.name.clone()),
+            Some(OperatorRole::Admin) if !author.is_deployer => Self::Unlimited,
             Some(OperatorRole::Admin | OperatorRole::Deployer) => {
-                Ok(Some(DeployerLimits::new(view)))
+                Self::Deployer { view, limits: DeployerLimits::new(view) }
             }
-        };
-        Self { view, limits }
+        }
     }
 
+    /// Checks that the author may change the service of a step, and give it the planned spec.
     pub(super) fn check(&self, planner: &Planner, step: &RolloutStep) -> Result<(), Error> {
-        let Some(limits) = self.limits.as_ref().map_err(Error::clone)? else { return Ok(()) };
-        let id = self.view.service_named(&step.name).map_or("", |it| it.id.as_str());
-        limits.check_planned(id, planner.spec(&step.name).cloned().unwrap_or_default())
+        match self {
+            Self::Unlimited => Ok(()),
+            Self::Revoked(name) => Err(revoked(name)),
+            Self::Deployer { view, limits } => {
+                // A creation has no ID and a removal no spec. The limits accept empty ones.
+                let id = view.service_named(&step.name).map(|service| service.id.as_str());
+                let spec = planner.spec(&step.name).cloned();
+                limits.check_planned(id.unwrap_or_default(), spec.unwrap_or_default())
+            }
+        }
     }
 }
 
-/// Checks that an author may end the rollout in progress: a deployer only one that it could have made.
+/// Checks that an author may end the rollout in progress. A deployer may do so only with the rights
+/// for every write that the rollout, or its automatic rollback, can still make.
 pub(super) fn check_takeover(
     view: &View,
     author: &RevisionAuthor,
     stack: &Stack,
 ) -> Result<(), Error> {
-    let newest =
-        stack.revisions.first().filter(|it| author.is_deployer && it.state() == State::RollingOut);
-    let Some(newest) = newest else { return Ok(()) };
-    let planner = Planner::new(content::load(view, &stack.name, newest)?.services);
-    let may_roll_back = newest.options.unwrap_or_default().rollback_on_failure;
-    let mut open =
-        stack.steps.iter().filter(|step| is_change(step) && (!step.is_done || may_roll_back));
+    if !author.is_deployer {
+        return Ok(());
+    }
+    let Some(revision) = revisions::in_progress(stack) else { return Ok(()) };
+
+    let planner = Planner::new(content::load(view, &stack.name, revision)?.services);
     let rights = AuthorRights::new(view, author);
-    open.try_for_each(|step| rights.check(&planner, step)).map_err(|error| {
-        Error::PermissionDenied(format!(
-            "{error}, or wait until revision {} is rolled out",
-            newest.number
-        ))
-    })
+    let may_roll_back = revision.options.unwrap_or_default().rollback_on_failure;
+
+    for step in stack.steps.iter().filter(|step| is_change(step)) {
+        let may_be_written = !step.is_done || may_roll_back;
+        if may_be_written && let Err(error) = rights.check(&planner, step) {
+            return Err(Error::PermissionDenied(format!(
+                "{error}, or wait until revision {} is rolled out",
+                revision.number
+            )));
+        }
+    }
+    Ok(())
 }
 
-/// Checks the places of a deployment. The next one mounts these paths, so a deployer cannot change those on nodes.
+/// Checks the places that a deployment stores for its mounts. A deployer cannot change those on
+/// nodes, because the next deployment by an admin would mount them.
 pub(crate) fn check_places(
     view: &View,
     author: &RevisionAuthor,
     stack: &str,
     new: &StackPlaces,
 ) -> Result<(), Error> {
-    const BYTES_MAX: usize = 128 << 10;
-    const STACKS_MAX: usize = 10_000;
     let stored = view.state::<StackPlaces>(stack);
-    if new.encoded_len() > BYTES_MAX
-        || stored.is_none() && view.states::<StackPlaces>("").count() >= STACKS_MAX
-    {
+
+    let is_too_large = new.encoded_len() > PLACES_BYTES_MAX;
+    let is_one_too_many = stored.is_none() && view.states::<StackPlaces>("").count() >= STACKS_MAX;
+    if is_too_large || is_one_too_many {
         return Err(Error::invalid(format!(
-            "managers remember {} KiB of mounted paths for each of {STACKS_MAX} stacks: use named volumes",
-            BYTES_MAX >> 10
+            "managers remember {} KiB of mounted paths for each of {STACKS_MAX} stacks: use named \
+             volumes",
+            PLACES_BYTES_MAX / 1024
         )));
     }
-    let on_nodes = |mut places: StackPlaces| {
-        places.paths.retain(|_, it| *it != Default::default());
-        places.paths
-    };
-    if author.is_deployer && on_nodes(stored.unwrap_or_default()) != on_nodes(new.clone()) {
-        return Err(Error::PermissionDenied(
-            "Permission denied: a deployer cannot use bind mounts, or replace them: ask an admin"
-                .to_owned(),
-        ));
+
+    let stored = stored.unwrap_or_default();
+    if author.is_deployer && places_on_nodes(&stored).ne(places_on_nodes(new)) {
+        let text = "Permission denied: a deployer cannot use bind mounts, or replace them: ask an \
+                    admin";
+        return Err(Error::PermissionDenied(text.to_owned()));
     }
     Ok(())
+}
+
+/// Returns the places that name a node or a path on it. A volume stands for each of the others.
+fn places_on_nodes(places: &StackPlaces) -> impl Iterator<Item = (&String, &MountPlace)> {
+    places.paths.iter().filter(|(_, place)| **place != MountPlace::default())
 }

@@ -1,0 +1,201 @@
+//! Writes the services of a rollout that are due, as many as fit into one transaction.
+
+use actors_state::store::{CHANGES_PER_TRANSACTION, TRANSACTION_BYTES_MAX, Transaction, View};
+use prost::Message;
+use prost_types::Timestamp;
+use protocol::{
+    id::ServiceId,
+    swarm::{RolloutStep, Stack, StackRevision, rollout_step::Action},
+    wire::{self, ServiceSpec},
+};
+use rand::RngCore;
+use rollout::planner::{Operation, Planner, is_change};
+
+use super::{
+    ending::{RolloutEnd, interference},
+    observe, revisions,
+    rights::AuthorRights,
+};
+use crate::control::{
+    Error,
+    logic::service::{self, UpdateKind},
+    validate::ValidService,
+};
+
+/// The largest estimated size of a transaction. It leaves room for what the estimate misses.
+const BYTES_MAX: usize = TRANSACTION_BYTES_MAX / 4 * 3;
+
+/// How many services one transaction writes. Its last change is the stack itself.
+const SERVICE_WRITES_MAX: usize = CHANGES_PER_TRANSACTION - 1;
+
+/// Whether the stack still fits into the transaction that has written its services.
+pub(super) enum RoomForStack {
+    Enough,
+    /// A single large service has filled the transaction.
+    TooLittle,
+}
+
+/// What a rollout does to one service.
+pub(super) enum ServiceWrite {
+    /// Creates or updates the service.
+    Put(ValidService),
+    Remove,
+}
+
+/// Makes the due operations in their order while they fit, and records the progress in `stack`.
+/// Returns the end of the rollout if another client has interfered, or a write is refused.
+pub(super) fn advance(
+    tx: &mut Transaction,
+    stack: &mut Stack,
+    planner: &Planner,
+    due: &[Operation],
+    now: Timestamp,
+    random: &mut impl RngCore,
+) -> Result<RoomForStack, RolloutEnd> {
+    if let Some(end) = interference(tx, stack, planner) {
+        return Err(end);
+    }
+
+    let revision = &stack.revisions[0];
+    let before = View::clone(tx);
+    let rights = AuthorRights::new(&before, &revision.author.clone().unwrap_or_default());
+    let mut bytes = stack.encoded_len();
+
+    for &operation in due {
+        if tx.len() >= SERVICE_WRITES_MAX || lacks_port(tx, stack, planner, operation) {
+            break;
+        }
+
+        let step = &mut stack.steps[operation.position()];
+        if let Some(write) = ServiceWrite::needed(tx, planner, step, operation) {
+            let write_bytes = write.estimated_bytes(tx, step);
+            if !has_room(tx, bytes + write_bytes) {
+                break;
+            }
+            bytes += write_bytes;
+
+            let failed = |error| RolloutEnd::Failed(format!("service {}: {error}", step.name));
+            rights.check(planner, step).map_err(failed)?;
+            if let ServiceWrite::Put(valid) = &write {
+                check_networks(tx, valid.spec()).map_err(failed)?;
+            }
+            write.apply(tx, step, revision, now, random).map_err(failed)?;
+        }
+        record_progress(tx, step, operation);
+    }
+
+    stack.revisions[0].is_written = stack.steps.iter().all(|step| step.is_done);
+    Ok(if has_room(tx, bytes) { RoomForStack::Enough } else { RoomForStack::TooLittle })
+}
+
+/// Whether a transaction may grow to this size. Its first write always may, so that it makes
+/// progress.
+fn has_room(tx: &Transaction, total_bytes: usize) -> bool {
+    total_bytes <= BYTES_MAX || tx.is_empty()
+}
+
+/// Marks an operation as made. The step remembers its service as it is now, so that later changes
+/// by other clients can be recognized.
+fn record_progress(view: &View, step: &mut RolloutStep, operation: Operation) {
+    if let Some(service) = view.service_named(&step.name) {
+        step.service_id = service.id.to_string();
+        step.spec_version = service.spec_version.unwrap_or_default();
+    }
+
+    match operation {
+        Operation::Apply(_) => step.is_done = true,
+        Operation::ReleasePorts(_) => step.has_released_ports = true,
+    }
+}
+
+/// Whether an operation must wait until the allocator has taken a port from another service.
+pub(super) fn lacks_port(
+    view: &View,
+    stack: &Stack,
+    planner: &Planner,
+    operation: Operation,
+) -> bool {
+    let Operation::Apply(position) = operation else { return false };
+    let step = &stack.steps[position];
+
+    let mut holders = step.takes_ports_from.iter().filter_map(|name| view.service_named(name));
+    holders.any(|holder| planner.lacks_port(&step.name, &service::to_response(holder)))
+}
+
+/// Refuses a network that does not exist. The control API accepts it, and the tasks would wait.
+pub(super) fn check_networks(view: &View, spec: &ServiceSpec) -> Result<(), Error> {
+    for attachment in spec.task.iter().flat_map(|task| &task.networks) {
+        if view.network(&attachment.target.as_str().into()).is_none() {
+            return Err(Error::not_found("network", &attachment.target));
+        }
+    }
+    Ok(())
+}
+
+impl ServiceWrite {
+    /// Returns the write for an operation, or `None` if the service is already as it should be.
+    fn needed(
+        view: &View,
+        planner: &Planner,
+        step: &RolloutStep,
+        operation: Operation,
+    ) -> Option<Self> {
+        if !is_change(step) {
+            return None;
+        }
+
+        let running = view.service_named(&step.name).map(|service| &*service.spec);
+        let new_spec = match operation {
+            Operation::Apply(_) => planner.change(&step.name, running),
+            Operation::ReleasePorts(_) => {
+                running.and_then(|spec| planner.without_moved_ports(spec))
+            }
+        };
+        if let Some(spec) = new_spec {
+            return Some(Self::Put(ValidService::checked_before(spec)));
+        }
+
+        let needs_removal =
+            step.action() == Action::Remove && observe::service(view, step).is_some();
+        needs_removal.then_some(Self::Remove)
+    }
+
+    /// Estimates what this write adds to a transaction. The old spec counts twice, because it also
+    /// goes into the history of the service.
+    fn estimated_bytes(&self, view: &View, step: &RolloutStep) -> usize {
+        let old_bytes = match view.service_named(&step.name) {
+            Some(stored) => {
+                wire::Service::from(&**stored).encoded_len() + stored.spec.encoded_len()
+            }
+            None => 0,
+        };
+
+        match self {
+            Self::Put(valid) => old_bytes + valid.spec().encoded_len(),
+            Self::Remove => old_bytes,
+        }
+    }
+
+    /// Creates, updates or removes the service of a step, as the calls of the control API do.
+    pub(super) fn apply(
+        self,
+        tx: &mut Transaction,
+        step: &RolloutStep,
+        revision: &StackRevision,
+        now: Timestamp,
+        random: &mut impl RngCore,
+    ) -> Result<(), Error> {
+        let mut valid = match self {
+            Self::Put(valid) => valid,
+            Self::Remove => return service::remove(tx, &step.service_id),
+        };
+        valid.is_restored = revisions::is_rollback(revision);
+
+        match observe::service(tx, step).map(|stored| stored.meta.version) {
+            None => service::create(tx, ServiceId::random(random), &valid, now),
+            Some(version) => {
+                service::update(tx, &step.service_id, version, &valid, UpdateKind::Update, now)
+            }
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! How a rollout ends, and the automatic rollback that can follow a failure.
+
+use std::collections::BTreeSet;
+
+use actors_state::store::View;
+use prost_types::Timestamp;
+use protocol::swarm::{
+    RolloutOptions, RolloutStep, Stack, StackRevision, rollout_step::Action, stack_revision::State,
+};
+use rollout::planner::{Planner, is_change};
+
+use super::{
+    observe,
+    revisions::{self, Restoration},
+};
+
+/// The longest message of a revision. It can quote the error of a task.
+const MESSAGE_CHARS_MAX: usize = 2_000;
+
+/// The outcome of a rollout, with the reason if it has not completed.
+pub(crate) enum RolloutEnd {
+    Completed,
+    Failed(String),
+    Superseded(String),
+}
+
+/// Returns the end of a rollout that would otherwise undo the work of another client, such as
+/// `docker stack rm`.
+pub(super) fn interference(view: &View, stack: &Stack, planner: &Planner) -> Option<RolloutEnd> {
+    for step in stack.steps.iter().filter(|step| step.action() != Action::Leave) {
+        let name = &step.name;
+        if observe::is_removed(view, step) {
+            let message = format!("service {name} was removed during the rollout");
+            return Some(RolloutEnd::Failed(message));
+        }
+        if would_overwrite_other_client(view, planner, step) {
+            let message = format!("another client has changed service {name} during the rollout");
+            return Some(RolloutEnd::Superseded(message));
+        }
+    }
+    None
+}
+
+/// Whether a step is yet to write a service to which another client has given a different spec.
+fn would_overwrite_other_client(view: &View, planner: &Planner, step: &RolloutStep) -> bool {
+    let will_write = !step.is_done && is_change(step);
+    if !will_write || !observe::is_rewritten(view, step) {
+        return false;
+    }
+
+    let running = view.service_named(&step.name).map(|service| &*service.spec);
+    planner.change(&step.name, running).is_some()
+}
+
+/// Records the outcome in the newest revision, and rolls a failure back if its options ask for
+/// that.
+pub(super) fn finish(view: &View, stack: &mut Stack, end: RolloutEnd, now: Timestamp) {
+    let (state, message) = match end {
+        RolloutEnd::Completed => (State::Completed, String::new()),
+        RolloutEnd::Failed(message) => (State::Failed, message),
+        RolloutEnd::Superseded(message) => (State::Superseded, message),
+    };
+    let newest = &mut stack.revisions[0];
+    newest.set_state(state);
+    newest.message = message.chars().take(MESSAGE_CHARS_MAX).collect();
+
+    let needs_rollback =
+        state == State::Failed && newest.options.unwrap_or_default().rollback_on_failure;
+    if needs_rollback && let Err(why) = roll_back(view, stack, now) {
+        stack.revisions[0].message += &format!("; not rolled back, because {why}");
+    }
+}
+
+/// Follows the failed revision with one that restores the last good specs, or says why it cannot.
+/// The new revision has the ID and the author of the failed one, and so the same rights.
+fn roll_back(view: &View, stack: &mut Stack, now: Timestamp) -> Result<(), String> {
+    for step in &stack.steps {
+        if observe::is_removed(view, step) || observe::is_rewritten(view, step) {
+            return Err(format!("another client has changed service {}", step.name));
+        }
+    }
+
+    let target = revisions::fallback(stack)?;
+    let steps = steps_back_to(view, stack, target)?;
+
+    let failed = &stack.revisions[0];
+    let mut rollback = StackRevision {
+        id: failed.id.clone(),
+        author: failed.author.clone(),
+        options: Some(RolloutOptions::default()),
+        is_written: steps.iter().all(|step| step.is_done),
+        created_at: Some(now),
+        restores: target.number,
+        ..Default::default()
+    };
+    revisions::share_content(target, &mut rollback);
+
+    revisions::push(stack, rollback);
+    stack.steps = steps;
+    Ok(())
+}
+
+/// Returns the steps of an automatic rollback. They spare the services that the failed revision has
+/// left alone, because those may have been changed by hand.
+fn steps_back_to(
+    view: &View,
+    stack: &Stack,
+    target: &StackRevision,
+) -> Result<Vec<RolloutStep>, String> {
+    let deployed: BTreeSet<_> = stack
+        .steps
+        .iter()
+        .filter(|step| step.action() != Action::Leave)
+        .map(|step| step.name.as_str())
+        .collect();
+
+    let Restoration { planner, added_since } =
+        revisions::restoration(view, stack, target, |name| deployed.contains(name))
+            .map_err(|error| error.to_string())?;
+    Ok(planner.steps(&observe::running(view, &stack.name), |name| added_since.contains(name)))
+}

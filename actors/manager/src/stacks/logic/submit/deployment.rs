@@ -1,0 +1,241 @@
+//! Prepares the revision for the specs that a client deploys.
+
+use std::collections::BTreeSet;
+
+use actors_state::store::View;
+use prost::Message;
+use prost_types::Timestamp;
+use protocol::{
+    id::Id,
+    objects::Kind,
+    settings,
+    swarm::{
+        DeployStackRequest, RevisionAuthor, Stack, StackContent, StackRevision, StackService,
+        rollout_step::Action, stack_revision::State,
+    },
+    wire,
+};
+use rand::RngCore;
+use rollout::{
+    CONTENT_BYTES_MAX, NAMESPACE_LABEL, SERVICES_MAX,
+    compare::named_image,
+    planner::{Planner, Running},
+};
+
+use super::{Pruning, Submission, stored_or_empty};
+use crate::{
+    control::Error,
+    stacks::logic::{content, observe, revisions, rights},
+};
+
+/// The most stacks with revisions in a cluster.
+const STACKS_MAX: usize = 10_000;
+
+/// The longest name of a stack. The names of its services have at least two more characters.
+const NAME_BYTES_MAX: usize = 61;
+
+impl Submission {
+    /// Prepares a revision with the specs of a request. `level` says which settings its client
+    /// knows.
+    pub fn deployment(
+        view: &View,
+        request: DeployStackRequest,
+        author: RevisionAuthor,
+        level: u32,
+        now: Timestamp,
+        random: &mut impl RngCore,
+    ) -> Result<Self, Error> {
+        let name = &request.name;
+        check_name(name)?;
+        check_services(name, &request.services)?;
+        if let Some(places) = &request.places {
+            rights::check_places(view, &author, name, places)?;
+        }
+
+        let stack = stored_or_empty(view, name);
+        let mut submission = Self::new(view, &stack, request.ticket, author, now)?;
+        submission.places = request.places;
+        submission.revision.options = request.options;
+        if request.prune {
+            submission.pruning =
+                Pruning::AllExcept(request.inactive_services.into_iter().collect());
+        }
+
+        let running = observe::running(view, name);
+        let mut services = request.services;
+        resolve_settings(&mut services, &running, level)?;
+        submission.planner = Planner::new(services.clone());
+        let steps = submission.steps(&running);
+
+        // The revision also has the services that it leaves alone, so that a rollback can restore
+        // one that is pruned later.
+        let left_alone = steps.iter().filter(|step| step.action() == Action::Leave);
+        services.extend(left_alone.map(|step| as_deployed(&running[&step.name])));
+        let payload_ids = existing_payloads(view, request.payload_ids);
+        let content = StackContent { services, payload_ids };
+        submission.prepare_contents(view, &stack, &running, &content, random)?;
+
+        unsupported_beyond(steps.len(), SERVICES_MAX, "services in a revision")?;
+        check_stack_count(view, &stack)?;
+        Ok(submission)
+    }
+
+    /// Prepares the specs to store: those of the running services if no revision describes them,
+    /// and `content` unless the newest revision has the same.
+    fn prepare_contents(
+        &mut self,
+        view: &View,
+        stack: &Stack,
+        running: &Running,
+        content: &StackContent,
+        random: &mut impl RngCore,
+    ) -> Result<(), Error> {
+        let newest = stack.revisions.first();
+        let newest_content =
+            newest.and_then(|newest| content::load(view, &stack.name, newest).ok());
+
+        let is_described =
+            newest_content.as_ref().is_some_and(|old| !is_redeployed(view, stack, old));
+        if !running.is_empty() && !is_described {
+            self.adopt(running, random)?;
+        }
+
+        if let Some(newest) = newest
+            && newest_content.as_ref() == Some(content)
+        {
+            revisions::share_content(newest, &mut self.revision);
+        } else {
+            self.revision = self.add_content(self.revision.clone(), content, random)?;
+        }
+        Ok(())
+    }
+
+    /// Prepares a revision with the services as they run, so that a rollback can return to them.
+    fn adopt(&mut self, running: &Running, random: &mut impl RngCore) -> Result<(), Error> {
+        let services = running.values().map(as_deployed).collect();
+        let content = StackContent { services, ..Default::default() };
+        let revision = StackRevision {
+            state: State::Adopted.into(),
+            is_written: true,
+            created_at: self.revision.created_at,
+            ..Default::default()
+        };
+
+        self.adopted = Some(self.add_content(revision, &content, random)?);
+        Ok(())
+    }
+
+    /// Adds the parts of `content` to those to store. Returns the revision with a reference to
+    /// them.
+    fn add_content(
+        &mut self,
+        mut revision: StackRevision,
+        content: &StackContent,
+        random: &mut impl RngCore,
+    ) -> Result<StackRevision, Error> {
+        let bytes = content.encoded_len();
+        unsupported_beyond(bytes, CONTENT_BYTES_MAX, "bytes of specs in a revision")?;
+        revision.content_id = Id::random(random).to_string();
+        revision.content_bytes = bytes as u64;
+
+        let mut parts = content::split(&self.name, &revision, content).into_iter();
+        self.first_parts.extend(parts.next());
+        self.uploads.extend(parts);
+        Ok(revision)
+    }
+}
+
+fn check_name(name: &str) -> Result<(), Error> {
+    let is_word = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    if !is_word || !(1..=NAME_BYTES_MAX).contains(&name.len()) {
+        return Err(Error::invalid(format!(
+            "the name of a stack has 1 to {NAME_BYTES_MAX} letters, digits, - and _"
+        )));
+    }
+    Ok(())
+}
+
+/// Checks that each service belongs to the stack `name`, and comes once, after its dependencies.
+/// That order also rules out cycles.
+fn check_services(name: &str, services: &[StackService]) -> Result<(), Error> {
+    let mut earlier = BTreeSet::new();
+    for StackService { spec, depends_on } in services {
+        let spec = spec.as_ref().ok_or_else(Error::incomplete)?;
+        let has_label = spec.label(NAMESPACE_LABEL) == Some(name);
+        let follows_dependencies = depends_on.keys().all(|other| earlier.contains(other.as_str()));
+        let is_unique = earlier.insert(spec.name());
+
+        if !has_label || !follows_dependencies || !is_unique {
+            return Err(Error::invalid(format!(
+                "service {:.64} must have the label {NAMESPACE_LABEL}={name}, and come once, after \
+                 its dependencies",
+                spec.name()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Completes each spec with the settings in its labels, and with those of its running service that
+/// a client of this level cannot know.
+fn resolve_settings(
+    services: &mut [StackService],
+    running: &Running,
+    level: u32,
+) -> Result<(), Error> {
+    for spec in services.iter_mut().filter_map(|service| service.spec.as_mut()) {
+        let before = running.get(spec.name()).and_then(|service| service.spec.as_ref());
+        settings::resolve(before, spec, level).map_err(Error::invalid)?;
+    }
+    Ok(())
+}
+
+/// Returns a running service as an entry of a revision. Its dependencies are not known.
+fn as_deployed(service: &wire::Service) -> StackService {
+    StackService { spec: service.spec.clone(), ..Default::default() }
+}
+
+/// Returns the IDs that belong to a secret or config. They are sorted and unique, so that equal
+/// deployments have equal content.
+fn existing_payloads(view: &View, ids: Vec<String>) -> Vec<String> {
+    let exists = |id: &String| {
+        let id = Id::from(id.as_str());
+        view.get(Kind::Secret, &id).is_some() || view.get(Kind::Config, &id).is_some()
+    };
+    BTreeSet::from_iter(ids).into_iter().filter(exists).collect()
+}
+
+/// Whether a client that stores no revisions has deployed another image since the newest revision.
+/// A deployment changes the label that names the image, whereas an update by hand keeps it.
+fn is_redeployed(view: &View, stack: &Stack, newest: &StackContent) -> bool {
+    let rewritten: BTreeSet<_> = stack
+        .steps
+        .iter()
+        .filter(|step| observe::is_rewritten(view, step))
+        .map(|step| step.name.as_str())
+        .collect();
+
+    content::specs(newest).filter(|spec| rewritten.contains(spec.name())).any(|spec| {
+        let running = view.service_named(spec.name());
+        running.is_some_and(|service| named_image(&service.spec) != named_image(spec))
+    })
+}
+
+/// Refuses the first revision of a stack if the cluster has no room for another stack.
+fn check_stack_count(view: &View, stack: &Stack) -> Result<(), Error> {
+    if !stack.revisions.is_empty() {
+        return Ok(());
+    }
+
+    let others = view.states::<Stack>("").count();
+    unsupported_beyond(others + 1, STACKS_MAX, "stacks with revisions")
+}
+
+/// Fails with `Unimplemented` if `count` exceeds a limit. The client then rolls the stack out
+/// itself, as it does under a leader without these calls.
+pub fn unsupported_beyond(count: usize, limit: usize, what: &str) -> Result<(), Error> {
+    if count > limit {
+        return Err(Error::Unimplemented(format!("managers store at most {limit} {what}")));
+    }
+    Ok(())
+}

@@ -1,0 +1,94 @@
+//! Tries the writes of a submission on a copy of the store, so that a mistake in one service is
+//! found before any other is changed.
+
+use std::sync::Arc;
+
+use actors_state::store::{Transaction, View};
+use prost_types::Timestamp;
+use protocol::{objects::Service, swarm::RolloutStep};
+use rand::RngCore;
+use rollout::planner::is_change;
+
+use super::Submission;
+use crate::{
+    control::{Error, logic::task_payloads, validate::ValidService},
+    stacks::logic::{
+        advance::{ServiceWrite, check_networks},
+        observe,
+        rights::AuthorRights,
+    },
+};
+
+/// An error about one service.
+#[derive(Debug)]
+pub struct ServiceRefusal {
+    pub name: String,
+    /// The position of the service among the specs; `None` for a service that would be removed.
+    pub position: Option<usize>,
+    pub error: Error,
+}
+
+impl Submission {
+    /// Tries every write of the rollout on a copy of the view, and returns the first refusal.
+    ///
+    /// `needs_objects` says whether networks and TLS secrets must exist already. A client asks for
+    /// a check without them before it creates them.
+    pub fn check(
+        &self,
+        view: &View,
+        needs_objects: bool,
+        random: &mut impl RngCore,
+    ) -> Result<(), ServiceRefusal> {
+        let steps = self.steps(&observe::running(view, &self.name));
+        let rights = AuthorRights::new(view, &self.author());
+        let mut copy = self.copy_with_ports_released(view, &steps);
+
+        for step in steps.iter().filter(|step| is_change(step)) {
+            let refusal = |error| ServiceRefusal {
+                name: step.name.clone(),
+                position: self.planner.position(&step.name),
+                error,
+            };
+
+            rights.check(&self.planner, step).map_err(refusal)?;
+            let write = self.validated_write(view, step).map_err(refusal)?;
+            if needs_objects && let ServiceWrite::Put(valid) = &write {
+                check_networks(view, valid.spec()).map_err(refusal)?;
+                valid.check_certificates(view).map_err(refusal)?;
+            }
+            write
+                .apply(&mut copy, step, &self.revision, Timestamp::default(), random)
+                .map_err(refusal)?;
+        }
+        Ok(())
+    }
+
+    /// Returns a copy of the store in which the ports that move between services are free. A real
+    /// rollout waits until the allocator has freed them, so they are no conflict.
+    fn copy_with_ports_released(&self, view: &View, steps: &[RolloutStep]) -> Transaction {
+        let mut copy = Transaction::begin(view);
+
+        let holder_names = steps.iter().flat_map(|step| &step.takes_ports_from);
+        for holder in holder_names.filter_map(|name| view.service_named(name)) {
+            let mut released = Service { endpoint: None, ..Service::clone(holder) };
+            if let Some(spec) = self.planner.without_moved_ports(&holder.spec) {
+                released.spec = Arc::new(spec);
+            }
+            copy.update(released).expect("the holder is in the view");
+        }
+        copy
+    }
+
+    /// Returns the write for a step that changes its service, with the new spec validated. Among
+    /// such steps, only a removal has no new spec.
+    fn validated_write(&self, view: &View, step: &RolloutStep) -> Result<ServiceWrite, Error> {
+        let running = observe::service(view, step).map(|service| &*service.spec);
+        let Some(spec) = self.planner.change(&step.name, running) else {
+            return Ok(ServiceWrite::Remove);
+        };
+
+        let valid = ValidService::try_from(Some(spec))?;
+        task_payloads::check(view, &step.service_id, &valid)?;
+        Ok(ServiceWrite::Put(valid))
+    }
+}

@@ -1,0 +1,217 @@
+//! Checks a deployment or a rollback, and stores its revision.
+
+mod deployment;
+mod dry_run;
+mod rollback;
+
+use std::collections::BTreeSet;
+
+use actors_state::store::{Transaction, View};
+use prost_types::Timestamp;
+use protocol::{
+    id::ID_CHARS,
+    swarm::{
+        DeploymentTicket, RevisionAuthor, RolloutStep, Stack, StackPart, StackPlaces,
+        StackRevision, stack_revision::State,
+    },
+};
+use rollout::planner::{Planner, Running, is_change};
+
+pub use self::{deployment::unsupported_beyond, dry_run::ServiceRefusal};
+use super::{
+    content::{self, KeyedPart},
+    observe, revisions,
+    rights::{self, AuthorRights},
+};
+use crate::control::Error;
+
+/// Which running services without a spec are removed.
+enum Pruning {
+    Nothing,
+    AllExcept(BTreeSet<String>),
+    Only(BTreeSet<String>),
+}
+
+/// A revision that is not stored yet. It is prepared and checked on a view, outside the store's
+/// thread.
+pub struct Submission {
+    name: String,
+    ticket: DeploymentTicket,
+    /// The ticket that the stack had when the submission was prepared.
+    previous_ticket: Option<DeploymentTicket>,
+    revision: StackRevision,
+    /// A revision with the services as another client has deployed them. It precedes `revision`.
+    adopted: Option<StackRevision>,
+    /// The number of the newest revision if it has not completed, but runs well.
+    recovered: Option<u64>,
+    planner: Planner,
+    pruning: Pruning,
+    /// The places of mounts that replace the stored ones, if the request has any.
+    places: Option<StackPlaces>,
+    /// Part 0 of each new content, which is stored together with the revision.
+    first_parts: Vec<KeyedPart>,
+    /// The other parts. The caller stores them before [`Self::commit`], each in a transaction.
+    pub uploads: Vec<KeyedPart>,
+}
+
+impl Submission {
+    /// Begins a submission without specs, if its ticket and its author may supersede the last one.
+    fn new(
+        view: &View,
+        stack: &Stack,
+        ticket: Option<DeploymentTicket>,
+        author: RevisionAuthor,
+        now: Timestamp,
+    ) -> Result<Self, Error> {
+        let ticket = match ticket {
+            Some(ticket) if ticket.id.len() == ID_CHARS && ticket.index <= view.index() => ticket,
+            Some(_) | None => return Err(Error::invalid("the ticket is not from Stacks/Get")),
+        };
+        rights::check_takeover(view, &author, stack)?;
+        check_not_overtaken(view, stack, &ticket)?;
+
+        let revision = StackRevision {
+            id: ticket.id.clone(),
+            author: Some(author),
+            created_at: Some(now),
+            ..Default::default()
+        };
+        Ok(Self {
+            name: stack.name.clone(),
+            ticket,
+            previous_ticket: stack.ticket.clone(),
+            revision,
+            adopted: None,
+            recovered: revisions::recovered(view, stack, now),
+            planner: Planner::default(),
+            pruning: Pruning::Nothing,
+            places: None,
+            first_parts: Vec::new(),
+            uploads: Vec::new(),
+        })
+    }
+
+    fn author(&self) -> RevisionAuthor {
+        self.revision.author.clone().unwrap_or_default()
+    }
+
+    /// Returns the steps that lead from the running services to this revision.
+    fn steps(&self, running: &Running) -> Vec<RolloutStep> {
+        let is_pruned = |name: &str| match &self.pruning {
+            Pruning::Nothing => false,
+            Pruning::AllExcept(kept) => !kept.contains(name),
+            Pruning::Only(removed) => removed.contains(name),
+        };
+        self.planner.steps(running, is_pruned)
+    }
+
+    /// Stores the revision, unless it is stored already or changes nothing.
+    pub fn commit(self, tx: &mut Transaction) -> Result<(), Error> {
+        let mut stack = stored_or_empty(tx, &self.name);
+        if has_revision_for(&stack, &self.ticket) {
+            return Ok(());
+        }
+
+        // Another deployment may have been stored since this one was prepared.
+        check_not_overtaken(tx, &stack, &self.ticket)?;
+        if stack.ticket != self.previous_ticket {
+            rights::check_takeover(tx, &self.author(), &stack)?;
+        }
+
+        self.store_places(tx)?;
+        stack.ticket = Some(self.ticket.clone());
+
+        // The steps are planned again, because an older rollout may have written more services.
+        let steps = self.steps(&observe::running(tx, &self.name));
+        let changes_services = steps.iter().any(is_change);
+        if changes_services || !revisions::is_repetition(&stack, &self.revision) {
+            self.add_revisions(tx, &mut stack, steps)?;
+        }
+        Ok(tx.put_state(&stack.name, &stack)?)
+    }
+
+    /// Replaces the stored places of mounts if the request has any. Empty ones delete the record.
+    fn store_places(&self, tx: &mut Transaction) -> Result<(), Error> {
+        let Some(places) = &self.places else { return Ok(()) };
+
+        if *places == StackPlaces::default() {
+            tx.remove_state::<StackPlaces>(&self.name)?;
+        } else {
+            tx.put_state(&self.name, places)?;
+        }
+        Ok(())
+    }
+
+    /// Completes the stored specs, and makes this revision the newest of `stack`, with these steps.
+    fn add_revisions(
+        mut self,
+        tx: &mut Transaction,
+        stack: &mut Stack,
+        steps: Vec<RolloutStep>,
+    ) -> Result<(), Error> {
+        // A revision that runs well after all becomes a target for rollbacks.
+        if let Some(newest) = stack.revisions.first_mut()
+            && self.recovered == Some(newest.number)
+        {
+            newest.set_state(State::Completed);
+            newest.message.clear();
+        }
+
+        for (key, part) in &self.first_parts {
+            tx.put_state(key, part)?;
+        }
+
+        self.revision.is_written = steps.iter().all(|step| step.is_done);
+        for revision in self.adopted.into_iter().chain([self.revision]) {
+            check_parts_exist(tx, &self.name, &revision)?;
+            revisions::push(stack, revision);
+        }
+        stack.steps = steps;
+        Ok(())
+    }
+}
+
+fn stored_or_empty(view: &View, name: &str) -> Stack {
+    view.state(name).unwrap_or_else(|| Stack { name: name.to_owned(), ..Default::default() })
+}
+
+/// Whether the request with this ticket is stored already, and was repeated after a lost answer.
+fn has_revision_for(stack: &Stack, ticket: &DeploymentTicket) -> bool {
+    stack.revisions.iter().any(|revision| revision.id == ticket.id)
+}
+
+/// Refuses a deployment that began before the last stored one, so that a slow client cannot
+/// overwrite newer specs.
+fn check_not_overtaken(view: &View, stack: &Stack, ticket: &DeploymentTicket) -> Result<(), Error> {
+    let Some(last) = &stack.ticket else { return Ok(()) };
+
+    // An index in the future is from before the restore of a backup, and orders nothing.
+    let is_comparable = last.index <= view.index();
+    let last_began_later = (last.index, last.unix_nanos) > (ticket.index, ticket.unix_nanos);
+    if is_comparable && last_began_later && !has_revision_for(stack, ticket) {
+        return Err(Error::FailedPrecondition(format!(
+            "superseded by a deployment of stack {} that began later",
+            stack.name
+        )));
+    }
+    Ok(())
+}
+
+/// Refuses a revision whose parts the control loop has deleted while no revision needed them.
+fn check_parts_exist(view: &View, stack: &str, revision: &StackRevision) -> Result<(), Error> {
+    if content::keys(stack, revision).all(|key| view.state_version::<StackPart>(&key).is_some()) {
+        return Ok(());
+    }
+    Err(Error::FailedPrecondition("the specs were deleted meanwhile: try again".to_owned()))
+}
+
+/// Checks that an author may end the rollout of a stack and delete its revisions. That needs the
+/// right to remove all its services.
+pub fn check_forget(view: &View, name: &str, author: &RevisionAuthor) -> Result<(), Error> {
+    let stack = stored_or_empty(view, name);
+    rights::check_takeover(view, author, &stack)?;
+
+    let rights = AuthorRights::new(view, author);
+    let without_specs = Planner::default();
+    stack.steps.iter().try_for_each(|step| rights.check(&without_specs, step))
+}

@@ -1,0 +1,56 @@
+//! Prepares the revision for a rollback that an operator asks for.
+
+use actors_state::store::View;
+use prost_types::Timestamp;
+use protocol::swarm::{RevisionAuthor, RollbackStackRequest, Stack, StackRevision};
+
+use super::{Pruning, Submission, has_revision_for};
+use crate::{
+    control::Error,
+    stacks::logic::{read, revisions},
+};
+
+/// The number by which a request asks for the last revision that has worked.
+const PREVIOUS_REVISION: u64 = 0;
+
+impl Submission {
+    /// Prepares a revision that restores the specs of an earlier one, and removes newer services.
+    pub fn rollback(
+        view: &View,
+        request: RollbackStackRequest,
+        author: RevisionAuthor,
+        now: Timestamp,
+    ) -> Result<Self, Error> {
+        let stack = read::existing(view, &request.name)?;
+        let mut submission = Self::new(view, &stack, request.ticket, author, now)?;
+        // A repeated request stores nothing, so it must not fail for lack of another target.
+        if has_revision_for(&stack, &submission.ticket) {
+            return Ok(submission);
+        }
+
+        let target = requested_target(&stack, request.revision)?;
+        let restoration = revisions::restoration(view, &stack, target, |_name| true)?;
+
+        submission.planner = restoration.planner;
+        submission.pruning = Pruning::Only(restoration.added_since);
+        submission.revision.options = request.options;
+        submission.revision.restores = target.number;
+        revisions::share_content(target, &mut submission.revision);
+        Ok(submission)
+    }
+}
+
+/// Returns the revision that the number in a rollback request stands for.
+fn requested_target(stack: &Stack, number: u64) -> Result<&StackRevision, Error> {
+    if number != PREVIOUS_REVISION {
+        return revisions::numbered(stack, number);
+    }
+
+    revisions::previous(stack).ok_or_else(|| {
+        let name = &stack.name;
+        Error::FailedPrecondition(format!(
+            "no earlier revision of stack {name} has worked: name one of \
+             `swarmctl stack history {name}` with --to"
+        ))
+    })
+}
