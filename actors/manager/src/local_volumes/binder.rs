@@ -1,4 +1,5 @@
-//! The control loop that binds data which exists already, and ends the holds of abandoned transfers.
+//! The control loop that binds data which exists already, and ends the holds of abandoned
+//! transfers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -6,27 +7,25 @@ use std::{
     time::Duration,
 };
 
-use actors_placement::bindings::record;
 use actors_sessions::exec::ExecBrokerHandle;
 use actors_state::{
     reconciler::{
         ExternalCall, FinishCall, KeyPage, ReconcileContext, ReconcileFn, ReconcilePlan,
         Reconciler, TransactionCapacity, USUAL_BYTES, WorkQueue, service_keys,
     },
-    store::{Changes, View, state_key},
+    store::{Changes, View},
 };
 use futures_util::future::join_all;
 use protocol::{
     id::{Id, ServiceId},
-    objects::Task,
-    swarm::VolumeRecord,
     wire::node_status::State,
 };
 use tokio::time::Instant;
 
 use super::logic::{
-    adoption::{self, SearchResult},
-    removal,
+    adoption,
+    keys::{self, BinderKey},
+    search::{self, NodeAnswer, SearchResult, UnknownVolume, WantedVolumes},
 };
 
 /// How long the first task of a volume waits for the answers of the nodes.
@@ -38,48 +37,82 @@ const SEARCHED_MAX: usize = 200;
 /// How often a hold is checked, and a search repeated whose result keeps a task waiting.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// What the loop examines.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum BinderKey {
-    Slot(ServiceId, u64),
-    /// The result of the search for a volume.
-    Found(String),
-    /// The hold of a volume, with its ID.
-    Hold(String, String),
-    /// A volume of a removed service.
-    Unused(String),
-}
+/// How many reads of a pass one key counts for.
+const READS_PER_KEY: usize = 8;
 
+/// Asks the nodes for volumes that have no record, binds slots to the data that they already have,
+/// and ends the holds that no transfer renews.
 pub struct VolumeBinder {
     broker: ExecBrokerHandle,
-    /// The volumes to ask for, each with the index after which its record must have been written.
-    wanted: BTreeMap<String, u64>,
+    /// The volumes for the next search.
+    wanted: WantedVolumes,
     is_searching: bool,
+    /// The results of searches that are not written yet, by volume.
     found: BTreeMap<String, SearchResult>,
+    /// The keys to examine again at `retry_at`.
     retries: BTreeSet<BinderKey>,
     retry_at: Option<Instant>,
 }
 
 impl VolumeBinder {
+    /// Returns an idle binder that reaches the nodes through `broker`.
     pub fn new(broker: ExecBrokerHandle) -> Self {
-        let (wanted, found, retries) = Default::default();
-        Self { broker, wanted, is_searching: false, found, retries, retry_at: None }
+        Self {
+            broker,
+            wanted: WantedVolumes::new(),
+            is_searching: false,
+            found: BTreeMap::new(),
+            retries: BTreeSet::new(),
+            retry_at: None,
+        }
     }
 
-    fn retry(&mut self, key: &BinderKey) {
-        self.retries.insert(key.clone());
+    /// Examines a key again soon, because it waits for something that the store does not show.
+    fn retry(&mut self, key: BinderKey) {
+        self.retries.insert(key);
         self.retry_at.get_or_insert_with(|| Instant::now() + RETRY_INTERVAL);
     }
+
+    /// Adds the unknown volumes of a slot to the next search, and retries the slot while it has
+    /// any.
+    fn request_search(&mut self, view: &View, service: &ServiceId, slot: u64) {
+        for UnknownVolume { name, task_index } in search::unknown_volumes(view, service, slot) {
+            let newest_task_index = self.wanted.entry(name).or_default();
+            *newest_task_index = task_index.max(*newest_task_index);
+
+            self.retry(BinderKey::Slot { service: service.clone(), slot });
+        }
+    }
+
+    /// Queues the results of a search for writing, and allows the next search.
+    fn finish_search(
+        &mut self,
+        mut results: BTreeMap<String, SearchResult>,
+        queue: &mut WorkQueue<BinderKey>,
+    ) {
+        self.is_searching = false;
+        // Slots that were retried during the search have asked for the same volumes again.
+        self.wanted.retain(|volume, _| !results.contains_key(volume));
+
+        queue.enqueue(results.keys().map(|volume| BinderKey::Found { volume: volume.clone() }));
+        self.found.append(&mut results);
+    }
 }
 
-fn slot_key(task: &Task) -> Option<BinderKey> {
-    task.spec.binding_mounts().next().map(|_| BinderKey::Slot(task.service_id.clone(), task.slot))
-}
+/// Asks all nodes that have ever reported for their copies of the wanted volumes, at once.
+async fn ask_nodes<'v>(
+    broker: &ExecBrokerHandle,
+    view: &'v View,
+    wanted: &WantedVolumes,
+) -> Vec<NodeAnswer<'v>> {
+    let names: Vec<_> = wanted.keys().cloned().collect();
+    let ask = async |node_id: &'v str| {
+        let copies = broker.find_volumes(view, node_id, &names, SEARCH_TIMEOUT).await.ok();
+        NodeAnswer { node_id, copies }
+    };
 
-fn hold_key(view: &View, volume: &str) -> Option<BinderKey> {
-    Some(record(view, volume).hold_id)
-        .filter(|id| !id.is_empty())
-        .map(|id| BinderKey::Hold(volume.to_owned(), id))
+    let nodes = view.nodes().filter(|node| node.description.is_some());
+    join_all(nodes.map(|node| ask(node.id.as_str()))).await
 }
 
 impl Reconciler for VolumeBinder {
@@ -88,97 +121,65 @@ impl Reconciler for VolumeBinder {
     const NAME: &'static str = "volume-binder";
 
     fn on_changes(&mut self, view: &View, changes: &Changes, queue: &mut WorkQueue<BinderKey>) {
-        queue.enqueue(changes.tasks.values().filter_map(|it| slot_key(it.latest()?)));
-        queue.enqueue(
-            changes
-                .resources
-                .keys()
-                .filter_map(|id| hold_key(view, state_key::<VolumeRecord>(id)?)),
-        );
-        let removed = changes
-            .services
-            .values()
-            // A one-off job gives up its volumes at its end.
-            .filter(|it| {
-                it.after.as_ref().is_none_or(|job| job.runs().is_some_and(|runs| runs.is_one_off()))
-            })
-            .filter_map(|it| it.before.as_ref()?.task_spec());
-        queue.enqueue(
-            removed
-                .flat_map(|it| it.binding_mounts())
-                .map(|it| BinderKey::Unused(it.source.clone())),
-        );
+        queue.enqueue(keys::affected(view, changes));
     }
 
     fn on_resync(&mut self, view: &View, queue: &mut WorkQueue<BinderKey>) {
-        queue.enqueue(
-            view.states::<VolumeRecord>("").filter_map(|(volume, _)| hold_key(view, volume)),
-        );
+        queue.enqueue(keys::all_holds(view));
         queue.enqueue_all();
     }
 
     fn scan(&mut self, view: &View, after: Option<&Id>, count: usize) -> KeyPage<BinderKey> {
-        service_keys(view, after, count, |id| {
-            let mount = view.service(id).and_then(|it| it.task_spec()?.binding_mounts().next());
-            mount
-                .map(|_| view.tasks_of_service(id))
-                .into_iter()
-                .flatten()
-                .filter_map(|it| slot_key(it))
-        })
+        service_keys(view, after, count, |id| keys::slots_of_service(view, id))
     }
 
+    /// Keeps a key for the transaction if it needs a write, and notes what it still waits for.
     fn plan(
         &mut self,
         view: &View,
         key: BinderKey,
         reads_left: &mut usize,
     ) -> ReconcilePlan<BinderKey> {
-        *reads_left = reads_left.saturating_sub(8);
-        let is_needed = match &key {
-            BinderKey::Slot(service, slot) => {
-                for (volume, after) in adoption::unknown_volumes(view, service, *slot) {
-                    self.retry(&key);
-                    let wanted = self.wanted.entry(volume).or_default();
-                    *wanted = after.max(*wanted);
-                }
+        *reads_left = reads_left.saturating_sub(READS_PER_KEY);
+
+        let needs_write = match &key {
+            BinderKey::Slot { service, slot } => {
+                self.request_search(view, service, *slot);
                 !adoption::of_slot(view, service, *slot).is_empty()
             }
-            BinderKey::Found(volume) => self.found.contains_key(volume),
-            BinderKey::Hold(_, id) if self.broker.has_lease(id) => {
-                self.retry(&key);
-                false
+            BinderKey::Found { volume } => self.found.contains_key(volume),
+            BinderKey::Hold { id, .. } => {
+                let is_abandoned = !self.broker.has_lease(id);
+                if !is_abandoned {
+                    self.retry(key.clone());
+                }
+                is_abandoned
             }
-            BinderKey::Hold(..) | BinderKey::Unused(_) => true,
+            BinderKey::Unused { .. } => true,
         };
-        ReconcilePlan { keys: Vec::from_iter(is_needed.then_some(key)), remaining: None }
+
+        let keys = if needs_write { vec![key] } else { Vec::new() };
+        ReconcilePlan { keys, remaining: None }
     }
 
+    /// Writes as many keys as fit into one transaction.
     fn reconcile(
         &mut self,
         keys: BTreeSet<BinderKey>,
         _: ReconcileContext<'_, BinderKey>,
     ) -> ReconcileFn<BinderKey> {
-        // If a result is not written, the retry of its slot searches again.
-        let found = BTreeMap::from_iter(
-            self.found.extract_if(.., |it, _| keys.contains(&BinderKey::Found(it.clone()))),
-        );
+        // The results move into the transaction. If it fails, the retry of a slot searches again.
+        let is_planned =
+            |volume: &str| keys.contains(&BinderKey::Found { volume: volume.to_owned() });
+        let found = self.found.extract_if(.., |volume, _| is_planned(volume)).collect();
+
         Box::new(move |tx| {
             TransactionCapacity::fill(keys, |key, capacity| {
-                if !capacity.reserve_bytes(USUAL_BYTES) {
-                    return Ok(false);
+                let fits = capacity.reserve_bytes(USUAL_BYTES);
+                if fits {
+                    key.write(tx, &found)?;
                 }
-                match key {
-                    BinderKey::Slot(service, slot) => adoption::of_slot(tx, service, *slot)
-                        .iter()
-                        .try_for_each(|it| it.write(tx))?,
-                    BinderKey::Found(volume) => {
-                        found.get(volume).iter().try_for_each(|it| it.write(tx, volume))?
-                    }
-                    BinderKey::Hold(volume, id) => _ = removal::end_hold(tx, volume, id)?,
-                    BinderKey::Unused(volume) => removal::prune(tx, volume)?,
-                }
-                Ok(true)
+                Ok(fits)
             })
         })
     }
@@ -192,28 +193,26 @@ impl Reconciler for VolumeBinder {
         queue.enqueue(mem::take(&mut self.retries));
     }
 
+    /// Starts a search for the next wanted volumes. Only one search runs at a time.
     fn start_calls(&mut self, view: &View) -> Vec<ExternalCall<Self>> {
         // In a new cluster, no node can be asked yet.
-        let is_early = || view.nodes().all(|it| it.status.state() != State::Ready);
-        if self.wanted.is_empty() || is_early() || mem::replace(&mut self.is_searching, true) {
+        let has_ready_node = || view.nodes().any(|node| node.status.state() == State::Ready);
+        if self.is_searching || self.wanted.is_empty() || !has_ready_node() {
             return Vec::new();
         }
-        let wanted =
-            BTreeMap::from_iter(iter::from_fn(|| self.wanted.pop_first()).take(SEARCHED_MAX));
-        let (broker, view) = (self.broker.clone(), view.clone());
+
+        self.is_searching = true;
+        let wanted = iter::from_fn(|| self.wanted.pop_first()).take(SEARCHED_MAX).collect();
+        let broker = self.broker.clone();
+        let view = view.clone();
+
         vec![Box::pin(async move {
-            let names = Vec::from_iter(wanted.keys().cloned());
-            let nodes = view.nodes().filter(|it| it.description.is_some()).map(|it| it.id.as_str());
-            let ask = async |node| {
-                (node, broker.find_volumes(&view, node, &names, SEARCH_TIMEOUT).await.ok())
-            };
-            let mut results = adoption::results(&view, wanted, &join_all(nodes.map(ask)).await);
-            Box::new(move |binder: &mut Self, queue: &mut WorkQueue<BinderKey>| {
-                binder.is_searching = false;
-                binder.wanted.retain(|it, _| !results.contains_key(it));
-                queue.enqueue(results.keys().cloned().map(BinderKey::Found));
-                binder.found.append(&mut results);
-            }) as FinishCall<Self>
+            let answers = ask_nodes(&broker, &view, &wanted).await;
+            let results = search::results(&view, wanted, &answers);
+
+            let finish: FinishCall<Self> =
+                Box::new(|binder, queue| binder.finish_search(results, queue));
+            finish
         })]
     }
 }

@@ -1,8 +1,11 @@
-//! The leader's work on local volumes apart from placement. See `docs/internals/design/local-volumes.md`.
+//! The leader's work on local volumes apart from placement. See
+//! `docs/internals/design/local-volumes.md`.
 
 mod binder;
 mod calls;
 mod logic;
+#[cfg(test)]
+mod tests;
 mod transfers;
 
 pub use self::{binder::VolumeBinder, calls::VolumeCalls};

@@ -27,8 +27,13 @@ use tokio::{
 };
 
 use super::{
-    calls::{VolumeCalls, check_name, node_or_main, refused},
-    logic::{group::VolumeGroup, removal::end_hold},
+    calls::VolumeCalls,
+    logic::{
+        group::{RebindCause, VolumeGroup},
+        refused,
+        removal::end_hold,
+        requests::{check_name, node_or_main},
+    },
 };
 use crate::control::{
     Error,
@@ -347,7 +352,7 @@ impl VolumeCalls {
                     return Err(refused(format!("the tasks of volume {volume} have started again before the copy was complete: try again")));
                 }
             }
-            target.map_or(Ok(()), |node| group.rebind(tx, &node, false))
+            target.map_or(Ok(()), |node| group.rebind(tx, &node, RebindCause::Move))
         }).await
     }
 

@@ -21,6 +21,7 @@ use protocol::{
 };
 use rand::RngCore;
 
+use super::{has_data_on, is_held, refused};
 use crate::control::Error;
 
 /// The most volumes, and the most users, of a group. One transaction changes all of them.
@@ -29,6 +30,7 @@ const GROUP_MAX: usize = 100;
 /// How many former nodes a record names.
 const FORMER_MAX: usize = 16;
 
+/// Volumes on one node, with the slots and jobs that use them there.
 #[derive(Clone)]
 pub(crate) struct VolumeGroup {
     pub(crate) node: String,
@@ -37,193 +39,247 @@ pub(crate) struct VolumeGroup {
     users: BTreeMap<String, VolumeUser>,
 }
 
-fn is_on(view: &View, volume: &str, user: &str, node: &str) -> bool {
-    binding(view, volume, user)
-        .or_else(|| binding(view, volume, MAIN))
-        .is_some_and(|it| it.node_id == node)
+/// Why the users of a group are bound to a node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RebindCause {
+    /// Their data was copied there. Warnings about other copies remain true.
+    Move,
+    /// An admin has chosen the copy there, which ends all warnings about other copies.
+    Choice,
 }
 
 impl VolumeGroup {
-    /// One volume with its users.
+    /// Returns the group of one volume and its users on a node.
     pub(crate) fn single(view: &View, volume: &str, node: &str) -> Self {
-        // Those whose first task still waits have no binding of their own.
-        let waiting = view.services().filter_map(|it| VolumeUser::in_slot(view, it, 1));
-        let waiting = waiting.filter(|it| it.mounts(volume) && is_on(view, volume, &it.name, node));
-        let users =
-            users_on(view, volume, node).chain(waiting).map(|it| (it.name.clone(), it)).collect();
-        Self { node: node.to_owned(), volumes: vec![volume.to_owned()], users }
+        // A user whose first task still waits has no binding yet, so the services are searched too.
+        let first_slots = view
+            .services()
+            .filter_map(|service| VolumeUser::in_slot(view, service, 1))
+            .filter(|user| user.mounts(volume) && uses_copy_on(view, volume, user, node));
+
+        let users = users_on(view, volume, node).chain(first_slots);
+        Self {
+            node: node.to_owned(),
+            volumes: vec![volume.to_owned()],
+            users: users.map(|user| (user.name.clone(), user)).collect(),
+        }
     }
 
-    /// A volume with all that its users mount there, and with their users in turn.
+    /// Returns the group of a volume, all other volumes that its users mount on the node, and their
+    /// users in turn. No task could run if only a part of them changed its node.
     pub(crate) fn around(view: &View, volume: &str, node: &str) -> Result<Self, Error> {
         let mut group = Self::single(view, volume, node);
-        while group.volumes.len().max(group.users.len()) <= GROUP_MAX {
-            let mut mounted = group
-                .users
-                .values()
-                .flat_map(|user| user.volumes.iter().map(move |it| (&it.name, &user.name)));
-            let next = mounted.find(|(name, user)| {
-                !group.volumes.contains(name) && is_on(view, name, user, node)
-            });
-            let Some(mut next) = next.map(|(name, _)| Self::single(view, name, node)) else {
-                return Ok(group);
-            };
-            group.volumes.append(&mut next.volumes);
-            group.users.append(&mut next.users);
+        while group.volumes.len() <= GROUP_MAX && group.users.len() <= GROUP_MAX {
+            let Some(missing) = group.missing_volume(view) else { return Ok(group) };
+
+            let mut addition = Self::single(view, missing, node);
+            group.volumes.append(&mut addition.volumes);
+            group.users.append(&mut addition.users);
         }
-        Err(Error::FailedPrecondition(format!(
-            "more than {GROUP_MAX} volumes or slots depend on volume {volume}: remove some of its services first"
+
+        Err(refused(format!(
+            "more than {GROUP_MAX} volumes or slots depend on volume {volume}: remove some of its \
+             services first"
         )))
     }
 
-    /// The tasks on the node that may have the volumes open, including those of earlier specs and removed services.
+    /// Returns a volume that a user of the group mounts on its node, and that the group lacks.
+    fn missing_volume(&self, view: &View) -> Option<&str> {
+        for user in self.users.values() {
+            for name in user.volumes.iter().map(|volume| &volume.name) {
+                if !self.volumes.contains(name) && uses_copy_on(view, name, user, &self.node) {
+                    return Some(name);
+                }
+            }
+        }
+        None
+    }
+
+    /// Returns the tasks on the node that may have the volumes open, including those of earlier
+    /// specs and of removed services.
     pub(crate) fn live_tasks(&self, view: &View) -> Vec<Arc<Task>> {
-        let mounts = |task: &Task| match view.service(&task.service_id) {
-            Some(_) => VolumeUser::of(view, task)
-                .is_some_and(|user| self.volumes.iter().any(|it| user.mounts(it))),
-            None => task
-                .spec
-                .binding_mounts()
-                .any(|it| self.volumes.contains(&it.source) || it.source.contains("{{")),
-        };
         view.tasks_on_node(&self.node.as_str().into())
-            .filter(|it| is_live(it) && mounts(it))
+            .filter(|task| is_live(task) && self.may_be_mounted_by(view, task))
             .cloned()
             .collect()
     }
 
-    /// Why the users cannot go to a node.
+    /// Whether a task mounts a volume of the group. Templates are not expanded for the task of a
+    /// removed service, so any template of such a task counts.
+    fn may_be_mounted_by(&self, view: &View, task: &Task) -> bool {
+        if view.service(&task.service_id).is_none() {
+            return task.spec.binding_mounts().any(|mount| {
+                let is_template = mount.source.contains("{{");
+                is_template || self.volumes.contains(&mount.source)
+            });
+        }
+
+        let Some(user) = VolumeUser::of(view, task) else { return false };
+        self.volumes.iter().any(|volume| user.mounts(volume))
+    }
+
+    /// Says why the users of the group cannot all run on a node.
     pub(crate) fn obstacle(&self, view: &View, node: &Arc<Node>) -> Option<String> {
-        let newest = |user: &VolumeUser| {
-            user.tasks(view)
-                .into_iter()
-                .filter(|it| is_wanted(it))
-                .max_by_key(|it| creation_order(it))
-        };
-        let tasks = Vec::from_iter(
-            self.users.values().filter(|it| !it.is_job()).filter_map(newest).map(|it| &**it),
-        );
-        let is_excluded = |user: &&VolumeUser| {
-            user.service.task_spec().is_some_and(|it| !satisfies_constraints(it, node))
-        };
         if node.status.state() != State::Ready || node.spec.availability() != Availability::Active {
-            Some("it is not ready and active".to_owned())
-        } else if let Some(user) = self.users.values().find(is_excluded) {
-            Some(format!(
-                "the constraints of {} exclude it; remove them first, and add new ones only afterwards",
-                user.service.name()
-            ))
-        } else {
-            Filter::first_on(view, node, &tasks, |_| false).map(|it| it.phrase().to_owned())
+            return Some("it is not ready and active".to_owned());
+        }
+
+        for service in self.users.values().map(|user| &user.service) {
+            if service.task_spec().is_some_and(|spec| !satisfies_constraints(spec, node)) {
+                return Some(format!(
+                    "the constraints of {} exclude it; remove them first, and add new ones only \
+                     afterwards",
+                    service.name()
+                ));
+            }
+        }
+
+        // The tasks of all slots must fit beside those that the node has. Jobs need no lasting
+        // room.
+        let slots = self.users.values().filter(|user| !user.is_job());
+        let tasks: Vec<_> = slots.filter_map(|user| newest_wanted_task(view, user)).collect();
+        let leaves_node = |_: &Task| false;
+        Filter::first_on(view, node, &tasks, leaves_node).map(|filter| filter.phrase().to_owned())
+    }
+
+    /// Says why a move must not replace the copies on a node: they hold other data of tasks.
+    pub(crate) fn rival(&self, view: &View, node: &str) -> Option<String> {
+        let volume = self.volumes.iter().find(|volume| has_data_on(view, volume, node))?;
+        let name = view.node_name(node);
+
+        Some(format!(
+            "tasks have other data in {volume} there; \
+             `swarmctl volume release {volume} --node {name}` gives that up"
+        ))
+    }
+
+    /// Returns the name of a replica that uses the copies on a node, and belongs to a service of
+    /// the group. If the group went there, two replicas would open the same files.
+    pub(crate) fn sibling_on(&self, view: &View, node: &str) -> Option<String> {
+        for other in self.volumes.iter().flat_map(|volume| users_on(view, volume, node)) {
+            let is_sibling = self.users.values().any(|own| own.service.id == other.service.id);
+            if is_sibling && newest_wanted_task(view, &other).is_some() {
+                return Some(other.name);
+            }
+        }
+        None
+    }
+
+    /// Fails if the group has other volumes or users by now, because its checks no longer hold.
+    pub(crate) fn check_current(&self, view: &View) -> Result<(), Error> {
+        let named_volume = &self.volumes[0];
+        let current = Self::around(view, named_volume, &self.node)?;
+
+        if current.volumes != self.volumes || current.users.keys().ne(self.users.keys()) {
+            return Err(refused("the users of the volume have just changed: try again"));
+        }
+        Ok(())
+    }
+
+    /// Fails while a transfer holds a volume of the group.
+    pub(crate) fn check_free(&self, view: &View) -> Result<(), Error> {
+        match self.volumes.iter().find(|volume| is_held(view, volume)) {
+            Some(held) => Err(refused(format!(
+                "volume {held} is being moved or exported: wait for that command, or interrupt it"
+            ))),
+            None => Ok(()),
         }
     }
 
-    /// Says why a move must not replace the copies on a node.
-    pub(crate) fn rival(&self, view: &View, node: &str) -> Option<String> {
-        let name = view.node_name(node);
-        self.volumes.iter().find_map(|volume| {
-            of_volume(view, volume).find(|(_, it)| it.node_id == node || it.left_node_ids.iter().any(|it| it == node))?;
-            Some(format!("tasks have other data in {volume} there; `swarmctl volume release {volume} --node {name}` gives that up"))
-        })
-    }
-
-    /// A replica on a node whose files another replica of the same service would then open.
-    pub(crate) fn sibling_on(&self, view: &View, node: &str) -> Option<String> {
-        let mut there = self.volumes.iter().flat_map(|volume| users_on(view, volume, node));
-        let is_sibling =
-            |other: &VolumeUser| self.users.values().any(|it| it.service.id == other.service.id);
-        Some(there.find(|it| is_sibling(it) && it.tasks(view).iter().any(|it| is_wanted(it)))?.name)
-    }
-
-    /// Fails if the group is another one by now.
-    pub(crate) fn check_current(&self, view: &View) -> Result<(), Error> {
-        let now = Self::around(view, &self.volumes[0], &self.node)?;
-        let is_same = now.volumes == self.volumes && now.users.keys().eq(self.users.keys());
-        is_same.then_some(()).ok_or_else(|| {
-            Error::FailedPrecondition(
-                "the users of the volume have just changed: try again".to_owned(),
-            )
-        })
-    }
-
-    /// Fails during another transfer.
-    pub(crate) fn check_free(&self, view: &View) -> Result<(), Error> {
-        let Some(held) = self.volumes.iter().find(|it| !record(view, it).hold_id.is_empty()) else {
-            return Ok(());
-        };
-        Err(Error::FailedPrecondition(format!(
-            "volume {held} is being moved or exported: wait for that command, or interrupt it"
-        )))
-    }
-
-    /// Keeps new tasks with the volumes from getting a node.
+    /// Keeps new tasks with the volumes from getting a node, for the transfer with this ID. Fails
+    /// while a job uses the data, because the transfer would interrupt it.
     pub(crate) fn hold(&self, tx: &mut Transaction, id: &str) -> Result<(), Error> {
         self.check_free(tx)?;
-        if let Some(job) = self.live_tasks(tx).iter().find(|it| it.job_iteration.is_some()) {
-            return Err(Error::FailedPrecondition(format!(
-                "job {} is using the data: wait for its end",
-                job.service_annotations.name
-            )));
+        if let Some(task) = self.live_tasks(tx).iter().find(|task| task.job_iteration.is_some()) {
+            let job = &task.service_annotations.name;
+            return Err(refused(format!("job {job} is using the data: wait for its end")));
         }
+
         for volume in &self.volumes {
             tx.put_state(volume, &VolumeRecord { hold_id: id.to_owned(), ..record(tx, volume) })?;
         }
         Ok(())
     }
 
+    /// Stops the tasks that use the volumes, and creates replacements, which follow the bindings.
     pub(crate) fn replace_tasks(
         &self,
         tx: &mut Transaction,
         now: Timestamp,
         random: &mut impl RngCore,
     ) -> Result<(), Error> {
-        Ok(self
-            .live_tasks(tx)
-            .iter()
-            .filter(|it| is_wanted(it))
-            .try_for_each(|it| replace(tx, it, now, random))?)
-    }
-
-    /// Binds the users to another node. If the admin has chosen their data, all warnings about it end.
-    pub(crate) fn rebind(
-        &self,
-        tx: &mut Transaction,
-        node: &str,
-        is_chosen: bool,
-    ) -> Result<(), Error> {
-        for volume in &self.volumes {
-            let stored = record(tx, volume);
-            let mut former = stored.former_node_ids.clone();
-            let here = of_volume(tx, volume).filter(|(_, it)| it.node_id == self.node);
-            let all = here.chain(
-                binding(tx, volume, MAIN).is_none().then(|| (MAIN, VolumeBinding::default())),
-            );
-            for (key, mut left_node_ids) in
-                Vec::from_iter(all.map(|(user, it)| (key(volume, user), it.left_node_ids)))
-            {
-                if is_chosen {
-                    former.append(&mut left_node_ids);
-                }
-                tx.put_state(
-                    &key,
-                    &VolumeBinding {
-                        node_id: node.to_owned(),
-                        left_node_ids,
-                        task_id: String::new(),
-                    },
-                )?;
+        for task in self.live_tasks(tx) {
+            if is_wanted(&task) {
+                replace(tx, &task, now, random)?;
             }
-            former.push(self.node.clone());
-            former.dedup();
-            let former_node_ids = former.split_off(former.len().saturating_sub(FORMER_MAX));
-            tx.put_state(
-                volume,
-                &VolumeRecord {
-                    former_node_ids,
-                    ..if is_chosen { VolumeRecord::default() } else { stored }
-                },
-            )?;
         }
         Ok(())
     }
+
+    /// Binds the users of all volumes of the group to the node `target`.
+    pub(crate) fn rebind(
+        &self,
+        tx: &mut Transaction,
+        target: &str,
+        cause: RebindCause,
+    ) -> Result<(), Error> {
+        self.volumes.iter().try_for_each(|volume| self.rebind_volume(tx, volume, target, cause))
+    }
+
+    /// Binds the users of one volume to `target`. The record remembers the nodes that they give up,
+    /// so that the old copies there can still be listed and removed.
+    fn rebind_volume(
+        &self,
+        tx: &mut Transaction,
+        volume: &str,
+        target: &str,
+        cause: RebindCause,
+    ) -> Result<(), Error> {
+        let stored = record(tx, volume);
+        let mut former = stored.former_node_ids.clone();
+
+        for (key, mut binding) in self.bindings_to_move(tx, volume) {
+            binding.node_id = target.to_owned();
+            binding.task_id.clear();
+            if cause == RebindCause::Choice {
+                former.append(&mut binding.left_node_ids);
+            }
+            tx.put_state(&key, &binding)?;
+        }
+
+        former.push(self.node.clone());
+        former.dedup();
+        let latest_former = former.split_off(former.len().saturating_sub(FORMER_MAX));
+
+        let kept = match cause {
+            RebindCause::Move => stored,
+            RebindCause::Choice => VolumeRecord::default(),
+        };
+        Ok(tx.put_state(volume, &VolumeRecord { former_node_ids: latest_former, ..kept })?)
+    }
+
+    /// Returns the bindings of a volume to the node of the group, each with its key. A volume
+    /// without a main binding gets one, so that new users follow.
+    fn bindings_to_move(&self, view: &View, volume: &str) -> Vec<(String, VolumeBinding)> {
+        let mut bindings: Vec<_> = of_volume(view, volume)
+            .filter(|(_, binding)| binding.node_id == self.node)
+            .map(|(user, binding)| (key(volume, user), binding))
+            .collect();
+
+        if binding(view, volume, MAIN).is_none() {
+            bindings.push((key(volume, MAIN), VolumeBinding::default()));
+        }
+        bindings
+    }
+}
+
+/// Whether a user is bound to the copy on a node. A user without a binding follows the main one.
+fn uses_copy_on(view: &View, volume: &str, user: &VolumeUser, node: &str) -> bool {
+    let bound = binding(view, volume, &user.name).or_else(|| binding(view, volume, MAIN));
+    bound.is_some_and(|bound| bound.node_id == node)
+}
+
+fn newest_wanted_task<'v>(view: &'v View, user: &VolumeUser) -> Option<&'v Task> {
+    let wanted = user.tasks(view).into_iter().filter(|task| is_wanted(task));
+    wanted.max_by_key(|task| creation_order(task)).map(Arc::as_ref)
 }

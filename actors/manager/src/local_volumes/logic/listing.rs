@@ -6,69 +6,114 @@ use actors_placement::bindings::{VolumeUser, of_volume, record};
 use actors_state::store::View;
 use protocol::swarm::{LocalVolume, VolumeRecord};
 
+use super::{has_data_on, is_held};
+
 /// The size of all names in one question to a node.
 const NAME_BYTES_MAX: usize = 200 << 10;
 
-/// The volumes that tasks have used, whoever has created them.
+/// What the encoding adds to each name: a tag, and a length of up to two bytes.
+const NAME_OVERHEAD_BYTES: usize = 3;
+
+/// The names of the users of one volume, by the ID of the node to which they are bound.
+type UsersByNode = BTreeMap<String, Vec<String>>;
+
+/// Returns the names of the volumes that tasks have used, as many as fit into a question. Nodes
+/// list these volumes even if no task has created them.
 pub(crate) fn known_names(view: &View) -> Vec<String> {
+    let mut names = Vec::new();
     let mut bytes = 0;
-    let names = view
-        .states::<VolumeRecord>("")
-        .map(|(name, _)| name)
-        .filter(|it| !record(view, it).is_remote);
+    for name in recorded_local_volumes(view) {
+        bytes += name.len() + NAME_OVERHEAD_BYTES;
+        if bytes >= NAME_BYTES_MAX {
+            break;
+        }
+        names.push(name.to_owned());
+    }
     names
-        .take_while(|name| {
-            bytes += name.len() + 3;
-            bytes < NAME_BYTES_MAX
-        })
-        .map(str::to_owned)
-        .collect()
 }
 
-/// Whether tasks have used the copy on a node. Elsewhere the name can belong to a user of the engine.
-pub(crate) fn is_adopted(view: &View, name: &str, node: &String) -> bool {
+/// Returns the names of the volumes that have a record, and whose data is on nodes.
+fn recorded_local_volumes(view: &View) -> impl Iterator<Item = &str> {
+    let names = view.states::<VolumeRecord>("").map(|(name, _)| name);
+    names.filter(|name| !record(view, name).is_remote)
+}
+
+/// Whether tasks have used the copy of a volume on a node. On other nodes, a volume with the same
+/// name can belong to another user of the Docker engine.
+pub(crate) fn is_adopted(view: &View, name: &str, node: &str) -> bool {
     let record = record(view, name);
-    !record.is_remote
-        && (record.former_node_ids.contains(node)
-            || of_volume(view, name)
-                .any(|(_, it)| it.node_id == *node || it.left_node_ids.contains(node)))
+    if record.is_remote {
+        return false;
+    }
+
+    record.former_node_ids.iter().any(|former| former == node) || has_data_on(view, name, node)
 }
 
-/// Completes a listing of one node, or of all if `node` is empty.
-pub(crate) fn complete(view: &View, node: &str, volumes: &mut Vec<LocalVolume>) {
-    volumes.retain(|it| !it.is_foreign || is_adopted(view, &it.name, &it.node_id));
-    let mut bound = BTreeMap::<&str, BTreeMap<String, Vec<String>>>::new();
-    for (name, _) in view.states::<VolumeRecord>("").filter(|(it, _)| !record(view, it).is_remote) {
-        for (user, binding) in of_volume(view, name) {
-            let user = VolumeUser::named(view, user).filter(|it| it.mounts(name));
-            bound
-                .entry(name)
-                .or_default()
-                .entry(binding.node_id)
-                .or_default()
-                .extend(user.map(|it| it.name));
+/// Turns the copies that nodes have listed into the listing for an operator: it has only the
+/// volumes of the cluster, with their bindings. `only_node` is the node that was asked, unless all
+/// were.
+pub(crate) fn complete(view: &View, only_node: Option<&str>, copies: &mut Vec<LocalVolume>) {
+    copies.retain(|copy| !copy.is_foreign || is_adopted(view, &copy.name, &copy.node_id));
+
+    let bound = bound_users(view);
+    for copy in copies.iter_mut() {
+        // The options of a driver can contain passwords.
+        copy.options.clear();
+        if let Some(users_by_node) = bound.get(copy.name.as_str()) {
+            describe_binding(view, copy, users_by_node);
         }
     }
-    for volume in volumes.iter_mut() {
-        volume.options.clear();
-        let Some(users) = bound.get(&*volume.name).map(|it| it.get(&volume.node_id)) else {
-            continue;
-        };
-        volume.users = users.cloned().unwrap_or_default();
-        volume.binding = match users {
-            Some(_) if record(view, &volume.name).hold_id.is_empty() => "bound",
-            Some(_) => "held",
-            None if volume.task_ids.is_empty() => "left behind",
-            None => "",
+
+    add_unlisted_copies(bound, only_node, copies);
+    copies.sort_by(|one, other| (&one.name, &one.node_id).cmp(&(&other.name, &other.node_id)));
+}
+
+/// Returns the users of each volume that has bindings. A bound node is included even if no service
+/// mounts the volume any more.
+fn bound_users(view: &View) -> BTreeMap<&str, UsersByNode> {
+    let mut bound = BTreeMap::<&str, UsersByNode>::new();
+    for volume in recorded_local_volumes(view) {
+        for (user_name, binding) in of_volume(view, volume) {
+            let users = bound.entry(volume).or_default().entry(binding.node_id).or_default();
+            if let Some(user) = VolumeUser::named(view, user_name)
+                && user.mounts(volume)
+            {
+                users.push(user.name);
+            }
         }
-        .to_owned();
     }
-    let listed =
-        BTreeSet::from_iter(volumes.iter().map(|it| (it.name.clone(), it.node_id.clone())));
-    for (name, nodes) in bound {
-        for (node_id, users) in nodes.into_iter().filter(|(it, _)| node.is_empty() || it == node) {
-            if !listed.contains(&(name.to_owned(), node_id.clone())) {
-                volumes.push(LocalVolume {
+    bound
+}
+
+/// Fills in the users and the state of one copy of a volume that has bindings.
+fn describe_binding(view: &View, copy: &mut LocalVolume, users_by_node: &UsersByNode) {
+    let users = users_by_node.get(&copy.node_id);
+    let state = match users {
+        Some(_) if is_held(view, &copy.name) => "held",
+        Some(_) => "bound",
+        None if copy.task_ids.is_empty() => "left behind",
+        // Tasks without a binding use this copy, such as those of a global service.
+        None => "",
+    };
+
+    copy.users = users.cloned().unwrap_or_default();
+    copy.binding = state.to_owned();
+}
+
+/// Adds each bound copy that its node has not listed, so that data on a lost node stays visible.
+fn add_unlisted_copies(
+    bound: BTreeMap<&str, UsersByNode>,
+    only_node: Option<&str>,
+    copies: &mut Vec<LocalVolume>,
+) {
+    let listed: BTreeSet<_> =
+        copies.iter().map(|copy| (copy.name.clone(), copy.node_id.clone())).collect();
+
+    for (name, users_by_node) in bound {
+        for (node_id, users) in users_by_node {
+            let was_asked = only_node.is_none_or(|only| only == node_id);
+            if was_asked && !listed.contains(&(name.to_owned(), node_id.clone())) {
+                copies.push(LocalVolume {
                     name: name.to_owned(),
                     node_id,
                     users,
@@ -78,5 +123,4 @@ pub(crate) fn complete(view: &View, node: &str, volumes: &mut Vec<LocalVolume>) 
             }
         }
     }
-    volumes.sort_by(|one, other| (&one.name, &one.node_id).cmp(&(&other.name, &other.node_id)));
 }

@@ -2,5 +2,36 @@
 
 pub(super) mod adoption;
 pub(super) mod group;
+pub(super) mod keys;
 pub(super) mod listing;
 pub(super) mod removal;
+pub(super) mod requests;
+pub(super) mod search;
+
+use actors_placement::bindings::{VolumeUser, of_volume, record};
+use actors_state::store::View;
+use protocol::objects::Task;
+
+use crate::control::Error;
+
+/// Returns the error for a valid request that the state of the cluster does not allow.
+pub(super) fn refused(reason: impl ToString) -> Error {
+    Error::FailedPrecondition(reason.to_string())
+}
+
+/// Whether a move or an export keeps the tasks of a volume from starting.
+fn is_held(view: &View, volume: &str) -> bool {
+    !record(view, volume).hold_id.is_empty()
+}
+
+/// Whether a user of a volume is bound to a node, or has left its data behind there.
+fn has_data_on(view: &View, volume: &str, node: &str) -> bool {
+    of_volume(view, volume).any(|(_, binding)| {
+        binding.node_id == node || binding.left_node_ids.iter().any(|left| left == node)
+    })
+}
+
+/// Returns the user to which a task belongs, if the task mounts this volume.
+fn user_mounting(view: &View, task: &Task, volume: &str) -> Option<VolumeUser> {
+    VolumeUser::of(view, task).filter(|user| user.mounts(volume))
+}

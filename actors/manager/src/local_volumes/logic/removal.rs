@@ -9,72 +9,123 @@ use actors_placement::{
 use actors_state::store::{Error, Transaction, View};
 use protocol::{
     id::TaskId,
-    swarm::{VolumeBinding, VolumeRecord},
+    objects::{Kind, Task},
+    swarm::{LocalVolume, VolumeBinding, VolumeRecord},
 };
+
+use super::user_mounting;
 
 /// How many bindings or tasks one transaction deletes.
 const PRUNED_MAX: usize = 100;
 
-/// Lets the tasks of a volume start again. Returns whether it had this hold.
+/// Ends the hold with this ID, so that the tasks of a volume can start again. Returns whether the
+/// volume still had this hold.
 pub(crate) fn end_hold(tx: &mut Transaction, volume: &str, id: &str) -> Result<bool, Error> {
-    let record = record(tx, volume);
+    let mut record = record(tx, volume);
     if record.hold_id != id {
         return Ok(false);
     }
-    tx.put_state(volume, &VolumeRecord { hold_id: String::new(), ..record }).map(|()| true)
+
+    record.hold_id.clear();
+    tx.put_state(volume, &record)?;
+    Ok(true)
 }
 
-/// Deletes the bindings of removed services that the main one replaces, so that one-off jobs leave none.
+/// Deletes the bindings of removed services that say no more than the main binding does. Otherwise
+/// each one-off job would leave a binding behind.
 pub(crate) fn prune(tx: &mut Transaction, volume: &str) -> Result<(), Error> {
     let main = binding(tx, volume, MAIN).unwrap_or_default();
-    let is_first =
-        |user: &str| user != MAIN && user.rsplit_once('.').is_none_or(|(_, slot)| slot == "1");
-    let surplus = of_volume(tx, volume).filter(|(user, it)| {
-        is_first(user)
-            && it.node_id == main.node_id
-            && it.left_node_ids.is_empty()
-            && VolumeUser::named(tx, user).is_none()
+    let redundant = of_volume(tx, volume).filter(|(user, binding)| {
+        let repeats_main = binding.node_id == main.node_id && binding.left_node_ids.is_empty();
+        is_job_or_first_slot(user) && repeats_main && VolumeUser::named(tx, user).is_none()
     });
-    let keys = Vec::from_iter(surplus.take(PRUNED_MAX).map(|(user, _)| key(volume, user)));
+
+    let keys: Vec<_> = redundant.take(PRUNED_MAX).map(|(user, _)| key(volume, user)).collect();
     keys.iter().try_for_each(|key| tx.remove_state::<VolumeBinding>(key))
 }
 
-/// The ended containers with a copy that nothing is bound to, in slots that have other tasks by now.
+/// Whether the name of a user is that of a job, or `SERVICE.1`. Only these users are certain to
+/// follow the main binding if their service is created again.
+fn is_job_or_first_slot(user: &str) -> bool {
+    match user.rsplit_once('.') {
+        Some((_service, slot)) => slot == "1",
+        None => user != MAIN,
+    }
+}
+
+/// Returns the ended tasks whose containers keep an engine from removing an unbound copy. Only
+/// tasks with a successor are included, so that deleting them loses nothing but history.
 pub(crate) fn superseded_tasks(view: &View, volume: &str, node: &str) -> Vec<TaskId> {
-    if of_volume(view, volume).any(|(_, it)| it.node_id == node) {
+    let is_bound = of_volume(view, volume).any(|(_, binding)| binding.node_id == node);
+    if is_bound {
         return Vec::new();
     }
-    let ended = view.tasks_on_node(&node.into()).filter(|it| !is_wanted(it) && !is_live(it));
-    let ended = ended.filter(|it| {
-        VolumeUser::of(view, it).is_some_and(|it| it.mounts(volume) && needs_image(&it.service))
-    });
-    ended
-        .filter(|it| tasks_beside(view, it).iter().any(|it| is_wanted(it)))
+
+    let has_ended = |task: &Task| !is_wanted(task) && !is_live(task);
+    let is_container_with_volume = |task: &Task| {
+        user_mounting(view, task, volume).is_some_and(|user| needs_image(&user.service))
+    };
+    let has_successor = |task: &Task| tasks_beside(view, task).iter().any(|other| is_wanted(other));
+
+    view.tasks_on_node(&node.into())
+        .filter(|task| has_ended(task) && is_container_with_volume(task) && has_successor(task))
         .take(PRUNED_MAX)
-        .map(|it| it.id.clone())
+        .map(|task| task.id.clone())
         .collect()
 }
 
-/// Removes all that refers to the copy on a node. Users that were bound to it are placed anew.
+/// Deletes the [`superseded_tasks`] of a copy, so that their node removes their containers.
+pub(crate) fn delete_superseded_tasks(
+    tx: &mut Transaction,
+    volume: &str,
+    node: &str,
+) -> Result<(), Error> {
+    superseded_tasks(tx, volume, node).iter().try_for_each(|id| tx.remove(Kind::Task, id.as_id()))
+}
+
+/// Whether a node still lists one of these tasks, or its container, for a copy. The name of such a
+/// container ends with the ID of its task.
+pub(crate) fn is_kept_by(copy: &LocalVolume, tasks: &[TaskId]) -> bool {
+    let mut holders = copy.containers.iter().chain(&copy.task_ids);
+    holders.any(|holder| tasks.iter().any(|id| holder.ends_with(id.as_str())))
+}
+
+/// Removes every reference to the copy of a volume on a node. Its users are then placed like new
+/// ones.
 pub(crate) fn forget_copy(tx: &mut Transaction, volume: &str, node: &str) -> Result<(), Error> {
-    let all = Vec::from_iter(of_volume(tx, volume).map(|(user, it)| (key(volume, user), it)));
-    for (key, mut binding) in all {
+    remove_from_bindings(tx, volume, node)?;
+    remove_from_record(tx, volume, node)
+}
+
+/// Deletes the bindings to a node, and removes the node from those that have left data there.
+fn remove_from_bindings(tx: &mut Transaction, volume: &str, node: &str) -> Result<(), Error> {
+    let bindings: Vec<_> =
+        of_volume(tx, volume).map(|(user, binding)| (key(volume, user), binding)).collect();
+
+    for (key, mut binding) in bindings {
         if binding.node_id == node {
             tx.remove_state::<VolumeBinding>(&key)?;
-        } else if binding.left_node_ids.iter().any(|it| it == node) {
-            binding.left_node_ids.retain(|it| it != node);
+        } else if binding.left_node_ids.iter().any(|left| left == node) {
+            binding.left_node_ids.retain(|left| left != node);
             tx.put_state(&key, &binding)?;
         }
     }
+    Ok(())
+}
+
+/// Removes a node from the record of a volume, and deletes a record that nothing needs.
+fn remove_from_record(tx: &mut Transaction, volume: &str, node: &str) -> Result<(), Error> {
     let Some(mut record) = tx.state::<VolumeRecord>(volume) else { return Ok(()) };
-    record.found_node_ids.retain(|it| it != node);
-    record.former_node_ids.retain(|it| it != node);
-    // Without a record, the ended tasks of a service would bind it again.
-    let is_mounted = tx
-        .tasks_on_node(&node.into())
-        .any(|it| VolumeUser::of(tx, it).is_some_and(|it| it.mounts(volume)));
-    match is_mounted || of_volume(tx, volume).next().is_some() {
-        true => tx.put_state(volume, &record),
-        false => tx.remove_state::<VolumeRecord>(volume),
+
+    // Without a record, the ended tasks on the node would bind the volume to it again.
+    let has_tasks =
+        tx.tasks_on_node(&node.into()).any(|task| user_mounting(tx, task, volume).is_some());
+    let has_bindings = of_volume(tx, volume).next().is_some();
+    if !has_tasks && !has_bindings {
+        return tx.remove_state::<VolumeRecord>(volume);
     }
+
+    record.found_node_ids.retain(|found| found != node);
+    record.former_node_ids.retain(|former| former != node);
+    tx.put_state(volume, &record)
 }

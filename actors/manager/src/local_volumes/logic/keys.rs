@@ -1,0 +1,105 @@
+//! The keys of the binder: which ones a change of the store affects, and what is written for each.
+
+use std::collections::BTreeMap;
+
+use actors_placement::bindings::record;
+use actors_state::store::{Changes, Error, Transaction, View, state_key};
+use protocol::{id::ServiceId, objects::Task, swarm::VolumeRecord};
+
+use super::{adoption, removal, search::SearchResult};
+
+/// What the binder examines.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum BinderKey {
+    /// A slot whose tasks have local volumes.
+    Slot { service: ServiceId, slot: u64 },
+    /// A volume for which the nodes have answered a search.
+    Found { volume: String },
+    /// A hold, which ends if its transfer is abandoned.
+    Hold { volume: String, id: String },
+    /// A volume of a removed service, or of a one-off job.
+    Unused { volume: String },
+}
+
+impl BinderKey {
+    /// Writes what this key needs. `found` has the results of the searches, by volume.
+    pub(crate) fn write(
+        &self,
+        tx: &mut Transaction,
+        found: &BTreeMap<String, SearchResult>,
+    ) -> Result<(), Error> {
+        match self {
+            Self::Slot { service, slot } => {
+                for change in adoption::of_slot(tx, service, *slot) {
+                    change.write(tx)?;
+                }
+            }
+            Self::Found { volume } => {
+                if let Some(result) = found.get(volume) {
+                    result.write(tx, volume)?;
+                }
+            }
+            Self::Hold { volume, id } => {
+                removal::end_hold(tx, volume, id)?;
+            }
+            Self::Unused { volume } => removal::prune(tx, volume)?,
+        }
+        Ok(())
+    }
+}
+
+/// Returns the slots of changed tasks, the holds in changed records, and the volumes that may have
+/// lost a user.
+pub(crate) fn affected(view: &View, changes: &Changes) -> impl Iterator<Item = BinderKey> {
+    let slots = changes.tasks.values().filter_map(|change| slot_key(change.latest()?));
+
+    let changed_records = changes.resources.keys().filter_map(state_key::<VolumeRecord>);
+    let holds = changed_records.filter_map(|volume| hold_key(view, volume));
+
+    slots.chain(holds).chain(given_up_volumes(changes))
+}
+
+/// Returns the volumes of removed services, and of changed one-off jobs, which give up their
+/// volumes when they end.
+fn given_up_volumes(changes: &Changes) -> impl Iterator<Item = BinderKey> {
+    let giving_up = changes.services.values().filter(|change| match &change.after {
+        None => true,
+        Some(service) => service.runs().is_some_and(|runs| runs.is_one_off()),
+    });
+
+    giving_up
+        .filter_map(|change| change.before.as_ref()?.task_spec())
+        .flat_map(|spec| spec.binding_mounts())
+        .map(|mount| BinderKey::Unused { volume: mount.source.clone() })
+}
+
+/// Returns the keys of all holds. A scan of the services would not find them.
+pub(crate) fn all_holds(view: &View) -> impl Iterator<Item = BinderKey> {
+    view.states::<VolumeRecord>("").filter_map(|(volume, _)| hold_key(view, volume))
+}
+
+/// Returns the slots of a service with local volumes. The tasks of other services are not read.
+pub(crate) fn slots_of_service(view: &View, id: &ServiceId) -> Vec<BinderKey> {
+    let spec = view.service(id).and_then(|service| service.task_spec());
+    let has_volumes = spec.is_some_and(|spec| spec.binding_mounts().next().is_some());
+    if !has_volumes {
+        return Vec::new();
+    }
+
+    view.tasks_of_service(id).filter_map(|task| slot_key(task)).collect()
+}
+
+/// Returns the key for the slot of a task, if the task has local volumes.
+fn slot_key(task: &Task) -> Option<BinderKey> {
+    let has_volumes = task.spec.binding_mounts().next().is_some();
+    has_volumes.then(|| BinderKey::Slot { service: task.service_id.clone(), slot: task.slot })
+}
+
+/// Returns the key for the hold of a volume, if it has one.
+fn hold_key(view: &View, volume: &str) -> Option<BinderKey> {
+    let id = record(view, volume).hold_id;
+    if id.is_empty() {
+        return None;
+    }
+    Some(BinderKey::Hold { volume: volume.to_owned(), id })
+}

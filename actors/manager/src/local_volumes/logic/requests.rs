@@ -1,0 +1,191 @@
+//! What `swarmctl volume use` and `swarmctl volume release` check and write.
+
+use std::sync::Arc;
+
+use actors_placement::bindings::{MAIN, binding, doubt, of_volume, record};
+use actors_state::store::{Transaction, View};
+use prost_types::Timestamp;
+use protocol::{
+    features,
+    local_volume::{FEATURE, is_name},
+    objects::{Node, Task},
+    swarm::{BindVolumeRequest, VolumeRecord},
+    wire::node_status::State,
+};
+use rand::RngCore;
+
+use super::{
+    group::{RebindCause, VolumeGroup},
+    has_data_on, refused,
+    removal::forget_copy,
+};
+use crate::control::{Error, logic::node};
+
+/// Refuses a text that is not the name of a volume.
+pub(crate) fn check_name(name: &str) -> Result<(), Error> {
+    if is_name(name) {
+        return Ok(());
+    }
+    Err(Error::invalid(
+        "the name of a volume has at most 255 letters, digits, _, . and -, and begins with a \
+         letter or digit",
+    ))
+}
+
+/// Returns the node in a field of a request, or the node of the main copy if that field is empty.
+pub(crate) fn node_or_main(view: &View, node: &str, volume: &str) -> Option<String> {
+    if !node.is_empty() {
+        return Some(node.to_owned());
+    }
+    binding(view, volume, MAIN).map(|main| main.node_id)
+}
+
+/// The decision of an admin that the users of a group work with the copies on a node.
+pub(crate) struct CopyChoice {
+    pub(crate) group: VolumeGroup,
+    target: Arc<Node>,
+}
+
+impl CopyChoice {
+    /// Finds the users that a request means, and checks that they can run on the chosen node.
+    pub(crate) fn new(view: &View, request: &BindVolumeRequest) -> Result<Self, Error> {
+        let name = &request.name;
+        check_name(name)?;
+        let target = node::get(view, &request.node_id)?.clone();
+        let group = VolumeGroup::around(view, name, &node_of_meant_users(view, request))?;
+
+        let choice = Self { group, target };
+        if choice.changes_node()
+            && let Some(why) = choice.obstacle(view)
+        {
+            let node = view.node_name(&request.node_id);
+            return Err(refused(format!("the tasks of volume {name} cannot run on {node}: {why}")));
+        }
+        Ok(choice)
+    }
+
+    /// Whether the users leave their node. Otherwise the admin only accepts the copy that they
+    /// have.
+    fn changes_node(&self) -> bool {
+        self.group.node != self.target.id.as_str()
+    }
+
+    /// Says why the users cannot run on the chosen node, or must not share its copies.
+    fn obstacle(&self, view: &View) -> Option<String> {
+        if let Some(obstacle) = self.group.obstacle(view, &self.target) {
+            return Some(obstacle);
+        }
+
+        let sibling = self.group.sibling_on(view, self.target.id.as_str())?;
+        Some(format!("{sibling} has that copy open"))
+    }
+
+    /// Whether the chosen node can be asked if it has the copies.
+    pub(crate) fn can_be_verified(&self) -> bool {
+        let description = self.target.description.as_ref();
+        description.is_some_and(|description| features::contains(description.features(), FEATURE))
+    }
+
+    /// Binds the users to the chosen node, and replaces their tasks if these run elsewhere.
+    pub(crate) fn write(
+        &self,
+        tx: &mut Transaction,
+        now: Timestamp,
+        random: &mut impl RngCore,
+    ) -> Result<(), Error> {
+        self.group.check_free(tx)?;
+        self.group.check_current(tx)?;
+
+        if self.changes_node() {
+            self.group.replace_tasks(tx, now, random)?;
+        }
+        self.group.rebind(tx, self.target.id.as_str(), RebindCause::Choice)
+    }
+}
+
+/// Returns the node whose users `volume use` means.
+///
+/// Warnings about data that was left behind suggest the command without `--from`. So it means first
+/// the warned users that accept the chosen node, then those that return to it, and then the users
+/// of the main copy.
+fn node_of_meant_users(view: &View, request: &BindVolumeRequest) -> String {
+    let BindVolumeRequest { node_id: chosen, name, from_node_id } = request;
+    if !from_node_id.is_empty() {
+        return from_node_id.clone();
+    }
+
+    let warned: Vec<_> = of_volume(view, name)
+        .map(|(_, binding)| binding)
+        .filter(|binding| !binding.left_node_ids.is_empty())
+        .collect();
+    let accepting = warned.iter().find(|binding| binding.node_id == *chosen);
+    let returning = warned.iter().find(|binding| binding.left_node_ids.contains(chosen));
+    let main = binding(view, name, MAIN);
+
+    match accepting.or(returning).or(main.as_ref()) {
+        Some(meant) => meant.node_id.clone(),
+        None => chosen.clone(),
+    }
+}
+
+/// Allows a volume to start empty, and gives up its data on the named node, or its main copy.
+///
+/// If a search has left open where the data is, a request without a node only ends that doubt. It
+/// spares a main copy that tasks are using.
+pub(crate) fn release(
+    tx: &mut Transaction,
+    request: &BindVolumeRequest,
+    now: Timestamp,
+    random: &mut impl RngCore,
+) -> Result<(), Error> {
+    let name = &request.name;
+    let stored = record(tx, name);
+    let node = node_or_main(tx, &request.node_id, name);
+    // Without a node, the group has no users and no data, but its volume can still be held.
+    let group = VolumeGroup::single(tx, name, node.as_deref().unwrap_or_default());
+    group.check_free(tx)?;
+
+    let names_node = !request.node_id.is_empty();
+    let has_idle_copy = node.is_some() && task_using(tx, &group).is_none();
+    let only_ends_doubt = !names_node && !has_idle_copy && doubt(tx, name, &stored).is_some();
+    if !only_ends_doubt {
+        check_can_give_up(tx, &group, name)?;
+        group.replace_tasks(tx, now, random)?;
+        forget_copy(tx, name, &group.node)?;
+    }
+
+    let released = VolumeRecord {
+        is_released: true,
+        constraints: stored.constraints,
+        former_node_ids: stored.former_node_ids,
+        ..Default::default()
+    };
+    Ok(tx.put_state(name, &released)?)
+}
+
+/// Checks that the volume `name` has data on the node of its group, and that no task is using it.
+fn check_can_give_up(view: &View, group: &VolumeGroup, name: &str) -> Result<(), Error> {
+    if !has_data_on(view, name, &group.node) {
+        return Err(Error::NotFound(format!(
+            "volume {name} has no such binding: `swarmctl volume ls` shows them"
+        )));
+    }
+
+    if let Some(task) = task_using(view, group) {
+        return Err(refused(format!(
+            "task {} is using volume {name}: move the volume, or stop the task first",
+            task.id
+        )));
+    }
+    Ok(())
+}
+
+/// Returns a task that is using the volumes of a group. Tasks on a node that is down or removed do
+/// not count, because a release is the way to stop waiting for that node.
+fn task_using(view: &View, group: &VolumeGroup) -> Option<Arc<Task>> {
+    let node = view.node(&group.node.as_str().into())?;
+    if node.status.state() == State::Down {
+        return None;
+    }
+    group.live_tasks(view).into_iter().next()
+}
