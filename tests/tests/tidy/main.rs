@@ -7,6 +7,7 @@ mod operating;
 mod output;
 mod references;
 mod sources;
+mod subsystems;
 mod tasks;
 mod type_names;
 

@@ -1,4 +1,4 @@
-//! Rules for source files: their size, the modules of a subsystem, and the purity of `logic`.
+//! Rules for source files: their size, the tests that may be left out, and the purity of `logic`.
 
 use std::{
     fs,
@@ -9,11 +9,12 @@ use crate::{assert_none, root};
 
 const LINES_MAX: usize = 500;
 
-/// Leaves out a test that an ordinary user cannot run.
+/// The attribute that leaves out a test that an ordinary user cannot run.
 const NEEDS_ROOT: &str =
     r#"#[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]"#;
 
-/// The only other attribute that can leave out a test: not every machine can run a Docker Engine, or has a browser.
+/// The start of the attribute that leaves out a test which needs one of the [`PREREQUISITES`]. Not
+/// every machine can run a Docker Engine, or has a browser.
 const NEEDS_ENGINE: &str = r#"#[cfg_attr(not(feature = "engine"), ignore = "needs "#;
 
 /// What such a test may need. CI installs all of them.
@@ -104,45 +105,60 @@ fn files_say_what_they_are_for() {
     assert_none("files without a purpose", &silent);
 }
 
+/// Whether a line is an attribute that ignores a test, for another reason than a known
+/// prerequisite.
+fn ignores_test_without_known_reason(line: &str) -> bool {
+    let attribute = line.trim_start();
+    let ignores_test = attribute.starts_with("#[cfg_attr(") && attribute.contains(" ignore");
+    if !ignores_test || attribute == NEEDS_ROOT {
+        return false;
+    }
+
+    let is_named = |prerequisite| attribute.starts_with(&format!("{NEEDS_ENGINE}{prerequisite}: "));
+    !PREREQUISITES.iter().any(is_named)
+}
+
 #[test]
 fn sources_contain_no_open_work() {
     let words = [["TO", "DO"].concat(), ["FIX", "ME"].concat(), ["#[ign", "ore"].concat()];
-    let is_left_out = |line: &str| {
-        let attribute = line.trim_start();
-        attribute.starts_with("#[cfg_attr(")
-            && attribute.contains(" ignore")
-            && attribute != NEEDS_ROOT
-            && !PREREQUISITES
-                .iter()
-                .any(|it| attribute.starts_with(&format!("{NEEDS_ENGINE}{it}: ")))
+    let is_open_work = |line: &str| {
+        words.iter().any(|word| line.contains(word)) || ignores_test_without_known_reason(line)
     };
+
     let open = complaints(&sources(), |source| {
         let lines = source.text.lines().enumerate();
         lines
-            .filter(|(_, line)| words.iter().any(|word| line.contains(word)) || is_left_out(line))
+            .filter(|(_, line)| is_open_work(line))
             .map(|(index, line)| format!("{}:{}: {}", source.path, index + 1, line.trim()))
             .collect()
     });
     assert_none("open work that is no issue", &open);
 }
 
-/// CI runs these tests with or without the attribute, so only a user would notice that it is missing.
+/// Returns the text of each top-level test of a file, from the line after `#[test]` to its end.
+fn test_functions(source: &Source) -> impl Iterator<Item = &str> {
+    let after_each_attribute = source.text.split("\n#[test]\n").skip(1);
+    after_each_attribute.filter_map(|rest| rest.split("\n}\n").next())
+}
+
+/// CI has an engine and passes without [`NEEDS_ENGINE`], so only a user would notice that it is
+/// missing.
 #[test]
 fn tests_that_start_an_engine_say_so() {
-    let silent = complaints(&sources(), |source| {
-        let tests =
-            source.text.split("\n#[test]\n").skip(1).filter_map(|it| it.split("\n}\n").next());
-        let starts = |test: &str| {
-            ["Engine::isolated(", "Engine::start(", "Engine::on(", "Hosts::start("]
-                .iter()
-                .any(|it| test.contains(it))
-        };
-        tests
-            .filter(|it| source.path.contains("/e2e/") && starts(it) && !it.contains(NEEDS_ENGINE))
-            .map(|it| format!("{}: {}", source.path, it.lines().next().unwrap_or_default()))
-            .collect()
-    });
-    assert_none("tests that need an engine, without the attribute", &silent);
+    let starting_calls = ["Engine::isolated(", "Engine::start(", "Engine::on(", "Hosts::start("];
+
+    let mut unmarked = Vec::new();
+    for source in sources().iter().filter(|source| source.path.contains("/e2e/")) {
+        for test in test_functions(source) {
+            let starts_engine = starting_calls.iter().any(|call| test.contains(call));
+            if starts_engine && !test.contains(NEEDS_ENGINE) {
+                let first_line = test.lines().next().unwrap_or_default();
+                unmarked.push(format!("{}: {first_line}", source.path));
+            }
+        }
+    }
+
+    assert_none("tests that need an engine, without the attribute", &unmarked);
 }
 
 #[test]
@@ -177,38 +193,6 @@ fn selects_are_biased() {
             .collect()
     });
     assert_none("selects that draw from the runtime's generator", &unbiased);
-}
-
-/// The folders of `actors/` whose `mod.rs` defines an actor.
-fn subsystems(sources: &[Source]) -> Vec<&str> {
-    sources
-        .iter()
-        .filter(|source| source.path.starts_with("actors/") && !source.path.contains("/tests/"))
-        .filter(|source| source.code().any(|(_, line)| line.contains("impl Actor for ")))
-        .filter_map(|source| source.path.strip_suffix("/mod.rs"))
-        .collect()
-}
-
-#[test]
-fn subsystems_have_logic_tests_and_a_design_page() {
-    let sources = sources();
-    let exists = |path: String| root().join(path).exists();
-    let mut missing = Vec::new();
-    let found = subsystems(&sources);
-    assert!(!found.is_empty(), "no subsystem was found: the search is wrong");
-    for folder in found {
-        for module in ["logic", "tests"] {
-            if !exists(format!("{folder}/{module}.rs")) && !exists(format!("{folder}/{module}")) {
-                missing.push(format!("{folder}: no {module}.rs"));
-            }
-        }
-        let names: Vec<_> = folder.split('/').skip(3).collect();
-        let page = |name: &&str| format!("docs/internals/design/{}.md", name.replace('_', "-"));
-        if !names.iter().any(|name| exists(page(name))) {
-            missing.push(format!("{folder}: no page in docs/internals/design/"));
-        }
-    }
-    assert_none("rooms", &missing);
 }
 
 #[test]
