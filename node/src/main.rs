@@ -53,6 +53,8 @@ const REJECTED: u8 = 78;
 /// Signals within this time count as one request.
 const SIGNAL_DEBOUNCE_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// Runs the shim or another auxiliary process if the process name asks for one, and otherwise the
+/// command line.
 fn main() -> ExitCode {
     // The shim starts before any file is opened and any thread is started.
     if shim::requested() {
@@ -67,6 +69,7 @@ fn main() -> ExitCode {
     if socket_keeper::requested() {
         socket_keeper::main();
     }
+
     let outcome = match Arguments::of_process() {
         Ok(arguments) => run(arguments),
         Err(help) if !help.use_stderr() => {
@@ -75,6 +78,7 @@ fn main() -> ExitCode {
         }
         Err(error) => Err(anyhow!("{}", wrong_usage(&error))),
     };
+
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -96,15 +100,18 @@ fn wrong_usage(error: &clap::Error) -> String {
     }
 }
 
+/// Sets up the log and the runtime, and runs the subcommand, or the node if there is none.
 fn run(Arguments { configuration, command }: Arguments) -> Result<()> {
     if configuration.version {
         writeln!(io::stdout(), "swarmd {}", env!("SWARM_VERSION")).ok();
         return Ok(());
     }
+
     begin_log(&configuration);
     for variable in variables::unknown(&arguments::command()) {
         tracing::warn!(variable, "unknown environment variable ignored");
     }
+
     let runtime = Builder::new_multi_thread().enable_all().thread_name("pool").build()?;
     let ended = runtime.block_on(async {
         match command {
@@ -118,11 +125,7 @@ fn run(Arguments { configuration, command }: Arguments) -> Result<()> {
             }
             Some(Command::Inspect(options)) => Box::pin(recovery::inspect(options)).await,
             Some(Command::Check(configuration)) => Box::pin(check::run(&configuration)).await,
-            Some(Command::StopProcesses) => {
-                mark_shutdown(&configuration.state_dir.join(CONTAINERS));
-                let config = node::executor::Config::new(configuration.state_dir.join(TASKS));
-                Ok(ProcessExecutor::new(config).interrupt_all().await?)
-            }
+            Some(Command::StopProcesses) => stop_processes(&configuration).await,
             Some(Command::Completion { shell }) => arguments::print_completion(shell),
             Some(Command::Man { directory }) => arguments::write_manual(&directory),
             Some(Command::SampleHttp(options)) => {
@@ -150,9 +153,19 @@ fn run(Arguments { configuration, command }: Arguments) -> Result<()> {
             }
         }
     });
+
     // Does not wait for blocked threads: the timeouts for stopping have elapsed.
     runtime.shutdown_background();
     ended
+}
+
+/// Prepares a node whose daemon has stopped for a shutdown of the machine: records the shutdown for
+/// its containers, and stops each process with its own signal and grace period.
+async fn stop_processes(configuration: &Configuration) -> Result<()> {
+    mark_shutdown(&configuration.state_dir.join(CONTAINERS));
+
+    let config = node::executor::Config::new(configuration.state_dir.join(TASKS));
+    Ok(ProcessExecutor::new(config).interrupt_all().await?)
 }
 
 fn begin_log(configuration: &Configuration) {

@@ -37,7 +37,11 @@ pub fn check(folder: &Path) -> io::Result<()> {
 
 /// Returns the bytes that every user can still write to the file system of `folder`, and its size.
 pub fn available_and_size(folder: &Path) -> Option<[u64; 2]> {
-    let found = statvfs(folder).ok()?;
-    let bytes = |blocks| (u128::from(blocks) * u128::from(found.fragment_size())) as u64;
-    Some([found.blocks_available(), found.blocks()].map(bytes))
+    let file_system = statvfs(folder).ok()?;
+    // The widths of these numbers differ between platforms.
+    let block_bytes = u128::from(file_system.fragment_size());
+
+    let available = u128::from(file_system.blocks_available()) * block_bytes;
+    let size = u128::from(file_system.blocks()) * block_bytes;
+    Some([available as u64, size as u64])
 }

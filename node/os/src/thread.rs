@@ -97,9 +97,11 @@ mod tests {
 
     use super::*;
 
+    /// Starts an actor thread. With `blocked`, it hangs until that channel gets a message.
     async fn thread(blocked: Option<mpsc::Receiver<()>>) -> ActorThread {
         let budget = RestartBudget { restarts: 0, window: Duration::from_secs(1) };
         let (begun, has_begun) = oneshot::channel();
+
         let started = ActorThread::start("test", async move || {
             if let Some(blocked) = blocked {
                 #[expect(clippy::disallowed_methods, reason = "it simulates a blocked disk")]
@@ -111,6 +113,7 @@ mod tests {
             (Tree::root("test", budget, ActorRegistry::default(), |_| {}), ())
         });
         let (thread, ()) = started.await.expect("it starts");
+
         // A thread that is stopped before its task has begun never blocks.
         has_begun.await.ok();
         thread

@@ -140,7 +140,7 @@ impl AuditLog {
         }
     }
 
-    /// How many lines were not written since the start of the process.
+    /// Returns how many lines were not written since the start of the process.
     pub fn lost_lines(&self) -> u64 {
         self.lost.load(Ordering::Relaxed)
     }

@@ -24,7 +24,8 @@ use crate::{atomic_file::MODE_PRIVATE, clock::SystemClock};
 const FILE_BYTES_MAX: u64 = 32 << 20;
 /// The pause after a write. The lines that arrive meanwhile are written together, and do not wake the thread.
 const PAUSE: Duration = Duration::from_millis(10);
-/// The delay until the number of lost lines is written after a failure, if no call brings a line sooner.
+/// The delay until the number of lost lines is written after a failure, if no call brings a line
+/// sooner.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The most lines in one write.
@@ -33,9 +34,11 @@ const LINES_MAX: usize = 1024;
 pub(super) struct AuditWriter {
     path: PathBuf,
     bytes_max: u64,
-    /// All lost lines, and how many of them the file mentions.
+    /// How many lines were lost since the start of the process.
     lost: Arc<AtomicU64>,
+    /// How many of the lost lines the file mentions.
     reported: u64,
+    /// The timer for the next attempt after a failed write.
     retry: Option<SpawnHandle>,
     /// The user of the last line, with its name.
     last_user: Option<(u32, Option<String>)>,
@@ -75,67 +78,107 @@ impl AuditWriter {
         self.last_user.get_or_insert_with(look_up).1.clone()
     }
 
-    /// Writes the waiting entries.
+    /// Writes the waiting entries. The first one says how many lines were lost before it, so that a
+    /// reader of the file sees the gap.
     fn write(&mut self) {
         let mut entries = std::mem::take(&mut self.waiting);
-        let (calls, lost) =
-            (entries.len() as u64, self.lost.load(Ordering::Relaxed) - self.reported);
+        let call_count = entries.len() as u64;
         if entries.is_empty() && self.has_failed {
-            entries.push(AuditEntry {
-                time: SystemClock.now().to_string(),
-                client: AuditClient { from: "swarmd".to_owned(), ..Default::default() },
-                call: "Audit/Resume".to_owned(),
-                outcome: "OK".to_owned(),
-                ..Default::default()
-            });
+            entries.push(resume_entry());
         }
+
         let Some(first) = entries.first_mut() else { return };
-        first.lost = (lost > 0).then_some(lost);
-        let line = |entry: &mut AuditEntry| {
-            entry.user = entry.client.process.and_then(|process| self.user_name(process.uid));
-            serde_json::to_string(entry).expect("it has only texts and numbers") + "\n"
-        };
-        let lines: String = entries.iter_mut().map(line).collect();
-        let written = self.append(&lines);
-        if let Err(error) = &written {
-            self.lost.fetch_add(calls, Ordering::Relaxed);
-            // A line whenever the number has doubled.
-            if !self.has_failed || (lost + calls).checked_ilog2() != lost.checked_ilog2() {
-                let lost = lost + calls;
-                tracing::error!(path = %self.path.display(), %error, lost, "audit log not written");
+        let unreported = self.lost.load(Ordering::Relaxed) - self.reported;
+        first.lost = (unreported > 0).then_some(unreported);
+
+        let lines: String = entries.into_iter().map(|entry| self.format_line(entry)).collect();
+        match self.append(&lines) {
+            Ok(()) => {
+                self.reported += unreported;
+                self.has_failed = false;
             }
-        } else {
-            self.reported += lost;
+            Err(error) => self.record_failure(&error, unreported, call_count),
         }
-        self.has_failed = written.is_err();
     }
 
-    /// The file is opened for each write, so other programs can move it away.
+    /// Returns an entry as a line of JSON, with the name of its local user.
+    fn format_line(&mut self, mut entry: AuditEntry) -> String {
+        entry.user = entry.client.process.and_then(|process| self.user_name(process.uid));
+        serde_json::to_string(&entry).expect("it has only texts and numbers") + "\n"
+    }
+
+    /// Counts the lines of a failed write as lost. It logs the first failure, and then only when
+    /// the loss has doubled, so that a full disk does not flood the daemon's log.
+    fn record_failure(&mut self, error: &io::Error, lost_before: u64, newly_lost: u64) {
+        self.lost.fetch_add(newly_lost, Ordering::Relaxed);
+
+        let lost = lost_before + newly_lost;
+        let has_doubled = lost.checked_ilog2() != lost_before.checked_ilog2();
+        if !self.has_failed || has_doubled {
+            tracing::error!(path = %self.path.display(), %error, lost, "audit log not written");
+        }
+        self.has_failed = true;
+    }
+
+    /// Appends all of the lines or none, to a new file if the present one is full.
     fn append(&self, lines: &str) -> io::Result<()> {
-        let open = || {
-            OpenOptions::new()
-                .read(true)
-                .append(true)
-                .create(true)
-                .mode(MODE_PRIVATE)
-                .open(&self.path)
-        };
-        let mut file = open()?;
-        let (length, mut last) = (file.metadata()?.len(), [b'\n']);
+        let mut file = self.open()?;
+        let length = file.metadata()?.len();
         if length + lines.len() as u64 > self.bytes_max {
             fs::rename(&self.path, self.path.with_added_extension("1"))?;
-            file = open()?;
-        } else if length > 0 {
-            file.read_exact_at(&mut last, length - 1)?;
+            file = self.open()?;
+        } else {
+            end_last_line(&mut file, length)?;
         }
-        // A power failure may have cut the last line.
-        if last != [b'\n'] {
-            file.write_all(b"\n")?;
+
+        let length_before = file.metadata()?.len();
+        let written = file.write_all(lines.as_bytes());
+        if written.is_err() {
+            // A full disk may have taken a part of the lines.
+            file.set_len(length_before).ok();
         }
-        // A full disk takes a part of the lines.
-        let whole = file.metadata()?.len();
-        file.write_all(lines.as_bytes()).inspect_err(|_| drop(file.set_len(whole)))
+        written
     }
+
+    /// Opens the file. That happens for each write, so other programs can move the file away.
+    fn open(&self) -> io::Result<fs::File> {
+        OpenOptions::new().read(true).append(true).create(true).mode(MODE_PRIVATE).open(&self.path)
+    }
+
+    /// Keeps one retry scheduled while writes fail, so that the loss is recorded without a call.
+    fn schedule_retry(&mut self, ctx: &mut Context<Self>) {
+        if let Some(earlier) = self.retry.take() {
+            ctx.cancel_future(earlier);
+        }
+        if self.has_failed {
+            self.retry = Some(ctx.run_later(RETRY_DELAY, |_, ctx| ctx.notify(FlushAudit)));
+        }
+    }
+}
+
+/// Returns the entry that carries the number of lost lines when no call brings an entry.
+fn resume_entry() -> AuditEntry {
+    AuditEntry {
+        time: SystemClock.now().to_string(),
+        client: AuditClient { from: "swarmd".to_owned(), ..Default::default() },
+        call: "Audit/Resume".to_owned(),
+        outcome: "OK".to_owned(),
+        ..Default::default()
+    }
+}
+
+/// Adds a newline to a file of `length` bytes if a power failure has cut its last line.
+fn end_last_line(file: &mut fs::File, length: u64) -> io::Result<()> {
+    if length == 0 {
+        return Ok(());
+    }
+
+    let mut last_byte = [0];
+    file.read_exact_at(&mut last_byte, length - 1)?;
+    if last_byte != [b'\n'] {
+        file.write_all(b"\n")?;
+    }
+    Ok(())
 }
 
 impl Actor for AuditWriter {
@@ -159,15 +202,11 @@ impl Handler<WriteEntry> for AuditWriter {
 impl Handler<FlushAudit> for AuditWriter {
     type Result = ();
 
+    /// Writes what is due, and then pauses, so that the next lines share one write.
     fn handle(&mut self, _: FlushAudit, ctx: &mut Self::Context) {
         if !self.waiting.is_empty() || self.has_failed {
             self.write();
-            if let Some(earlier) = self.retry.take() {
-                ctx.cancel_future(earlier);
-            }
-            self.retry = self
-                .has_failed
-                .then(|| ctx.run_later(RETRY_DELAY, |_, ctx| ctx.notify(FlushAudit)));
+            self.schedule_retry(ctx);
             ctx.wait(wrap_future(sleep(PAUSE)));
         }
     }
