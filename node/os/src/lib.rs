@@ -1,9 +1,10 @@
-//! Files, clocks and threads of the operating system.
+//! Files, clocks, threads and processes of the operating system.
 
 pub mod atomic_file;
 pub mod audit;
 pub mod background;
 pub mod clock;
+pub mod companion;
 pub mod error_chain;
 pub mod free_space;
 pub mod interfaces;
