@@ -1,7 +1,7 @@
-//! The state of the machine as the resolver has read it. The daemon waits for the settings after each change, so the names are
-//! derived only when a task asks for one.
+//! The state of the machine as the resolver has read it. The daemon waits for the settings after
+//! each change, so the names are derived only when a task asks for one.
 
-use std::{cell::OnceCell, collections::BTreeMap};
+use std::{cell::OnceCell, collections::BTreeMap, fs, os::unix::fs::MetadataExt, path::Path};
 
 use prost::Message;
 use protocol::swarm::{OverlayPort, OverlaySettings};
@@ -29,12 +29,31 @@ struct NetworkOutline {
     settings: Option<OverlaySettings>,
 }
 
-/// The inode, the time and the size of the file.
-type FileVersion = Option<(u64, i64, i64, u64)>;
+/// The metadata that changes when the daemon replaces the state file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct FileVersion {
+    inode: u64,
+    modified_seconds: i64,
+    modified_nanos: i64,
+    bytes: u64,
+}
+
+impl FileVersion {
+    /// Returns the present version of a file, if the file exists.
+    pub(super) fn of(path: &Path) -> Option<Self> {
+        let file = fs::metadata(path).ok()?;
+        Some(Self {
+            inode: file.ino(),
+            modified_seconds: file.mtime(),
+            modified_nanos: file.mtime_nsec(),
+            bytes: file.len(),
+        })
+    }
+}
 
 #[derive(Default)]
 pub(super) struct LoadedState {
-    pub(super) version: FileVersion,
+    pub(super) version: Option<FileVersion>,
     pub(super) settings: Vec<OverlaySettings>,
     pub(super) ipv6_ports: Vec<OverlayPort>,
     bytes: Vec<u8>,
@@ -42,15 +61,19 @@ pub(super) struct LoadedState {
 }
 
 impl LoadedState {
-    pub(super) fn new(version: FileVersion, bytes: Vec<u8>) -> Option<Self> {
+    /// Decodes only what the daemon waits for, and keeps the bytes for [`Self::names`].
+    pub(super) fn new(version: Option<FileVersion>, bytes: Vec<u8>) -> Option<Self> {
         let StateOutline { update, ipv6_ports } = Message::decode(&*bytes).ok()?;
-        let settings = update.networks.into_values().filter_map(|it| it.settings).collect();
+        let settings =
+            update.networks.into_values().filter_map(|network| network.settings).collect();
         Some(Self { version, settings, ipv6_ports, bytes, names: OnceCell::new() })
     }
 
+    /// Returns the names of all networks. The first call decodes the whole state for them.
     pub(super) fn names(&self) -> &Names {
         self.names.get_or_init(|| {
-            Names::new(&MachineState::decode(&*self.bytes).unwrap_or_default().networks)
+            let state = MachineState::decode(&*self.bytes).unwrap_or_default();
+            Names::new(&state.networks)
         })
     }
 }
@@ -63,15 +86,13 @@ mod tests {
     fn outline_has_the_field_numbers_of_the_state() {
         let mut state =
             MachineState { ipv6_ports: vec![OverlayPort::default()], ..Default::default() };
-        state
-            .networks
-            .networks
-            .entry("a".into())
-            .or_default()
-            .settings
-            .get_or_insert_default()
-            .vxlan_id = 7;
+        let settings = OverlaySettings { vxlan_id: 7, ..Default::default() };
+        let network = state.networks.networks.entry("a".into()).or_default();
+        network.settings = Some(settings.clone());
+
         let loaded = LoadedState::new(None, state.encode_to_vec()).unwrap();
-        assert_eq!((loaded.settings[0].vxlan_id, loaded.ipv6_ports), (7, state.ipv6_ports));
+
+        assert_eq!(loaded.settings, [settings]);
+        assert_eq!(loaded.ipv6_ports, state.ipv6_ports);
     }
 }

@@ -41,6 +41,8 @@ impl ClientQuery {
         (message.metadata.message_type == MessageType::Query).then_some(Self { message, is_tcp })
     }
 
+    /// Looks the question up with `answer`, and encodes the response unless another server must be
+    /// asked. Addresses are shuffled, because most clients use the first one.
     pub(super) fn react(
         &self,
         answer: impl FnOnce(Question<'_>) -> Answer,
@@ -50,6 +52,7 @@ impl ClientQuery {
         else {
             return Reaction::Respond(self.response(ResponseCode::NotImp, Vec::new()));
         };
+
         let labels = query.name.iter().map(String::from_utf8_lossy);
         let name = Vec::from_iter(labels).join(".").to_ascii_lowercase();
         let question = match query.name.parse_arpa_name() {
@@ -58,25 +61,28 @@ impl ClientQuery {
             }
             Ok(_) | Err(_) => Question::Name(&name),
         };
+
         let is_asked = |kind| {
             query.query_class == DNSClass::IN && [kind, RecordType::ANY].contains(&query.query_type)
         };
         let (code, data) = match answer(question) {
-            Answer::Forward(to) => return Reaction::Forward(to),
+            Answer::Forward(forwarding) => return Reaction::Forward(forwarding),
             Answer::Refused => (ResponseCode::Refused, Vec::new()),
             Answer::NotFound => (ResponseCode::NXDomain, Vec::new()),
             Answer::Addresses(mut addresses) if is_asked(RecordType::A) => {
                 addresses.shuffle(random);
-                (ResponseCode::NoError, addresses.into_iter().map(|it| RData::A(A(it))).collect())
+                (ResponseCode::NoError, addresses.into_iter().map(A).map(RData::A).collect())
             }
             Answer::Name(name) if is_asked(RecordType::PTR) => {
                 let labels = name.as_bytes().split(|byte| *byte == b'.');
-                let name = Name::from_labels(labels.map(|it| &it[..it.len().min(LABEL_BYTES_MAX)]));
+                let shortened = labels.map(|label| &label[..label.len().min(LABEL_BYTES_MAX)]);
+                let name = Name::from_labels(shortened);
                 (ResponseCode::NoError, Vec::from_iter(name.map(|name| RData::PTR(PTR(name)))))
             }
             // The name exists, without a record of this type.
             Answer::Addresses(_) | Answer::Name(_) => (ResponseCode::NoError, Vec::new()),
         };
+
         let records =
             data.into_iter().map(|data| Record::from_rdata(query.name.clone(), TTL, data));
         Reaction::Respond(self.response(code, records.collect()))

@@ -5,7 +5,6 @@ use std::{
     fs::{self, File},
     io,
     net::{IpAddr, Ipv4Addr, SocketAddr},
-    os::unix::fs::MetadataExt,
     rc::Rc,
     time::Duration,
 };
@@ -22,10 +21,10 @@ use tokio::{
 };
 
 use super::{
-    loaded::LoadedState,
+    loaded::{FileVersion, LoadedState},
     message::{ClientQuery, DATAGRAM_BYTES_MAX, Reaction},
     shares::{SharePermit, Shares},
-    upstream::{Forwarder, PORT, read_frame, write_frame},
+    upstream::{DnsTransport, Forwarder, PORT, read_frame, write_frame},
 };
 use crate::{kernel::namespace::within, logic::encryption::WIREGUARD_ID, machine::Machine};
 
@@ -39,8 +38,12 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay after a failed accept, which usually means that no descriptors are left.
 pub(super) const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// A task: the VXLAN ID of a network, and its address there.
-type Client = (u32, Ipv4Addr);
+/// A task, known by its address in a network.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Client {
+    vxlan_id: u32,
+    address: Ipv4Addr,
+}
 
 /// What all listeners share.
 pub(super) struct NameServer {
@@ -50,10 +53,11 @@ pub(super) struct NameServer {
     open: Shares<Client>,
 }
 
+/// Identifies the sender of a query. The listeners have only IPv4, so no other source occurs.
 fn client(vxlan_id: u32, address: SocketAddr) -> Client {
     match address.ip() {
-        IpAddr::V4(address) => (vxlan_id, address),
-        IpAddr::V6(_) => (vxlan_id, Ipv4Addr::UNSPECIFIED),
+        IpAddr::V4(address) => Client { vxlan_id, address },
+        IpAddr::V6(_) => Client { vxlan_id, address: Ipv4Addr::UNSPECIFIED },
     }
 }
 
@@ -69,23 +73,26 @@ impl NameServer {
 
     /// Returns the state of the machine. It is read again when the daemon has replaced its file.
     fn state(&self) -> Ref<'_, LoadedState> {
-        let file = fs::metadata(self.machine.state_file()).ok();
-        let version = file.map(|it| (it.ino(), it.mtime(), it.mtime_nsec(), it.len()));
-        if version != self.loaded.borrow().version
-            && let Some(state) = fs::read(self.machine.state_file())
-                .ok()
-                .and_then(|it| LoadedState::new(version, it))
+        let path = self.machine.state_file();
+        let version = FileVersion::of(&path);
+
+        let has_changed = version != self.loaded.borrow().version;
+        if has_changed
+            && let Ok(bytes) = fs::read(&path)
+            && let Some(state) = LoadedState::new(version, bytes)
         {
             self.loaded.replace(state);
         }
         self.loaded.borrow()
     }
 
+    /// Returns the published ports that should answer on IPv6 too.
     pub(super) fn ipv6_ports(&self) -> Vec<OverlayPort> {
         self.state().ipv6_ports.clone()
     }
 
-    /// The settings of all networks. The namespace of WireGuard is held like that of a network without subnets.
+    /// Returns the settings of all networks. With encryption, WireGuard counts as a network without
+    /// subnets, so that the resolver holds its namespace open too.
     pub(super) fn settings(&self) -> Vec<OverlaySettings> {
         let mut settings = self.state().settings.clone();
         if settings.iter().any(|network| network.encrypted) {
@@ -125,81 +132,99 @@ impl NameServer {
         Ok(listeners)
     }
 
+    /// Counts a forwarded query or a connection, unless the task already has its share of them.
     fn permit(&self, client: Client) -> Option<SharePermit<Client>> {
         self.open.take(client, OPEN_PER_CLIENT_MAX, OPEN_MAX)
     }
 
-    fn react(&self, query: &ClientQuery, (vxlan_id, address): Client) -> Reaction {
+    /// Answers a query from the names that the task may see, or says where to forward it.
+    fn react(&self, query: &ClientQuery, Client { vxlan_id, address }: Client) -> Reaction {
         query.react(|question| self.state().names().answer(vxlan_id, address, question), &mut OsRng)
     }
 
+    /// Answers the datagrams of one router. A forwarded query gets a task of its own, so that a
+    /// slow server delays no other query.
     async fn serve_udp(self: Rc<Self>, socket: UdpSocket, vxlan_id: u32) {
-        let (socket, mut forwarded) = (Rc::new(socket), JoinSet::new());
+        let socket = Rc::new(socket);
+        let mut forwarded = JoinSet::new();
         let mut buffer = vec![0; DATAGRAM_BYTES_MAX.into()];
+
         loop {
             let Ok((length, source)) = socket.recv_from(&mut buffer).await else { continue };
-            let Some(query) = ClientQuery::decode(&buffer[..length], false) else { continue };
+            let Some(query) = DnsTransport::Udp.decode_query(&buffer[..length]) else { continue };
             let client = client(vxlan_id, source);
-            let response = match self.react(&query, client) {
-                Reaction::Respond(response) => response,
-                Reaction::Forward(to) => match self.permit(client) {
-                    Some(permit) => {
-                        let (server, socket, bytes) =
-                            (self.clone(), socket.clone(), buffer[..length].to_vec());
-                        while forwarded.try_join_next().is_some() {}
-                        forwarded.spawn_local(async move {
-                            let response =
-                                server.forwarder.forward(client.1, &bytes, to, false).await;
-                            socket
-                                .send_to(
-                                    &response
-                                        .unwrap_or_else(|code| query.response(code, Vec::new())),
-                                    source,
-                                )
-                                .await
-                                .ok();
-                            drop(permit);
-                        });
-                        continue;
-                    }
-                    None => query.response(ResponseCode::ServFail, Vec::new()),
-                },
-            };
-            // A client repeats a query without a response.
-            socket.send_to(&response, source).await.ok();
-        }
-    }
 
-    async fn serve_tcp(self: Rc<Self>, listener: TcpListener, vxlan_id: u32) {
-        let mut connections = JoinSet::new();
-        loop {
-            let Ok((mut stream, source)) = listener.accept().await else {
-                sleep(ACCEPT_RETRY_DELAY).await;
+            // A failed send is ignored, because a client repeats a query without a response.
+            let forwarding = match self.react(&query, client) {
+                Reaction::Forward(forwarding) => forwarding,
+                Reaction::Respond(response) => {
+                    socket.send_to(&response, source).await.ok();
+                    continue;
+                }
+            };
+            let Some(permit) = self.permit(client) else {
+                let failure = query.response(ResponseCode::ServFail, Vec::new());
+                socket.send_to(&failure, source).await.ok();
                 continue;
             };
-            let (server, client) = (self.clone(), client(vxlan_id, source));
-            let Some(permit) = self.permit(client) else { continue };
-            while connections.try_join_next().is_some() {}
-            connections.spawn_local(async move {
-                while let Ok(Some(())) =
-                    timeout(CONNECTION_TIMEOUT, server.exchange(&mut stream, client)).await
-                {
-                }
+
+            let server = self.clone();
+            let socket = socket.clone();
+            let bytes = buffer[..length].to_vec();
+            while forwarded.try_join_next().is_some() {}
+            forwarded.spawn_local(async move {
+                let response = server
+                    .forwarder
+                    .forward(client.address, &bytes, forwarding, DnsTransport::Udp)
+                    .await
+                    .unwrap_or_else(|code| query.response(code, Vec::new()));
+                socket.send_to(&response, source).await.ok();
                 drop(permit);
             });
         }
     }
 
-    /// Answers one query of a connection.
+    /// Serves the connections of one router. A task that has used up its share is disconnected.
+    async fn serve_tcp(self: Rc<Self>, listener: TcpListener, vxlan_id: u32) {
+        let mut connections = JoinSet::new();
+        loop {
+            let Ok((stream, source)) = listener.accept().await else {
+                sleep(ACCEPT_RETRY_DELAY).await;
+                continue;
+            };
+            let client = client(vxlan_id, source);
+            let Some(permit) = self.permit(client) else { continue };
+
+            while connections.try_join_next().is_some() {}
+            connections.spawn_local(self.clone().serve_connection(stream, client, permit));
+        }
+    }
+
+    /// Answers the queries of a connection until it ends, sends an invalid query, or is too slow.
+    async fn serve_connection(
+        self: Rc<Self>,
+        mut stream: TcpStream,
+        client: Client,
+        _permit: SharePermit<Client>,
+    ) {
+        loop {
+            let exchange = self.exchange(&mut stream, client);
+            let Ok(Some(())) = timeout(CONNECTION_TIMEOUT, exchange).await else { return };
+        }
+    }
+
+    /// Answers one query of a connection. Returns `None` if the connection should be closed.
     async fn exchange(&self, stream: &mut TcpStream, client: Client) -> Option<()> {
         let bytes = read_frame(stream).await.ok()?;
-        let query = ClientQuery::decode(&bytes, true)?;
+        let query = DnsTransport::Tcp.decode_query(&bytes)?;
+
         let response = match self.react(&query, client) {
             Reaction::Respond(response) => response,
-            Reaction::Forward(to) => {
-                let response = self.forwarder.forward(client.1, &bytes, to, true).await;
-                response.unwrap_or_else(|code| query.response(code, Vec::new()))
-            }
+            Reaction::Forward(forwarding) => self
+                .forwarder
+                .forward(client.address, &bytes, forwarding, DnsTransport::Tcp)
+                .await
+                .unwrap_or_else(|code| query.response(code, Vec::new())),
         };
         write_frame(stream, &response).await.ok()
     }

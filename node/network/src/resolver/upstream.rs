@@ -1,5 +1,5 @@
-//! Forwards the queries that the cluster cannot answer: to the engine's resolver in the container, then to the
-//! servers of the spec, of the engine or of the host.
+//! Forwards the queries that the cluster cannot answer: to the engine's resolver in the container,
+//! then to the servers of the spec, of the engine or of the host.
 
 use std::{
     cell::RefCell,
@@ -7,6 +7,7 @@ use std::{
     fs::{self, File},
     io,
     net::{IpAddr, Ipv4Addr, SocketAddr},
+    ops::Range,
     time::Duration,
 };
 
@@ -19,7 +20,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::message::DATAGRAM_BYTES_MAX;
+use super::message::{ClientQuery, DATAGRAM_BYTES_MAX};
 use crate::{
     data_path::{ELSEWHERE, source_for},
     kernel::{container, host::is_local, namespace::within},
@@ -27,7 +28,7 @@ use crate::{
         container::{ENGINE_MARK, ENGINE_RESOLVER, settings},
         names::Forwarding,
     },
-    machine::Machine,
+    machine::{Machine, NameSources},
 };
 
 pub(super) const PORT: u16 = 53;
@@ -42,28 +43,63 @@ const FAILURE_CODES: [u8; 2] = [2, 5];
 /// How long the engine's resolver may take.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long the first query of a container waits until its node has learnt its process, and how often it looks.
+/// How long a query that has timed out at the engine may still come back from there.
+const ENGINE_RETURN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What is added to the ID of a query for the engine. The result is never near the original.
+const ENGINE_ID_OFFSETS: Range<u16> = 0x0100..0xff00;
+
+/// How long the first query of a container waits until its node has learnt its process.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
 const START_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// The shorter wait after a restart of the container, when no daemon may run to record its process.
+const RESTART_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// The layout of the header of a message, which begins with the ID (RFC 1035).
+const HEADER_BYTES: usize = 12;
+const ID_BYTES: usize = 2;
+const CODE_OFFSET: usize = 3;
+const CODE_MASK: u8 = 0xf;
+
+/// How a query has arrived. It is forwarded in the same way, so that the response fits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum DnsTransport {
+    Udp,
+    Tcp,
+}
+
+impl DnsTransport {
+    /// Decodes a query that has arrived in this way, which limits the size of its response.
+    pub(super) fn decode_query(self, bytes: &[u8]) -> Option<ClientQuery> {
+        ClientQuery::decode(bytes, self == Self::Tcp)
+    }
+}
+
+/// The network namespace from which a server is called.
+#[derive(Clone, Copy)]
+enum QuerySource<'a> {
+    Host,
+    Container(&'a File),
+}
+
 pub(super) struct Forwarder {
     machine: Machine,
-    /// The queries that the engine has, by their ID and their name. It passes on to us those that it cannot answer.
+    /// When each open query was sent to the engine, by its [`identity`]. The engine passes the
+    /// queries that it cannot answer back to this resolver.
     at_engine: RefCell<BTreeMap<Vec<u8>, Instant>>,
 }
 
-/// The ID and the name of a query, which stay when it is passed on.
+/// Returns the ID and the name of a query, which stay the same when the engine passes it on.
 fn identity(query: &[u8]) -> Vec<u8> {
-    query
-        .iter()
-        .take(2)
-        .chain(query.iter().skip(12).take_while(|byte| **byte != 0))
-        .copied()
-        .collect()
+    let id = query.iter().take(ID_BYTES);
+    let name = query.iter().skip(HEADER_BYTES).take_while(|byte| **byte != 0);
+    id.chain(name).copied().collect()
 }
 
-fn code(response: &[u8]) -> Option<u8> {
-    Some(response.get(3)? & 0xf)
+/// Reads the code from the header of a response, without decoding its records.
+fn response_code(response: &[u8]) -> Option<u8> {
+    Some(response.get(CODE_OFFSET)? & CODE_MASK)
 }
 
 impl Forwarder {
@@ -71,136 +107,201 @@ impl Forwarder {
         Self { machine, at_engine: RefCell::default() }
     }
 
-    /// Returns the response to a valid query, or its code.
+    /// Returns another server's response to a valid query, or the code that the client gets.
     pub(super) async fn forward(
         &self,
         client: Ipv4Addr,
         query: &[u8],
-        to: Forwarding,
-        is_tcp: bool,
+        forwarding: Forwarding,
+        transport: DnsTransport,
     ) -> Result<Vec<u8>, ResponseCode> {
-        if self.at_engine.borrow().contains_key(&identity(query)) {
+        // Forwarding such a query again would send it in a circle.
+        let is_back_from_engine = self.at_engine.borrow().contains_key(&identity(query));
+        if is_back_from_engine {
             return Err(ResponseCode::NXDomain);
         }
-        let (sources, mut inside) = (self.machine.name_sources(client).unwrap_or_default(), None);
-        if sources.has_engine_names || !to.servers.is_empty() {
-            // After a restart of the container, no daemon may be there to record its process.
-            let limit = if sources.pid == 0 { START_TIMEOUT } else { START_TIMEOUT / 10 };
-            inside = timeout(limit, self.namespace(client)).await.ok().flatten();
+
+        let sources = self.machine.name_sources(client).unwrap_or_default();
+        let has_own_servers = !forwarding.servers.is_empty();
+        let needs_namespace = sources.has_engine_names || has_own_servers;
+        let namespace =
+            if needs_namespace { self.find_namespace(client, &sources).await } else { None };
+
+        if let Some(namespace) = &namespace {
+            let container = QuerySource::Container(namespace);
+            if sources.has_engine_names
+                && let Some(response) = self.ask_engine(container, query, transport).await
+            {
+                return Ok(response);
+            }
+            // As with Docker, the servers of the spec are called from the container.
+            if has_own_servers {
+                return ask_in_turn(container, query, &forwarding.servers, transport).await;
+            }
         }
-        if let Some(inside) = inside.as_ref().filter(|_| sources.has_engine_names)
-            && let Some(response) = self.ask_engine(inside, query, is_tcp).await
-        {
-            return Ok(response);
-        }
-        // As with Docker, its own servers are called from the container.
-        if inside.is_some() && !to.servers.is_empty() {
-            return ask_in_turn(inside.as_ref(), query, &to.servers, is_tcp).await;
-        }
-        let has_way_out = |inside| {
-            within(&inside, || Ok(source_for(ELSEWHERE.into()).is_some())).unwrap_or(false)
-        };
-        if to.is_internal && !inside.is_some_and(has_way_out) {
+
+        // The host must not carry queries out for a container that has no way out itself.
+        let is_isolated = forwarding.is_internal && !namespace.is_some_and(has_default_route);
+        if is_isolated {
             return Err(ResponseCode::NXDomain);
         }
-        let host = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
-        let lists = [
-            Vec::from_iter(to.servers.into_iter().filter(|server| !server.is_loopback())),
-            sources.servers.iter().flat_map(|it| it.parse()).collect(),
-            settings(&host, "nameserver").flat_map(str::parse).collect(),
-        ];
-        let servers = lists
-            .into_iter()
-            .find(|list| !list.is_empty())
-            .unwrap_or(vec![Ipv4Addr::LOCALHOST.into()]);
-        ask_in_turn(None, query, &servers, is_tcp).await
+
+        let servers = servers_for_host(forwarding.servers, &sources);
+        ask_in_turn(QuerySource::Host, query, &servers, transport).await
     }
 
-    /// Waits for the namespace of a client. The recorded process may be one from before a restart.
-    async fn namespace(&self, client: Ipv4Addr) -> Option<File> {
+    /// Returns the network namespace of a client. A container can send a query before its node has
+    /// recorded its process, so this waits for a moment.
+    async fn find_namespace(&self, client: Ipv4Addr, sources: &NameSources) -> Option<File> {
+        let is_first_start = sources.pid == 0;
+        let limit = if is_first_start { START_TIMEOUT } else { RESTART_TIMEOUT };
+        timeout(limit, self.poll_namespace(client)).await.ok().flatten()
+    }
+
+    /// Waits until the recorded process has the address of the client, and returns its namespace.
+    /// Until then, the record may name a process from before a restart.
+    async fn poll_namespace(&self, client: Ipv4Addr) -> Option<File> {
+        let has_client =
+            |namespace: &File| within(namespace, || Ok(is_local(client))).unwrap_or(false);
         loop {
-            let found = container::open(self.machine.name_sources(client)?.pid);
-            if found.as_ref().is_some_and(|it| within(it, || Ok(is_local(client))).unwrap_or(false))
+            let pid = self.machine.name_sources(client)?.pid;
+            if let Some(namespace) = container::open(pid)
+                && has_client(&namespace)
             {
-                return found;
+                return Some(namespace);
             }
             sleep(START_POLL_INTERVAL).await;
         }
     }
 
-    /// Asks under another ID, so that a client that repeats its query is not taken for the engine.
-    async fn ask_engine(&self, inside: &File, query: &[u8], is_tcp: bool) -> Option<Vec<u8>> {
-        let (id, rest) = query.split_first_chunk()?;
-        let own_id = u16::from_be_bytes(*id).wrapping_add(OsRng.gen_range(256..0xff00));
-        let own = [&own_id.to_be_bytes(), rest].concat();
-        // After a timeout, the query may still come back.
-        self.at_engine.borrow_mut().retain(|_, since| since.elapsed() < 10 * ENGINE_TIMEOUT);
-        self.at_engine.borrow_mut().insert(identity(&own), Instant::now());
-        let response =
-            timeout(ENGINE_TIMEOUT, ask(Some(inside), &own, ENGINE_RESOLVER.into(), is_tcp))
-                .await
-                .ok()?;
-        self.at_engine.borrow_mut().remove(&identity(&own));
-        response
-            .ok()
-            .filter(|response| code(response) == Some(0))
-            .map(|response| [id, &response[2..]].concat())
+    /// Returns the response of the engine's resolver if that knows the name. It asks under another
+    /// ID, so that a client that repeats its query is not taken for the engine.
+    async fn ask_engine(
+        &self,
+        container: QuerySource<'_>,
+        query: &[u8],
+        transport: DnsTransport,
+    ) -> Option<Vec<u8>> {
+        let (client_id, after_id) = query.split_first_chunk::<ID_BYTES>()?;
+        let own_id =
+            u16::from_be_bytes(*client_id).wrapping_add(OsRng.gen_range(ENGINE_ID_OFFSETS));
+        let own_query = [&own_id.to_be_bytes(), after_id].concat();
+
+        // After a timeout the entry stays for a while, because the query may still come back.
+        self.at_engine.borrow_mut().retain(|_, sent_at| sent_at.elapsed() < ENGINE_RETURN_TIMEOUT);
+        self.at_engine.borrow_mut().insert(identity(&own_query), Instant::now());
+        let asking = ask(container, &own_query, ENGINE_RESOLVER.into(), transport);
+        let result = timeout(ENGINE_TIMEOUT, asking).await.ok()?;
+        self.at_engine.borrow_mut().remove(&identity(&own_query));
+
+        let response = result.ok()?;
+        if response_code(&response)? != ResponseCode::NoError.low() {
+            return None;
+        }
+        Some([client_id, &response[ID_BYTES..]].concat())
     }
 }
 
-/// Returns the first useful response.
+/// Returns whether a container can reach addresses outside its networks.
+fn has_default_route(namespace: File) -> bool {
+    within(&namespace, || Ok(source_for(ELSEWHERE.into()).is_some())).unwrap_or(false)
+}
+
+/// Returns the servers that the host asks for a container: those of the spec, or else those of the
+/// engine, or else its own. A loopback address in a spec means the container, and is left out.
+fn servers_for_host(mut of_spec: Vec<IpAddr>, sources: &NameSources) -> Vec<IpAddr> {
+    of_spec.retain(|server| !server.is_loopback());
+    if !of_spec.is_empty() {
+        return of_spec;
+    }
+
+    let of_engine = Vec::from_iter(sources.servers.iter().flat_map(|server| server.parse()));
+    if !of_engine.is_empty() {
+        return of_engine;
+    }
+
+    let resolv_conf = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
+    let of_host = Vec::from_iter(settings(&resolv_conf, "nameserver").flat_map(str::parse));
+    if of_host.is_empty() { vec![Ipv4Addr::LOCALHOST.into()] } else { of_host }
+}
+
+/// Asks one server after the other. Returns the first useful response, or else the last failure.
 async fn ask_in_turn(
-    inside: Option<&File>,
+    source: QuerySource<'_>,
     query: &[u8],
     servers: &[IpAddr],
-    is_tcp: bool,
+    transport: DnsTransport,
 ) -> Result<Vec<u8>, ResponseCode> {
-    let (mut servers, mut last) = (servers.iter().take(SERVERS_MAX), Err(ResponseCode::ServFail));
-    while let Some(server) = servers.next() {
-        // No other server waits for the turn of the last one.
-        let limit = if servers.len() == 0 { 2 * SERVER_TIMEOUT } else { SERVER_TIMEOUT };
-        if let Ok(Ok(response)) = timeout(limit, ask(inside, query, *server, is_tcp)).await {
-            if code(&response).is_some_and(|code| !FAILURE_CODES.contains(&code)) {
-                return Ok(response);
-            }
-            last = Ok(response);
+    let servers = &servers[..servers.len().min(SERVERS_MAX)];
+    let mut last_failure = None;
+
+    for (position, server) in servers.iter().enumerate() {
+        // The last server gets more time, because no other one waits for its turn.
+        let is_last = position + 1 == servers.len();
+        let limit = if is_last { 2 * SERVER_TIMEOUT } else { SERVER_TIMEOUT };
+        let Ok(Ok(response)) = timeout(limit, ask(source, query, *server, transport)).await else {
+            continue;
+        };
+
+        let is_useful = response_code(&response).is_some_and(|code| !FAILURE_CODES.contains(&code));
+        if is_useful {
+            return Ok(response);
         }
+        last_failure = Some(response);
     }
-    last
+    last_failure.ok_or(ResponseCode::ServFail)
 }
 
-/// Asks from the namespace of a container, or from that of the host.
+/// Sends a query to one server on a new socket, and waits for the response.
 async fn ask(
-    inside: Option<&File>,
+    source: QuerySource<'_>,
     query: &[u8],
     server: IpAddr,
-    is_tcp: bool,
+    transport: DnsTransport,
 ) -> io::Result<Vec<u8>> {
-    let address = SocketAddr::from((server, PORT));
-    let open = || {
-        Socket::new(
-            Domain::for_address(address),
-            if is_tcp { Type::STREAM } else { Type::DGRAM }.nonblocking(),
-            None,
-        )
+    let server = SocketAddr::from((server, PORT));
+    match transport {
+        DnsTransport::Tcp => {
+            over_tcp(open_socket(source, server, Type::STREAM)?, server, query).await
+        }
+        DnsTransport::Udp => {
+            over_udp(open_socket(source, server, Type::DGRAM)?, server, query).await
+        }
+    }
+}
+
+/// Creates a socket for calling `server`. It stays in the namespace in which it was created.
+fn open_socket(source: QuerySource<'_>, server: SocketAddr, kind: Type) -> io::Result<Socket> {
+    let open = || Socket::new(Domain::for_address(server), kind.nonblocking(), None);
+    let socket = match source {
+        QuerySource::Host => open()?,
+        QuerySource::Container(namespace) => within(namespace, open)?,
     };
-    let socket = inside.map_or_else(open, |inside| within(inside, open))?;
-    if server == ENGINE_RESOLVER {
+
+    // Without the mark, packets for the engine's resolver are redirected to this one.
+    if server.ip() == ENGINE_RESOLVER {
         socket.set_mark(ENGINE_MARK)?;
     }
-    if is_tcp {
-        let mut stream = TcpSocket::from_std_stream(socket.into()).connect(address).await?;
-        write_frame(&mut stream, query).await?;
-        return read_frame(&mut stream).await;
-    }
+    Ok(socket)
+}
+
+/// Connects to a server, sends a query, and reads the response.
+async fn over_tcp(socket: Socket, server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
+    let mut stream = TcpSocket::from_std_stream(socket.into()).connect(server).await?;
+    write_frame(&mut stream, query).await?;
+    read_frame(&mut stream).await
+}
+
+/// Sends a query as a datagram, and waits for a response with its ID.
+async fn over_udp(socket: Socket, server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let socket = UdpSocket::from_std(socket.into())?;
-    socket.connect(address).await?;
+    socket.connect(server).await?;
     socket.send(query).await?;
+
     loop {
         let mut response = Vec::with_capacity(DATAGRAM_BYTES_MAX.into());
         socket.recv_buf(&mut response).await?;
-        // Both begin with the ID of the query.
-        if response.get(..2) == query.get(..2) {
+        if response.get(..ID_BYTES) == query.get(..ID_BYTES) {
             return Ok(response);
         }
     }
