@@ -5,33 +5,19 @@ use std::{
     collections::BTreeMap,
     fs,
     io::{self, Read},
-    os::{
-        fd::OwnedFd,
-        unix::{
-            fs::MetadataExt,
-            net::{UnixListener, UnixStream},
-            process::CommandExt,
-        },
-    },
-    path::{Path, PathBuf},
-    process::{Command, Stdio},
-    thread,
-    time::Duration,
+    os::unix::net::UnixStream,
+    path::Path,
+    process::Command,
 };
 
+use node_os::companion::{Companion, CompanionNames, ReplacementReason, program_identity};
 use prost::Message;
 use protocol::swarm::NetworkProblem;
 
-use crate::{
-    kernel::{Describe, ignore_absent},
-    machine::Machine,
-};
+use crate::{kernel::Describe, machine::Machine};
 
-/// The process name with which the program of the daemon runs as the resolver.
-pub(super) const NAME: &str = "swarm-resolver";
-
-/// How long the resolver may take to reply. Another one is started then.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const RESOLVER: CompanionNames =
+    CompanionNames { process: "swarm-resolver", socket: "resolver" };
 
 /// The reply of the resolver. Routers are known by their VXLAN IDs.
 #[derive(Clone, PartialEq, Message)]
@@ -50,26 +36,20 @@ pub(crate) struct ResolverStatus {
     pub(crate) port_problems: Vec<NetworkProblem>,
 }
 
-pub(super) fn socket_path(machine: &Machine) -> PathBuf {
-    machine.folder().join("resolver")
-}
-
-/// Returns a text that changes when the file of a program is replaced.
-pub(super) fn program_identity(program: &Path) -> String {
-    let identity = |file: fs::Metadata| format!("{}/{}/{}", file.dev(), file.ino(), file.mtime());
-    fs::metadata(program).map(identity).unwrap_or_default()
-}
-
+/// Makes the running resolver read the routers of the machine, and returns its status.
 pub(crate) fn ask(machine: &Machine) -> io::Result<ResolverStatus> {
-    ask_at(&socket_path(machine))
+    Companion::open(RESOLVER, &machine.folder())?.probe(read_status)
 }
 
-fn ask_at(path: &Path) -> io::Result<ResolverStatus> {
-    let (mut stream, mut reply) = (UnixStream::connect(path)?, Vec::new());
-    stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
-    stream.read_to_end(&mut reply)?;
-    let status = ResolverStatus::decode(&*reply).ok().filter(|_| !reply.is_empty());
-    status.ok_or_else(|| io::Error::other("it has exited"))
+/// Reads the reply of a resolver. An empty or incomplete reply means that the resolver has ended.
+fn read_status(mut resolver: UnixStream) -> io::Result<ResolverStatus> {
+    let mut reply = Vec::new();
+    resolver.read_to_end(&mut reply)?;
+
+    match ResolverStatus::decode(&*reply) {
+        Ok(status) if !reply.is_empty() => Ok(status),
+        Ok(_) | Err(_) => Err(io::Error::other("it has exited")),
+    }
 }
 
 /// Starts a resolver unless one replies. With `is_upgrade`, it also replaces one of another program.
@@ -78,27 +58,17 @@ pub(crate) fn provide(
     program: &Path,
     is_upgrade: bool,
 ) -> io::Result<ResolverStatus> {
-    match ask(machine) {
-        Ok(status) if !is_upgrade || status.program == program_identity(program) => Ok(status),
-        Ok(_) | Err(_) => start(machine, program).describe("cannot start the resolver"),
-    }
-}
+    let reason = match ask(machine) {
+        Ok(status) if is_upgrade && status.program != program_identity(program) => {
+            ReplacementReason::OtherProgram
+        }
+        Ok(status) => return Ok(status),
+        Err(error) => ReplacementReason::NoAnswer(error),
+    };
 
-/// The new resolver listens beside the old one, which ends when it has lost the path of its socket.
-fn start(machine: &Machine, program: &Path) -> io::Result<ResolverStatus> {
-    let new = machine.folder().join("resolver.new");
-    ignore_absent(fs::remove_file(&new))?;
-    let mut child = Command::new(program)
-        .arg0(NAME)
-        .env_clear()
-        .current_dir("/")
-        .stdin(OwnedFd::from(UnixListener::bind(&new)?))
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()?;
-    thread::Builder::new().name("resolver".to_owned()).spawn(move || child.wait())?;
-    let status = ask_at(&new)?;
-    fs::rename(new, socket_path(machine))?;
+    let status = Companion::open(RESOLVER, &machine.folder())
+        .and_then(|resolver| resolver.replace(reason, Command::new(program), read_status))
+        .describe("cannot start the resolver")?;
     tracing::info!("resolver for containers started");
     Ok(status)
 }

@@ -1,5 +1,6 @@
 //! The resolver: one process for each machine, which answers on port 53 of every router. It outlives the
-//! daemon, and reads the state that the daemon has applied. For that reason it also has the published ports on IPv6.
+//! daemon, and reads the state that the daemon has applied. It also relays the IPv6 clients of
+//! published ports, whose connections must outlive the daemon too.
 
 pub(crate) mod control;
 mod ipv6_relay;
@@ -11,20 +12,20 @@ mod upstream;
 
 use std::{
     collections::BTreeMap,
-    env,
-    fs::{self, File},
+    fs::File,
     io,
     os::{
-        fd::{AsFd, AsRawFd},
-        unix::fs::MetadataExt,
+        fd::AsRawFd,
+        unix::{fs::MetadataExt, net},
     },
-    path::{Path, PathBuf},
-    process::{self, exit},
+    path::Path,
+    process,
     rc::Rc,
     time::Duration,
 };
 
 use ipnet::Ipv4Net;
+use node_os::companion::{self, OWN_PROGRAM, program_identity};
 use prost::Message;
 use tokio::{
     io::AsyncWriteExt,
@@ -35,7 +36,8 @@ use tokio::{
 };
 
 use self::{
-    control::{NAME, ResolverStatus, program_identity, socket_path},
+    control::{RESOLVER, ResolverStatus},
+    ipv6_relay::Ipv6Relay,
     server::NameServer,
 };
 use crate::{kernel::namespace, logic::router::gateways, machine::Machine};
@@ -45,20 +47,19 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a replaced resolver waits for a moment without open questions and connections.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
+const HANDOVER_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Returns whether this process has been started as the resolver.
 pub fn requested() -> bool {
-    env::args_os().next().is_some_and(|name| name == NAME)
+    companion::process::is_requested(RESOLVER)
 }
 
 /// Runs the resolver to its end. It may be called only if [`requested`] returned true.
 pub fn main() -> ! {
-    // Signals for the daemon's terminal must not reach it, and lists of processes would show `exe`.
-    nix::unistd::setsid().ok();
-    fs::write("/proc/self/comm", NAME).ok();
-    let runtime = Builder::new_current_thread().enable_all().build();
-    let ended = runtime.and_then(|runtime| LocalSet::new().block_on(&runtime, run()));
-    exit(i32::from(ended.is_err()))
+    companion::process::run(RESOLVER, |socket| {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        LocalSet::new().block_on(&runtime, run(socket))
+    })
 }
 
 /// A router in which the resolver listens. The open file lets the next daemon find its namespace.
@@ -69,35 +70,42 @@ struct ServedRouter {
     listeners: JoinSet<()>,
 }
 
-/// Answers the daemon on the socket that is the standard input, until that socket has no path any more.
-async fn run() -> io::Result<()> {
-    let control = std::os::unix::net::UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?);
-    let first_path = control.local_addr()?.as_pathname().map(Path::to_owned).unwrap_or_default();
-    let (machine, own) = (Machine::current(), fs::metadata(&first_path)?.ino());
-    control.set_nonblocking(true)?;
-    let (control, server) =
-        (UnixListener::from_std(control)?, Rc::new(NameServer::new(machine.clone())));
-    let is_current = |path: &PathBuf| fs::metadata(path).is_ok_and(|socket| socket.ino() == own);
-    let (paths, mut routers) = ([first_path, socket_path(&machine)], BTreeMap::new());
-    let mut relay = ipv6_relay::Ipv6Relay::default();
-    while paths.iter().any(is_current) {
-        if let Ok(Ok((mut daemon, _))) = timeout(WATCH_INTERVAL, control.accept()).await {
-            let mut status = listen(&server, &machine, &daemon, &mut routers);
-            status.port_problems = relay.listen(&server.ipv6_ports());
-            timeout(WATCH_INTERVAL, daemon.write_all(&status.encode_to_vec())).await.ok();
-            if !machine.state_file().exists() {
-                return Ok(());
-            }
+/// Applies the state of the machine whenever a daemon connects, and replies with the status. Ends
+/// when the resolver is replaced, or the machine has no state any more.
+async fn run(socket: net::UnixListener) -> io::Result<()> {
+    socket.set_nonblocking(true)?;
+    let socket = UnixListener::from_std(socket)?;
+
+    let machine = Machine::current();
+    let server = Rc::new(NameServer::new(machine.clone()));
+    let mut routers = BTreeMap::new();
+    let mut relay = Ipv6Relay::default();
+
+    while companion::process::is_current()? {
+        let Ok(Ok((mut daemon, _))) = timeout(WATCH_INTERVAL, socket.accept()).await else {
+            continue;
+        };
+
+        let mut status = listen(&server, &machine, &daemon, &mut routers);
+        status.port_problems = relay.listen(&server.ipv6_ports());
+        timeout(WATCH_INTERVAL, daemon.write_all(&status.encode_to_vec())).await.ok();
+
+        if !machine.state_file().exists() {
+            return Ok(());
         }
     }
-    relay.listen(&[]);
-    let idle = async {
-        while server.is_busy() || relay.is_busy() {
-            sleep(Duration::from_millis(1)).await;
-        }
-    };
-    timeout(HANDOVER_TIMEOUT, idle).await.ok();
+
+    timeout(HANDOVER_TIMEOUT, hand_over(&server, &mut relay)).await.ok();
     Ok(())
+}
+
+/// Frees the IPv6 ports for the next resolver, and waits until an exit would interrupt no client.
+async fn hand_over(server: &NameServer, relay: &mut Ipv6Relay) {
+    relay.listen(&[]);
+
+    while server.is_busy() || relay.is_busy() {
+        sleep(HANDOVER_POLL_INTERVAL).await;
+    }
 }
 
 /// Listens in exactly the routers of the machine.
@@ -107,7 +115,7 @@ fn listen(
     daemon: &UnixStream,
     routers: &mut BTreeMap<u32, ServedRouter>,
 ) -> ResolverStatus {
-    let program = program_identity(Path::new("/proc/self/exe"));
+    let program = program_identity(OWN_PROGRAM);
     let mut status = ResolverStatus { program, ..ResolverStatus::default() };
     // The daemon may have a mount namespace of its own.
     let pid = daemon.peer_cred().ok().and_then(|peer| peer.pid()).filter(|pid| *pid != 0);
