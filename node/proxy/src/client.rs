@@ -17,7 +17,14 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::traffic::{Gauge, GaugeUnit};
+use crate::{
+    logic::{headers::ClientScheme, timeouts::ClientActivity},
+    traffic::{Gauge, GaugeUnit},
+    transport::reset_on_close,
+};
+
+/// The size of the buffer into which the unwanted rest of an upload is read.
+const DISCARD_BUFFER_BYTES: usize = 16 << 10;
 
 /// What one IPv4 address or IPv6 subnet has in use.
 #[derive(Clone, Default)]
@@ -26,20 +33,23 @@ pub(crate) struct SourceUsage {
     pub(crate) requests: Gauge,
 }
 
+/// One connection of a client. Its socket and its requests record their progress here.
 pub(crate) struct HttpClient {
     pub(crate) ip: IpAddr,
+    /// The IP as the value of `X-Forwarded-For`.
     pub(crate) address: HeaderValue,
-    pub(crate) is_tls: bool,
+    pub(crate) scheme: ClientScheme,
     pub(crate) source: SourceUsage,
     pub(crate) requests: Gauge,
-    /// Whether a request has ended since the last look at the connection.
-    pub(crate) was_served: AtomicBool,
+    /// Whether a request has begun or ended since the last check of the connection.
+    was_served: AtomicBool,
     /// Whether bytes have arrived since the end of the last request.
-    pub(crate) has_read: AtomicBool,
-    /// Whether bytes have left since the last look.
-    pub(crate) has_written: AtomicBool,
-    /// The bodies that wait for the client to send or to read, and the bytes of bodies since the last look.
+    has_read: AtomicBool,
+    /// Whether bytes have left since the last check.
+    has_written: AtomicBool,
+    /// The bodies that wait for the client to send or to read.
     pub(crate) waiting_bodies: Gauge,
+    /// The bytes of bodies in both directions since the last check.
     pub(crate) body_bytes: AtomicUsize,
     /// Whether the last request of HTTP/1 had a body.
     pub(crate) may_be_uploading: AtomicBool,
@@ -49,51 +59,80 @@ pub(crate) struct HttpClient {
 }
 
 impl HttpClient {
-    pub(crate) fn new(ip: IpAddr, is_tls: bool, source: SourceUsage, all: &Gauge) -> Arc<Self> {
-        let (
-            requests,
-            was_served,
-            has_read,
-            has_written,
-            is_cut,
-            waiting_bodies,
-            body_bytes,
-            may_be_uploading,
-        ) = Default::default();
-        let (address, _counted) = (
-            ip.to_string().try_into().expect("an IP is ASCII"),
-            [all.add(), source.connections.add()],
-        );
+    /// Creates a client that counts in its source and in `all_connections` until it is dropped.
+    pub(crate) fn new(
+        ip: IpAddr,
+        scheme: ClientScheme,
+        source: SourceUsage,
+        all_connections: &Gauge,
+    ) -> Arc<Self> {
         Arc::new(Self {
+            _counted: [all_connections.add(), source.connections.add()],
             ip,
-            address,
-            is_tls,
+            address: ip.to_string().try_into().expect("an IP is ASCII"),
+            scheme,
             source,
-            requests,
-            was_served,
-            has_read,
-            has_written,
-            is_cut,
-            waiting_bodies,
-            body_bytes,
-            may_be_uploading,
-            _counted,
+            requests: Gauge::default(),
+            was_served: AtomicBool::new(false),
+            has_read: AtomicBool::new(false),
+            has_written: AtomicBool::new(false),
+            waiting_bodies: Gauge::default(),
+            body_bytes: AtomicUsize::new(0),
+            may_be_uploading: AtomicBool::new(false),
+            is_cut: AtomicBool::new(false),
         })
     }
 
+    /// Records the start or the end of a request, which restarts the timeouts for idleness and for
+    /// the headers of the next request.
     pub(crate) fn record_served(&self) {
         self.was_served.store(true, Relaxed);
         self.has_read.store(false, Relaxed);
     }
+
+    /// Returns what has happened since the last call, for the check of the connection's timeouts.
+    pub(crate) fn take_activity(&self) -> ClientActivity {
+        let was_served = self.was_served.swap(false, Relaxed);
+        ClientActivity {
+            is_idle: !was_served && self.requests.get() == 0,
+            has_read: self.has_read.load(Relaxed),
+            has_written: self.has_written.swap(false, Relaxed),
+            has_waiting_body: self.waiting_bodies.get() > 0,
+            body_bytes: self.body_bytes.swap(0, Relaxed),
+        }
+    }
 }
 
-/// The socket of a client, which records its use.
-pub(crate) struct ClientStream(pub(crate) TcpStream, pub(crate) Arc<HttpClient>);
+/// The socket of a client. It records reads and writes, on which the timeouts depend.
+pub(crate) struct ClientStream {
+    pub(crate) socket: TcpStream,
+    pub(crate) client: Arc<HttpClient>,
+}
+
+impl ClientStream {
+    /// Discards the rest of an upload. Unread bytes would cause a reset, and a client that writes
+    /// before it reads would miss its response.
+    fn poll_discard_upload(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while self.client.may_be_uploading.load(Relaxed) {
+            // The wait counts as one for the headers of a request, and has that timeout.
+            self.client.has_read.store(true, Relaxed);
+
+            let mut space = [0; DISCARD_BUFFER_BYTES];
+            let mut discarded = ReadBuf::new(&mut space);
+            ready!(Pin::new(&mut self.socket).poll_read(cx, &mut discarded))?;
+
+            let has_ended = discarded.filled().is_empty();
+            self.client.may_be_uploading.store(!has_ended, Relaxed);
+        }
+        Poll::Ready(Ok(()))
+    }
+}
 
 impl Drop for ClientStream {
+    /// Resets the connection if a response has broken off, so that the client notices.
     fn drop(&mut self) {
-        if self.1.is_cut.load(Relaxed) {
-            socket2::SockRef::from(&self.0).set_linger(Some(Default::default())).ok();
+        if self.client.is_cut.load(Relaxed) {
+            reset_on_close(&self.socket).ok();
         }
     }
 }
@@ -104,9 +143,9 @@ impl AsyncRead for ClientStream {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0)
-            .poll_read(cx, buffer)
-            .map_ok(|()| self.1.has_read.store(true, Relaxed))
+        ready!(Pin::new(&mut self.socket).poll_read(cx, buffer))?;
+        self.client.has_read.store(true, Relaxed);
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -116,9 +155,9 @@ impl AsyncWrite for ClientStream {
         cx: &mut Context<'_>,
         data: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0)
-            .poll_write(cx, data)
-            .map(|it| it.inspect(|_| self.1.has_written.store(true, Relaxed)))
+        let written = ready!(Pin::new(&mut self.socket).poll_write(cx, data))?;
+        self.client.has_written.store(true, Relaxed);
+        Poll::Ready(Ok(written))
     }
 
     fn poll_write_vectored(
@@ -129,9 +168,10 @@ impl AsyncWrite for ClientStream {
         if let [only] = data {
             return self.poll_write(cx, only);
         }
-        Pin::new(&mut self.0)
-            .poll_write_vectored(cx, data)
-            .map(|it| it.inspect(|_| self.1.has_written.store(true, Relaxed)))
+
+        let written = ready!(Pin::new(&mut self.socket).poll_write_vectored(cx, data))?;
+        self.client.has_written.store(true, Relaxed);
+        Poll::Ready(Ok(written))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -143,16 +183,7 @@ impl AsyncWrite for ClientStream {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(Pin::new(&mut self.0).poll_shutdown(cx))?;
-        // Unread bytes would cause a reset, and a client that writes before it reads would miss its response. This counts as
-        // the head of a request, and has that timeout.
-        while self.1.may_be_uploading.load(Relaxed) {
-            self.1.has_read.store(true, Relaxed);
-            let mut space = [0; 16 << 10];
-            let mut rest = ReadBuf::new(&mut space);
-            ready!(Pin::new(&mut self.0).poll_read(cx, &mut rest))?;
-            self.1.may_be_uploading.store(!rest.filled().is_empty(), Relaxed);
-        }
-        Poll::Ready(Ok(()))
+        ready!(Pin::new(&mut self.socket).poll_shutdown(cx))?;
+        self.poll_discard_upload(cx)
     }
 }

@@ -2,10 +2,10 @@
 
 use std::{
     convert::Infallible,
+    io,
     pin::{Pin, pin},
     rc::Rc,
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
+    sync::Arc,
 };
 
 use hyper::{
@@ -21,50 +21,61 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::{
     client::{ClientStream, HttpClient},
-    pool::{ConnectionPool, HEAD_BYTES_MAX, STREAM_BYTES_MAX, ThreadExecutor},
+    logic::{
+        headers::ClientScheme,
+        timeouts::{
+            CHECK_INTERVAL, ClientProtocol, ConnectionTimers, ConnectionVerdict, HEAD_TIMEOUT,
+        },
+    },
+    pool::ConnectionPool,
     request,
     state::ProxyState,
     tls::ACME_PROTOCOL,
+    transport::{HEAD_BYTES_MAX, STREAM_BYTES_MAX, ThreadExecutor},
 };
 
-/// For the handshake, and for the headers of a request.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// How often a connection is looked at. A timer for each request would cost more.
-const LOOK_INTERVAL: Duration = Duration::from_secs(2);
-
-/// A client that moves less between two looks is slow.
-const BODY_BYTES_MIN: usize = 1024;
-
+/// How many requests a connection of HTTP/2 may have open, and the window that they share.
 const STREAMS_MAX: u32 = 256;
+const CONNECTION_BYTES_MAX: u32 = 8 * STREAM_BYTES_MAX;
 
+/// The first bytes of a client that speaks HTTP/2 without TLS, as clients of gRPC do.
+const HTTP2_PREFACE_START: [u8; 4] = *b"PRI ";
+
+/// Finds out which protocol a client speaks, and serves it. The futures are boxed, so that a
+/// connection needs only the memory of its own protocol.
 pub(crate) async fn serve(
     pool: Rc<ConnectionPool>,
     tls: TlsAcceptor,
     stream: ClientStream,
-) -> Option<()> {
-    let client = stream.1.clone();
-    if client.is_tls {
-        let stream =
-            Box::new(timeout(HEAD_TIMEOUT, Box::pin(tls.accept(stream))).await.ok()?.ok()?);
-        match stream.get_ref().1.alpn_protocol() {
-            Some(ACME_PROTOCOL) => {}
-            Some(b"h2") => Box::pin(serve_http2(pool, client, stream)).await,
-            _ => Box::pin(serve_http1(pool, client, stream)).await,
+) -> io::Result<()> {
+    let client = stream.client.clone();
+    match client.scheme {
+        ClientScheme::Https => {
+            let handshake = Box::pin(tls.accept(stream));
+            let stream = Box::new(timeout(HEAD_TIMEOUT, handshake).await??);
+
+            let (_, session) = stream.get_ref();
+            match session.alpn_protocol() {
+                // The handshake is the whole answer to the challenge.
+                Some(ACME_PROTOCOL) => {}
+                Some(b"h2") => Box::pin(serve_http2(pool, client, stream)).await,
+                _ => Box::pin(serve_http1(pool, client, stream)).await,
+            }
         }
-    } else {
-        // A client of gRPC begins with the preface of HTTP/2.
-        let mut start = [0; 4];
-        timeout(HEAD_TIMEOUT, stream.0.peek(&mut start)).await.ok()?.ok()?;
-        match &start {
-            b"PRI " => Box::pin(serve_http2(pool, client, stream)).await,
-            _ => Box::pin(serve_http1(pool, client, stream)).await,
+        ClientScheme::Http => {
+            let mut start = [0; HTTP2_PREFACE_START.len()];
+            timeout(HEAD_TIMEOUT, stream.socket.peek(&mut start)).await??;
+
+            match start {
+                HTTP2_PREFACE_START => Box::pin(serve_http2(pool, client, stream)).await,
+                _ => Box::pin(serve_http1(pool, client, stream)).await,
+            }
         }
     }
-    Some(())
+    Ok(())
 }
 
+/// Answers the requests of a connection one after the other, until it ends or is upgraded.
 async fn serve_http1(
     pool: Rc<ConnectionPool>,
     client: Arc<HttpClient>,
@@ -73,77 +84,60 @@ async fn serve_http1(
     let service = service_fn(|request| async {
         Ok::<_, Infallible>(request::answer(&pool, &client, request).await)
     });
-    let served = http1::Builder::new()
+    let connection = http1::Builder::new()
         .max_buf_size(HEAD_BYTES_MAX as usize)
         .title_case_headers(true)
-        .serve_connection(TokioIo::new(stream), service);
-    watch(pool.state, &client, pin!(served.with_upgrades()), true, |it| it.graceful_shutdown())
-        .await;
+        .serve_connection(TokioIo::new(stream), service)
+        .with_upgrades();
+
+    let finish = http1::UpgradeableConnection::graceful_shutdown;
+    drive(pool.state, &client, ClientProtocol::Http1, pin!(connection), finish).await;
 }
 
+/// Answers the requests of a connection concurrently, with limits on what the client can buffer.
 async fn serve_http2(
     pool: Rc<ConnectionPool>,
     client: Arc<HttpClient>,
     stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
 ) {
     let service = service_fn(|request| {
-        let (pool, client) = (pool.clone(), client.clone());
+        let pool = pool.clone();
+        let client = client.clone();
         async move { Ok::<_, Infallible>(request::answer(&pool, &client, request).await) }
     });
-    let served = http2::Builder::new(ThreadExecutor)
+    let connection = http2::Builder::new(ThreadExecutor)
         .max_concurrent_streams(STREAMS_MAX)
         .max_pending_accept_reset_streams(STREAMS_MAX as usize)
         .max_header_list_size(HEAD_BYTES_MAX)
         .max_send_buf_size(HEAD_BYTES_MAX as usize)
         .initial_stream_window_size(STREAM_BYTES_MAX)
-        .initial_connection_window_size(8 * STREAM_BYTES_MAX)
+        .initial_connection_window_size(CONNECTION_BYTES_MAX)
         .serve_connection(TokioIo::new(stream), service);
-    watch(pool.state, &client, pin!(served), false, |it| it.graceful_shutdown()).await;
+
+    let finish = http2::Connection::graceful_shutdown;
+    drive(pool.state, &client, ClientProtocol::Http2, pin!(connection), finish).await;
 }
 
-/// Drives a connection. `finish` lets it end after its open requests.
-async fn watch<C: Future>(
+/// Polls a connection until it ends or times out. `finish` lets it end after its open requests.
+async fn drive<C: Future>(
     state: &ProxyState,
     client: &HttpClient,
-    mut served: Pin<&mut C>,
-    is_http1: bool,
+    protocol: ClientProtocol,
+    mut connection: Pin<&mut C>,
     finish: fn(Pin<&mut C>),
 ) {
-    // Since the last request, since the first byte of the next one, and since the last byte of a response.
-    let [mut idle, mut sending, mut silent] = [Duration::ZERO; 3];
-    let (mut stalled, mut is_finishing) = (Duration::ZERO, false);
+    let mut timers = ConnectionTimers::new(protocol);
     loop {
         tokio::select! {
             biased;
-            _ = &mut served => return,
-            () = sleep(LOOK_INTERVAL) => {}
+            _ = &mut connection => return,
+            () = sleep(CHECK_INTERVAL) => {}
         }
-        let is_idle = !client.was_served.swap(false, Relaxed) && client.requests.get() == 0;
-        let count = |time: Duration, goes_on: bool| {
-            if is_idle && goes_on { time + LOOK_INTERVAL } else { Duration::ZERO }
-        };
-        idle = count(idle, true);
-        sending = count(sending, is_http1 && client.has_read.load(Relaxed));
-        silent = count(silent, !client.has_written.swap(false, Relaxed));
-        let is_crowded = state.connections.get() > state.limit / 4 * 3;
-        let is_slow =
-            client.body_bytes.swap(0, Relaxed) < BODY_BYTES_MIN && client.waiting_bodies.get() > 0;
-        stalled = if is_slow { stalled + LOOK_INTERVAL } else { Duration::ZERO };
-        // Streams may be silent for hours, so they end only if others need the room.
-        if stalled >= HEAD_TIMEOUT && (is_crowded || state.requests.get() > state.limit / 4) {
-            return;
-        }
-        if sending.min(silent) >= HEAD_TIMEOUT
-            || idle >= 2 * IDLE_TIMEOUT
-            || is_crowded && idle >= HEAD_TIMEOUT
-        {
-            return;
-        }
-        // Over HTTP/1, the next response announces the end, so that it does not cross a request.
-        let is_retiring = state.is_retiring.load(Relaxed) && (is_idle || !is_http1);
-        if !is_finishing && (idle >= IDLE_TIMEOUT || is_retiring || is_crowded && is_idle) {
-            is_finishing = true;
-            finish(served.as_mut());
+
+        match timers.check(client.take_activity(), state.pressure()) {
+            ConnectionVerdict::Keep => {}
+            ConnectionVerdict::Finish => finish(connection.as_mut()),
+            ConnectionVerdict::Close => return,
         }
     }
 }

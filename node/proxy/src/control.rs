@@ -1,26 +1,17 @@
-//! How a daemon starts and asks its proxy. Each connection to the Unix socket has one command and one reply, and both can
-//! carry sockets.
+//! How a daemon starts and asks its proxy. Each connection to the Unix socket has one command and
+//! one reply, and both can carry listening sockets.
 
 use std::{
     collections::BTreeMap,
-    fs::{self, File},
     io::{self, IoSlice, IoSliceMut, Read, Write},
     mem::MaybeUninit,
     net::{Shutdown, TcpListener},
-    os::{
-        fd::{AsFd, AsRawFd, OwnedFd},
-        unix::{
-            fs::{MetadataExt, OpenOptionsExt, PermissionsExt},
-            net::{UnixListener, UnixStream},
-            process::CommandExt,
-        },
-    },
-    path::{Path, PathBuf},
-    process::{Command, Stdio},
-    thread,
-    time::Duration,
+    os::{fd::AsFd, unix::net::UnixStream},
+    path::Path,
+    process::Command,
 };
 
+use node_os::companion::{Companion, CompanionNames, OWN_PROGRAM, ReplacementReason};
 use prost::Message;
 use protocol::swarm::{ProxyCommand, ProxyReply};
 use rustix::net::{
@@ -28,139 +19,145 @@ use rustix::net::{
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
 
-/// The process name with which the program of the daemon runs as the proxy.
-pub(crate) const NAME: &str = "swarm-proxy";
-const PROGRAM: &str = "/proc/self/exe";
+pub(crate) const PROXY: CompanionNames =
+    CompanionNames { process: "swarm-proxy", socket: "proxy.sock" };
 
-/// The uses of sockets. The first two are followed by the address.
+/// The start of the name of a socket for HTTP. Its address follows.
 pub const PLAIN: &str = "http ";
+/// The start of the name of a socket for HTTPS. Its address follows.
 pub const TLS: &str = "https ";
+/// The name of the socket of the relay.
 pub const RELAY: &str = "relay";
 
-/// The caller that stands for all.
+/// The entry in the list of callers that opens the relay to every address.
 pub const ALL_CALLERS: &str = "all";
 
-/// How long the other side may be silent.
-const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 const MESSAGE_BYTES_MAX: u64 = 256 << 20;
-const ANCILLARY_BYTES: usize = rustix::cmsg_space!(ScmRights(8));
+const SOCKETS_MAX: usize = 8;
+const ANCILLARY_BYTES: usize = rustix::cmsg_space!(ScmRights(SOCKETS_MAX));
 
-/// Listening sockets by their use.
+/// Listening sockets by their names, which say what each one serves.
 pub type ProxySockets = BTreeMap<String, TcpListener>;
 
-/// Returns a text that changes when the file of this program is replaced.
-pub fn program_identity() -> String {
-    fs::metadata(PROGRAM)
-        .map(|it| format!("{}/{}/{}", it.dev(), it.ino(), it.mtime()))
-        .unwrap_or_default()
+/// A command or a reply, with the sockets that it names.
+#[derive(Default)]
+pub struct WithSockets<M> {
+    pub message: M,
+    pub sockets: ProxySockets,
 }
 
+/// The daemon's handle on its proxy. All methods block.
+pub struct ProxyControl {
+    companion: Companion,
+}
+
+impl ProxyControl {
+    /// Opens the folder with the Unix socket of the proxy. The proxy need not run.
+    pub fn open(folder: &Path) -> io::Result<Self> {
+        Ok(Self { companion: Companion::open(PROXY, folder)? })
+    }
+
+    /// Sends a command with the sockets that it names, and returns the reply.
+    pub fn ask(
+        &self,
+        command: &ProxyCommand,
+        sockets: &ProxySockets,
+    ) -> io::Result<WithSockets<ProxyReply>> {
+        self.companion.probe(|proxy| call(&proxy, command, sockets))
+    }
+
+    /// Starts a proxy, which replaces the present one once it has applied the command.
+    pub fn replace(
+        &self,
+        reason: ReplacementReason,
+        command: &ProxyCommand,
+        sockets: &ProxySockets,
+    ) -> io::Result<ProxyReply> {
+        let program = Command::new(OWN_PROGRAM);
+        let reply =
+            self.companion.replace(reason, program, |proxy| call(&proxy, command, sockets))?;
+        Ok(reply.message)
+    }
+
+    /// Returns a non-blocking connection that gets a byte when a request waits for a sleeping
+    /// service, so that the service wakes before the daemon's next poll.
+    pub fn subscribe_to_demand(&self) -> io::Result<UnixStream> {
+        let command = ProxyCommand { awaits_demand: true, ..Default::default() };
+        self.companion.probe(|proxy| {
+            send(&proxy, &command, &ProxySockets::new())?;
+            proxy.set_nonblocking(true)?;
+            Ok(proxy)
+        })
+    }
+
+    /// Tells the proxy to finish its connections and end.
+    pub fn stop(&self) {
+        self.companion.stop();
+    }
+}
+
+/// Sends a command on a new connection, and waits for the reply.
+fn call(
+    proxy: &UnixStream,
+    command: &ProxyCommand,
+    sockets: &ProxySockets,
+) -> io::Result<WithSockets<ProxyReply>> {
+    send(proxy, command, sockets)?;
+    receive(proxy, |reply: &ProxyReply| &reply.sockets)
+}
+
+/// Sends the sockets, then the message, and closes this direction of the connection.
 pub(crate) fn send(
     mut stream: &UnixStream,
     message: &impl Message,
     sockets: &ProxySockets,
 ) -> io::Result<()> {
-    let (files, mut space) = (
-        Vec::from_iter(sockets.values().map(AsFd::as_fd)),
-        [MaybeUninit::uninit(); ANCILLARY_BYTES],
-    );
-    let mut ancillary = SendAncillaryBuffer::new(&mut space);
-    ancillary.push(SendAncillaryMessage::ScmRights(&files));
-    stream.set_write_timeout(Some(SILENCE_TIMEOUT))?;
-    sendmsg(stream, &[IoSlice::new(&[0])], &mut ancillary, SendFlags::NOSIGNAL)?;
+    send_sockets(stream, sockets)?;
+
     // With its length, a part of a message cannot pass for all of it.
     stream.write_all(&message.encode_length_delimited_to_vec())?;
     stream.shutdown(Shutdown::Write)
 }
 
+/// Receives what [`send`] has sent. `socket_names` finds the names of the sockets in the message.
 pub(crate) fn receive<M: Message + Default>(
     stream: &UnixStream,
-    uses: fn(&M) -> &[String],
-) -> io::Result<(M, ProxySockets)> {
-    let (mut bytes, mut space) = (Vec::new(), [MaybeUninit::uninit(); ANCILLARY_BYTES]);
+    socket_names: fn(&M) -> &[String],
+) -> io::Result<WithSockets<M>> {
+    let listeners = receive_sockets(stream)?;
+
+    let mut bytes = Vec::new();
+    stream.take(MESSAGE_BYTES_MAX).read_to_end(&mut bytes)?;
+    let message = M::decode_length_delimited(&*bytes)?;
+
+    let sockets = socket_names(&message).iter().cloned().zip(listeners).collect();
+    Ok(WithSockets { message, sockets })
+}
+
+/// Passes the sockets in the order of their names. The kernel needs a byte of data to carry them.
+fn send_sockets(stream: &UnixStream, sockets: &ProxySockets) -> io::Result<()> {
+    let descriptors = Vec::from_iter(sockets.values().map(AsFd::as_fd));
+    let mut space = [MaybeUninit::uninit(); ANCILLARY_BYTES];
+    let mut ancillary = SendAncillaryBuffer::new(&mut space);
+    ancillary.push(SendAncillaryMessage::ScmRights(&descriptors));
+
+    sendmsg(stream, &[IoSlice::new(&[0])], &mut ancillary, SendFlags::NOSIGNAL)?;
+    Ok(())
+}
+
+/// Reads the first byte of a connection, and returns the sockets that it carries.
+fn receive_sockets(stream: &UnixStream) -> io::Result<Vec<TcpListener>> {
+    let mut space = [MaybeUninit::uninit(); ANCILLARY_BYTES];
     let mut ancillary = RecvAncillaryBuffer::new(&mut space);
-    stream.set_read_timeout(Some(SILENCE_TIMEOUT))?;
     rustix::io::retry_on_intr(|| {
         recvmsg(stream, &mut [IoSliceMut::new(&mut [0])], &mut ancillary, RecvFlags::CMSG_CLOEXEC)
     })?;
-    stream.take(MESSAGE_BYTES_MAX).read_to_end(&mut bytes)?;
-    let message = M::decode_length_delimited(&*bytes)?;
-    let files = ancillary.drain().filter_map(|it| {
-        if let RecvAncillaryMessage::ScmRights(files) = it { Some(files) } else { None }
-    });
-    let sockets =
-        uses(&message).iter().cloned().zip(files.flatten().map(TcpListener::from)).collect();
-    Ok((message, sockets))
-}
 
-/// The socket of a proxy. A proxy finishes its connections and ends when the file is replaced or deleted. All methods block.
-pub struct ProxyControl {
-    folder: File,
-}
-
-impl ProxyControl {
-    const CURRENT: &str = "proxy.sock";
-
-    pub fn open(folder: &Path) -> io::Result<Self> {
-        File::open(folder).map(|folder| Self { folder })
+    let mut listeners = Vec::new();
+    for message in ancillary.drain() {
+        if let RecvAncillaryMessage::ScmRights(descriptors) = message {
+            listeners.extend(descriptors.map(TcpListener::from));
+        }
     }
-
-    /// The real path may be too long for a socket.
-    fn path(&self, name: &str) -> PathBuf {
-        format!("/proc/self/fd/{}/{name}", self.folder.as_raw_fd()).into()
-    }
-
-    /// Sends a command with the sockets that it names.
-    pub fn ask(
-        &self,
-        command: &ProxyCommand,
-        sockets: &ProxySockets,
-    ) -> io::Result<(ProxyReply, ProxySockets)> {
-        ask_at(&self.path(Self::CURRENT), command, sockets)
-    }
-
-    /// Starts a proxy, which replaces the present one once it has applied the command.
-    pub fn start(&self, command: &ProxyCommand, sockets: &ProxySockets) -> io::Result<ProxyReply> {
-        let new = self.path("proxy.new");
-        fs::remove_file(&new).ok();
-        let listener = OwnedFd::from(UnixListener::bind(&new)?);
-        fs::set_permissions(&new, PermissionsExt::from_mode(0o600))?;
-        let file = File::options().read(true).custom_flags(nix::libc::O_PATH).open(&new)?;
-        let mut child = Command::new(PROGRAM)
-            .arg0(NAME)
-            .env_clear()
-            .current_dir("/")
-            .stdin(listener)
-            .stdout(file)
-            .stderr(Stdio::null())
-            .spawn()?;
-        thread::Builder::new().name("proxy".to_owned()).spawn(move || child.wait())?;
-        let (reply, _) = ask_at(&new, command, sockets)?;
-        fs::rename(new, self.path(Self::CURRENT)).map(|()| reply)
-    }
-
-    /// Returns a connection that gets a byte when a request waits for a sleeping service. It does not block.
-    pub fn demand(&self) -> io::Result<UnixStream> {
-        let stream = UnixStream::connect(self.path(Self::CURRENT))?;
-        send(
-            &stream,
-            &ProxyCommand { awaits_demand: true, ..Default::default() },
-            &ProxySockets::new(),
-        )?;
-        stream.set_nonblocking(true).map(|()| stream)
-    }
-
-    pub fn stop(&self) {
-        fs::remove_file(self.path(Self::CURRENT)).ok();
-    }
-}
-
-fn ask_at(
-    path: &Path,
-    command: &ProxyCommand,
-    sockets: &ProxySockets,
-) -> io::Result<(ProxyReply, ProxySockets)> {
-    let stream = UnixStream::connect(path)?;
-    send(&stream, command, sockets)?;
-    receive(&stream, |reply: &ProxyReply| &reply.sockets)
+    Ok(listeners)
 }

@@ -1,57 +1,64 @@
-//! A routed request until the end of its response: what it has in use, and what is recorded about it.
+//! A routed request until the end of its response: what it has in use, and what is recorded.
 
 use std::{
-    pin::Pin,
     rc::Rc,
     sync::{Arc, atomic::Ordering::Relaxed},
-    task::{Context, Poll, ready},
 };
 
 use bytes::Bytes;
-use http::{StatusCode, Version, request::Parts};
-use http_body::{Body, Frame, SizeHint};
-use hyper::body::Incoming;
+use http::{Response, StatusCode, Version, request::Parts};
+use http_body::Frame;
 use serde_json::{Value, json};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use tokio::time::Instant;
 
 use crate::{
+    canaries::CanaryCounters,
     client::HttpClient,
-    load::{CanaryCounters, OpenRequest},
-    logic::headers::is_grpc_error,
+    load::OpenRequest,
+    logic::{headers::is_grpc_error, limits::RequestCounts, selection::TaskGroup},
     pool::{BackendConnection, ConnectionPool},
     routing::ServedRoute,
-    traffic::GaugeUnit,
+    traffic::{Gauge, GaugeUnit},
 };
 
-/// It limits the buffers that one source can fill.
-const SOURCE_REQUESTS_MAX: usize = 4096;
+/// How many characters of a method and of a path the access log has.
+const LOGGED_METHOD_MAX: usize = 32;
+const LOGGED_PATH_MAX: usize = 512;
+
+/// The task that sends the response.
+pub(crate) struct RespondingTask {
+    pub(crate) connection: BackendConnection,
+    /// Counts the request in the load of the task.
+    pub(crate) _load: GaugeUnit,
+}
 
 pub(crate) struct HttpExchange {
     pub(crate) pool: Rc<ConnectionPool>,
     pub(crate) route: Arc<ServedRoute>,
     pub(crate) start: Instant,
-    /// The connection with the response, and the load on its task.
-    pub(crate) connection: Option<(BackendConnection, GaugeUnit)>,
+    pub(crate) responder: Option<RespondingTask>,
     pub(crate) client: Arc<HttpClient>,
     /// Set until the client has room for the next part of the response.
-    waiting: Option<GaugeUnit>,
-    pub(crate) open: Option<OpenRequest>,
-    /// Set while a task has the request: whether that is a canary.
-    pub(crate) sent_to_canary: Option<bool>,
-    version: Version,
+    pub(crate) waiting_for_client: Option<GaugeUnit>,
+    /// Counts the request in the load of an autoscaled service.
+    pub(crate) autoscaling_load: Option<OpenRequest>,
+    /// The group of the task that has the request, while one has it.
+    pub(crate) sent_to: Option<TaskGroup>,
+    client_version: Version,
     has_failed: bool,
-    bytes: usize,
+    response_bytes: usize,
     log_line: Option<Value>,
     _counted: [GaugeUnit; 5],
 }
 
 impl HttpExchange {
+    /// Begins an exchange, which counts in all gauges of open requests until it is dropped.
     pub(crate) fn new(
         pool: &Rc<ConnectionPool>,
         client: &Arc<HttpClient>,
         route: &Arc<ServedRoute>,
-        version: Version,
+        client_version: Version,
     ) -> Box<Self> {
         let gauges = [
             &pool.state.requests,
@@ -60,130 +67,122 @@ impl HttpExchange {
             &client.source.requests,
             &client.requests,
         ];
+
         Box::new(Self {
             pool: pool.clone(),
             route: route.clone(),
             start: Instant::now(),
-            connection: None,
+            responder: None,
             client: client.clone(),
-            version,
+            waiting_for_client: None,
+            autoscaling_load: None,
+            sent_to: None,
+            client_version,
             has_failed: false,
-            open: None,
-            sent_to_canary: None,
-            waiting: None,
-            bytes: 0,
+            response_bytes: 0,
             log_line: None,
-            _counted: gauges.map(|it| it.add()),
+            _counted: gauges.map(Gauge::add),
         })
     }
 
+    /// Returns the counters by which canaries are judged, if the service has canaries.
     pub(crate) fn canaries(&self) -> Option<&CanaryCounters> {
         self.route.measured.as_ref()?.canaries.as_deref()
     }
 
-    /// A service gets at most half of what the others leave, and one source two thirds of that.
+    /// Returns whether the request is within the limits, and the proxy still takes requests.
     pub(crate) fn has_room(&self) -> bool {
-        self.client.source.requests.get()
-            + self.route.service.requests.get()
-            + self.pool.state.requests.get()
-            <= self.pool.state.limit
-            && self.client.source.requests.get() <= SOURCE_REQUESTS_MAX
-            && !self.pool.state.is_outdated.load(Relaxed)
+        let state = self.pool.state;
+        let counts = RequestCounts {
+            of_source: self.client.source.requests.get(),
+            of_service: self.route.service.requests.get(),
+            total: state.requests.get(),
+        };
+        counts.is_within(state.limit) && !state.is_outdated.load(Relaxed)
     }
 
-    /// Has it written to the access log at its end. Queries often have secrets, and are left out.
-    pub(crate) fn log(&mut self, host: &str, request: &Parts) {
+    /// Begins the line that the access log gets at the end of the exchange. Queries often have
+    /// secrets, and are left out.
+    pub(crate) fn begin_log_line(&mut self, host: &str, request: &Parts) {
         self.log_line = Some(json!({
             "time": OffsetDateTime::now_utc().format(&Rfc3339).ok(),
             "client": self.client.ip,
-            "method": format!("{:.32}", request.method.as_str()),
+            "method": format!("{:.LOGGED_METHOD_MAX$}", request.method.as_str()),
             "host": host,
-            "path": format!("{:.512}", request.uri.path()),
+            "path": format!("{:.LOGGED_PATH_MAX$}", request.uri.path()),
             "service": self.route.service.name,
         }));
     }
 
-    pub(crate) fn record_response(&mut self, response: &http::response::Parts) {
-        self.route.counters.record(response.status, self.start.elapsed());
-        self.log_line.iter_mut().for_each(|line| line["status"] = response.status.as_u16().into());
-        self.has_failed = response.status >= StatusCode::INTERNAL_SERVER_ERROR
-            || is_grpc_error(&response.headers);
+    /// Records the status and the latency of a response, and returns the response unchanged.
+    pub(crate) fn record_response<B>(&mut self, response: Response<B>) -> Response<B> {
+        let status = response.status();
+        self.route.counters.record(status, self.start.elapsed());
+        if let Some(line) = &mut self.log_line {
+            line["status"] = status.as_u16().into();
+        }
+
+        self.has_failed =
+            status >= StatusCode::INTERNAL_SERVER_ERROR || is_grpc_error(response.headers());
+        response
+    }
+
+    /// Records a frame of the response: its bytes, or the failure that gRPC reports in trailers.
+    pub(crate) fn record_frame(&mut self, frame: &Frame<Bytes>) {
+        let bytes = frame.data_ref().map_or(0, Bytes::len);
+        self.response_bytes += bytes;
+        self.client.body_bytes.fetch_add(bytes, Relaxed);
+
+        self.has_failed |= frame.trailers_ref().is_some_and(is_grpc_error);
+    }
+
+    /// Records that the response has broken off. A client of HTTP/1 learns that from a reset of its
+    /// connection, while HTTP/2 resets only the stream.
+    pub(crate) fn record_broken_body(&mut self) {
+        self.has_failed = true;
+        self.client.is_cut.store(self.client_version < Version::HTTP_2, Relaxed);
+    }
+
+    /// Counts a failure against the group of the task that had the request last.
+    fn record_canary_outcome(&self) {
+        let Some(counters) = self.canaries() else { return };
+        let Some(group) = self.sent_to else { return };
+
+        if self.responder.is_none() {
+            // Clients give up on a task that hangs, so a request without a response has failed.
+            counters.record_failed_request(group);
+        } else if self.has_failed {
+            counters.record_error(group);
+        }
+    }
+
+    /// Queues the line of the access log for the daemon. A full queue drops the line, because
+    /// requests must not wait for the daemon.
+    fn finish_log_line(&mut self) {
+        let Some(mut line) = self.log_line.take() else { return };
+        let task_id = self.responder.as_ref().map(|task| task.connection.backend.key.task.as_str());
+        line["task"] = task_id.into();
+        line["bytes"] = self.response_bytes.into();
+        line["seconds"] = self.start.elapsed().as_secs_f64().into();
+
+        if self.pool.state.log.try_send(format!("{line}\n")).is_err() {
+            self.pool.state.dropped_lines.fetch_add(1, Relaxed);
+        }
     }
 }
 
 impl Drop for HttpExchange {
+    /// Records the outcome, also if the client has gone, and returns the connection to the pool.
     fn drop(&mut self) {
         self.client.record_served();
-        if let Some((counters, is_canary)) = self.canaries().zip(self.sent_to_canary) {
-            match self.connection {
-                Some(_) => counters.record_end(is_canary, self.has_failed),
-                // Clients give up on a task that hangs.
-                None => counters.record(is_canary, true),
-            }
-        }
+        self.record_canary_outcome();
         if self.has_failed {
             self.route.counters.errors.fetch_add(1, Relaxed);
         }
-        if let Some(mut line) = self.log_line.take() {
-            line["task"] = self.connection.as_ref().map(|it| &*it.0.backend.key.task).into();
-            line["bytes"] = self.bytes.into();
-            line["seconds"] = self.start.elapsed().as_secs_f64().into();
-            if self.pool.state.log.try_send(format!("{line}\n")).is_err() {
-                self.pool.state.dropped_lines.fetch_add(1, Relaxed);
-            }
-        }
-        self.connection.take().into_iter().for_each(|it| self.pool.put(it.0));
-    }
-}
+        self.finish_log_line();
 
-pub(crate) enum AnswerBody {
-    Own(Option<Bytes>),
-    OfTask(Incoming, Box<HttpExchange>),
-}
-
-impl Body for AnswerBody {
-    type Data = Bytes;
-    type Error = hyper::Error;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
-        let (body, exchange) = match self.get_mut() {
-            Self::Own(text) => return Poll::Ready(text.take().map(|it| Ok(Frame::data(it)))),
-            Self::OfTask(body, exchange) => (body, exchange),
-        };
-        exchange.waiting = None;
-        let frame = ready!(Pin::new(body).poll_frame(cx));
-        exchange.waiting = Some(exchange.client.waiting_bodies.add());
-        match &frame {
-            Some(Ok(frame)) => {
-                let bytes = frame.data_ref().map_or(0, Bytes::len);
-                exchange.bytes += bytes;
-                exchange.client.body_bytes.fetch_add(bytes, Relaxed);
-                exchange.has_failed |= frame.trailers_ref().is_some_and(is_grpc_error);
-            }
-            Some(Err(_)) => {
-                exchange.has_failed = true;
-                // HTTP/2 resets only the stream.
-                exchange.client.is_cut.store(exchange.version < Version::HTTP_2, Relaxed);
-            }
-            None => {}
-        }
-        Poll::Ready(frame)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        match self {
-            Self::Own(text) => text.is_none(),
-            Self::OfTask(body, _) => body.is_end_stream(),
-        }
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match self {
-            Self::Own(text) => SizeHint::with_exact(text.as_ref().map_or(0, Bytes::len) as u64),
-            Self::OfTask(body, _) => body.size_hint(),
+        if let Some(task) = self.responder.take() {
+            self.pool.put(task.connection);
         }
     }
 }

@@ -1,208 +1,219 @@
-//! Finds a task for a request, and waits for the headers of its response.
+//! Sends a request to tasks until one of them returns the headers of a response.
 
-use std::{
-    future::pending,
-    io::Write,
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
-};
+use std::{future::pending, sync::Arc};
 
-use http::{Request, Response, StatusCode, request::Parts};
+use http::{Request, Response, request::Parts};
 use http_body::Body;
-use hyper::body::Incoming;
+use hyper::{body::Incoming, client::conn::TrySendError};
 use tokio::{
     sync::oneshot,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep},
 };
 
 use crate::{
-    exchange::HttpExchange,
-    logic::{ProxyAnswer, headers::has_other_coding, select},
-    pool::{ClientUpload, UploadBody},
+    exchange::{HttpExchange, RespondingTask},
+    load::BusyTime,
+    logic::{
+        answers::{BAD_BODY, BROKEN, LATE, ProxyAnswer},
+        headers::has_other_coding,
+        selection::TaskGroup,
+        waiting::SEARCH_TIMEOUT,
+    },
+    pool::{BackendConnection, ConnectionReuse},
     routing::TaskBackend,
+    search::{select_backend, wait_for_tasks},
+    upload::UploadBody,
 };
 
-/// How long a request waits for a task, and how long a new task may take to listen.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// How long it waits if older tasks refuse it. The leader withdraws one that has ended within that time.
-const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Replaces the first of these for a service that can sleep, whose first task may have to pull its image.
-const WAKE_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// The pause between two attempts grows with the age of the newest task.
-const RETRY_DELAY_MIN: Duration = Duration::from_millis(4);
-const RETRY_DELAY_MAX: Duration = Duration::from_millis(100);
-
-/// How many requests wait for one service.
-const WAITING_MAX: usize = 1024;
-
-pub(crate) const BROKEN: ProxyAnswer =
-    (StatusCode::BAD_GATEWAY, "the service does not answer correctly\n");
-pub(crate) const OVERLOADED: ProxyAnswer =
-    (StatusCode::SERVICE_UNAVAILABLE, "too many requests are open\n");
-const NO_TASK: ProxyAnswer = (StatusCode::SERVICE_UNAVAILABLE, "the service is not running\n");
-const LATE: ProxyAnswer = (StatusCode::GATEWAY_TIMEOUT, "the service did not answer in time\n");
-
-/// A request that may have reached a task is sent once more only if it is idempotent, has no body, and got no answer.
+/// Returns the response of a task. A request that may have reached a task is sent once more only
+/// if it is idempotent, has no body, and got no answer.
 pub(crate) async fn forward(
     exchange: &mut HttpExchange,
     head: Parts,
     body: Incoming,
 ) -> Result<Response<Incoming>, ProxyAnswer> {
-    let (sending, mut sent) = (!body.is_end_stream()).then(oneshot::channel).unzip();
-    let mut spare = (sending.is_none() && head.method.is_idempotent()).then(|| head.clone());
-    let upload = sending.map(|_sending| {
-        Box::new(ClientUpload { body, client: exchange.client.clone(), waiting: None, _sending })
-    });
-    let mut request = Request::from_parts(head, UploadBody(upload));
-    let (mut tried, mut now, mut may_reuse) = (Vec::new(), exchange.start, true);
-    exchange.open = exchange.route.measured.as_ref().and_then(|it| Some(it.busy.as_ref()?.begin()));
+    exchange.autoscaling_load = exchange.route.busy_time().map(BusyTime::begin);
+    let mut delivery = Delivery::new(exchange);
+    let mut request = delivery.first_request(head, body);
+
     loop {
-        let Some(backend) = next_backend(exchange, &tried)
-            .filter(|_| now - exchange.start < search_timeout(exchange))
-        else {
-            Box::pin(wait(exchange)).await?;
-            (tried, now) = (Vec::new(), Instant::now());
-            continue;
-        };
+        let backend = delivery.next_backend().await?;
         let load = backend.requests.add();
-        exchange
-            .canaries()
-            .inspect(|it| _ = it.attempts.fetch_add(backend.key.is_canary.into(), Relaxed));
-        let idle = may_reuse.then(|| exchange.pool.take(&backend, spare.is_some(), now)).flatten();
-        let is_new = idle.is_none();
-        let connection =
-            if is_new { Box::pin(exchange.pool.connect(&backend)).await } else { idle };
-        let Some(mut connection) = connection else {
-            count_refusal(exchange, &backend);
-            tried.push(backend);
-            now = Instant::now();
-            continue;
-        };
-        exchange.sent_to_canary = Some(backend.key.is_canary);
+        let Some(mut connection) = delivery.connect(&backend).await else { continue };
+
+        delivery.exchange.sent_to = Some(backend.key.group);
         let result = tokio::select! {
             biased;
             result = connection.send(request) => result,
-            () = deadline(&mut sent, exchange.route.spec.timeout_ms) => {
+            () = delivery.route_timeout() => {
                 backend.record_failure("did not answer within the timeout of the route");
                 return Err(LATE);
             }
         };
-        let mut failure = match result {
+
+        match result {
             Ok(response) if has_other_coding(response.headers()) => return Err(BROKEN),
             Ok(response) => {
-                backend.record_success();
-                exchange.canaries().inspect(|it| it.record(backend.key.is_canary, false));
-                exchange.connection = Some((connection, load));
+                delivery.record_success(RespondingTask { connection, _load: load });
                 return Ok(response);
             }
-            Err(failure) => failure,
-        };
-        exchange.sent_to_canary = None;
-        let (unsent, error) = (failure.take_message(), failure.into_error());
-        if error.is_user() && sent.is_some() {
-            return Err((StatusCode::BAD_REQUEST, "the body of the request is malformed\n"));
+            Err(failure) => request = delivery.prepare_retry(&connection, failure)?,
         }
-        // Tasks close idle connections at any time.
-        if let Some(counters) =
-            exchange.canaries().filter(|_| is_new || unsent.is_none() && spare.is_none())
+    }
+}
+
+/// What the attempts to deliver one request share. The futures of rare steps are boxed, so that
+/// they do not enlarge that of every request.
+struct Delivery<'a> {
+    exchange: &'a mut HttpExchange,
+    /// Resolves at the end of the upload, if the request has a body.
+    upload_end: Option<oneshot::Receiver<()>>,
+    /// A copy of a request that may be repeated once.
+    spare_head: Option<Parts>,
+    /// The tasks that have failed this request since its last pause.
+    tried: Vec<Arc<TaskBackend>>,
+    reuse: ConnectionReuse,
+    /// The time after the last pause or refusal. Most requests need not read the clock again.
+    now: Instant,
+}
+
+impl<'a> Delivery<'a> {
+    fn new(exchange: &'a mut HttpExchange) -> Self {
+        Self {
+            now: exchange.start,
+            exchange,
+            upload_end: None,
+            spare_head: None,
+            tried: Vec::new(),
+            reuse: ConnectionReuse::OnlyFresh,
+        }
+    }
+
+    /// Builds the request for the first attempt, and keeps a copy if repeating it is safe.
+    fn first_request(&mut self, head: Parts, body: Incoming) -> Request<UploadBody> {
+        if !body.is_end_stream() {
+            let (end_sender, end) = oneshot::channel();
+            self.upload_end = Some(end);
+            let upload = UploadBody::new(body, self.exchange.client.clone(), end_sender);
+            return Request::from_parts(head, upload);
+        }
+
+        if head.method.is_idempotent() {
+            self.spare_head = Some(head.clone());
+            self.reuse = ConnectionReuse::Any;
+        }
+        Request::from_parts(head, UploadBody::EMPTY)
+    }
+
+    /// Returns the task to try next. If none is left, it pauses and considers all tasks again,
+    /// because a task may be starting.
+    async fn next_backend(&mut self) -> Result<Arc<TaskBackend>, ProxyAnswer> {
+        loop {
+            let has_time = self.now - self.exchange.start < self.exchange.route.search_timeout();
+            if has_time && let Some(backend) = select_backend(self.exchange, &self.tried) {
+                return Ok(backend);
+            }
+
+            Box::pin(wait_for_tasks(self.exchange)).await?;
+            self.tried.clear();
+            self.now = Instant::now();
+        }
+    }
+
+    /// Counts an attempt, and returns a pooled or a new connection, unless the task refuses it.
+    async fn connect(&mut self, backend: &Arc<TaskBackend>) -> Option<BackendConnection> {
+        if let Some(counters) = self.exchange.canaries() {
+            counters.record_attempt(backend.key.group);
+        }
+
+        let pool = &self.exchange.pool;
+        if let Some(pooled) = pool.take(backend, self.reuse, self.now) {
+            return Some(pooled);
+        }
+
+        let connection = Box::pin(pool.connect(backend)).await;
+        if connection.is_none() {
+            self.record_refusal(backend);
+        }
+        connection
+    }
+
+    /// Records that a task took no connection. Another task gets the request, but a canary that
+    /// has had time to start gets an error: one that never listens must not be promoted.
+    fn record_refusal(&mut self, backend: &Arc<TaskBackend>) {
+        self.tried.push(backend.clone());
+        self.now = Instant::now();
+
+        let should_listen = self.now - backend.since >= SEARCH_TIMEOUT;
+        if let Some(counters) = self.exchange.canaries()
+            && backend.key.group == TaskGroup::Canary
+            && should_listen
         {
-            counters.record(backend.key.is_canary, true);
+            counters.record_failed_request(TaskGroup::Canary);
         }
-        if is_new {
-            backend.record_failure(&format!("gave no valid response on port {}: {error}; check the target and the protocol of the route", backend.key.port));
-            tried.push(backend);
-        }
-        let again = || {
-            Some(Request::from_parts(spare.take().filter(|_| !error.is_parse())?, UploadBody(None)))
-        };
-        (request, may_reuse) = (unsent.or_else(again).ok_or(BROKEN)?, false);
     }
-}
 
-fn search_timeout(exchange: &HttpExchange) -> Duration {
-    if exchange.route.measured.as_ref().is_some_and(|it| it.can_sleep) {
-        WAKE_TIMEOUT
-    } else {
-        SEARCH_TIMEOUT
-    }
-}
-
-/// Another task gets the request, but a canary that never listens must not be promoted.
-fn count_refusal(exchange: &HttpExchange, backend: &TaskBackend) {
-    if let Some(counters) = exchange
-        .canaries()
-        .filter(|_| backend.key.is_canary && backend.since.elapsed() >= SEARCH_TIMEOUT)
-    {
-        counters.record(true, true);
-    }
-}
-
-fn next_backend(exchange: &HttpExchange, tried: &[Arc<TaskBackend>]) -> Option<Arc<TaskBackend>> {
-    const EXCLUDED: u8 = 4;
-    const DRAWS: usize = 1 << 16;
-    let wants_canary = exchange.route.measured.as_ref().is_some_and(|it| {
-        ((exchange.pool.random()[0] % DRAWS) as f64) < it.canary_share * DRAWS as f64
-    });
-    let all = &exchange.route.backends;
-    let penalty = |index: usize| {
-        let is_excluded = all[index].has_left.load(Relaxed)
-            || tried.iter().any(|it| Arc::ptr_eq(it, &all[index]));
-        if is_excluded {
-            EXCLUDED
-        } else {
-            2 * u8::from(all[index].is_avoided())
-                + u8::from(all[index].key.is_canary != wants_canary)
-        }
-    };
-    let selected =
-        select(all.len(), exchange.pool.random(), penalty, |index| all[index].requests.get());
-    selected.filter(|it| penalty(*it) != EXCLUDED).map(|it| all[it].clone())
-}
-
-/// Waits a moment for other tasks, unless that is in vain.
-async fn wait(exchange: &mut HttpExchange) -> Result<(), ProxyAnswer> {
-    let (state, route) = (exchange.pool.state, &exchange.route);
-    let _waiting = route.service.waiting.add();
-    if route.service.waiting.get() > WAITING_MAX {
-        return Err(OVERLOADED);
-    }
-    let mut changes = state.changes.subscribe();
-    if route.measured.as_ref().is_some_and(|it| it.is_asleep && !it.is_demanded.swap(true, Relaxed))
-    {
-        // The daemon also asks every second.
-        state.demand.load().iter().for_each(|daemon| _ = (&**daemon).write(&[0]));
-    }
-    let delay =
-        route.backends.iter().map(|it| it.since.elapsed() / 20).min().unwrap_or(RETRY_DELAY_MAX);
-    timeout(delay.clamp(RETRY_DELAY_MIN, RETRY_DELAY_MAX), changes.changed()).await.ok();
-    let routing = state.routing.load();
-    let current =
-        routing.route(&route.spec, &route.service.id).filter(|it| it.spec.h2c == route.spec.h2c);
-    exchange.route = current.ok_or(NO_TASK)?.clone();
-    let (newest, waited) =
-        (exchange.route.backends.iter().map(|it| it.since).max(), exchange.start.elapsed());
-    let patience = search_timeout(exchange);
-    match newest {
-        None if waited >= patience => Err(NO_TASK),
-        Some(since)
-            if waited >= patience || waited >= REFUSAL_TIMEOUT && since.elapsed() >= patience =>
+    /// Resolves when the timeout of the route has passed, if it has one. The time counts from the
+    /// end of the upload, so that a slow client does not use it up.
+    async fn route_timeout(&mut self) {
+        if let Some(upload_end) = &mut self.upload_end
+            && !upload_end.is_terminated()
         {
-            Err(BROKEN)
+            upload_end.await.ok();
         }
-        None | Some(_) => Ok(()),
-    }
-}
 
-/// The time of a route counts from the end of the request.
-async fn deadline(sent: &mut Option<oneshot::Receiver<()>>, timeout_ms: u32) {
-    if let Some(sent) = sent.as_mut().filter(|it| !it.is_terminated()) {
-        sent.await.ok();
+        match self.exchange.route.timeout() {
+            Some(timeout) => sleep(timeout).await,
+            None => pending().await,
+        }
     }
-    match timeout_ms {
-        0 => pending().await,
-        _ => sleep(Duration::from_millis(timeout_ms.into())).await,
+
+    /// Records that a task has answered. The exchange keeps its connection for the body.
+    fn record_success(&mut self, task: RespondingTask) {
+        let backend = &task.connection.backend;
+        backend.record_success();
+        if let Some(counters) = self.exchange.canaries() {
+            counters.record_request(backend.key.group);
+        }
+
+        self.exchange.responder = Some(task);
+    }
+
+    /// Records a failed attempt, and returns the request for the next one if that is safe.
+    fn prepare_retry(
+        &mut self,
+        connection: &BackendConnection,
+        mut failure: TrySendError<Request<UploadBody>>,
+    ) -> Result<Request<UploadBody>, ProxyAnswer> {
+        self.exchange.sent_to = None;
+        self.reuse = ConnectionReuse::Never;
+        let unsent_request = failure.take_message();
+        let error = failure.into_error();
+
+        let is_fault_of_client = error.is_user() && self.upload_end.is_some();
+        if is_fault_of_client {
+            return Err(BAD_BODY);
+        }
+
+        // Tasks close idle connections at any time. That counts only if it loses the request.
+        let backend = &connection.backend;
+        let is_request_lost = unsent_request.is_none() && self.spare_head.is_none();
+        let is_fault_of_task = connection.is_new || is_request_lost;
+        if is_fault_of_task && let Some(counters) = self.exchange.canaries() {
+            counters.record_failed_request(backend.key.group);
+        }
+        if connection.is_new {
+            backend.record_invalid_response(&error);
+            self.tried.push(backend.clone());
+        }
+
+        if let Some(request) = unsent_request {
+            return Ok(request);
+        }
+        let has_task_answered = error.is_parse();
+        match self.spare_head.take() {
+            Some(head) if !has_task_answered => Ok(Request::from_parts(head, UploadBody::EMPTY)),
+            Some(_) | None => Err(BROKEN),
+        }
     }
 }

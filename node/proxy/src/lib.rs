@@ -1,11 +1,15 @@
-//! `swarm-proxy`: the process that serves HTTP routes. It outlives the daemon, which gives it sockets, routes and keys
-//! (`docs/internals/design/http.md`).
+//! `swarm-proxy`: the process that serves HTTP routes. It outlives the daemon, which gives it
+//! sockets, routes and keys (`docs/internals/design/http.md`).
 
+mod acceptor;
+mod body;
+mod canaries;
 mod client;
 mod connection;
 pub mod control;
 mod exchange;
 mod forward;
+pub mod handshake;
 mod listeners;
 mod load;
 mod logic;
@@ -13,10 +17,14 @@ mod pool;
 mod process;
 mod relay;
 mod request;
+mod response;
 mod routing;
+mod search;
 mod state;
 mod tls;
 mod traffic;
+mod transport;
 mod tunnel;
+mod upload;
 
 pub use self::process::{main, requested};

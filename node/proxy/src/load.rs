@@ -1,4 +1,4 @@
-//! What the leader needs for canaries and autoscaling. Other services count none of it.
+//! Measures the concurrent requests of autoscaled services.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -16,89 +16,114 @@ use tokio::time::Instant;
 const WINDOW: Duration = Duration::from_secs(30);
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Room for more requests than a proxy takes.
+/// How many bits of a [`BusyTime`] count open requests: enough for more than a proxy takes.
 const COUNT_BITS: u32 = 20;
+const COUNT_MASK: u64 = (1 << COUNT_BITS) - 1;
 
-/// The requests since the canaries of one update iteration began: to old tasks, then to canaries.
-#[derive(Default)]
-pub(crate) struct CanaryCounters {
-    pub(crate) iteration: u32,
-    pub(crate) attempts: AtomicU64,
-    requests: [AtomicU64; 2],
-    errors: [AtomicU64; 2],
-}
-
-impl CanaryCounters {
-    pub(crate) fn new(iteration: u32) -> Arc<Self> {
-        Arc::new(Self { iteration, ..Self::default() })
-    }
-
-    pub(crate) fn record(&self, is_canary: bool, has_failed: bool) {
-        self.requests[usize::from(is_canary)].fetch_add(1, Relaxed);
-        self.record_end(is_canary, has_failed);
-    }
-
-    /// For a request that was counted with the headers of its response.
-    pub(crate) fn record_end(&self, is_canary: bool, has_failed: bool) {
-        self.errors[usize::from(is_canary)].fetch_add(has_failed.into(), Relaxed);
-    }
-
-    pub(crate) fn read(&self) -> ServiceLoad {
-        let [[old_errors, canary_errors], [old_requests, canary_requests]] =
-            [&self.errors, &self.requests].map(|both| both.each_ref().map(|it| it.load(Relaxed)));
-        ServiceLoad {
-            canary_iteration: self.iteration,
-            canary_attempts: self.attempts.load(Relaxed),
-            canary_requests,
-            canary_errors,
-            old_requests,
-            old_errors,
-            ..Default::default()
-        }
-    }
-}
-
-/// The sum of the durations of requests, open ones included, so that short ones between two samples count too. One word has
-/// both parts: the low bits count the open requests, and the others add ends and subtract starts, in microseconds that wrap.
+/// The sum of the durations of requests, open ones included. Unlike a sampled gauge, it does not
+/// miss short requests between two samples.
+///
+/// One atomic word has two parts, so that threads change both together without a lock. The low
+/// [`COUNT_BITS`] count the open requests. The high bits have the sum of all end times minus the
+/// sum of all start times, in microseconds that wrap.
 #[derive(Clone, Default)]
-pub(crate) struct BusyTime(Arc<AtomicU64>);
+pub(crate) struct BusyTime {
+    word: Arc<AtomicU64>,
+}
 
-/// Counts until it is dropped.
-pub(crate) struct OpenRequest(BusyTime);
+/// Counts in a [`BusyTime`] until it is dropped.
+pub(crate) struct OpenRequest {
+    busy: BusyTime,
+}
 
+/// Returns the present time in microseconds, shifted into the high bits of a [`BusyTime`].
 fn shifted_now() -> u64 {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     (START.elapsed().as_micros() as u64) << COUNT_BITS
 }
 
 impl BusyTime {
+    /// Begins a request: adds one to the count, and subtracts the start time from the sum.
     pub(crate) fn begin(&self) -> OpenRequest {
-        self.0.fetch_sub(shifted_now().wrapping_sub(1), Relaxed);
-        OpenRequest(self.clone())
+        self.word.fetch_add(1_u64.wrapping_sub(shifted_now()), Relaxed);
+        OpenRequest { busy: self.clone() }
     }
 
-    /// The number of open requests, and the shifted sum.
-    pub(crate) fn read(&self) -> (u64, u64) {
-        let word = self.0.load(Relaxed);
-        let open = word % (1 << COUNT_BITS);
-        (open, (word - open).wrapping_add(open.wrapping_mul(shifted_now())))
+    pub(crate) fn has_open_requests(&self) -> bool {
+        self.word.load(Relaxed) & COUNT_MASK > 0
+    }
+
+    /// Returns the sum of all durations as if the open requests ended now. The sum stays in the
+    /// high bits, so that the difference of two sums wraps correctly.
+    fn shifted_sum(&self) -> u64 {
+        let word = self.word.load(Relaxed);
+        let open_requests = word & COUNT_MASK;
+        let ends_minus_starts = word & !COUNT_MASK;
+
+        let missing_ends = open_requests.wrapping_mul(shifted_now());
+        ends_minus_starts.wrapping_add(missing_ends)
     }
 }
 
 impl Drop for OpenRequest {
+    /// Ends the request: adds the end time to the sum, and subtracts one from the count.
     fn drop(&mut self) {
-        self.0.0.fetch_add(shifted_now().wrapping_sub(1), Relaxed);
+        self.busy.word.fetch_add(shifted_now().wrapping_sub(1), Relaxed);
     }
 }
 
-struct BusySamples {
-    sums: VecDeque<(Instant, u64)>,
-    busy_at: Instant,
+/// One reading of a [`BusyTime`].
+#[derive(Clone, Copy)]
+struct BusySample {
+    time: Instant,
+    shifted_sum: u64,
 }
 
-/// Earlier sums of each autoscaled service.
+/// The recent readings of one service.
+struct BusyHistory {
+    /// The samples from the oldest to the newest. There is always one.
+    samples: VecDeque<BusySample>,
+    last_busy_at: Instant,
+}
+
+impl BusyHistory {
+    fn new(first: BusySample) -> Self {
+        Self { samples: [first].into(), last_busy_at: first.time }
+    }
+
+    /// Notes whether the service has been busy, and moves the window forward to `current`.
+    fn record(&mut self, current: BusySample) {
+        let newest = *self.samples.back().expect("a history has a sample");
+        if current.shifted_sum != newest.shifted_sum {
+            self.last_busy_at = current.time;
+        }
+
+        // The newest sample stays at any age, because an average needs a start.
+        self.samples
+            .retain(|sample| current.time - sample.time <= WINDOW || sample.time == newest.time);
+        if current.time - newest.time >= SAMPLE_INTERVAL {
+            self.samples.push_back(current);
+        }
+    }
+
+    /// Returns the average number of open requests since the oldest sample: the time that all
+    /// requests have taken, divided by the time that has passed.
+    fn average_concurrency(&self, current: BusySample) -> f64 {
+        let oldest = self.samples[0];
+        let shifted_growth = current.shifted_sum.wrapping_sub(oldest.shifted_sum).cast_signed();
+        // A request that ends during a reading can make the sum go back a little.
+        let busy_micros = shifted_growth.max(0) >> COUNT_BITS;
+
+        let elapsed = (current.time - oldest.time).max(SAMPLE_INTERVAL);
+        busy_micros as f64 / elapsed.as_micros() as f64
+    }
+}
+
+/// The recent readings of each autoscaled service, by its ID.
 #[derive(Default)]
-pub(crate) struct RecentLoads(BTreeMap<String, BusySamples>);
+pub(crate) struct RecentLoads {
+    histories: BTreeMap<String, BusyHistory>,
+}
 
 impl RecentLoads {
     /// Adds the average and the idle time of these services to `loads`, and forgets the others.
@@ -107,25 +132,18 @@ impl RecentLoads {
         services: impl Iterator<Item = (&'s String, &'s BusyTime)>,
         loads: &mut BTreeMap<String, ServiceLoad>,
     ) {
-        let (mut before, now) = (std::mem::take(&mut self.0), Instant::now());
+        let mut earlier = std::mem::take(&mut self.histories);
+        let now = Instant::now();
+
         for (id, busy) in services {
-            let (_, sum) = busy.read();
-            let BusySamples { mut sums, mut busy_at } = before
-                .remove(id)
-                .unwrap_or_else(|| BusySamples { sums: [(now, sum)].into(), busy_at: now });
-            let (last_at, last) = sums[sums.len() - 1];
-            if sum != last {
-                busy_at = now;
-            }
-            sums.retain(|it| now - it.0 <= WINDOW || it.0 == last_at);
-            sums.extend((now - last_at >= SAMPLE_INTERVAL).then_some((now, sum)));
-            // A request that ends during a reading can make the sum go back a little.
-            let micros = sum.wrapping_sub(sums[0].1).cast_signed().max(0) >> COUNT_BITS;
+            let current = BusySample { time: now, shifted_sum: busy.shifted_sum() };
+            let mut history = earlier.remove(id).unwrap_or_else(|| BusyHistory::new(current));
+            history.record(current);
+
             let load = loads.entry(id.clone()).or_default();
-            load.concurrent =
-                micros as f64 / (now - sums[0].0).max(SAMPLE_INTERVAL).as_micros() as f64;
-            load.idle_seconds = (now - busy_at).as_secs_f64();
-            self.0.insert(id.clone(), BusySamples { sums, busy_at });
+            load.concurrent = history.average_concurrency(current);
+            load.idle_seconds = (now - history.last_busy_at).as_secs_f64();
+            self.histories.insert(id.clone(), history);
         }
     }
 }
@@ -136,23 +154,60 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn open_requests_and_those_between_samples_count() {
-        let (id, busy, mut recent) = (String::new(), BusyTime::default(), RecentLoads::default());
-        let mut after = async |seconds, short: usize| {
+    #[derive(Default)]
+    struct SampledService {
+        busy: BusyTime,
+        recent: RecentLoads,
+        /// How many requests are open during the first half of each second.
+        short_requests: usize,
+    }
+
+    impl SampledService {
+        /// Returns a service that has had one long request, and four short ones per second, for
+        /// more than a window, with its load at that time. All of them have just ended.
+        async fn after_busy_window() -> (Self, ServiceLoad) {
+            let mut service = Self { short_requests: 4, ..Self::default() };
+            let _long_request = service.busy.begin();
+            let load = service.load_after_seconds(40).await;
+
+            service.short_requests = 0;
+            (service, load)
+        }
+
+        /// Takes a sample at the end of each second, and returns the last load.
+        async fn load_after_seconds(&mut self, seconds: u32) -> ServiceLoad {
+            let id = "web".to_owned();
             let mut loads = BTreeMap::new();
             for _ in 0..seconds {
-                let requests = Vec::from_iter((0..short).map(|_| busy.begin()));
+                let requests = Vec::from_iter((0..self.short_requests).map(|_| self.busy.begin()));
                 advance(SAMPLE_INTERVAL / 2).await;
                 drop(requests);
                 advance(SAMPLE_INTERVAL / 2).await;
-                recent.record([(&id, &busy)].into_iter(), &mut loads);
+
+                self.recent.record([(&id, &self.busy)].into_iter(), &mut loads);
             }
-            (loads[&id].concurrent, loads[&id].idle_seconds)
-        };
-        let long = busy.begin();
-        assert_eq!(after(40, 4).await, (3.0, 0.0));
-        drop(long);
-        assert_eq!([after(10, 0).await, after(20, 0).await], [(2.0, 10.0), (0.0, 30.0)]);
+            loads.remove(&id).unwrap()
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn open_requests_and_those_between_samples_count() {
+        let (_, load) = SampledService::after_busy_window().await;
+
+        assert_eq!(load.concurrent, 3.0, "one request all the time, and four half of the time");
+        assert_eq!(load.idle_seconds, 0.0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn load_of_an_idle_service_falls_to_zero_within_the_window() {
+        let (mut service, _) = SampledService::after_busy_window().await;
+
+        let after_a_third = service.load_after_seconds(10).await;
+        assert_eq!(after_a_third.concurrent, 2.0);
+        assert_eq!(after_a_third.idle_seconds, 10.0);
+
+        let after_the_window = service.load_after_seconds(20).await;
+        assert_eq!(after_the_window.concurrent, 0.0);
+        assert_eq!(after_the_window.idle_seconds, 30.0);
     }
 }

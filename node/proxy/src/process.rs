@@ -1,12 +1,9 @@
-//! The main thread: it applies the commands of the daemon, and ends the process when another one has replaced it.
+//! The main thread: it applies the commands of the daemon, and ends the process when another proxy
+//! has replaced it.
 
 use std::{
-    env, fs, io,
-    os::{
-        fd::AsFd,
-        unix::net::{UnixListener, UnixStream},
-    },
-    process::exit,
+    io,
+    os::unix::net::{UnixListener, UnixStream},
     sync::{Arc, atomic::Ordering::Relaxed, mpsc},
     thread,
     time::Duration,
@@ -17,15 +14,15 @@ use nix::{
     sys::{
         prctl,
         resource::{Resource, getrlimit},
-        stat::fstat,
     },
-    unistd::{geteuid, setgid, setgroups, setsid, setuid},
+    unistd::{geteuid, setgid, setgroups, setuid},
 };
+use node_os::companion::{self, OWN_PROGRAM};
 use protocol::swarm::{ProxyCommand, ProxyReply};
 use socket2::SockRef;
 
 use crate::{
-    control::{self, NAME},
+    control::{self, PROXY, ProxySockets, WithSockets},
     listeners::ProxyListeners,
     load::RecentLoads,
     routing::Routing,
@@ -33,13 +30,16 @@ use crate::{
     traffic::RecentTraffic,
 };
 
-/// How often it looks whether it has been replaced, and then whether connections remain.
+/// How often the proxy checks whether it has been replaced, and then whether connections remain.
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long a replaced proxy waits for the end of its connections.
 const RETIREMENT_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
 /// How long a replaced proxy takes further requests on its connections.
 const OUTDATED_AFTER: Duration = Duration::from_secs(30);
 
+/// The ID of the user `nobody` and of its group.
 const NOBODY: u32 = 65_534;
 
 /// How many lines of the access log wait for the daemon.
@@ -47,114 +47,164 @@ const LOG_LINES_MAX: usize = 16_384;
 
 /// Returns whether this process has been started as the proxy.
 pub fn requested() -> bool {
-    env::args_os().next().is_some_and(|name| name == NAME)
+    companion::process::is_requested(PROXY)
 }
 
 /// Runs the proxy to its end. It may be called only if [`requested`] returned true.
 pub fn main() -> ! {
-    // Signals for the daemon's terminal must not reach it, and lists of processes would show `exe`.
-    setsid().ok();
-    fs::write("/proc/self/comm", NAME).ok();
-    exit(i32::from(run().is_err()))
+    companion::process::run(PROXY, |socket| {
+        let mut process = ProxyProcess::start()?;
+        process.answer_until_replaced(&socket)?;
+        process.retire()
+    })
 }
 
+/// Gives up the rights of the daemon, because the proxy parses what any client sends.
 fn drop_privileges() -> nix::Result<()> {
     if geteuid().is_root() {
-        match setgroups(&[])
-            .and_then(|()| setgid(NOBODY.into()))
-            .and_then(|()| setuid(NOBODY.into()))
-        {
+        match become_nobody() {
             // A user namespace may have no other user.
             Ok(()) | Err(Errno::EINVAL | Errno::EPERM) => {}
             Err(error) => return Err(error),
         }
     }
+
     prctl::set_no_new_privs()?;
-    // Other processes of that user must not read the keys.
+    // Other processes of the same user must not read the keys.
     prctl::set_dumpable(false)
 }
 
-/// The standard input is the Unix socket, and the standard output is its file.
-fn run() -> io::Result<()> {
-    let (program, socket) = (
-        control::program_identity(),
-        UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?),
-    );
-    SockRef::from(&socket).set_read_timeout(Some(WATCH_INTERVAL))?;
-    drop_privileges()?;
-    let (log, lines) = mpsc::sync_channel(LOG_LINES_MAX);
-    let state = &*Box::leak(Box::new(ProxyState::new(getrlimit(Resource::RLIMIT_NOFILE)?.0, log)));
-    let mut process = ProxyProcess {
-        program,
-        state,
-        lines,
-        listeners: ProxyListeners::start(state)?,
-        recent: RecentTraffic::default(),
-        loads: RecentLoads::default(),
-    };
-    while fstat(io::stdout())?.st_nlink > 0 {
-        match socket.accept() {
-            Ok((daemon, _)) => _ = process.answer(&daemon),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(_) => thread::sleep(WATCH_INTERVAL),
-        }
-    }
-    process.listeners.replace(Default::default())?;
-    state.is_retiring.store(true, Relaxed);
-    state.demand.store(None);
-    for waited in (0..).map(|it| it * WATCH_INTERVAL).take_while(|it| *it < RETIREMENT_TIMEOUT) {
-        state.is_outdated.store(waited > OUTDATED_AFTER, Relaxed);
-        thread::sleep(WATCH_INTERVAL);
-        if state.connections.get() + state.relay.connections.get() == 0 {
-            break;
-        }
-    }
-    Ok(())
+/// Changes the groups before the user, because only root may change them.
+fn become_nobody() -> nix::Result<()> {
+    setgroups(&[])?;
+    setgid(NOBODY.into())?;
+    setuid(NOBODY.into())
 }
 
+/// What only the main thread uses.
 struct ProxyProcess {
+    /// The identity of the program, by which an upgraded daemon recognizes an old proxy.
     program: String,
     state: &'static ProxyState,
-    lines: mpsc::Receiver<String>,
+    log_lines: mpsc::Receiver<String>,
     listeners: ProxyListeners,
-    recent: RecentTraffic,
-    loads: RecentLoads,
+    recent_traffic: RecentTraffic,
+    recent_loads: RecentLoads,
 }
 
 impl ProxyProcess {
-    fn answer(&mut self, daemon: &UnixStream) -> io::Result<()> {
-        let (state, (command, sockets)) =
-            (self.state, control::receive(daemon, |it: &ProxyCommand| &it.sockets)?);
+    /// Drops the privileges and starts the threads, which wait for sockets from the daemon.
+    fn start() -> io::Result<Self> {
+        let program = companion::program_identity(OWN_PROGRAM);
+        drop_privileges()?;
+
+        let (open_files_max, _hard_limit) = getrlimit(Resource::RLIMIT_NOFILE)?;
+        let (log, log_lines) = mpsc::sync_channel(LOG_LINES_MAX);
+        let state = &*Box::leak(Box::new(ProxyState::new(open_files_max, log)));
+
+        Ok(Self {
+            program,
+            state,
+            log_lines,
+            listeners: ProxyListeners::start(state)?,
+            recent_traffic: RecentTraffic::default(),
+            recent_loads: RecentLoads::default(),
+        })
+    }
+
+    /// Answers one call after the other. A failed call is ignored, because a daemon that dies
+    /// during a call must not take the proxy with it.
+    fn answer_until_replaced(&mut self, socket: &UnixListener) -> io::Result<()> {
+        SockRef::from(socket).set_read_timeout(Some(WATCH_INTERVAL))?;
+
+        while companion::process::is_current()? {
+            match socket.accept() {
+                Ok((daemon, _)) => {
+                    self.answer(daemon).ok();
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Err(_) => thread::sleep(WATCH_INTERVAL),
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads one command and replies to it. A subscription to demand is kept open instead.
+    fn answer(&mut self, daemon: UnixStream) -> io::Result<()> {
+        companion::limit_silence(&daemon)?;
+        let WithSockets { message: command, sockets } =
+            control::receive(&daemon, |command: &ProxyCommand| &command.sockets)?;
+
         if command.awaits_demand {
             daemon.set_nonblocking(true)?;
-            state.demand.store(Some(daemon.try_clone()?.into()));
+            self.state.demand.store(Some(Arc::new(daemon)));
             return Ok(());
         }
+
+        self.apply(command, sockets)?;
+        let reply = self.reply();
+        control::send(&daemon, &reply, &self.listeners.sockets)
+    }
+
+    /// Applies a command. The sockets come last, so that the first client finds its route.
+    fn apply(&mut self, command: ProxyCommand, sockets: ProxySockets) -> io::Result<()> {
+        let state = self.state;
         if let Some(table) = command.table {
             state.routing.store(Arc::new(Routing::new(table, &state.routing.load())));
             state.changes.send_replace(());
         }
+
         let routing = state.routing.load_full();
-        let connected_tasks =
-            state.relay.update(command.tasks, &command.callers, |id| routing.has_task(id));
+        state.relay.update_tasks(command.tasks, |id| routing.has_task(id));
+        state.relay.update_callers(command.callers);
+
         if command.has_sockets {
             self.listeners.replace(sockets)?;
         }
-        let mut status = routing.status(&mut self.loads);
-        status.recent = self.recent.record(status.routes.values());
-        let dropped = Some(state.dropped_lines.swap(0, Relaxed))
-            .filter(|it| *it > 0)
-            .map(|it| format!("{{\"dropped_lines\":{it}}}\n"));
-        let access_log =
-            String::from_iter(self.lines.try_iter().take(LOG_LINES_MAX).chain(dropped)).into();
-        let sockets = &self.listeners.sockets;
-        let reply = ProxyReply {
+        Ok(())
+    }
+
+    /// Samples the counters, and builds the reply to a command.
+    fn reply(&mut self) -> ProxyReply {
+        let mut status = self.state.routing.load().status(&mut self.recent_loads);
+        status.recent = self.recent_traffic.record(status.routes.values());
+
+        ProxyReply {
             program: self.program.clone(),
-            sockets: sockets.keys().cloned().collect(),
+            sockets: self.listeners.sockets.keys().cloned().collect(),
             status: Some(status),
-            connected_tasks,
-            access_log,
-        };
-        control::send(daemon, &reply, sockets)
+            connected_tasks: self.state.relay.connected_tasks(),
+            access_log: self.take_access_log().into(),
+        }
+    }
+
+    /// Returns the waiting lines of the access log, and a line that counts any that found no room.
+    fn take_access_log(&self) -> String {
+        let dropped = self.state.dropped_lines.swap(0, Relaxed);
+        let mut lines = String::from_iter(self.log_lines.try_iter().take(LOG_LINES_MAX));
+        if dropped > 0 {
+            lines += &format!("{{\"dropped_lines\":{dropped}}}\n");
+        }
+        lines
+    }
+
+    /// Stops listening, and waits for the open connections, so that an upgrade cuts none.
+    fn retire(mut self) -> io::Result<()> {
+        let state = self.state;
+        self.listeners.replace(ProxySockets::new())?;
+        state.is_retiring.store(true, Relaxed);
+        state.demand.store(None);
+
+        let mut waited = Duration::ZERO;
+        while waited < RETIREMENT_TIMEOUT {
+            state.is_outdated.store(waited > OUTDATED_AFTER, Relaxed);
+            thread::sleep(WATCH_INTERVAL);
+            waited += WATCH_INTERVAL;
+
+            if state.connections.get() + state.relay.connections.get() == 0 {
+                break;
+            }
+        }
+        Ok(())
     }
 }

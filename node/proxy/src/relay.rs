@@ -1,18 +1,16 @@
 //! Connects proxies to the processes of this node, and counts the connections of each.
 //!
-//! A caller sends `MAGIC`, the target as two bytes, the length of a task's ID as one byte, and the ID. The relay answers
-//! with one byte. Only `CONNECTED` is followed by the data of the task.
+//! A caller names a task as `handshake.rs` describes. The relay answers with one byte. Only
+//! `CONNECTED` is followed by the data of the task.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::{self, ErrorKind},
     net::{IpAddr, SocketAddr},
-    time::Duration,
 };
 
 use arc_swap::ArcSwap;
 use protocol::swarm::RelayedTask;
-use socket2::SockRef;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -21,132 +19,182 @@ use tokio::{
 
 use crate::{
     control::ALL_CALLERS,
+    handshake::{ADMISSION_TIMEOUT, RelayProtocol},
     traffic::{Gauge, GaugeUnit},
+    transport::reset_on_close,
     tunnel::tunnel,
 };
 
-const MAGIC: [u8; 4] = *b"SWH1";
+const PROTOCOL: RelayProtocol = RelayProtocol::HttpRoutes;
+
 const CONNECTED: u8 = 1;
 const NOT_LISTENING: u8 = 2;
 const NOT_SERVING: u8 = 3;
 
-/// How long a caller may take to name a task, and the task to accept.
-const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
+/// A task that runs as a process on this node.
+#[derive(Clone, Default)]
+struct LocalProcess {
+    task: RelayedTask,
+    connections: Gauge,
+}
+
+impl LocalProcess {
+    fn is_connected(&self) -> bool {
+        self.connections.get() > 0
+    }
+}
+
+/// A connection that leads to a task.
+pub(crate) struct TaskStream {
+    pub(crate) socket: TcpStream,
+    /// Set for a process of this node, whose drain waits until this is dropped.
+    pub(crate) drain_hold: Option<GaugeUnit>,
+}
 
 #[derive(Default)]
 pub(crate) struct TaskRelay {
-    tasks: ArcSwap<BTreeMap<String, (RelayedTask, Gauge)>>,
+    /// The processes by the IDs of their tasks.
+    processes: ArcSwap<BTreeMap<String, LocalProcess>>,
+    /// The IPs that may call the relay, or [`ALL_CALLERS`].
     callers: ArcSwap<BTreeSet<String>>,
+    /// The connections from other nodes.
     pub(crate) connections: Gauge,
 }
 
+/// Returns the error for a task to which its relay admits no connection.
 fn not_serving() -> io::Error {
     io::Error::other("it is stopping, or has too many connections")
 }
 
 impl TaskRelay {
-    /// Applies a command, and returns the tasks with open connections. A daemon that has just started does not know its
-    /// tasks yet, so others stay while they are routed.
-    pub(crate) fn update(
+    /// Applies the daemon's list of tasks. A daemon that has just started does not know its tasks
+    /// yet, so an unlisted task stays while it is routed or connected.
+    pub(crate) fn update_tasks(
         &self,
-        given: BTreeMap<String, RelayedTask>,
-        callers: &[String],
+        listed: BTreeMap<String, RelayedTask>,
         is_routed: impl Fn(&str) -> bool,
-    ) -> Vec<String> {
-        let mut tasks = BTreeMap::clone(&self.tasks.load());
-        tasks.retain(|id, task| given.contains_key(id) || is_routed(id) || task.1.get() > 0);
-        given.into_iter().for_each(|(id, task)| tasks.entry(id).or_default().0 = task);
-        self.tasks.store(tasks.into());
-        if !callers.is_empty() {
-            self.callers.store(BTreeSet::from_iter(callers.iter().cloned()).into());
+    ) {
+        let mut processes = BTreeMap::clone(&self.processes.load());
+        processes.retain(|id, process| {
+            listed.contains_key(id) || is_routed(id) || process.is_connected()
+        });
+
+        for (id, task) in listed {
+            processes.entry(id).or_default().task = task;
         }
-        self.tasks
-            .load()
-            .iter()
-            .filter(|(_, task)| task.1.get() > 0)
-            .map(|(id, _)| id.clone())
-            .collect()
+        self.processes.store(processes.into());
     }
 
-    /// Whether a connection comes from a node, or from this machine.
+    /// Replaces the allowed callers. An empty list means that the daemon does not know them yet.
+    pub(crate) fn update_callers(&self, callers: Vec<String>) {
+        if !callers.is_empty() {
+            self.callers.store(BTreeSet::from_iter(callers).into());
+        }
+    }
+
+    /// Returns the IDs of the tasks with open connections, whose drains must go on.
+    pub(crate) fn connected_tasks(&self) -> Vec<String> {
+        let processes = self.processes.load();
+        let connected = processes.iter().filter(|(_, process)| process.is_connected());
+        connected.map(|(id, _)| id.clone()).collect()
+    }
+
+    /// Returns whether a connection to the address `local` comes from this machine or from a node.
     pub(crate) fn admits(&self, peer: IpAddr, local: IpAddr) -> bool {
         let callers = self.callers.load();
-        peer.is_loopback()
-            || peer == local.to_canonical()
-            || callers.contains(ALL_CALLERS)
-            || callers.contains(&peer.to_string())
+        let is_this_machine = peer.is_loopback() || peer == local.to_canonical();
+        is_this_machine || callers.contains(ALL_CALLERS) || callers.contains(&peer.to_string())
     }
 
-    async fn connect_local(&self, id: &str, port: u16) -> io::Result<(TcpStream, GaugeUnit)> {
-        // It counts before the check, so a drain misses no connection.
-        let open = self.tasks.load().get(id).ok_or_else(not_serving)?.1.add();
-        let tasks = self.tasks.load_full();
-        let known = tasks
-            .get(id)
-            .filter(|it| !it.0.is_draining)
-            .and_then(|it| it.0.addresses.get(&port.into()));
-        let addresses: Vec<SocketAddr> =
-            known.ok_or_else(not_serving)?.split(' ').filter_map(|it| it.parse().ok()).collect();
-        Ok((TcpStream::connect(&addresses[..]).await.or(Err(ErrorKind::ConnectionRefused))?, open))
-    }
-
-    /// Connects to a process on any node. `ConnectionRefused` means that the process does not listen.
+    /// Connects to a process on any node. `ConnectionRefused` means that it does not listen.
     pub(crate) async fn connect(
         &self,
         relay: SocketAddr,
-        id: &str,
+        task_id: &str,
         port: u16,
-    ) -> io::Result<(TcpStream, Option<GaugeUnit>)> {
-        if self.tasks.load().contains_key(id) {
-            return self.connect_local(id, port).await.map(|(stream, open)| (stream, Some(open)));
-        }
-        let mut stream = TcpStream::connect(relay).await.map_err(io::Error::other)?;
-        stream
-            .write_all(
-                &[&MAGIC[..], &port.to_be_bytes(), &[id.len() as u8], id.as_bytes()].concat(),
-            )
-            .await?;
-        match stream.read_u8().await? {
-            CONNECTED => Ok((stream, None)),
-            NOT_LISTENING => Err(ErrorKind::ConnectionRefused.into()),
-            _ => Err(not_serving()),
+    ) -> io::Result<TaskStream> {
+        if self.processes.load().contains_key(task_id) {
+            self.connect_local(task_id, port).await
+        } else {
+            connect_remote(relay, task_id, port).await
         }
     }
 
-    /// Serves a connection from another node. One task gets at most half of what the others leave of `limit`.
+    /// Connects to a process of this node, unless it is being drained.
+    async fn connect_local(&self, task_id: &str, port: u16) -> io::Result<TaskStream> {
+        // The connection counts before the check for a drain, so a drain misses no connection.
+        let counted = self.processes.load().get(task_id).ok_or_else(not_serving)?.connections.add();
+        let addresses = self.serving_addresses(task_id, port).ok_or_else(not_serving)?;
+
+        let socket =
+            TcpStream::connect(&addresses[..]).await.or(Err(ErrorKind::ConnectionRefused))?;
+        Ok(TaskStream { socket, drain_hold: Some(counted) })
+    }
+
+    /// Returns where a process may listen for a port, or `None` if it takes no connections there.
+    fn serving_addresses(&self, task_id: &str, port: u16) -> Option<Vec<SocketAddr>> {
+        let processes = self.processes.load();
+        let task = &processes.get(task_id)?.task;
+        if task.is_draining {
+            return None;
+        }
+
+        let addresses = task.addresses.get(&port.into())?;
+        Some(addresses.split(' ').filter_map(|address| address.parse().ok()).collect())
+    }
+
+    /// Serves a connection from another node: answers its handshake, then copies bytes both ways.
     pub(crate) async fn serve(&self, mut caller: TcpStream, limit: usize) -> io::Result<()> {
-        let admitted = async {
-            let mut head = [0; 7];
-            caller.read_exact(&mut head).await?;
-            let [magic @ .., high, low, length] = head;
-            let mut id = vec![0; length.into()];
-            caller.read_exact(&mut id).await?;
-            let id = String::from_utf8_lossy(&id);
-            if magic != MAGIC
-                || self
-                    .tasks
-                    .load()
-                    .get(&*id)
-                    .is_none_or(|it| it.1.get() + self.connections.get() > limit)
-            {
-                return Err(not_serving());
-            }
-            self.connect_local(&id, u16::from_be_bytes([high, low])).await
-        };
-        let (mut task, _open) = match timeout(ADMISSION_TIMEOUT, admitted).await? {
-            Ok(connected) => connected,
+        let admission = self.connect_requested_task(&mut caller, limit);
+        let mut task = match timeout(ADMISSION_TIMEOUT, admission).await? {
+            Ok(task) => task,
             Err(error) if error.kind() == ErrorKind::ConnectionRefused => {
                 return caller.write_u8(NOT_LISTENING).await;
             }
             Err(_) => return caller.write_u8(NOT_SERVING).await,
         };
-        task.set_nodelay(true)?;
+        task.socket.set_nodelay(true)?;
         caller.write_u8(CONNECTED).await?;
-        if tunnel(&mut caller, &mut task).await.is_err() {
-            // An orderly end would make a response without a length look complete.
-            SockRef::from(&caller).set_linger(Some(Duration::ZERO))?;
+
+        if tunnel(&mut caller, &mut task.socket).await.is_err() {
+            reset_on_close(&caller)?;
         }
         Ok(())
+    }
+
+    /// Reads which task a caller wants, and connects to it if it has room.
+    async fn connect_requested_task(
+        &self,
+        caller: &mut TcpStream,
+        limit: usize,
+    ) -> io::Result<TaskStream> {
+        let request = PROTOCOL.read_request(caller).await.ok_or_else(not_serving)?;
+        if !self.has_room_for(&request.task_id, limit) {
+            return Err(not_serving());
+        }
+        self.connect_local(&request.task_id, request.port).await
+    }
+
+    /// Returns whether a task may get another connection. Its own connections count twice, so it
+    /// gets at most half of what the other tasks leave of `limit`.
+    fn has_room_for(&self, task_id: &str, limit: usize) -> bool {
+        let processes = self.processes.load();
+        let Some(process) = processes.get(task_id) else { return false };
+        process.connections.get() + self.connections.get() <= limit
+    }
+}
+
+/// Connects to a process through the relay of its node.
+async fn connect_remote(relay: SocketAddr, task_id: &str, port: u16) -> io::Result<TaskStream> {
+    let request = PROTOCOL.encode_request(task_id, port).ok_or_else(not_serving)?;
+    // A refusal by the relay's machine must not look like one by the process.
+    let mut socket = TcpStream::connect(relay).await.map_err(io::Error::other)?;
+    socket.write_all(&request).await?;
+
+    match socket.read_u8().await? {
+        CONNECTED => Ok(TaskStream { socket, drain_hold: None }),
+        NOT_LISTENING => Err(ErrorKind::ConnectionRefused.into()),
+        _ => Err(not_serving()),
     }
 }
 
@@ -156,26 +204,37 @@ mod tests {
 
     use super::*;
 
+    const CONNECTIONS_MAX: usize = 10;
+
+    /// Sends `call` to the relay on a new connection, and returns the byte that it answers.
+    async fn answer_to(relay: &TaskRelay, call: &[u8]) -> u8 {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut caller = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        caller.write_all(call).await.unwrap();
+        caller.shutdown().await.unwrap();
+
+        let (accepted, _) = listener.accept().await.unwrap();
+        relay.serve(accepted, CONNECTIONS_MAX).await.unwrap();
+        caller.read_u8().await.unwrap()
+    }
+
+    /// The task has no usable address, so a call that gets to it is answered with `NOT_LISTENING`.
     #[tokio::test]
     async fn only_a_call_for_a_known_port_gets_to_a_task() {
-        let (relay, listener) =
-            (TaskRelay::default(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let relay = TaskRelay::default();
         let task =
-            RelayedTask { addresses: [(80, "no address".into())].into(), ..Default::default() };
-        relay.update([("t".into(), task)].into(), &[], |_| true);
-        for (call, expected) in [
-            (&b"SWH1\0\x50\x01t"[..], NOT_LISTENING),
-            (b"SWH1\0\x51\x01t", NOT_SERVING),
-            (b"SWH2\0\x50\x01t", NOT_SERVING),
-            (b"SWH1\0\x50\x01\xff", NOT_SERVING),
-            (b"SWH1\0\x50\xfft", NOT_SERVING),
-            (b"", NOT_SERVING),
+            RelayedTask { addresses: [(0x50, "no address".into())].into(), ..Default::default() };
+        relay.update_tasks([("t".into(), task)].into(), |_| true);
+
+        for (case, call, expected) in [
+            ("known port", &b"SWH1\0\x50\x01t"[..], NOT_LISTENING),
+            ("other port", b"SWH1\0\x51\x01t", NOT_SERVING),
+            ("other protocol", b"SWH2\0\x50\x01t", NOT_SERVING),
+            ("ID is no text", b"SWH1\0\x50\x01\xff", NOT_SERVING),
+            ("ID is incomplete", b"SWH1\0\x50\xfft", NOT_SERVING),
+            ("no request", b"", NOT_SERVING),
         ] {
-            let mut caller = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-            caller.write_all(call).await.unwrap();
-            caller.shutdown().await.unwrap();
-            relay.serve(listener.accept().await.unwrap().0, 10).await.unwrap();
-            assert_eq!(caller.read_u8().await.unwrap(), expected, "{call:?}");
+            assert_eq!(answer_to(&relay, call).await, expected, "{case}");
         }
     }
 }

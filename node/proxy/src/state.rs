@@ -1,9 +1,10 @@
 //! What all threads of the proxy share.
 
 use std::{
+    io::Write,
     os::unix::net::UnixStream,
     sync::{
-        atomic::{AtomicBool, AtomicU64},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
         mpsc::SyncSender,
     },
 };
@@ -11,9 +12,10 @@ use std::{
 use arc_swap::{ArcSwap, ArcSwapOption};
 use tokio::sync::watch;
 
-use crate::{relay::TaskRelay, routing::Routing, traffic::Gauge};
+use crate::{logic::timeouts::ProxyPressure, relay::TaskRelay, routing::Routing, traffic::Gauge};
 
-/// The open files are divided among clients, requests, idle connections to tasks, both ends of the relay, and a reserve.
+/// The open files are divided among clients, requests, idle connections to tasks, both ends of
+/// the relay, and a reserve.
 const OPEN_FILES_SHARE: u64 = 6;
 const LIMIT_MAX: u64 = 65_536;
 
@@ -24,35 +26,52 @@ pub(crate) struct ProxyState {
     pub(crate) relay: TaskRelay,
     /// A byte on it tells the daemon that a request waits for a sleeping service.
     pub(crate) demand: ArcSwapOption<UnixStream>,
-    /// The limit for each of those uses.
+    /// The limit for each of clients, requests, idle connections to tasks, and relayed connections.
     pub(crate) limit: usize,
     pub(crate) connections: Gauge,
     pub(crate) requests: Gauge,
     /// Whether another proxy has the sockets, or no route is left.
     pub(crate) is_retiring: AtomicBool,
-    /// Whether that was so long ago that its routes must take no new requests.
+    /// Whether the proxy has been retiring for so long that its routes must take no new requests.
     pub(crate) is_outdated: AtomicBool,
+    /// The lines of the access log that wait for the daemon.
     pub(crate) log: SyncSender<String>,
     pub(crate) dropped_lines: AtomicU64,
 }
 
 impl ProxyState {
-    pub(crate) fn new(open_files: u64, log: SyncSender<String>) -> Self {
-        let (routing, changes, relay, connections, requests, is_retiring, dropped_lines) =
-            Default::default();
-        let limit = (open_files / OPEN_FILES_SHARE).min(LIMIT_MAX) as usize;
+    /// Creates the state of a proxy without routes, whose limits fit its limit of open files.
+    pub(crate) fn new(open_files_max: u64, log: SyncSender<String>) -> Self {
         Self {
-            routing,
-            changes,
-            relay,
-            limit,
-            connections,
-            requests,
-            is_retiring,
-            is_outdated: false.into(),
+            routing: ArcSwap::default(),
+            changes: watch::Sender::default(),
+            relay: TaskRelay::default(),
             demand: ArcSwapOption::empty(),
+            limit: (open_files_max / OPEN_FILES_SHARE).min(LIMIT_MAX) as usize,
+            connections: Gauge::default(),
+            requests: Gauge::default(),
+            is_retiring: AtomicBool::new(false),
+            is_outdated: AtomicBool::new(false),
             log,
-            dropped_lines,
+            dropped_lines: AtomicU64::new(0),
+        }
+    }
+
+    /// Returns the present reasons to end idle and slow connections early.
+    pub(crate) fn pressure(&self) -> ProxyPressure {
+        let quarter_of_limit = self.limit / 4;
+        ProxyPressure {
+            has_many_connections: self.connections.get() > 3 * quarter_of_limit,
+            has_many_requests: self.requests.get() > quarter_of_limit,
+            is_retiring: self.is_retiring.load(Relaxed),
+        }
+    }
+
+    /// Tells the daemon that a request waits for a sleeping service. A failed write only delays
+    /// the service, because the daemon also asks every second.
+    pub(crate) fn announce_demand(&self) {
+        if let Some(mut daemon) = self.demand.load().as_deref() {
+            daemon.write_all(&[0]).ok();
         }
     }
 }

@@ -15,65 +15,98 @@ use rustls::{
 /// The protocol with which an authority asks for TLS-ALPN-01 (RFC 8737).
 pub(crate) const ACME_PROTOCOL: &[u8] = b"acme-tls/1";
 
-#[derive(Clone, Default)]
+/// The reasons why the certificate of a host cannot be used.
+const MALFORMED: &str =
+    "it needs a certificate chain and an unencrypted private key in PEM, of at most 12 KiB";
+const WRONG_HOST: &str = "its first certificate does not have the host among its alternative names";
+const WRONG_KEY: &str = "its key is not that of the certificate, \
+                         or not RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519";
+
+#[derive(Clone)]
+pub(crate) struct ServedCertificate {
+    key: Arc<CertifiedKey>,
+    /// The end of its validity, in seconds since the Unix epoch.
+    pub(crate) expires_at: i64,
+}
+
+/// What the proxy presents in the handshakes for one host.
 pub(crate) struct HostKeys {
+    /// The entry of the table from which the other fields are derived.
     pub(crate) source: HttpHost,
-    /// The last certificate that could be used, and its expiry.
-    pub(crate) certificate: Option<(Arc<CertifiedKey>, i64)>,
+    /// The last certificate that could be used.
+    pub(crate) certificate: Option<ServedCertificate>,
+    /// Why the certificate in `source` cannot be used.
     pub(crate) error: Option<&'static str>,
+    /// The certificate that answers the challenge of an open order.
     pub(crate) for_challenge: Option<Arc<CertifiedKey>>,
 }
 
 impl HostKeys {
+    /// Reads the keys of a host, unless they are unchanged. If the new certificate is unusable,
+    /// the one from `before` stays, so that a mistake does not take the host offline.
     pub(crate) fn new(host: &str, source: HttpHost, before: Option<&Arc<Self>>) -> Arc<Self> {
-        if let Some(same) = before.filter(|it| it.source == source) {
-            return same.clone();
+        if let Some(before) = before
+            && before.source == source
+        {
+            return before.clone();
         }
-        let read = certificate(host, source.pem.as_bytes());
-        let for_challenge = Some(&source.challenge)
-            .filter(|it| !it.is_empty())
-            .and_then(|it| challenge_certificate(host, it));
-        Arc::new(Self {
-            error: read.as_ref().err().copied(),
-            certificate: read.ok().or_else(|| before?.certificate.clone()),
-            for_challenge,
+
+        let mut keys = Self {
             source,
-        })
+            certificate: before.and_then(|before| before.certificate.clone()),
+            error: None,
+            for_challenge: None,
+        };
+        match read_certificate(host, keys.source.pem.as_bytes()) {
+            Ok(certificate) => keys.certificate = Some(certificate),
+            Err(error) => keys.error = Some(error),
+        }
+
+        if !keys.source.challenge.is_empty() {
+            keys.for_challenge = challenge_certificate(host, &keys.source.challenge);
+        }
+        Arc::new(keys)
     }
 }
 
-fn certificate(host: &str, pem: &[u8]) -> Result<(Arc<CertifiedKey>, i64), &'static str> {
-    const MALFORMED: &str =
-        "it needs a certificate chain and an unencrypted private key in PEM, of at most 12 KiB";
+/// Reads a chain and its private key, and checks that they belong to each other and to the host.
+fn read_certificate(host: &str, pem: &[u8]) -> Result<ServedCertificate, &'static str> {
     let chain: Vec<_> =
         CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().or(Err(MALFORMED))?;
-    let (first, key) =
-        (chain.first().ok_or(MALFORMED)?, PrivateKeyDer::from_pem_slice(pem).or(Err(MALFORMED))?);
-    let expiry = x509_parser::parse_x509_certificate(first)
-        .or(Err(MALFORMED))?
-        .1
-        .validity()
-        .not_after
-        .timestamp();
+    let private_key = PrivateKeyDer::from_pem_slice(pem).or(Err(MALFORMED))?;
+
+    let leaf = chain.first().ok_or(MALFORMED)?;
+    let (_, fields) = x509_parser::parse_x509_certificate(leaf).or(Err(MALFORMED))?;
+    let expires_at = fields.validity().not_after.timestamp();
+    check_host(leaf, host)?;
+
+    let key = CertifiedKey::from_der(chain, private_key, &default_provider()).or(Err(WRONG_KEY))?;
+    Ok(ServedCertificate { key: Arc::new(key), expires_at })
+}
+
+/// Checks the names of a certificate as a client would. A wildcard is tried with a sample label.
+fn check_host(leaf: &CertificateDer<'_>, host: &str) -> Result<(), &'static str> {
     let name = ServerName::try_from(host.replace('*', "any")).or(Err(MALFORMED))?;
-    let is_named = ParsedCertificate::try_from(first)
-        .and_then(|it| rustls::client::verify_server_name(&it, &name));
-    is_named.or(Err("its first certificate does not have the host among its alternative names"))?;
-    let key = CertifiedKey::from_der(chain, key, &default_provider());
-    Ok((key.or(Err("its key is not that of the certificate, or not RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519"))?.into(), expiry))
+    let certificate = ParsedCertificate::try_from(leaf).or(Err(WRONG_HOST))?;
+    rustls::client::verify_server_name(&certificate, &name).or(Err(WRONG_HOST))
 }
 
+/// Creates the self-signed certificate that proves control of a host to an authority: it has the
+/// digest of the challenge in an extension (TLS-ALPN-01).
 fn challenge_certificate(host: &str, challenge: &str) -> Option<Arc<CertifiedKey>> {
-    let (key, mut fields) =
-        (rcgen::KeyPair::generate().ok()?, rcgen::CertificateParams::new([host.to_owned()]).ok()?);
-    fields.custom_extensions.push(rcgen::CustomExtension::new_acme_identifier(
-        digest(&SHA256, challenge.as_bytes()).as_ref(),
-    ));
+    let proof = digest(&SHA256, challenge.as_bytes());
+    let mut fields = rcgen::CertificateParams::new([host.to_owned()]).ok()?;
+    fields.custom_extensions.push(rcgen::CustomExtension::new_acme_identifier(proof.as_ref()));
+
+    let key = rcgen::KeyPair::generate().ok()?;
+    let certificate = fields.self_signed(&key).ok()?;
     let signer = any_supported_type(&PrivateKeyDer::Pkcs8(key.serialize_der().into())).ok()?;
-    Some(CertifiedKey::new(vec![fields.self_signed(&key).ok()?.into()], signer).into())
+    Some(Arc::new(CertifiedKey::new(vec![certificate.into()], signer)))
 }
 
-struct KeyResolver<F>(F);
+struct KeyResolver<F> {
+    keys_of_host: F,
+}
 
 impl<F> fmt::Debug for KeyResolver<F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -82,24 +115,30 @@ impl<F> fmt::Debug for KeyResolver<F> {
 }
 
 impl<F: Fn(&str) -> Option<Arc<HostKeys>> + Send + Sync> ResolvesServerCert for KeyResolver<F> {
+    /// Selects the certificate for a handshake. An authority gets the one for its challenge.
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let keys = self.0(hello.server_name()?.trim_end_matches('.'))?;
-        match hello.alpn().is_some_and(|it| it.eq([ACME_PROTOCOL])) {
-            true => keys.for_challenge.clone(),
-            false => Some(keys.certificate.as_ref()?.0.clone()),
+        let host = hello.server_name()?.trim_end_matches('.');
+        let keys = (self.keys_of_host)(host)?;
+
+        let is_challenge = hello.alpn().is_some_and(|protocols| protocols.eq([ACME_PROTOCOL]));
+        if is_challenge {
+            return keys.for_challenge.clone();
         }
+        Some(keys.certificate.as_ref()?.key.clone())
     }
 }
 
+/// Returns the TLS settings of all listeners. Each handshake calls `keys_of_host`, so a renewed
+/// certificate needs no new settings.
 pub(crate) fn server_config(
-    keys: impl Fn(&str) -> Option<Arc<HostKeys>> + Send + Sync + 'static,
+    keys_of_host: impl Fn(&str) -> Option<Arc<HostKeys>> + Send + Sync + 'static,
 ) -> io::Result<Arc<ServerConfig>> {
-    let builder = ServerConfig::builder_with_provider(default_provider().into())
-        .with_safe_default_protocol_versions();
-    let mut config = builder
+    let mut config = ServerConfig::builder_with_provider(default_provider().into())
+        .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
         .with_no_client_auth()
-        .with_cert_resolver(Arc::new(KeyResolver(keys)));
+        .with_cert_resolver(Arc::new(KeyResolver { keys_of_host }));
+
     config.alpn_protocols =
         [&b"h2"[..], b"http/1.1", b"http/1.0", ACME_PROTOCOL].map(Vec::from).into();
     config.ticketer = Ticketer::new().map_err(io::Error::other)?;
@@ -110,24 +149,28 @@ pub(crate) fn server_config(
 mod tests {
     use super::*;
 
+    const HOST: &str = "*.a.test";
+
+    fn table_entry(certificate: &rcgen::Certificate, key: &rcgen::KeyPair) -> HttpHost {
+        HttpHost { pem: certificate.pem() + &key.serialize_pem(), ..Default::default() }
+    }
+
     #[test]
     fn unusable_version_keeps_the_last_certificate() {
-        let [own, other] = ["*.a.test", "b.test"]
-            .map(|it| rcgen::generate_simple_self_signed([it.to_owned()]).unwrap());
-        let source = |of: [&rcgen::CertifiedKey<rcgen::KeyPair>; 2]| HttpHost {
-            pem: of[0].cert.pem() + &of[1].signing_key.serialize_pem(),
-            ..Default::default()
-        };
-        let first = HostKeys::new("*.a.test", source([&own, &own]), None);
-        assert_eq!(first.error, None);
-        for (next, why) in [
-            (source([&other, &other]), "names"),
-            (source([&own, &other]), "its key"),
-            (HttpHost::default(), "PEM"),
+        let own = rcgen::generate_simple_self_signed([HOST.to_owned()]).unwrap();
+        let other = rcgen::generate_simple_self_signed(["b.test".to_owned()]).unwrap();
+        let usable = HostKeys::new(HOST, table_entry(&own.cert, &own.signing_key), None);
+        assert_eq!(usable.error, None);
+
+        for (unusable, expected_error) in [
+            (table_entry(&other.cert, &other.signing_key), WRONG_HOST),
+            (table_entry(&own.cert, &other.signing_key), WRONG_KEY),
+            (HttpHost::default(), MALFORMED),
         ] {
-            let next = HostKeys::new("*.a.test", next, Some(&first));
-            assert!(next.error.unwrap().contains(why));
-            assert_eq!(&next.certificate.as_ref().unwrap().0.cert[0], own.cert.der());
+            let keys = HostKeys::new(HOST, unusable, Some(&usable));
+
+            assert_eq!(keys.error, Some(expected_error));
+            assert_eq!(&keys.certificate.as_ref().unwrap().key.cert[0], own.cert.der());
         }
     }
 }

@@ -19,34 +19,49 @@ use tokio::time::Instant;
 /// How many samples the recent traffic covers.
 const SAMPLES_MAX: usize = 6;
 
+/// The statuses that have a counter. A higher status counts as the last one.
+const STATUS_MIN: u16 = 100;
+const STATUS_MAX: u16 = 599;
+const STATUS_COUNT: usize = (STATUS_MAX - STATUS_MIN + 1) as usize;
+
+const MICROS_PER_MILLI: u64 = 1000;
+
 /// Counts what is in use. Clones share the count.
 #[derive(Clone, Default)]
-pub(crate) struct Gauge(Arc<AtomicUsize>);
+pub(crate) struct Gauge {
+    count: Arc<AtomicUsize>,
+}
 
 /// Counts in a gauge until it is dropped.
-pub(crate) struct GaugeUnit(Gauge);
+pub(crate) struct GaugeUnit {
+    gauge: Gauge,
+}
 
 impl Gauge {
     pub(crate) fn get(&self) -> usize {
-        self.0.load(SeqCst)
+        self.count.load(SeqCst)
     }
 
+    /// Adds one to the count, until the result is dropped.
     pub(crate) fn add(&self) -> GaugeUnit {
-        self.0.fetch_add(1, SeqCst);
-        GaugeUnit(self.clone())
+        self.count.fetch_add(1, SeqCst);
+        GaugeUnit { gauge: self.clone() }
     }
 }
 
 impl Drop for GaugeUnit {
     fn drop(&mut self) {
-        self.0.0.fetch_sub(1, SeqCst);
+        self.gauge.count.fetch_sub(1, SeqCst);
     }
 }
 
+/// The traffic of one route since the proxy has learnt of it.
 pub(crate) struct RouteCounters {
-    /// From status 100. Those above 599 count as that.
-    codes: [AtomicU64; 500],
+    /// The responses with each status, from [`STATUS_MIN`] on.
+    codes: [AtomicU64; STATUS_COUNT],
+    /// The histogram of latencies. The last bucket has no upper bound.
     buckets: [AtomicU64; BUCKETS_MS.len() + 1],
+    /// The sum of all latencies.
     micros: AtomicU64,
     pub(crate) errors: AtomicU64,
     pub(crate) active: Gauge,
@@ -54,27 +69,35 @@ pub(crate) struct RouteCounters {
 
 impl Default for RouteCounters {
     fn default() -> Self {
-        let (buckets, micros, errors, active) = Default::default();
-        Self { codes: [const { AtomicU64::new(0) }; _], buckets, micros, errors, active }
+        Self {
+            codes: [const { AtomicU64::new(0) }; _],
+            buckets: [const { AtomicU64::new(0) }; _],
+            micros: AtomicU64::new(0),
+            errors: AtomicU64::new(0),
+            active: Gauge::default(),
+        }
     }
 }
 
 impl RouteCounters {
-    pub(crate) fn record(&self, status: StatusCode, time: Duration) {
-        let micros = time.as_micros() as u64;
-        self.codes[usize::from(status.as_u16().min(599) - 100)].fetch_add(1, Relaxed);
-        self.buckets[BUCKETS_MS.partition_point(|end| end * 1000 < micros)].fetch_add(1, Relaxed);
+    /// Counts a response by its status, and by the time until its headers.
+    pub(crate) fn record(&self, status: StatusCode, latency: Duration) {
+        let status_index = usize::from(status.as_u16().min(STATUS_MAX) - STATUS_MIN);
+        self.codes[status_index].fetch_add(1, Relaxed);
+
+        let micros = latency.as_micros() as u64;
+        let bucket = BUCKETS_MS.partition_point(|end_ms| end_ms * MICROS_PER_MILLI < micros);
+        self.buckets[bucket].fetch_add(1, Relaxed);
         self.micros.fetch_add(micros, Relaxed);
     }
 
+    /// Returns the counts. It skips the hundreds of status counters of a route without responses.
     pub(crate) fn read(&self) -> HttpTraffic {
-        let buckets = Vec::from_iter(self.buckets.iter().map(|it| it.load(Relaxed)));
-        let codes = if buckets.iter().any(|it| *it > 0) { &self.codes[..] } else { &[] };
+        let buckets = Vec::from_iter(self.buckets.iter().map(|bucket| bucket.load(Relaxed)));
+        let has_responses = buckets.iter().any(|count| *count > 0);
+
         HttpTraffic {
-            codes: (100..)
-                .zip(codes.iter().map(|it| it.load(Relaxed)))
-                .filter(|it| it.1 > 0)
-                .collect(),
+            codes: if has_responses { self.responses_by_status() } else { BTreeMap::new() },
             buckets,
             errors: self.errors.load(Relaxed),
             micros: self.micros.load(Relaxed),
@@ -82,31 +105,69 @@ impl RouteCounters {
             ..HttpTraffic::default()
         }
     }
+
+    /// Returns the number of responses for each status that has occurred.
+    fn responses_by_status(&self) -> BTreeMap<u32, u64> {
+        let statuses = u32::from(STATUS_MIN)..;
+        let counts = self.codes.iter().map(|counter| counter.load(Relaxed));
+        statuses.zip(counts).filter(|(_, count)| *count > 0).collect()
+    }
 }
 
-/// Earlier sums of each service.
+/// Traffic by the ID of its service.
+type ServiceTraffic = BTreeMap<String, HttpTraffic>;
+
+struct TrafficSample {
+    time: Instant,
+    totals: ServiceTraffic,
+}
+
+/// Earlier totals of each service, from the oldest to the newest.
 #[derive(Default)]
-pub(crate) struct RecentTraffic(VecDeque<(Instant, BTreeMap<String, HttpTraffic>)>);
+pub(crate) struct RecentTraffic {
+    samples: VecDeque<TrafficSample>,
+}
 
 impl RecentTraffic {
-    /// Takes the counters of all routes, and returns the traffic of each service since the oldest sample.
+    /// Takes the totals of all routes, and returns each service's traffic since the oldest sample.
     pub(crate) fn record<'t>(
         &mut self,
         routes: impl Iterator<Item = &'t HttpTraffic>,
-    ) -> BTreeMap<String, HttpTraffic> {
-        let (mut sums, now) = (BTreeMap::<_, HttpTraffic>::new(), Instant::now());
-        for route in routes.filter(|it| it.requests() + it.active > 0) {
-            sums.entry(route.service_id.clone()).or_default().add(route);
+    ) -> ServiceTraffic {
+        let now = Instant::now();
+        let mut services = sum_by_service(routes);
+        self.sample_if_due(now, &services);
+
+        let oldest = &self.samples[0];
+        let seconds = (now - oldest.time).as_secs_f64().max(1.0);
+        for (id, traffic) in &mut services {
+            if let Some(earlier) = oldest.totals.get(id) {
+                traffic.subtract(earlier);
+            }
+            traffic.rate = traffic.requests() as f64 / seconds;
         }
-        if self.0.back().is_none_or(|(time, _)| now - *time >= SAMPLE_INTERVAL) {
-            self.0.drain(..self.0.len().saturating_sub(SAMPLES_MAX));
-            self.0.push_back((now, sums.clone()));
-        }
-        let (time, earlier) = &self.0[0];
-        for (id, sum) in &mut sums {
-            earlier.get(id).into_iter().for_each(|it| sum.subtract(it));
-            sum.rate = sum.requests() as f64 / (now - *time).as_secs_f64().max(1.0);
-        }
-        sums
+        services
     }
+
+    /// Keeps one sample per interval, so that the window does not shrink if the daemon asks often.
+    fn sample_if_due(&mut self, now: Instant, totals: &ServiceTraffic) {
+        let is_due = self.samples.back().is_none_or(|newest| now - newest.time >= SAMPLE_INTERVAL);
+        if !is_due {
+            return;
+        }
+
+        if self.samples.len() > SAMPLES_MAX {
+            self.samples.pop_front();
+        }
+        self.samples.push_back(TrafficSample { time: now, totals: totals.clone() });
+    }
+}
+
+/// Adds up the routes of each service. Services that have had no request are left out.
+fn sum_by_service<'t>(routes: impl Iterator<Item = &'t HttpTraffic>) -> ServiceTraffic {
+    let mut services = ServiceTraffic::new();
+    for route in routes.filter(|route| route.requests() + route.active > 0) {
+        services.entry(route.service_id.clone()).or_default().add(route);
+    }
+    services
 }

@@ -1,174 +1,239 @@
 //! What a gateway changes in the headers of requests and responses (RFC 9110, 9112 and 9113).
 
 use http::{
-    HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version,
+    HeaderMap, HeaderName, HeaderValue, Method, Version,
     header::{CONNECTION, CONTENT_LENGTH, COOKIE, HOST, TE, TRANSFER_ENCODING, UPGRADE},
     request::Parts,
 };
 
-use super::ProxyAnswer;
+use super::answers::{
+    BAD_HOST, ProxyAnswer, SEVERAL_LENGTHS, UNSUPPORTED_CODING, UNSUPPORTED_CONNECT,
+};
 
 pub(crate) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 pub(crate) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 pub(crate) const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 pub(crate) const FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
+const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
-pub(crate) const BAD_HOST: ProxyAnswer =
-    (StatusCode::BAD_REQUEST, "the request needs one valid host\n");
+/// The codes `UNKNOWN`, `DEADLINE_EXCEEDED`, `UNIMPLEMENTED`, `INTERNAL`, `UNAVAILABLE` and
+/// `DATA_LOSS` of gRPC.
+const GRPC_SERVER_ERRORS: [&[u8]; 6] = [b"2", b"4", b"12", b"13", b"14", b"15"];
+
+/// Whether the connection of a client has TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ClientScheme {
+    Http,
+    Https,
+}
+
+impl ClientScheme {
+    fn header_value(self) -> HeaderValue {
+        match self {
+            Self::Http => HeaderValue::from_static("http"),
+            Self::Https => HeaderValue::from_static("https"),
+        }
+    }
+}
 
 /// Where a request comes from.
 pub(crate) struct RequestOrigin<'a> {
     pub(crate) address: &'a HeaderValue,
+    /// Whether the client is another proxy, whose forwarding headers count.
     pub(crate) is_trusted: bool,
-    pub(crate) is_tls: bool,
+    pub(crate) scheme: ClientScheme,
 }
 
 impl RequestOrigin<'_> {
-    /// Whether the client uses HTTPS, perhaps through another proxy.
+    /// Returns whether the client uses HTTPS, to this proxy or to a trusted one in front of it.
     pub(crate) fn is_secure(&self, headers: &HeaderMap) -> bool {
-        self.is_tls
-            || self.is_trusted
-                && tokens(headers, FORWARDED_PROTO)
-                    .next()
-                    .is_some_and(|it| it.eq_ignore_ascii_case(b"https"))
+        if self.scheme == ClientScheme::Https {
+            return true;
+        }
+        if !self.is_trusted {
+            return false;
+        }
+
+        let first_hop = tokens(headers, FORWARDED_PROTO).next();
+        first_hop.is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"https"))
     }
 }
 
+/// Returns the comma-separated items of all headers with a name.
 fn tokens(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
     headers
         .get_all(name)
         .into_iter()
-        .flat_map(|it| it.as_bytes().split(|it| *it == b','))
+        .flat_map(|value| value.as_bytes().split(|byte| *byte == b','))
         .map(<[u8]>::trim_ascii)
 }
 
-fn has_token(headers: &HeaderMap, name: HeaderName, token: &str) -> bool {
-    tokens(headers, name).any(|it| it.eq_ignore_ascii_case(token.as_bytes()))
+fn has_token(headers: &HeaderMap, name: HeaderName, wanted: &str) -> bool {
+    tokens(headers, name).any(|token| token.eq_ignore_ascii_case(wanted.as_bytes()))
 }
 
-/// Whether a body has a coding that the next hop would not learn of.
+fn is_repeated(headers: &HeaderMap, name: &HeaderName) -> bool {
+    headers.get_all(name).iter().nth(1).is_some()
+}
+
+/// Returns whether a body has a transfer coding other than a single `chunked`. The proxy removes
+/// the header, so the next hop would not learn of that coding.
 pub(crate) fn has_other_coding(headers: &HeaderMap) -> bool {
-    tokens(headers, TRANSFER_ENCODING)
-        .enumerate()
-        .any(|(index, it)| index > 0 || !it.eq_ignore_ascii_case(b"chunked"))
+    let mut codings = tokens(headers, TRANSFER_ENCODING);
+    let Some(first) = codings.next() else { return false };
+    !first.eq_ignore_ascii_case(b"chunked") || codings.next().is_some()
 }
 
-/// Checks a request, and returns its authority.
-pub(crate) fn authority(request: &Parts) -> Result<HeaderValue, ProxyAnswer> {
+/// Refuses a request that would bypass the routes, or whose body a task could read differently.
+pub(crate) fn check_supported(request: &Parts) -> Result<(), ProxyAnswer> {
     if request.method == Method::CONNECT {
-        return Err((StatusCode::NOT_IMPLEMENTED, "CONNECT is not supported\n"));
+        return Err(UNSUPPORTED_CONNECT);
     }
     if has_other_coding(&request.headers) {
-        return Err((StatusCode::NOT_IMPLEMENTED, "the only transfer coding is chunked\n"));
+        return Err(UNSUPPORTED_CODING);
     }
-    if request.headers.get_all(CONTENT_LENGTH).iter().nth(1).is_some() {
-        return Err((StatusCode::BAD_REQUEST, "the request has several lengths\n"));
+    if is_repeated(&request.headers, &CONTENT_LENGTH) {
+        return Err(SEVERAL_LENGTHS);
     }
+    Ok(())
+}
+
+/// Returns the host and port that a request asks for. Its URI overrides its `Host` header.
+pub(crate) fn authority(request: &Parts) -> Result<HeaderValue, ProxyAnswer> {
     let mut hosts = request.headers.get_all(HOST).iter();
-    match (request.uri.authority(), hosts.next(), hosts.next()) {
-        (Some(authority), _, None) => authority.as_str().try_into().map_err(|_| BAD_HOST),
-        (None, Some(host), None) => Ok(host.clone()),
-        (None, None, _) | (_, _, Some(_)) => Err(BAD_HOST),
+    let host = hosts.next();
+    let has_several_hosts = hosts.next().is_some();
+    if has_several_hosts {
+        return Err(BAD_HOST);
+    }
+
+    match request.uri.authority() {
+        Some(authority) => authority.as_str().try_into().or(Err(BAD_HOST)),
+        None => host.cloned().ok_or(BAD_HOST),
     }
 }
 
-/// The protocol to which a client wants to switch. After a switch to HTTP/2, its requests would bypass the routes.
+/// Returns the protocol to which a client wants to switch, if the proxy allows the switch.
 pub(crate) fn upgrade(request: &Parts) -> Option<HeaderValue> {
     let protocol = request.headers.get(UPGRADE)?;
-    let is_http = tokens(&request.headers, UPGRADE)
-        .map(<[u8]>::to_ascii_lowercase)
-        .any(|it| it.starts_with(b"h2") || it.starts_with(b"http/") || it.starts_with(b"tls/"));
-    (request.version == Version::HTTP_11
-        && has_token(&request.headers, CONNECTION, "upgrade")
-        && !is_http)
-        .then(|| protocol.clone())
+    let is_well_formed =
+        request.version == Version::HTTP_11 && has_token(&request.headers, CONNECTION, "upgrade");
+    let is_allowed = !tokens(&request.headers, UPGRADE).any(can_carry_requests);
+
+    (is_well_formed && is_allowed).then(|| protocol.clone())
 }
 
-/// Many servers read `_` in a name as `-`.
+/// Returns whether HTTP requests can follow a switch to a protocol. They would bypass the routes.
+fn can_carry_requests(protocol: &[u8]) -> bool {
+    let protocol = protocol.to_ascii_lowercase();
+    protocol.starts_with(b"h2") || protocol.starts_with(b"http/") || protocol.starts_with(b"tls/")
+}
+
+/// Returns whether a header tells a server where a request comes from.
 fn is_forwarding(name: &str) -> bool {
-    match name.contains('_') {
-        true => is_forwarding(&name.replace('_', "-")),
-        false => name.starts_with("x-forwarded-") || ["forwarded", "x-real-ip"].contains(&name),
+    // Many servers read `_` in a name as `-`.
+    if name.contains('_') {
+        return is_forwarding(&name.replace('_', "-"));
     }
+    name.starts_with("x-forwarded-") || ["forwarded", "x-real-ip"].contains(&name)
 }
 
+/// Returns whether a header concerns one connection even if `Connection` does not name it.
+fn is_hop_by_hop(name: &str) -> bool {
+    matches!(
+        name,
+        "connection"
+            | "keep-alive"
+            | "proxy-connection"
+            | "proxy-authenticate"
+            | "proxy-authorization"
+            | "te"
+            | "transfer-encoding"
+            | "upgrade"
+    )
+}
+
+/// Removes all headers whose name satisfies `is_removed`.
 fn remove_where(headers: &mut HeaderMap, is_removed: impl Fn(&str) -> bool) {
-    for name in Vec::from_iter(headers.keys().filter(|it| is_removed(it.as_str())).cloned()) {
+    let names = Vec::from_iter(headers.keys().filter(|name| is_removed(name.as_str())).cloned());
+    for name in names {
         headers.remove(name);
     }
 }
 
-/// Removes what a client could use to pose as another one. Some servers treat trailers as headers.
+/// Removes the headers with which a client could pose as another one.
 pub(crate) fn remove_forwarding(headers: &mut HeaderMap) {
     remove_where(headers, is_forwarding);
 }
 
-/// Removes the headers that concern one connection.
+/// Removes the headers that concern one connection, and so must not reach the next hop.
 pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
-    let named = tokens(headers, CONNECTION)
-        .filter(|it| !it.eq_ignore_ascii_case(b"keep-alive"))
-        .flat_map(HeaderName::from_bytes);
-    let overridden = headers.contains_key(TRANSFER_ENCODING).then_some(CONTENT_LENGTH);
-    for name in Vec::from_iter(named.chain(overridden)) {
+    let is_length_overridden = headers.contains_key(TRANSFER_ENCODING);
+
+    // The common `keep-alive` is removed below, so most messages allocate no list here.
+    let named_by_connection: Vec<HeaderName> = tokens(headers, CONNECTION)
+        .filter(|token| !token.eq_ignore_ascii_case(b"keep-alive"))
+        .flat_map(HeaderName::from_bytes)
+        .collect();
+    for name in named_by_connection {
         headers.remove(name);
     }
-    remove_where(headers, |it| {
-        matches!(
-            it,
-            "connection"
-                | "keep-alive"
-                | "proxy-connection"
-                | "proxy-authenticate"
-                | "proxy-authorization"
-                | "te"
-                | "transfer-encoding"
-                | "upgrade"
-        )
-    });
+
+    if is_length_overridden {
+        headers.remove(CONTENT_LENGTH);
+    }
+    remove_where(headers, is_hop_by_hop);
 }
 
+/// Adds the headers that ask for a switch to `protocol`, or confirm it.
 pub(crate) fn add_upgrade(headers: &mut HeaderMap, protocol: HeaderValue) {
     headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
     headers.insert(UPGRADE, protocol);
 }
 
+/// Merges the headers with a name into one, for servers that read only one of them.
 fn join(headers: &mut HeaderMap, name: HeaderName, separator: &[u8]) {
-    let values = headers.get_all(&name);
-    if values.iter().nth(1).is_some()
-        && let Ok(joined) =
-            Vec::from_iter(values.iter().map(HeaderValue::as_bytes)).join(separator).try_into()
-    {
+    if !is_repeated(headers, &name) {
+        return;
+    }
+
+    let values = Vec::from_iter(headers.get_all(&name).iter().map(HeaderValue::as_bytes));
+    if let Ok(joined) = values.join(separator).try_into() {
         headers.insert(name, joined);
     }
 }
 
 /// Turns the headers of a client into those for a task.
 pub(crate) fn forward(headers: &mut HeaderMap, authority: HeaderValue, origin: &RequestOrigin<'_>) {
+    // `TE` concerns one connection, but servers of gRPC require `TE: trailers`.
     let takes_trailers = has_token(headers, TE, "trailers");
     remove_hop_by_hop(headers);
     if takes_trailers {
         headers.insert(TE, HeaderValue::from_static("trailers"));
     }
-    if !origin.is_trusted {
-        remove_forwarding(headers);
-    }
-    if headers.append(FORWARDED_FOR, origin.address.clone()) {
-        join(headers, FORWARDED_FOR, b", ");
-    }
+
+    describe_origin(headers, &authority, origin);
+
+    // HTTP/2 may split the cookies, while HTTP/1.1 allows only one such header.
     join(headers, COOKIE, b"; ");
-    headers.entry(FORWARDED_PROTO).or_insert(HeaderValue::from_static(if origin.is_tls {
-        "https"
-    } else {
-        "http"
-    }));
-    headers.entry(FORWARDED_HOST).or_insert(authority.clone());
     headers.insert(HOST, authority);
 }
 
-/// Whether headers or trailers have a status of gRPC for which the server is to blame.
+/// Sets the headers that tell a task about the client. Only those of a trusted proxy are kept.
+fn describe_origin(headers: &mut HeaderMap, authority: &HeaderValue, origin: &RequestOrigin<'_>) {
+    if !origin.is_trusted {
+        remove_forwarding(headers);
+    }
+
+    let has_earlier_hops = headers.append(FORWARDED_FOR, origin.address.clone());
+    if has_earlier_hops {
+        join(headers, FORWARDED_FOR, b", ");
+    }
+    headers.entry(FORWARDED_PROTO).or_insert(origin.scheme.header_value());
+    headers.entry(FORWARDED_HOST).or_insert(authority.clone());
+}
+
+/// Returns whether headers or trailers have a status of gRPC for which the server is to blame.
 pub(crate) fn is_grpc_error(headers: &HeaderMap) -> bool {
-    const STATUS: HeaderName = HeaderName::from_static("grpc-status");
-    headers
-        .get(STATUS)
-        .is_some_and(|it| matches!(it.as_bytes(), b"2" | b"4" | b"12" | b"13" | b"14" | b"15"))
+    headers.get(GRPC_STATUS).is_some_and(|status| GRPC_SERVER_ERRORS.contains(&status.as_bytes()))
 }

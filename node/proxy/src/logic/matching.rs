@@ -4,88 +4,131 @@ use std::{borrow::Cow, collections::BTreeMap};
 
 use percent_encoding::percent_decode_str;
 
-/// The name in the authority of a request, in lower case; `None` if it is malformed.
+/// The longest name that DNS allows.
+const HOST_BYTES_MAX: usize = 253;
+
+/// Returns the host of an authority as routes spell it: in lower case, without the port and a
+/// final dot. Returns `None` if the authority is malformed.
 pub(crate) fn host_name(authority: &str) -> Option<Cow<'_, str>> {
-    let end = if authority.starts_with('[') {
+    let name = strip_port(authority)?;
+    let name = name.strip_suffix('.').unwrap_or(name);
+    if !is_valid_host(name) {
+        return None;
+    }
+
+    if name.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        Some(Cow::Owned(name.to_ascii_lowercase()))
+    } else {
+        Some(Cow::Borrowed(name))
+    }
+}
+
+/// Returns the host of an authority, or `None` if anything but a port follows it.
+fn strip_port(authority: &str) -> Option<&str> {
+    let is_ipv6 = authority.starts_with('[');
+    let host_end = if is_ipv6 {
         authority.find(']')? + 1
     } else {
         authority.find(':').unwrap_or(authority.len())
     };
-    let (name, port) = authority.split_at(end);
-    let (name, others) = (
-        name.strip_suffix('.').unwrap_or(name),
-        if name.starts_with('[') { b"[:]" } else { b"-._" },
-    );
-    let is_valid = (1..=253).contains(&name.len())
-        && name.bytes().all(|it| it.is_ascii_alphanumeric() || others.contains(&it))
-        && (port.is_empty() || port.strip_prefix(':')?.bytes().all(|it| it.is_ascii_digit()));
-    is_valid.then(|| {
-        if name.bytes().any(|it| it.is_ascii_uppercase()) {
-            name.to_ascii_lowercase().into()
-        } else {
-            name.into()
-        }
-    })
+
+    let (host, suffix) = authority.split_at(host_end);
+    if suffix.is_empty() {
+        return Some(host);
+    }
+    let port = suffix.strip_prefix(':')?;
+    port.bytes().all(|byte| byte.is_ascii_digit()).then_some(host)
 }
 
-/// The wildcard that matches a name.
+/// Returns whether a host has the length and the characters of a name or of an IP address.
+fn is_valid_host(host: &str) -> bool {
+    let is_ipv6 = host.starts_with('[');
+    let punctuation = if is_ipv6 { b"[:]" } else { b"-._" };
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || punctuation.contains(&byte);
+
+    (1..=HOST_BYTES_MAX).contains(&host.len()) && host.bytes().all(is_allowed)
+}
+
+/// Returns the wildcard that matches a host: `*.example.com` for `www.example.com`.
 pub(crate) fn wildcard(host: &str) -> Option<String> {
-    host.split_once('.').filter(|it| !it.0.is_empty()).map(|(_, rest)| format!("*.{rest}"))
+    let (first_label, parent) = host.split_once('.')?;
+    if first_label.is_empty() {
+        return None;
+    }
+    Some(format!("*.{parent}"))
 }
 
-/// Whether some server would read a segment as `.` or `..`, and so leave the prefix of the route.
+/// Returns whether some server would read a segment as `.` or `..`, and so leave the prefix of the
+/// route. Some servers also split at backslashes, or ignore what follows a semicolon.
 pub(crate) fn has_dot_segment(path: &str) -> bool {
-    let path = Cow::from(percent_decode_str(path));
-    path.split(|it| b"/\\".contains(it))
-        .any(|it| matches!(it, [b'.'] | [b'.', b'.'] | [b'.', b'.', b';', ..]))
+    let decoded = Cow::from(percent_decode_str(path));
+    let mut segments = decoded.split(|byte| matches!(byte, b'/' | b'\\'));
+    segments.any(|segment| matches!(segment, b"." | b"..") || segment.starts_with(b"..;"))
 }
 
+/// The route for a request.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct RouteMatch<'a, T> {
+    pub(crate) route: &'a T,
+    /// The path of the request after the prefix of the route.
+    pub(crate) rest: &'a str,
+}
+
+/// The routes of one host, as a tree of path segments.
 struct PathNode<T> {
-    value: Option<T>,
+    route: Option<T>,
     children: BTreeMap<Vec<u8>, Self>,
 }
 
 impl<T> PathNode<T> {
-    const EMPTY: Self = Self { value: None, children: BTreeMap::new() };
+    const EMPTY: Self = Self { route: None, children: BTreeMap::new() };
 
-    /// Segments are compared as servers read them: decoded, and without empty ones.
-    fn find<'p>(&self, mut path: &'p str) -> Option<(&T, &'p str)> {
-        let (mut node, mut best) = (self, None);
+    /// Returns the route with the longest prefix of `path`. Segments are compared as servers read
+    /// them: decoded, and without empty ones.
+    fn find<'a>(&'a self, path: &'a str) -> Option<RouteMatch<'a, T>> {
+        let mut node = self;
+        let mut rest = path;
+        let mut longest = None;
         loop {
-            best = node.value.as_ref().map(|it| (it, path)).or(best);
-            let trimmed = path.trim_start_matches('/');
-            let (segment, rest) = trimmed.split_at(trimmed.find('/').unwrap_or(trimmed.len()));
-            let Some(child) = node.children.get(&*Cow::from(percent_decode_str(segment))) else {
-                return best;
-            };
-            (node, path) = (child, rest);
+            if let Some(route) = &node.route {
+                longest = Some(RouteMatch { route, rest });
+            }
+
+            let trimmed = rest.trim_start_matches('/');
+            let segment_end = trimmed.find('/').unwrap_or(trimmed.len());
+            let segment = Cow::from(percent_decode_str(&trimmed[..segment_end]));
+            let Some(child) = node.children.get(&*segment) else { return longest };
+
+            node = child;
+            rest = &trimmed[segment_end..];
         }
     }
 }
 
-/// Values by host and path.
-pub(crate) struct RouteIndex<T>(BTreeMap<String, PathNode<T>>);
+/// Routes by host and path.
+pub(crate) struct RouteIndex<T> {
+    hosts: BTreeMap<String, PathNode<T>>,
+}
 
 impl<T> Default for RouteIndex<T> {
     fn default() -> Self {
-        Self(BTreeMap::new())
+        Self { hosts: BTreeMap::new() }
     }
 }
 
 impl<T> RouteIndex<T> {
-    pub(crate) fn insert(&mut self, host: &str, path: &str, value: T) {
-        let root = self.0.entry(host.to_owned()).or_insert(PathNode::EMPTY);
-        path.split('/')
-            .skip(1)
-            .fold(root, |node, it| node.children.entry(it.into()).or_insert(PathNode::EMPTY))
-            .value = Some(value);
+    /// Adds a route. Its `prefix` begins with a slash, or is empty for all paths of the host.
+    pub(crate) fn insert(&mut self, host: &str, prefix: &str, route: T) {
+        let mut node = self.hosts.entry(host.to_owned()).or_insert(PathNode::EMPTY);
+        for segment in prefix.split('/').skip(1) {
+            node = node.children.entry(segment.into()).or_insert(PathNode::EMPTY);
+        }
+        node.route = Some(route);
     }
 
-    /// Returns the value with the path after its prefix. An exact host beats a wildcard, then the longest path wins.
-    pub(crate) fn find<'p>(&self, host: &str, path: &'p str) -> Option<(&T, &'p str)> {
-        self.0
-            .get(host)
-            .and_then(|it| it.find(path))
-            .or_else(|| self.0.get(&wildcard(host)?)?.find(path))
+    /// Returns the route for a request. An exact host beats a wildcard, then the longest path wins.
+    pub(crate) fn find<'a>(&'a self, host: &str, path: &'a str) -> Option<RouteMatch<'a, T>> {
+        let find_under = |host: &str| self.hosts.get(host)?.find(path);
+        find_under(host).or_else(|| find_under(&wildcard(host)?))
     }
 }

@@ -1,0 +1,125 @@
+//! Accepts connections, closes those beyond the limits, and passes the others to serving threads.
+
+use std::{
+    cell::RefCell,
+    collections::BTreeMap,
+    net::{self, IpAddr},
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
+
+use tokio::{
+    net::{TcpListener, TcpStream},
+    sync::mpsc,
+    time::sleep,
+};
+
+use crate::{
+    client::{HttpClient, SourceUsage},
+    control::{RELAY, TLS},
+    logic::{headers::ClientScheme, limits::source_of},
+    state::ProxyState,
+    traffic::GaugeUnit,
+};
+
+/// How many accepted connections wait for a thread. Others wait in the kernel.
+pub(crate) const QUEUE_MAX: usize = 256;
+
+/// The delay after a failed accept, which usually means that no descriptors are left.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+pub(crate) enum AcceptedPeer {
+    Client(Arc<HttpClient>),
+    /// The proxy of another node, counted among the connections of the relay.
+    Node(GaugeUnit),
+}
+
+pub(crate) struct AcceptedConnection {
+    pub(crate) socket: net::TcpStream,
+    pub(crate) peer: AcceptedPeer,
+}
+
+/// What the listeners of the accepting thread share.
+pub(crate) struct ConnectionAcceptor {
+    state: &'static ProxyState,
+    /// The queue of each serving thread.
+    queues: Vec<mpsc::Sender<AcceptedConnection>>,
+    sources: RefCell<BTreeMap<IpAddr, SourceUsage>>,
+}
+
+impl ConnectionAcceptor {
+    pub(crate) fn new(
+        state: &'static ProxyState,
+        queues: Vec<mpsc::Sender<AcceptedConnection>>,
+    ) -> Rc<Self> {
+        Rc::new(Self { state, queues, sources: RefCell::default() })
+    }
+
+    /// Passes the connections of one listener to the serving threads in turn.
+    pub(crate) async fn accept(self: Rc<Self>, socket_name: String, listener: TcpListener) {
+        for queue in self.queues.iter().cycle() {
+            // The slot comes first, so that cancelling this future drops no accepted connection.
+            let slot = queue.reserve().await;
+            let accepted = listener.accept().await;
+            let (Ok(slot), Ok((socket, address))) = (slot, accepted) else {
+                sleep(ACCEPT_RETRY_DELAY).await;
+                continue;
+            };
+
+            let ip = address.ip().to_canonical();
+            let admitted = if socket_name == RELAY {
+                self.admit_node(ip, &socket)
+            } else if socket_name.starts_with(TLS) {
+                self.admit_client(ip, ClientScheme::Https)
+            } else {
+                self.admit_client(ip, ClientScheme::Http)
+            };
+
+            if let Some(peer) = admitted
+                && let Ok(socket) = socket.into_std()
+            {
+                slot.send(AcceptedConnection { socket, peer });
+            }
+        }
+    }
+
+    /// Admits a caller of the relay if it is a node of the cluster and the relay has room.
+    fn admit_node(&self, ip: IpAddr, socket: &TcpStream) -> Option<AcceptedPeer> {
+        let relay = &self.state.relay;
+        let is_node = socket.local_addr().is_ok_and(|local| relay.admits(ip, local.ip()));
+        let has_room = relay.connections.get() < self.state.limit;
+
+        (is_node && has_room).then(|| AcceptedPeer::Node(relay.connections.add()))
+    }
+
+    /// Admits a client if its source has room. The connections of the source count twice, so it
+    /// gets at most half of what the other sources leave.
+    fn admit_client(&self, ip: IpAddr, scheme: ClientScheme) -> Option<AcceptedPeer> {
+        self.forget_unused_sources();
+
+        let source = self.source_usage(ip);
+        let all_connections = &self.state.connections;
+        if source.connections.get() + all_connections.get() >= self.state.limit {
+            return None;
+        }
+        Some(AcceptedPeer::Client(HttpClient::new(ip, scheme, source, all_connections)))
+    }
+
+    /// Returns what the source of a client has in use. A trusted proxy stands for many clients, so
+    /// each of its connections is a source of its own.
+    fn source_usage(&self, ip: IpAddr) -> SourceUsage {
+        if self.state.routing.load().trusts(ip) {
+            return SourceUsage::default();
+        }
+        self.sources.borrow_mut().entry(source_of(ip)).or_default().clone()
+    }
+
+    /// Removes the sources without connections once they are the majority, so that scans are rare.
+    fn forget_unused_sources(&self) {
+        let mut sources = self.sources.borrow_mut();
+        if sources.len() > 2 * self.state.connections.get() + QUEUE_MAX {
+            sources.retain(|_, source| source.connections.get() > 0);
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Counts the requests and errors by which the leader compares canaries with old tasks.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
+
+use protocol::swarm::ServiceLoad;
+
+use crate::logic::selection::TaskGroup;
+
+#[derive(Default)]
+struct GroupCounters {
+    requests: AtomicU64,
+    errors: AtomicU64,
+}
+
+/// The requests since the canaries of one update iteration began.
+#[derive(Default)]
+pub(crate) struct CanaryCounters {
+    iteration: u32,
+    canary_attempts: AtomicU64,
+    old: GroupCounters,
+    canary: GroupCounters,
+}
+
+impl CanaryCounters {
+    /// Continues the `earlier` counters within an iteration. New canaries start from zero.
+    pub(crate) fn for_iteration(iteration: u32, earlier: Option<Arc<Self>>) -> Arc<Self> {
+        match earlier {
+            Some(counters) if counters.iteration == iteration => counters,
+            Some(_) | None => Arc::new(Self { iteration, ..Self::default() }),
+        }
+    }
+
+    fn of_group(&self, group: TaskGroup) -> &GroupCounters {
+        match group {
+            TaskGroup::Old => &self.old,
+            TaskGroup::Canary => &self.canary,
+        }
+    }
+
+    /// Counts that a canary was selected, whether or not it will answer. Old tasks are not counted.
+    pub(crate) fn record_attempt(&self, group: TaskGroup) {
+        if group == TaskGroup::Canary {
+            self.canary_attempts.fetch_add(1, Relaxed);
+        }
+    }
+
+    /// Counts a request, as a success unless [`Self::record_error`] follows.
+    pub(crate) fn record_request(&self, group: TaskGroup) {
+        self.of_group(group).requests.fetch_add(1, Relaxed);
+    }
+
+    /// Counts the failure of a request that has already been counted.
+    pub(crate) fn record_error(&self, group: TaskGroup) {
+        self.of_group(group).errors.fetch_add(1, Relaxed);
+    }
+
+    /// Counts a request that got no response.
+    pub(crate) fn record_failed_request(&self, group: TaskGroup) {
+        self.record_request(group);
+        self.record_error(group);
+    }
+
+    /// Returns the counts. The errors are read first, so that their requests are included.
+    pub(crate) fn read(&self) -> ServiceLoad {
+        ServiceLoad {
+            canary_iteration: self.iteration,
+            old_errors: self.old.errors.load(Relaxed),
+            canary_errors: self.canary.errors.load(Relaxed),
+            old_requests: self.old.requests.load(Relaxed),
+            canary_requests: self.canary.requests.load(Relaxed),
+            canary_attempts: self.canary_attempts.load(Relaxed),
+            ..Default::default()
+        }
+    }
+}

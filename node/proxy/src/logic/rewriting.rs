@@ -1,0 +1,70 @@
+//! Rewrites the target and the framing of a request for its task, or for a redirect.
+
+use http::{
+    HeaderValue, Method, Uri, Version,
+    header::{CONTENT_LENGTH, HOST, TRANSFER_ENCODING},
+    request::Parts,
+    uri::{PathAndQuery, Scheme},
+};
+
+use super::answers::{BAD_HOST, BAD_PATH, ProxyAnswer};
+
+const DEFAULT_TLS_PORT: u16 = 443;
+
+/// Whether a body follows the headers of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BodyPresence {
+    Present,
+    Absent,
+}
+
+/// Returns the URL at which a client of plain HTTP should repeat its request.
+pub(crate) fn https_location(host: &str, tls_port: u16, target: &PathAndQuery) -> String {
+    if tls_port == DEFAULT_TLS_PORT {
+        format!("https://{host}{target}")
+    } else {
+        format!("https://{host}:{tls_port}{target}")
+    }
+}
+
+/// Returns the target for a route that strips its prefix. `rest` is the path after that prefix.
+pub(crate) fn stripped_target(
+    rest: &str,
+    query: Option<&str>,
+) -> Result<PathAndQuery, ProxyAnswer> {
+    let path = if rest.is_empty() { "/" } else { rest };
+    let target = match query {
+        Some(query) => format!("{path}?{query}"),
+        None => path.to_owned(),
+    };
+    target.try_into().or(Err(BAD_PATH))
+}
+
+/// Prepares a request for a task that speaks HTTP/2, where the host is a part of the URI.
+pub(crate) fn convert_to_http2(head: &mut Parts, target: PathAndQuery) -> Result<(), ProxyAnswer> {
+    let host = head.headers.remove(HOST).ok_or(BAD_HOST)?;
+    let uri = Uri::builder().scheme(Scheme::HTTP).authority(host.as_bytes()).path_and_query(target);
+
+    head.uri = uri.build().or(Err(BAD_HOST))?;
+    head.version = Version::HTTP_2;
+    Ok(())
+}
+
+/// Prepares a request for a task that speaks HTTP/1.1. Without a header for the framing, hyper
+/// would drop the body of a GET, and some servers would refuse an empty POST.
+pub(crate) fn convert_to_http1(head: &mut Parts, target: PathAndQuery, body: BodyPresence) {
+    let has_length = head.headers.contains_key(CONTENT_LENGTH);
+    let is_body_expected = matches!(head.method, Method::POST | Method::PUT | Method::PATCH);
+    match body {
+        BodyPresence::Present if !has_length => {
+            head.headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+        }
+        BodyPresence::Absent if has_length || is_body_expected => {
+            head.headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
+        }
+        BodyPresence::Present | BodyPresence::Absent => {}
+    }
+
+    head.uri = target.into();
+    head.version = Version::HTTP_11;
+}

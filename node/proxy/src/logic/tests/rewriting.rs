@@ -1,0 +1,63 @@
+//! Which target and framing a request gets.
+
+use http::{Version, uri::PathAndQuery};
+
+use super::{header_map, request};
+use crate::logic::rewriting::*;
+
+fn target() -> PathAndQuery {
+    PathAndQuery::from_static("/x?y")
+}
+
+#[test]
+fn redirect_names_the_port_unless_it_is_the_default() {
+    for (port, expected) in [(443, "https://a/x?y"), (8443, "https://a:8443/x?y")] {
+        assert_eq!(https_location("a", port, &target()), expected);
+    }
+}
+
+#[test]
+fn stripped_target_keeps_a_path_and_the_query() {
+    for (rest, query, expected) in
+        [("", None, "/"), ("", Some("y"), "/?y"), ("/x", Some(""), "/x?")]
+    {
+        assert_eq!(stripped_target(rest, query).unwrap(), expected);
+    }
+}
+
+#[test]
+fn task_of_http_2_gets_the_host_in_the_uri() {
+    let mut head = request("GET", "/", "host: a:8080");
+
+    convert_to_http2(&mut head, target()).unwrap();
+
+    assert_eq!(head.uri, "http://a:8080/x?y");
+    assert_eq!(head.version, Version::HTTP_2);
+    assert!(head.headers.is_empty());
+}
+
+#[test]
+fn task_of_http_1_gets_no_host_in_the_uri() {
+    let mut head = request("GET", "https://a/x?y", "");
+    head.version = Version::HTTP_2;
+
+    convert_to_http1(&mut head, target(), BodyPresence::Absent);
+
+    assert_eq!(head.uri, "/x?y");
+    assert_eq!(head.version, Version::HTTP_11);
+}
+
+#[test]
+fn task_of_http_1_learns_where_the_body_ends() {
+    for (method, sent, body, expected) in [
+        ("GET", "", BodyPresence::Absent, ""),
+        ("GET", "", BodyPresence::Present, "transfer-encoding: chunked"),
+        ("GET", "content-length: 5", BodyPresence::Absent, "content-length: 0"),
+        ("POST", "", BodyPresence::Absent, "content-length: 0"),
+        ("POST", "content-length: 5", BodyPresence::Present, "content-length: 5"),
+    ] {
+        let mut head = request(method, "/", sent);
+        convert_to_http1(&mut head, target(), body);
+        assert_eq!(head.headers, header_map(expected), "{method} {sent} {body:?}");
+    }
+}

@@ -1,0 +1,42 @@
+//! How long a request waits for a task.
+
+use std::time::Duration;
+
+use crate::logic::{
+    answers::{BROKEN, NO_TASK},
+    waiting::*,
+};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[test]
+fn young_tasks_are_tried_more_often() {
+    for (age_ms, expected_ms) in [(Some(0), 4), (Some(1000), 50), (Some(60_000), 100), (None, 100)]
+    {
+        assert_eq!(retry_delay(age_ms.map(Duration::from_millis)).as_millis(), expected_ms);
+    }
+}
+
+#[test]
+fn request_without_tasks_waits_for_the_whole_timeout() {
+    for timeout in [SEARCH_TIMEOUT, WAKE_TIMEOUT] {
+        assert_eq!(check_wait(timeout - SECOND, timeout, None), Ok(()));
+        assert_eq!(check_wait(timeout, timeout, None), Err(NO_TASK));
+    }
+}
+
+#[test]
+fn starting_task_gets_the_whole_timeout_to_listen() {
+    let task_age = Some(SECOND);
+
+    assert_eq!(check_wait(SEARCH_TIMEOUT - SECOND, SEARCH_TIMEOUT, task_age), Ok(()));
+    assert_eq!(check_wait(SEARCH_TIMEOUT, SEARCH_TIMEOUT, task_age), Err(BROKEN));
+}
+
+#[test]
+fn request_that_old_tasks_refuse_fails_after_two_seconds() {
+    let task_age = Some(SEARCH_TIMEOUT);
+
+    assert_eq!(check_wait(SECOND, SEARCH_TIMEOUT, task_age), Ok(()));
+    assert_eq!(check_wait(2 * SECOND, SEARCH_TIMEOUT, task_age), Err(BROKEN));
+}

@@ -1,0 +1,170 @@
+//! One connection to a task, over HTTP/1.1 or HTTP/2.
+
+use std::{
+    io,
+    rc::Rc,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use http::{Request, Response};
+use hyper::{
+    body::Incoming,
+    client::conn::{TrySendError, http1, http2},
+};
+use hyper_util::rt::TokioIo;
+use tokio::{net::TcpStream, time::Instant};
+
+use crate::{
+    relay::{TaskRelay, TaskStream},
+    routing::TaskBackend,
+    traffic::GaugeUnit,
+    transport::{HEAD_BYTES_MAX, STREAM_BYTES_MAX, ThreadExecutor, configure, detach},
+    upload::UploadBody,
+};
+
+/// How many requests share a connection of HTTP/2. Servers allow at least 100.
+const TASK_STREAMS_MAX: u32 = 100;
+
+/// How long a task may leave data unread or unconfirmed.
+const TASK_STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long an idle connection of HTTP/1 counts as fresh. Later, its task may be closing it.
+const FRESH_TIME: Duration = Duration::from_millis(900);
+
+/// Which connections of the pool a request may take.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ConnectionReuse {
+    /// The request can be repeated if the task closes the connection.
+    Any,
+    /// The request cannot be repeated.
+    OnlyFresh,
+    /// The request has already failed on one connection.
+    Never,
+}
+
+enum RequestSender {
+    Http1(http1::SendRequest<UploadBody>),
+    Http2(http2::SendRequest<UploadBody>),
+}
+
+impl RequestSender {
+    /// Begins HTTP/1.1 on a socket. It tolerates the header syntax of old servers.
+    async fn start_http1(socket: TcpStream) -> hyper::Result<Self> {
+        let (sender, driver) = http1::Builder::new()
+            .max_buf_size(HEAD_BYTES_MAX as usize)
+            .title_case_headers(true)
+            .allow_obsolete_multiline_headers_in_responses(true)
+            .allow_spaces_after_header_name_in_responses(true)
+            .handshake(TokioIo::new(socket))
+            .await?;
+
+        detach(driver.with_upgrades());
+        Ok(Self::Http1(sender))
+    }
+
+    /// Begins HTTP/2 on a socket. The window of the connection has room for all streams, so that a
+    /// client that reads nothing does not stall the others.
+    async fn start_http2(socket: TcpStream) -> hyper::Result<Self> {
+        let (sender, driver) = http2::Builder::new(ThreadExecutor)
+            .initial_stream_window_size(STREAM_BYTES_MAX)
+            .initial_connection_window_size(TASK_STREAMS_MAX * STREAM_BYTES_MAX)
+            .max_header_list_size(HEAD_BYTES_MAX)
+            .max_send_buf_size(HEAD_BYTES_MAX as usize)
+            .handshake(TokioIo::new(socket))
+            .await?;
+
+        detach(driver);
+        Ok(Self::Http2(sender))
+    }
+}
+
+pub(crate) struct BackendConnection {
+    sender: RequestSender,
+    pub(crate) backend: Arc<TaskBackend>,
+    /// Whether the connection was opened for the request that has it, and not taken from the pool.
+    pub(crate) is_new: bool,
+    pub(super) used_at: Instant,
+    /// Has one reference for each user. The drain of a local process waits until it is dropped.
+    drain_hold: Rc<Option<GaugeUnit>>,
+}
+
+impl BackendConnection {
+    /// Connects to a process through the relay, or to a container directly, and begins HTTP.
+    pub(super) async fn open(relay: &TaskRelay, backend: &Arc<TaskBackend>) -> io::Result<Self> {
+        let key = &backend.key;
+        let TaskStream { socket, drain_hold } = if key.is_process {
+            relay.connect(key.address, &key.task, key.port).await?
+        } else {
+            TaskStream { socket: TcpStream::connect(key.address).await?, drain_hold: None }
+        };
+        configure(&socket, TASK_STALL_TIMEOUT)?;
+
+        let sender = if key.is_h2c {
+            RequestSender::start_http2(socket).await
+        } else {
+            RequestSender::start_http1(socket).await
+        };
+        Ok(Self {
+            sender: sender.map_err(io::Error::other)?,
+            backend: backend.clone(),
+            is_new: true,
+            used_at: Instant::now(),
+            drain_hold: Rc::new(drain_hold),
+        })
+    }
+
+    /// Sends a request. The error gives the request back if none of it has been written.
+    pub(crate) async fn send(
+        &mut self,
+        request: Request<UploadBody>,
+    ) -> Result<Response<Incoming>, TrySendError<Request<UploadBody>>> {
+        match &mut self.sender {
+            RequestSender::Http1(sender) => sender.try_send_request(request).await,
+            RequestSender::Http2(sender) => sender.try_send_request(request).await,
+        }
+    }
+
+    /// Returns whether the connection is worth keeping: it is open, and its task is still routed.
+    pub(super) fn is_usable(&self) -> bool {
+        let is_closed = match &self.sender {
+            RequestSender::Http1(sender) => sender.is_closed(),
+            RequestSender::Http2(sender) => sender.is_closed(),
+        };
+        !is_closed && !self.backend.has_left.load(Relaxed)
+    }
+
+    /// Returns whether this pooled connection is free for a request that allows `reuse`.
+    pub(super) fn can_take_request(&self, reuse: ConnectionReuse, now: Instant) -> bool {
+        if reuse == ConnectionReuse::Never {
+            return false;
+        }
+
+        match &self.sender {
+            RequestSender::Http1(sender) => {
+                let is_fresh_enough =
+                    reuse == ConnectionReuse::Any || now - self.used_at < FRESH_TIME;
+                sender.is_ready() && is_fresh_enough
+            }
+            RequestSender::Http2(sender) => {
+                // One reference belongs to the pool.
+                let open_streams = Rc::strong_count(&self.drain_hold) - 1;
+                sender.is_ready() && open_streams < TASK_STREAMS_MAX as usize
+            }
+        }
+    }
+
+    /// Returns a handle for another user of the connection. Only HTTP/2 allows several.
+    pub(super) fn share(&mut self, now: Instant) -> Option<Self> {
+        let RequestSender::Http2(sender) = &self.sender else { return None };
+
+        self.used_at = now;
+        Some(Self {
+            sender: RequestSender::Http2(sender.clone()),
+            backend: self.backend.clone(),
+            is_new: false,
+            used_at: now,
+            drain_hold: self.drain_hold.clone(),
+        })
+    }
+}

@@ -1,0 +1,95 @@
+//! Builds the responses that clients get.
+
+use bytes::Bytes;
+use http::{
+    HeaderValue, Response, StatusCode, Version,
+    header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION, UPGRADE},
+};
+use hyper::{body::Incoming, upgrade::OnUpgrade};
+use hyper_util::rt::TokioIo;
+
+use crate::{
+    body::AnswerBody,
+    exchange::HttpExchange,
+    logic::{
+        answers::{BAD_PATH, BROKEN, ProxyAnswer},
+        headers,
+    },
+    transport::detach,
+    tunnel::tunnel,
+};
+
+/// Returns a response of the proxy itself without a body.
+pub(crate) fn empty(status: StatusCode) -> Response<AnswerBody> {
+    let plain_text = HeaderValue::from_static("text/plain; charset=utf-8");
+
+    let mut response = Response::new(AnswerBody::Own(None));
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, plain_text);
+    response
+}
+
+/// Returns a response of the proxy itself in plain text.
+pub(crate) fn text(status: StatusCode, text: impl Into<Bytes>) -> Response<AnswerBody> {
+    empty(status).map(|_| AnswerBody::Own(Some(text.into())))
+}
+
+/// Returns the response that tells a client why its request has failed.
+pub(crate) fn error(answer: ProxyAnswer) -> Response<AnswerBody> {
+    text(answer.status, answer.text)
+}
+
+/// Returns a redirect with status 308, after which a client keeps its method and body.
+pub(crate) fn redirect(location: String) -> Result<Response<AnswerBody>, ProxyAnswer> {
+    let mut response = empty(StatusCode::PERMANENT_REDIRECT);
+    response.headers_mut().insert(LOCATION, location.try_into().or(Err(BAD_PATH))?);
+    Ok(response)
+}
+
+/// Turns the response of a task into that for the client. Its body keeps the exchange open.
+pub(crate) fn from_task(
+    mut exchange: Box<HttpExchange>,
+    mut response: Response<Incoming>,
+    client_upgrade: Option<OnUpgrade>,
+) -> Response<AnswerBody> {
+    *response.version_mut() = Version::HTTP_11;
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+        return switch_protocols(exchange, response, client_upgrade);
+    }
+
+    headers::remove_hop_by_hop(response.headers_mut());
+    // A task may repeat the length, which hyper does not send. Inserting leaves a single value.
+    if let Some(length) = response.headers().get(CONTENT_LENGTH).cloned() {
+        response.headers_mut().insert(CONTENT_LENGTH, length);
+    }
+
+    exchange.record_response(response).map(|body| AnswerBody::OfTask(body, exchange))
+}
+
+/// Passes on a task's switch of protocols, and joins both connections with a tunnel. A switch that
+/// names no protocol, or that the client has not asked for, is an error of the task.
+fn switch_protocols(
+    mut exchange: Box<HttpExchange>,
+    mut response: Response<Incoming>,
+    client_upgrade: Option<OnUpgrade>,
+) -> Response<AnswerBody> {
+    let protocol = response.headers_mut().remove(UPGRADE);
+    let task_upgrade = response.extensions_mut().remove::<OnUpgrade>();
+    let (Some(protocol), Some(client), Some(task)) = (protocol, client_upgrade, task_upgrade)
+    else {
+        return exchange.record_response(error(BROKEN));
+    };
+
+    headers::remove_hop_by_hop(response.headers_mut());
+    headers::add_upgrade(response.headers_mut(), protocol);
+    let response = exchange.record_response(response);
+
+    detach(async move {
+        if let Ok((client, task)) = tokio::try_join!(client, task) {
+            tunnel(TokioIo::new(client), TokioIo::new(task)).await.ok();
+        }
+        // The request counts as open for as long as its tunnel.
+        drop(exchange);
+    });
+    response.map(|_| AnswerBody::Own(None))
+}

@@ -1,0 +1,103 @@
+//! A route, and what it shares with the other routes of its service.
+
+use std::{
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
+
+use protocol::swarm::{HttpRoute, HttpService};
+
+use super::TaskBackend;
+use crate::{
+    canaries::CanaryCounters,
+    load::BusyTime,
+    logic::waiting::{SEARCH_TIMEOUT, WAKE_TIMEOUT},
+    traffic::{Gauge, RouteCounters},
+};
+
+/// What the routes of a service share, across versions of the table.
+#[derive(Default)]
+pub(crate) struct RoutedService {
+    pub(crate) id: String,
+    pub(crate) name: String,
+    pub(crate) requests: Gauge,
+    /// The requests that wait for a task.
+    pub(crate) waiting: Gauge,
+}
+
+/// What the routes of a service with canaries or autoscaling share, in one version of the table.
+pub(crate) struct MeasuredService {
+    pub(crate) canaries: Option<Arc<CanaryCounters>>,
+    pub(crate) canary_share: f64,
+    /// Set if the service is autoscaled.
+    pub(super) busy: Option<BusyTime>,
+    can_sleep: bool,
+    /// Whether the service can sleep and has no task.
+    pub(crate) is_asleep: bool,
+    /// Whether the daemon has been told of a request for the sleeping service.
+    pub(crate) is_demanded: AtomicBool,
+}
+
+impl MeasuredService {
+    /// Continues the measurements of `before`. Returns `None` for a service without canaries and
+    /// autoscaling, whose requests should not pay for them.
+    pub(super) fn new(service: &HttpService, before: Option<&Arc<Self>>) -> Option<Arc<Self>> {
+        let has_canaries = service.canary_iteration != 0;
+        if !has_canaries && !service.is_autoscaled {
+            return None;
+        }
+
+        let earlier_canaries = before.and_then(|before| before.canaries.clone());
+        let earlier_busy = before.and_then(|before| before.busy.clone());
+        let canaries = has_canaries
+            .then(|| CanaryCounters::for_iteration(service.canary_iteration, earlier_canaries));
+
+        Some(Arc::new(Self {
+            canaries,
+            canary_share: service.canary_share,
+            busy: service.is_autoscaled.then(|| earlier_busy.unwrap_or_default()),
+            can_sleep: service.can_sleep,
+            is_asleep: service.can_sleep && service.tasks.is_empty(),
+            is_demanded: AtomicBool::new(false),
+        }))
+    }
+
+    /// Returns whether requests wait for the service while it sleeps.
+    pub(super) fn needs_waking(&self) -> bool {
+        self.is_asleep && self.busy.as_ref().is_some_and(BusyTime::has_open_requests)
+    }
+}
+
+/// A route with its tasks, in one version of the table.
+pub(crate) struct ServedRoute {
+    pub(crate) measured: Option<Arc<MeasuredService>>,
+    pub(crate) spec: HttpRoute,
+    pub(crate) service: Arc<RoutedService>,
+    pub(crate) backends: Arc<[Arc<TaskBackend>]>,
+    pub(crate) counters: Arc<RouteCounters>,
+}
+
+impl ServedRoute {
+    /// Returns the measure of the service's load, if the service is autoscaled.
+    pub(crate) fn busy_time(&self) -> Option<&BusyTime> {
+        self.measured.as_ref()?.busy.as_ref()
+    }
+
+    /// Returns how long a task may take for the headers of a response, if the route limits that.
+    pub(crate) fn timeout(&self) -> Option<Duration> {
+        let millis = self.spec.timeout_ms;
+        (millis > 0).then(|| Duration::from_millis(millis.into()))
+    }
+
+    /// Returns how long a request waits for a task: longer if the service may have to wake first.
+    pub(crate) fn search_timeout(&self) -> Duration {
+        let can_sleep = self.measured.as_ref().is_some_and(|service| service.can_sleep);
+        if can_sleep { WAKE_TIMEOUT } else { SEARCH_TIMEOUT }
+    }
+
+    /// Returns for how long the proxy has known the newest task, which may still be starting.
+    pub(crate) fn newest_task_age(&self) -> Option<Duration> {
+        let newest = self.backends.iter().map(|backend| backend.since).max()?;
+        Some(newest.elapsed())
+    }
+}
