@@ -17,11 +17,11 @@ mod tests;
 use std::{
     collections::BTreeMap,
     fmt, io,
-    net::{Ipv4Addr, SocketAddr},
+    net::{Ipv4Addr, SocketAddr, TcpListener},
     ops::RangeInclusive,
     path::PathBuf,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
@@ -51,6 +51,9 @@ pub use self::{http_keeper::HttpProxyConfig, state::Config};
 
 /// The own ports of tasks. Linux takes the ports of outgoing connections from below them.
 const OWN_PORTS: RangeInclusive<u16> = 61_000..=u16::MAX;
+
+/// The port number that lets the kernel choose a free port.
+const ANY_PORT: u16 = 0;
 
 /// The longest drain. A SwarmKit leader waits only a minute for a task that stops.
 const DRAIN_TIMEOUT_MAX: Duration = Duration::from_secs(30);
@@ -110,32 +113,38 @@ impl Ingress {
         self.open_relay(&self.state.relay, self.state.config.relay_port)
     }
 
-    /// The same for HTTP routes, on the next port.
+    /// Returns the address of the relay for HTTP routes. The first call opens it, preferably on the
+    /// port after that of [`Self::relay`].
     pub fn http_relay(&self) -> io::Result<SocketAddr> {
-        let port = self.state.config.relay_port;
-        self.open_relay(&self.state.http_relay, if port == 0 { 0 } else { port.wrapping_add(1) })
+        let preferred_port = match self.state.config.relay_port {
+            ANY_PORT => ANY_PORT,
+            port => port.wrapping_add(1),
+        };
+        self.open_relay(&self.state.http_relay, preferred_port)
     }
 
-    /// Runs the HTTP proxy while there are routes. It must be called before the first task, which reports the relay.
+    /// Runs the HTTP proxy while there are routes. It must be called before the first task starts,
+    /// so that the task reports the relay of a proxy that already runs.
     pub fn keep_http_proxy(&self, tree: &Tree, config: HttpProxyConfig) {
-        let state = self.state.clone();
-        let create = move || HttpKeeper::new(state.clone(), config.clone());
-        let mut first = Some(create());
-        supervise(tree, "http-keeper", move || first.take().unwrap_or_else(&create).run());
+        HttpKeeper::start_in(tree, self.state.clone(), config);
     }
 
+    /// Returns the address of the listener in `socket`, which the first call opens. Any port will
+    /// do if the preferred one is taken, because tasks report the address of their relay.
     fn open_relay(
         &self,
-        socket: &std::sync::OnceLock<std::net::TcpListener>,
-        relay_port: u16,
+        socket: &OnceLock<TcpListener>,
+        preferred_port: u16,
     ) -> io::Result<SocketAddr> {
         if let Some(relay) = socket.get() {
             return relay.local_addr();
         }
+
         let ip = self.state.config.ip;
-        let listener = sockets::listen((ip, relay_port).into())
-            .or_else(|_| sockets::listen((ip, 0).into()))?
+        let listener = sockets::listen((ip, preferred_port).into())
+            .or_else(|_| sockets::listen((ip, ANY_PORT).into()))?
             .into_std()?;
+
         let addr = socket.get_or_init(|| listener).local_addr()?;
         tracing::info!(%addr, "relay for processes opened");
         Ok(addr)
@@ -172,11 +181,13 @@ impl Ingress {
         self.proxy.send(UpdateListeners).await.ok();
     }
 
-    /// Records where a task listens for the port with a key.
+    /// Records where a task listens for the port whose [`TaskPort::key`] is `key`.
     pub fn set_listener(&self, task: &TaskId, key: u32, listener: TaskListener) {
-        if let Ok(published) = key.try_into() {
+        // The key of an HTTP target is above all port numbers.
+        if let Ok(published) = u16::try_from(key) {
             self.state.usage.send_modify(|usage| usage.record_listener(published, listener));
         }
+
         self.state.tasks.send_modify(|tasks| {
             let ports = tasks.get_mut(task).into_iter().flat_map(|task| &mut task.ports);
             for port in ports.filter(|port| port.key() == key) {
@@ -186,32 +197,39 @@ impl Ingress {
     }
 
     /// Admits no more connections to a task, and waits for the end of the open ones, at most for
-    /// `limit` from the first call. The last task of a port does not wait: that would lengthen an outage.
+    /// `limit` from the first call. The last task of a port does not wait: that would
+    /// lengthen an outage.
     pub async fn drain(&self, task: &TaskId, limit: Duration) {
-        let mut draining = None;
-        self.state.tasks.send_modify(|tasks| {
-            draining = tasks.get_mut(task).map(|task| {
-                let end = Instant::now() + limit.min(DRAIN_TIMEOUT_MAX);
-                (*task.drain_end.get_or_insert(end), task.connections.clone(), task.ports.clone())
-            });
-        });
-        let Some((end, connections, ports)) = draining else { return };
+        let Some(drain) = self.begin_drain(task, limit) else { return };
+
         let mut routes = self.state.routes.subscribe();
-        let is_last = |routes: &RouteTable| {
-            let mut own = ports.iter().filter_map(|port| routes.get(&port.published));
-            own.any(|route| route.tasks.is_empty())
-        };
         let drained = async {
             tokio::select! {
                 biased;
-                () = connections.closed() => {}
-                _ = routes.wait_for(is_last) => {}
+                () = drain.connections.closed() => {}
+                _ = routes.wait_for(|routes| drain.has_unserved_port(routes)) => {}
             }
         };
-        if timeout_at(end, drained).await.is_err() {
-            let connections = connections.receiver_count();
+
+        if timeout_at(drain.end, drained).await.is_err() {
+            let connections = drain.connections.receiver_count();
             tracing::info!(task_id = %task, connections, "task stops with open connections");
         }
+    }
+
+    /// Marks a known task as draining. A repeated call keeps the deadline of the first one.
+    fn begin_drain(&self, task: &TaskId, limit: Duration) -> Option<TaskDrain> {
+        let mut drain = None;
+        self.state.tasks.send_modify(|tasks| {
+            let Some(task) = tasks.get_mut(task) else { return };
+            let end = *task.drain_end.get_or_insert(Instant::now() + limit.min(DRAIN_TIMEOUT_MAX));
+            drain = Some(TaskDrain {
+                end,
+                connections: task.connections.clone(),
+                ports: task.ports.clone(),
+            });
+        });
+        drain
     }
 
     /// Forgets a task that has ended. One that never listened may have needed the published port, so the
@@ -223,5 +241,21 @@ impl Ingress {
             self.state.usage.send_modify(|usage| usage.record_failure(&failed.ports));
         }
         self.state.tasks.send_if_modified(|tasks| tasks.remove(task).is_some());
+    }
+}
+
+/// What the drain of a task waits for.
+struct TaskDrain {
+    end: Instant,
+    /// Has one receiver for each open connection.
+    connections: watch::Sender<()>,
+    ports: Vec<TaskPort>,
+}
+
+impl TaskDrain {
+    /// Returns whether a published port of the task has no task left that takes connections.
+    fn has_unserved_port(&self, routes: &RouteTable) -> bool {
+        let mut own_routes = self.ports.iter().filter_map(|port| routes.get(&port.published));
+        own_routes.any(|route| route.tasks.is_empty())
     }
 }

@@ -1,7 +1,7 @@
 //! The relay: connects other nodes to the tasks of this one, and counts the connections of each task.
 //!
-//! A caller sends `MAGIC`, the published port as two bytes, the length of a task's ID as one byte,
-//! and the ID. The relay answers `OWN_PORT` or `FIXED_PORT` when it is connected to the task, or closes
+//! A caller names a task and a published port, as [`node_proxy::handshake`] describes.
+//! The relay answers `OWN_PORT` or `FIXED_PORT` when it is connected to the task, or closes
 //! the connection. Until then no byte of the client is passed on, so the caller can try another task.
 //! Connections from addresses of no node are closed unread.
 
@@ -9,6 +9,7 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use actors_agent::published_ports::task_ports::TaskListener;
 use futures_util::{FutureExt, future::OptionFuture};
+use node_proxy::handshake::{ADMISSION_TIMEOUT, RelayProtocol, RelayRequest};
 use protocol::id::TaskId;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, Interest},
@@ -22,12 +23,10 @@ use super::{
     state::IngressState,
 };
 
-const MAGIC: [u8; 4] = *b"SWI1";
+const PROTOCOL: RelayProtocol = RelayProtocol::PublishedPorts;
+
 const OWN_PORT: u8 = 1;
 const FIXED_PORT: u8 = 2;
-
-/// How long a caller may take to name a task, and how long the task may take to accept.
-const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The least time between two log lines about refused addresses.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -50,23 +49,39 @@ impl TaskConnection {
     }
 }
 
+/// The permission for one connection to a task of this node.
+struct LocalAdmission {
+    /// Where the task may listen.
+    addresses: Vec<SocketAddr>,
+    is_own_port: bool,
+    open: watch::Receiver<()>,
+}
+
+/// Counts a connection to a task, unless the task is being drained. A drain begins under the same
+/// lock, so it misses no connection.
+fn admit_to_task(state: &IngressState, task: &TaskId, published: u16) -> Option<LocalAdmission> {
+    let tasks = state.tasks.borrow();
+    let task = tasks.get(task)?;
+    if task.drain_end.is_some() {
+        return None;
+    }
+
+    let port = task.ports.iter().find(|port| port.key() == u32::from(published))?;
+    Some(LocalAdmission {
+        addresses: port.addresses(),
+        is_own_port: !matches!(port.listener, TaskListener::Fixed(_)),
+        open: task.connections.subscribe(),
+    })
+}
+
 /// Connects to a task of this node. `None` if it is unknown, is being drained, or does not listen.
 pub(super) async fn connect_local(
     state: &IngressState,
     task: &TaskId,
     published: u16,
 ) -> Option<TaskConnection> {
-    let (addresses, is_own_port, open) = {
-        // A drain begins under the same lock, so it misses no connection.
-        let tasks = state.tasks.borrow();
-        let task = tasks.get(task).filter(|task| task.drain_end.is_none())?;
-        let port = task.ports.iter().find(|port| port.key() == u32::from(published))?;
-        (
-            port.addresses(),
-            !matches!(port.listener, TaskListener::Fixed(_)),
-            task.connections.subscribe(),
-        )
-    };
+    let LocalAdmission { addresses, is_own_port, open } = admit_to_task(state, task, published)?;
+
     let stream = TcpStream::connect(&addresses[..]).await.ok()?;
     reset_on_close(&stream);
     Some(TaskConnection { stream, is_own_port, open: Some(open) })
@@ -78,12 +93,11 @@ pub(super) async fn connect_remote(
     task: &TaskId,
     published: u16,
 ) -> io::Result<Option<TaskConnection>> {
-    let id = task.as_str().as_bytes();
-    let Ok(length) = u8::try_from(id.len()) else { return Ok(None) };
-    let request = [&MAGIC[..], &published.to_be_bytes(), &[length], id].concat();
+    let Some(request) = PROTOCOL.encode_request(task.as_str(), published) else { return Ok(None) };
     let mut stream = TcpStream::connect(relay).await?;
     reset_on_close(&stream);
     stream.write_all(&request).await?;
+
     let Ok(answer @ (OWN_PORT | FIXED_PORT)) = stream.read_u8().await else { return Ok(None) };
     Ok(Some(TaskConnection { stream, is_own_port: answer == OWN_PORT, open: None }))
 }
@@ -123,9 +137,11 @@ fn is_from_node(state: &IngressState, caller: &TcpStream) -> bool {
 
 /// Serves a connection from another node. It holds `reading` until it knows the port.
 async fn serve(state: Arc<IngressState>, mut caller: TcpStream, reading: OwnedSemaphorePermit) {
-    let request = timeout(ADMISSION_TIMEOUT, read_request(&mut caller)).await;
+    let request = timeout(ADMISSION_TIMEOUT, PROTOCOL.read_request(&mut caller)).await;
     drop(reading);
-    let Ok(Some((task, port))) = request else { return };
+    let Ok(Some(RelayRequest { task_id, port })) = request else { return };
+    let task = TaskId::from(task_id);
+
     // The caller of a port at its limit tries other tasks.
     let Some(_permit) = state.relayed.try_acquire(port) else { return };
     let connection = tokio::select! {
@@ -134,39 +150,9 @@ async fn serve(state: Arc<IngressState>, mut caller: TcpStream, reading: OwnedSe
         _ = caller.ready(Interest::ERROR) => return,
     };
     let Ok(Some(connection)) = connection else { return };
+
     reset_on_close(&caller);
     if caller.write_u8(if connection.is_own_port { OWN_PORT } else { FIXED_PORT }).await.is_ok() {
         connection.serve(caller).await;
-    }
-}
-
-/// Reads the task and the published port that a caller names.
-async fn read_request(caller: &mut (impl AsyncReadExt + Unpin)) -> Option<(TaskId, u16)> {
-    let mut head = [0; 7];
-    caller.read_exact(&mut head).await.ok()?;
-    let [magic @ .., high, low, length] = head;
-    if magic != MAGIC {
-        return None;
-    }
-    let mut id = vec![0; length.into()];
-    caller.read_exact(&mut id).await.ok()?;
-    Some((TaskId::from(String::from_utf8(id).ok()?), u16::from_be_bytes([high, low])))
-}
-
-#[cfg(test)]
-mod tests {
-    use futures_util::FutureExt;
-    use proptest::prelude::*;
-
-    use super::*;
-
-    proptest! {
-        #[test]
-        fn no_request_panics(port: u16, length in 0..8_u8, rest: Vec<u8>) {
-            let request = [&MAGIC[..], &port.to_be_bytes(), &[length], &rest].concat();
-            let id = rest.get(..length.into()).and_then(|id| str::from_utf8(id).ok());
-            let read = read_request(&mut &request[..]).now_or_never();
-            prop_assert_eq!(read, Some(id.map(|id| (id.into(), port))));
-        }
     }
 }

@@ -25,6 +25,7 @@ pub(super) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     listen_with(address, false)
 }
 
+/// Listens on one address. With `is_only_v6`, `::` leaves the IPv4 port to another socket.
 pub(super) fn listen_with(address: SocketAddr, is_only_v6: bool) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     if address.is_ipv6() {

@@ -56,7 +56,7 @@ pub(super) struct IngressState {
     pub(super) usage: watch::Sender<PortUsages>,
     /// The socket of the relay, from the first task with forwarded ports on.
     pub(super) relay: OnceLock<net::TcpListener>,
-    /// The same for HTTP routes. The HTTP proxy accepts its connections.
+    /// The socket of the relay for HTTP routes. The HTTP proxy accepts its connections.
     pub(super) http_relay: OnceLock<net::TcpListener>,
     /// The relays that did not answer, each with the time until which it is avoided.
     pub(super) unreachable: watch::Sender<BTreeMap<SocketAddr, Instant>>,

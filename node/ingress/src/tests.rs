@@ -331,10 +331,16 @@ fn relay_closes_invalid_requests() {
 fn drain_ends_when_no_other_task_serves_the_port() {
     run(19, 1024, async |rig| {
         let old = rig.task_on(&rig.entry, "old").await.listen(8).unwrap();
-        let (_open, _other) = (rig.connection(&old).await, rig.task("other").await);
+        let _open_connection = rig.connection(&old).await;
+        let _other_task = rig.task("other").await;
         let is_drained = || rig.entry.drain(&"old".into(), Duration::MAX).now_or_never().is_some();
-        assert!(!is_drained());
-        rig.entry.routes().send_modify(|routes| drop(routes.insert(rig.port, Route::default())));
+        assert!(!is_drained(), "it waits for its connection while another task serves");
+
+        let without_tasks = Route::default();
+        rig.entry.routes().send_modify(|routes| {
+            routes.insert(rig.port, without_tasks);
+        });
+
         assert!(is_drained());
     });
 }

@@ -9,7 +9,7 @@ use crate::{
 const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("actors/runtime/src/supervision/tree.rs", 3, "the tree itself"),
     ("node/api/src/service/backup.rs", 1, "one backup"),
-    ("node/network/src/resolver/control.rs", 1, "only waits for a process"),
+    ("node/os/src/companion/started.rs", 1, "only waits for a process"),
     ("node/network/src/resolver/server.rs", 4, "another process, which replaces ended listeners"),
     ("node/containers/src/exec.rs", 1, "one call of the engine"),
     ("node/containers/src/images.rs", 1, "one pull, which is repeated after a panic"),
@@ -17,9 +17,8 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("node/processes/src/exec.rs", 1, "only waits for a process"),
     ("node/processes/src/logs/writes.rs", 1, "the next reader replaces it if it has ended"),
     ("node/transport/src/incoming/mod.rs", 1, "one handshake"),
-    ("node/proxy/src/control.rs", 1, "only waits for a process"),
     ("node/proxy/src/listeners.rs", 2, "another process, which ends with any thread"),
-    ("node/proxy/src/pool.rs", 1, "one connection"),
+    ("node/proxy/src/transport.rs", 1, "one connection"),
     ("node/ingress/src/proxy.rs", 1, "one connection"),
     (
         "node/transport/src/remote/selector/dedicated_thread.rs",
@@ -32,10 +31,12 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("node/docker-api/src/container_sockets/mod.rs", 1, "one restart of a container"),
     ("node/docker-api/src/routes/containers/start.rs", 1, "one start of a container"),
     (
-        "node/network/src/resolver/ipv6_relay.rs",
-        4,
+        "node/network/src/resolver/ipv6_relay/mod.rs",
+        2,
         "another process, which replaces ended listeners",
     ),
+    ("node/network/src/resolver/ipv6_relay/tcp.rs", 1, "one connection"),
+    ("node/network/src/resolver/ipv6_relay/udp.rs", 1, "one flow"),
     ("node/os/src/thread.rs", 1, "the thread of a tree"),
 ];
 

@@ -1,0 +1,249 @@
+//! Carries out the rounds of the keeper: opens sockets and calls the proxy. All of it blocks.
+
+use std::{collections::BTreeMap, io, os::unix::net::UnixStream, sync::Arc, time::Duration};
+
+use node_os::companion::{OWN_PROGRAM, ReplacementReason, program_identity};
+use node_proxy::control::{ProxyControl, ProxySockets, RELAY, WithSockets};
+use protocol::{
+    id::TaskId,
+    swarm::{HttpTable, ProxyCommand, ProxyReply, ProxyStatus, RelayedTask},
+};
+use tokio::{net::TcpListener, sync::watch};
+
+use super::{
+    HttpProxyConfig, access_log,
+    logic::{self, ClientAddresses, DrainFacts, POLL_INTERVAL, ProxyGoal, RoundProblems},
+};
+use crate::{sockets, state::IngressState};
+
+/// What a round has found.
+pub(super) struct RoundOutcome {
+    pub(super) status: ProxyStatus,
+    pub(super) has_answered: bool,
+    /// The time until the next round; `None` without routes.
+    pub(super) poll_interval: Option<Duration>,
+}
+
+/// What the keeper holds from one round to the next.
+pub(super) struct ProxyDriver {
+    state: Arc<IngressState>,
+    config: HttpProxyConfig,
+    /// Counts as changed while the proxy may lack the newest table.
+    table: watch::Receiver<Option<HttpTable>>,
+    /// The daemon has the listeners too, so that clients queue while the proxy is replaced.
+    sockets: ProxySockets,
+    /// Each hold counts as a connection to a task, and so delays its stop.
+    holds: BTreeMap<TaskId, watch::Receiver<()>>,
+    /// See [`DrainFacts::connected_to_replaced`].
+    connected_to_replaced: Vec<String>,
+}
+
+impl ProxyDriver {
+    /// Creates a driver with the sockets of a proxy that already runs, if one does. Their ports
+    /// could not be opened a second time.
+    pub(super) fn adopt(state: Arc<IngressState>, config: HttpProxyConfig) -> Self {
+        let answer = ProxyControl::open(&config.folder)
+            .and_then(|control| control.ask(&ProxyCommand::default(), &ProxySockets::new()));
+        let WithSockets { message: reply, mut sockets } = answer.unwrap_or_default();
+
+        access_log::append(&config.access_log, &reply.access_log).ok();
+        if let Some(relay) = sockets.remove(RELAY) {
+            state.http_relay.get_or_init(|| relay);
+        }
+
+        let mut table = config.channels.table.subscribe();
+        table.mark_changed();
+        Self {
+            state,
+            config,
+            table,
+            sockets,
+            holds: BTreeMap::new(),
+            connected_to_replaced: Vec::new(),
+        }
+    }
+
+    /// Opens the connection on which the proxy announces requests for sleeping services.
+    pub(super) fn subscribe_to_demand(&self) -> io::Result<UnixStream> {
+        self.control()?.subscribe_to_demand()
+    }
+
+    fn control(&self) -> io::Result<ProxyControl> {
+        ProxyControl::open(&self.config.folder)
+    }
+
+    /// Brings the proxy up to date. The table can be large, so it is sent only after a change.
+    pub(super) fn run_round(&mut self) -> RoundOutcome {
+        let table = self.table.borrow_and_update();
+        let goal = logic::goal(table.as_ref(), self.state.config.ip);
+        let changed_table = if table.has_changed() { table.clone() } else { None };
+        drop(table);
+
+        match goal {
+            ProxyGoal::Stop => self.stop(),
+            ProxyGoal::Keep => self.keep(),
+            ProxyGoal::Serve(addresses) => self.serve(addresses, changed_table),
+        }
+    }
+
+    /// Tells the proxy to end, and frees its ports and its tasks.
+    fn stop(&mut self) -> RoundOutcome {
+        if let Ok(control) = self.control() {
+            control.stop();
+        }
+        self.sockets.clear();
+        self.holds.clear();
+
+        RoundOutcome { status: ProxyStatus::default(), has_answered: false, poll_interval: None }
+    }
+
+    /// Updates only the relay of a running proxy, because the routes are not known yet.
+    fn keep(&mut self) -> RoundOutcome {
+        let command = self.prepare_command();
+
+        match self.ask(&command) {
+            Ok(reply) => self.conclude(&command, reply, RoundProblems::default()),
+            Err(_) => {
+                // No proxy can start without routes, so clients should try another node.
+                self.sockets.clear();
+                self.conclude_without_reply(RoundProblems::default())
+            }
+        }
+    }
+
+    /// Makes sure that a proxy serves the newest table on these addresses.
+    fn serve(
+        &mut self,
+        addresses: ClientAddresses,
+        changed_table: Option<HttpTable>,
+    ) -> RoundOutcome {
+        let problems = RoundProblems { listen: self.listen(addresses), ..Default::default() };
+        let mut command =
+            ProxyCommand { table: changed_table, has_sockets: true, ..self.prepare_command() };
+
+        match self.ask_or_replace(&mut command) {
+            Ok(reply) => self.conclude(&command, reply, problems),
+            Err(error) => {
+                self.conclude_without_reply(RoundProblems { start: Some(error), ..problems })
+            }
+        }
+    }
+
+    /// Holds exactly the sockets for these addresses and for the relay. Returns the problem of the
+    /// first address that cannot be opened.
+    fn listen(&mut self, wanted: ClientAddresses) -> Option<String> {
+        self.sockets.retain(|name, _| wanted.contains_key(name));
+        if let Some(relay) = self.state.http_relay.get()
+            && let Ok(copy) = relay.try_clone()
+        {
+            self.sockets.insert(RELAY.to_owned(), copy);
+        }
+
+        let own_ip = self.state.config.ip;
+        let mut first_problem = None;
+        for (name, address) in wanted {
+            if self.sockets.contains_key(&name) {
+                continue;
+            }
+
+            let is_only_v6 = address.ip() != own_ip;
+            match sockets::listen_with(address, is_only_v6).and_then(TcpListener::into_std) {
+                Ok(socket) => {
+                    self.sockets.insert(name, socket);
+                }
+                Err(error) => {
+                    first_problem =
+                        first_problem.or(logic::listen_problem(address, own_ip, &error));
+                }
+            }
+        }
+        first_problem
+    }
+
+    /// Returns a command with the local tasks and the callers of the relay. It takes a hold on each
+    /// serving task, so that the task cannot stop before the proxy has learnt of its drain.
+    fn prepare_command(&mut self) -> ProxyCommand {
+        let mut tasks = BTreeMap::new();
+        for (id, task) in self.state.tasks.borrow().iter() {
+            let addresses = logic::relayed_addresses(&task.ports);
+            if addresses.is_empty() {
+                continue;
+            }
+
+            let is_draining = task.drain_end.is_some();
+            if !is_draining {
+                self.holds.insert(id.clone(), task.connections.subscribe());
+            }
+            tasks.insert(id.to_string(), RelayedTask { addresses, is_draining });
+        }
+
+        ProxyCommand {
+            tasks,
+            callers: logic::relay_callers(&self.state.callers.borrow()),
+            sockets: self.sockets.keys().cloned().collect(),
+            ..Default::default()
+        }
+    }
+
+    /// Sends a command with the daemon's sockets to the running proxy.
+    fn ask(&self, command: &ProxyCommand) -> io::Result<ProxyReply> {
+        Ok(self.control()?.ask(command, &self.sockets)?.message)
+    }
+
+    /// Sends a command to the running proxy, or to a new one if none of this program answers.
+    fn ask_or_replace(&mut self, command: &mut ProxyCommand) -> io::Result<ProxyReply> {
+        let reason = match self.ask(command) {
+            Ok(reply) if logic::needs_replacement(&reply, &program_identity(OWN_PROGRAM)) => {
+                self.connected_to_replaced = reply.connected_tasks;
+                ReplacementReason::OtherProgram
+            }
+            Ok(reply) => return Ok(reply),
+            Err(error) => {
+                self.connected_to_replaced.clear();
+                ReplacementReason::NoAnswer(error)
+            }
+        };
+
+        // A new proxy needs the table even if that has not changed.
+        command.table = self.table.borrow().clone();
+        let reply = self.control()?.replace(reason, command, &self.sockets)?;
+        tracing::info!("HTTP proxy started");
+        Ok(reply)
+    }
+
+    /// Ends a round with a reply: saves its log lines, and lets tasks without connections stop.
+    fn conclude(
+        &mut self,
+        command: &ProxyCommand,
+        reply: ProxyReply,
+        mut problems: RoundProblems,
+    ) -> RoundOutcome {
+        problems.access_log = access_log::append(&self.config.access_log, &reply.access_log).err();
+
+        let drains = DrainFacts {
+            command,
+            connected: &reply.connected_tasks,
+            connected_to_replaced: &self.connected_to_replaced,
+        };
+        self.holds.retain(|id, _| drains.needs_hold(id.as_str()));
+
+        let error = problems.worst().unwrap_or_default();
+        RoundOutcome {
+            status: ProxyStatus { error, ..reply.status.unwrap_or_default() },
+            has_answered: true,
+            poll_interval: Some(drains.poll_interval(self.holds.keys().map(TaskId::as_str))),
+        }
+    }
+
+    /// Ends a round in which no proxy has answered. The next round sends the table again.
+    fn conclude_without_reply(&mut self, problems: RoundProblems) -> RoundOutcome {
+        self.table.mark_changed();
+
+        let error = problems.worst().unwrap_or_default();
+        RoundOutcome {
+            status: ProxyStatus { error, ..Default::default() },
+            has_answered: false,
+            poll_interval: Some(POLL_INTERVAL),
+        }
+    }
+}
