@@ -17,11 +17,11 @@ use protocol::{
     objects::Kind,
     settings::own_level,
     swarm::{DeployStackRequest, RollbackStackRequest, RolloutOptions},
-    wire::{Annotations, IpamOptions, NetworkSpec},
+    wire::{Annotations, IpamOptions, NetworkSpec, ServiceSpec},
 };
 use rand::{SeedableRng, rngs::StdRng};
 
-/// Reads the text of a compose file.
+/// Reads the text of a compose file as the stack `name`. All files that it refers to are empty.
 pub(crate) fn parse(name: &str, text: &str) -> Result<Stack, Diagnostic> {
     let options = Options { files: vec!["compose.yml".into()], ..Options::default() };
     let read =
@@ -29,82 +29,127 @@ pub(crate) fn parse(name: &str, text: &str) -> Result<Stack, Diagnostic> {
     compose::convert(compose::load(&options, &read)?, name)
 }
 
-/// A deployment with `--prune`. It has no mounts, secrets or configs, and all networks are plain overlays.
+/// A deployment with `--prune`. It has no secrets or configs, mounts only local volumes, and all
+/// its networks are plain overlays.
 #[derive(Clone)]
 pub(crate) struct Deployment {
     pub(crate) request: DeployStackRequest,
-    subnets: Vec<(String, Option<IpamOptions>)>,
+    networks: Vec<DeclaredNetwork>,
+}
+
+/// What the simulation keeps of a network of a compose file.
+#[derive(Clone)]
+struct DeclaredNetwork {
+    name: String,
+    ipam: Option<IpamOptions>,
 }
 
 impl Deployment {
+    /// Prepares the deployment of the parts of a stack that the simulation models.
     pub(crate) fn new(stack: &Stack, options: RolloutOptions) -> Self {
-        let services = stack.services.iter().map(|service| {
-            let mut spec = service.spec.clone();
-            if let Some(it) = spec.container_mut() {
-                it.mounts.retain(|mount| mount.binds());
-                (it.secrets, it.configs, it.privileges) = Default::default();
-            }
-            service.message(spec)
+        let services =
+            stack.services.iter().map(|service| service.message(simplified(&service.spec)));
+        let request = DeployStackRequest {
+            name: stack.name.clone(),
+            services: services.collect(),
+            options: Some(options),
+            prune: true,
+            ..Default::default()
+        };
+
+        let networks = stack.networks.iter().filter_map(|network| {
+            let name = network.value.annotations.as_ref()?.name.clone();
+            Some(DeclaredNetwork { name, ipam: network.value.ipam.clone() })
         });
-        let (name, services) = (stack.name.clone(), services.collect());
-        let subnets = stack
-            .networks
-            .iter()
-            .filter_map(|it| Some((it.value.annotations.clone()?.name, it.value.ipam.clone())));
-        Self {
-            request: DeployStackRequest {
-                name,
-                services,
-                options: Some(options),
-                prune: true,
-                ..Default::default()
-            },
-            subnets: subnets.collect(),
-        }
+        Self { request, networks: networks.collect() }
     }
 
-    pub(crate) fn submit(self, tx: &mut Transaction, now: Timestamp) -> Result<(), Error> {
-        let (mut request, random) = (self.request, &mut StdRng::seed_from_u64(tx.index()));
-        let tasks =
-            request.services.iter_mut().flat_map(|it| &mut it.spec).flat_map(|it| &mut it.task);
-        for target in tasks.flat_map(|task| &mut task.networks).map(|it| &mut it.target) {
-            if tx.named(Kind::Network, target).is_none() {
-                let annotations = Some(Annotations { name: target.clone(), ..Default::default() });
-                let ipam = self
-                    .subnets
-                    .iter()
-                    .find(|(name, _)| name == target)
-                    .and_then(|(_, it)| it.clone());
-                let spec = ValidNetwork::try_from(Some(NetworkSpec {
-                    annotations,
-                    ipam,
-                    ..Default::default()
-                }))?;
+    /// Returns the specs of all services, for changes before the deployment is submitted.
+    pub(crate) fn specs_mut(&mut self) -> impl Iterator<Item = &mut ServiceSpec> {
+        self.request.services.iter_mut().filter_map(|service| service.spec.as_mut())
+    }
+
+    /// Stores the deployment as a new revision, which the leader then rolls out.
+    pub(crate) fn submit(mut self, tx: &mut Transaction, now: Timestamp) -> Result<(), Error> {
+        let random = &mut StdRng::seed_from_u64(tx.index());
+        self.resolve_networks(tx, random)?;
+
+        self.request.ticket = Some(ticket(tx, now, random));
+        let submission =
+            Submission::deployment(tx, self.request, Default::default(), own_level(), now, random)?;
+        store_revision(submission, tx, random)
+    }
+
+    /// Replaces the names of networks in all specs with their IDs, and creates the missing
+    /// networks.
+    fn resolve_networks(&mut self, tx: &mut Transaction, random: &mut StdRng) -> Result<(), Error> {
+        let tasks = self
+            .request
+            .services
+            .iter_mut()
+            .filter_map(|service| service.spec.as_mut()?.task.as_mut());
+
+        for attachment in tasks.flat_map(|task| &mut task.networks) {
+            let name = &attachment.target;
+            if tx.named(Kind::Network, name).is_none() {
+                let spec = overlay_spec(name, &self.networks)?;
                 network::create(tx, &NetworkId::random(random), spec)?;
             }
-            *target = tx.named(Kind::Network, target).expect("it exists now").to_string();
+            attachment.target = tx.named(Kind::Network, name).expect("it exists now").to_string();
         }
-        request.ticket = Some(ticket(tx, now, random));
-        store(
-            Submission::deployment(tx, request, Default::default(), own_level(), now, random)?,
-            tx,
-            random,
-        )
+        Ok(())
     }
 }
 
-/// `stack rollback`.
+/// Returns a spec without references to objects and files that the simulation does not have. Local
+/// volumes stay, because they decide where tasks run.
+fn simplified(spec: &ServiceSpec) -> ServiceSpec {
+    let mut spec = spec.clone();
+    if let Some(container) = spec.container_mut() {
+        container.mounts.retain(|mount| mount.binds());
+        container.secrets.clear();
+        container.configs.clear();
+        container.privileges = None;
+    }
+    spec
+}
+
+/// Returns the spec of a plain overlay network, with the subnets that the compose file declares for
+/// it.
+fn overlay_spec(name: &str, declared: &[DeclaredNetwork]) -> Result<ValidNetwork, Error> {
+    let declared = declared.iter().find(|network| network.name == name);
+    let spec = NetworkSpec {
+        annotations: Some(Annotations { name: name.to_owned(), ..Default::default() }),
+        ipam: declared.and_then(|network| network.ipam.clone()),
+        ..Default::default()
+    };
+    ValidNetwork::try_from(Some(spec))
+}
+
+/// Stores a revision that rolls a stack back, like `stack rollback`.
 pub(crate) fn roll_back(tx: &mut Transaction, name: String, now: Timestamp) -> Result<(), Error> {
     let random = &mut StdRng::seed_from_u64(tx.index());
     let request =
         RollbackStackRequest { name, ticket: Some(ticket(tx, now, random)), ..Default::default() };
-    store(Submission::rollback(tx, request, Default::default(), now)?, tx, random)
+
+    let submission = Submission::rollback(tx, request, Default::default(), now)?;
+    store_revision(submission, tx, random)
 }
 
-fn store(new: Submission, tx: &mut Transaction, random: &mut StdRng) -> Result<(), Error> {
-    new.check(tx, true, random).map_err(|ServiceRefusal { name, error, .. }| {
-        Error::FailedPrecondition(format!("service {name}: {error}"))
-    })?;
-    new.uploads.iter().try_for_each(|(key, part)| tx.put_state(key, part))?;
-    new.commit(tx)
+/// Stores a revision together with its specs, unless the control API would refuse one of its
+/// services.
+fn store_revision(
+    submission: Submission,
+    tx: &mut Transaction,
+    random: &mut StdRng,
+) -> Result<(), Error> {
+    let needs_objects = true;
+    if let Err(ServiceRefusal { name, error, .. }) = submission.check(tx, needs_objects, random) {
+        return Err(Error::FailedPrecondition(format!("service {name}: {error}")));
+    }
+
+    for (key, part) in &submission.uploads {
+        tx.put_state(key, part)?;
+    }
+    submission.commit(tx)
 }

@@ -8,21 +8,33 @@ use tokio::{task::JoinHandle, time::sleep};
 
 use crate::{cluster::Cluster, worker::spawn};
 
+/// How long a node waits before it looks for a leader again.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// Answers each leader on behalf of a node. Without these answers, a task that requires its volume
+/// would wait, because the volume might exist on this node.
 pub(super) fn start(cluster: Cluster, node: NodeId) -> JoinHandle<()> {
     spawn(async move {
         loop {
             answer_leader(&cluster, &node).await;
-            sleep(Duration::from_millis(500)).await;
+            sleep(RETRY_DELAY).await;
         }
     })
 }
 
-async fn answer_leader(cluster: &Cluster, node: &NodeId) -> Option<()> {
-    let broker = cluster.leading()?.borrow().dispatcher()?.exec_broker().clone();
-    let mut offers = broker.listen(node.clone()).await.ok()?;
-    loop {
-        let answer =
-            [Output::SessionId(offers.next().await?.ok()?.session_id), Output::ExitCode(0)];
+/// Ends each session that the leader offers successfully and without output, which is an empty list
+/// of volumes. Returns when the leader is gone.
+async fn answer_leader(cluster: &Cluster, node: &NodeId) {
+    let Some(broker) = cluster
+        .leading()
+        .and_then(|leader| Some(leader.borrow().dispatcher()?.exec_broker().clone()))
+    else {
+        return;
+    };
+    let Ok(mut offers) = broker.listen(node.clone()).await else { return };
+
+    while let Some(Ok(offer)) = offers.next().await {
+        let answer = [Output::SessionId(offer.session_id), Output::ExitCode(0)];
         broker.attach_agent(node.clone(), stream::iter(answer.map(Into::into)).boxed()).await.ok();
     }
 }

@@ -1,9 +1,10 @@
-//! The words of scenarios about applications: nodes, compose files, scaling and drains. They are methods of
-//! [`World`], and panic if the cluster refuses a request.
+//! The steps of scenarios about applications: nodes, compose files, scaling and drains. They are
+//! methods of [`World`], and panic if the cluster refuses a request.
 //!
 #![doc = include_str!("../../../docs/guides/simulator.md")]
 
 mod empty_disks;
+mod node_list;
 mod nodes;
 
 use std::{collections::BTreeSet, time::Duration};
@@ -24,7 +25,7 @@ use protocol::{
     id::NodeId,
     objects::{Node, TaskState},
     swarm::{RolloutOptions, Stack, StackRevision, stack_revision::State},
-    wire::{ServiceSpec, node_spec::Availability, node_status},
+    wire::{NodeDescription, ServiceSpec, node_spec::Availability, node_status},
 };
 use rollout::object::{mode::scale_spec, node::set_availability};
 use tokio::time::Instant;
@@ -42,62 +43,79 @@ use crate::{
 /// How long a rollout may take.
 pub(crate) const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
+/// How much virtual time passes between two attempts, or two looks at the cluster.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How many tasks of a service run on nodes that are not down, as far as the managers know.
 pub fn running(view: &View, service: &str) -> usize {
-    let tasks =
-        view.service_named(service).into_iter().flat_map(|it| view.tasks_of_service(&it.id));
+    let Some(service) = view.service_named(service) else { return 0 };
     let is_up =
         |id| view.node(id).is_some_and(|node| node.status.state() != node_status::State::Down);
-    tasks.filter(|task| task.status.state == TaskState::RUNNING && is_up(&task.node_id)).count()
+
+    view.tasks_of_service(&service.id)
+        .filter(|task| task.status.state == TaskState::RUNNING && is_up(&task.node_id))
+        .count()
 }
 
 impl World {
-    /// Starts a cluster of these nodes. The managers among them are the members 1, 2 and so on. No task fails by itself.
+    /// Starts a cluster of these nodes. The managers among them are the members 1, 2 and so on. No
+    /// task fails by itself.
     pub async fn with_nodes(nodes: &[NodeProfile], seed: u64) -> Self {
-        let mut world =
-            Self::led_with_loops(nodes.iter().filter(|it| it.is_manager).count() as u64, seed)
-                .await;
-        let fleet = world.cluster.fleet();
-        fleet.heal();
-        let is_created = |cluster: &Cluster| {
-            cluster.newest_view().is_some_and(|it| it.default_cluster().is_some())
-        };
-        world.watch_until("the cluster is not created", is_created).await;
-        for ((profile, id), number) in nodes.iter().zip(node_ids(nodes)).zip(1..) {
-            let (node, description) = (profile.node(&id), Some(profile.description(number)));
-            world.cluster.add_background([
-                empty_disks::start(world.cluster.clone(), id.clone()),
-                fleet.start_one(&world.cluster, id, description, seed ^ (u64::from(number) << 32)),
-            ]);
-            world
-                .transact(move |tx: &mut Transaction| match tx.node(&node.id) {
-                    Some(stored) => {
-                        tx.update(Node { spec: node.spec.clone(), ..Node::clone(stored) })
-                    }
-                    None => tx.create(node.clone()),
-                })
-                .await;
-        }
-        let is_ready =
-            |view: View| view.nodes().all(|node| node.status.state() == node_status::State::Ready);
+        let managers = nodes.iter().filter(|node| node.is_manager).count();
+        let mut world = Self::led_with_loops(managers as u64, seed).await;
+        world.cluster.fleet().heal();
         world
-            .watch_until("not all nodes are ready", |cluster| {
-                cluster.newest_view().is_some_and(is_ready)
-            })
+            .until_view("the cluster is not created", |view| view.default_cluster().is_some())
             .await;
+
+        for ((profile, id), number) in nodes.iter().zip(node_ids(nodes)).zip(1..) {
+            let agent_seed = seed ^ (u64::from(number) << 32);
+            world.start_agent(&id, profile.description(number), agent_seed);
+            world.admit(profile.node(&id)).await;
+        }
+
+        let are_all_ready =
+            |view: &View| view.nodes().all(|node| node.status.state() == node_status::State::Ready);
+        world.until_view("not all nodes are ready", are_all_ready).await;
         world
     }
 
-    /// Makes a request of the control API, again and again until a leader answers.
+    /// Starts a simplified agent on a node without volumes.
+    fn start_agent(&self, id: &NodeId, description: NodeDescription, seed: u64) {
+        let cluster = &self.cluster;
+        let disk = empty_disks::start(cluster.clone(), id.clone());
+        let agent = cluster.fleet().start_one(cluster, id.clone(), Some(description), seed);
+        cluster.add_background([disk, agent]);
+    }
+
+    /// Stores a node, so that its agent may register. If the node is already stored, only its spec
+    /// is replaced.
+    async fn admit(&mut self, node: Node) {
+        let admit = move |tx: &mut Transaction| match tx.node(&node.id) {
+            Some(stored) => tx.update(Node { spec: node.spec.clone(), ..Node::clone(stored) }),
+            None => tx.create(node.clone()),
+        };
+        self.transact(admit).await;
+    }
+
+    /// Lets time pass until the newest view meets a condition. Panics with `failure` if that takes
+    /// too long.
+    async fn until_view(&mut self, failure: &str, condition: impl Fn(&View) -> bool) {
+        let is_met = |cluster: &Cluster| cluster.newest_view().is_some_and(|view| condition(&view));
+        self.watch_until(failure, is_met).await;
+    }
+
+    /// Repeats a request of the control API until a leader accepts or refuses it.
     pub(crate) async fn request(
         &mut self,
         change: impl FnOnce(&mut Transaction, Timestamp) -> Result<(), Error> + Clone + Send + 'static,
     ) -> Result<(), String> {
         let end = Instant::now() + WAIT_TIMEOUT;
         while Instant::now() < end {
-            let (leader, change, now) = (self.leader().await, change.clone(), now(&self.cluster));
+            let leader = self.leader().await;
+            let change = change.clone();
+            let now = now(&self.cluster);
+
             match self.store(leader).transact(move |tx| change(tx, now)).await {
                 Err(TransactError::NotWritten(_) | TransactError::OutcomeUnknown) => {
                     self.watch(POLL_INTERVAL).await
@@ -105,15 +123,17 @@ impl World {
                 outcome => return outcome.map_err(|error| error.to_string()),
             }
         }
+
         Err("no member accepts a write".to_owned())
     }
 
-    /// `stack deploy --prune` with the text of a compose file. Returns when the revision is stored.
+    /// Deploys the text of a compose file, like `stack deploy --prune`. Returns when the revision
+    /// is stored.
     pub async fn deploy(&mut self, stack: &str, compose: &str) {
         self.deploy_with(stack, compose, RolloutOptions::default()).await;
     }
 
-    /// The same with options, such as `rollback_on_failure`.
+    /// Deploys like [`Self::deploy`], with options such as `rollback_on_failure`.
     pub async fn deploy_with(&mut self, stack: &str, compose: &str, options: RolloutOptions) {
         let stack = stacks::parse(stack, compose).unwrap_or_else(|error| panic!("{error}"));
         let deployment = Deployment::new(&stack, options);
@@ -122,7 +142,7 @@ impl World {
             .expect("the deployment is accepted");
     }
 
-    /// `stack rollback`. Returns when the revision is stored.
+    /// Rolls a stack back, like `stack rollback`. Returns when the revision is stored.
     pub async fn roll_back(&mut self, stack: &str) {
         let name = stack.to_owned();
         self.request(|tx, now| stacks::roll_back(tx, name, now))
@@ -130,7 +150,7 @@ impl World {
             .expect("the rollback is accepted");
     }
 
-    /// `stack history`, newest first.
+    /// Returns the revisions of a stack, newest first, like `stack history`.
     pub fn revisions(&self, stack: &str) -> Vec<StackRevision> {
         self.view().state::<Stack>(stack).unwrap_or_default().revisions
     }
@@ -147,10 +167,11 @@ impl World {
                 State::Failed | State::Superseded => return Err(newest.message),
             }
         }
+
         Err("the rollout does not end".to_owned())
     }
 
-    /// `service update`.
+    /// Changes the spec of a service, like `service update`, without waiting for its tasks.
     pub async fn update(
         &mut self,
         service: &str,
@@ -160,9 +181,11 @@ impl World {
         let update = move |tx: &mut Transaction, now| {
             let stored =
                 tx.service_named(&name).ok_or_else(|| Error::not_found("service", &name))?.clone();
+
             let mut spec = ServiceSpec::clone(&stored.spec);
             change(&mut spec);
             let valid = ValidService::try_from(Some(spec))?;
+
             service::update(
                 tx,
                 stored.id.as_str(),
@@ -172,10 +195,11 @@ impl World {
                 now,
             )
         };
+
         self.request(update).await.expect("the update is accepted");
     }
 
-    /// `service scale`.
+    /// Sets the replicas of a service, like `service scale`, without waiting for its tasks.
     pub async fn scale(&mut self, service: &str, replicas: u64) {
         self.update(service, move |spec| scale_spec(spec, replicas).expect("it has replicas"))
             .await;
@@ -183,58 +207,68 @@ impl World {
 
     /// Waits until exactly this number of tasks of a service run.
     pub async fn until_running(&mut self, service: &str, count: usize) {
-        let is_so = |cluster: &Cluster| {
-            cluster.newest_view().is_some_and(|it| running(&it, service) == count)
-        };
-        self.watch_until(&format!("{service} does not get {count} running tasks"), is_so).await;
+        let failure = format!("{service} does not get {count} running tasks");
+        self.until_view(&failure, |view| running(view, service) == count).await;
     }
 
     /// The ID of the node with a hostname.
     pub fn node(&self, hostname: &str) -> NodeId {
         let view = self.view();
-        let found = view
-            .nodes()
-            .find(|node| node.description.as_ref().is_some_and(|it| it.hostname == hostname));
+        let found = view.nodes().find(|node| {
+            node.description.as_ref().is_some_and(|description| description.hostname == hostname)
+        });
         found.unwrap_or_else(|| panic!("there is no node {hostname}")).id.clone()
     }
 
-    /// `node drain`, without waiting for the tasks.
+    /// Drains a node, like `node drain`, without waiting for its tasks.
     pub async fn drain(&mut self, hostname: &str) {
         self.set_availability(hostname, Availability::Drain).await;
     }
 
-    /// `node activate`, `pause` or `drain`.
+    /// Activates, pauses or drains a node, without waiting for its tasks.
     pub async fn set_availability(&mut self, hostname: &str, availability: Availability) {
         let id = self.node(hostname);
         let update = move |tx: &mut Transaction, _| {
             let stored = node::get(tx, id.as_str())?;
-            let (version, mut spec) = (stored.meta.version, (*stored.spec).clone());
+            let version = stored.meta.version;
+            let mut spec = (*stored.spec).clone();
             set_availability(&mut spec, availability);
             node::update(tx, id.as_str(), version, spec, &Default::default())
         };
+
         self.request(update).await.expect("the node exists");
     }
 
-    /// Cuts each of these nodes off from all others, and no further one. Their tasks go on. Returns the members among them.
+    /// Cuts each of these nodes off from all others, and ends every other partition. Their tasks
+    /// keep running. Returns the raft members among them.
     pub fn isolate_nodes(&self, hostnames: &[&str]) -> BTreeSet<u64> {
         let ids = BTreeSet::from_iter(hostnames.iter().map(|name| self.node(name)));
         self.cluster.fleet().silence(&ids);
-        let all = self.members();
-        let cut = BTreeSet::from_iter(
-            all.iter().copied().filter(|it| ids.contains(&node_id(*it).into())),
-        );
-        self.cluster.network.set_cut(
-            cut.iter()
-                .flat_map(|one| all.iter().flat_map(|other| [(*one, *other), (*other, *one)]))
-                .collect(),
-        );
-        cut
+
+        let members = self.members();
+        let mut isolated = members.clone();
+        isolated.retain(|member| ids.contains(&node_id(*member).into()));
+
+        let mut cut = BTreeSet::new();
+        for &member in &isolated {
+            for &other in &members {
+                cut.extend([(member, other), (other, member)]);
+            }
+        }
+        self.cluster.network.set_cut(cut);
+
+        isolated
     }
 
-    /// Cuts the power of these nodes.
+    /// Cuts the power of these nodes: their tasks fail, their agents fall silent, and their
+    /// managers crash.
     pub fn lose_nodes(&self, hostnames: &[&str]) {
-        hostnames.iter().for_each(|name| self.cluster.fleet().kill_tasks(&self.node(name)));
-        self.crash(self.isolate_nodes(hostnames), Crash::Power);
+        for hostname in hostnames {
+            self.cluster.fleet().kill_tasks(&self.node(hostname));
+        }
+
+        let managers = self.isolate_nodes(hostnames);
+        self.crash(managers, Crash::Power);
     }
 
     /// Brings back all nodes that are lost or cut off.

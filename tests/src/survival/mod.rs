@@ -1,13 +1,19 @@
 //! `sim -c FILE`: what a stack survives.
 
+mod impact;
+mod report;
 mod trial;
 
-use std::{cmp::Reverse, env, fmt::Write, fs, path::PathBuf};
+use std::{env, fs, path::PathBuf};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
+use compose::{Diagnostic, Stack};
 
-use self::trial::{FAULT_TIME, Impact, Impacts, Trial};
+use self::{
+    report::{SurvivalReport, TrialResult},
+    trial::Trial,
+};
 use crate::{
     application::{NodeProfile, node_ids},
     run::simulate,
@@ -17,22 +23,19 @@ use crate::{
 /// Each node costs two runs of the whole cluster.
 const NODES_MAX: usize = 100;
 
-const NOT_MODELLED: &str = "\
-Not modelled: your programs, their start times and health checks, image pulls, traffic and its dependencies, and
-the data in volumes. A task starts within a second, and counts as running even with an empty volume. Jobs only complete.
-";
-
 /// The flags of `sim` for a compose file.
 #[derive(Args)]
 #[command(next_help_heading = "What a stack survives")]
 pub struct Survival {
-    /// Lose, drain and cut off nodes under this compose file, and update it. A later file overrides an earlier one.
+    /// Lose, drain and cut off nodes under this compose file, and update it. A later file overrides
+    /// an earlier one.
     #[arg(short, long, value_name = "FILE")]
     compose_file: Vec<PathBuf>,
     /// The number of nodes, or a file with the output of `swarmctl node ls --format json`.
     #[arg(long, default_value = "3", requires = "compose_file")]
     nodes: String,
-    /// Show one trial in detail: lose:NODES, drain:NODES, partition:NODES or update. Commas separate nodes.
+    /// Show one trial in detail: lose:NODES, drain:NODES, partition:NODES or update. Commas
+    /// separate nodes.
     #[arg(long, requires = "compose_file")]
     trial: Option<String>,
 }
@@ -47,155 +50,111 @@ impl Survival {
     pub fn report(&self, seed: u64) -> Result<String> {
         let nodes = self.nodes()?;
         let deployment = self.deployment(&nodes)?;
+        let trials = match &self.trial {
+            Some(selected) => vec![selected.clone()],
+            None => all_trials(&nodes),
+        };
+
         let mut results = Vec::new();
-        for text in self.trial.clone().map_or_else(|| all_trials(&nodes), |one| vec![one]) {
+        for text in trials {
             let trial = Trial::parse(&text, &nodes)?;
             let impacts =
                 simulate(async || Box::pin(trial.run(deployment.clone(), &nodes, seed)).await)?;
-            results.push((trial, impacts));
+            results.push(TrialResult { trial, impacts });
         }
-        let managers = nodes.iter().filter(|it| it.is_manager).count();
-        let (count, trials, seconds) = (nodes.len(), results.len(), FAULT_TIME.as_secs());
-        let mut report = format!(
-            "Nodes: {count}, of which managers: {managers}. Trials: {trials}. A fault lasts {seconds} s.\n"
-        );
-        for name in results[0].1.keys() {
-            self.describe(&mut report, name, &results, seed)?;
-        }
-        Ok(format!("{report}\n{NOT_MODELLED}"))
+
+        Ok(SurvivalReport { flags: self, nodes: &nodes, seed, results }.to_string())
     }
 
+    /// Returns the nodes that `--nodes` asks for, by their number or in a file.
     fn nodes(&self) -> Result<Vec<NodeProfile>> {
         let nodes = match self.nodes.parse::<usize>() {
+            // A huge number must reach the check below without exhausting the memory.
             Ok(count) => NodeProfile::numbered(count.min(NODES_MAX + 1)),
-            Err(_) => {
-                let read = fs::read_to_string(&self.nodes)
-                    .map_err(Into::into)
-                    .and_then(|it| NodeProfile::from_json(&it));
-                read.with_context(|| {
-                    format!(
-                        "cannot read {} as the output of `swarmctl node ls --format json`",
-                        self.nodes
-                    )
-                })?
-            }
+            Err(_) => read_nodes(&self.nodes)?,
         };
+
         ensure!((1..=NODES_MAX).contains(&nodes.len()), "use 1 to {NODES_MAX} nodes");
         Ok(nodes)
     }
 
+    /// Reads the compose files with the variables of this process, as a deployment for the
+    /// simulated nodes.
     fn deployment(&self, nodes: &[NodeProfile]) -> Result<Deployment> {
-        let environment = env::vars_os()
-            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        let unicode_variables = env::vars_os().filter_map(|(name, value)| {
+            Some((name.into_string().ok()?, value.into_string().ok()?))
+        });
         let options = compose::Options {
             files: self.compose_file.clone(),
-            environment: environment.collect(),
+            environment: unicode_variables.collect(),
             folder: env::current_dir()?,
             ..Default::default()
         };
-        let stack = compose::load(&options, &compose::read_file).and_then(|project| {
-            let name = project.name().unwrap_or("stack").to_owned();
-            let stack = compose::convert(project, &name)?;
-            stack.refusals.first().cloned().map_or(Ok(stack), Err)
-        });
-        let mut deployment =
-            Deployment::new(&stack.map_err(|error| anyhow!("{error}"))?, Default::default());
-        let placements = deployment
-            .request
-            .services
-            .iter_mut()
-            .filter_map(|it| it.spec.as_mut()?.task.as_mut()?.placement.as_mut());
-        for constraint in
-            placements.flat_map(|it| &mut it.constraints).filter(|it| it.contains("node.id"))
-        {
-            for (node, id) in
-                nodes.iter().zip(node_ids(nodes)).filter(|(it, _)| !it.real_id.is_empty())
-            {
-                *constraint = constraint.replace(&node.real_id, id.as_str());
-            }
-        }
+        let stack = read_stack(&options).map_err(|error| anyhow!("{error}"))?;
+
+        let mut deployment = Deployment::new(&stack, Default::default());
+        translate_node_ids(&mut deployment, nodes);
         Ok(deployment)
     }
+}
 
-    /// Describes the worst trial for a service, and any update or drain that interrupts it.
-    fn describe(
-        &self,
-        report: &mut String,
-        name: &str,
-        results: &[(Trial, Impacts)],
-        seed: u64,
-    ) -> Result<()> {
-        let mut all =
-            Vec::from_iter(results.iter().map(|(trial, impacts)| (trial, &impacts[name])));
-        all.sort_by_key(|(_, it)| {
-            (
-                Reverse(it.lasts),
-                Reverse(it.outage.min(FAULT_TIME)),
-                it.fewest,
-                it.obstacle.is_none(),
-            )
-        });
-        let (trial, worst @ Impact { before, fewest, .. }) = all[0];
-        writeln!(
-            report,
-            "\n{name}\n  fewest running: {fewest} of {before}\n  longest outage: {}",
-            outage(worst)
-        )?;
-        if fewest < before || worst.obstacle.is_some() {
-            let obstacle = worst.obstacle.as_ref().map(|it| format!("; {it}")).unwrap_or_default();
-            let files = String::from_iter(
-                self.compose_file.iter().map(|it| format!(" -c {}", quoted(&it.to_string_lossy()))),
-            );
-            writeln!(report, "  cause: {trial}{obstacle}")?;
-            writeln!(
-                report,
-                "  replay: just sim {seed}{files} --nodes {} --trial {}",
-                quoted(&self.nodes),
-                quoted(&trial.text)
-            )?;
-        }
-        for kind in ["drain", "update"].into_iter().filter(|kind| !trial.text.starts_with(kind)) {
-            if let Some((trial, impact)) =
-                all.iter().find(|(trial, it)| trial.text.starts_with(kind) && !it.outage.is_zero())
-            {
-                writeln!(report, "  outage in {trial}: {}", outage(impact))?;
+/// Reads the file that `--nodes` names.
+fn read_nodes(path: &str) -> Result<Vec<NodeProfile>> {
+    let failure =
+        || format!("cannot read {path} as the output of `swarmctl node ls --format json`");
+    let text = fs::read_to_string(path).with_context(failure)?;
+    NodeProfile::from_json(&text).with_context(failure)
+}
+
+/// Reads compose files as a stack. Fails at the first key that a real deployment would refuse.
+fn read_stack(options: &compose::Options) -> Result<Stack, Diagnostic> {
+    let project = compose::load(options, &compose::read_file)?;
+    let name = project.name().unwrap_or("stack").to_owned();
+    let stack = compose::convert(project, &name)?;
+
+    match stack.refusals.first() {
+        Some(refusal) => Err(refusal.clone()),
+        None => Ok(stack),
+    }
+}
+
+/// Replaces the IDs of real nodes in constraints, because the simulated nodes have other IDs.
+fn translate_node_ids(deployment: &mut Deployment, nodes: &[NodeProfile]) {
+    let placements =
+        deployment.specs_mut().filter_map(|spec| spec.task.as_mut()?.placement.as_mut());
+    let constraints = placements.flat_map(|placement| &mut placement.constraints);
+
+    for constraint in constraints.filter(|constraint| constraint.contains("node.id")) {
+        for (node, simulated_id) in nodes.iter().zip(node_ids(nodes)) {
+            if let Some(real_id) = &node.real_id {
+                *constraint = constraint.replace(real_id, simulated_id.as_str());
             }
         }
-        for (at, count) in worst.timeline.iter().filter(|_| self.trial.is_some()) {
-            writeln!(report, "  {:7.1} s  {count} running", at.as_secs_f64())?;
-        }
-        Ok(())
     }
 }
 
-/// The partition cuts off less than half of the nodes, with one manager among them.
+/// Returns the default trials as values of `--trial`: the loss and the drain of each node, one
+/// partition, and an update.
 fn all_trials(nodes: &[NodeProfile]) -> Vec<String> {
-    let each = ["lose", "drain"]
-        .into_iter()
-        .flat_map(|kind| nodes.iter().map(move |it| format!("{kind}:{}", it.hostname)));
-    let minority = nodes
-        .iter()
-        .find(|it| it.is_manager)
-        .into_iter()
-        .chain(nodes.iter().filter(|it| !it.is_manager));
-    let minority =
-        Vec::from_iter(minority.take((nodes.len() - 1) / 2).map(|it| it.hostname.as_str()));
-    let partition = (!minority.is_empty()).then(|| format!("partition:{}", minority.join(",")));
-    each.chain(partition).chain(["update".to_owned()]).collect()
+    let mut trials = Vec::new();
+    trials.extend(nodes.iter().map(|node| format!("lose:{}", node.hostname)));
+    trials.extend(nodes.iter().map(|node| format!("drain:{}", node.hostname)));
+
+    let minority = minority(nodes);
+    if !minority.is_empty() {
+        trials.push(format!("partition:{}", minority.join(",")));
+    }
+
+    trials.push("update".to_owned());
+    trials
 }
 
-fn outage(impact: &Impact) -> String {
-    match impact.outage.as_secs_f64() {
-        _ if impact.lasts => "at least as long as the fault".to_owned(),
-        0.0 => "none".to_owned(),
-        seconds => format!("{seconds:.1} s"),
-    }
-}
+/// Returns the hostnames that the default partition cuts off: less than half of the nodes, with one
+/// manager among them.
+fn minority(nodes: &[NodeProfile]) -> Vec<&str> {
+    let one_manager = nodes.iter().filter(|node| node.is_manager).take(1);
+    let workers = nodes.iter().filter(|node| !node.is_manager);
+    let less_than_half = (nodes.len() - 1) / 2;
 
-/// A word for a shell.
-fn quoted(word: &str) -> String {
-    match word.chars().all(|it| it.is_ascii_alphanumeric() || "-_./:,".contains(it)) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''").replace(char::is_control, "?")),
-    }
+    one_manager.chain(workers).take(less_than_half).map(|node| node.hostname.as_str()).collect()
 }

@@ -1,139 +1,150 @@
 //! One fault in a new cluster that runs the stack, and what becomes of each service.
 
-use std::{collections::BTreeMap, fmt, time::Duration};
+use std::{fmt, time::Duration};
 
 use anyhow::{Error, Result, bail, ensure};
-use protocol::{
-    objects::TaskState,
-    swarm::{Sticky, stack_revision::State},
-    wire::{TaskSpec, node_spec::Availability},
-};
+use protocol::{swarm::stack_revision::State, wire::node_spec::Availability};
 use tokio::time::Instant;
 
+use super::impact::{ImpactMeter, Impacts};
 use crate::{
-    application::{NodeProfile, POLL_INTERVAL, ROLLOUT_TIMEOUT},
-    services::is_wanted,
+    application::{NodeProfile, ROLLOUT_TIMEOUT},
     stacks::Deployment,
     world::World,
 };
 
-/// How long a fault lasts, and how long the cluster is watched afterwards.
+/// How long a fault lasts.
 pub(super) const FAULT_TIME: Duration = Duration::from_secs(120);
+
+/// How long the cluster is watched after a fault.
 const RECOVERY_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum TrialKind {
+pub(super) enum TrialKind {
     Lose,
     Drain,
     Partition,
     Update,
 }
 
-/// `lose:NODES`, `drain:NODES`, `partition:NODES` or `update`.
+/// One fault, and the nodes that it hits.
 pub(super) struct Trial {
-    kind: TrialKind,
+    pub(super) kind: TrialKind,
     nodes: Vec<String>,
+    /// The value of `--trial` that selects this trial.
     pub(super) text: String,
 }
 
-/// What a trial has done to a service.
-#[derive(Default)]
-pub(super) struct Impact {
-    pub(super) before: usize,
-    pub(super) fewest: usize,
-    /// The longest time without a running task.
-    pub(super) outage: Duration,
-    /// Whether it had none when the fault ended.
-    pub(super) lasts: bool,
-    /// Why a missing task was not replaced.
-    pub(super) obstacle: Option<String>,
-    /// The number of running tasks, whenever it changes.
-    pub(super) timeline: Vec<(Duration, usize)>,
-}
-
-/// By the name of the service.
-pub(super) type Impacts = BTreeMap<String, Impact>;
-
 impl Trial {
+    /// Reads a value of `--trial`, and checks that it names only known nodes.
     pub(super) fn parse(text: &str, known: &[NodeProfile]) -> Result<Self> {
-        let (kind, names) = match text.split_once(':') {
-            Some(("lose", names)) => (TrialKind::Lose, Some(names)),
-            Some(("drain", names)) => (TrialKind::Drain, Some(names)),
-            Some(("partition", names)) => (TrialKind::Partition, Some(names)),
-            None if text == "update" => (TrialKind::Update, None),
+        let split = |names: &str| Vec::from_iter(names.split(',').map(str::to_owned));
+        let (kind, nodes) = match text.split_once(':') {
+            Some(("lose", names)) => (TrialKind::Lose, split(names)),
+            Some(("drain", names)) => (TrialKind::Drain, split(names)),
+            Some(("partition", names)) => (TrialKind::Partition, split(names)),
+            None if text == "update" => (TrialKind::Update, Vec::new()),
             Some(_) | None => bail!(
                 "unknown trial {text:?}: use lose:NODES, drain:NODES, partition:NODES or update"
             ),
         };
-        let nodes =
-            Vec::from_iter(names.into_iter().flat_map(|it| it.split(',')).map(str::to_owned));
+
         for name in &nodes {
-            ensure!(
-                known.iter().any(|it| it.hostname == *name),
-                "there is no node {name:?}: the first is {:?}",
-                known[0].hostname
-            );
+            let is_known = known.iter().any(|node| node.hostname == *name);
+            ensure!(is_known, "there is no node {name:?}: the first is {:?}", known[0].hostname);
         }
         Ok(Self { kind, nodes, text: text.to_owned() })
     }
 
+    /// Deploys the stack on a new cluster, and measures its services during the fault and the
+    /// recovery.
     pub(super) async fn run(
         &self,
-        mut deployment: Deployment,
+        deployment: Deployment,
         nodes: &[NodeProfile],
         seed: u64,
     ) -> Result<Impacts> {
-        let (mut world, stack) =
-            (World::with_nodes(nodes, seed).await, deployment.request.name.clone());
+        let stack = deployment.request.name.clone();
+        let mut world = World::with_nodes(nodes, seed).await;
+        // The checkers know only a part of what the specs of users can ask for.
         world.checkers.is_off = true;
-        let first = deployment.clone();
-        world.request(|tx, now| first.submit(tx, now)).await.map_err(Error::msg)?;
-        if let Err(why) = world.rolled_out(&stack).await {
-            let why = why.split("; `swarmctl").next().unwrap_or_default();
-            bail!(
-                "the stack does not run even without a fault: {why}; describe your nodes with --nodes FILE"
-            );
+        submit(&mut world, deployment.clone()).await?;
+        wait_for_first_rollout(&mut world, &stack).await?;
+
+        let mut meter = ImpactMeter::start(&world);
+        self.begin_fault(&mut world, deployment).await?;
+        while meter.started_at.elapsed() < fault_time(&world, &stack) {
+            meter.advance(&mut world).await;
         }
-        let mut meter =
-            ImpactMeter { start: Instant::now(), view: world.view(), impacts: Impacts::new() };
-        meter.sample(&world);
-        let names = Vec::from_iter(self.nodes.iter().map(String::as_str));
+        meter.record_end_of_fault(&world);
+
+        self.end_fault(&mut world).await;
+        let end = Instant::now() + RECOVERY_TIME;
+        while Instant::now() < end {
+            meter.advance(&mut world).await;
+        }
+
+        Ok(meter.impacts)
+    }
+
+    /// Loses, cuts off or drains the nodes of the trial, or begins an update of all services.
+    async fn begin_fault(&self, world: &mut World, mut deployment: Deployment) -> Result<()> {
+        let hostnames = Vec::from_iter(self.nodes.iter().map(String::as_str));
         match self.kind {
-            TrialKind::Lose => world.lose_nodes(&names),
-            TrialKind::Partition => drop(world.isolate_nodes(&names)),
+            TrialKind::Lose => world.lose_nodes(&hostnames),
+            TrialKind::Partition => {
+                world.isolate_nodes(&hostnames);
+            }
             TrialKind::Drain => {
-                for name in &names {
-                    world.drain(name).await;
+                for hostname in hostnames {
+                    world.drain(hostname).await;
                 }
             }
             TrialKind::Update => {
-                let specs = deployment.request.services.iter_mut().flat_map(|it| &mut it.spec);
-                specs
-                    .filter_map(|it| it.container_mut())
-                    .for_each(|it| it.env.push("SIM_UPDATE=1".into()));
-                world.request(|tx, now| deployment.submit(tx, now)).await.map_err(Error::msg)?;
+                // A new variable makes the rollout replace every task.
+                for container in deployment.specs_mut().filter_map(|spec| spec.container_mut()) {
+                    container.env.push("SIM_UPDATE=1".into());
+                }
+                submit(world, deployment).await?;
             }
         }
-        let is_rolling = |world: &World| {
-            world.revisions(&stack).first().is_some_and(|it| it.state() == State::RollingOut)
-        };
-        while meter.start.elapsed() < if is_rolling(&world) { ROLLOUT_TIMEOUT } else { FAULT_TIME }
-        {
-            world.watch(POLL_INTERVAL).await;
-            meter.sample(&world);
-        }
-        meter.note_obstacles(&world);
-        world.restore_nodes().await;
-        for name in names.iter().filter(|_| self.kind == TrialKind::Drain) {
-            world.set_availability(name, Availability::Active).await;
-        }
-        let end = Instant::now() + RECOVERY_TIME;
-        while Instant::now() < end {
-            world.watch(POLL_INTERVAL).await;
-            meter.sample(&world);
-        }
-        Ok(meter.impacts)
+        Ok(())
     }
+
+    /// Brings back the nodes that the trial has lost, cut off or drained.
+    async fn end_fault(&self, world: &mut World) {
+        world.restore_nodes().await;
+
+        if self.kind == TrialKind::Drain {
+            for hostname in &self.nodes {
+                world.set_availability(hostname, Availability::Active).await;
+            }
+        }
+    }
+}
+
+/// Stores a revision. A refusal is an error and no panic, because the file comes from the user.
+async fn submit(world: &mut World, deployment: Deployment) -> Result<()> {
+    world.request(|tx, now| deployment.submit(tx, now)).await.map_err(Error::msg)
+}
+
+/// Waits until the stack runs, because a trial says nothing about a stack that fails by itself.
+async fn wait_for_first_rollout(world: &mut World, stack: &str) -> Result<()> {
+    let Err(message) = world.rolled_out(stack).await else { return Ok(()) };
+
+    // The message may suggest a command, which cannot reach a simulated cluster.
+    let reason = message.split("; `swarmctl").next().unwrap_or_default();
+    bail!(
+        "the stack does not run even without a fault: {reason}; \
+         describe your nodes with --nodes FILE"
+    )
+}
+
+/// Returns how long the fault is measured. A rollout extends that time, so that a slow update is
+/// measured to its end.
+fn fault_time(world: &World, stack: &str) -> Duration {
+    let newest_state = world.revisions(stack).first().map(|revision| revision.state());
+    if newest_state == Some(State::RollingOut) { ROLLOUT_TIMEOUT } else { FAULT_TIME }
 }
 
 impl fmt::Display for Trial {
@@ -146,63 +157,5 @@ impl fmt::Display for Trial {
             TrialKind::Partition => write!(text, "a partition that cuts off {nodes}"),
             TrialKind::Update => write!(text, "an update"),
         }
-    }
-}
-
-struct ImpactMeter {
-    start: Instant,
-    /// The newest that any manager has had.
-    view: actors::store::View,
-    impacts: Impacts,
-}
-
-impl ImpactMeter {
-    /// Counts the tasks that really run on reachable nodes, whatever the managers know.
-    fn sample(&mut self, world: &World) {
-        self.view = std::cmp::max_by_key(world.view(), self.view.clone(), |it| it.index());
-        let (fleet, now) = (world.cluster.fleet(), self.start.elapsed());
-        let agents = fleet.agents();
-        for service in self.view.services().filter(|it| !it.spec.is_job()) {
-            let states = self.view.tasks_of_service(&service.id).filter_map(|task| {
-                agents.get(&task.node_id).filter(|it| it.silent.is_none())?.tasks.get(&task.id)
-            });
-            let count = states.filter(|it| it.state == TaskState::RUNNING).count();
-            let new = || Impact { before: count, fewest: count, ..Impact::default() };
-            let impact = self.impacts.entry(service.name().to_owned()).or_insert_with(new);
-            impact.fewest = impact.fewest.min(count);
-            if let Some((since, 0)) = impact.timeline.last().filter(|_| impact.before > 0) {
-                impact.outage = impact.outage.max(now - *since);
-            }
-            if impact.timeline.last().is_none_or(|(_, last)| *last != count) {
-                impact.timeline.push((now, count));
-            }
-        }
-    }
-
-    fn note_obstacles(&mut self, world: &World) {
-        for (name, impact) in &mut self.impacts {
-            let (Some(service), Some((_, count))) =
-                (self.view.service_named(name), impact.timeline.last())
-            else {
-                continue;
-            };
-            impact.lasts = *count == 0 && impact.before > 0;
-            let mut wanted = self.view.tasks_of_service(&service.id).filter(|it| is_wanted(it));
-            impact.obstacle = match wanted.find(|it| !it.status.err.is_empty()) {
-                Some(task) => Some(task.status.err.to_string()),
-                None if *count < impact.before && world.cluster.leading().is_none() => {
-                    Some("the managers have no quorum".to_owned())
-                }
-                None => impact.lasts.then(|| why_not_replaced(service.spec.task.as_ref())),
-            };
-        }
-    }
-}
-
-fn why_not_replaced(task: Option<&TaskSpec>) -> String {
-    match task.filter(|it| it.sticky() == Sticky::Require).and_then(|it| it.binding_mounts().next())
-    {
-        Some(mount) => format!("it waits for the node of its volume {}", mount.source),
-        None => "its mode or restart policy gives it no other task".to_owned(),
     }
 }
