@@ -23,10 +23,20 @@ use protocol::{
 };
 use tokio::{sync::mpsc, time::sleep};
 
-/// How long a part of an archive takes, and a sync: long enough for faults to meet them.
+/// How long a sync or the read of one part of an archive takes: long enough for faults to happen
+/// meanwhile.
 const DISK_TIME: Duration = Duration::from_millis(400);
 
-/// Clones share it. Unlike a real node, it does not refuse a volume that is in use, so the leader alone must be right.
+/// Into how many parts the content of a volume is split.
+const PARTS_MAX: usize = 3;
+
+/// The sizes that the disk reports. Every volume seems to fit, so a full disk shows only during the
+/// copy.
+const VOLUME_BYTES: u64 = 1;
+const FREE_BYTES: u64 = u64::MAX;
+
+/// The local volumes of one node. Clones share them. Unlike a real node, the disk does not refuse a
+/// volume that is in use, so the leader alone must be right.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct VolumeDisk {
@@ -39,35 +49,51 @@ pub struct VolumeDisk {
 }
 
 impl VolumeDisk {
+    /// Sends a volume slowly and in several parts, so that faults can interrupt the transfer.
     async fn send(
         self,
         name: String,
         output: mpsc::Sender<ExecOutput>,
     ) -> Result<(), StorageError> {
-        let (content, mut checksum) =
-            (self.volumes.borrow()[&name].clone(), ArchiveChecksum::default());
-        for data in content.chunks(content.len() / 3 + 1).chain([&[][..]]) {
+        let content = self.volumes.borrow()[&name].clone();
+        let chunks = content.chunks(content.len() / PARTS_MAX + 1);
+        let end_of_archive: &[u8] = &[];
+
+        let mut checksum = ArchiveChecksum::default();
+        for data in chunks.chain([end_of_archive]) {
             sleep(DISK_TIME).await;
-            output.send(Output::Archive(checksum.part(data.to_vec().into())).into()).await.ok();
+            let part = checksum.part(data.to_vec().into());
+            output.send(Output::Archive(part).into()).await.ok();
         }
         Ok(())
     }
 
+    /// Stores a volume once its whole archive has arrived. Fails if the disk is full or the archive
+    /// breaks off.
     async fn receive(
         self,
         name: String,
         mut parts: mpsc::Receiver<ArchivePart>,
     ) -> Result<(), StorageError> {
-        let (mut content, mut checksum) = (Vec::new(), ArchiveChecksum::default());
-        while let Some(part) = parts.recv().await.filter(|_| !self.is_full.get()) {
+        let mut content = Vec::new();
+        let mut checksum = ArchiveChecksum::default();
+
+        while let Some(part) = parts.recv().await {
+            if self.is_full.get() {
+                break;
+            }
             content.extend_from_slice(&part.data);
-            if checksum.verify(&part).expect("the leader passes on all parts") {
+
+            let is_complete = checksum.verify(&part).expect("the leader passes on all parts");
+            if is_complete {
+                // A fault can happen before the copy is stored, and before the leader hears of it.
                 sleep(DISK_TIME).await;
                 self.volumes.borrow_mut().insert(name, content);
                 sleep(DISK_TIME).await;
                 return Ok(());
             }
         }
+
         Err(StorageError("no space left on device".to_owned()))
     }
 }
@@ -98,19 +124,16 @@ impl NodeStorage for VolumeDisk {
         _: ListLocalVolumesRequest,
     ) -> LocalBoxFuture<'static, (Vec<LocalVolume>, Result<(), StorageError>)> {
         let outside_containers =
-            Vec::from_iter(self.has_outside_user.get().then(|| "outsider".to_owned()));
-        let any = LocalVolume {
+            if self.has_outside_user.get() { vec!["outsider".to_owned()] } else { Vec::new() };
+        let describe = |name: &String| LocalVolume {
+            name: name.clone(),
             executor: PROCESS.into(),
             driver: "local".into(),
-            outside_containers,
+            outside_containers: outside_containers.clone(),
             ..Default::default()
         };
-        let listed = self
-            .volumes
-            .borrow()
-            .keys()
-            .map(|name| LocalVolume { name: name.clone(), ..any.clone() })
-            .collect();
+
+        let listed = self.volumes.borrow().keys().map(describe).collect();
         Box::pin(ready((listed, Ok(()))))
     }
 
@@ -125,20 +148,20 @@ impl NodeStorage for VolumeDisk {
         parts: mpsc::Receiver<ArchivePart>,
         output: mpsc::Sender<ExecOutput>,
     ) -> StorageFuture<()> {
-        let (action, name) = (request.action(), request.volume.unwrap_or_default().name);
+        let action = request.action();
+        let name = request.volume.unwrap_or_default().name;
+
         match action {
             Action::Send | Action::SendLive => Box::pin(self.clone().send(name, output)),
             Action::Receive => Box::pin(self.clone().receive(name, parts)),
-            Action::Measure | Action::MeasureSpace => Box::pin(async move {
-                output
-                    .send(
-                        Output::ByteCount(if action == Action::Measure { 1 } else { u64::MAX })
-                            .into(),
-                    )
-                    .await
-                    .ok();
-                Ok(())
-            }),
+            Action::Measure => Box::pin(report_size(VOLUME_BYTES, output)),
+            Action::MeasureSpace => Box::pin(report_size(FREE_BYTES, output)),
         }
     }
+}
+
+/// Answers the leader's question about the size of a volume or about the free space.
+async fn report_size(bytes: u64, output: mpsc::Sender<ExecOutput>) -> Result<(), StorageError> {
+    output.send(Output::ByteCount(bytes).into()).await.ok();
+    Ok(())
 }

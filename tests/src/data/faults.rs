@@ -17,69 +17,71 @@ use crate::{
 
 const STEPS: u32 = 40;
 
-/// A database with a neighbour on one of its volumes, a singleton, and a pinned service. Containers pull first.
+/// The pauses after a step. Short pauses let faults overlap, and the longest lets a silent node go
+/// down.
+const PAUSE_SECONDS: [u64; 6] = [0, 1, 2, 4, 8, 40];
+
+/// Returns a compose file with a database, a second user of one of its volumes, a singleton, and a
+/// pinned service.
 fn application(image: &str, version: u32) -> String {
-    let any = format!("image: {image}, command: [v{version}]");
+    let common = format!("image: {image}, command: [v{version}]");
     format!(
         "volumes: {{data: , log: }}\nservices:
-          db: {{{any}, volumes: ['data:/d', 'log:/l'], x-swarm: {{sticky: require}}}}
-          cron: {{{any}, volumes: ['log:/l'], x-swarm: {{sticky: require}}}}
-          one: {{{any}, x-swarm: {{singleton: true}}}}
-          pinned: {{{any}, deploy: {{placement: {{constraints: [node.id == w1]}}}}}}"
+          db: {{{common}, volumes: ['data:/d', 'log:/l'], x-swarm: {{sticky: require}}}}
+          cron: {{{common}, volumes: ['log:/l'], x-swarm: {{sticky: require}}}}
+          one: {{{common}, x-swarm: {{singleton: true}}}}
+          pinned: {{{common}, deploy: {{placement: {{constraints: [node.id == w1]}}}}}}"
     )
 }
 
 /// Runs a seed. Returns on how many nodes the database has had its data.
 pub fn run(seed: u64) -> usize {
     simulate(async || {
-        let (mut world, image) = (DataWorld::new(seed).await, ["host", "db"][seed as usize % 2]);
-        world.rows.extend(["a_data", "a_log"].map(|it| (it.to_owned(), Vec::new())));
+        // Processes and containers start differently, because containers pull an image first.
+        let image = if seed.is_multiple_of(2) { "host" } else { "db" };
+        let mut world = DataWorld::new(seed).await;
+        world.track_rows("a_data");
+        world.track_rows("a_log");
         world.apply(&application(image, 0)).await.expect("no fault has begun");
         world.watch(5).await;
-        let mut hosts = BTreeSet::new();
+
+        let mut database_hosts = BTreeSet::new();
         for step in 1..STEPS {
             world.disturb(&application(image, step)).await;
-            let seconds = [0, 1, 2, 4, 8, 40][world.random.gen_range(0..6)];
+            let seconds = PAUSE_SECONDS[world.random.gen_range(0..PAUSE_SECONDS.len())];
             world.watch(seconds).await;
-            hosts.extend(Some(world.hosts("a_db.1")).filter(|it| !it.is_empty()));
+
+            let host = world.hosts("a_db.1");
+            if !host.is_empty() {
+                database_hosts.insert(host);
+            }
         }
-        world.heal().await;
-        world.watch(30).await;
-        world.heal().await;
-        world.apply(&application(image, STEPS)).await.expect("the faults have ended");
-        world.watch(90).await;
-        let view = world.view();
-        let tasks = Vec::from_iter(view.tasks().map(|it| {
-            format!("{} {} {} {}", it.name(), it.desired_state, it.status.state, it.status.err)
-        }));
-        for slot in ["a_db.1", "a_cron.1", "a_one.1", "a_pinned.1"] {
-            assert!(
-                NODES.contains(&&*world.hosts(slot)),
-                "convergence: {slot} runs on {:?}; {tasks:#?}",
-                world.hosts(slot)
-            );
-        }
-        hosts.len()
+
+        world.settle(&application(image, STEPS)).await;
+        world.check_convergence();
+        database_hosts.len()
     })
 }
 
 impl DataWorld {
+    /// Takes one random step: a fault, a request of an operator, or the end of all faults. The
+    /// width of a range is the weight of its step. Requests may fail, because faults are active.
     async fn disturb(&mut self, next_version: &str) {
         let node = NODES[self.random.gen_range(0..NODES.len())];
-        let leader = self.cluster.leading().map(|it| it.borrow().id);
+        let leader = self.leader();
+
         match (self.random.gen_range(0..18), leader) {
-            (0 | 1, _) => self.kill(node),
+            (0..=1, _) => self.kill(node),
             (2, _) => self.crash_tasks(node),
             (3, _) => self.disk(node).is_full.set(true),
             (4, _) => _ = self.apply(next_version).await,
-            (5, _) => _ = (self.remove_all().await, self.apply(next_version).await),
+            (5, _) => {
+                _ = self.remove_all().await;
+                _ = self.apply(next_version).await;
+            }
             (6, _) => _ = self.set_availability(node, Availability::Drain).await,
-            (7, Some(leader)) => self.cluster.member(leader).borrow_mut().crash(Crash::Power),
-            (8, Some(leader)) => self.cluster.network.set_cut(ways(
-                &[leader].into(),
-                &self.cluster.numbers(),
-                CutDirection::Both,
-            )),
+            (7, Some(leader)) => self.cut_power(leader),
+            (8, Some(leader)) => self.cut_off(leader),
             // The clients of all moves are killed.
             (9, _) => self.cluster.abort_background(),
             (10..=13, Some(_)) => self.begin_move(node),
@@ -87,27 +89,76 @@ impl DataWorld {
         }
     }
 
+    /// Returns the number of the manager that leads.
+    pub(crate) fn leader(&self) -> Option<u64> {
+        self.cluster.leading().map(|leader| leader.borrow().id)
+    }
+
+    /// Crashes a manager, which may lose the writes that it has not synced.
+    pub(crate) fn cut_power(&self, manager: u64) {
+        self.cluster.member(manager).borrow_mut().crash(Crash::Power);
+    }
+
+    /// Cuts a manager off from the other managers, and ends every other partition.
+    pub(crate) fn cut_off(&self, manager: u64) {
+        let cut = ways(&[manager].into(), &self.cluster.numbers(), CutDirection::Both);
+        self.cluster.network.set_cut(cut);
+    }
+
+    /// Moves the volumes of the database in the background, so that later steps can interrupt the
+    /// move.
     fn begin_move(&mut self, target: &'static str) {
+        let Some(calls) = self.calls() else { return };
         // Without the service, nothing says that its volumes belong together.
-        let Some(calls) = self.calls().filter(|it| it.store.view().service_named("a_db").is_some())
-        else {
+        if calls.store.view().service_named("a_db").is_none() {
             return;
-        };
-        self.target = target;
+        }
+
+        self.move_target = Some(target);
         let request = BindVolumeRequest {
             name: "a_data".into(),
             node_id: target.into(),
             ..Default::default()
         };
-        let moved = calls.move_volume(request, mpsc::channel(1).0);
+        let (unread_progress, _) = mpsc::channel(1);
+        let moved = calls.move_volume(request, unread_progress);
         self.cluster.add_background([spawn(async { _ = moved.await })]);
     }
 
+    /// Ends all faults, deploys a last version, and gives its tasks time to start.
+    async fn settle(&mut self, last_version: &str) {
+        self.heal().await;
+        self.watch(30).await;
+        // Activating the workers needs a leader, which the first attempt may not have had.
+        self.heal().await;
+
+        self.apply(last_version).await.expect("the faults have ended");
+        self.watch(90).await;
+    }
+
+    /// Checks that each service runs on exactly one worker.
+    fn check_convergence(&self) {
+        let view = self.view();
+        let tasks = Vec::from_iter(view.tasks().map(|task| {
+            let status = &task.status;
+            format!("{} {} {} {}", task.name(), task.desired_state, status.state, status.err)
+        }));
+
+        for slot in ["a_db.1", "a_cron.1", "a_one.1", "a_pinned.1"] {
+            let hosts = self.hosts(slot);
+            let has_one_host = NODES.contains(&hosts.as_str());
+            assert!(has_one_host, "convergence: {slot} runs on {hosts:?}; {tasks:#?}");
+        }
+    }
+
+    /// Ends all faults of managers and workers. Drained workers are activated only if a manager
+    /// leads.
     pub(crate) async fn heal(&mut self) {
         self.cluster.network.set_cut(Default::default());
         for member in self.cluster.members() {
             start(member).await;
         }
+
         for node in NODES {
             self.start(node);
             self.disk(node).is_full.set(false);

@@ -1,28 +1,23 @@
-//! Production agents whose volumes have content, under three managers. Every task appends rows to its volumes, and the
-//! checks of DATA-1 to DATA-4 look at the machines, not at what the managers believe.
+//! Production agents whose volumes have content, under three managers. Every task appends rows to
+//! its volumes, and the checks of DATA-1 to DATA-4 look at the machines, not at what the managers
+//! believe.
 
+mod checks;
 mod disk;
 mod faults;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    rc::Rc,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use actors::{
     agent::{
         simulated::{MemoryDatabase, SimulatedExecutor},
         traits::{NodeFacilities, ProxyChannels},
     },
-    bindings::{MAIN, VolumeUser, binding},
     control::{
         Error,
         logic::service::{self, UpdateKind},
         validate::ValidService,
     },
-    environment::Clock,
     local_volumes::VolumeCalls,
     store::{Transaction, View},
 };
@@ -35,9 +30,10 @@ use protocol::{
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::time::{Instant, sleep};
 
+use self::checks::Process;
 use crate::{
     cluster::{Cluster, FOUNDERS},
-    operator::worker_node,
+    operator::{self, worker_node},
     stacks,
     trace::{Filter, Trace},
     worker::Worker,
@@ -51,9 +47,11 @@ pub const NODES: [&str; 3] = ["w1", "w2", "w3"];
 /// How often tasks write, and how long an operation of an executor takes.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Longer than a replacement needs for its start.
+/// How long a task takes to stop. Its replacement starts faster, so an agent that does not wait
+/// violates DATA-4.
 const STOP_TIME: Duration = Duration::from_secs(3);
 
+/// A worker. All its other parts outlive the agent, as they outlive a real daemon.
 pub(crate) struct DataNode {
     pub(crate) proxy: ProxyChannels,
     pub(crate) machine: SimulatedExecutor,
@@ -62,14 +60,7 @@ pub(crate) struct DataNode {
     agent: Option<Worker>,
 }
 
-/// What a process was started for.
-struct Process {
-    slot: String,
-    volumes: Vec<String>,
-    is_singleton: bool,
-}
-
-/// The cluster, and the words of scenarios about data.
+/// A cluster whose volumes have content. Its methods are the steps of scenarios about data.
 pub struct DataWorld {
     /// The managers.
     pub cluster: Cluster,
@@ -78,9 +69,9 @@ pub struct DataWorld {
     /// The rows that were written to the volumes which must lose none.
     rows: BTreeMap<String, Vec<u8>>,
     /// The target of the last move.
-    target: &'static str,
+    move_target: Option<&'static str>,
     /// The last index whose bindings were checked.
-    checked: u64,
+    checked_index: u64,
     pub(crate) random: StdRng,
 }
 
@@ -90,64 +81,75 @@ impl DataWorld {
         let cluster = Cluster::new(seed, FOUNDERS, Trace::new(Filter::default()));
         cluster.lead_with_loops(SimulatedExecutor::default());
         cluster.start_all().await;
-        let (nodes, processes, rows) = Default::default();
+
         let mut world = Self {
             cluster,
-            nodes,
-            processes,
-            rows,
-            target: "",
-            checked: 0,
+            nodes: BTreeMap::new(),
+            processes: BTreeMap::new(),
+            rows: BTreeMap::new(),
+            move_target: None,
+            checked_index: 0,
             random: StdRng::seed_from_u64(seed),
         };
+        // The managers need a leader before they can admit workers.
         world.watch(10).await;
+
         for id in NODES {
-            world
-                .write(move |tx| Ok(tx.create(worker_node(id.into()))?))
-                .await
-                .expect("no fault has begun");
-            let machine = SimulatedExecutor::slow(TICK);
-            machine.stop_slowly(STOP_TIME);
-            machine.describe_as(description(id));
-            world.nodes.insert(
-                id,
-                DataNode {
-                    machine,
-                    database: Rc::default(),
-                    disk: VolumeDisk::default(),
-                    agent: None,
-                    proxy: ProxyChannels::default(),
-                },
-            );
-            world.start(id);
+            world.add_worker(id).await;
         }
         world.watch(5).await;
         world
     }
 
-    /// Starts the daemon of a worker, unless it runs.
-    pub fn start(&mut self, id: &str) {
-        let DataNode { machine, database, disk, agent, proxy } =
-            self.nodes.get_mut(id).expect("a worker");
-        agent.get_or_insert_with(|| {
-            Worker::with_parts(
-                &self.cluster,
-                id,
-                machine.clone(),
-                database.clone(),
-                NodeFacilities {
-                    storage: Some(Rc::new(disk.clone())),
-                    proxy: proxy.clone(),
-                    ingress: Some(Default::default()),
-                    networks: None,
-                },
-            )
-        });
+    /// Admits a worker with an empty disk, and starts its daemon.
+    async fn add_worker(&mut self, id: &'static str) {
+        let admitted = self.write(move |tx| Ok(tx.create(worker_node(id.into()))?)).await;
+        admitted.expect("no fault has begun");
+
+        let machine = SimulatedExecutor::slow(TICK);
+        machine.stop_slowly(STOP_TIME);
+        machine.describe_as(description(id));
+
+        let node = DataNode {
+            machine,
+            database: Rc::default(),
+            disk: VolumeDisk::default(),
+            agent: None,
+            proxy: ProxyChannels::default(),
+        };
+        self.nodes.insert(id, node);
+        self.start(id);
     }
 
-    /// Kills it. Its tasks run on, as behind a partition.
+    /// Starts the daemon of a worker, unless it runs.
+    pub fn start(&mut self, id: &str) {
+        let node = self.nodes.get_mut(id).expect("a worker");
+        if node.agent.is_some() {
+            return;
+        }
+
+        let facilities = NodeFacilities {
+            storage: Some(Rc::new(node.disk.clone())),
+            proxy: node.proxy.clone(),
+            ingress: Some(Default::default()),
+            networks: None,
+        };
+        node.agent = Some(Worker::with_parts(
+            &self.cluster,
+            id,
+            node.machine.clone(),
+            node.database.clone(),
+            facilities,
+        ));
+    }
+
+    /// Kills the daemon of a worker. Its tasks keep running, as they do behind a partition.
     pub fn kill(&mut self, id: &str) {
-        self.nodes.get_mut(id).and_then(|it| it.agent.take()).into_iter().for_each(Worker::end);
+        if let Some(node) = self.nodes.get_mut(id)
+            && let Some(agent) = node.agent.take()
+        {
+            agent.end();
+        }
     }
 
     /// The volumes of a worker.
@@ -162,26 +164,27 @@ impl DataWorld {
 
     /// The workers on which a process of a slot runs, such as `a_db.1`, separated by spaces.
     pub fn hosts(&self, slot: &str) -> String {
-        let runs = |node: &DataNode| {
-            node.machine
-                .running()
-                .iter()
-                .any(|id| self.processes.get(id).is_some_and(|it| it.slot == slot))
-        };
-        Vec::from_iter(self.nodes.iter().filter(|(_, it)| runs(it)).map(|(id, _)| *id)).join(" ")
+        let runs_slot = |node| self.processes_on(node).any(|process| process.slot == slot);
+        let hosts = self.nodes.iter().filter(|(_, node)| runs_slot(node));
+        Vec::from_iter(hosts.map(|(id, _)| *id)).join(" ")
     }
 
     /// Lets the processes of a worker fail.
     pub fn crash_tasks(&self, id: &str) {
         let machine = &self.nodes[id].machine;
-        machine.running().iter().for_each(|task| machine.exit(task, 1));
+        for task in machine.running() {
+            machine.exit(&task, 1);
+        }
     }
 
-    /// The calls about volumes, if a manager leads.
+    /// Returns the leader's interface for moving, selecting and releasing volumes, if a manager
+    /// leads.
     pub fn calls(&mut self) -> Option<VolumeCalls> {
         let broker = self.cluster.leading()?.borrow().dispatcher()?.exec_broker().clone();
+        let (store, _) = self.cluster.leader()?;
+
         Some(VolumeCalls {
-            store: self.cluster.leader()?.0,
+            store,
             broker,
             now: Timestamp::default(),
             random: StdRng::seed_from_u64(self.random.r#gen()),
@@ -190,46 +193,30 @@ impl DataWorld {
 
     /// The wall clock of the leader.
     pub fn now(&self) -> Timestamp {
-        self.cluster.leading().map(|it| it.borrow().clock().now()).unwrap_or_default()
+        operator::now(&self.cluster)
     }
 
-    /// Tries one transaction.
+    /// Tries a transaction once, on the leader.
     pub async fn write(
         &self,
         change: impl FnOnce(&mut Transaction) -> Result<(), Error> + Send + 'static,
     ) -> Result<(), String> {
-        self.cluster
-            .leader()
-            .ok_or("no manager leads")?
-            .0
-            .transact(change)
-            .await
-            .map_err(|error| error.to_string())
+        let (store, _) = self.cluster.leader().ok_or("no manager leads")?;
+        store.transact(change).await.map_err(|error| error.to_string())
     }
 
     /// Creates or updates the services of a compose file, as the stack `a`.
     pub async fn apply(&mut self, compose: &str) -> Result<(), String> {
         let services = stacks::parse("a", compose).map_err(|error| error.to_string())?.services;
         let now = self.now();
-        let specs = Vec::from_iter(
-            services.into_iter().map(|it| (ServiceId::random(&mut self.random), it.spec)),
-        );
+        let specs = Vec::from_iter(services.into_iter().map(|service| service.spec));
+        let new_ids = Vec::from_iter(specs.iter().map(|_| ServiceId::random(&mut self.random)));
+
         self.write(move |tx| {
-            specs.into_iter().try_for_each(|(id, mut spec)| {
-                spec.task.get_or_insert_default().networks.clear();
-                let valid = ValidService::try_from(Some(spec))?;
-                match tx.service_named(valid.name()).cloned() {
-                    Some(old) => service::update(
-                        tx,
-                        old.id.as_str(),
-                        old.meta.version,
-                        &valid,
-                        UpdateKind::Update,
-                        now,
-                    ),
-                    None => service::create(tx, id, &valid, now),
-                }
-            })
+            for (spec, new_id) in specs.into_iter().zip(new_ids) {
+                create_or_update(tx, new_id, spec, now)?;
+            }
+            Ok(())
         })
         .await
     }
@@ -237,9 +224,8 @@ impl DataWorld {
     /// Removes all services.
     pub async fn remove_all(&self) -> Result<(), String> {
         self.write(|tx| {
-            Vec::from_iter(tx.services().map(|it| it.id.to_string()))
-                .iter()
-                .try_for_each(|id| service::remove(tx, id))
+            let ids = Vec::from_iter(tx.services().map(|service| service.id.to_string()));
+            ids.iter().try_for_each(|id| service::remove(tx, id))
         })
         .await
     }
@@ -267,66 +253,41 @@ impl DataWorld {
             self.tick();
         }
     }
-
-    fn tick(&mut self) {
-        let view = self.view();
-        for task in view.tasks() {
-            self.processes.entry(task.id.clone()).or_insert_with(|| Process {
-                slot: format!("{}.{}", task.service_annotations.name, task.slot),
-                volumes: VolumeUser::of(&view, task)
-                    .into_iter()
-                    .flat_map(|it| it.volumes)
-                    .map(|it| it.name)
-                    .collect(),
-                is_singleton: task.spec.is_singleton(),
-            });
-        }
-        let (mut singletons, row) = (BTreeSet::new(), self.random.r#gen());
-        for (id, node) in &self.nodes {
-            let mut slots = BTreeSet::new();
-            for Process { slot, volumes, is_singleton } in
-                node.machine.running().iter().filter_map(|it| self.processes.get(it))
-            {
-                assert!(slots.insert(slot), "DATA-4: {slot} runs twice on {id}");
-                assert!(
-                    !is_singleton || singletons.insert(slot),
-                    "DATA-3: {slot} runs on {}",
-                    self.hosts(slot)
-                );
-                for volume in volumes {
-                    node.disk.volumes.borrow_mut().entry(volume.clone()).or_default().push(row);
-                    self.rows.get_mut(volume).into_iter().for_each(|rows| rows.push(row));
-                }
-            }
-        }
-        // After crashes, the newest view can be older than the last move.
-        self.checked = self.checked.max(view.index());
-        for (volume, rows) in
-            self.rows.iter().filter(|(_, rows)| !rows.is_empty() && view.index() == self.checked)
-        {
-            let node =
-                binding(&view, volume, MAIN).expect("DATA-1: a volume with rows is bound").node_id;
-            let invariant = if node == self.target { "DATA-2" } else { "DATA-1" };
-            assert!(
-                self.disk(&node).volumes.borrow().get(volume) == Some(rows),
-                "{invariant}: {volume} is bound to {node}, which has {:?} of {} rows",
-                self.disk(&node).volumes.borrow().get(volume).map(Vec::len),
-                rows.len()
-            );
-        }
-    }
 }
 
 impl Drop for DataWorld {
     fn drop(&mut self) {
-        NODES.iter().for_each(|id| self.kill(id));
+        for id in NODES {
+            self.kill(id);
+        }
     }
 }
 
+/// Updates the service that a spec names, or creates it with `new_id`. Its networks are left out,
+/// because these workers have none.
+fn create_or_update(
+    tx: &mut Transaction,
+    new_id: ServiceId,
+    mut spec: wire::ServiceSpec,
+    now: Timestamp,
+) -> Result<(), Error> {
+    spec.task.get_or_insert_default().networks.clear();
+    let valid = ValidService::try_from(Some(spec))?;
+
+    match tx.service_named(valid.name()).cloned() {
+        Some(old) => {
+            service::update(tx, old.id.as_str(), old.meta.version, &valid, UpdateKind::Update, now)
+        }
+        None => service::create(tx, new_id, &valid, now),
+    }
+}
+
+/// Describes a worker with four processors that runs processes and containers.
 fn description(hostname: &str) -> wire::NodeDescription {
-    let plugins = ["process", "docker"]
-        .map(|it| wire::PluginDescription { r#type: "Runtime".into(), name: it.into() })
-        .into();
+    let runtime =
+        |name: &str| wire::PluginDescription { r#type: "Runtime".into(), name: name.into() };
+    let plugins = vec![runtime("process"), runtime("docker")];
+
     let mut description = wire::NodeDescription {
         hostname: hostname.to_owned(),
         resources: Some(wire::Resources { nano_cpus: 4_000_000_000, ..Default::default() }),

@@ -1,0 +1,114 @@
+//! Lets the running tasks write rows, and checks DATA-1 to DATA-4 on the machines.
+
+use std::collections::BTreeSet;
+
+use actors::{
+    bindings::{MAIN, VolumeUser, binding},
+    store::View,
+};
+use protocol::objects::Task;
+use rand::Rng;
+
+use super::{DataNode, DataWorld};
+
+/// What a process was started for. It is recorded because a process can outlive its task in the
+/// store.
+pub(super) struct Process {
+    /// The service and the number of the slot, such as `a_db.1`.
+    pub(super) slot: String,
+    volumes: Vec<String>,
+    is_singleton: bool,
+}
+
+impl Process {
+    fn of(view: &View, task: &Task) -> Self {
+        let volumes = VolumeUser::of(view, task).map(|user| user.volumes).unwrap_or_default();
+        Self {
+            slot: format!("{}.{}", task.service_annotations.name, task.slot),
+            volumes: volumes.into_iter().map(|volume| volume.name).collect(),
+            is_singleton: task.spec.is_singleton(),
+        }
+    }
+}
+
+impl DataWorld {
+    /// Checks from now on that a volume loses none of the rows that are written to it.
+    pub(super) fn track_rows(&mut self, volume: &str) {
+        self.rows.insert(volume.to_owned(), Vec::new());
+    }
+
+    /// Returns the processes that really run on a worker, whatever the managers believe.
+    pub(super) fn processes_on(&self, node: &DataNode) -> impl Iterator<Item = &Process> {
+        node.machine.running().into_iter().filter_map(|task| self.processes.get(&task))
+    }
+
+    /// Records new tasks, lets all processes write once, and checks the invariants.
+    pub(super) fn tick(&mut self) {
+        let view = self.view();
+        for task in view.tasks() {
+            self.processes.entry(task.id.clone()).or_insert_with(|| Process::of(&view, task));
+        }
+
+        self.check_slots();
+        self.write_row();
+
+        // After crashes, the newest view can be older than the last move.
+        if view.index() >= self.checked_index {
+            self.checked_index = view.index();
+            self.check_bindings(&view);
+        }
+    }
+
+    /// Checks that no slot runs twice on one worker (DATA-4), and no singleton twice in the cluster
+    /// (DATA-3).
+    fn check_slots(&self) {
+        let mut singletons = BTreeSet::new();
+        for (id, node) in &self.nodes {
+            let mut slots_on_node = BTreeSet::new();
+            for Process { slot, is_singleton, .. } in self.processes_on(node) {
+                assert!(slots_on_node.insert(slot), "DATA-4: {slot} runs twice on {id}");
+                if *is_singleton {
+                    assert!(singletons.insert(slot), "DATA-3: {slot} runs on {}", self.hosts(slot));
+                }
+            }
+        }
+    }
+
+    /// Lets each running process append a random row to its volumes on its own worker. Tracked
+    /// volumes are then expected to have that row.
+    fn write_row(&mut self) {
+        let row: u8 = self.random.r#gen();
+
+        for node in self.nodes.values() {
+            let running = node.machine.running();
+            let processes = running.iter().filter_map(|task| self.processes.get(task));
+            for volume in processes.flat_map(|process| &process.volumes) {
+                node.disk.volumes.borrow_mut().entry(volume.clone()).or_default().push(row);
+                if let Some(expected) = self.rows.get_mut(volume) {
+                    expected.push(row);
+                }
+            }
+        }
+    }
+
+    /// Checks that each tracked volume is bound to a worker that has all its rows. Rows that are
+    /// missing on the target of a move mean an incomplete copy (DATA-2); elsewhere, a task has left
+    /// its data (DATA-1).
+    fn check_bindings(&self, view: &View) {
+        for (volume, expected) in self.rows.iter().filter(|(_, rows)| !rows.is_empty()) {
+            let node =
+                binding(view, volume, MAIN).expect("DATA-1: a volume with rows is bound").node_id;
+            let on_disk = self.disk(&node).volumes.borrow();
+            let found = on_disk.get(volume);
+
+            let was_moved_there = self.move_target == Some(node.as_str());
+            let invariant = if was_moved_there { "DATA-2" } else { "DATA-1" };
+            assert!(
+                found == Some(expected),
+                "{invariant}: {volume} is bound to {node}, which has {:?} of {} rows",
+                found.map(Vec::len),
+                expected.len()
+            );
+        }
+    }
+}
