@@ -6,107 +6,151 @@ use actors::{orchestrator::task::is_wanted, store::View};
 use protocol::{
     id::{ServiceId, TaskId},
     objects::{Service, Task, TaskState},
-    wire::node_status::State,
+    swarm::JobRun,
+    wire::{node_status::State, restart_policy::RestartCondition},
 };
 
 use super::version;
 
+/// What the checks remember, because the store keeps only recent runs and tasks.
 #[derive(Default)]
 pub(super) struct Observations {
-    index: u64,
-    /// The number of the run of each request, by its job.
-    requests: BTreeMap<(ServiceId, String), u64>,
-    /// The first and the last due time of each run or reason.
-    explained: BTreeMap<(ServiceId, i64), i64>,
-    /// The instances of jobs that have started, with their due time or request.
+    /// The index of the last view that was checked.
+    checked_index: u64,
+    jobs: BTreeMap<ServiceId, JobObservations>,
+    /// The instances of jobs that have started, each with its due time or request.
     starts: BTreeSet<String>,
     /// The tasks whose node has been down.
-    lost: BTreeSet<TaskId>,
+    lost_tasks: BTreeSet<TaskId>,
+}
+
+/// All runs that the store has shown for one job.
+#[derive(Default)]
+struct JobObservations {
+    /// The number of the run that each request has started, by the ID of the request.
+    requested_runs: BTreeMap<String, u64>,
+    /// The periods whose due times have a run or a reason for none: the last due time, by the
+    /// first.
+    explained_periods: BTreeMap<i64, i64>,
+}
+
+impl JobObservations {
+    /// Records a run, and checks that its request has not started another run before (RUN-1).
+    fn record(&mut self, run: &JobRun) {
+        let is_scheduled = run.request_id.is_empty();
+        let has_started = run.number != 0;
+
+        if is_scheduled {
+            self.explained_periods.insert(run.due_at, run.due_until.max(run.due_at));
+        } else if has_started {
+            let first = self.requested_runs.entry(run.request_id.clone()).or_insert(run.number);
+            assert!(*first == run.number, "RUN-1: {run:?} repeats run {first}");
+        }
+    }
+
+    /// Returns the ID of the request that has started a run, or `None` for a run of the schedule.
+    fn request_of(&self, run: u64) -> Option<&String> {
+        let (request, _) = self.requested_runs.iter().find(|(_, number)| **number == run)?;
+        Some(request)
+    }
 }
 
 impl Observations {
+    /// Records the runs and the lost tasks of a view, and checks its services, unless a view at
+    /// least as new was checked before.
     pub(super) fn check_view(&mut self, view: &View) {
-        if view.index() <= self.index {
+        if view.index() <= self.checked_index {
             return;
         }
-        self.index = view.index();
-        let down = view.nodes().filter(|it| it.status.state() == State::Down);
-        self.lost.extend(down.flat_map(|it| view.tasks_on_node(&it.id)).map(|it| it.id.clone()));
+        self.checked_index = view.index();
+
+        for node in view.nodes().filter(|node| node.status.state() == State::Down) {
+            self.lost_tasks.extend(view.tasks_on_node(&node.id).map(|task| task.id.clone()));
+        }
+
         for service in view.services() {
-            for run in service.runs().iter().flat_map(|it| it.all()) {
-                if run.request_id.is_empty() {
-                    self.explained
-                        .insert((service.id.clone(), run.due_at), run.due_until.max(run.due_at));
-                } else if run.number != 0 {
-                    let first = self
-                        .requests
-                        .entry((service.id.clone(), run.request_id.clone()))
-                        .or_insert(run.number);
-                    assert!(*first == run.number, "RUN-1: {run:?} repeats run {first}");
-                }
+            if let Some(runs) = service.runs() {
+                let job = self.jobs.entry(service.id.clone()).or_default();
+                runs.all().for_each(|run| job.record(run));
             }
-            if let Some((rules, replicas)) =
-                service.spec.autoscale_rules().zip(service.spec.replicas())
-            {
-                assert!(
-                    (rules.min..=rules.max).contains(&replicas),
-                    "SCALE-1: {} has {replicas} replicas",
-                    service.name()
-                );
-            }
+            check_replica_range(service);
             if service.is_on_trial() {
                 check_canaries(view, service);
             }
         }
     }
 
-    pub(super) fn check_start<'t>(
-        &mut self,
-        task: &Task,
-        mut running: impl Iterator<Item = &'t Task>,
-    ) {
-        let Some(number) = task.job_iteration.as_deref() else { return };
-        let request = self
-            .requests
-            .iter()
-            .find(|it| it.0.0 == task.service_id && it.1 == number)
-            .map(|it| &it.0.1);
-        let occasion = request.or(task.spec.container().and_then(|it| it.env.last()));
-        let start = format!("{} {occasion:?}", task.name().replace(task.id.as_str(), ""));
-        let may_restart = task.spec.restart.is_some_and(|it| it.condition != 0);
-        assert!(
-            self.starts.insert(start.clone()) || may_restart,
-            "{}: {start} runs again",
-            if request.is_some() { "RUN-1" } else { "CRON-1" }
-        );
-        let is_reachable = |it: &Task| !self.lost.contains(&it.id);
-        let other = running.find(|it| {
-            it.service_id == task.service_id
-                && it.job_iteration != task.job_iteration
-                && is_reachable(it)
-                && is_reachable(task)
-        });
+    /// Checks a task whose process has just started, if it belongs to a job. `running` has the
+    /// tasks of all processes.
+    pub(super) fn check_start<'t>(&mut self, task: &Task, running: impl Iterator<Item = &'t Task>) {
+        let Some(&run) = task.job_iteration.as_deref() else { return };
+        let request = self.jobs.get(&task.service_id).and_then(|job| job.request_of(run));
+        let start = describe_start(task, request);
+
+        let is_first_start = self.starts.insert(start.clone());
+        let may_restart =
+            task.spec.restart.is_some_and(|policy| policy.condition() != RestartCondition::None);
+        let invariant = if request.is_some() { "RUN-1" } else { "CRON-1" };
+        assert!(is_first_start || may_restart, "{invariant}: {start} runs again");
+
+        let other = self.find_overlap(task, running);
         assert!(other.is_none(), "CRON-3: {start} runs beside {other:?}");
     }
 
-    pub(super) fn is_explained(&self, job: &ServiceId, time: i64) -> bool {
-        self.explained.range((job.clone(), 0)..=(job.clone(), time)).rev().any(|it| *it.1 >= time)
+    /// Returns a running task of another run of the same job. Lost tasks may overlap, because the
+    /// leader cannot stop them.
+    fn find_overlap<'t>(
+        &self,
+        task: &Task,
+        running: impl Iterator<Item = &'t Task>,
+    ) -> Option<&'t Task> {
+        if self.lost_tasks.contains(&task.id) {
+            return None;
+        }
+
+        running
+            .filter(|other| other.service_id == task.service_id)
+            .filter(|other| !self.lost_tasks.contains(&other.id))
+            .find(|other| other.job_iteration != task.job_iteration)
+    }
+
+    /// Whether a due time of a job has had a run, or a recorded reason for having none.
+    pub(super) fn is_explained(&self, job: &ServiceId, due_at: i64) -> bool {
+        let Some(job) = self.jobs.get(job) else { return false };
+        job.explained_periods.range(..=due_at).rev().any(|(_, last)| *last >= due_at)
     }
 }
 
+/// Names the instance of a job and the request or due time for which it starts. Two tasks with the
+/// same text do the same work twice.
+fn describe_start(task: &Task, request: Option<&String>) -> String {
+    let instance = task.name().replace(task.id.as_str(), "");
+    // The leader appends the due time to the variables of a scheduled task.
+    let due_time = task.spec.container().and_then(|container| container.env.last());
+    format!("{instance} {:?}", request.or(due_time))
+}
+
+/// Checks that the replicas of an autoscaled service are within its range (SCALE-1).
+fn check_replica_range(service: &Service) {
+    let Some(rules) = service.spec.autoscale_rules() else { return };
+    let Some(replicas) = service.spec.replicas() else { return };
+
+    let is_in_range = (rules.min..=rules.max).contains(&replicas);
+    assert!(is_in_range, "SCALE-1: {} has {replicas} replicas", service.name());
+}
+
+/// Checks before a promotion that only canaries have the new spec, and that no old task has stopped
+/// for them (CANARY-1).
 fn check_canaries(view: &View, service: &Service) {
     let is_new = |task: &Task| service.task_spec().map(version) == Some(version(&task.spec));
-    for task in view.tasks_of_service(&service.id).filter(|it| is_wanted(it) && is_new(it)) {
-        let mut beside = view.tasks_in_slot(&service.id, task.slot);
-        assert!(
-            task.update_iteration != 0,
-            "CANARY-1: {} has the new spec, and is no canary",
-            task.name()
-        );
-        assert!(
-            beside.any(|it| !is_new(it) && it.desired_state != TaskState::SHUTDOWN),
-            "CANARY-1: no old task is left beside {}",
-            task.name()
-        );
+
+    for task in view.tasks_of_service(&service.id).filter(|task| is_wanted(task) && is_new(task)) {
+        let is_canary = task.update_iteration != 0;
+        assert!(is_canary, "CANARY-1: {} has the new spec, and is no canary", task.name());
+
+        let has_old_task = view
+            .tasks_in_slot(&service.id, task.slot)
+            .any(|other| !is_new(other) && other.desired_state != TaskState::SHUTDOWN);
+        assert!(has_old_task, "CANARY-1: no old task is left beside {}", task.name());
     }
 }

@@ -1,154 +1,189 @@
-//! A seeded run in which all four features meet each other, drains, rollbacks, lost nodes and leaders, and steps of clocks.
+//! A seeded run in which schedules, one-off runs, canaries and autoscaling meet each other, drains,
+//! rollbacks, lost nodes and leaders, and steps of clocks.
 
 use std::time::Duration;
 
 use protocol::{swarm::job_run::Outcome, wire::node_spec::Availability};
 use rand::{Rng, seq::SliceRandom};
 
-use super::{AutomationWorld, version};
-use crate::{
-    data::NODES,
-    fault_plan::{Crash, CutDirection},
-    faults::ways,
-    run::simulate,
+use super::{
+    AutomationWorld, BAD, CRASH, JOB_TIME,
+    application::{Application, PERIOD_SECONDS, ServiceTemplate},
+    version,
 };
+use crate::{data::NODES, run::simulate};
 
 const STEPS: u32 = 50;
-const PERIOD: i64 = 10;
 
-/// The keys of each service.
-type Application = [(&'static str, String); 4];
+/// The pauses after a step. Most are short, so that faults overlap.
+const PAUSE_SECONDS: [u64; 7] = [0, 0, 1, 2, 4, 8, 30];
 
-fn application(seed: u64) -> Application {
-    let pick = |divisor: u64, all: &[&'static str]| all[(seed / divisor) as usize % all.len()];
-    let (overlap, mode, order) = (
-        pick(1, &["skip", "queue", "replace"]),
-        pick(3, &["replicated", "global"]),
-        pick(6, &["stop", "start"]),
-    );
-    let update = format!("update_config: {{order: {order}-first, parallelism: 2}}");
-    [
-        ("cron", format!("deploy: {{mode: {mode}-job}}, x-swarm: {{schedule: {{cron: '*/{PERIOD} * * * * *', overlap: {overlap}, deadline: 30s}}}}")),
-        ("web", format!("deploy: {{{update}}}, x-swarm: {{http: web, canary: {{tasks: 30%, promote: 15s}}, autoscale: {{replicas: 2-6, requests: 2, cooldown: 20s}}}}")),
-        ("blue", format!("deploy: {{replicas: 3, {update}}}, x-swarm: {{http: blue, canary: {{tasks: 100%, traffic: 0, promote: 5s}}}}")),
-        ("zero", "x-swarm: {http: zero, canary: {tasks: 1, promote: 5s}, autoscale: {replicas: 0-1, cooldown: 10s}}".to_owned()),
-    ]
-}
+/// This many steps share the ID of a request for a run, so that requests are repeated.
+const STEPS_PER_REQUEST: u32 = 10;
+
+/// How far a fault moves the clock of the leader.
+const CLOCK_STEP_SECONDS: [i64; 4] = [-100, -15, 15, 100];
+
+/// How far all clocks are moved in the end: past all times that any clock has shown.
+const FINAL_CLOCK_STEP_SECONDS: i64 = 3 * 3600;
+
+/// The concurrent requests for `web` after the faults, and the replicas that they need.
+const FINAL_WEB_LOAD: f64 = 7.5;
+const FINAL_WEB_REPLICAS: usize = 4;
+
+/// How many of the last runs must have succeeded after the faults.
+const FINAL_RUNS: usize = 5;
 
 /// Runs a seed. Panics with the name of an invariant that does not hold.
 pub fn run(seed: u64) {
     simulate(async || {
-        let (mut world, application) = (AutomationWorld::new(seed).await, application(seed));
-        for (name, keys) in &application {
-            world.deploy(name, "v0", keys).await.expect("no fault has begun");
+        let mut world = AutomationWorld::new(seed).await;
+        let application = Application::of_seed(seed);
+        for service in application.services() {
+            world.deploy(service.name, "v0", &service.keys).await.expect("no fault has begun");
         }
         world.loads.extend([("web", 1.0), ("blue", 1.0)]);
-        let start = world.world.now().seconds;
+        let deployed_at = world.world.now().seconds;
         world.watch(5).await;
+
         for step in 1..STEPS {
             world.disturb(&application, step).await;
-            let seconds = world.pick(&[0, 0, 1, 2, 4, 8, 30]);
+            let seconds = world.pick(&PAUSE_SECONDS);
             world.watch(seconds).await;
         }
-        world.settle(&application).await;
-        world.check_runs(start);
-        world.check_services().await;
+        world.settle(&application.cron).await;
+
+        world.check_runs(deployed_at);
+        let services = world.world.view().services().count();
+        assert_eq!(services, application.services().len(), "RUN-1: a one-off job is left");
+
+        world.check_converged("web", FINAL_WEB_REPLICAS);
+        world.check_converged("blue", 3);
+        world.check_converged("zero", 0);
+
+        let web_version = world.service("web").meta.version;
+        world.check_waking().await;
+        world.check_web_stays_at(web_version).await;
     });
 }
 
 impl AutomationWorld {
-    fn pick<T: Clone>(&mut self, all: &[T]) -> T {
-        all.choose(&mut self.world.random).expect("there are some").clone()
+    /// Draws one of the choices from the random numbers of the seed.
+    fn pick<T: Clone>(&mut self, choices: &[T]) -> T {
+        choices.choose(&mut self.world.random).expect("there are some").clone()
     }
 
+    /// Takes one random step: a fault, a request of an operator, a change of load, or the end of
+    /// all faults. The width of a range is the weight of its step. Requests may fail, because
+    /// faults are active.
     async fn disturb(&mut self, application: &Application, step: u32) {
-        let (node, (name, keys)) = (self.pick(&NODES), self.pick(application));
-        let (cluster, amount) = (self.world.cluster.clone(), self.world.random.gen_range(1..16_u8));
-        // Without requests, a bad version is rightly promoted.
-        let kind = self.pick(&["", "", "crash", if name == "zero" { "" } else { "bad" }]);
-        match (self.world.random.gen_range(0..24), cluster.leading().map(|it| it.borrow().id)) {
+        let node = self.pick(&NODES);
+        let service = self.pick(&application.services());
+        let amount = self.world.random.gen_range(1..16_u8);
+        let version = self.draw_version(service, step);
+        let request_number = step / STEPS_PER_REQUEST;
+
+        match (self.world.random.gen_range(0..24), self.world.leader()) {
             (0, _) => self.world.kill(node),
             (1, _) => self.world.crash_tasks(node),
             (2, _) => _ = self.world.set_availability(node, Availability::Drain).await,
-            (3, Some(leader)) => cluster.member(leader).borrow_mut().crash(Crash::Power),
-            (4, Some(leader)) => cluster.network.set_cut(ways(
-                &[leader].into(),
-                &cluster.numbers(),
-                CutDirection::Both,
-            )),
+            (3, Some(leader)) => self.world.cut_power(leader),
+            (4, Some(leader)) => self.world.cut_off(leader),
             (5, Some(leader)) => {
-                cluster.set_clocks(&[leader].into(), self.pick(&[-100, -15, 15, 100]))
+                let seconds = self.pick(&CLOCK_STEP_SECONDS);
+                self.world.cluster.set_clocks(&[leader].into(), seconds);
             }
-            (6..=11, _) => _ = self.deploy(name, &format!("v{step}{kind}"), &keys).await,
-            (12, _) => _ = self.roll_back(name).await,
+            (6..=11, _) => _ = self.deploy(service.name, &version, &service.keys).await,
+            (12, _) => _ = self.roll_back(service.name).await,
             (13, _) => _ = self.loads.insert("web", amount.into()),
             (14, _) => _ = self.loads.insert("zero", (amount % 2).into()),
             (15, _) => self.job_time = Duration::from_secs(amount.into()),
-            // Requests are repeated.
-            (16, _) => _ = self.request("cron", step / 10, None).await,
-            (17, _) => _ = self.request("web", step / 10, Some("once")).await,
+            (16, _) => _ = self.request("cron", request_number, None).await,
+            (17, _) => _ = self.request("web", request_number, Some("once")).await,
             _ => self.world.heal().await,
         }
     }
 
-    async fn settle(&mut self, application: &Application) {
+    /// Draws the next version of a service. Up to half of all versions have a defect.
+    fn draw_version(&mut self, service: &ServiceTemplate, step: u32) -> String {
+        // `zero` may get no requests, and then a bad version is rightly promoted.
+        let bad = if service.name == "zero" { None } else { Some(BAD) };
+
+        match self.pick(&[None, None, Some(CRASH), bad]) {
+            Some(defect) => format!("v{step}{defect}"),
+            None => format!("v{step}"),
+        }
+    }
+
+    /// Ends all faults, and lets the cluster converge under a steady load.
+    async fn settle(&mut self, job: &ServiceTemplate) {
         self.world.heal().await;
         self.watch(30).await;
-        self.deploy("cron", "last", &application[0].1).await.expect("the faults have ended");
+
+        // The job has no canaries, so nothing else replaces a version that crashes.
+        self.deploy(job.name, "last", &job.keys).await.expect("the faults have ended");
+        // Activating the workers needs a leader, which the first attempt may not have had.
         self.world.heal().await;
-        self.job_time = Duration::from_secs(2);
-        self.loads.extend([("web", 7.5), ("zero", 0.0)]);
+        self.job_time = JOB_TIME;
+        self.loads.extend([("web", FINAL_WEB_LOAD), ("zero", 0.0)]);
         self.watch(60).await;
-        // It passes all times that any clock has shown.
-        self.world.cluster.set_clocks(&self.world.cluster.numbers(), 3 * 3600);
+
+        let cluster = &self.world.cluster;
+        cluster.set_clocks(&cluster.numbers(), FINAL_CLOCK_STEP_SECONDS);
         self.watch(120).await;
     }
 
-    fn check_runs(&self, start: i64) {
-        let (job, now) = (self.service("cron"), self.world.now().seconds);
-        let lost = (start + 1..now - 1)
-            .find(|time| time % PERIOD == 0 && !self.seen.is_explained(&job.id, *time));
+    /// Checks that each due time since the deployment has a run or a reason, and that runs succeed
+    /// again after the faults (CRON-2).
+    fn check_runs(&self, deployed_at: i64) {
+        let job = self.service("cron");
+        let now = self.world.now().seconds;
+
+        // The leader may not have handled the last second yet.
+        let mut due_times = (deployed_at + 1..now - 1).filter(|time| time % PERIOD_SECONDS == 0);
+        let lost = due_times.find(|time| !self.seen.is_explained(&job.id, *time));
         assert!(lost.is_none(), "CRON-2: {lost:?} has no run and no reason");
+
         let results = &job.runs().expect("it has a schedule").results;
-        assert!(
-            results[..5].iter().all(|it| it.outcome() == Outcome::Succeeded),
-            "CRON-2: without faults, it has {results:?}"
-        );
-        assert_eq!(self.world.view().services().count(), 4, "RUN-1: a one-off job is left");
+        let has_recovered =
+            results[..FINAL_RUNS].iter().all(|run| run.outcome() == Outcome::Succeeded);
+        assert!(has_recovered, "CRON-2: without faults, it has {results:?}");
     }
 
-    async fn check_services(&mut self) {
-        for (name, replicas) in [("web", 4), ("blue", 3), ("zero", 0)] {
-            let service = self.service(name);
-            let (current, status) = (
-                service.task_spec().map_or("", version),
-                (&service.update_status, &service.workload()),
-            );
-            assert!(
-                service.canary_status().is_none()
-                    && !current.contains("bad")
-                    && !current.contains("crash"),
-                "CANARY-2: {name} ends with {current}: {status:?}"
-            );
-            assert!(
-                self.running(name) == vec![current; replicas].join(" "),
-                "SCALE-1: {name} runs {}: {status:?}",
-                self.running(name)
-            );
-        }
-        let before = self.service("web").meta.version;
+    /// Checks that the canaries of a service have left it with a working version (CANARY-2), of
+    /// which `replicas` processes run (SCALE-1).
+    fn check_converged(&self, name: &str, replicas: usize) {
+        let service = self.service(name);
+        let current = service.task_spec().map_or("", version);
+        let status = format!("({:?}, {:?})", service.update_status, service.workload());
+
+        let has_canaries = service.canary_status().is_some();
+        let has_defect = current.contains(BAD) || current.contains(CRASH);
+        assert!(!has_canaries && !has_defect, "CANARY-2: {name} ends with {current}: {status}");
+
+        let running = self.running(name);
+        let expected = vec![current; replicas].join(" ");
+        assert!(running == expected, "SCALE-1: {name} runs {running}: {status}");
+    }
+
+    /// Checks that a request for the sleeping service soon gets a task (SCALE-2).
+    async fn check_waking(&mut self) {
         self.loads.insert("zero", 1.0);
         self.watch(3).await;
-        assert!(
-            !self.serving("zero").is_empty(),
-            "SCALE-2: a request waits for {:?}",
-            self.service("zero").workload()
-        );
+
+        let is_served = !self.serving("zero").is_empty();
+        assert!(is_served, "SCALE-2: a request waits for {:?}", self.service("zero").workload());
+    }
+
+    /// Checks that steady load causes no write to `web` for more than two cooldowns (SCALE-1).
+    async fn check_web_stays_at(&mut self, stored_version: u64) {
         self.watch(45).await;
+
+        let web = self.service("web");
         assert!(
-            self.service("web").meta.version == before,
+            web.meta.version == stored_version,
             "SCALE-1: steady load leads to {:?}",
-            self.service("web").workload()
+            web.workload()
         );
     }
 }

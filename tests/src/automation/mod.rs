@@ -1,18 +1,30 @@
-//! Schedules, runs, canaries and autoscaling over production agents and simulated proxies. The command of a task is its
-//! version: one with `bad` answers requests with errors, and one with `crash` exits.
+//! Schedules, runs, canaries and autoscaling over production agents and simulated proxies. The
+//! command of a task is its version: one with `bad` answers requests with errors, and one with
+//! `crash` exits.
 
+mod application;
 mod checks;
 mod faults;
 mod proxies;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
-
-use actors::control::logic::{
-    runs,
-    service::{self, UpdateKind},
-    updates,
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    sync::Arc,
+    time::Duration,
 };
-use actors::control::validate::ValidService;
+
+use actors::{
+    control::{
+        Error,
+        logic::{
+            runs,
+            service::{self, UpdateKind},
+            updates,
+        },
+        validate::ValidService,
+    },
+    store::Transaction,
+};
 use protocol::{
     id::{ServiceId, TaskId},
     objects::{Service, Task},
@@ -25,9 +37,23 @@ use self::checks::Observations;
 pub use self::faults::run;
 use crate::data::DataWorld;
 
+/// How often processes and proxies advance, and the invariants are checked.
 const TICK: Duration = Duration::from_millis(200);
 
-/// The cluster, and the words of scenarios about it. Services are those of the stack `a`, named without it.
+/// How long the task of a job runs by default.
+const JOB_TIME: Duration = Duration::from_secs(2);
+
+/// A version with this word answers all requests with errors.
+const BAD: &str = "bad";
+
+/// A version with this word fails right after its start.
+const CRASH: &str = "crash";
+
+/// The names of all services in the store begin with this prefix of their stack.
+const STACK_PREFIX: &str = "a_";
+
+/// A cluster with simulated load. Its methods are the steps of scenarios, and name the services of
+/// the stack `a` without that prefix.
 #[non_exhaustive]
 pub struct AutomationWorld {
     /// The managers and workers.
@@ -36,78 +62,95 @@ pub struct AutomationWorld {
     pub loads: BTreeMap<&'static str, f64>,
     /// How long the task of a job runs.
     pub job_time: Duration,
+    /// All tasks so far, because a process can outlive its task in the store.
     tasks: BTreeMap<TaskId, Arc<Task>>,
+    /// When the process of each task was first seen.
     started: BTreeMap<TaskId, Instant>,
     seen: Observations,
 }
 
+/// Returns the version of a task, which is its command.
 fn version(spec: &TaskSpec) -> &str {
-    spec.container().and_then(|it| it.args.first()).map_or("", String::as_str)
+    spec.container().and_then(|container| container.args.first()).map_or("", String::as_str)
+}
+
+/// Returns the name by which scenarios call a stored service.
+fn short_name(stored_name: &str) -> &str {
+    &stored_name[STACK_PREFIX.len()..]
 }
 
 impl AutomationWorld {
     /// Starts managers and workers.
     pub async fn new(seed: u64) -> Self {
-        let (world, (loads, tasks, started, seen)) =
-            (DataWorld::new(seed).await, Default::default());
-        world.nodes.values().for_each(|it| {
-            it.machine
-                .report_ports(PortStatus { http_relay: "192.0.2.1:1".into(), ..Default::default() })
-        });
-        Self { world, loads, job_time: Duration::from_secs(2), tasks, started, seen }
+        let world = DataWorld::new(seed).await;
+
+        // A process needs the address of a relay to appear in the tables of the proxies.
+        for node in world.nodes.values() {
+            let ports = PortStatus { http_relay: "192.0.2.1:1".into(), ..Default::default() };
+            node.machine.report_ports(ports);
+        }
+
+        Self {
+            world,
+            loads: BTreeMap::new(),
+            job_time: JOB_TIME,
+            tasks: BTreeMap::new(),
+            started: BTreeMap::new(),
+            seen: Observations::default(),
+        }
     }
 
     /// Creates or updates a service with a version, and further keys of a compose file.
     pub async fn deploy(&mut self, name: &str, version: &str, keys: &str) -> Result<(), String> {
-        self.world
-            .apply(&format!("services: {{{name}: {{image: host, command: [{version}], {keys}}}}}"))
-            .await
+        let file = format!("services: {{{name}: {{image: host, command: [{version}], {keys}}}}}");
+        self.world.apply(&file).await
     }
 
-    /// A service that exists.
+    /// Returns a service from the newest view. Panics if it does not exist.
     pub fn service(&self, name: &str) -> Arc<Service> {
-        self.world.view().service_named(&format!("a_{name}")).expect("it was deployed").clone()
+        let stored_name = format!("{STACK_PREFIX}{name}");
+        self.world.view().service_named(&stored_name).expect("it was deployed").clone()
     }
 
-    /// The sorted versions of the processes of a service.
+    /// Returns the sorted versions of the processes of a service, such as `v0 v0 v1`.
     pub fn running(&self, name: &str) -> String {
-        self.versions(name, self.world.nodes.values().flat_map(|it| it.machine.running()))
+        self.versions(name, self.world.nodes.values().flat_map(|node| node.machine.running()))
     }
 
-    /// The same for the tasks to which a proxy sends requests.
+    /// Returns the sorted versions of the tasks to which the proxy of the first worker sends the
+    /// requests for a service.
     pub fn serving(&self, name: &str) -> String {
         let table = self.world.nodes["w1"].proxy.table.borrow();
-        self.versions(
-            name,
-            table
-                .iter()
-                .flat_map(|it| it.services.values())
-                .flat_map(|it| it.tasks.keys())
-                .map(|id| id.as_str().into()),
-        )
+        let Some(table) = table.as_ref() else { return String::new() };
+
+        let ids = table.services.values().flat_map(|service| service.tasks.keys());
+        self.versions(name, ids.map(|id| id.as_str().into()))
     }
 
+    /// Joins the sorted versions of those tasks that belong to a service or to its one-off jobs,
+    /// whose names begin with that of the service.
     fn versions(&self, name: &str, ids: impl Iterator<Item = TaskId>) -> String {
         let tasks = ids
             .filter_map(|id| self.tasks.get(&id))
-            .filter(|it| it.service_annotations.name[2..].starts_with(name));
-        let mut versions = Vec::from_iter(tasks.map(|it| version(&it.spec)));
+            .filter(|task| short_name(&task.service_annotations.name).starts_with(name));
+
+        let mut versions = Vec::from_iter(tasks.map(|task| version(&task.spec)));
         versions.sort_unstable();
         versions.join(" ")
     }
 
-    /// Sends a request for a run.
+    /// Requests a run of a job, or with a `command` a one-off run of a service. A request with the
+    /// same `number` is a repetition.
     pub async fn request(
         &mut self,
         name: &str,
         number: u32,
         command: Option<&str>,
     ) -> Result<(), String> {
-        let (id, now, command) = (
-            ServiceId::random(&mut self.world.random),
-            self.world.now(),
-            Vec::from_iter(command.map(str::to_owned)),
-        );
+        let one_off_id = ServiceId::random(&mut self.world.random);
+        let now = self.world.now();
+        let command = Vec::from_iter(command.map(str::to_owned));
+
         self.change(name, move |tx, source| {
             let request = StartRunRequest {
                 service_id: source.id.to_string(),
@@ -116,24 +159,21 @@ impl AutomationWorld {
                 command,
                 ..Default::default()
             };
-            runs::start(tx, id, &request, now)
+            runs::start(tx, one_off_id, &request, now)
         })
         .await
     }
 
-    /// Promotes canaries.
+    /// Promotes the canaries of a service, without force.
     pub async fn promote(&self, name: &str) -> Result<(), String> {
         let now = self.world.now();
-        self.change(name, move |tx, it| {
-            updates::promote(
-                tx,
-                &PromoteRequest {
-                    service_id: it.id.to_string(),
-                    force: false,
-                    spec_version: it.spec_version.unwrap_or_default(),
-                },
-                now,
-            )
+        self.change(name, move |tx, stored| {
+            let request = PromoteRequest {
+                service_id: stored.id.to_string(),
+                force: false,
+                spec_version: stored.spec_version.unwrap_or_default(),
+            };
+            updates::promote(tx, &request, now)
         })
         .await
     }
@@ -141,37 +181,37 @@ impl AutomationWorld {
     /// Rolls a service back if it has canaries.
     pub async fn roll_back(&self, name: &str) -> Result<(), String> {
         let now = self.world.now();
-        self.change(name, move |tx, it| match it.is_on_trial() {
-            true => service::update(
+        self.change(name, move |tx, stored| {
+            if !stored.is_on_trial() {
+                return Ok(());
+            }
+
+            let spec = ValidService::try_from(Some((*stored.spec).clone()))?;
+            service::update(
                 tx,
-                it.id.as_str(),
-                it.meta.version,
-                &ValidService::try_from(Some((*it.spec).clone()))?,
+                stored.id.as_str(),
+                stored.meta.version,
+                &spec,
                 UpdateKind::Rollback,
                 now,
-            ),
-            false => Ok(()),
+            )
         })
         .await
     }
 
+    /// Tries one transaction about a service. The service is read within the transaction, so its
+    /// version is current.
     async fn change(
         &self,
         name: &str,
-        change: impl FnOnce(
-            &mut actors::store::Transaction,
-            &Service,
-        ) -> Result<(), actors::control::Error>
-        + Send
-        + 'static,
+        change: impl FnOnce(&mut Transaction, &Service) -> Result<(), Error> + Send + 'static,
     ) -> Result<(), String> {
-        let name = format!("a_{name}");
-        self.world
-            .write(move |tx| {
-                let service = tx.service_named(&name).expect("it was deployed").clone();
-                change(tx, &service)
-            })
-            .await
+        let stored_name = format!("{STACK_PREFIX}{name}");
+        let read_and_change = move |tx: &mut Transaction| {
+            let service = tx.service_named(&stored_name).expect("it was deployed").clone();
+            change(tx, &service)
+        };
+        self.world.write(read_and_change).await
     }
 
     /// Lets time pass. Panics with the name of an invariant that does not hold.
@@ -179,33 +219,46 @@ impl AutomationWorld {
         let end = Instant::now() + Duration::from_secs(seconds);
         while Instant::now() < end {
             sleep(TICK).await;
+
             let view = self.world.view();
             self.seen.check_view(&view);
             for task in view.tasks() {
                 self.tasks.entry(task.id.clone()).or_insert_with(|| task.clone());
             }
-            self.run_processes();
+
+            self.check_new_processes();
+            self.end_processes();
             self.run_proxies();
         }
     }
 
-    fn run_processes(&mut self) {
-        let running =
-            self.world.nodes.values().flat_map(|node| {
-                node.machine.running().into_iter().map(move |id| (&node.machine, id))
-            });
-        let running = Vec::from_iter(
-            running.filter_map(|(machine, id)| Some((machine, &**self.tasks.get(&id)?))),
-        );
-        for (machine, task) in &running {
-            let started = self.started.entry(task.id.clone()).or_insert_with(|| {
-                self.seen.check_start(task, running.iter().map(|it| it.1));
-                Instant::now()
-            });
-            if version(&task.spec).contains("crash") {
-                machine.exit(&task.id, 1);
-            } else if task.job_iteration.is_some() && started.elapsed() >= self.job_time {
-                machine.exit(&task.id, 0);
+    /// Checks each process that has started since the last tick, and records its start time.
+    fn check_new_processes(&mut self) {
+        let ids = self.world.nodes.values().flat_map(|node| node.machine.running());
+        let running: Vec<&Task> =
+            ids.filter_map(|id| self.tasks.get(&id)).map(Arc::as_ref).collect();
+
+        for task in &running {
+            if let Entry::Vacant(started) = self.started.entry(task.id.clone()) {
+                self.seen.check_start(task, running.iter().copied());
+                started.insert(Instant::now());
+            }
+        }
+    }
+
+    /// Lets the processes of crashing versions fail, and those of jobs succeed when their time is
+    /// over.
+    fn end_processes(&self) {
+        for node in self.world.nodes.values() {
+            for id in node.machine.running() {
+                let Some(task) = self.tasks.get(&id) else { continue };
+                let is_job = task.job_iteration.is_some();
+
+                if version(&task.spec).contains(CRASH) {
+                    node.machine.exit(&id, 1);
+                } else if is_job && self.started[&id].elapsed() >= self.job_time {
+                    node.machine.exit(&id, 0);
+                }
             }
         }
     }
