@@ -40,7 +40,7 @@ pub type Machines = Vec<RefCell<SimulatedMachine>>;
 /// Certificates, each with the machine that presented it.
 pub type Shown = Vec<(u64, Identity)>;
 
-/// Gets the store after each committed transaction.
+/// A checker of a scenario, which gets the state after each committed transaction.
 pub(crate) type AddedChecker = Box<dyn FnMut(&View)>;
 
 /// The cluster. Clones share it.

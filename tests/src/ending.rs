@@ -20,6 +20,9 @@ const REVISION: &str = "REVISION=";
 /// The variable with which a scenario lets the tasks of a service exit.
 const EXIT_CODE: &str = "SIM_EXIT_CODE=";
 
+/// How many steps a task runs before it exits with the code in [`EXIT_CODE`].
+const REQUESTED_EXIT_STEPS: u32 = 3;
+
 /// The end of a task that nothing stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ending {
@@ -34,12 +37,12 @@ pub struct Ending {
 impl Ending {
     /// The end of a task, or `None` if it runs until it is stopped. The ID, which is random,
     /// determines how long a task runs, and whether a task of a job fails. Once the faults are
-    /// over, no task fails.
+    /// over, no task fails unless its spec asks for that.
     pub fn of(id: &str, is_job: bool, spec: &TaskSpec, has_faults: bool) -> Option<Self> {
-        let mut variables = spec.container().into_iter().flat_map(|it| &it.env);
-        if let Some(exit_code) = variables.find_map(|it| it.strip_prefix(EXIT_CODE)?.parse().ok()) {
-            return Some(Self { steps: 3, exit_code, is_job });
+        if let Some(exit_code) = requested_exit_code(spec) {
+            return Some(Self { steps: REQUESTED_EXIT_STEPS, exit_code, is_job });
         }
+
         let drawn: u32 = id.bytes().map(u32::from).sum();
         let planned = if is_job {
             let fails = drawn.is_multiple_of(FAILING_TASK_INTERVAL);
@@ -64,6 +67,12 @@ pub fn variable(revision: u64) -> String {
     format!("{REVISION}{revision}")
 }
 
+/// Returns the code with which a scenario wants the tasks of a spec to exit.
+fn requested_exit_code(spec: &TaskSpec) -> Option<i32> {
+    spec.container()?.env.iter().find_map(|variable| variable.strip_prefix(EXIT_CODE)?.parse().ok())
+}
+
+/// Reads the revision that [`variable`] has put into a spec. Other specs have the revision 0.
 fn revision(spec: &TaskSpec) -> u64 {
     let Some(container) = spec.container() else { return 0 };
     let revision = container.env.first().and_then(|variable| variable.strip_prefix(REVISION));
@@ -72,8 +81,7 @@ fn revision(spec: &TaskSpec) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use protocol::wire::ContainerSpec;
-    use protocol::wire::task_spec::Runtime;
+    use protocol::wire::{ContainerSpec, task_spec::Runtime};
 
     use super::*;
 

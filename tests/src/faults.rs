@@ -128,6 +128,7 @@ pub async fn inject(cluster: Cluster, oracle: Oracle, plan: Vec<Fault>, end: Ins
     let began = Instant::now();
     let mut active = Active::default();
     let mut changes = Vec::new();
+
     for (when, edge, number) in edges(&plan) {
         let when = began + when;
         if when >= end {
@@ -156,12 +157,8 @@ pub async fn inject(cluster: Cluster, oracle: Oracle, plan: Vec<Fault>, end: Ins
             }
         }
     }
-    // A run waits for its clients before it ends the faults, and a client may wait for such a disk.
-    if active.kinds().any(is_hung_disk) {
-        sleep_until(end).await;
-        active.faults.retain(|_, fault| !is_hung_disk(&fault.kind));
-        active.apply(&cluster);
-    }
+
+    release_hung_disks(&cluster, &mut active, end).await;
     for change in changes {
         if let Err(failed) = change.await {
             panic::resume_unwind(failed.into_panic());
@@ -169,6 +166,19 @@ pub async fn inject(cluster: Cluster, oracle: Oracle, plan: Vec<Fault>, end: Ins
     }
 }
 
+/// Lets the disks that still hang work again at `end`. A run waits for its clients before it ends
+/// the faults, and a client may wait for such a disk.
+async fn release_hung_disks(cluster: &Cluster, active: &mut Active, end: Instant) {
+    if !active.kinds().any(is_hung_disk) {
+        return;
+    }
+
+    sleep_until(end).await;
+    active.faults.retain(|_, fault| !is_hung_disk(&fault.kind));
+    active.apply(cluster);
+}
+
+/// Whether a fault is a slow disk whose syncs outlast every run.
 fn is_hung_disk(kind: &FaultKind) -> bool {
     matches!(kind, FaultKind::SlowDisk { sync_millis, .. } if sync_millis.start >= HUNG_SYNC_MILLIS)
 }

@@ -81,7 +81,7 @@ struct NetworkState {
     names: BTreeMap<u64, u64>,
     /// The connections on which no message arrives, as pairs of sender and receiver.
     cut: BTreeSet<(u64, u64)>,
-    /// The connections whose messages wait, with these messages.
+    /// The messages that are held back, by the sender and the receiver of their connection.
     held: BTreeMap<(u64, u64), Vec<Message>>,
     /// The number of messages sent, and the newest that arrived on each connection: they show which messages
     /// overtake others.
@@ -186,9 +186,10 @@ impl Network {
         cut.contains(&(one, other)) || cut.contains(&(other, one))
     }
 
-    /// Whether no connection is cut off.
+    /// Whether no connection is cut off or holds its messages back.
     pub fn is_whole(&self) -> bool {
-        self.0.borrow().cut.is_empty() && self.0.borrow().held.is_empty()
+        let state = self.0.borrow();
+        state.cut.is_empty() && state.held.is_empty()
     }
 
     /// Simulates that the process of a member has ended while its machine runs. Connected members notice
@@ -224,8 +225,11 @@ impl Network {
     pub fn release(&self) -> usize {
         let held = std::mem::take(&mut self.0.borrow_mut().held);
         let count = held.values().map(Vec::len).sum();
+
         for ((from, _), messages) in held {
-            messages.into_iter().for_each(|message| self.carry(from, message));
+            for message in messages {
+                self.carry(from, message);
+            }
         }
         count
     }
@@ -237,14 +241,18 @@ impl Network {
         state.conditions = NetworkConditions::reliable();
     }
 
+    /// Takes a raft message from a machine, and holds, loses or delivers it as the state of the
+    /// network demands.
     fn carry(&self, from: u64, message: Message) {
         let state = &mut *self.0.borrow_mut();
         let to_id = message.to.expect("raft addresses its messages");
         // A learner that was never started has no machine yet.
         let to = state.names.get(&to_id).copied().unwrap_or_default();
         if let Some(held) = state.held.get_mut(&(from, to)) {
-            return held.push(message);
+            held.push(message);
+            return;
         }
+
         if let Err(text) = messages::check(&message) {
             state.broken.get_or_insert(text);
         }

@@ -19,9 +19,9 @@ use tokio::{
 };
 
 use crate::{
-    checkers::{Checkers, identities, removed, replicas},
+    checkers::{Checkers, identities, progress, removed, replicas},
     cluster::{Cluster, FOUNDERS, MACHINES},
-    fault_plan::{self, Fault, FaultCategory},
+    fault_plan::{self, Fault, FaultCategory, FaultKind},
     faults,
     fleet::{AGENTS, agent_id},
     identity::{machine_runner, node_operator},
@@ -203,11 +203,8 @@ impl RunPlan {
     pub fn hold(&self) -> Report {
         self.attempt(&Filter::default()).unwrap_or_else(|failure| {
             eprintln!("{failure}");
-            eprintln!(
-                "replay it with `just sim {0}{1}`, shorten it with `just shrink {0}{1}`",
-                self.seed,
-                self.family.flag()
-            );
+            let args = format!("{}{}", self.seed, self.family.flag());
+            eprintln!("replay it with `just sim {args}`, shorten it with `just shrink {args}`");
             panic!("seed {}: {}", self.seed, failure.text)
         })
     }
@@ -228,8 +225,11 @@ pub fn simulate<T>(scenario: impl AsyncFnOnce() -> T) -> T {
     LocalSet::new().block_on(&runtime.expect("a runtime needs nothing"), scenario())
 }
 
+/// Starts a cluster, runs its clients under the faults of a plan, ends the faults, and checks that
+/// the cluster recovers.
 async fn inject_and_heal(cluster: &Cluster, plan: &RunPlan) {
-    let (oracle, mut checkers) = (Oracle::default(), Checkers::default());
+    let oracle = Oracle::default();
+    let mut checkers = Checkers::default();
     for member in cluster.machines() {
         member.borrow_mut().set_disk(faults::good_disk());
     }
@@ -245,6 +245,7 @@ async fn inject_and_heal(cluster: &Cluster, plan: &RunPlan) {
         start_daemons(cluster, plan.seed);
     }
     cluster.start_all().await;
+
     let end = Instant::now() + plan.time;
     let mut clients = match plan.family {
         ClusterSetup::Loops | ClusterSetup::Swarm | ClusterSetup::Networks => {
@@ -259,6 +260,7 @@ async fn inject_and_heal(cluster: &Cluster, plan: &RunPlan) {
         let (cluster, oracle) = (cluster.clone(), oracle.clone());
         clients.push(spawn(node_operator::operate(cluster, oracle, plan.seed, end)));
     }
+
     let injector = spawn(faults::inject(cluster.clone(), oracle.clone(), plan.faults.clone(), end));
     checkers.watch(cluster, &oracle, end).await;
     for task in clients.into_iter().chain([injector]) {
@@ -266,23 +268,37 @@ async fn inject_and_heal(cluster: &Cluster, plan: &RunPlan) {
             panic::resume_unwind(failed.into_panic());
         }
     }
+
     faults::heal(cluster).await;
     converge(cluster, &oracle, &mut checkers).await;
     stay_quiet(cluster, &oracle, &mut checkers).await;
-    if plan.family == ClusterSetup::Loops && plan.seed.is_multiple_of(SUSPECTED_PARTITION_INTERVAL)
-    {
-        fall_silent(cluster, &oracle, &mut checkers).await;
-        converge(cluster, &oracle, &mut checkers).await;
-    }
-    let slows_disk = |fault: &Fault| matches!(fault.kind, fault_plan::FaultKind::SlowDisk { .. });
-    if plan.family == ClusterSetup::Members && plan.faults.iter().any(slows_disk) {
-        crate::checkers::progress::check(cluster, &oracle, &mut checkers, plan.seed).await;
-        converge(cluster, &oracle, &mut checkers).await;
-    }
+    inject_single_faults(cluster, plan, &oracle, &mut checkers).await;
     checkers.finish(cluster, &oracle).await;
+
     cluster.abort_background();
     if let Some(worker) = worker {
         worker.end();
+    }
+}
+
+/// Injects the faults whose effect can be judged only on a cluster that has converged, and lets it
+/// converge again.
+async fn inject_single_faults(
+    cluster: &Cluster,
+    plan: &RunPlan,
+    oracle: &Oracle,
+    checkers: &mut Checkers,
+) {
+    if plan.family == ClusterSetup::Loops && plan.seed.is_multiple_of(SUSPECTED_PARTITION_INTERVAL)
+    {
+        fall_silent(cluster, oracle, checkers).await;
+        converge(cluster, oracle, checkers).await;
+    }
+
+    let slows_disk = |fault: &Fault| matches!(fault.kind, FaultKind::SlowDisk { .. });
+    if plan.family == ClusterSetup::Members && plan.faults.iter().any(slows_disk) {
+        progress::check(cluster, oracle, checkers, plan.seed).await;
+        converge(cluster, oracle, checkers).await;
     }
 }
 

@@ -41,13 +41,16 @@ pub struct Worker {
     tree: Tree,
 }
 
-/// Selects the current leader.
-struct Leading(Cluster, NodeId);
+/// Connects the agent of a node with the current leader.
+struct Leading {
+    cluster: Cluster,
+    node: NodeId,
+}
 
 impl ManagerSelector for Leading {
     fn select(&self) -> ManagerFuture<Arc<dyn Manager>> {
-        match self.0.leading().and_then(|leader| leader.borrow().dispatcher()) {
-            Some(dispatcher) => LocalSelector::new(self.1.clone(), dispatcher).select(),
+        match self.cluster.leading().and_then(|leader| leader.borrow().dispatcher()) {
+            Some(dispatcher) => LocalSelector::new(self.node.clone(), dispatcher).select(),
             None => Box::pin(async { Err(ManagerError::Failed("no member leads".to_owned())) }),
         }
     }
@@ -62,12 +65,14 @@ impl Worker {
         let resources = Some(resources(RESERVING_TASKS_MAX));
         let engine = cluster.routers.engine(&WORKER.into());
         machine.describe_as(wire::NodeDescription { resources, engine, ..Default::default() });
+
         cluster.add_background([spawn(end_tasks(cluster.clone(), machine.clone()))]);
         cluster.lead_with_loops(machine.clone());
         Self::with_parts(cluster, WORKER, machine, Rc::default(), NodeFacilities::default())
     }
 
-    /// Starts an agent on parts that outlive it.
+    /// Starts an agent on parts that the caller can keep, to start another agent on them as after
+    /// the restart of a daemon.
     pub(crate) fn with_parts(
         cluster: &Cluster,
         id: &str,
@@ -78,7 +83,7 @@ impl Worker {
         let registry = ActorRegistry::default();
         let tree = Tree::root(id, BUDGET, registry.clone(), |lost| panic!("deaths: {lost}"));
         let dependencies = AgentDependencies {
-            managers: Rc::new(Leading(cluster.clone(), id.into())),
+            managers: Rc::new(Leading { cluster: cluster.clone(), node: id.into() }),
             executor: Rc::new(machine),
             facilities,
             database,
@@ -118,6 +123,7 @@ async fn end_tasks(cluster: Cluster, machine: SimulatedExecutor) {
     }
 }
 
+/// Runs a future on the thread of the simulation, outside any supervision tree.
 #[expect(clippy::disallowed_methods, reason = "the processes of a machine, which are no actors")]
 pub(crate) fn spawn(future: impl Future<Output = ()> + 'static) -> JoinHandle<()> {
     tokio::task::spawn_local(future)

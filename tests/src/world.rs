@@ -1,5 +1,5 @@
-//! The vocabulary of scenarios: a simulated cluster with clients and all checkers. [`crate::application`] adds the
-//! words for applications, with examples.
+//! The vocabulary of scenarios: a simulated cluster with clients and all checkers.
+//! [`crate::application`] adds the steps for applications, with examples.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -302,7 +302,8 @@ impl World {
     /// ```
     /// # tests::run::simulate(async || {
     /// let mut world = tests::world::World::new(1).await;
-    /// let (leader, follower) = (world.leader().await, world.followers().await[0]);
+    /// let leader = world.leader().await;
+    /// let follower = world.followers().await[0];
     /// world.hold(leader, follower);
     /// world.write(3).await;
     /// assert_eq!(world.store(follower).view().services().count(), 0);
@@ -326,21 +327,25 @@ impl World {
     /// If the member has no such actor.
     pub fn crash_actor(&self, member: u64, actor: &str) {
         let machine = self.cluster.member(member).borrow();
-        let (path, known) = (machine.path(actor), machine.actors());
+        let path = machine.path(actor);
+        let known = machine.actors();
         assert!(known.contains(&path), "there is no actor {path}, only {known:?}");
+
         hush_wanted_deaths();
         schedule_panic(&path, PanicPoint::BeforeHandling);
     }
 
-    /// Adds a checker, which gets the store after every later transaction, and panics if it is wrong.
+    /// Adds a checker, which gets the store after every later transaction, and panics if it is
+    /// wrong.
     pub fn add_checker(&self, mut check: impl FnMut(&View) + 'static) {
-        let from = self.view().index();
-        let later = move |view: &View| {
-            if view.index() >= from {
+        // The checkers may not have reached the newest transaction yet.
+        let added_at = self.view().index();
+        let check_if_later = move |view: &View| {
+            if view.index() >= added_at {
                 check(view)
             }
         };
-        self.cluster.added_checkers.borrow_mut().push(Box::new(later));
+        self.cluster.added_checkers.borrow_mut().push(Box::new(check_if_later));
     }
 
     /// The newest committed state.
@@ -375,6 +380,7 @@ impl World {
             }
             client.await.expect("a client that is done");
         }
+
         self.release();
         faults::heal(&self.cluster).await;
         converge(&self.cluster, &self.oracle, &mut self.checkers).await;

@@ -87,12 +87,15 @@ pub(crate) struct Drains {
 }
 
 impl Drains {
-    /// Records the nodes that were DOWN before a transaction. That can be over by the next check.
+    /// Records the nodes that were DOWN before a transaction, and the tasks that it asks to stop.
+    /// The next check may come too late to see either.
     pub(crate) fn follow(&mut self, Transition { changes, .. }: &Transition) {
         self.record_down(changes.nodes.values().filter_map(|change| change.before.as_deref()));
+
         // A check waits for machines that start on slow disks, and a task can be deleted meanwhile.
-        let stopping = changes.tasks.values().flat_map(|it| &it.after).filter(|it| !is_wanted(it));
-        for (task, looked) in stopping.filter_map(|task| Some((task, self.looked?))) {
+        let Some(looked) = self.looked else { return };
+        let written = changes.tasks.values().filter_map(|change| change.after.as_deref());
+        for task in written.filter(|task| !is_wanted(task)) {
             self.asked.entry(task.id.clone()).or_insert(looked);
         }
     }

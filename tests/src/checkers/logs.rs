@@ -20,16 +20,14 @@ impl Logs {
     /// Compares the new entries of every member.
     pub async fn check(&mut self, cluster: &Cluster) {
         for member in cluster.machines() {
-            let (id, start, peer) = {
-                let member = member.borrow();
-                (member.id, member.incarnations, member.peer())
-            };
-            let Some(peer) = peer else { continue };
+            let id = member.borrow().id;
+            let start = member.borrow().incarnations;
+            let Some(peer) = member.borrow().peer() else { continue };
+
             let from = self.compared.get(&(id, start)).copied().unwrap_or_default() + 1;
-            let Ok(Ok(page)) = timeout(ANSWER_TIMEOUT, peer.send(ReadCommitted { from })).await
-            else {
-                continue;
-            };
+            let answer = timeout(ANSWER_TIMEOUT, peer.send(ReadCommitted { from })).await;
+            let Ok(Ok(page)) = answer else { continue };
+
             for entry in page.entries {
                 self.compared.insert((id, start), entry.index);
                 self.compare(id, entry);

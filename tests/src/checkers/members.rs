@@ -24,11 +24,12 @@ struct MemberSets {
 }
 
 impl Members {
-    /// Checks every machine.
+    /// Compares the member sets of all machines that answer in time.
     pub async fn check(&mut self, cluster: &Cluster) {
         for machine in cluster.machines() {
-            let (id, peer) = (machine.borrow().id, machine.borrow().peer());
-            let Some(peer) = peer else { continue };
+            let id = machine.borrow().id;
+            let Some(peer) = machine.borrow().peer() else { continue };
+
             if let Ok(Ok(Some(status))) = timeout(ANSWER_TIMEOUT, peer.send(GetStatus)).await {
                 self.compare(id, status, &cluster.counts);
             }

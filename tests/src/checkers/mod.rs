@@ -54,7 +54,8 @@ use crate::{
 /// How often the machines are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A member that starts on a hung disk does not answer, and the others must be checked meanwhile.
+/// How long a checker waits for a member. A member that starts on a hung disk does not answer, and
+/// the others must be checked meanwhile.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What the checkers remember between two checks.
@@ -74,7 +75,7 @@ pub struct Checkers {
     rollbacks: rollbacks::Rollbacks,
     drains: drains::Drains,
     networks: networks::Networks,
-    /// Whether only time passes. The checkers know only a part of what specs can ask for.
+    /// Whether all checks are skipped. The checkers know only a part of what specs can ask for.
     pub(crate) is_off: bool,
 }
 
@@ -93,21 +94,27 @@ impl Checkers {
         if self.is_off {
             return;
         }
+
         self.leaders.check(&cluster.claims.borrow(), &cluster.counts);
         self.logs.check(cluster).await;
         self.members.check(cluster).await;
         self.removed.check(cluster);
         self.views.check(cluster, oracle);
         subscribers::check(cluster);
+
         if cluster.worker().is_some() {
             self.look_at_tasks(cluster);
         } else if !cluster.added_checkers.borrow().is_empty() {
-            self.replay.advance(cluster).iter().for_each(|it| run_added(cluster, it));
+            // Without control loops, only the checkers of a scenario need the transactions.
+            for transition in self.replay.advance(cluster) {
+                run_added_checkers(cluster, &transition);
+            }
         }
         if cluster.has_identities() {
             self.identities.check(cluster);
             trust::check(cluster);
         }
+
         if let Some(broken) = cluster.network.broken() {
             panic!("{broken}");
         }
@@ -132,7 +139,7 @@ impl Checkers {
     /// Checks one committed transaction of the control loops or of a client.
     fn look_at_transaction(&mut self, transition: &Transition, cluster: &Cluster) {
         let counts = &cluster.counts;
-        run_added(cluster, transition);
+        run_added_checkers(cluster, transition);
         stacks::check(transition, counts);
         states::check(transition, counts);
         placements::check(transition, counts);
@@ -169,6 +176,9 @@ impl Checkers {
     }
 }
 
-fn run_added(cluster: &Cluster, transition: &Transition) {
-    cluster.added_checkers.borrow_mut().iter_mut().for_each(|check| check(&transition.after));
+/// Shows the state after a transaction to the checkers that a scenario has added.
+fn run_added_checkers(cluster: &Cluster, transition: &Transition) {
+    for check in cluster.added_checkers.borrow_mut().iter_mut() {
+        check(&transition.after);
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use actors::log::simulated::DiskBehavior;
+use actors::{log::simulated::DiskBehavior, store::Store};
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep};
 
@@ -15,66 +15,115 @@ use crate::{
     workload,
 };
 
-const HUNG: Duration = Duration::from_millis(HUNG_SYNC_MILLIS);
-const SLOW: Duration = Duration::from_millis(1_500);
+const HUNG_SYNC_TIME: Duration = Duration::from_millis(HUNG_SYNC_MILLIS);
+const SLOW_SYNC_TIME: Duration = Duration::from_millis(1_500);
 
-/// How long the next write may take, and how long if it needs an election on slow disks.
+/// How long the next write may take.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long the next write may take if it needs an election on slow disks.
 const SLOW_WRITE_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Checks one fault, which the seed selects, on a cluster that has converged. Random faults overlap too much to
-/// tell whether a majority works.
+/// How often a further write begins.
+const WRITE_INTERVAL: Duration = POLL_INTERVAL.saturating_mul(5);
+
+/// The IDs of the services that this check creates begin with this text.
+const SERVICE_PREFIX: &str = "during-";
+
+/// A fault that leaves a working majority.
+struct TolerableFault {
+    description: &'static str,
+    write_timeout: Duration,
+}
+
+/// Checks that a write succeeds during one fault, on a cluster that has converged. Random faults
+/// overlap too much to tell whether a majority works.
 pub(crate) async fn check(cluster: &Cluster, oracle: &Oracle, checkers: &mut Checkers, seed: u64) {
     let Some(leader) = cluster.leading().map(|leader| leader.borrow().id) else { return };
     let followers = Vec::from_iter(cluster.numbers().into_iter().filter(|id| *id != leader));
-    if followers.len() < 2 {
+    let can_lose_a_member = followers.len() >= 2;
+    if !can_lose_a_member {
         return;
     }
-    let set_disks = |members: &[u64], time: Duration| {
-        for member in members {
-            let disk = DiskBehavior { sync_time: time..time, ..DiskBehavior::default() };
-            cluster.member(*member).borrow_mut().set_disk(disk);
+
+    let TolerableFault { description, write_timeout } =
+        begin_fault(cluster, leader, &followers, seed);
+    cluster.trace.note("fault", description, "begins");
+
+    let began = Instant::now();
+    let mut writes = FuturesUnordered::new();
+    for number in 0.. {
+        assert!(
+            began.elapsed() < write_timeout,
+            "progress: no write for {write_timeout:?} while {description}"
+        );
+
+        if let Some((store, _)) = cluster.leader() {
+            if has_committed_write(&store) {
+                break;
+            }
+            let name = format!("{SERVICE_PREFIX}{number}");
+            writes.push(async move { workload::create(cluster, oracle, &store, name).await });
         }
-    };
-    let (fault, limit) = match seed % 5 {
+
+        // The writes are polled but not awaited, because those to a faulty leader may hang.
+        (&mut writes).count().now_or_never();
+        sleep(WRITE_INTERVAL).await;
+        checkers.look(cluster, oracle).await;
+    }
+    cluster.counts.count("check: a majority writes during a fault");
+
+    // The oracle expects an answer to every write.
+    faults::heal(cluster).await;
+    writes.count().await;
+}
+
+/// Whether the store has a write of this check. The answers to clients do not tell: on slow disks a
+/// write can take longer than its client waits.
+fn has_committed_write(store: &Store) -> bool {
+    store.view().services().any(|service| service.id.as_str().starts_with(SERVICE_PREFIX))
+}
+
+/// Begins one of five faults, which the seed selects.
+fn begin_fault(cluster: &Cluster, leader: u64, followers: &[u64], seed: u64) -> TolerableFault {
+    let description = match seed % 5 {
         0 => {
-            set_disks(&[leader], HUNG);
-            ("the leader's disk hangs", WRITE_TIMEOUT)
+            set_sync_time(cluster, &[leader], HUNG_SYNC_TIME);
+            "the leader's disk hangs"
         }
         1 => {
-            set_disks(&followers[..followers.len() / 2], HUNG);
-            ("a minority of disks hangs", WRITE_TIMEOUT)
+            set_sync_time(cluster, &followers[..followers.len() / 2], HUNG_SYNC_TIME);
+            "a minority of disks hangs"
         }
         2 => {
             let cut = faults::ways(&BTreeSet::from([leader]), &cluster.numbers(), CutDirection::In);
             cluster.network.set_cut(cut);
-            ("the leader receives nothing", WRITE_TIMEOUT)
+            "the leader receives nothing"
         }
-        kind => {
-            // A candidate with a fast disk must wait for slow voters, too.
-            set_disks(&followers[usize::from(kind == 3)..], SLOW);
-            cluster.member(leader).borrow_mut().crash(Crash::Process);
-            ("disks are slow and the leader is gone", SLOW_WRITE_TIMEOUT)
-        }
+        // One follower keeps its fast disk: as a candidate, it must wait for slow voters, too.
+        3 => return force_slow_election(cluster, leader, &followers[1..]),
+        _ => return force_slow_election(cluster, leader, followers),
     };
-    cluster.trace.note("fault", fault, "begins");
-    let (began, mut writes) = (Instant::now(), FuturesUnordered::new());
-    for number in 0.. {
-        assert!(began.elapsed() < limit, "progress: no write for {limit:?} while {fault}");
-        if let Some((store, _)) = cluster.leader() {
-            // On slow disks a write can take longer than its client waits.
-            if store.view().services().any(|service| service.id.as_str().starts_with("during-")) {
-                break;
-            }
-            writes.push(async move {
-                workload::create(cluster, oracle, &store, format!("during-{number}")).await
-            });
-        }
-        (&mut writes).count().now_or_never();
-        sleep(5 * POLL_INTERVAL).await;
-        checkers.look(cluster, oracle).await;
+
+    TolerableFault { description, write_timeout: WRITE_TIMEOUT }
+}
+
+/// Slows the disks of some followers down and crashes the leader, so that each of their votes waits
+/// for a slow sync.
+fn force_slow_election(cluster: &Cluster, leader: u64, slow_followers: &[u64]) -> TolerableFault {
+    set_sync_time(cluster, slow_followers, SLOW_SYNC_TIME);
+    cluster.member(leader).borrow_mut().crash(Crash::Process);
+
+    TolerableFault {
+        description: "disks are slow and the leader is gone",
+        write_timeout: SLOW_WRITE_TIMEOUT,
     }
-    cluster.counts.count("check: a majority writes during a fault");
-    faults::heal(cluster).await;
-    writes.count().await;
+}
+
+/// Lets every sync on the disks of these members take exactly this time.
+fn set_sync_time(cluster: &Cluster, members: &[u64], time: Duration) {
+    for member in members {
+        let disk = DiskBehavior { sync_time: time..time, ..DiskBehavior::default() };
+        cluster.member(*member).borrow_mut().set_disk(disk);
+    }
 }

@@ -29,14 +29,20 @@ pub fn unfit(cluster: &Cluster) -> Option<String> {
     unfit_except(cluster, &BTreeSet::new())
 }
 
-/// The same without some services, which may go on.
+/// Returns what keeps tasks, rollouts or volumes from having converged. The `excused` services may
+/// still change.
 pub fn unfit_except(cluster: &Cluster, excused: &BTreeSet<ServiceId>) -> Option<String> {
     cluster.worker()?;
     let Some((store, _)) = cluster.leader() else { return Some("no member leads".to_owned()) };
     let view = store.view();
+
     let unfit = compare(&view, running(cluster), excused, now(cluster))
         .or_else(|| super::stacks::unfit(&view));
-    unfit.or_else(|| volumes::unfit(cluster, &view).filter(|_| excused.is_empty()))
+    if !excused.is_empty() {
+        // The tasks of excused services can still attach and release volumes.
+        return unfit;
+    }
+    unfit.or_else(|| volumes::unfit(cluster, &view))
 }
 
 /// Checks that the tasks have converged.

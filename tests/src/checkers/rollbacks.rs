@@ -33,36 +33,62 @@ impl Rollbacks {
                 continue;
             };
             let stable = self.stable.entry(id.clone()).or_insert_with(|| vec![old.spec.clone()]);
-            let is_over = [UpdateState::Completed, UpdateState::RollbackCompleted];
-            if old.previous_spec.is_some() && new.previous_spec.is_none() {
+
+            let is_rolled_back = old.previous_spec.is_some() && new.previous_spec.is_none();
+            if is_rolled_back {
                 let scaled =
                     |spec: &ServiceSpec| ServiceSpec { mode: old.spec.mode, ..spec.clone() };
                 let is_stable = stable.iter().any(|spec| scaled(spec) == *new.spec);
                 assert!(is_stable, "rollbacks: {id} does not return to its stable spec");
                 counts.count("check: rollbacks restore the stable spec");
                 *stable = vec![new.spec.clone()];
-            } else if is_over.contains(&update_state(new)) {
-                // Without a task that runs, the spec is stable only if one has worked before or does later.
-                let mut tasks = before.tasks_of_service(id).peekable();
-                if (tasks.peek().is_none() && !is_over.contains(&update_state(old)))
-                    || tasks.any(|task| {
-                        is_of_update(new, task) && task.status.state == TaskState::RUNNING
-                    })
-                {
+            } else if has_completed_update(new) {
+                if is_certainly_stable(before, old, new) {
                     stable.clear();
                 }
                 stable.push(new.spec.clone());
             } else if old.spec != new.spec {
-                let is_same = |spec: &Arc<ServiceSpec>| has_same_tasks(spec, &new.spec);
-                if stable.iter().all(is_same) {
-                    *stable = vec![new.spec.clone()];
-                } else if stable.iter().any(is_same)
-                    || (stable.contains(&old.spec) && !replaces_tasks(before, new))
-                {
-                    stable.push(new.spec.clone());
-                }
+                follow_spec_change(stable, before, old, new);
             }
         }
+    }
+}
+
+/// Whether the last update or rollback of a service has completed.
+fn has_completed_update(service: &Service) -> bool {
+    matches!(update_state(service), UpdateState::Completed | UpdateState::RollbackCompleted)
+}
+
+/// Whether the spec of a completed update is the only one that a rollback may restore. If no task
+/// of the update runs, the spec is stable only if such a task has worked before or does later,
+/// which this checker cannot tell.
+fn is_certainly_stable(view: &View, old: &Service, new: &Service) -> bool {
+    let has_tasks = view.tasks_of_service(&new.id).next().is_some();
+    let completes_without_tasks = !has_tasks && !has_completed_update(old);
+    let runs_updated_task = view
+        .tasks_of_service(&new.id)
+        .any(|task| is_of_update(new, task) && task.status.state == TaskState::RUNNING);
+
+    completes_without_tasks || runs_updated_task
+}
+
+/// Updates the specs that may be stable after a change of the spec. A change that replaces no task
+/// of a stable spec needs no update to become stable itself.
+fn follow_spec_change(
+    stable: &mut Vec<Arc<ServiceSpec>>,
+    view: &View,
+    old: &Service,
+    new: &Service,
+) {
+    let is_same = |spec: &Arc<ServiceSpec>| has_same_tasks(spec, &new.spec);
+    if stable.iter().all(is_same) {
+        *stable = vec![new.spec.clone()];
+        return;
+    }
+
+    let keeps_stable_tasks = stable.contains(&old.spec) && !replaces_tasks(view, new);
+    if keeps_stable_tasks || stable.iter().any(is_same) {
+        stable.push(new.spec.clone());
     }
 }
 

@@ -1,10 +1,14 @@
-//! A rollout writes only the specs of the newest revision, and only after the jobs that they wait for. It
-//! creates no service again that was removed, and a rollback runs no job.
+//! A rollout writes only the specs of the newest revision, and only after the jobs that they wait
+//! for. It creates no service again that was removed, and a rollback runs no job.
 
 use actors::{stacks::logic::content, store::View};
 use protocol::{
     objects::{Service, TaskState},
-    swarm::{DependencyCondition, Stack, rollout_options::Wait, stack_revision::State},
+    swarm::{
+        DependencyCondition, Stack, StackRevision, StackService, rollout_options::Wait,
+        stack_revision::State,
+    },
+    wire::ServiceSpec,
 };
 use rollout::NAMESPACE_LABEL;
 
@@ -14,79 +18,142 @@ use crate::{
     services::{is_current, is_job},
 };
 
+/// Checks each service that a rollout has created or given a new task spec in a transaction.
 pub(super) fn check(Transition { before, changes, .. }: &Transition, counts: &Counts) {
-    // Only a rollout writes services together with a stack.
-    for change in changes.services.values().filter(|_| !changes.resources.is_empty()) {
-        let is_new = |new: &&Service| {
-            change.before.as_ref().is_none_or(|old| old.spec.task != new.spec.task)
-        };
-        let Some(service) = change.after.as_deref().filter(is_new) else { continue };
-        let Some(stack) =
-            service.spec.label(NAMESPACE_LABEL).and_then(|it| before.state::<Stack>(it))
-        else {
+    // Only a rollout writes services together with a stack, which is stored as a resource.
+    if changes.resources.is_empty() {
+        return;
+    }
+
+    for change in changes.services.values() {
+        let Some(service) = change.after.as_deref() else { continue };
+        let keeps_task_spec =
+            change.before.as_ref().is_some_and(|old| old.spec.task == service.spec.task);
+        if keeps_task_spec {
             continue;
-        };
-        let (name, revision) = (service.name(), &stack.revisions[0]);
-        assert!(
-            revision.state() == State::RollingOut,
-            "stacks: {name} is written after the rollout"
-        );
-        assert!(
-            revision.restores == 0 || !is_job(service),
-            "stacks: a rollback runs the job {name}"
-        );
-        let step = stack.steps.iter().find(|it| it.name == name).expect("stacks: it has a step");
-        assert!(
-            change.before.is_some() || step.service_id.is_empty(),
-            "stacks: the removal of {name} is undone"
-        );
-        let all = content::load(before, &stack.name, revision)
-            .expect("stacks: a revision has its specs")
-            .services;
-        let wanted = all
-            .into_iter()
-            .find(|it| it.spec.as_ref().is_some_and(|spec| spec.name() == name))
-            .unwrap_or_default();
-        let variables =
-            [wanted.spec.as_ref(), Some(&service.spec)].map(|spec| Some(&spec?.container()?.env));
-        assert!(
-            variables[0] == variables[1],
-            "stacks: {name} gets a spec of another revision: {variables:?}"
-        );
-        let waits =
-            revision.restores == 0 && revision.options.unwrap_or_default().wait() != Wait::Nothing;
-        for (job, _) in wanted
-            .depends_on
-            .iter()
-            .filter(|(_, it)| waits && **it == DependencyCondition::Completed as i32)
-        {
-            assert!(
-                has_completed(before, job),
-                "stacks: {name} is written before {job} has completed"
-            );
         }
-        counts.count("check: a rollout writes its own revision");
-        counts.add("seen: stack rolled back", u64::from(revision.restores > 0));
-        counts.add(
-            "seen: rollout superseded",
-            u64::from(stack.revisions.get(1).is_some_and(|it| it.state() == State::Superseded)),
-        );
+        let Some(stack_name) = service.spec.label(NAMESPACE_LABEL) else { continue };
+        let Some(stack) = before.state::<Stack>(stack_name) else { continue };
+
+        check_write_is_allowed(before, &stack, service);
+        let declared = declared_service(before, &stack, service.name());
+        check_spec(service, &declared);
+        check_jobs_have_completed(before, newest(&stack), service.name(), &declared);
+        count_check(&stack, counts);
     }
 }
 
-fn has_completed(view: &View, name: &str) -> bool {
-    view.service_named(name).is_some_and(|job| {
-        view.tasks_of_service(&job.id)
-            .any(|task| is_current(job, task) && task.status.state == TaskState::COMPLETE)
-    })
+/// Returns the revision that a rollout may write. Every stored stack has one.
+fn newest(stack: &Stack) -> &StackRevision {
+    &stack.revisions[0]
 }
 
-/// A rollout that may still write services.
+/// Whether a revision restores the specs of an earlier one.
+fn is_rollback(revision: &StackRevision) -> bool {
+    revision.restores != 0
+}
+
+/// Checks that the rollout has not ended, that a rollback runs no job, and that no removed service
+/// is created again.
+fn check_write_is_allowed(before: &View, stack: &Stack, service: &Service) {
+    let name = service.name();
+    let revision = newest(stack);
+    assert!(revision.state() == State::RollingOut, "stacks: {name} is written after the rollout");
+    if is_rollback(revision) {
+        assert!(!is_job(service), "stacks: a rollback runs the job {name}");
+    }
+
+    let step = stack.steps.iter().find(|step| step.name == name).expect("stacks: it has a step");
+    let has_existed = !step.service_id.is_empty();
+    if has_existed {
+        assert!(before.service(&service.id).is_some(), "stacks: the removal of {name} is undone");
+    }
+}
+
+/// Returns what the newest revision declares for a service: nothing, if it has no such service.
+fn declared_service(view: &View, stack: &Stack, name: &str) -> StackService {
+    let content =
+        content::load(view, &stack.name, newest(stack)).expect("stacks: a revision has its specs");
+    let has_name =
+        |service: &StackService| service.spec.as_ref().is_some_and(|spec| spec.name() == name);
+    content.services.into_iter().find(has_name).unwrap_or_default()
+}
+
+/// Checks that a service gets its declared spec. The variables tell, because the simulated operator
+/// puts the number of the revision there.
+fn check_spec(service: &Service, declared: &StackService) {
+    let expected = declared.spec.as_ref().and_then(variables);
+    let written = variables(&service.spec);
+    assert!(
+        expected == written,
+        "stacks: {} gets a spec of another revision: [{expected:?}, {written:?}]",
+        service.name()
+    );
+}
+
+fn variables(spec: &ServiceSpec) -> Option<&[String]> {
+    Some(&spec.container()?.env)
+}
+
+/// Checks that the jobs on which a service depends have completed, unless the rollout waits for
+/// nothing or is a rollback, which runs no jobs.
+fn check_jobs_have_completed(
+    view: &View,
+    revision: &StackRevision,
+    name: &str,
+    declared: &StackService,
+) {
+    if is_rollback(revision) || revision.options.unwrap_or_default().wait() == Wait::Nothing {
+        return;
+    }
+
+    for (job, condition) in &declared.depends_on {
+        if *condition == DependencyCondition::Completed as i32 {
+            assert!(
+                has_completed(view, job),
+                "stacks: {name} is written before {job} has completed"
+            );
+        }
+    }
+}
+
+/// Whether a task of the current run of a job has completed.
+fn has_completed(view: &View, name: &str) -> bool {
+    let Some(job) = view.service_named(name) else { return false };
+    view.tasks_of_service(&job.id)
+        .any(|task| is_current(job, task) && task.status.state == TaskState::COMPLETE)
+}
+
+/// Counts a check and its situation, which shows whether the seeds reach rollbacks and superseded
+/// rollouts.
+fn count_check(stack: &Stack, counts: &Counts) {
+    let previous = stack.revisions.get(1);
+    let has_superseded = previous.is_some_and(|revision| revision.state() == State::Superseded);
+
+    counts.count("check: a rollout writes its own revision");
+    counts.add("seen: stack rolled back", u64::from(is_rollback(newest(stack))));
+    counts.add("seen: rollout superseded", u64::from(has_superseded));
+}
+
+/// Names a stack that keeps the cluster from having converged, because its rollout may still write
+/// services.
 pub(super) fn unfit(view: &View) -> Option<String> {
-    view.states::<Stack>("").find_map(|(name, _)| {
-        let revision = view.state::<Stack>(name)?.revisions.swap_remove(0);
-        let may_write = !revision.is_written || revision.options?.rollback_on_failure;
-        (revision.state() == State::RollingOut && may_write)
-            .then(|| format!("stack {name} is not rolled out"))
-    })
+    for (name, _) in view.states::<Stack>("") {
+        if let Some(stack) = view.state::<Stack>(name)
+            && can_write_services(newest(&stack))
+        {
+            return Some(format!("stack {name} is not rolled out"));
+        }
+    }
+    None
+}
+
+/// Whether a rollout has services left to write, or would write them again after a failure.
+fn can_write_services(revision: &StackRevision) -> bool {
+    if revision.state() != State::RollingOut {
+        return false;
+    }
+
+    let can_roll_back = revision.options.is_some_and(|options| options.rollback_on_failure);
+    !revision.is_written || can_roll_back
 }

@@ -32,11 +32,13 @@ impl Views {
     /// Checks the view of every member.
     pub fn check(&mut self, cluster: &Cluster, oracle: &Oracle) {
         for member in cluster.machines() {
-            let (id, start) = (member.borrow().id, member.borrow().incarnations);
+            let id = member.borrow().id;
+            let start = member.borrow().incarnations;
             let Some(store) = member.borrow().store() else { continue };
             let view = store.view();
             cluster.counts.count("check: views never go back");
             let Some(before) = self.follow((id, start), view.index()) else { continue };
+
             // This check costs more than all other checkers, and a violation lasts for a while.
             if view.index().is_multiple_of(20) {
                 objects::check(id, &view);
@@ -45,19 +47,34 @@ impl Views {
             if self.compare(id, &view) {
                 cluster.counts.count("check: views agree");
             }
-            // The last view of this member had all others.
-            let written = view.services().filter(|service| service.meta.version > before);
+            self.record_new_services(cluster, id, &view, before);
+        }
+
+        self.check_answers(oracle);
+    }
+
+    /// Records the services that a member is the first to show, to compare them with the answers
+    /// that their clients get. The last view of that member had all services up to `last_index`.
+    fn record_new_services(
+        &mut self,
+        cluster: &Cluster,
+        member: u64,
+        view: &View,
+        last_index: u64,
+    ) {
+        for service in view.services().filter(|service| service.meta.version > last_index) {
+            let name = service.id.as_str();
             // Rollouts remove services without a client that the oracle knows.
-            let written = written.filter(|it| it.spec.label(rollout::NAMESPACE_LABEL).is_none());
-            for service in written.filter(|service| service.id.as_str() != COUNTER) {
-                let name = service.id.as_str();
-                if self.seen.insert(name.to_owned()) {
-                    self.unanswered.insert(name.to_owned(), id);
-                    cluster.counts.count("check: speculation stays inside");
-                }
+            let is_of_stack = service.spec.label(rollout::NAMESPACE_LABEL).is_some();
+            if is_of_stack || name == COUNTER {
+                continue;
+            }
+
+            if self.seen.insert(name.to_owned()) {
+                self.unanswered.insert(name.to_owned(), member);
+                cluster.counts.count("check: speculation stays inside");
             }
         }
-        self.check_answers(oracle);
     }
 
     /// Checks that no client learns that a service which was seen is not written.

@@ -28,33 +28,41 @@ pub(super) fn check(cluster: &Cluster) {
 
 /// A volume that is attached to other nodes than those of its tasks. Services that may go on can change that.
 pub(super) fn unfit(cluster: &Cluster, view: &View) -> Option<String> {
-    [SINGLE, SHARED].into_iter().find_map(|volume| {
-        let users = view.tasks().filter(|task| {
-            (TaskState::ASSIGNED..=TaskState::RUNNING).contains(&task.status.state)
-                && mounts(task, volume)
-        });
-        let users = Vec::from_iter(users);
-        let is_reachable = |task: &Task| {
-            view.node(&task.node_id).is_some_and(|node| node.status.state() != State::Down)
-        };
-        if let Some(task) = users
-            .iter()
-            .find(|task| task.desired_state >= TaskState::SHUTDOWN && is_reachable(task))
-        {
-            return Some(format!("task {} has yet to release {volume}", task.id));
-        }
-        let needed: BTreeSet<_> = users.iter().map(|task| task.node_id.to_string()).collect();
-        let attached = cluster.fleet().storage.nodes(volume);
-        // A call that has failed is repeated, also for a task that is gone.
-        let statuses =
-            view.volume(&volume.into()).into_iter().flat_map(|it| &it.body.publish_status);
-        let planned = BTreeSet::from_iter(statuses.map(|status| status.node_id.clone()));
-        (attached != needed || !planned.is_subset(&needed)).then(|| {
-            format!(
-                "{volume} is attached to {attached:?} and meant for {planned:?}, not {needed:?}"
-            )
-        })
-    })
+    [SINGLE, SHARED].into_iter().find_map(|volume| unfit_volume(cluster, view, volume))
+}
+
+/// Returns why the attachments of one volume are wrong, or are still going to change.
+fn unfit_volume(cluster: &Cluster, view: &View, volume: &str) -> Option<String> {
+    let active = TaskState::ASSIGNED..=TaskState::RUNNING;
+    let users = Vec::from_iter(
+        view.tasks().filter(|task| active.contains(&task.status.state) && mounts(task, volume)),
+    );
+    if let Some(task) = users.iter().find(|task| is_about_to_stop(view, task)) {
+        return Some(format!("task {} has yet to release {volume}", task.id));
+    }
+
+    let needed: BTreeSet<_> = users.iter().map(|task| task.node_id.to_string()).collect();
+    let attached = cluster.fleet().storage.nodes(volume);
+    let planned = planned_nodes(view, volume);
+    if attached == needed && planned.is_subset(&needed) {
+        return None;
+    }
+
+    Some(format!("{volume} is attached to {attached:?} and meant for {planned:?}, not {needed:?}"))
+}
+
+/// Whether a task is asked to stop, on a node that can hear of it.
+fn is_about_to_stop(view: &View, task: &Task) -> bool {
+    let is_reachable =
+        view.node(&task.node_id).is_some_and(|node| node.status.state() != State::Down);
+    task.desired_state >= TaskState::SHUTDOWN && is_reachable
+}
+
+/// Returns the nodes that the store has for a volume. They may still get it: a call that has failed
+/// is repeated, also for a task that is gone.
+fn planned_nodes(view: &View, volume: &str) -> BTreeSet<String> {
+    let Some(volume) = view.volume(&volume.into()) else { return BTreeSet::new() };
+    volume.body.publish_status.iter().map(|status| status.node_id.clone()).collect()
 }
 
 /// Whether the volume of a task allows a node: it is for all nodes, or no other one has it.

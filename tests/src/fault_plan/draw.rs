@@ -10,6 +10,12 @@ use super::{
     NetworkQuality, PanicPoint, Targets, at,
 };
 
+/// One of this many slow disks hangs altogether.
+const HUNG_DISK_INTERVAL: u64 = 8;
+
+/// How many times longer than a slow disk a hung disk lasts.
+const HUNG_DISK_TIME_FACTOR: u64 = 3;
+
 /// The members that exist if every drawn change succeeds.
 struct Group {
     members: BTreeSet<u64>,
@@ -41,6 +47,18 @@ pub fn draw(seed: u64, time: Duration, targets: &Targets, kinds: &[FaultCategory
             return faults;
         }
         faults.push(group.draw(&mut random, at(millis), *kind, targets));
+    }
+}
+
+/// Draws a fault in which the syncs of a member take long, or sometimes do not return at all.
+fn slow_or_hung_disk(random: &mut StdRng, at: FaultStart, member: u64) -> Fault {
+    let sync_millis = random.gen_range(10..200)..random.gen_range(300..1_500);
+    let fault_millis: u64 = random.gen_range(500..6_000);
+
+    if fault_millis.is_multiple_of(HUNG_DISK_INTERVAL) {
+        at.lasting(HUNG_DISK_TIME_FACTOR * fault_millis).hung_disk(member)
+    } else {
+        at.lasting(fault_millis).slow_disk(member, sync_millis)
     }
 }
 
@@ -83,13 +101,7 @@ impl Group {
                     repeated_percent: random.gen_range(0..20),
                 })
             }
-            FaultCategory::SlowDisk => {
-                let sync_millis = random.gen_range(10..200)..random.gen_range(300..1_500);
-                match random.gen_range(500..6_000) {
-                    millis if millis % 8 == 0 => at.lasting(3 * millis).hung_disk(member),
-                    millis => at.lasting(millis).slow_disk(member, sync_millis),
-                }
-            }
+            FaultCategory::SlowDisk => slow_or_hung_disk(random, at, member),
             FaultCategory::BrokenDisk => {
                 let operations = [
                     DiskOperation::Read,

@@ -104,11 +104,11 @@ pub fn agent_id(number: u64) -> NodeId {
 impl Fleet {
     /// Starts this number of agents. Each runs until its task is aborted.
     pub fn start(&self, cluster: &Cluster, count: u64, seed: u64) -> Vec<JoinHandle<()>> {
-        (0..count)
-            .map(|number| {
-                self.start_one(cluster, agent_id(number + 1), None, seed ^ (number << 32))
-            })
-            .collect()
+        let start_agent = |index: u64| {
+            let agent_seed = seed ^ (index << 32);
+            self.start_one(cluster, agent_id(index + 1), None, agent_seed)
+        };
+        (0..count).map(start_agent).collect()
     }
 
     /// Starts an agent. Without a description, its node has room for few tasks.
@@ -116,12 +116,15 @@ impl Fleet {
         &self,
         cluster: &Cluster,
         id: NodeId,
-        node: Option<wire::NodeDescription>,
+        description: Option<wire::NodeDescription>,
         seed: u64,
     ) -> JoinHandle<()> {
         self.agents.borrow_mut().insert(id.clone(), Agent::default());
+
         let random = StdRng::seed_from_u64(seed ^ 0xa6e7);
-        spawn(AgentRunner { fleet: self.clone(), cluster: cluster.clone(), id, node, random }.run())
+        let runner =
+            AgentRunner { fleet: self.clone(), cluster: cluster.clone(), id, description, random };
+        spawn(runner.run())
     }
 
     /// Lets the running tasks of a node fail.
@@ -207,7 +210,8 @@ struct AgentRunner {
     fleet: Fleet,
     cluster: Cluster,
     id: NodeId,
-    node: Option<wire::NodeDescription>,
+    /// What the agent reports instead of the default description of its node.
+    description: Option<wire::NodeDescription>,
     random: StdRng,
 }
 
@@ -247,13 +251,14 @@ impl AgentRunner {
     /// Registers the agent, and opens the assignment stream.
     async fn begin(&mut self) -> Result<Session, SessionEnded> {
         let (epoch, handle, dispatcher) = self.leader().ok_or(SessionEnded)?;
-        let description = self.node.clone().or_else(|| Some(self.description()));
+        let description = Some(self.description.clone().unwrap_or_else(|| self.description()));
         let request = wire::SessionRequest { description, ..Default::default() };
         let open = OpenSession { node: self.id.clone(), addr: None, request };
         let mut messages = answer(dispatcher.send(open)).await?;
         let first =
             timeout(RESPONSE_TIMEOUT, messages.recv()).await.ok().flatten().ok_or(SessionEnded)?;
         let id = SessionId::from(first.session_id);
+
         let open = OpenAssignments { node: self.id.clone(), session: id.clone() };
         let assignments = answer(dispatcher.send(open)).await?;
         self.fleet.change(&self.id, |agent| {

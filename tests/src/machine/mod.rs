@@ -422,13 +422,10 @@ impl SimulatedMachine {
         live.map(|report| report.path).filter(|path| path.starts_with(&loops)).collect()
     }
 
-    /// The paths of its actors.
+    /// Returns the paths of all actors of the machine. A machine that is down has none.
     pub(crate) fn actors(&self) -> Vec<String> {
-        self.alive
-            .iter()
-            .flat_map(|alive| alive.registry.report())
-            .map(|report| report.path)
-            .collect()
+        let Some(alive) = &self.alive else { return Vec::new() };
+        alive.registry.report().into_iter().map(|report| report.path).collect()
     }
 
     /// Whether one of its actors has failed and waits for its restart.

@@ -12,8 +12,11 @@ use actors::{
     control::{
         self,
         logic::{
-            node as nodes, node::ManagerStatuses, plan::PlanTime, rebalance, service as services,
-            service::UpdateKind, updates,
+            node::{self as nodes, ManagerStatuses},
+            plan::PlanTime,
+            rebalance,
+            service::{self as services, UpdateKind},
+            updates,
         },
         validate::ValidService,
     },
@@ -68,20 +71,29 @@ struct ServiceOperator {
     has_volumes: bool,
 }
 
-/// Runs the operator until `end`.
+/// Runs the operator of services and the operator of a stack side by side until `end`.
 pub async fn operate(cluster: Cluster, oracle: Oracle, seed: u64, end: Instant) {
     let stacks = stacks::operate(cluster.clone(), oracle.clone(), seed, end);
     join(operate_services(cluster, oracle, seed, end), Box::pin(stacks)).await;
 }
 
+/// Admits the workers, and then makes random requests about services and nodes until `end`.
 async fn operate_services(cluster: Cluster, oracle: Oracle, seed: u64, end: Instant) {
     let random = StdRng::seed_from_u64(seed ^ 0x0b5e);
     // Few runs create a service of every shape.
-    let (services, created, revision) = (Vec::new(), seed as usize % ServiceShape::ALL.len(), 0);
+    let created = seed as usize % ServiceShape::ALL.len();
     let has_volumes = seed % 3 == 1 && !cluster.routers.are_described();
     let history_limit = HISTORY_LIMITS[seed as usize % HISTORY_LIMITS.len()];
-    let mut operator =
-        ServiceOperator { cluster, oracle, random, services, created, revision, has_volumes };
+    let mut operator = ServiceOperator {
+        cluster,
+        oracle,
+        random,
+        services: Vec::new(),
+        created,
+        revision: 0,
+        has_volumes,
+    };
+
     let mut is_admitted = false;
     while Instant::now() < end {
         let pause = operator.random.gen_range(200..2_000);

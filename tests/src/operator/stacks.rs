@@ -1,9 +1,13 @@
-//! Another operator, who deploys one stack again and again, rolls it back, and removes it as Docker does.
+//! Another operator, who deploys one stack again and again, rolls it back, and removes it as Docker
+//! does.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
-use actors::{control::logic::service, store::Transaction};
-use protocol::swarm::RolloutOptions;
+use actors::{
+    control::{Error, logic::service},
+    store::{Store, Transaction},
+};
+use protocol::swarm::{RolloutOptions, Stack, rollout_options::Wait};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::time::{Instant, sleep};
 
@@ -17,68 +21,94 @@ use crate::{
 };
 
 /// One of this many seeds has this operator.
-const INTERVAL: u64 = 5;
+const SEED_INTERVAL: u64 = 5;
 
-const NAME: &str = "app";
+/// How long the operator waits before each request, in milliseconds.
+const REQUEST_DELAY: Range<u64> = 100..8_000;
 
+const STACK: &str = "app";
+
+/// Makes random requests about the stack until `end`, if the seed has this operator.
 pub(super) async fn operate(cluster: Cluster, oracle: Oracle, seed: u64, end: Instant) {
+    if !seed.is_multiple_of(SEED_INTERVAL) {
+        return;
+    }
+
     let mut random = StdRng::seed_from_u64(seed ^ 0x57ac);
-    for revision in (1..).take_while(|_| seed.is_multiple_of(INTERVAL)) {
-        let pause = Duration::from_millis(random.gen_range(100..8_000));
+    for revision in 1.. {
+        let pause = Duration::from_millis(random.gen_range(REQUEST_DELAY));
         if Instant::now() + pause >= end {
             return;
         }
         sleep(pause).await;
-        let Some((store, _)) =
-            cluster.leader().filter(|(it, _)| it.view().node(&WORKER.into()).is_some())
-        else {
-            continue;
-        };
-        let (deployment, now) = (draw(&mut random, revision), now(&cluster));
-        match random.gen_range(0..10) {
-            0 => {
-                let remove = |tx: &mut Transaction| {
-                    let own = tx.services().filter(|it| it.name().starts_with(NAME));
-                    Vec::from_iter(own.map(|it| it.id.to_string()))
-                        .iter()
-                        .try_for_each(|id| service::remove(tx, id))
-                };
-                attempt(&cluster, &oracle, &store, "remove the stack", remove).await;
-            }
-            1..=3 => {
-                let roll_back = move |tx: &mut Transaction| match tx
-                    .state_version::<protocol::swarm::Stack>(NAME)
-                {
-                    Some(_) => stacks::roll_back(tx, NAME.into(), now),
-                    None => deployment.submit(tx, now),
-                };
-                attempt(&cluster, &oracle, &store, "roll back the stack", roll_back).await;
-            }
-            _ => {
-                attempt(&cluster, &oracle, &store, "deploy the stack", move |tx| {
-                    deployment.submit(tx, now)
-                })
-                .await
-            }
+
+        let Some((store, _)) = cluster.leader() else { continue };
+        let is_worker_admitted = store.view().node(&WORKER.into()).is_some();
+        if is_worker_admitted {
+            make_request(&cluster, &oracle, &store, &mut random, revision).await;
         }
     }
 }
 
-/// A job, and a chain of one or two services, between which a port moves.
-fn draw(random: &mut StdRng, revision: u64) -> Deployment {
-    let keys = format!("image: host, command: x, environment: [{}]", variable(revision));
-    let [first, second] = if random.gen_bool(0.5) { ["'9000:80'", ""] } else { ["", "'9000:80'"] };
-    let mut text = format!(
-        "services:\n job: {{{keys}}}\n a: {{{keys}, ports: [{first}], \
-         depends_on: {{job: {{condition: service_completed_successfully}}}}}}\n"
-    );
-    if random.gen_bool(0.7) {
-        text += &format!(" b: {{{keys}, ports: [{second}], depends_on: [a]}}");
+/// Makes one random request. Of ten, one removes the stack, three roll it back if it exists, and
+/// the others deploy it.
+async fn make_request(
+    cluster: &Cluster,
+    oracle: &Oracle,
+    store: &Store,
+    random: &mut StdRng,
+    revision: u64,
+) {
+    let deployment = draw_deployment(random, revision);
+    let now = now(cluster);
+    let deploy = move |tx: &mut Transaction| deployment.submit(tx, now);
+
+    match random.gen_range(0..10) {
+        0 => attempt(cluster, oracle, store, "remove the stack", remove_services).await,
+        1..=3 => {
+            let roll_back = move |tx: &mut Transaction| match tx.state_version::<Stack>(STACK) {
+                Some(_) => stacks::roll_back(tx, STACK.into(), now),
+                None => deploy(tx),
+            };
+            attempt(cluster, oracle, store, "roll back the stack", roll_back).await;
+        }
+        _ => attempt(cluster, oracle, store, "deploy the stack", deploy).await,
     }
+}
+
+/// Removes only the services of the stack, as Docker does, which knows nothing of revisions.
+fn remove_services(tx: &mut Transaction) -> Result<(), Error> {
+    let services = tx.services().filter(|service| service.name().starts_with(STACK));
+    let ids = Vec::from_iter(services.map(|service| service.id.to_string()));
+    ids.iter().try_for_each(|id| service::remove(tx, id))
+}
+
+/// Draws a compose file and the options of its rollout.
+fn draw_deployment(random: &mut StdRng, revision: u64) -> Deployment {
+    let stack = stacks::parse(STACK, &draw_file(random, revision)).expect("the file is valid");
     let options = RolloutOptions {
-        wait: random.gen_range(0..3),
+        wait: random.gen_range(Wait::Dependencies as i32..=Wait::All as i32),
         rollback_on_failure: random.gen_bool(0.5),
         timeout_seconds: 30,
     };
-    Deployment::new(&stacks::parse(NAME, &text).expect("the file is valid"), options)
+    Deployment::new(&stack, options)
+}
+
+/// Draws a file with a job, a service `a` that waits for the job, and usually a service `b` that
+/// waits for `a`. Successive files therefore make rollouts add and prune `b`, and move a port
+/// between `a` and `b`.
+fn draw_file(random: &mut StdRng, revision: u64) -> String {
+    const PORT: &str = "'9000:80'";
+
+    let keys = format!("image: host, command: x, environment: [{}]", variable(revision));
+    let (ports_of_a, ports_of_b) = if random.gen_bool(0.5) { (PORT, "") } else { ("", PORT) };
+
+    let mut text = format!(
+        "services:\n job: {{{keys}}}\n a: {{{keys}, ports: [{ports_of_a}], \
+         depends_on: {{job: {{condition: service_completed_successfully}}}}}}\n"
+    );
+    if random.gen_bool(0.7) {
+        text += &format!(" b: {{{keys}, ports: [{ports_of_b}], depends_on: [a]}}");
+    }
+    text
 }
