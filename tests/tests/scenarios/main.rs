@@ -14,7 +14,13 @@ mod stacks;
 mod survival;
 mod updates;
 
-use std::{cell::RefCell, collections::BTreeSet, rc::Rc, time::Duration};
+use std::{
+    cell::RefCell,
+    collections::BTreeSet,
+    fmt::{Debug, Display},
+    rc::Rc,
+    time::Duration,
+};
 
 use actix::{Actor, Context, Handler};
 use actors::{
@@ -37,6 +43,13 @@ use tests::{
 use tokio::time::{Instant, sleep};
 
 const SECOND: Duration = Duration::from_secs(1);
+
+/// Checks that a request has failed with an error that contains a text.
+#[track_caller]
+fn assert_refused(outcome: Result<impl Debug, impl Display>, expected: &str) {
+    let error = outcome.expect_err("the request is refused").to_string();
+    assert!(error.contains(expected), "{error}");
+}
 
 /// Records every service that the store of a member reports.
 struct Subscriber {
