@@ -1,0 +1,121 @@
+//! Tasks and their local volumes.
+
+mod adoption;
+mod lost_nodes;
+mod placement;
+mod sharing;
+
+use std::{env, ops::RangeInclusive};
+
+use actors::{control::logic::volume_warnings, local_volumes::VolumeCalls};
+use protocol::swarm::BindVolumeRequest;
+use tests::{
+    data::{self, DataWorld},
+    run::simulate,
+    world::Crash,
+};
+
+/// The stored name of the volume that all services of [`file`] mount.
+const VOLUME: &str = "a_v";
+
+/// The keys of a service that sets nothing but its image and its volume.
+const DEFAULTS: &str = "";
+
+/// The keys of a service that never leaves its data.
+const REQUIRE: &str = "x-swarm: {sticky: require}";
+
+/// The hosts of a slot that has no process.
+const NOWHERE: &str = "";
+
+/// Runs a scenario on a new cluster of three managers and three workers.
+fn with_world(seed: u64, scenario: impl AsyncFnOnce(&mut DataWorld)) {
+    simulate(async || scenario(&mut DataWorld::new(seed).await).await);
+}
+
+/// Returns a compose file whose services all mount [`VOLUME`]. Each is given by its name and its
+/// further keys.
+fn file(services: &[(&str, &str)]) -> String {
+    let mut text = "volumes: {v: }\nservices:\n".to_owned();
+    for (name, keys) in services {
+        text += &format!(" {name}: {{image: db, volumes: ['v:/v'], {keys}}}\n");
+    }
+    text
+}
+
+/// Returns the keys that constrain the node of a service by a comparison, such as `== w1`.
+fn node_id(comparison: &str) -> String {
+    format!("deploy: {{placement: {{constraints: [node.id {comparison}]}}}}")
+}
+
+/// Creates or updates services, and returns where the first task of `db` runs in the end.
+async fn deploy(world: &mut DataWorld, services: &[(&str, &str)]) -> String {
+    assert_eq!(world.apply(&file(services)).await, Ok(()));
+    settled_host(world).await
+}
+
+/// Waits long enough for silent nodes to go down and for tasks to be replaced.
+async fn settle(world: &mut DataWorld) {
+    world.watch(60).await;
+}
+
+/// Lets the cluster settle, and returns where the first task of `db` then runs.
+async fn settled_host(world: &mut DataWorld) -> String {
+    settle(world).await;
+    world.hosts("a_db.1")
+}
+
+/// Returns what an operator is told: the warnings about the volumes of all services, and the errors
+/// of the tasks without a node.
+fn complaints(world: &DataWorld) -> String {
+    let view = world.view();
+    let warnings = view.services().flat_map(|service| volume_warnings::of_service(&view, service));
+    let pending = view.tasks().filter(|task| task.node_id.is_empty());
+
+    warnings.chain(pending.map(|task| task.status.err.to_string())).collect()
+}
+
+#[track_caller]
+fn assert_complains(world: &DataWorld, expected: &str) {
+    let complaints = complaints(world);
+    assert!(complaints.contains(expected), "{complaints}");
+}
+
+#[track_caller]
+fn assert_no_complaints(world: &DataWorld) {
+    assert_eq!(complaints(world), "");
+}
+
+/// Returns the leader's side of the commands `swarmctl volume`.
+fn volume_calls(world: &mut DataWorld) -> VolumeCalls {
+    world.calls().expect("a manager leads")
+}
+
+/// Returns a request that binds [`VOLUME`] to a node.
+fn bind_to(node: &str) -> BindVolumeRequest {
+    BindVolumeRequest { name: VOLUME.into(), node_id: node.into(), ..Default::default() }
+}
+
+fn crash_leader(world: &DataWorld) {
+    world.cluster.leading().expect("a manager leads").borrow_mut().crash(Crash::Power);
+}
+
+/// Returns the seeds of the runs with random faults. `SIM_DATA_SEEDS=500-999` selects others.
+fn seeds() -> RangeInclusive<u64> {
+    let Ok(range) = env::var("SIM_DATA_SEEDS") else { return 1..=6 };
+    let (first, last) = range.split_once('-').expect("FIRST-LAST");
+    first.parse().expect("a seed")..=last.parse().expect("a seed")
+}
+
+/// Each run checks the rows itself. The runs prove little unless the database has moved in one of
+/// them.
+#[test]
+fn no_row_is_lost_under_random_faults() {
+    let mut has_moved = false;
+    for seed in seeds() {
+        println!("seed {seed}");
+        let database_hosts = data::run(seed);
+        has_moved |= database_hosts > 1;
+    }
+
+    assert!(has_moved, "no move has succeeded");
+}

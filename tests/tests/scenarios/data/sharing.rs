@@ -1,0 +1,78 @@
+//! Services that share volumes run on one node.
+
+use protocol::wire::node_spec::Availability;
+use tests::data::DataWorld;
+
+use super::{
+    DEFAULTS, NOWHERE, REQUIRE, assert_complains, assert_no_complaints, bind_to, complaints,
+    deploy, node_id, settled_host, volume_calls, with_world,
+};
+
+#[test]
+fn users_of_one_volume_start_leave_and_return_together() {
+    with_world(2, async |world| {
+        let users = [("db", DEFAULTS), ("web", DEFAULTS), ("cron", &node_id("!= w1"))];
+        let home = deploy(world, &users).await;
+        assert_other_users_run_on(world, &home);
+
+        drain_moves_all_users_and_warns_of_their_data(world, &home).await;
+        selecting_the_old_copy_brings_the_users_back(world, &home).await;
+        user_that_is_pinned_elsewhere_gets_separate_data(world, &home).await;
+    });
+}
+
+/// Checks the node of the services that share their volume with `db`.
+#[track_caller]
+fn assert_other_users_run_on(world: &DataWorld, node: &str) {
+    assert_eq!(world.hosts("a_web.1"), node);
+    assert_eq!(world.hosts("a_cron.1"), node);
+}
+
+async fn drain_moves_all_users_and_warns_of_their_data(world: &mut DataWorld, home: &str) {
+    world.set_availability(home, Availability::Drain).await.expect("a manager leads");
+    let other = settled_host(world).await;
+
+    assert_other_users_run_on(world, &other);
+    let warning =
+        format!("a_web.1 is on {other}, but its data in volume a_v stayed behind on {home}");
+    assert_complains(world, &warning);
+}
+
+/// The copy on `home` can be selected only after the drain of that node has ended.
+async fn selecting_the_old_copy_brings_the_users_back(world: &mut DataWorld, home: &str) {
+    assert!(volume_calls(world).use_copy(bind_to(home)).await.is_err(), "it is drained");
+
+    world.set_availability(home, Availability::Active).await.expect("a manager leads");
+    volume_calls(world).use_copy(bind_to(home)).await.expect("the node is active");
+
+    assert_eq!(settled_host(world).await, home);
+    assert_no_complaints(world);
+}
+
+/// `home` is never `w1`, because the constraint of `cron` excludes that node.
+async fn user_that_is_pinned_elsewhere_gets_separate_data(world: &mut DataWorld, home: &str) {
+    let keys = format!("{REQUIRE}, {}", node_id("== w1"));
+    deploy(world, &[("apart", &keys)]).await;
+
+    assert_other_users_run_on(world, home);
+    assert_eq!(world.hosts("a_apart.1"), "w1");
+    assert_complains(world, "a_apart.1 has separate data in volume a_v on w1");
+}
+
+#[test]
+fn new_volumes_of_a_compose_project_begin_on_one_node_with_all_their_replicas() {
+    with_world(1, async |world| {
+        let of_project = "image: db, x-swarm: {container_options: share-volumes=a}";
+        let db = format!("{{{of_project}, scale: 1, volumes: ['v:/v']}}");
+        let web = format!("{{{of_project}, scale: 2, volumes: ['w:/v']}}");
+        let project = format!("volumes: {{v: , w: }}\nservices: {{db: {db}, web: {web}}}");
+
+        world.apply(&project).await.unwrap();
+        let home = settled_host(world).await;
+
+        assert_ne!(home, NOWHERE, "{}", complaints(world));
+        for slot in ["a_web.1", "a_web.2"] {
+            assert_eq!(world.hosts(slot), home, "{}", complaints(world));
+        }
+    });
+}
