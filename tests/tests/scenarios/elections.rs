@@ -271,15 +271,21 @@ fn follower_with_a_hung_disk_takes_no_more_entries_and_catches_up_later() {
     simulate(async || {
         let mut world = World::new(44).await;
         let hung = world.followers().await[0];
+
+        // The first write begins a sync that hangs, and the other writes come long after it.
         world.slow_disk(hung, 1_000 * SECOND);
         world.write(1).await;
         world.watch(35 * SECOND).await;
         world.write(5).await;
+
         let peer = world.cluster.member(hung).borrow().peer().unwrap();
         let own = peer.send(GetStatus).await.unwrap().unwrap();
         let leader = world.cluster.leader_status().await.unwrap();
-        assert_eq!((own.leader, own.last + 5), (leader.leader, leader.last));
+        assert_eq!(own.leader, leader.leader);
+        assert_eq!(own.last + 5, leader.last, "the follower has taken none of the five writes");
         assert!(!leader.reachable.contains(&hung));
+
+        // This ends the fault, and checks that all members agree.
         world.end().await;
     });
 }
@@ -291,6 +297,8 @@ fn member_that_receives_nothing_is_never_reachable() {
         let deaf = world.followers().await[0];
         world.cut_off(deaf, CutDirection::In);
         world.watch(2 * SECOND).await;
+
+        // The member can still send, which must not make it look reachable at any moment.
         for _ in 0..20 {
             world.watch(SECOND / 2).await;
             assert!(!world.cluster.leader_status().await.unwrap().reachable.contains(&deaf));

@@ -13,34 +13,55 @@ use tests::{
 
 use super::SECOND;
 
+/// The options of a deployment that is rolled back if any service fails.
 const ROLLS_BACK: RolloutOptions =
     RolloutOptions { wait: Wait::All as i32, rollback_on_failure: true, timeout_seconds: 0 };
 
-/// A migration, and a service that waits for it.
+/// The name of the stack. The names of its services begin with `a_`.
+const STACK: &str = "a";
+
+/// The keys of a service that waits for the job.
+const AFTER_JOB: &str = "depends_on: {job: {condition: service_completed_successfully}}";
+
+/// The keys of a service whose tasks fail soon after their start.
+const FAILS: &str = "environment: [SIM_EXIT_CODE=1]";
+
+/// Returns a compose file with a job and a service that waits for it. Their images show the
+/// version.
 fn app(version: u32) -> String {
     format!(
         "services:\n job: {{image: 'job:{version}'}}\n \
-         web: {{image: 'web:{version}', depends_on: {{job: {{condition: service_completed_successfully}}}}}}\n"
+         web: {{image: 'web:{version}', {AFTER_JOB}}}\n"
     )
 }
 
-async fn with_stack(text: &str, seed: u64) -> World {
+/// Starts a cluster of four nodes, and rolls a compose file out on it.
+async fn with_stack(file: &str, seed: u64) -> World {
     let mut world = World::with_nodes(&NodeProfile::numbered(4), seed).await;
-    world.deploy("a", text).await;
-    assert_eq!(world.rolled_out("a").await, Ok(()));
+    world.deploy(STACK, file).await;
+    complete_rollout(&mut world).await;
     world
 }
 
-fn images(world: &World) -> String {
-    let view = world.view();
-    let mut all =
-        Vec::from_iter(view.services().filter_map(|it| Some(it.spec.container()?.image.clone())));
-    all.sort();
-    all.join(" ")
+/// Waits until the newest revision has completed. After an automatic rollback, that is the revision
+/// of the rollback.
+async fn complete_rollout(world: &mut World) {
+    assert_eq!(world.rolled_out(STACK).await, Ok(()));
 }
 
+/// Returns the sorted images of all services, which show the version that each has.
+fn images(world: &World) -> String {
+    let view = world.view();
+    let containers = view.services().filter_map(|service| service.spec.container());
+
+    let mut images = Vec::from_iter(containers.map(|container| container.image.as_str()));
+    images.sort_unstable();
+    images.join(" ")
+}
+
+/// Returns the states of the revisions, newest first.
 fn states(world: &World) -> Vec<State> {
-    world.revisions("a").iter().map(|it| it.state()).collect()
+    world.revisions(STACK).iter().map(|revision| revision.state()).collect()
 }
 
 #[test]
@@ -48,16 +69,21 @@ fn later_of_two_deployments_wins_although_the_leader_crashes() {
     for seed in 1..=20 {
         simulate(async || {
             let mut world = with_stack(&app(1), seed).await;
-            world.deploy("a", &app(2)).await;
+            world.deploy(STACK, &app(2)).await;
             world.watch(SECOND / 2).await;
-            world.deploy("a", &app(3)).await;
+            world.deploy(STACK, &app(3)).await;
+
+            // Each seed crashes the leader, or only its rollouts, at another moment.
             world.watch(SECOND * seed as u32 / 5).await;
             let leader = world.leader().await;
-            match seed % 2 {
-                0 => world.crash([leader], Crash::Power),
-                _ => world.crash_actor(leader, "leader/stacks"),
+            if seed % 2 == 0 {
+                world.crash([leader], Crash::Power);
+            } else {
+                world.crash_actor(leader, "leader/stacks");
             }
-            assert_eq!((world.rolled_out("a").await, &*images(&world)), (Ok(()), "job:3 web:3"));
+
+            complete_rollout(&mut world).await;
+            assert_eq!(images(&world), "job:3 web:3");
             assert_eq!(states(&world), [State::Completed, State::Superseded, State::Completed]);
         });
     }
@@ -66,142 +92,219 @@ fn later_of_two_deployments_wins_although_the_leader_crashes() {
 #[test]
 fn failure_restores_pruned_services_removes_added_ones_and_runs_no_job() {
     simulate(async || {
-        let mut world = with_stack(&(app(1) + " old: {image: 'old:1'}"), 1).await;
-        world
-            .deploy_with(
-                "a",
-                &(app(2) + " new: {image: 'new:2', environment: [SIM_EXIT_CODE=1]}"),
-                ROLLS_BACK,
-            )
-            .await;
-        assert_eq!((world.rolled_out("a").await, &*images(&world)), (Ok(()), "job:2 old:1 web:1"));
+        let with_old = format!("{} old: {{image: 'old:1'}}", app(1));
+        let with_failing_new = format!("{} new: {{image: 'new:2', {FAILS}}}", app(2));
+        let mut world = with_stack(&with_old, 1).await;
+
+        world.deploy_with(STACK, &with_failing_new, ROLLS_BACK).await;
+        complete_rollout(&mut world).await;
+
+        assert_eq!(images(&world), "job:2 old:1 web:1");
         assert_eq!(states(&world), [State::Completed, State::Failed, State::Completed]);
         world.end().await;
     });
 }
 
 #[test]
-fn repetition_with_the_flag_rolls_back_but_never_past_a_good_revision() {
+fn failing_deployment_is_rolled_back_if_its_repetition_asks_for_that() {
     simulate(async || {
         let mut world = with_stack(&app(1), 1).await;
-        let broken = "services: {web: {image: 'web:2', environment: [SIM_EXIT_CODE=1]}}";
-        world.deploy("a", broken).await;
+        let broken = format!("services: {{web: {{image: 'web:2', {FAILS}}}}}");
+        world.deploy(STACK, &broken).await;
         world.watch(2 * SECOND).await;
-        world.deploy_with("a", broken, ROLLS_BACK).await;
-        assert_eq!((world.rolled_out("a").await, &*images(&world)), (Ok(()), "web:1"));
-        world.deploy("a", &app(3)).await;
-        assert_eq!(world.rolled_out("a").await, Ok(()));
-        world.scale("a_web", 2).await;
-        world.deploy_with("a", &app(3), RolloutOptions { timeout_seconds: 1, ..ROLLS_BACK }).await;
-        assert!(world.rolled_out("a").await.unwrap_err().ends_with("has the same specs"));
+
+        world.deploy_with(STACK, &broken, ROLLS_BACK).await;
+        complete_rollout(&mut world).await;
+
+        assert_eq!(images(&world), "web:1");
     });
 }
 
 #[test]
-fn timeout_is_a_failure() {
+fn failed_repetition_of_a_good_revision_is_not_rolled_back_past_it() {
     simulate(async || {
         let mut world = with_stack(&app(1), 1).await;
-        world.deploy_with("a", &app(2), RolloutOptions { timeout_seconds: 5, ..ROLLS_BACK }).await;
-        assert_eq!((world.rolled_out("a").await, &*images(&world)), (Ok(()), "job:2 web:1"));
-        assert!(world.revisions("a")[1].message.starts_with("timed out after 5 s"));
+        world.deploy(STACK, &app(3)).await;
+        complete_rollout(&mut world).await;
+
+        // After the scaling, the same file needs a rollout, which the short timeout lets fail.
+        world.scale("a_web", 2).await;
+        let options = RolloutOptions { timeout_seconds: 1, ..ROLLS_BACK };
+        world.deploy_with(STACK, &app(3), options).await;
+
+        let failure = world.rolled_out(STACK).await.unwrap_err();
+        assert!(failure.ends_with("has the same specs"), "{failure}");
     });
+}
+
+#[test]
+fn rollout_that_times_out_is_rolled_back() {
+    simulate(async || {
+        let mut world = with_stack(&app(1), 1).await;
+
+        let options = RolloutOptions { timeout_seconds: 5, ..ROLLS_BACK };
+        world.deploy_with(STACK, &app(2), options).await;
+        complete_rollout(&mut world).await;
+
+        assert_eq!(images(&world), "job:2 web:1");
+        let failed = &world.revisions(STACK)[1];
+        assert!(failed.message.starts_with("timed out after 5 s"), "{failed:?}");
+    });
+}
+
+/// Removes a service as another client would, and gives a rollout time to create it again by
+/// mistake.
+async fn remove_service(world: &mut World, name: &str) {
+    let id = world.view().service_named(name).expect("it was deployed").id.clone();
+    world.transact(move |tx: &mut Transaction| tx.remove(Kind::Service, id.as_id())).await;
+    world.watch(20 * SECOND).await;
 }
 
 #[test]
 fn removal_by_another_client_is_not_undone_and_leaves_nothing() {
     simulate(async || {
         let mut world = with_stack(&app(1), 2).await;
-        world.deploy_with("a", &app(2), ROLLS_BACK).await;
-        for (name, left) in [("a_web", "job:2"), ("a_job", "")] {
-            world.watch(SECOND / 5).await;
-            let id = world.view().service_named(name).unwrap().id.clone();
-            world.transact(move |tx: &mut Transaction| tx.remove(Kind::Service, id.as_id())).await;
-            world.watch(20 * SECOND).await;
-            assert_eq!(images(&world), left);
-        }
+        world.deploy_with(STACK, &app(2), ROLLS_BACK).await;
+        world.watch(SECOND / 5).await;
+
+        remove_service(&mut world, "a_web").await;
+        assert_eq!(images(&world), "job:2");
+
+        // The revisions, which are stored as resources, go with the last service.
+        remove_service(&mut world, "a_job").await;
+        assert_eq!(images(&world), "");
         assert_eq!(world.view().resources().count(), 0);
     });
 }
 
 #[test]
-fn update_by_another_client_ends_a_rollout_and_scaling_does_not() {
+fn scaling_by_another_client_does_not_end_a_rollout() {
     simulate(async || {
         let mut world = with_stack(&app(1), 3).await;
-        world.deploy("a", &app(2)).await;
+        world.deploy(STACK, &app(2)).await;
+
         world.scale("a_web", 2).await;
-        assert_eq!(world.rolled_out("a").await, Ok(()));
-        world.scale("a_web", 3).await;
-        world.deploy("a", &app(3)).await;
-        world.update("a_web", |spec| spec.container_mut().unwrap().image = "web:4".into()).await;
-        assert!(world.rolled_out("a").await.unwrap_err().starts_with("another client"));
-        world.watch(400 * SECOND).await;
-        assert_eq!((&*images(&world), running(&world.view(), "a_web")), ("job:3 web:4", 3));
+
+        assert_eq!(world.rolled_out(STACK).await, Ok(()));
     });
 }
 
 #[test]
+fn update_by_another_client_ends_a_rollout_and_is_kept() {
+    simulate(async || {
+        let mut world = with_stack(&app(1), 3).await;
+        world.scale("a_web", 3).await;
+        world.deploy(STACK, &app(3)).await;
+
+        world.update("a_web", |spec| spec.container_mut().unwrap().image = "web:4".into()).await;
+        let failure = world.rolled_out(STACK).await.unwrap_err();
+        assert!(failure.starts_with("another client"), "{failure}");
+
+        world.watch(400 * SECOND).await;
+        assert_eq!(images(&world), "job:3 web:4");
+        assert_eq!(running(&world.view(), "a_web"), 3);
+    });
+}
+
+/// Returns a compose file in which `x` and `y` each publish a port, and `y` waits for `x`.
+fn with_ports(port_of_x: u32, port_of_y: u32) -> String {
+    format!(
+        "services: {{x: {{image: x, ports: ['{port_of_x}:1']}}, \
+         y: {{image: y, ports: ['{port_of_y}:1'], depends_on: [x]}}}}"
+    )
+}
+
+/// Returns the port that the allocator has given to a service.
+fn published_port(world: &World, service: &str) -> u32 {
+    let view = world.view();
+    let service = view.service_named(service).expect("it was deployed");
+    service.endpoint.as_ref().expect("it is allocated").ports[0].published_port
+}
+
+/// `x` is written first, but needs the port that `y` still has.
+#[test]
 fn ports_are_swapped_against_the_order_of_dependencies() {
     simulate(async || {
-        let file = |x, y| {
-            format!(
-                "services: {{x: {{image: x, ports: ['{x}:1']}}, y: {{image: y, ports: ['{y}:1'], depends_on: [x]}}}}"
-            )
-        };
-        let ports = |world: &World| {
-            ["a_x", "a_y"].map(|name| {
-                world.view().service_named(name).unwrap().endpoint.as_ref().unwrap().ports[0]
-                    .published_port
-            })
-        };
-        let mut world = with_stack(&file(80, 81), 4).await;
-        world.deploy("a", &file(81, 80)).await;
-        assert_eq!((world.rolled_out("a").await, ports(&world)), (Ok(()), [81, 80]));
-        world.roll_back("a").await;
-        assert_eq!((world.rolled_out("a").await, ports(&world)), (Ok(()), [80, 81]));
+        let mut world = with_stack(&with_ports(80, 81), 4).await;
+
+        world.deploy(STACK, &with_ports(81, 80)).await;
+        complete_rollout(&mut world).await;
+        assert_eq!(published_port(&world, "a_x"), 81);
+        assert_eq!(published_port(&world, "a_y"), 80);
+
+        world.roll_back(STACK).await;
+        complete_rollout(&mut world).await;
+        assert_eq!(published_port(&world, "a_x"), 80);
+        assert_eq!(published_port(&world, "a_y"), 81);
+
         world.end().await;
     });
 }
 
 #[test]
-fn history_is_bounded_keeps_the_last_good_revision_and_ignores_repetitions() {
+fn repeated_deployment_adds_no_revision() {
     simulate(async || {
         let mut world = with_stack(&app(1), 5).await;
-        world.deploy("a", &app(1)).await;
+
+        world.deploy(STACK, &app(1)).await;
+
         assert_eq!(states(&world), [State::Completed]);
-        for version in 2..=15 {
-            world.deploy("a", &app(version)).await;
-        }
-        assert_eq!(world.rolled_out("a").await, Ok(()));
-        let numbers = Vec::from_iter(world.revisions("a").iter().map(|it| it.number));
-        assert_eq!(numbers, [15, 14, 13, 12, 11, 10, 9, 8, 7, 1]);
-        assert_eq!(world.view().resources().count(), 11);
     });
 }
 
+#[test]
+fn history_is_bounded_but_keeps_the_last_good_revision() {
+    simulate(async || {
+        let mut world = with_stack(&app(1), 5).await;
+
+        // Each of these revisions supersedes the one before, so revision 1 stays the last good one.
+        for version in 2..=15 {
+            world.deploy(STACK, &app(version)).await;
+        }
+        complete_rollout(&mut world).await;
+
+        let numbers = Vec::from_iter(world.revisions(STACK).iter().map(|revision| revision.number));
+        assert_eq!(numbers, [15, 14, 13, 12, 11, 10, 9, 8, 7, 1]);
+        // The stack is one resource, and so are the specs of each revision that is kept.
+        assert_eq!(world.view().resources().count(), 1 + numbers.len());
+    });
+}
+
+/// The update stops the only task of `web` before it starts the next one.
 #[test]
 #[should_panic(expected = "an outage")]
 fn added_checker_finds_an_outage() {
     simulate(async || {
         let mut world = with_stack(&app(1), 6).await;
         world.add_checker(|view| assert!(running(view, "a_web") > 0, "an outage"));
-        world.deploy("a", &app(2)).await;
+
+        world.deploy(STACK, &app(2)).await;
         world.end().await;
     });
 }
 
+/// Returns a compose file in which a job without constraints shares a volume with a later service,
+/// which is pinned to a node.
+fn job_before_pinned_service(hostname: &str) -> String {
+    let with_volume = "image: x, volumes: ['v:/v'], x-swarm: {sticky: require}";
+    let pinned = format!("deploy: {{placement: {{constraints: [node.hostname == {hostname}]}}}}");
+    format!(
+        "volumes: {{v: }}\n\
+         services: {{job: {{{with_volume}}}, web: {{{with_volume}, {pinned}, {AFTER_JOB}}}}}"
+    )
+}
+
+/// Every node has its turn, so that the job cannot be on the right node by chance.
 #[test]
 fn first_user_of_a_volume_goes_where_a_later_one_may_run() {
     for node in NodeProfile::numbered(4) {
-        let any = "image: x, volumes: ['v:/v'], x-swarm: {sticky: require}";
-        let pinned =
-            format!("deploy: {{placement: {{constraints: [node.hostname == {}]}}}}", node.hostname);
-        let after = "depends_on: {job: {condition: service_completed_successfully}}";
         simulate(async || {
-            let world = with_stack(&format!("volumes: {{v: }}\nservices: {{job: {{{any}}}, web: {{{any}, {pinned}, {after}}}}}"), 1).await;
+            let world = with_stack(&job_before_pinned_service(&node.hostname), 1).await;
+
             let view = world.view();
-            assert!(
-                view.tasks().all(|task| view.node_name(task.node_id.as_str()) == node.hostname)
-            );
+            for task in view.tasks() {
+                assert_eq!(view.node_name(task.node_id.as_str()), node.hostname);
+            }
         });
     }
 }

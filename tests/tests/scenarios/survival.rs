@@ -2,70 +2,124 @@
 
 use std::{fs, process::Command};
 
-fn sim(line: &str) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sim"));
-    let output = command
+use serde_json::{Value, json};
+use tempfile::NamedTempFile;
+
+const GUIDE: &str = include_str!("../../../docs/guides/simulator.md");
+
+const GIB: u64 = 1 << 30;
+
+/// A compose file whose service needs 2 GiB on a node with the label `disk=ssd`.
+const DEMANDING: &str = "services: {a: {image: a, deploy: {\
+    resources: {reservations: {memory: 2g}}, placement: {constraints: [node.labels.disk==ssd]}}}}";
+
+/// Runs `sim` in the root of the repository, and returns its output followed by its errors.
+fn sim(arguments: &str) -> String {
+    let output = Command::new(env!("CARGO_BIN_EXE_sim"))
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
-        .args(line.split(' '))
-        .output();
-    let output = output.expect("it starts");
+        .args(arguments.split(' '))
+        .output()
+        .expect("it starts");
+
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
+fn temporary_file(text: &str) -> NamedTempFile {
+    let file = NamedTempFile::new().expect("a file can be made");
+    fs::write(&file, text).expect("it can be written");
+    file
+}
+
+/// Checks that `sim` prints a text for a compose file and further flags.
+#[track_caller]
+fn assert_reports(compose: &str, flags: &str, expected: &str) {
+    let file = temporary_file(compose);
+    let report = sim(&format!("-c {} {flags}", file.path().display()));
+    assert!(report.contains(expected), "{report}");
+}
+
+/// The checks share one report, because it takes a dozen trials.
 #[test]
 fn report_is_that_of_the_guide_and_its_commands_replay_it() {
     let report = sim("-c docs/examples/shop.yml --nodes 5");
-    // Times and placements change with the order of events.
-    let shape = |text: &str| text.replace(|it: char| it.is_ascii_digit(), "");
-    let (guide, blocks) =
-        (include_str!("../../../docs/guides/simulator.md"), Vec::from_iter(report.split("\n\n")));
-    assert!(shape(guide).contains(&shape(&blocks[..2].join("\n\n"))), "{report}");
-    assert!(blocks[2].contains("0 of 1") && !blocks[2].contains("as long as"), "{report}");
-    assert!(
-        blocks[3].contains("longest outage: none") && blocks[4].starts_with("Not modelled"),
-        "{report}"
-    );
-    for block in &blocks[1..4] {
-        let (findings, command) = block.split_once("replay: just sim ").unwrap();
-        assert!(sim(command.lines().next().unwrap()).contains(findings), "{block}");
+    let blocks = Vec::from_iter(report.split("\n\n"));
+    let [summary, documented, replaced, redundant, caveats, ..] = blocks[..] else {
+        panic!("three services are expected: {report}")
+    };
+
+    assert_guide_shows(&format!("{summary}\n\n{documented}"));
+    assert!(replaced.contains("0 of 1"), "{report}");
+    assert!(!replaced.contains("as long as"), "{report}");
+    assert!(redundant.contains("longest outage: none"), "{report}");
+    assert!(caveats.starts_with("Not modelled"), "{report}");
+
+    for service in [documented, replaced, redundant] {
+        assert_command_replays(service);
     }
+}
+
+/// Checks that the guide has a part of a report. Digits are ignored, because times and placements
+/// change with the order of events.
+fn assert_guide_shows(excerpt: &str) {
+    let without_digits =
+        |text: &str| text.replace(|character: char| character.is_ascii_digit(), "");
+    assert!(without_digits(GUIDE).contains(&without_digits(excerpt)), "{excerpt}");
+}
+
+/// Runs the command that a report gives for a service, and checks that it leads to the same
+/// findings.
+fn assert_command_replays(block: &str) {
+    let (findings, rest) = block.split_once("replay: just sim ").expect("it has a command");
+    let arguments = rest.lines().next().expect("the command has arguments");
+
+    assert!(sim(arguments).contains(findings), "{block}");
+}
+
+/// Returns a node with the label `disk=ssd`, as `swarmctl node ls --format json` prints it.
+fn listed_node(hostname: &str, role: &str, memory_bytes: u64) -> Value {
+    json!({
+        "spec": {"desired_role": role, "annotations": {"labels": {"disk": "ssd"}}},
+        "description": {"hostname": hostname, "resources": {"memory_bytes": memory_bytes}},
+    })
 }
 
 #[test]
 fn labels_and_sizes_come_from_a_list_of_nodes() {
-    let folder = tempfile::tempdir().unwrap();
-    let [nodes, file] =
-        ["nodes.json", "a.yml"].map(|name| folder.path().join(name).display().to_string());
-    let node = |name: &str, role: &str, bytes: u64| {
-        serde_json::json!({
-            "spec": {"desired_role": role, "annotations": {"labels": {"disk": "ssd"}}},
-            "description": {"hostname": name, "resources": {"memory_bytes": bytes}},
-        })
-    };
-    fs::write(
-        &nodes,
-        format!("[{},{}]", node("small", "MANAGER", 1 << 30), node("large", "WORKER", 4 << 30)),
-    )
-    .unwrap();
-    let deploy = "{resources: {reservations: {memory: 2g}}, placement: {constraints: [node.labels.disk==ssd]}}";
-    fs::write(&file, format!("services: {{a: {{image: a, deploy: {deploy}}}}}")).unwrap();
-    for (flags, expected) in [
-        (format!("--nodes {nodes}"), "cause: the loss of large; no suitable node"),
-        ("--nodes 3".to_owned(), "does not run even without a fault"),
-        ("--nodes 0".to_owned(), "use 1 to 100 nodes"),
-        (format!("--nodes {file}"), "as the output of `swarmctl node ls"),
-        ("--trial lose:x".to_owned(), "there is no node"),
-    ] {
-        let report = sim(&format!("-c {file} {flags}"));
-        assert!(report.contains(expected), "{report}");
-    }
+    let small = listed_node("small", "MANAGER", GIB);
+    let large = listed_node("large", "WORKER", 4 * GIB);
+    let nodes = temporary_file(&format!("[{small},{large}]"));
+
+    let flags = format!("--nodes {}", nodes.path().display());
+    assert_reports(DEMANDING, &flags, "cause: the loss of large; no suitable node");
+}
+
+#[test]
+fn stack_that_fits_no_default_node_gets_no_trial() {
+    assert_reports(DEMANDING, "--nodes 3", "does not run even without a fault");
+}
+
+#[test]
+fn cluster_without_nodes_is_refused() {
+    assert_reports(DEMANDING, "--nodes 0", "use 1 to 100 nodes");
+}
+
+#[test]
+fn file_that_is_no_list_of_nodes_is_refused() {
+    let wrong_file = temporary_file(DEMANDING);
+
+    let flags = format!("--nodes {}", wrong_file.path().display());
+    assert_reports(DEMANDING, &flags, "as the output of `swarmctl node ls");
+}
+
+#[test]
+fn trial_of_an_unknown_node_is_refused() {
+    assert_reports(DEMANDING, "--trial lose:x", "there is no node");
 }
 
 #[test]
 fn task_that_waits_for_its_data_names_the_volume() {
-    let file = tempfile::NamedTempFile::new().unwrap();
     let service = "{image: a, volumes: ['data:/data'], x-swarm: {sticky: require}}";
-    fs::write(&file, format!("name: a\nservices: {{db: {service}}}\nvolumes: {{data: }}")).unwrap();
-    let report = sim(&format!("-c {} --nodes 3", file.path().display()));
-    assert!(report.contains("volume a_data"), "{report}");
+    let compose = format!("name: a\nservices: {{db: {service}}}\nvolumes: {{data: }}");
+
+    assert_reports(&compose, "--nodes 3", "volume a_data");
 }
