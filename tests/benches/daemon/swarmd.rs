@@ -29,10 +29,12 @@ pub(crate) struct Memory {
 }
 
 impl Swarmd {
+    /// Starts the only manager of a new cluster.
     pub(crate) fn start() -> Self {
         Self::named("bench", &[])
     }
 
+    /// Starts a daemon with a hostname and further flags, such as those that join a cluster.
     pub(crate) fn named(hostname: &str, flags: &[&str]) -> Self {
         // The folder is beside the build, not in a temporary file system: its syncs must reach a disk.
         let binary = binary();
@@ -40,6 +42,7 @@ impl Swarmd {
         let folder = tempfile::Builder::new().prefix("sw").tempdir_in(beside);
         let folder = folder.expect("a folder can be made");
         let sockets = tempfile::tempdir().expect("a folder can be made");
+
         let child = Command::new(binary)
             .args(flags)
             .args(["--hostname", hostname, "--log-level", "error", "-d"])

@@ -32,10 +32,12 @@ fn median(mut values: Vec<f64>) -> f64 {
     values[values.len() / 2]
 }
 
+/// Measures everything, or with the argument `changes` only the part that needs no Docker Engine.
 fn main() {
-    if std::env::args().any(|it| it == "changes") {
+    if std::env::args().any(|argument| argument == "changes") {
         return changes::measure();
     }
+
     let hosts = Hosts::start(3);
     compare_traffic(&hosts);
     measure_propagation(&hosts);

@@ -1,4 +1,5 @@
-//! Measures `stack deploy` by the number of services. `cargo bench -p tests --bench stacks` prints the figures.
+//! Measures `stack deploy` by the number of services. `cargo bench -p tests --bench stacks` prints
+//! the figures.
 
 #[path = "../common/mod.rs"]
 #[expect(dead_code, reason = "it needs no spec")]
@@ -12,50 +13,97 @@ use std::{fs, process::Command};
 use common::{binary, now};
 use swarmd::Swarmd;
 
-/// The median seconds of a first deployment and of an update, until all services are written.
-fn measure(services: u32) -> [f64; 2] {
-    let runs = [(); 5].map(|()| {
-        let daemon = Swarmd::start();
-        let run = |line: &str| {
-            let (began, mut command) = (now(), Command::new(binary().with_file_name("swarmctl")));
-            command
-                .current_dir(daemon.folder())
-                .arg("--socket")
-                .arg(daemon.socket())
-                .args(line.split(' '));
-            let output = command.output().expect("swarmctl starts");
-            output.status.success().then(|| (now() - began).as_secs_f64())
-        };
-        (0..1_000).find_map(|_| run("network create --name first")).expect("the manager leads");
-        [1, 2].map(|version| {
-            let service = |number| {
-                format!(" s{number}: {{image: 'x:{version}', networks: [n{}]}}\n", number / 50)
-            };
-            let networks =
-                String::from_iter((0..services / 50).map(|number| format!(" n{number}:\n")));
-            let text = format!(
-                "services:\n{}networks:\n{networks}",
-                String::from_iter((0..services).map(service))
-            );
-            fs::write(daemon.folder().join("a.yml"), text).expect("a file");
-            run("stack deploy -c a.yml --resolve-image never a").expect("it is deployed")
-        })
-    });
-    [0, 1].map(|kind| {
-        let mut times = runs.map(|run| run[kind]);
-        times.sort_by(f64::total_cmp);
-        times[times.len() / 2]
-    })
+const ROUNDS: usize = 5;
+
+/// The numbers of services in the two stacks that are compared.
+const SMALL_STACK: u32 = 50;
+const LARGE_STACK: u32 = 500;
+
+/// How many services share a network. One network has too few addresses for the large stack.
+const SERVICES_PER_NETWORK: u32 = 50;
+
+/// How often the first write is tried while the manager starts.
+const ATTEMPTS_MAX: u32 = 1_000;
+
+/// The seconds until all services of a stack are written.
+struct DeployTimes {
+    create: f64,
+    update: f64,
 }
 
-#[expect(clippy::print_stdout, reason = "it prints what it measured")]
-fn main() {
-    for ((what, small), large) in
-        ["create", "update"].into_iter().zip(measure(50)).zip(measure(500))
-    {
-        println!(
-            "{what}: 50 services {small:.3} s, 500 services {large:.3} s, ratio {:.1}",
-            large / small
-        );
+/// Runs `swarmctl` in the folder of a daemon, and returns whether it has succeeded.
+fn swarmctl(daemon: &Swarmd, line: &str) -> bool {
+    let mut command = Command::new(binary().with_file_name("swarmctl"));
+    command.current_dir(daemon.folder()).arg("--socket").arg(daemon.socket()).args(line.split(' '));
+    command.output().expect("swarmctl starts").status.success()
+}
+
+/// Returns a compose file in which every service has the image of this version.
+fn compose_file(services: u32, version: u32) -> String {
+    let mut text = "services:\n".to_owned();
+    for number in 0..services {
+        let network = number / SERVICES_PER_NETWORK;
+        text += &format!(" s{number}: {{image: 'x:{version}', networks: [n{network}]}}\n");
     }
+
+    text += "networks:\n";
+    for network in 0..services / SERVICES_PER_NETWORK {
+        text += &format!(" n{network}:\n");
+    }
+    text
+}
+
+/// Returns the seconds that `stack deploy` takes for a compose file.
+fn time_deployment(daemon: &Swarmd, file: &str) -> f64 {
+    fs::write(daemon.folder().join("a.yml"), file).expect("a file");
+
+    let began = now();
+    assert!(swarmctl(daemon, "stack deploy -c a.yml --resolve-image never a"), "it is deployed");
+    (now() - began).as_secs_f64()
+}
+
+/// Creates and then updates a stack on a new manager.
+fn measure_once(services: u32) -> DeployTimes {
+    let daemon = Swarmd::start();
+    // An earlier write keeps the start of the manager out of the measurement.
+    let accepts_writes =
+        (0..ATTEMPTS_MAX).any(|_| swarmctl(&daemon, "network create --name first"));
+    assert!(accepts_writes, "the manager leads");
+
+    let create = time_deployment(&daemon, &compose_file(services, 1));
+    let update = time_deployment(&daemon, &compose_file(services, 2));
+    DeployTimes { create, update }
+}
+
+/// Returns the median times of several rounds for a stack of this size.
+fn measure(services: u32) -> DeployTimes {
+    let rounds = Vec::from_iter((0..ROUNDS).map(|_| measure_once(services)));
+    DeployTimes {
+        create: median(rounds.iter().map(|round| round.create).collect()),
+        update: median(rounds.iter().map(|round| round.update).collect()),
+    }
+}
+
+fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}
+
+/// Prints the seconds for both stacks. Their ratio shows whether the time grows faster than the
+/// stack.
+#[expect(clippy::print_stdout, reason = "it prints what it measured")]
+fn print_comparison(what: &str, small: f64, large: f64) {
+    let ratio = large / small;
+    println!(
+        "{what}: {SMALL_STACK} services {small:.3} s, {LARGE_STACK} services {large:.3} s, \
+         ratio {ratio:.1}"
+    );
+}
+
+fn main() {
+    let small = measure(SMALL_STACK);
+    let large = measure(LARGE_STACK);
+
+    print_comparison("create", small.create, large.create);
+    print_comparison("update", small.update, large.update);
 }

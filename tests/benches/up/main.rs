@@ -1,5 +1,8 @@
 //! Compares `swarmctl up` on three hosts with `docker-compose up` on one, and pushes a large image.
-//! `cargo bench -p tests --bench up` prints the figures. It needs root, Docker Engine and `docker-compose`.
+//! `cargo bench -p tests --bench up` prints the figures. It needs root, Docker Engine and
+//! `docker-compose`.
+
+#![expect(clippy::print_stdout, reason = "it prints what it measured")]
 
 #[path = "../common/mod.rs"]
 #[expect(dead_code, reason = "it needs no spec")]
@@ -13,7 +16,7 @@ mod machines;
 
 use std::{
     env, fs,
-    path::Path,
+    path::{Path, PathBuf},
     process::{Command, Stdio},
     thread::sleep,
     time::{Duration, UNIX_EPOCH},
@@ -25,84 +28,147 @@ use hosts::{Hosts, IMAGE};
 const NODES: usize = 3;
 const ROUNDS: usize = 5;
 
-/// Three replicas, which are replaced at once.
-const FILE: &str = "name: app
-services: {web: {build: ., stop_signal: SIGKILL, deploy: {replicas: 3, update_config: {parallelism: 0}}}}";
+/// The host of the manager.
+const MANAGER: usize = 0;
 
-fn now() -> f64 {
+/// Three replicas, which are replaced at once.
+const FILE: &str = "name: app\n\
+    services: {web: {build: ., stop_signal: SIGKILL, \
+    deploy: {replicas: 3, update_config: {parallelism: 0}}}}";
+
+/// A command that builds and starts the project.
+struct Tool {
+    command: &'static str,
+    /// The host whose engine builds the image. It is no node, and no tool profits from the cache of
+    /// the other.
+    builder: usize,
+}
+
+const SWARMCTL: Tool = Tool { command: "swarmctl up", builder: NODES };
+const COMPOSE: Tool = Tool { command: "docker-compose up -d --build", builder: NODES + 1 };
+
+/// The seconds from an edit to the new version, with both tools.
+struct Round {
+    ours: f64,
+    compose: f64,
+}
+
+impl Round {
+    fn ratio(&self) -> f64 {
+        self.ours / self.compose
+    }
+}
+
+/// Returns the wall time in seconds, which can be compared with the times of Docker's events.
+fn unix_time() -> f64 {
     UNIX_EPOCH.elapsed().expect("it is later").as_secs_f64()
 }
 
-/// Runs a script whose builds use the engine of a host that is no node.
+/// Returns a path in the folder of the `swarmd` on a host.
+fn daemon_file(hosts: &Hosts, host: usize, name: &str) -> PathBuf {
+    let [daemon_socket, _] = hosts.sockets(host);
+    daemon_socket.with_file_name(name)
+}
+
+/// Runs a script in the project folder, with our binaries, the manager, and the engine of
+/// `builder`.
 fn run(hosts: &Hosts, builder: usize, folder: &Path, script: &str) {
-    let mut shell = Command::new("sh");
-    shell.args(["-ec", script]).current_dir(folder).stdout(Stdio::null());
-    shell.env(
-        "PATH",
-        format!(
-            "{}:{}",
-            binary().with_file_name("").display(),
-            env::var("PATH").unwrap_or_default()
-        ),
-    );
-    shell.env("SWARM_SOCKET", hosts.sockets(0)[0].with_file_name("control"));
-    let output = shell
-        .env("DOCKER_HOST", format!("unix://{}", hosts.sockets(builder)[1].display()))
+    let binaries = binary().with_file_name("");
+    let path = format!("{}:{}", binaries.display(), env::var("PATH").unwrap_or_default());
+    let [_, engine_socket] = hosts.sockets(builder);
+
+    let output = Command::new("sh")
+        .args(["-ec", script])
+        .current_dir(folder)
+        .stdout(Stdio::null())
+        .env("PATH", path)
+        .env("SWARM_SOCKET", daemon_file(hosts, MANAGER, "control"))
+        .env("DOCKER_HOST", format!("unix://{}", engine_socket.display()))
         .output()
         .expect("a shell");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// The seconds from an edit until the last container of the new version has started.
-fn edit(hosts: &Hosts, builder: usize, folder: &Path, command: &str) -> f64 {
-    let since = now();
-    run(hosts, builder, folder, &format!("echo {since} >line; {command}"));
-    let events = format!(
-        "events --since {since} --until {} --filter event=start --format {{{{.TimeNano}}}}",
-        now()
-    );
-    let last = (0..=builder)
-        .filter_map(|host| hosts.docker(host, &events).lines().last()?.parse::<u64>().ok())
-        .max();
-    last.expect("a container has started") as f64 / 1e9 - since
+/// Writes a project whose image has a large layer `base`, and a small layer `line` for edits.
+fn create_project(hosts: &Hosts, folder: &Path) {
+    let dockerfile = format!("FROM {IMAGE}\nCOPY base /\nCOPY line /");
+    fs::write(folder.join("compose.yml"), FILE).expect("a file");
+    fs::write(folder.join("Dockerfile"), dockerfile).expect("a file");
+    run(hosts, SWARMCTL.builder, folder, "head -c 50M /dev/urandom >base");
 }
 
-#[expect(clippy::print_stdout, reason = "it prints what it measured")]
+/// Returns the seconds from an edit until the last container of the new version has started. The
+/// engines tell that time, however long a tool waits afterwards.
+fn time_edit(hosts: &Hosts, folder: &Path, tool: &Tool) -> f64 {
+    let edited_at = unix_time();
+    run(hosts, tool.builder, folder, &format!("echo {edited_at} >line; {}", tool.command));
+
+    let period = format!("--since {edited_at} --until {}", unix_time());
+    let list_starts = format!("events {period} --filter event=start --format {{{{.TimeNano}}}}");
+    let last_start_on = |host| hosts.docker(host, &list_starts).lines().last()?.parse().ok();
+    let last_start = (0..=tool.builder).filter_map(last_start_on).max();
+
+    Duration::from_nanos(last_start.expect("a container has started")).as_secs_f64() - edited_at
+}
+
+/// Times small edits with both tools in turn, and prints the round with the median ratio.
+fn compare_edits(hosts: &Hosts, folder: &Path) {
+    let measure_round = || Round {
+        ours: time_edit(hosts, folder, &SWARMCTL),
+        compose: time_edit(hosts, folder, &COMPOSE),
+    };
+    // The first round does not count, because it also builds and distributes the large layer.
+    measure_round();
+
+    let mut rounds = Vec::from_iter((0..ROUNDS).map(|_| measure_round()));
+    rounds.sort_by(|one, other| one.ratio().total_cmp(&other.ratio()));
+    let median = &rounds[ROUNDS / 2];
+    println!(
+        "edit to new version: {:.2} s, Compose {:.2} s, ratio {:.2}",
+        median.ours,
+        median.compose,
+        median.ratio()
+    );
+}
+
+/// Returns the most memory that the `swarmd` on a host has had, as the kernel prints it.
+fn peak_memory(hosts: &Hosts, host: usize) -> Option<String> {
+    let pid = fs::read_to_string(daemon_file(hosts, host, "state/swarmd.lock")).ok()?;
+    let status = fs::read_to_string(format!("/proc/{}/status", pid.trim())).ok()?;
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
+    Some(peak.trim().to_owned())
+}
+
+/// Pushes an image of 2 GiB, and prints whether that costs the daemons memory or heartbeats.
+fn measure_large_image(hosts: &Hosts, folder: &Path) {
+    // The large layer is built before the measurement.
+    run(hosts, SWARMCTL.builder, folder, "head -c 2G /dev/urandom >base; docker build -q .");
+
+    let list_nodes = || hosts.swarmctl("node ls --format json");
+    let peaks = || Vec::from_iter((0..NODES).filter_map(|host| peak_memory(hosts, host)));
+    let nodes_before = list_nodes();
+    let peaks_before = peaks();
+
+    let seconds = time_edit(hosts, folder, &SWARMCTL);
+
+    let peaks_after = peaks();
+    // A node that was down meanwhile has another version.
+    let stayed_ready = list_nodes() == nodes_before;
+    println!(
+        "2 GiB: {seconds:.0} s; peak memory {peaks_before:?} before, {peaks_after:?} after; \
+         all nodes stayed ready: {stayed_ready}"
+    );
+}
+
 fn main() {
-    let (hosts, folder) = (Hosts::start(NODES), tempfile::tempdir().expect("a folder"));
-    let folder = folder.path();
-    fs::write(folder.join("compose.yml"), FILE).expect("a file");
-    fs::write(folder.join("Dockerfile"), format!("FROM {IMAGE}\nCOPY base /\nCOPY line /"))
-        .expect("a file");
-    run(&hosts, NODES, folder, "head -c 50M /dev/urandom >base");
-    // A node that misses heartbeats for 3 s is down, which changes its version.
+    let hosts = Hosts::start(NODES);
+    let folder = tempfile::tempdir().expect("a folder");
+    create_project(&hosts, folder.path());
+
+    // From its next heartbeat on, a node that stalls for 3 s is down.
     hosts.swarmctl("cluster update default --heartbeatperiod 1s");
     sleep(Duration::from_secs(6));
-    let round = |_| {
-        [(NODES, "swarmctl up"), (NODES + 1, "docker-compose up -d --build")]
-            .map(|(host, line)| edit(&hosts, host, folder, line))
-    };
-    let mut rounds = Vec::from_iter((0..=ROUNDS).map(round)).split_off(1);
-    rounds.sort_by(|a, b| (a[0] / a[1]).total_cmp(&(b[0] / b[1])));
-    let [ours, theirs] = rounds[ROUNDS / 2];
-    println!("edit to new version: {ours:.2} s, Compose {theirs:.2} s, ratio {:.2}", ours / theirs);
 
-    run(&hosts, NODES, folder, "head -c 2G /dev/urandom >base; docker build -q .");
-    let nodes = || hosts.swarmctl("node ls --format json");
-    let peaks = || {
-        Vec::from_iter((0..NODES).filter_map(|host| {
-            let pid =
-                fs::read_to_string(hosts.sockets(host)[0].with_file_name("state/swarmd.lock"))
-                    .ok()?;
-            let status = fs::read_to_string(format!("/proc/{}/status", pid.trim())).ok()?;
-            Some(status.lines().find_map(|it| it.strip_prefix("VmHWM:"))?.trim().to_owned())
-        }))
-    };
-    let (before, memory) = (nodes(), peaks());
-    let seconds = edit(&hosts, NODES, folder, "swarmctl up");
-    println!(
-        "2 GiB: {seconds:.0} s; peak memory {memory:?} before, {:?} after; all nodes stayed ready: {}",
-        peaks(),
-        nodes() == before
-    );
+    compare_edits(&hosts, folder.path());
+    measure_large_image(&hosts, folder.path());
 }

@@ -1,5 +1,7 @@
-//! Compares `volume move` between two workers with `tar` through a pipe. `cargo bench -p tests --bench volumes` prints
-//! the figures.
+//! Compares `volume move` between two workers with `tar` through a pipe.
+//! `cargo bench -p tests --bench volumes` prints the figures.
+
+#![expect(clippy::print_stdout, reason = "it prints what it measured")]
 
 #[path = "../common/mod.rs"]
 #[expect(dead_code, reason = "it needs no spec")]
@@ -8,76 +10,106 @@ mod common;
 #[expect(dead_code, reason = "it needs no client")]
 mod swarmd;
 
-use std::{fs, process::Command, thread::sleep, time::Duration};
+use std::{fs, path::Path, process::Command, thread::sleep, time::Duration};
 
 use common::{binary, now};
 use swarmd::Swarmd;
 
-const CONTENTS: [(&str, &str); 2] = [
-    ("large", "head -c 2G /dev/urandom >file"),
-    ("small", "head -c 100000K /dev/urandom | split -b 1K -a 5"),
-];
+/// The scripts that fill a volume with one large file, and with 100,000 small files.
+const LARGE_FILE: &str = "head -c 2G /dev/urandom >file";
+const SMALL_FILES: &str = "head -c 100000K /dev/urandom | split -b 1K -a 5";
 
-/// Repeats a command until its output has a text.
-fn swarmctl(manager: &Swarmd, line: &str, expected: &str) -> String {
+const ATTEMPTS_MAX: u32 = 50;
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+const MIB: u64 = 1 << 20;
+
+/// The workers `a` and `b`, between which volumes move, and their manager.
+struct Daemons {
+    source: Swarmd,
+    target: Swarmd,
+    manager: Swarmd,
+}
+
+/// Runs `swarmctl` once, and returns its output.
+fn swarmctl(manager: &Swarmd, line: &str) -> String {
     let mut command = Command::new(binary().with_file_name("swarmctl"));
     command.arg("--socket").arg(manager.socket()).args(line.split(' '));
-    for _ in 0..50 {
-        let output = String::from_utf8(command.output().expect("it starts").stdout).expect("text");
+    String::from_utf8(command.output().expect("it starts").stdout).expect("text")
+}
+
+/// Repeats a command until its output has a text, because the daemons may still be starting.
+fn swarmctl_until(manager: &Swarmd, line: &str, expected: &str) -> String {
+    for _ in 0..ATTEMPTS_MAX {
+        let output = swarmctl(manager, line);
         if output.contains(expected) {
             return output;
         }
-        sleep(Duration::from_millis(200));
+        sleep(RETRY_DELAY);
     }
     panic!("{line} fails")
 }
 
+/// Runs a script in a folder, and panics if it fails.
+fn shell(folder: &Path, script: &str) {
+    let status = Command::new("sh").args(["-ec", script]).current_dir(folder).status();
+    assert!(status.expect("a shell").success(), "{script}");
+}
+
+/// Returns how many seconds some work takes.
 fn seconds<T>(work: impl FnOnce() -> T) -> f64 {
     let began = now();
     work();
     (now() - began).as_secs_f64()
 }
 
-#[expect(clippy::print_stdout, reason = "it prints what it measured")]
+/// Starts a worker with the token and the address that the manager prints, and waits until it is
+/// ready.
+fn join_worker(manager: &Swarmd, hostname: &str) -> Swarmd {
+    let invitation = swarmctl_until(manager, "cluster join-token worker", "SWMTKN");
+    let word_with = |prefix| {
+        invitation.split_whitespace().find(|word| word.starts_with(prefix)).expect("it is printed")
+    };
+    let flags = ["--join-token", word_with("SWMTKN"), "--join-addr", word_with("127.")];
+
+    let worker = Swarmd::named(hostname, &flags);
+    swarmctl_until(manager, &format!("node inspect {hostname}"), "READY");
+    worker
+}
+
+/// Fills a volume with a script, and prints how long its move takes. A local copy with `tar` shows
+/// what the disk allows.
+fn compare_with_tar(daemons: &Daemons, name: &str, fill: &str) {
+    let Daemons { manager, source, target } = daemons;
+    let folder = source.folder().join("state/volumes").join(name);
+    fs::create_dir_all(&folder).expect("a folder");
+    shell(&folder, &format!("{fill}; mkdir ../{name}-copy; sync -f ."));
+
+    let tar = seconds(|| shell(&folder, &format!("tar c . | tar x -C ../{name}-copy; sync -f .")));
+    let move_command = format!("volume move {name} --from a --to b");
+    let moved = seconds(|| swarmctl_until(manager, &move_command, "moved"));
+
+    let memory = [manager, source, target].map(|daemon| daemon.memory().anonymous / MIB);
+    println!(
+        "{name}: tar {tar:.1} s, move {moved:.1} s, {:.2} of its speed; daemons {memory:?} MiB",
+        tar / moved
+    );
+}
+
 fn main() {
     let manager = Swarmd::start();
-    let invitation = swarmctl(&manager, "cluster join-token worker", "SWMTKN");
-    let word = |start| {
-        invitation.split_whitespace().find(|it| it.starts_with(start)).expect("it is printed")
-    };
-    let [source, target] = ["a", "b"].map(|name| {
-        let worker =
-            Swarmd::named(name, &["--join-token", word("SWMTKN"), "--join-addr", word("127.")]);
-        swarmctl(&manager, &format!("node inspect {name}"), "READY");
-        worker
-    });
-    // A node that misses heartbeats for 3 s is down, which changes its version.
-    swarmctl(&manager, "cluster update default --heartbeatperiod 1s", "");
+    let source = join_worker(&manager, "a");
+    let target = join_worker(&manager, "b");
+    let daemons = Daemons { source, target, manager };
+
+    // From its next heartbeat on, a node that stalls for 3 s is down, which changes its version.
+    swarmctl(&daemons.manager, "cluster update default --heartbeatperiod 1s");
     sleep(Duration::from_secs(6));
-    let nodes = || swarmctl(&manager, "node ls --format json", "READY");
-    let before = nodes();
-    for (name, script) in CONTENTS {
-        let folder = source.folder().join("state/volumes").join(name);
-        fs::create_dir_all(&folder).expect("a folder");
-        let shell = |script: &str| {
-            assert!(
-                Command::new("sh")
-                    .args(["-ec", script])
-                    .current_dir(&folder)
-                    .status()
-                    .expect("a shell")
-                    .success()
-            )
-        };
-        shell(&format!("{script}; mkdir ../{name}-copy; sync -f ."));
-        let tar = seconds(|| shell(&format!("tar c . | tar x -C ../{name}-copy; sync -f .")));
-        let moved =
-            seconds(|| swarmctl(&manager, &format!("volume move {name} --from a --to b"), "moved"));
-        let memory = [&manager, &source, &target].map(|it| it.memory().anonymous >> 20);
-        println!(
-            "{name}: tar {tar:.1} s, move {moved:.1} s, {:.2} of its speed; daemons {memory:?} MiB",
-            tar / moved
-        );
-    }
-    println!("all nodes stayed ready: {}", nodes() == before);
+    let list_nodes = || swarmctl_until(&daemons.manager, "node ls --format json", "READY");
+    let nodes_before = list_nodes();
+
+    compare_with_tar(&daemons, "large", LARGE_FILE);
+    compare_with_tar(&daemons, "small", SMALL_FILES);
+
+    println!("all nodes stayed ready: {}", list_nodes() == nodes_before);
 }
