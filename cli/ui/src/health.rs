@@ -1,7 +1,7 @@
 //! How healthy services, nodes and tasks are, each in a word.
 
 use protocol::{
-    swarm::{NodeSummary, ServiceSummary, TaskSummary, job_run::Outcome},
+    swarm::{JobRuns, NodeSummary, ServiceSummary, TaskSummary, job_run::Outcome},
     wire::{TaskState, node_status::State, update_status::UpdateState},
 };
 
@@ -36,18 +36,14 @@ impl Health {
         self.0 <= Severity::Warning
     }
 
+    /// Names a service by what matters most: the first case that applies wins.
     pub(crate) fn of_service(service: &ServiceSummary) -> Self {
+        if let Some(runs) = &service.runs {
+            return Self::of_runs(runs);
+        }
+
         let ServiceSummary { desired, running, waiting, completed, .. } = *service;
         let is_starting = running + waiting >= desired && service.error.is_empty();
-        if let Some(runs) = &service.runs {
-            return match runs.results.first().map(|it| (it.outcome(), it.state())) {
-                Some((Outcome::Failed | Outcome::Missed, state)) => Self(Severity::Bad, state),
-                _ if runs.active.is_some() => Self(Severity::Busy, "running"),
-                _ if runs.next_at != 0 => Self(Severity::Good, "scheduled"),
-                Some((_, state)) if runs.is_one_off() => Self(Severity::Off, state),
-                _ => Self(Severity::Off, "paused"),
-            };
-        }
         match Self::of_update(service) {
             _ if desired == 0 && !service.autoscale.is_empty() => Self(Severity::Good, "asleep"),
             _ if desired == 0 && service.is_global => Self(Severity::Warning, "no suitable node"),
@@ -67,6 +63,30 @@ impl Health {
         }
     }
 
+    /// Names a scheduled or one-off job by its runs, because it has no tasks between them. A
+    /// failure stays visible while the next run is active.
+    fn of_runs(runs: &JobRuns) -> Self {
+        let last = runs.results.first();
+        let has_next_run = runs.next_at != 0;
+
+        if let Some(last) = last
+            && matches!(last.outcome(), Outcome::Failed | Outcome::Missed)
+        {
+            Self(Severity::Bad, last.state())
+        } else if runs.active.is_some() {
+            Self(Severity::Busy, "running")
+        } else if has_next_run {
+            Self(Severity::Good, "scheduled")
+        } else if let Some(last) = last
+            && runs.is_one_off()
+        {
+            Self(Severity::Off, last.state())
+        } else {
+            Self(Severity::Off, "paused")
+        }
+    }
+
+    /// Names the state of the last update, if the service has had one.
     pub(crate) fn of_update(service: &ServiceSummary) -> Option<Self> {
         Some(match service.update.as_ref()?.state() {
             UpdateState::Unknown => return None,
@@ -92,6 +112,8 @@ impl Health {
         }
     }
 
+    /// Names a task by its state, unless it is stopping or replaces a failed task, which matters
+    /// more.
     pub(crate) fn of_task(task: &TaskSummary) -> Self {
         let state = task.state();
         let severity = match state {

@@ -26,6 +26,7 @@ use crate::{
 /// One permit for each page that follows the cluster.
 static STREAMS: Semaphore = Semaphore::const_new(32);
 
+/// Maps all addresses to their pages, actions and assets, behind the guard.
 pub(crate) fn router(feeds: Arc<Feeds>, guard: Guard) -> Router {
     let asset = |kind: &'static str, text: &'static str| {
         get(async move || ([(header::CONTENT_TYPE, kind)], text))
@@ -39,14 +40,7 @@ pub(crate) fn router(feeds: Arc<Feeds>, guard: Guard) -> Router {
         .route("/services/{name}/{action}", action(actions::service::plan, actions::service::apply))
         .route("/stacks/{name}", live(pages::stack::render))
         .route("/stacks/{name}/restore", action(actions::stack::plan, actions::stack::apply))
-        .route(
-            "/services/{name}/logs",
-            get(async |visit: Visit| {
-                pages::logs::download(&visit)
-                    .await
-                    .unwrap_or_else(|error| respond(&visit, Err(error), false))
-            }),
-        )
+        .route("/services/{name}/logs", get(download_logs))
         .route("/tasks/{name}", live(pages::task::render))
         .route("/routes", live(pages::routes::render))
         .route("/schedules", live(pages::schedules::render))
@@ -63,6 +57,17 @@ pub(crate) fn router(feeds: Arc<Feeds>, guard: Guard) -> Router {
         })
         .layer(from_fn_with_state(guard, guard::check))
         .with_state(feeds)
+}
+
+/// Answers with the logs of a service as a file, or with a page that says why there is none.
+async fn download_logs(visit: Visit) -> Response {
+    match pages::logs::download(&visit).await {
+        Ok(file) => file,
+        Err(error) => {
+            let is_live = false;
+            respond(&visit, Err(error), is_live)
+        }
+    }
 }
 
 impl FromRequestParts<Arc<Feeds>> for Visit {

@@ -2,11 +2,13 @@
 
 use maud::{Markup, html};
 use protocol::{
-    swarm::{HistoryRequest, PauseRequest, PlanRequest, ResumeRequest, planned_task::Action},
+    swarm::{
+        HistoryRequest, PauseRequest, PlanRequest, PlannedTask, ResumeRequest, planned_task::Action,
+    },
     wire::{Service, ServiceSpec, UpdateServiceRequest, update_service_request::Rollback},
 };
 use swarm_client::{
-    Error,
+    Client, Error,
     object::{
         mode::{is_job, scale_spec},
         service::name,
@@ -26,12 +28,14 @@ enum ServiceAction {
     Update(Box<ServiceSpec>, Rollback),
 }
 
-/// Returns what the address asks for, with its verb.
+/// Returns the action that the address asks for, and the verb with which the title of its dry run
+/// begins.
 async fn requested(
     visit: &Visit,
     service: &Service,
 ) -> Result<(&'static str, ServiceAction), Error> {
     let mut spec = Box::new(service.spec.clone().unwrap_or_default());
+
     Ok(match (&*visit.action, visit.query.replicas) {
         ("pause", _) => ("Pause the update of", ServiceAction::Pause),
         ("promote", _) => ("Promote the canaries of", ServiceAction::Promote),
@@ -46,19 +50,7 @@ async fn requested(
             ("Restart", ServiceAction::Update(spec, Rollback::None))
         }
         ("restore", _) => {
-            let earlier = visit
-                .client()?
-                .updates
-                .history(HistoryRequest { service_id: service.id.clone() })
-                .await?
-                .into_inner()
-                .specs;
-            let spec = earlier
-                .into_iter()
-                .find(|it| Some(it.version) == visit.query.to)
-                .and_then(|it| it.spec);
-            let spec =
-                spec.ok_or_else(|| Error::usage("The service no longer keeps this version."))?;
+            let spec = earlier_spec(visit, service).await?;
             ("Restore an earlier version of", ServiceAction::Update(spec.into(), Rollback::None))
         }
         ("rollback", _) => {
@@ -72,14 +64,28 @@ async fn requested(
     })
 }
 
+/// Reads the version that the address names from the history of a service.
+async fn earlier_spec(visit: &Visit, service: &Service) -> Result<ServiceSpec, Error> {
+    let request = HistoryRequest { service_id: service.id.clone() };
+    let history = visit.client()?.updates.history(request).await?.into_inner().specs;
+
+    history
+        .into_iter()
+        .find(|earlier| Some(earlier.version) == visit.query.to)
+        .and_then(|earlier| earlier.spec)
+        .ok_or_else(|| Error::usage("The service no longer keeps this version."))
+}
+
+/// Shows what an action would do to a service, and asks for a confirmation.
 pub(crate) async fn plan(visit: Visit) -> Result<Content, Error> {
     let service = visit.client()?.service(&visit.name).await?;
     let (verb, action) = requested(&visit, &service).await?;
+
     let outdated = || visit.service().map(|summary| counted(summary.outdated, "task"));
     let plan = match action {
-        ServiceAction::Pause => {
-            html! { p { (outdated()?) " will keep the old spec. Replacements that have begun continue." } }
-        }
+        ServiceAction::Pause => html! {
+            p { (outdated()?) " will keep the old spec. Replacements that have begun continue." }
+        },
         ServiceAction::Promote => html! { p { "All tasks with the old spec will be replaced." } },
         ServiceAction::Resume => {
             html! { p { (outdated()?) " with the old spec will be replaced." } }
@@ -88,18 +94,23 @@ pub(crate) async fn plan(visit: Visit) -> Result<Content, Error> {
             Box::pin(plan_update(&visit, &service, *spec, rollback)).await?
         }
     };
-    let version = Some(service.spec_version.unwrap_or_default().index);
-    let query = serde_urlencoded::to_string(Query { version, ..visit.query.clone() })
-        .expect("all values are plain");
-    let target = format!("{}/{}?{query}", path("services", &service.id), visit.action);
-    Ok(confirmation(
-        format!("{verb} {}", name(&service)),
-        plan,
-        &target,
-        &path("services", name(&service)),
-    ))
+
+    let title = format!("{verb} {}", name(&service));
+    let service_page = path("services", name(&service));
+    Ok(confirmation(title, plan, &confirmation_target(&visit, &service), &service_page))
 }
 
+/// Returns the address that applies the action. It has the version of the spec, so that [`apply`]
+/// notices changes since the dry run.
+fn confirmation_target(visit: &Visit, service: &Service) -> String {
+    let version = Some(service.spec_version.unwrap_or_default().index);
+    let query = Query { version, ..visit.query.clone() };
+    let query = serde_urlencoded::to_string(query).expect("all values are plain");
+
+    format!("{}/{}?{query}", path("services", &service.id), visit.action)
+}
+
+/// Shows the changes of the spec, and what the leader would do to the tasks.
 async fn plan_update(
     visit: &Visit,
     service: &Service,
@@ -108,11 +119,36 @@ async fn plan_update(
 ) -> Result<Markup, Error> {
     let changes = spec_changes(&service.spec.clone().unwrap_or_default(), &spec);
     let settings = if rollback == Rollback::Previous { spec.rollback } else { spec.update };
+
     let service_version = service.meta.and_then(|meta| meta.version);
     let request = PlanRequest { spec: Some(spec), service_id: service.id.clone(), service_version };
     let plan = visit.client()?.advisor.plan(request).await?.into_inner();
+
+    let runs_job_again = is_job(service) && service.runs().is_none() && !changes.is_empty();
+    let replaces_tasks = plan.tasks.iter().any(|task| task.action() == Action::Replace);
+    Ok(html! {
+        (change_table(&changes))
+        p {
+            (counted(plan.kept, "task")) " will not change. "
+            @if runs_job_again {
+                strong { "All tasks of the job run again." }
+            } @else if replaces_tasks {
+                @match settings.map_or(1, |settings| settings.parallelism) {
+                    0 => strong { "All others are replaced at once." },
+                    count => { "The others are replaced " (count) " at a time." }
+                }
+            }
+        }
+        @for note in &plan.notes { p { "Note: " (note) } }
+        @if !plan.tasks.is_empty() { (planned_tasks(visit, &plan.tasks)) }
+        (more(plan.tasks.len().saturating_add(plan.left_out as usize), ROWS_MAX))
+    })
+}
+
+/// Lists the tasks that an update would change. Global tasks have no slot.
+fn planned_tasks(visit: &Visit, tasks: &[PlannedTask]) -> Markup {
     let rows = html! {
-        @for task in plan.tasks.iter().take(ROWS_MAX) {
+        @for task in tasks.iter().take(ROWS_MAX) {
             tr {
                 td { @if task.instance_node_id.is_empty() { (task.slot) } @else { "–" } }
                 td { (task.action().as_str_name().to_lowercase()) }
@@ -121,57 +157,58 @@ async fn plan_update(
             }
         }
     };
-    Ok(html! {
-        (change_table(&changes))
-        p {
-            (counted(plan.kept, "task")) " will not change. "
-            @if is_job(service) && service.runs().is_none() && !changes.is_empty() {
-                strong { "All tasks of the job run again." }
-            } @else if plan.tasks.iter().any(|task| task.action() == Action::Replace) {
-                @match settings.map_or(1, |it| it.parallelism) {
-                    0 => strong { "All others are replaced at once." },
-                    count => { "The others are replaced " (count) " at a time." }
-                }
-            }
-        }
-        @for note in &plan.notes { p { "Note: " (note) } }
-        @if !plan.tasks.is_empty() { (table(&["Slot", "Action", "Node", "Reason"], rows)) }
-        (more(plan.tasks.len().saturating_add(plan.left_out as usize), ROWS_MAX))
-    })
+    table(&["Slot", "Action", "Node", "Reason"], rows)
 }
 
+/// Carries out a confirmed action, unless the spec has changed since the dry run. Returns the page
+/// to show next.
 pub(crate) async fn apply(visit: Visit) -> Result<String, Error> {
     let mut client = visit.client()?;
     let service = client.service(&visit.name).await?;
     if visit.query.version != Some(service.spec_version.unwrap_or_default().index) {
         return Err(Error::usage(
-            "The service has changed since the dry run, so nothing was done. Begin again on its page.",
+            "The service has changed since the dry run, so nothing was done. \
+             Begin again on its page.",
         ));
     }
-    let (service_id, service_version) =
-        (service.id.clone(), service.meta.and_then(|meta| meta.version));
-    match requested(&visit, &service).await?.1 {
+
+    let service_id = service.id.clone();
+    let (_, action) = requested(&visit, &service).await?;
+    match action {
         ServiceAction::Pause => drop(client.updates.pause(PauseRequest { service_id }).await?),
         ServiceAction::Resume => drop(client.updates.resume(ResumeRequest { service_id }).await?),
-        ServiceAction::Promote => client.promote(&service, false).await?,
+        ServiceAction::Promote => {
+            let force = false;
+            client.promote(&service, force).await?;
+        }
         // An update would replace the spec that a rollback restores.
         ServiceAction::Update(spec, _) if service.spec.as_ref() == Some(&*spec) => {}
         ServiceAction::Update(spec, rollback) => {
             let request = UpdateServiceRequest {
                 service_id,
-                service_version,
+                service_version: service.meta.and_then(|meta| meta.version),
                 spec: Some(*spec),
                 rollback: rollback.into(),
             };
-            let after =
-                Box::pin(client.control.update_service(request)).await?.into_inner().service;
-            // The manager cannot tell this rollback from an update.
-            if let Some(after) =
-                after.filter(|it| visit.action == "restore" && it.trial().is_some())
+            let response = Box::pin(client.control.update_service(request)).await?.into_inner();
+            if visit.action == "restore"
+                && let Some(restored) = &response.service
             {
-                client.promote(&after, true).await?;
+                skip_canaries(&mut client, restored).await?;
             }
         }
     }
+
     Ok(path("services", name(&service)))
+}
+
+/// Promotes the canaries of a restored version at once. A rollback has no canaries, but the manager
+/// cannot tell this one from an update.
+async fn skip_canaries(client: &mut Client, restored: &Service) -> Result<(), Error> {
+    if restored.trial().is_none() {
+        return Ok(());
+    }
+
+    let force = true;
+    client.promote(restored, force).await
 }

@@ -1,8 +1,8 @@
 //! Restores a revision of a stack.
 
-use maud::html;
+use maud::{Markup, html};
 use protocol::swarm::{
-    GetStackRequest, GetStackResponse, RollbackStackRequest, rollout_step::Action,
+    GetStackRequest, RollbackStackRequest, RolloutStep, ServiceDifference, rollout_step::Action,
 };
 use swarm_client::Error;
 
@@ -12,65 +12,94 @@ use crate::{
     widgets::{ROWS_MAX, change_table, empty, more, path, spec_changes},
 };
 
-/// Returns the stack with its differences from the revision, the number of its newest one, and the request.
-async fn read(visit: &Visit) -> Result<(GetStackResponse, u64, RollbackStackRequest), Error> {
-    let (name, revision) =
-        (visit.name.clone(), visit.query.to.filter(|it| *it != 0).ok_or_else(unknown_action)?);
-    let found = visit
-        .client()?
-        .stacks
-        .get(GetStackRequest { name: name.clone(), with_specs: true, revision })
-        .await?
-        .into_inner();
-    let newest = found.stack.as_ref().and_then(|it| it.revisions.first()).map_or(0, |it| it.number);
+/// A rollback that is ready to be sent.
+struct PreparedRollback {
+    request: RollbackStackRequest,
+    /// How the running services differ from the revision to restore.
+    differences: Vec<ServiceDifference>,
+    /// The number of the newest revision, by which a confirmation notices later deployments.
+    newest_revision: u64,
+}
+
+/// Reads the stack, and prepares the rollback to the revision that the address names.
+async fn prepare(visit: &Visit) -> Result<PreparedRollback, Error> {
+    // Revisions count from 1.
+    let Some(revision @ 1..) = visit.query.to else { return Err(unknown_action()) };
+
+    let get = GetStackRequest { name: visit.name.clone(), with_specs: true, revision };
+    let found = visit.client()?.stacks.get(get).await?.into_inner();
+    let revisions = found.stack.unwrap_or_default().revisions;
+    let newest_revision = revisions.first().map_or(0, |newest| newest.number);
+
     let request = RollbackStackRequest {
-        name,
+        name: visit.name.clone(),
         revision,
-        ticket: found.ticket.clone(),
+        ticket: found.ticket,
         options: Some(Default::default()),
         dry_run: false,
     };
-    Ok((found, newest, request))
+    Ok(PreparedRollback { request, differences: found.differences, newest_revision })
 }
 
+/// Shows which services a rollback would change, and asks for a confirmation.
 pub(crate) async fn plan(visit: Visit) -> Result<Content, Error> {
-    let (found, newest, request) = read(&visit).await?;
-    let (revision, own) = (request.revision, path("stacks", &visit.name));
-    let mut steps = visit
-        .client()?
-        .stacks
-        .rollback(RollbackStackRequest { dry_run: true, ..request })
-        .await?
-        .into_inner()
-        .stack
-        .unwrap_or_default()
-        .steps;
-    steps.retain(|it| !matches!(it.action(), Action::Keep | Action::Leave));
-    let specs =
-        found.differences.iter().filter_map(|it| it.running.as_ref().zip(it.deployed.as_ref()));
+    let PreparedRollback { request, differences, newest_revision } = prepare(&visit).await?;
+    let revision = request.revision;
+
+    let steps = changing_steps(&visit, request).await?;
     let plan = html! {
         @if steps.is_empty() { (empty("No service changes.")) }
         @for step in steps.iter().take(ROWS_MAX) {
             h3 { (step.name) ": " (step.action().as_str_name().to_lowercase()) }
-            @if let Some((running, restored)) = specs.clone().find(|it| it.0.name() == step.name) { (change_table(&spec_changes(running, restored))) }
+            (changes_of(&step.name, &differences))
         }
         (more(steps.len(), ROWS_MAX))
     };
-    Ok(confirmation(
-        format!("Restore revision {revision} of {}", visit.name),
-        plan,
-        &format!("{own}/restore?to={revision}&version={newest}"),
-        &own,
-    ))
+
+    let title = format!("Restore revision {revision} of {}", visit.name);
+    let stack_page = path("stacks", &visit.name);
+    let target = format!("{stack_page}/restore?to={revision}&version={newest_revision}");
+    Ok(confirmation(title, plan, &target, &stack_page))
 }
 
+/// Asks the leader for a dry run, and returns the steps that change a service.
+async fn changing_steps(
+    visit: &Visit,
+    request: RollbackStackRequest,
+) -> Result<Vec<RolloutStep>, Error> {
+    let dry_run = RollbackStackRequest { dry_run: true, ..request };
+    let response = visit.client()?.stacks.rollback(dry_run).await?.into_inner();
+
+    let mut steps = response.stack.unwrap_or_default().steps;
+    steps.retain(|step| !matches!(step.action(), Action::Keep | Action::Leave));
+    Ok(steps)
+}
+
+/// Shows how the spec of a service would change. A service that is created or removed has nothing
+/// to compare.
+fn changes_of(service: &str, differences: &[ServiceDifference]) -> Markup {
+    for difference in differences {
+        if let Some(running) = &difference.running
+            && let Some(restored) = &difference.deployed
+            && running.name() == service
+        {
+            return change_table(&spec_changes(running, restored));
+        }
+    }
+    html! {}
+}
+
+/// Begins a confirmed rollback, unless the stack has a new revision since the dry run. Returns the
+/// page to show next.
 pub(crate) async fn apply(visit: Visit) -> Result<String, Error> {
-    let (_, newest, request) = read(&visit).await?;
-    if visit.query.version != Some(newest) {
+    let rollback = prepare(&visit).await?;
+    if visit.query.version != Some(rollback.newest_revision) {
         return Err(Error::usage(
-            "The stack has changed since the dry run, so nothing was done. Begin again on its page.",
+            "The stack has changed since the dry run, so nothing was done. \
+             Begin again on its page.",
         ));
     }
-    visit.client()?.stacks.rollback(request).await?;
+
+    visit.client()?.stacks.rollback(rollback.request).await?;
     Ok(path("stacks", &visit.name))
 }

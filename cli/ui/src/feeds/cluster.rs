@@ -1,6 +1,6 @@
 //! The summary of the cluster, and the connection that all pages use.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use prost_types::Timestamp;
 use protocol::{
@@ -31,6 +31,11 @@ pub(crate) struct ClusterState {
 }
 
 impl ClusterState {
+    /// Returns the names of all nodes by their IDs, for pages that look up many of them.
+    pub(crate) fn node_names(&self) -> BTreeMap<&str, &str> {
+        self.summary.nodes.iter().map(|node| (node.id.as_str(), node.name.as_str())).collect()
+    }
+
     pub(crate) fn members(&self) -> &[MemberSummary] {
         self.summary.raft.as_ref().map_or(&[], |raft| &raft.members)
     }

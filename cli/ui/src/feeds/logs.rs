@@ -1,30 +1,25 @@
 //! The lines that the tasks of a service have written.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
-use prost_types::Timestamp;
 use protocol::{
     swarm::ListTaskSummariesRequest,
-    wire::{GetTaskRequest, LogSelector, LogStream, LogSubscriptionOptions},
+    wire::{LogSelector, LogSubscriptionOptions},
 };
-use swarm_client::{Client, Error, human::shortened, logs::LogReader, object::task::service_name};
+use swarm_client::{Client, Error, human::shortened, logs::LogReader};
 use tokio::{sync::watch, time::sleep};
 
-use super::{REFRESH_INTERVAL, in_time, shared::Publisher};
-use crate::text::{filtered, has_words};
+use super::{
+    REFRESH_INTERVAL, in_time,
+    lines::{TaskLine, TaskLines},
+    shared::Publisher,
+};
 
 const LINES_MAX: usize = 150;
 const LINE_CHARS_MAX: usize = 500;
 
 /// How many of the last lines of each task a search reads.
 const SEARCHED_LINES_MAX: usize = 10_000;
-
-/// How many names of tasks a reader remembers.
-const NAMES_MAX: usize = 10_000;
 
 /// The most tasks, ended ones included, of a service that is followed as a whole.
 const SERVICE_TASKS_MAX: u64 = 250;
@@ -35,116 +30,54 @@ const TASKS_MAX: u32 = 50;
 /// How often the followed tasks are selected again.
 const SELECTION_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Empty parts other than the service select all lines.
+/// Selects lines from the logs of a service.
 #[derive(Clone, Debug)]
 pub(crate) struct LogFilter {
     pub(crate) service_id: String,
-    pub(crate) task_id: String,
+    /// The only task to read, or `None` for all tasks of the service.
+    pub(crate) task_id: Option<String>,
+    /// The words that each line must contain.
     pub(crate) search: String,
 }
 
-#[derive(Clone)]
-pub(crate) struct TaskLine {
-    pub(crate) time: Option<Timestamp>,
-    /// The name of the task, which may be deleted by now.
-    pub(crate) task: String,
-    pub(crate) is_stderr: bool,
-    /// Without colour codes.
-    pub(crate) text: String,
-}
-
-/// Reads the lines that match a search.
-pub(crate) struct TaskLines {
-    pub(crate) reader: LogReader<Client>,
-    client: Client,
-    search: String,
-    names: BTreeMap<String, String>,
-}
-
 impl LogFilter {
+    /// Selects all tasks that the filter asks for, however many they are.
     fn selector(&self) -> LogSelector {
-        match self.task_id.is_empty() {
-            true => {
+        match &self.task_id {
+            Some(id) => LogSelector { task_ids: vec![id.clone()], ..Default::default() },
+            None => {
                 LogSelector { service_ids: vec![self.service_id.clone()], ..Default::default() }
             }
-            false => LogSelector { task_ids: vec![self.task_id.clone()], ..Default::default() },
         }
     }
 
-    /// All lines that the nodes have kept.
+    /// Opens all matching lines that the nodes have kept. Fails for a service that is too large to
+    /// be read as a whole.
     pub(crate) async fn all_lines(&self, client: Client) -> Result<TaskLines, Error> {
-        if in_time(select(client.clone(), self)).await? != self.selector() {
+        let selector = in_time(select(client.clone(), self)).await?;
+        let leaves_tasks_out = selector != self.selector();
+        if leaves_tasks_out {
             return Err(Error::usage(format!(
-                "The service has more than {SERVICE_TASKS_MAX} tasks. Select one, or use swarmctl service logs."
+                "The service has more than {SERVICE_TASKS_MAX} tasks. \
+                 Select one, or use swarmctl service logs."
             )));
         }
-        Ok(self.lines(client, LogReader::new(self.selector(), LogSubscriptionOptions::default())))
+
+        let reader = LogReader::new(selector, LogSubscriptionOptions::default());
+        Ok(TaskLines::new(client, reader, &self.search))
     }
 
-    fn lines(&self, client: Client, reader: LogReader<Client>) -> TaskLines {
-        TaskLines { reader, client, search: self.search.clone(), names: BTreeMap::new() }
-    }
-}
-
-impl TaskLines {
-    pub(crate) async fn next(&mut self) -> Result<Option<Vec<TaskLine>>, Error> {
-        let Some(messages) = Box::pin(self.reader.next(&mut self.client)).await? else {
-            return Ok(None);
-        };
-        let mut lines = Vec::new();
-        for message in messages {
-            let text = filtered(
-                anstream::adapter::strip_str(&String::from_utf8_lossy(&message.data))
-                    .to_string()
-                    .trim_end(),
-            );
-            if has_words(&self.search, &[&text]) {
-                let is_stderr = message.stream() == LogStream::Stderr;
-                lines.push(TaskLine {
-                    time: message.timestamp,
-                    task: self.name(message.context.unwrap_or_default().task_id).await?,
-                    is_stderr,
-                    text,
-                });
-            }
-        }
-        Ok(Some(lines))
-    }
-
-    async fn name(&mut self, id: String) -> Result<String, Error> {
-        if let Some(name) = self.names.get(&id) {
-            return Ok(name.clone());
-        }
-        let task =
-            in_time(self.client.control.get_task(GetTaskRequest { task_id: id.clone() })).await;
-        if task.as_ref().is_err_and(
-            |it| !matches!(it, Error::Status(status) if status.code() == tonic::Code::NotFound),
-        ) {
-            return Err(Error::Connection(
-                "The names of tasks are not available without a leader.".to_owned(),
-            ));
-        }
-        let name = match task.ok().and_then(|it| it.into_inner().task) {
-            Some(task) if task.has_slot() => {
-                format!("{}.{}", service_name(&task), task.slot)
-            }
-            Some(task) => {
-                let node = in_time(self.client.node(&task.node_id)).await;
-                filtered(&format!(
-                    "{}.{:.64}",
-                    service_name(&task),
-                    node.as_ref().map_or(&*task.node_id, swarm_client::object::node::name)
-                ))
-            }
-            None => id.clone(),
-        };
-        if self.names.len() >= NAMES_MAX {
-            self.names.clear();
-        }
-        Ok(self.names.entry(id).or_insert(name).clone())
+    /// Returns the options with which a page follows the logs. A search begins further back,
+    /// because few lines may match.
+    fn follow_options(&self) -> LogSubscriptionOptions {
+        let old_lines = if self.search.is_empty() { LINES_MAX } else { SEARCHED_LINES_MAX };
+        // In the API, -1 asks for no old line, -2 for one, and so on.
+        let tail = -1 - old_lines as i64;
+        LogSubscriptionOptions { follow: true, tail, ..Default::default() }
     }
 }
 
+/// The last lines, which a page shows.
 #[derive(Clone, Default)]
 pub(crate) struct LogTail {
     /// In the order of their times.
@@ -154,14 +87,21 @@ pub(crate) struct LogTail {
 }
 
 impl LogTail {
+    /// Inserts a line by its time, because nodes send independently, and keeps only the newest
+    /// lines.
     fn add(&mut self, mut line: TaskLine) {
         line.text = shortened(&line.text, LINE_CHARS_MAX);
-        let time = |line: &TaskLine| line.time.map(|it| (it.seconds, it.nanos));
-        self.lines.insert(self.lines.partition_point(|other| time(other) <= time(&line)), line);
+
+        let time = |line: &TaskLine| line.time.map(|time| (time.seconds, time.nanos));
+        let position = self.lines.partition_point(|other| time(other) <= time(&line));
+        self.lines.insert(position, line);
+
         self.lines.drain(..self.lines.len().saturating_sub(LINES_MAX));
     }
 }
 
+/// Keeps the tail of a filter current. It begins again when the manager or the selected tasks
+/// change, and after an error, which the page shows as a warning.
 pub(super) async fn follow(
     mut clients: watch::Receiver<Client>,
     filter: LogFilter,
@@ -174,6 +114,7 @@ pub(super) async fn follow(
             _ = clients.changed() => Ok(()),
             outcome = Box::pin(read(client, &filter, &publisher)) => outcome,
         };
+
         if let Err(error) = outcome {
             publisher.send_modify(|tail| {
                 Arc::make_mut(tail.get_or_insert_default()).warning = Some(error.to_string())
@@ -183,10 +124,13 @@ pub(super) async fn follow(
     }
 }
 
+/// Selects the tasks to read: those of the filter, but of a large service only the first, which
+/// bounds the load that a page causes.
 async fn select(mut client: Client, filter: &LogFilter) -> Result<LogSelector, Error> {
-    if !filter.task_id.is_empty() {
+    if filter.task_id.is_some() {
         return Ok(filter.selector());
     }
+
     let request = ListTaskSummariesRequest {
         service_id: filter.service_id.clone(),
         limit: TASKS_MAX,
@@ -194,48 +138,67 @@ async fn select(mut client: Client, filter: &LogFilter) -> Result<LogSelector, E
         ..Default::default()
     };
     let listed = client.summaries.list_task_summaries(request).await?.into_inner();
-    Ok(match listed.total > SERVICE_TASKS_MAX {
-        true => LogSelector {
-            task_ids: listed.tasks.into_iter().map(|task| task.id).collect(),
-            ..Default::default()
-        },
-        false => filter.selector(),
-    })
+    if listed.total <= SERVICE_TASKS_MAX {
+        return Ok(filter.selector());
+    }
+
+    let task_ids = listed.tasks.into_iter().map(|task| task.id).collect();
+    Ok(LogSelector { task_ids, ..Default::default() })
 }
 
-/// Returns when other tasks have to be followed.
+/// Publishes the lines of the selected tasks, until their logs end or other tasks have to be
+/// followed.
 async fn read(
     client: Client,
     filter: &LogFilter,
     publisher: &Publisher<LogTail>,
 ) -> Result<(), Error> {
     let selector = select(client.clone(), filter).await?;
-    let reselected = async {
-        loop {
-            sleep(SELECTION_INTERVAL).await;
-            if select(client.clone(), filter).await? != selector {
-                return Ok(());
-            }
-        }
-    };
-    let copied = async {
-        let warning = (selector != filter.selector())
-            .then(|| format!("Only the first {TASKS_MAX} tasks are shown."));
-        let mut tail = LogTail { lines: VecDeque::new(), warning };
-        let count = if filter.search.is_empty() { LINES_MAX } else { SEARCHED_LINES_MAX };
-        let options =
-            LogSubscriptionOptions { follow: true, tail: -1 - count as i64, ..Default::default() };
-        let mut source = filter.lines(client.clone(), LogReader::new(selector.clone(), options));
-        while let Some(lines) = source.next().await? {
-            lines.into_iter().for_each(|line| tail.add(line));
-            tail.warning = source.reader.take_warnings().pop().or(tail.warning);
-            publisher.send_replace(Some(Arc::new(tail.clone())));
-        }
-        Ok(())
-    };
+
     tokio::select! {
         biased;
-        outcome = reselected => outcome,
-        outcome = copied => outcome,
+        outcome = until_selection_changes(&client, filter, &selector) => outcome,
+        outcome = publish_lines(&client, filter, &selector, publisher) => outcome,
     }
+}
+
+/// Returns once the filter selects other tasks than `current`, as after an update of a large
+/// service.
+async fn until_selection_changes(
+    client: &Client,
+    filter: &LogFilter,
+    current: &LogSelector,
+) -> Result<(), Error> {
+    loop {
+        sleep(SELECTION_INTERVAL).await;
+        if select(client.clone(), filter).await? != *current {
+            return Ok(());
+        }
+    }
+}
+
+/// Follows the logs of the selected tasks, and publishes the tail after each batch of lines.
+async fn publish_lines(
+    client: &Client,
+    filter: &LogFilter,
+    selector: &LogSelector,
+    publisher: &Publisher<LogTail>,
+) -> Result<(), Error> {
+    let mut tail = LogTail::default();
+    if *selector != filter.selector() {
+        tail.warning = Some(format!("Only the first {TASKS_MAX} tasks are shown."));
+    }
+
+    let reader = LogReader::new(selector.clone(), filter.follow_options());
+    let mut source = TaskLines::new(client.clone(), reader, &filter.search);
+    while let Some(lines) = source.next().await? {
+        for line in lines {
+            tail.add(line);
+        }
+        if let Some(newest) = source.reader.take_warnings().pop() {
+            tail.warning = Some(newest);
+        }
+        publisher.send_replace(Some(Arc::new(tail.clone())));
+    }
+    Ok(())
 }

@@ -3,6 +3,7 @@
 
 mod cluster;
 mod events;
+mod lines;
 mod logs;
 mod payloads;
 mod shared;
@@ -30,8 +31,9 @@ use self::shared::{FeedSet, Publisher};
 pub(crate) use self::{
     cluster::ClusterState,
     events::Timeline,
+    lines::{TaskLine, TaskLines},
     logs::{LogFilter, LogTail},
-    payloads::PayloadList,
+    payloads::{PayloadList, PayloadRow},
 };
 
 /// The shortest time between two reads, and between two versions of a page.
@@ -45,8 +47,19 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// For how many tasks a page has the usage: the busiest.
 const USAGE_TASKS_MAX: u32 = 2_000;
 
+/// How often secrets and configs are listed: seldom, because a list of configs contains their data.
+const PAYLOADS_INTERVAL: Duration = SAMPLE_INTERVAL.saturating_mul(3);
+
+/// The key of a feed that is about the whole cluster, and so the only one of its kind.
+const WHOLE_CLUSTER: &str = "";
+
 /// The last answer to a repeated call; `None` before the first.
 pub(crate) type Polled<T> = Option<Arc<Result<T, Error>>>;
+
+/// Returns the last answer to a repeated call, unless there is none yet or the call has failed.
+pub(crate) fn last_answer<T>(polled: &Polled<T>) -> Option<&T> {
+    polled.as_deref()?.as_ref().ok()
+}
 
 /// What only the leader knows about a service.
 pub(crate) struct ServiceDetails {
@@ -77,24 +90,24 @@ pub(crate) struct Feeds {
 impl Feeds {
     /// Begins to record events. The other feeds start with their first reader.
     pub(crate) fn start(managers: Vec<Client>) -> Self {
-        let ((recorder, timeline), mut task) =
-            (watch::channel(Timeline::default()), JoinSet::new());
         let client = watch::Sender::new(managers[0].clone());
+
+        let (recorder, timeline) = watch::channel(Timeline::default());
+        let mut task = JoinSet::new();
         task.spawn(events::follow(managers.clone(), client.subscribe(), recorder));
-        let (cluster, details, usage, logs, volumes, cluster_volumes, routes, payloads, stacks) =
-            Default::default();
+
         Self {
             managers,
             client,
-            cluster,
-            details,
-            usage,
-            logs,
-            volumes,
-            cluster_volumes,
-            routes,
-            payloads,
-            stacks,
+            cluster: FeedSet::default(),
+            details: FeedSet::default(),
+            usage: FeedSet::default(),
+            logs: FeedSet::default(),
+            volumes: FeedSet::default(),
+            cluster_volumes: FeedSet::default(),
+            routes: FeedSet::default(),
+            payloads: FeedSet::default(),
+            stacks: FeedSet::default(),
             timeline,
             _events: task,
         }
@@ -107,9 +120,10 @@ impl Feeds {
     pub(crate) async fn cluster(&self) -> Arc<ClusterState> {
         let start =
             |publisher| cluster::follow(self.managers.clone(), self.client.clone(), publisher);
-        self.cluster.read("", Duration::MAX, start).await.unwrap_or_default()
+        self.cluster.read(WHOLE_CLUSTER, Duration::MAX, start).await.unwrap_or_default()
     }
 
+    /// Returns what the leader has last said about a service.
     pub(crate) async fn details(&self, service_id: &str) -> Polled<ServiceDetails> {
         let id = service_id.to_owned();
         let ask = move |client| read_details(client, id.clone());
@@ -131,77 +145,81 @@ impl Feeds {
         self.polled(&self.usage, &[service_id, node_id].concat(), SAMPLE_INTERVAL, ask).await
     }
 
+    /// Returns the local volumes that the nodes have last listed.
     pub(crate) async fn volumes(&self) -> Polled<ListLocalVolumesResponse> {
         let ask = |mut client: Client| async move { client.local_volumes(None).await };
-        self.polled(&self.volumes, "", SAMPLE_INTERVAL, ask).await
+        self.polled(&self.volumes, WHOLE_CLUSTER, SAMPLE_INTERVAL, ask).await
     }
 
+    /// Returns the last list of the volumes of CSI plugins.
     pub(crate) async fn cluster_volumes(&self) -> Polled<Vec<Volume>> {
         let ask = |mut client: Client| async move {
-            Ok(client
-                .control
-                .list_volumes(ListVolumesRequest::default())
-                .await?
-                .into_inner()
-                .volumes)
+            let response = client.control.list_volumes(ListVolumesRequest::default()).await?;
+            Ok(response.into_inner().volumes)
         };
-        self.polled(&self.cluster_volumes, "", SAMPLE_INTERVAL, ask).await
+        self.polled(&self.cluster_volumes, WHOLE_CLUSTER, SAMPLE_INTERVAL, ask).await
     }
 
+    /// Returns the last list of the HTTP routes of all services.
     pub(crate) async fn routes(&self) -> Polled<HttpOverview> {
         let ask = |client: Client| async move {
-            Ok(client
-                .http_routes()
-                .list_http_routes(ListHttpRoutesRequest::default())
-                .await?
-                .into_inner())
+            let request = ListHttpRoutesRequest::default();
+            Ok(client.http_routes().list_http_routes(request).await?.into_inner())
         };
-        self.polled(&self.routes, "", SAMPLE_INTERVAL, ask).await
+        self.polled(&self.routes, WHOLE_CLUSTER, SAMPLE_INTERVAL, ask).await
     }
 
+    /// Returns the last list of secrets and configs.
     pub(crate) async fn payloads(&self) -> Polled<PayloadList> {
-        // Lists of configs have their data.
-        self.polled(&self.payloads, "", 3 * SAMPLE_INTERVAL, payloads::read).await
+        self.polled(&self.payloads, WHOLE_CLUSTER, PAYLOADS_INTERVAL, payloads::read).await
     }
 
+    /// Returns a stack with its revisions, as it was last read.
     pub(crate) async fn stack(&self, name: &str) -> Polled<Stack> {
         let request = GetStackRequest { name: name.to_owned(), ..Default::default() };
         let ask = move |mut client: Client| {
             let request = request.clone();
-            async move { Ok(client.stacks.get(request).await?.into_inner().stack.unwrap_or_default()) }
+            async move {
+                let response = client.stacks.get(request).await?.into_inner();
+                Ok(response.stack.unwrap_or_default())
+            }
         };
         self.polled(&self.stacks, name, REFRESH_INTERVAL, ask).await
     }
 
+    /// Returns the last lines that match a filter. Pages with equal filters share one subscription.
     pub(crate) async fn logs(&self, filter: &LogFilter) -> Option<Arc<LogTail>> {
         let start = |publisher| logs::follow(self.client.subscribe(), filter.clone(), publisher);
         self.logs.read(&format!("{filter:?}"), PART_TIMEOUT, start).await
     }
 
-    async fn polled<
-        T: Send + Sync + 'static,
-        F: Future<Output = Result<T, Error>> + Send + 'static,
-    >(
+    /// Returns the last answer of the feed with this key. If that feed does not run, it is started,
+    /// and repeats `ask` for as long as pages read it.
+    async fn polled<T, F>(
         &self,
         feeds: &FeedSet<Result<T, Error>>,
         key: &str,
         interval: Duration,
         ask: impl Fn(Client) -> F + Send + 'static,
-    ) -> Polled<T> {
-        feeds
-            .read(key, PART_TIMEOUT, |publisher| {
-                poll(self.client.subscribe(), interval, ask, publisher)
-            })
-            .await
+    ) -> Polled<T>
+    where
+        T: Send + Sync + 'static,
+        F: Future<Output = Result<T, Error>> + Send + 'static,
+    {
+        let start = |publisher| poll(self.client.subscribe(), interval, ask, publisher);
+        feeds.read(key, PART_TIMEOUT, start).await
     }
 }
 
+/// Asks the leader for all details of a service. The history may fail alone, because not every role
+/// may read it.
 async fn read_details(mut client: Client, service_id: String) -> Result<ServiceDetails, Error> {
     let service = client.service(&service_id).await?;
     let request = ExplainRequest { service_id: service_id.clone(), task_id: String::new() };
     let explanation = client.advisor.explain(request).await?.into_inner();
     let warnings = client.service_warnings(&service_id).await;
     let http = client.http_overview(&service_id).await;
+
     let history = client.updates.history(HistoryRequest { service_id }).await;
     let history = history.map(|answer| answer.into_inner().specs).map_err(Error::from);
     Ok(ServiceDetails { service, explanation, warnings, http, history })

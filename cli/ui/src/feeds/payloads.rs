@@ -3,12 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost_types::Timestamp;
-use protocol::wire::ListServicesRequest;
+use protocol::wire::{ListServicesRequest, Secret, Service};
 use swarm_client::{
     Client, Error,
-    payload::{PayloadKind, versions::name},
+    payload::{
+        PayloadKind,
+        versions::{name, shared_name},
+    },
 };
 
+/// A secret or a config, without its data.
 pub(crate) struct PayloadRow {
     pub(crate) name: String,
     pub(crate) kind: &'static str,
@@ -16,50 +20,68 @@ pub(crate) struct PayloadRow {
     pub(crate) users: BTreeSet<String>,
 }
 
-/// The rows, and why one of the two kinds is missing.
-pub(crate) type PayloadList = (Vec<PayloadRow>, Option<Error>);
+/// All secrets and configs that could be listed.
+#[derive(Default)]
+pub(crate) struct PayloadList {
+    pub(crate) rows: Vec<PayloadRow>,
+    /// Why the secrets or the configs are missing.
+    pub(crate) failure: Option<Error>,
+}
 
+/// The names of services, by their references to payloads. Containers refer to IDs, and routes to
+/// the name of the secret with their certificate.
+type UsersByReference<'s> = BTreeMap<&'s str, BTreeSet<String>>;
+
+/// Lists secrets and configs by name, with their users. If one kind cannot be listed, the other is
+/// still returned.
 pub(super) async fn read(mut client: Client) -> Result<PayloadList, Error> {
-    let services =
-        client.control.list_services(ListServicesRequest::default()).await?.into_inner().services;
-    // By the ID, or by the name that a route has for its certificate.
-    let mut users = BTreeMap::<&str, BTreeSet<String>>::new();
-    for (spec, container) in
-        services.iter().flat_map(|it| &it.spec).filter_map(|it| Some((it, it.container()?)))
-    {
-        let ids = container
-            .secrets
-            .iter()
-            .map(|it| &*it.secret_id)
-            .chain(container.configs.iter().map(|it| &*it.config_id));
-        ids.chain(spec.http.iter().filter_map(|it| it.secret()))
-            .for_each(|key| _ = users.entry(key).or_default().insert(spec.name().to_owned()));
-    }
-    let (mut rows, mut failure) = (Vec::new(), None);
+    let listed = client.control.list_services(ListServicesRequest::default()).await?.into_inner();
+    let users = users_by_reference(&listed.services);
+
+    let mut list = PayloadList::default();
     for kind in [PayloadKind::Secret, PayloadKind::Config] {
-        for payload in client
-            .payloads(kind, Default::default())
-            .await
-            .map_err(|error| failure = Some(error))
-            .unwrap_or_default()
-        {
-            let of_routes = matches!(kind, PayloadKind::Secret)
-                .then(|| swarm_client::payload::versions::shared_name(&payload));
-            let users = of_routes
-                .into_iter()
-                .chain([&*payload.id])
-                .filter_map(|key| users.get(key))
-                .flatten()
-                .cloned()
-                .collect();
-            rows.push(PayloadRow {
-                name: name(&payload).to_owned(),
-                kind: kind.noun(),
-                created_at: payload.meta.and_then(|it| it.created_at),
-                users,
-            });
+        match client.payloads(kind, Default::default()).await {
+            Ok(payloads) => {
+                list.rows.extend(payloads.iter().map(|payload| row(kind, payload, &users)));
+            }
+            Err(error) => list.failure = Some(error),
         }
     }
-    rows.sort_by(|one, other| one.name.cmp(&other.name));
-    Ok((rows, failure))
+
+    list.rows.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(list)
+}
+
+/// Collects the references of all services once, so that no payload needs a search through all
+/// specs.
+fn users_by_reference(services: &[Service]) -> UsersByReference<'_> {
+    let mut users = UsersByReference::new();
+    for spec in services.iter().filter_map(|service| service.spec.as_ref()) {
+        let Some(container) = spec.container() else { continue };
+        let secrets = container.secrets.iter().map(|secret| secret.secret_id.as_str());
+        let configs = container.configs.iter().map(|config| config.config_id.as_str());
+        let certificates = spec.http.iter().filter_map(|route| route.secret());
+
+        for reference in secrets.chain(configs).chain(certificates) {
+            users.entry(reference).or_default().insert(spec.name().to_owned());
+        }
+    }
+    users
+}
+
+/// Describes a payload, with the services that mount it or use it as the certificate of a route.
+fn row(kind: PayloadKind, payload: &Secret, all_users: &UsersByReference<'_>) -> PayloadRow {
+    let mut users = all_users.get(payload.id.as_str()).cloned().unwrap_or_default();
+    if kind == PayloadKind::Secret
+        && let Some(with_route) = all_users.get(shared_name(payload))
+    {
+        users.extend(with_route.iter().cloned());
+    }
+
+    PayloadRow {
+        name: name(payload).to_owned(),
+        kind: kind.noun(),
+        created_at: payload.meta.and_then(|meta| meta.created_at),
+        users,
+    }
 }

@@ -1,46 +1,48 @@
 //! The timeline.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, btree_map::Entry},
+};
 
 use maud::{Markup, html};
 use swarm_client::{Error, events::ClusterEvent};
 
 use crate::{
+    feeds::{ClusterState, Timeline},
     health::Severity,
-    visit::{Content, Visit},
+    visit::{Content, Query, Visit},
     widgets::{ROWS_MAX, clock, empty, node_link, path, search_form, table},
 };
 
 const KINDS: [&str; 5] = ["service", "update", "task", "node", "leader"];
 
+/// An event as the table shows it.
+struct EventRow<'e> {
+    event: &'e ClusterEvent,
+    node_name: &'e str,
+    /// For how many equal events the row stands.
+    count: usize,
+}
+
+/// Renders the events that match the form, newest first.
 pub(crate) async fn render(Visit { feeds, cluster, query, .. }: Visit) -> Result<Content, Error> {
-    let (timeline, kind) = (feeds.timeline.borrow(), query.kind.as_deref().unwrap_or_default());
-    let names =
-        BTreeMap::from_iter(cluster.summary.nodes.iter().map(|node| (&node.id, &node.name)));
-    let events =
-        timeline.others.iter().chain(&timeline.of_tasks).filter(|it| ["", it.kind].contains(&kind));
-    let events =
-        events.map(|event| (event, names.get(&event.node_id).copied().unwrap_or(&event.node)));
-    let mut events = Vec::from_iter(
-        events.filter(|(it, node)| query.matches(&[&it.name, &it.event, &it.detail, node])),
-    );
-    events.sort_by_key(|(event, _)| Reverse(event.version));
-    // The newest of equal events stands for all.
-    let mut counts = BTreeMap::new();
-    events.retain(|(event, _)| {
-        *counts.entry(likeness(event)).and_modify(|it| *it += 1).or_insert(1) == 1
-    });
+    let timeline = feeds.timeline.borrow();
+    let events = merge_repetitions(matching_events(&timeline, &cluster, &query));
     let (events, pager) = query.paged(&events, ROWS_MAX);
+    let rows = html! { @for event in events { (row(event)) } };
+
+    let kind = query.kind.as_deref().unwrap_or_default();
     let kinds = html! {
         select name="kind" aria-label="Type" {
             option value="" { "All types" }
             @for one in KINDS { option selected[one == kind] { (one) } }
         }
     };
-    let rows =
-        html! { @for (event, node) in events { (row(event, node, counts[&likeness(event)])) } };
+    let form = search_form(query.search.as_deref(), "Name, node or text", kinds);
+
     let body = html! {
-        header.title { h1 { "Events" } (search_form(query.search.as_deref(), "Name, node or text", kinds)) }
+        header.title { h1 { "Events" } (form) }
         section.card {
             @if events.is_empty() {
                 (empty("No events match. New ones appear here as they happen."))
@@ -53,12 +55,54 @@ pub(crate) async fn render(Visit { feeds, cluster, query, .. }: Visit) -> Result
     Ok(Content { title: "Events".to_owned(), body })
 }
 
-fn likeness(event: &ClusterEvent) -> [&str; 5] {
-    [event.kind, &event.name, &event.event, &event.node_id, &event.detail]
+/// Returns the events of the selected type that match the search, newest first.
+fn matching_events<'e>(
+    timeline: &'e Timeline,
+    cluster: &'e ClusterState,
+    query: &Query,
+) -> Vec<EventRow<'e>> {
+    // The form sends an empty value for all types.
+    let selected_kind = query.kind.as_deref().filter(|kind| !kind.is_empty());
+    let node_names = cluster.node_names();
+
+    let mut rows = Vec::new();
+    for event in timeline.others.iter().chain(&timeline.of_tasks) {
+        if selected_kind.is_some_and(|kind| kind != event.kind) {
+            continue;
+        }
+
+        let node_name = node_names.get(event.node_id.as_str()).copied().unwrap_or(&event.node);
+        if query.matches(&[&event.name, &event.event, &event.detail, node_name]) {
+            rows.push(EventRow { event, node_name, count: 1 });
+        }
+    }
+
+    rows.sort_by_key(|row| Reverse(row.event.version));
+    rows
 }
 
-fn row(event: &ClusterEvent, node: &str, count: usize) -> Markup {
-    let severity = match &*event.event {
+/// Lets the first of equal events stand for all, so that a task that keeps failing does not fill
+/// the page.
+fn merge_repetitions(rows: Vec<EventRow<'_>>) -> Vec<EventRow<'_>> {
+    let mut merged = Vec::new();
+    let mut positions = BTreeMap::new();
+
+    for row in rows {
+        let ClusterEvent { kind, name, event, node_id, detail, .. } = row.event;
+        match positions.entry((kind, name, event, node_id, detail)) {
+            Entry::Vacant(position) => {
+                position.insert(merged.len());
+                merged.push(row);
+            }
+            Entry::Occupied(position) => merged[*position.get()].count += row.count,
+        }
+    }
+    merged
+}
+
+/// Returns how good or bad an event is, which selects its colour.
+fn severity(event: &ClusterEvent) -> Severity {
+    match &*event.event {
         "failed" | "rejected" | "orphaned" | "down" | "run-failed" | "run-missed"
         | "canary-failed" => Severity::Bad,
         "paused" | "rollback-started" | "rollback-paused" | "rolled-back" | "unknown"
@@ -69,16 +113,25 @@ fn row(event: &ClusterEvent, node: &str, count: usize) -> Markup {
         "ready" if event.kind == "node" => Severity::Good,
         "removed" | "shutdown" => Severity::Off,
         _ => Severity::Busy,
-    };
+    }
+}
+
+/// Renders one event. The ID lets a live update keep the row when newer events arrive.
+fn row(&EventRow { event, node_name, count }: &EventRow<'_>) -> Markup {
     html! {
         tr id={ (event.kind) (event.version) (event.id) (event.event) } {
             td { (clock(event.time)) }
             td {
                 span.muted { (event.kind) } " "
-                @if !event.service.is_empty() { a href=(path("services", &event.service)) { (event.name) } }
+                @if !event.service.is_empty() {
+                    a href=(path("services", &event.service)) { (event.name) }
+                }
             }
-            td { span.state.(severity.class()) { (event.event) } @if count > 1 { " " span.tag { (count) " times" } } }
-            td { (node_link(&event.node_id, node)) }
+            td {
+                span.state.(severity(event).class()) { (event.event) }
+                @if count > 1 { " " span.tag { (count) " times" } }
+            }
+            td { (node_link(&event.node_id, node_name)) }
             td.text { (event.detail) }
         }
     }

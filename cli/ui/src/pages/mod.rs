@@ -23,22 +23,22 @@ use protocol::swarm::{GetUsageResponse, ListTaskSummariesResponse};
 use swarm_client::Error;
 
 use crate::{
-    feeds::Polled,
+    feeds::{Polled, last_answer},
     visit::{Content, Visit},
-    widgets::{ROWS_MAX, card, empty, search_form, table, task_table, usage_charts},
+    widgets::{ROWS_MAX, UsageLimits, card, empty, search_form, table, task_table, usage_charts},
 };
 
 /// The sections that services and nodes have in common.
 fn usage_and_tasks(
     visit: &Visit,
     usage: &Polled<GetUsageResponse>,
-    limits: [u64; 2],
+    limits: UsageLimits,
     tasks: &Result<ListTaskSummariesResponse, Error>,
 ) -> Markup {
     let table = html! {
         @match tasks {
             Ok(listed) => {
-                (task_table(&listed.tasks, usage.as_deref().and_then(|it| it.as_ref().ok())))
+                (task_table(&listed.tasks, last_answer(usage)))
                 (visit.query.pager(listed.total as usize, ROWS_MAX))
             }
             Err(error) => (empty(error.to_string())),
@@ -56,23 +56,35 @@ fn answered<T>(polled: &Polled<T>, render: impl FnOnce(&T) -> Markup) -> Markup 
     }
 }
 
-/// The rows of this page, and the links to the others.
+/// Renders the items of the requested page as a table, with links to the other pages.
 fn paged_table<T>(
     visit: &Visit,
     headings: &[&str],
     items: impl Iterator<Item = T>,
-    row: impl Fn(&T) -> Markup,
+    cells: impl Fn(&T) -> Markup,
 ) -> Markup {
     let items = Vec::from_iter(items);
     let (items, pager) = visit.query.paged(&items, ROWS_MAX);
+    let rows = html! { @for item in items { tr { (cells(item)) } } };
+
     html! {
-        @if items.is_empty() { (empty("Nothing on this page.")) } @else { (table(headings, html! { @for item in items { tr { (row(item)) } } })) }
+        @if items.is_empty() {
+            (empty("Nothing on this page."))
+        } @else {
+            (table(headings, rows))
+        }
         (pager)
     }
 }
 
-/// A page with one list, which can be searched.
+/// Builds a page with one list and a search form. `hint` says what can be searched for.
 fn list_page(visit: &Visit, title: &str, hint: &str, list: Markup) -> Content {
-    let body = html! { header.title { h1 { (title) } (search_form(visit.query.search.as_deref(), hint, "")) } section.card { (list) } };
+    let body = html! {
+        header.title {
+            h1 { (title) }
+            (search_form(visit.query.search.as_deref(), hint, html! {}))
+        }
+        section.card { (list) }
+    };
     Content { title: title.to_owned(), body }
 }

@@ -11,28 +11,41 @@ use super::usage_and_tasks;
 use crate::{
     health::Health,
     visit::{Content, Visit},
-    widgets::{ROWS_MAX, card, more, path, reservations, short},
+    widgets::{ROWS_MAX, UsageLimits, card, more, path, reservations, short},
 };
 
+/// Renders the page of a node. Its charts are scaled to what the node has.
 pub(crate) async fn render(visit: Visit) -> Result<Content, Error> {
     let node = visit.node()?;
     let request = ListTaskSummariesRequest { node_ids: vec![node.id.clone()], ..visit.task_page() };
     let (tasks, usage) = tokio::join!(visit.tasks(request), visit.feeds.usage("", &node.id));
-    let own = path("nodes", &node.id);
+    let limits = UsageLimits::new(node.nano_cpus, node.memory_bytes);
+
     let body = html! {
         header.title {
             h1 { (node.name) " " (Health::of_node(node)) }
-            @if visit.has_role(OperatorRole::Admin) {
-                div.controls {
-                    @if node.availability != "active" { a.button href={ (own) "/activate" } { "Activate" } }
-                    @if node.availability != "drain" { a.button href={ (own) "/drain" } { "Drain" } }
-                }
-            }
+            @if visit.has_role(OperatorRole::Admin) { (actions(node)) }
         }
-        div.columns { (card("Conditions", conditions(node))) (card("Reserved resources", reservations(node))) }
-        (usage_and_tasks(&visit, &usage, [node.nano_cpus, node.memory_bytes].map(i64::unsigned_abs), &tasks))
+        div.columns {
+            (card("Conditions", conditions(node)))
+            (card("Reserved resources", reservations(node)))
+        }
+        (usage_and_tasks(&visit, &usage, limits, &tasks))
     };
     Ok(Content { title: node.name.clone(), body })
+}
+
+/// Renders the buttons that would change the availability of a node.
+fn actions(node: &NodeSummary) -> Markup {
+    let page = path("nodes", &node.id);
+    html! {
+        div.controls {
+            @if node.availability != "active" {
+                a.button href={ (page) "/activate" } { "Activate" }
+            }
+            @if node.availability != "drain" { a.button href={ (page) "/drain" } { "Drain" } }
+        }
+    }
 }
 
 fn conditions(node: &NodeSummary) -> Markup {

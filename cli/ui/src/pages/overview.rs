@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
-use protocol::swarm::ServiceSummary;
+use protocol::swarm::{NetworkSummary, NodeSummary, ServiceSummary};
 use swarm_client::Error;
 
 use crate::{
@@ -45,64 +45,104 @@ pub(crate) async fn render(Visit { cluster, query, .. }: Visit) -> Result<Conten
     Ok(Content { title: "Overview".to_owned(), body })
 }
 
-fn find_problems(cluster: &ClusterState) -> Vec<(Health, Markup, String)> {
-    let mut found = Vec::new();
-    for member in cluster.members().iter().filter(|it| it.is_voter && !it.is_reachable) {
-        let subject =
-            html! { "Manager " (node_link(&member.node_id, cluster.node_name(&member.node_id))) };
-        found.push((
-            Health(Severity::Bad, "unreachable"),
-            subject,
-            format!("no raft messages from {}", member.address),
-        ));
-    }
-    for service in cluster.summary.services.iter().filter(|it| Health::of_service(it).is_problem())
-    {
-        let update = service.update.as_ref().map_or("", |update| &update.message);
-        let reason = if service.error.is_empty() { update } else { &service.error };
-        let subject =
-            html! { "Service " (link("services", &service.name)) ", " (task_counts(service)) };
-        found.push((Health::of_service(service), subject, reason.to_owned()));
-    }
-    for service in cluster.summary.services.iter().filter(|it| !it.data_left_behind.is_empty()) {
-        let subject = html! { "Service " (link("services", &service.name)) };
-        found.push((
-            Health(Severity::Bad, "without its data"),
-            subject,
-            service.data_left_behind.clone(),
-        ));
-    }
-    for node in cluster.summary.nodes.iter().filter(|it| Health::of_node(it).is_problem()) {
-        let status = node.status.as_ref().map_or("", |status| &status.message);
-        found.push((
-            Health::of_node(node),
-            html! { "Node " (node_link(&node.id, &node.name)) },
-            format!("{status} {}", node.disk_error),
-        ));
-    }
-    for network in cluster
-        .summary
-        .networks
-        .iter()
-        .filter(|it| it.addresses > 0 && 10 * it.used_addresses > 9 * it.addresses)
-    {
-        let reason =
-            format!("{} of {} addresses are in use", network.used_addresses, network.addresses);
-        found.push((
-            Health(Severity::Warning, "nearly full"),
-            html! { "Network " a href="/networks" { (network.name) } },
-            reason,
-        ));
-    }
-    found.sort_by_key(|(health, ..)| health.0);
+/// Something that needs the attention of an operator.
+struct Problem {
+    health: Health,
+    subject: Markup,
+    reason: String,
+}
+
+/// Returns the problems of all objects, the most severe first.
+fn find_problems(cluster: &ClusterState) -> Vec<Problem> {
+    let summary = &cluster.summary;
+
+    let mut found = Vec::from_iter(unreachable_managers(cluster));
+    found.extend(summary.services.iter().filter_map(unhealthy_service));
+    found.extend(summary.services.iter().filter_map(service_without_data));
+    found.extend(summary.nodes.iter().filter_map(unhealthy_node));
+    found.extend(summary.networks.iter().filter_map(nearly_full_network));
+
+    found.sort_by_key(|&Problem { health: Health(severity, _), .. }| severity);
     found
 }
 
+/// Reports the unreachable voters, each of which brings the cluster closer to losing its quorum.
+fn unreachable_managers(cluster: &ClusterState) -> impl Iterator<Item = Problem> {
+    let voters = cluster.members().iter().filter(|member| member.is_voter);
+    voters.filter(|member| !member.is_reachable).map(|member| {
+        let node = node_link(&member.node_id, cluster.node_name(&member.node_id));
+        Problem {
+            health: Health(Severity::Bad, "unreachable"),
+            subject: html! { "Manager " (node) },
+            reason: format!("no raft messages from {}", member.address),
+        }
+    })
+}
+
+/// Reports an unhealthy service with its error, or else with the message of its update.
+fn unhealthy_service(service: &ServiceSummary) -> Option<Problem> {
+    let health = Health::of_service(service);
+    if !health.is_problem() {
+        return None;
+    }
+
+    let update = service.update.as_ref().map_or("", |update| &update.message);
+    let reason = if service.error.is_empty() { update } else { &service.error };
+    let subject =
+        html! { "Service " (link("services", &service.name)) ", " (task_counts(service)) };
+    Some(Problem { health, subject, reason: reason.to_owned() })
+}
+
+/// Reports a service that has left its data on another node. Its health does not show that, because
+/// its tasks run.
+fn service_without_data(service: &ServiceSummary) -> Option<Problem> {
+    if service.data_left_behind.is_empty() {
+        return None;
+    }
+
+    Some(Problem {
+        health: Health(Severity::Bad, "without its data"),
+        subject: html! { "Service " (link("services", &service.name)) },
+        reason: service.data_left_behind.clone(),
+    })
+}
+
+/// Reports a node that does not respond, or whose disk fails.
+fn unhealthy_node(node: &NodeSummary) -> Option<Problem> {
+    let health = Health::of_node(node);
+    if !health.is_problem() {
+        return None;
+    }
+
+    let status = node.status.as_ref().map_or("", |status| &status.message);
+    Some(Problem {
+        health,
+        subject: html! { "Node " (node_link(&node.id, &node.name)) },
+        reason: format!("{status} {}", node.disk_error),
+    })
+}
+
+/// Reports a network that uses more than nine tenths of its addresses, before new tasks get none.
+fn nearly_full_network(network: &NetworkSummary) -> Option<Problem> {
+    let NetworkSummary { addresses, used_addresses, .. } = *network;
+    let is_nearly_full = addresses > 0 && 10 * used_addresses > 9 * addresses;
+    if !is_nearly_full {
+        return None;
+    }
+
+    Some(Problem {
+        health: Health(Severity::Warning, "nearly full"),
+        subject: html! { "Network " a href="/networks" { (network.name) } },
+        reason: format!("{used_addresses} of {addresses} addresses are in use"),
+    })
+}
+
+/// Renders the problems. It says that there are none only while a leader keeps the state current.
 fn problems(cluster: &ClusterState) -> Markup {
     let found = find_problems(cluster);
     let list = html! {
         ul.problems {
-            @for (health, subject, reason) in found.iter().take(PROBLEMS_MAX) {
+            @for Problem { health, subject, reason } in found.iter().take(PROBLEMS_MAX) {
                 li { div { (health) } div { (subject) div.muted { (short(reason)) } } }
             }
         }

@@ -1,6 +1,10 @@
 //! The scheduled jobs.
 
-use maud::html;
+use maud::{Markup, html};
+use protocol::{
+    swarm::{JobRuns, ServiceSummary},
+    workload::utc,
+};
 use swarm_client::Error;
 
 use super::{list_page, paged_table, workload::age_of};
@@ -10,23 +14,32 @@ use crate::{
     widgets::link,
 };
 
+const HEADINGS: &[&str] = &["Job", "State", "Schedule", "Next run (UTC)", "Last success"];
+
+/// Renders the scheduled jobs whose name or state matches the search.
 pub(crate) async fn render(visit: Visit) -> Result<Content, Error> {
-    let jobs = visit.cluster.summary.services.iter().filter(|it| {
-        !it.schedule.is_empty() && visit.query.matches(&[&it.name, Health::of_service(it).1])
-    });
-    let list = paged_table(
-        &visit,
-        &["Job", "State", "Schedule", "Next run (UTC)", "Last success"],
-        jobs.filter_map(|it| Some((it, it.runs.as_ref()?))),
-        |(job, runs)| {
-            html! {
-                th scope="row" { (link("services", &job.name)) }
-                td { (Health::of_service(job)) }
-                td { code { (job.schedule) } }
-                td { @if runs.next_at != 0 { (protocol::workload::utc(runs.next_at).replace(['T', 'Z'], " ")) } }
-                td { @if runs.last_success_at == 0 { "never" } @else { (age_of(runs.last_success_at)) } }
-            }
-        },
-    );
+    let matches_search = |job: &ServiceSummary| {
+        let Health(_, state) = Health::of_service(job);
+        visit.query.matches(&[&job.name, state])
+    };
+    let services = visit.cluster.summary.services.iter();
+    let jobs = services.filter(|service| !service.schedule.is_empty() && matches_search(service));
+    let with_runs = jobs.filter_map(|job| Some((job, job.runs.as_ref()?)));
+
+    let list = paged_table(&visit, HEADINGS, with_runs, |(job, runs)| cells(job, runs));
     Ok(list_page(&visit, "Schedules", "Job or state", list))
+}
+
+/// Renders a job as the cells under [`HEADINGS`].
+fn cells(job: &ServiceSummary, runs: &JobRuns) -> Markup {
+    let has_next_run = runs.next_at != 0;
+    let has_succeeded = runs.last_success_at != 0;
+
+    html! {
+        th scope="row" { (link("services", &job.name)) }
+        td { (Health::of_service(job)) }
+        td { code { (job.schedule) } }
+        td { @if has_next_run { (utc(runs.next_at).replace(['T', 'Z'], " ")) } }
+        td { @if has_succeeded { (age_of(runs.last_success_at)) } @else { "never" } }
+    }
 }

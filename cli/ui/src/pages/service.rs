@@ -6,70 +6,61 @@ use maud::{Markup, html};
 use protocol::{
     operator::OperatorRole,
     swarm::{
-        ListTaskSummariesRequest, NearestMiss, ServiceSummary, TaskExplanation,
-        task_explanation::Restart,
+        HttpOverview, HttpRouteStatus, ListTaskSummariesRequest, NearestMiss, ServiceSummary,
+        TaskEnd, TaskExplanation, task_explanation::Restart,
     },
-    wire::update_status::UpdateState,
+    wire::{ServiceSpec, update_status::UpdateState},
 };
 use swarm_client::Error;
 
-use super::{logs, usage_and_tasks, workload};
+use super::{answered, logs, usage_and_tasks, workload};
 use crate::{
-    feeds::{ClusterState, ServiceDetails},
+    feeds::{ClusterState, ServiceDetails, last_answer},
     health::Health,
     visit::{Content, Visit},
     widgets::{
-        age, card, change_table, configuration::configuration, counted, empty, link, more,
-        node_link, path, port, short, spec_changes, task_counts,
+        UsageLimits, age, card, change_table, configuration::configuration, counted, empty, link,
+        more, node_link, path, port, short, spec_changes, task_counts,
     },
 };
 
 /// How many explanations and ports are shown, and of how many versions the changes.
 const ITEMS_MAX: usize = 10;
 
+/// Renders the page of a service. The parts that only the leader knows appear once it has answered.
 pub(crate) async fn render(visit: Visit) -> Result<Content, Error> {
-    let (service, feeds) = (visit.service()?, &visit.feeds);
+    let service = visit.service()?;
     let request = ListTaskSummariesRequest { service_id: service.id.clone(), ..visit.task_page() };
     let filter = logs::filter(&visit, &service.id);
-    let (tasks, usage, polled, tail) = tokio::join!(
+    let (tasks, usage, polled_details, tail) = tokio::join!(
         visit.tasks(request),
-        feeds.usage(&service.id, ""),
-        feeds.details(&service.id),
-        feeds.logs(&filter)
+        visit.feeds.usage(&service.id, ""),
+        visit.feeds.details(&service.id),
+        visit.feeds.logs(&filter)
     );
-    let details = polled.as_deref().and_then(|it| it.as_ref().ok());
-    let spec = details.and_then(|it| it.service.spec.as_ref());
-    let limits = spec.and_then(|it| it.task.as_ref()?.resources.as_ref()?.limits.as_ref());
-    let limits = limits
-        .map(|it| {
-            [it.nano_cpus, it.memory_bytes]
-                .map(|each| each.unsigned_abs().saturating_mul(service.running.max(1)))
-        })
-        .unwrap_or_default();
-    let history = match polled.as_deref() {
-        _ if !visit.has_role(OperatorRole::Deployer) => {
-            empty("The history needs the role deployer.")
-        }
-        Some(Ok(details)) => history(details),
-        Some(Err(error)) => empty(error.to_string()),
-        None => empty("Waiting for the leader."),
+
+    let details = last_answer(&polled_details);
+    let spec = details.and_then(|details| details.service.spec.as_ref());
+    let limits = spec.and_then(|spec| total_limits(spec, service.running)).unwrap_or_default();
+    let is_deployer = visit.has_role(OperatorRole::Deployer);
+    let history = if is_deployer {
+        answered(&polled_details, history)
+    } else {
+        empty("The history needs the role deployer.")
     };
+
     let body = html! {
         header.title {
             h1 { (service.name) " " (Health::of_service(service)) }
-            @if visit.has_role(OperatorRole::Deployer) { (actions(service, details)) }
+            @if is_deployer { (actions(service, details)) }
         }
-        p.facts {
-            strong { (task_counts(service)) }
-            span { (counted(service.restarts, "restart")) }
-            @if !service.stack.is_empty() { span { "stack " (link("stacks", &service.stack)) } }
-            @if !service.autoscale.is_empty() { span { "autoscale " (service.autoscale) } }
-            span { "image " code { (service.image) } }
-            @for one in service.ports.iter().take(ITEMS_MAX) { span.tag { (port(one)) } }
-            a href={ "/events?search=" (service.name) } { "Events" }
-        }
+        (facts(service))
         (update(service, details))
-        @if let Some(details) = details { (explanation(&visit.cluster, details)) (routes(&details.http)) (workload::cards(details)) }
+        @if let Some(details) = details {
+            (explanation(&visit.cluster, details))
+            (http_card(&details.http))
+            (workload::cards(details))
+        }
         (usage_and_tasks(&visit, &usage, limits, &tasks))
         (logs::section(&filter, &tail.unwrap_or_default(), &tasks.unwrap_or_default().tasks))
         @if let Some(spec) = spec { (configuration(spec, &visit.cluster.summary.networks)) }
@@ -78,50 +69,69 @@ pub(crate) async fn render(visit: Visit) -> Result<Content, Error> {
     Ok(Content { title: service.name.clone(), body })
 }
 
-fn actions(service: &ServiceSummary, details: Option<&ServiceDetails>) -> Markup {
-    let own = path("services", &service.name);
-    let state = service.update.as_ref().map(|update| update.state()).unwrap_or_default();
-    let offers = [
-        ("promote", "Promote", service.has_canaries),
-        (
-            "pause",
-            "Pause update",
-            matches!(state, UpdateState::Updating | UpdateState::RollbackStarted),
-        ),
-        (
-            "resume",
-            "Resume update",
-            matches!(state, UpdateState::Paused | UpdateState::RollbackPaused),
-        ),
-        (
-            "rollback",
-            "Roll back",
-            !service.is_job && details.is_some_and(|it| it.service.previous_spec.is_some()),
-        ),
-        ("restart", "Restart", service.runs.is_none()),
-    ];
+/// Returns the limits of all running tasks together, at least of one, because the charts show their
+/// sum.
+fn total_limits(spec: &ServiceSpec, running: u64) -> Option<UsageLimits> {
+    let per_task = spec.task.as_ref()?.resources.as_ref()?.limits.as_ref()?;
+    Some(UsageLimits::new(per_task.nano_cpus, per_task.memory_bytes).times(running.max(1)))
+}
+
+/// Renders the line under the title that sums a service up.
+fn facts(service: &ServiceSummary) -> Markup {
     html! {
-        div.controls {
-            @if !service.is_global && service.autoscale.is_empty() {
-                form.controls action={ (own) "/scale" } {
-                    input type="number" name="replicas" min="0" required value=(service.desired) aria-label="Replicas";
-                    button { "Scale" }
-                }
+        p.facts {
+            strong { (task_counts(service)) }
+            span { (counted(service.restarts, "restart")) }
+            @if !service.stack.is_empty() { span { "stack " (link("stacks", &service.stack)) } }
+            @if !service.autoscale.is_empty() { span { "autoscale " (service.autoscale) } }
+            span { "image " code { (service.image) } }
+            @for published in service.ports.iter().take(ITEMS_MAX) {
+                span.tag { (port(published)) }
             }
-            @for (action, label, is_offered) in offers {
-                @if is_offered { a.button id=(action) href={ (own) "/" (action) } { (label) } }
-            }
+            a href={ "/events?search=" (service.name) } { "Events" }
         }
     }
 }
 
-fn update(service: &ServiceSummary, details: Option<&ServiceDetails>) -> Markup {
-    let Some((health, status)) = Health::of_update(service).zip(service.update.as_ref()) else {
-        return html! {};
+/// Renders the controls for those actions that the mode and the state of a service allow.
+fn actions(service: &ServiceSummary, details: Option<&ServiceDetails>) -> Markup {
+    let state = service.update.as_ref().map(|update| update.state()).unwrap_or_default();
+    let is_updating = matches!(state, UpdateState::Updating | UpdateState::RollbackStarted);
+    let is_paused = matches!(state, UpdateState::Paused | UpdateState::RollbackPaused);
+    let has_previous_spec = details.is_some_and(|details| details.service.previous_spec.is_some());
+    let is_scaled_by_hand = !service.is_global && service.autoscale.is_empty();
+
+    let page = path("services", &service.name);
+    let button = |action: &str, label: &str| {
+        html! { a.button id=(action) href={ (page) "/" (action) } { (label) } }
     };
+    html! {
+        div.controls {
+            @if is_scaled_by_hand {
+                form.controls action={ (page) "/scale" } {
+                    input type="number" name="replicas" min="0" required value=(service.desired)
+                        aria-label="Replicas";
+                    button { "Scale" }
+                }
+            }
+            @if service.has_canaries { (button("promote", "Promote")) }
+            @if is_updating { (button("pause", "Pause update")) }
+            @if is_paused { (button("resume", "Resume update")) }
+            @if has_previous_spec && !service.is_job { (button("rollback", "Roll back")) }
+            @if service.runs.is_none() { (button("restart", "Restart")) }
+        }
+    }
+}
+
+/// Renders the state and the progress of the last update, if the service has had one.
+fn update(service: &ServiceSummary, details: Option<&ServiceDetails>) -> Markup {
+    let Some(status) = &service.update else { return html! {} };
+    let Some(health) = Health::of_update(service) else { return html! {} };
     let replaced = service.desired.saturating_sub(service.outdated);
+    let changed_at = status.completed_at.or(status.started_at);
+
     let body = html! {
-        p { (health) " " (short(&status.message)) " " span.muted { (age(status.completed_at.or(status.started_at))) } }
+        p { (health) " " (short(&status.message)) " " span.muted { (age(changed_at)) } }
         @if status.completed_at.is_none() {
             label.meter {
                 span { "Replaced" }
@@ -129,11 +139,22 @@ fn update(service: &ServiceSummary, details: Option<&ServiceDetails>) -> Markup 
                 span { (replaced) " of " (service.desired) }
             }
         }
-        @for reason in details.iter().flat_map(|it| &it.explanation.update).filter(|it| !status.message.contains(*it)).take(ITEMS_MAX) {
-            p.muted { (short(reason.trim_start_matches(&status.message).trim_start_matches(": "))) }
+        @if let Some(details) = details {
+            (further_reasons(&details.explanation.update, &status.message))
         }
     };
     card("Update", body)
+}
+
+/// Renders the leader's explanations of an update, without repeating the `message` that is shown
+/// above them.
+fn further_reasons(reasons: &[String], message: &str) -> Markup {
+    let further = reasons
+        .iter()
+        .filter(|reason| !message.contains(*reason))
+        .map(|reason| reason.trim_start_matches(message).trim_start_matches(": "));
+
+    html! { @for reason in further.take(ITEMS_MAX) { p.muted { (short(reason)) } } }
 }
 
 fn explanation(
@@ -163,10 +184,12 @@ fn explanation(
     html! { @if reasons.len() + warnings.len() + excluded.len() > 0 { (card("What does not run", list)) } }
 }
 
-fn routes(http: &protocol::swarm::HttpOverview) -> Markup {
-    let Some([rate, errors, median, slowest]) = http.traffic.first().map(|it| it.figures()) else {
-        return html! {};
-    };
+/// Renders the traffic, the routes and the problems of a service, if it has figures of HTTP
+/// traffic.
+fn http_card(http: &HttpOverview) -> Markup {
+    let Some(traffic) = http.traffic.first() else { return html! {} };
+    let [rate, errors, median, slowest] = traffic.figures();
+
     let body = html! {
         p.facts {
             strong { "requests " (rate) }
@@ -174,15 +197,7 @@ fn routes(http: &protocol::swarm::HttpOverview) -> Markup {
             span { "median " (median) }
             span { "99% " (slowest) }
         }
-        @for route in http.routes.iter().take(ITEMS_MAX) {
-            p {
-                @if route.url.starts_with("http") && !route.url.contains('*') {
-                    a href=(route.url) rel="noreferrer" { (route.url) }
-                } @else { (route.url) }
-                " " span.muted { (counted(route.serving_tasks.into(), "task")) }
-                @if !route.issuer.is_empty() { " " span.tag { (route.issuer) } }
-            }
-        }
+        @for route in http.routes.iter().take(ITEMS_MAX) { (route_line(route)) }
         (more(http.routes.len(), ITEMS_MAX))
         ul.problems {
             @for problem in swarm_client::routes::problems(http).iter().take(ITEMS_MAX) {
@@ -193,24 +208,59 @@ fn routes(http: &protocol::swarm::HttpOverview) -> Markup {
     card("HTTP", body)
 }
 
+/// Renders one route, as a link if a browser can open its URL.
+fn route_line(route: &HttpRouteStatus) -> Markup {
+    let can_be_opened = route.url.starts_with("http") && !route.url.contains('*');
+    html! {
+        p {
+            @if can_be_opened {
+                a href=(route.url) rel="noreferrer" { (route.url) }
+            } @else {
+                (route.url)
+            }
+            " " span.muted { (counted(route.serving_tasks.into(), "task")) }
+            @if !route.issuer.is_empty() { " " span.tag { (route.issuer) } }
+        }
+    }
+}
+
+/// Explains why a task does not run: its state, the end of its predecessor, its restart policy, and
+/// what the closest node lacks.
 pub(super) fn why_not_running(cluster: &ClusterState, task: &TaskExplanation) -> Markup {
     html! {
-        @match (task.state().as_str_name().to_lowercase(), &*task.reason) {
-            (_, "prepared") if task.last_end.is_some() => "Waits for its restart.",
-            (_, "prepared" | "created") => "Waits for its start.",
-            (state, reason) if reason.starts_with(&state) => (short(reason)),
-            (state, reason) => { (state) ": " (short(reason)) }
-        }
-        @if let Some(end) = task.last_end.as_ref().filter(|end| end.task_id != task.task_id && !task.reason.contains(&end.error)) {
+        (state_and_reason(task))
+        @if let Some(end) = unmentioned_previous_end(task) {
             div { "The previous task ended with: " (short(&end.error)) }
         }
         @match task.restart() {
             Restart::Allowed => {}
-            Restart::GaveUp => div { "All " (task.restarts_max) " attempts of the restart policy are used." },
+            Restart::GaveUp => {
+                div { "All " (task.restarts_max) " attempts of the restart policy are used." }
+            }
             Restart::Excluded => div { "The restart condition excludes a restart." },
         }
         @if let Some(node) = &task.nearest { div { "The closest node is " (lacks(cluster, node)) } }
     }
+}
+
+/// Says where a task stands. The bare status messages `prepared` and `created` are put into words.
+fn state_and_reason(task: &TaskExplanation) -> String {
+    let state = task.state().as_str_name().to_lowercase();
+    match task.reason.as_str() {
+        "prepared" if task.last_end.is_some() => "Waits for its restart.".to_owned(),
+        "prepared" | "created" => "Waits for its start.".to_owned(),
+        reason if reason.starts_with(&state) => short(reason),
+        reason => format!("{state}: {}", short(reason)),
+    }
+}
+
+/// Returns how the predecessor of a task has ended, unless the reason of the task already says so.
+fn unmentioned_previous_end(task: &TaskExplanation) -> Option<&TaskEnd> {
+    let end = task.last_end.as_ref()?;
+    let is_own_end = end.task_id == task.task_id;
+    let is_mentioned = task.reason.contains(&end.error);
+
+    if is_own_end || is_mentioned { None } else { Some(end) }
 }
 
 fn lacks(cluster: &ClusterState, node: &NearestMiss) -> Markup {
@@ -220,6 +270,8 @@ fn lacks(cluster: &ClusterState, node: &NearestMiss) -> Markup {
     }
 }
 
+/// Lists the earlier versions of a service, newest first. All can be restored, but only the newest
+/// show their changes, which bounds the size of the page.
 fn history(ServiceDetails { service, history, .. }: &ServiceDetails) -> Markup {
     let earlier = match history {
         Ok(earlier) if earlier.is_empty() => {
@@ -228,14 +280,20 @@ fn history(ServiceDetails { service, history, .. }: &ServiceDetails) -> Markup {
         Ok(earlier) => earlier,
         Err(error) => return empty(error.to_string()),
     };
-    let successors = iter::once(&service.spec).chain(earlier.iter().map(|it| &it.spec));
+
+    let page = path("services", &service.id);
+    let successors = iter::once(&service.spec).chain(earlier.iter().map(|version| &version.spec));
     html! {
-        @for (position, (old, new)) in earlier.iter().zip(successors).enumerate() {
+        @for (position, (old, successor)) in earlier.iter().zip(successors).enumerate() {
             header.title {
                 h3 { "Version " (old.version) " was replaced " (age(old.replaced_at)) }
-                a.button href={ (path("services", &service.id)) "/restore?to=" (old.version) } { "Restore" }
+                a.button href={ (page) "/restore?to=" (old.version) } { "Restore" }
             }
-            @if let (Some(old), Some(new), ..ITEMS_MAX) = (&old.spec, new, position) { (change_table(&spec_changes(old, new))) }
+            @if position < ITEMS_MAX {
+                @if let (Some(before), Some(after)) = (&old.spec, successor) {
+                    (change_table(&spec_changes(before, after)))
+                }
+            }
         }
     }
 }

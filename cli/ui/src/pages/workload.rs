@@ -2,45 +2,86 @@
 
 use maud::{Markup, html};
 use prost_types::Timestamp;
+use protocol::{
+    swarm::{Decision, JobRun, JobRuns},
+    wire::ServiceSpec,
+};
 
-use crate::feeds::ServiceDetails;
-use crate::widgets::{age, card, short, table};
+use crate::{
+    feeds::ServiceDetails,
+    widgets::{age, card, short, table},
+};
 
+/// Renders how long ago a Unix time was. The API sends 0 for no time, which renders nothing.
 pub(crate) fn age_of(seconds: i64) -> Markup {
-    html! { (age((seconds != 0).then_some(Timestamp { seconds, nanos: 0 }))) }
+    if seconds == 0 {
+        return html! {};
+    }
+    age(Some(Timestamp { seconds, nanos: 0 }))
 }
 
+/// Renders what the leader has done for a service by itself: its runs and its decisions.
 pub(crate) fn cards(ServiceDetails { service, http, .. }: &ServiceDetails) -> Markup {
-    let Some((status, spec)) = service.workload.as_ref().zip(service.spec.as_ref()) else {
-        return html! {};
-    };
-    let decisions = html! {
-        @for decision in status.decisions.iter().filter(|it| !it.event.starts_with("run-")) {
-            tr { td { (age_of(decision.time)) } td { (decision.event) } td.text { (short(&decision.detail)) } }
-        }
-    };
+    let Some(status) = &service.workload else { return html! {} };
+    let Some(spec) = &service.spec else { return html! {} };
+
     html! {
-        @if let Some(runs) = &status.runs {
-            (card("Runs", html! {
-                @if let Some(next) = spec.next_runs(runs.next_at) { p { "Next: " (next) } }
-                (table(&["Run", "Due", "Result", "Time", "Reason"], html! {
-                    @for run in runs.all() {
-                        tr {
-                            td { @if run.number != 0 { (run.number) } }
-                            td { (spec.local_time(run.due_at)) @if run.due_until > run.due_at { " to " (spec.local_time(run.due_until)) } }
-                            td { (run.state()) }
-                            td { @if run.number != 0 && run.ended_at >= run.started_at { (run.ended_at - run.started_at) " s" } }
-                            td.text { (short(&run.reason)) }
-                        }
-                    }
-                }))
-            }))
-        }
-        @if !decisions.0.is_empty() {
-            (card("Decisions", html! {
-                @for measured in &http.measurements { p { "Now: " (measured) } }
-                (table(&["Time", "Decision", "Reason"], decisions))
-            }))
+        @if let Some(runs) = &status.runs { (runs_card(spec, runs)) }
+        (decisions_card(&status.decisions, &http.measurements))
+    }
+}
+
+/// Renders the next due times of a job, and its recent runs.
+fn runs_card(spec: &ServiceSpec, runs: &JobRuns) -> Markup {
+    let rows = html! { @for run in runs.all() { (run_row(spec, run)) } };
+    let body = html! {
+        @if let Some(next) = spec.next_runs(runs.next_at) { p { "Next: " (next) } }
+        (table(&["Run", "Due", "Result", "Time", "Reason"], rows))
+    };
+    card("Runs", body)
+}
+
+/// Renders one run, or the due times that had none, in the time zone of the schedule.
+fn run_row(spec: &ServiceSpec, run: &JobRun) -> Markup {
+    let has_started = run.number != 0;
+    let has_ended = has_started && run.ended_at >= run.started_at;
+    let has_several_due_times = run.due_until > run.due_at;
+
+    html! {
+        tr {
+            td { @if has_started { (run.number) } }
+            td {
+                (spec.local_time(run.due_at))
+                @if has_several_due_times { " to " (spec.local_time(run.due_until)) }
+            }
+            td { (run.state()) }
+            td { @if has_ended { (run.ended_at - run.started_at) " s" } }
+            td.text { (short(&run.reason)) }
         }
     }
+}
+
+/// Renders the leader's decisions under the current measurements. Decisions about runs are left
+/// out, because runs have a card of their own.
+fn decisions_card(decisions: &[Decision], measurements: &[String]) -> Markup {
+    let shown =
+        Vec::from_iter(decisions.iter().filter(|decision| !decision.event.starts_with("run-")));
+    if shown.is_empty() {
+        return html! {};
+    }
+
+    let rows = html! {
+        @for decision in shown {
+            tr {
+                td { (age_of(decision.time)) }
+                td { (decision.event) }
+                td.text { (short(&decision.detail)) }
+            }
+        }
+    };
+    let body = html! {
+        @for measured in measurements { p { "Now: " (measured) } }
+        (table(&["Time", "Decision", "Reason"], rows))
+    };
+    card("Decisions", body)
 }

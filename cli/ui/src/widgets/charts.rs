@@ -1,21 +1,51 @@
 //! Processor and memory of the last minutes.
 
-use maud::{Markup, html};
+use maud::{Markup, Render, html};
 use protocol::{
-    swarm::GetUsageResponse,
+    swarm::{GetUsageResponse, UsageSample},
     usage::{SAMPLE_INTERVAL, SAMPLES_MAX},
 };
 use swarm_client::{Error, human};
 
 use super::{card, empty, short};
 
-/// The top of a chart without a limit, unless the usage is higher: one processor, and 256 MiB.
-const FLOORS: [u64; 2] = [1_000_000_000, 256 << 20];
+/// The tops of charts without a limit, so that a small usage looks small: one processor, and 256
+/// MiB.
+const DEFAULT_TOP_NANO_CPUS: u64 = 1_000_000_000;
+const DEFAULT_TOP_BYTES: u64 = 256 << 20;
 
-/// `limits` are those of processors and memory; 0 is none.
+/// Where zero and the top of a chart are drawn, in a box whose y runs from 0 down to 100.
+const ZERO_Y: f64 = 98.0;
+const TOP_Y: f64 = 10.0;
+
+/// Where the newest sample is drawn. Each older sample is one unit further left.
+const NEWEST_X: usize = SAMPLES_MAX - 1;
+
+/// The most that a service or a node can use.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct UsageLimits {
+    nano_cpus: Option<u64>,
+    memory_bytes: Option<u64>,
+}
+
+impl UsageLimits {
+    /// Reads amounts of the API, where 0 stands for no limit.
+    pub(crate) fn new(nano_cpus: i64, memory_bytes: i64) -> Self {
+        let limit = |amount: i64| if amount == 0 { None } else { Some(amount.unsigned_abs()) };
+        Self { nano_cpus: limit(nano_cpus), memory_bytes: limit(memory_bytes) }
+    }
+
+    /// Returns the limits of several tasks together, of which each has these limits.
+    pub(crate) fn times(self, tasks: u64) -> Self {
+        let total = |limit: u64| limit.saturating_mul(tasks);
+        Self { nano_cpus: self.nano_cpus.map(total), memory_bytes: self.memory_bytes.map(total) }
+    }
+}
+
+/// Renders the charts of processor and memory, or why there are none.
 pub(crate) fn usage_charts(
     usage: Option<&Result<GetUsageResponse, Error>>,
-    limits: [u64; 2],
+    limits: UsageLimits,
 ) -> Markup {
     let body = html! {
         @match usage {
@@ -26,8 +56,8 @@ pub(crate) fn usage_charts(
                     (empty("No measurements. They begin when a task has run for ten seconds."))
                 } @else {
                     div.columns {
-                        (chart("CPU", history.iter().map(|it| it.nano_cpus).collect(), limits[0], FLOORS[0], human::cpu_percent))
-                        (chart("Memory", history.iter().map(|it| it.memory_bytes).collect(), limits[1], FLOORS[1], |it| human::bytes(it as i64)))
+                        (Chart::of_cpu(history, limits.nano_cpus))
+                        (Chart::of_memory(history, limits.memory_bytes))
                     }
                 }
                 @for warning in warnings { p.muted { (short(warning)) } }
@@ -37,35 +67,130 @@ pub(crate) fn usage_charts(
     card("Usage", body)
 }
 
-/// Draws values, of which the first one is the newest.
-fn chart(name: &str, values: Vec<u64>, limit: u64, floor: u64, unit: fn(u64) -> String) -> Markup {
-    let (peak, right) = (values.iter().copied().max().unwrap_or(0), SAMPLES_MAX - 1);
-    let top = peak.max(if limit == 0 { floor } else { limit });
-    let point =
-        |(x, value): (usize, &u64)| format!("{x},{:.1} ", 98.0 - 88.0 * *value as f64 / top as f64);
-    let line = String::from_iter((0..=right).rev().zip(&values).map(point));
-    let minutes = SAMPLE_INTERVAL.as_secs() * SAMPLES_MAX as u64 / 60;
-    html! {
-        figure.chart {
-            figcaption { span { (name) " " strong { (unit(values[0])) } } span.muted { "peak " (unit(peak)) @if limit == 0 { ", scale " (unit(top)) } @else { " of " (unit(limit)) } } }
-            svg viewBox={ "0 0 " (right) " 100" } preserveAspectRatio="none" aria-hidden="true" {
-                polygon points={ (right) ",100 " (line) (SAMPLES_MAX.saturating_sub(values.len())) ",100" } {}
-                polyline points=(line) {}
+/// The recent usage of one resource.
+struct Chart {
+    name: &'static str,
+    /// At least one value, the newest first.
+    values: Vec<u64>,
+    limit: Option<u64>,
+    default_top: u64,
+    with_unit: fn(u64) -> String,
+}
+
+impl Chart {
+    fn of_cpu(history: &[UsageSample], limit: Option<u64>) -> Self {
+        Self {
+            name: "CPU",
+            values: history.iter().map(|sample| sample.nano_cpus).collect(),
+            limit,
+            default_top: DEFAULT_TOP_NANO_CPUS,
+            with_unit: human::cpu_percent,
+        }
+    }
+
+    fn of_memory(history: &[UsageSample], limit: Option<u64>) -> Self {
+        Self {
+            name: "Memory",
+            values: history.iter().map(|sample| sample.memory_bytes).collect(),
+            limit,
+            default_top: DEFAULT_TOP_BYTES,
+            with_unit: |bytes| human::bytes(bytes as i64),
+        }
+    }
+
+    fn peak(&self) -> u64 {
+        self.values.iter().copied().max().unwrap_or(0)
+    }
+
+    /// Returns the value at the top of the chart: the limit or the default, unless the peak would
+    /// not fit.
+    fn top(&self) -> u64 {
+        self.limit.unwrap_or(self.default_top).max(self.peak())
+    }
+
+    /// Returns the values as the points of an SVG line, from right to left.
+    fn points(&self) -> String {
+        let top = self.top() as f64;
+        let point = |(x, value): (usize, &u64)| {
+            let y = ZERO_Y - (ZERO_Y - TOP_Y) * *value as f64 / top;
+            format!("{x},{y:.1} ")
+        };
+        (0..=NEWEST_X).rev().zip(&self.values).map(point).collect()
+    }
+
+    /// Renders the newest value, the peak and the scale, because the chart has no axis.
+    fn caption(&self) -> Markup {
+        let with_unit = self.with_unit;
+        html! {
+            figcaption {
+                span { (self.name) " " strong { (with_unit(self.values[0])) } }
+                span.muted {
+                    "peak " (with_unit(self.peak()))
+                    @match self.limit {
+                        Some(limit) => { " of " (with_unit(limit)) }
+                        None => { ", scale " (with_unit(self.top())) }
+                    }
+                }
             }
-            div.muted { span { (minutes) " minutes ago" } span { "now" } }
+        }
+    }
+}
+
+impl Render for Chart {
+    /// Draws the values as a line, and fills the area between the line and the bottom.
+    fn render(&self) -> Markup {
+        let points = self.points();
+        let oldest_x = SAMPLES_MAX.saturating_sub(self.values.len());
+        let minutes = SAMPLE_INTERVAL.as_secs() * SAMPLES_MAX as u64 / 60;
+
+        html! {
+            figure.chart {
+                (self.caption())
+                svg viewBox={ "0 0 " (NEWEST_X) " 100" } preserveAspectRatio="none"
+                    aria-hidden="true"
+                {
+                    polygon points={ (NEWEST_X) ",100 " (points) (oldest_x) ",100" } {}
+                    polyline points=(points) {}
+                }
+                div.muted { span { (minutes) " minutes ago" } span { "now" } }
+            }
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
+    const DEFAULT_TOP: u64 = 1_000;
+
+    /// Checks at which y a chart with one value draws that value.
+    #[track_caller]
+    fn assert_drawn_at(value: u64, limit: Option<u64>, y: f64) {
+        let chart = Chart {
+            name: "Test",
+            values: vec![value],
+            limit,
+            default_top: DEFAULT_TOP,
+            with_unit: |value| value.to_string(),
+        };
+
+        let drawn = chart.render().into_string();
+        assert!(drawn.contains(&format!(",{y:.1} ")), "{drawn}");
+    }
+
     #[test]
-    fn top_is_the_limit_or_the_floor_unless_the_peak_is_higher() {
-        for (value, limit, height) in [(4, 0, ",97.6 "), (4, 8, ",54.0 "), (2_000, 0, ",10.0 ")] {
-            assert!(
-                super::chart("", vec![value], limit, 1_000, |it| it.to_string()).0.contains(height),
-                "{value}"
-            );
-        }
+    fn small_usage_without_a_limit_is_drawn_near_zero() {
+        assert_drawn_at(4, None, ZERO_Y - 0.4);
+    }
+
+    #[test]
+    fn half_of_the_limit_is_drawn_in_the_middle() {
+        assert_drawn_at(4, Some(8), ZERO_Y.midpoint(TOP_Y));
+    }
+
+    #[test]
+    fn peak_above_the_default_top_becomes_the_top() {
+        assert_drawn_at(2 * DEFAULT_TOP, None, TOP_Y);
     }
 }

@@ -1,5 +1,7 @@
 //! Every setting of a spec, one value in each row.
 
+use std::{collections::BTreeMap, mem, slice};
+
 use maud::{Markup, html};
 use protocol::{swarm::NetworkSummary, wire::ServiceSpec};
 use serde_json::Value;
@@ -13,78 +15,158 @@ use super::{card, more, short, spec_changes, table};
 const VALUES_MAX: usize = 500;
 const VALUE_CHARS_MAX: usize = 2_000;
 
+const NANO_CPUS_PER_CPU: f64 = 1e9;
+
+/// The values of enums that only say that nothing was chosen.
+const DEFAULT_VARIANTS: [&str; 3] = ["DEFAULT", "ISOLATION_DEFAULT", "STICKY_DEFAULT"];
+
+/// One value of a setting. A list has one for each of its items.
+struct SettingValue<'s> {
+    setting: &'s str,
+    text: String,
+}
+
+/// Renders all that a spec sets. The settings are found by a comparison with an empty spec, so new
+/// fields appear by themselves.
 pub(crate) fn configuration(spec: &ServiceSpec, networks: &[NetworkSummary]) -> Markup {
     let mut spec = spec.clone();
-    for attachment in spec.task.iter_mut().flat_map(|it| &mut it.networks) {
-        if let Some(network) = networks.iter().find(|it| it.id == attachment.target) {
+    name_networks(&mut spec, networks);
+
+    // Labels are taken out first, because the comparison would miss those that have no value.
+    let service_labels = spec.annotations.take().unwrap_or_default().labels;
+    let container_labels =
+        spec.container_mut().map(|container| mem::take(&mut container.labels)).unwrap_or_default();
+
+    let fields = set_fields(&spec);
+    let mut values = Vec::from_iter(fields.iter().flat_map(field_values));
+    values.extend(label_values("labels", service_labels));
+    values.extend(label_values("container labels", container_labels));
+
+    card("Configuration", settings_table(&values))
+}
+
+/// Replaces the IDs of networks in a spec with the names that users know.
+fn name_networks(spec: &mut ServiceSpec, networks: &[NetworkSummary]) {
+    let Some(task) = &mut spec.task else { return };
+    for attachment in &mut task.networks {
+        if let Some(network) = networks.iter().find(|network| network.id == attachment.target) {
             attachment.target.clone_from(&network.name);
         }
     }
-    // A comparison would leave out the labels that have no value.
-    let of_service =
-        spec.annotations.take().unwrap_or_default().labels.into_iter().map(|it| ("labels", it));
-    let of_container = spec
-        .container_mut()
-        .map(|it| std::mem::take(&mut it.labels))
-        .into_iter()
-        .flatten()
-        .map(|it| ("container labels", it));
-    let mut fields = spec_changes(&ServiceSpec::default(), &spec);
-    // It also leaves out zeros, and these are no defaults.
-    let counts = [
+}
+
+/// Returns the fields that a spec sets, ordered by name.
+fn set_fields(spec: &ServiceSpec) -> Vec<FieldDiff> {
+    let mut fields = spec_changes(&ServiceSpec::default(), spec);
+    fields.retain(is_set);
+
+    // The comparison leaves out zeros, but for these counts zero is not the default.
+    for (field, count) in [
         ("replicated.replicas", spec.replicas()),
-        ("rollback.parallelism", spec.rollback.map(|it| it.parallelism)),
-        ("update.parallelism", spec.update.map(|it| it.parallelism)),
-    ];
-    fields.extend(counts.iter().filter(|it| it.1 == Some(0)).map(|it| FieldDiff {
-        field: it.0.to_owned(),
-        before: Value::Null,
-        after: 0.into(),
-    }));
+        ("rollback.parallelism", spec.rollback.map(|rollback| rollback.parallelism)),
+        ("update.parallelism", spec.update.map(|update| update.parallelism)),
+    ] {
+        if count == Some(0) {
+            fields.push(FieldDiff {
+                field: field.to_owned(),
+                before: Value::Null,
+                after: 0.into(),
+            });
+        }
+    }
+
     fields.sort_by(|one, other| one.field.cmp(&other.field));
-    let values = fields.iter().filter(|it| is_set(it)).flat_map(|it| {
-        let name = it.field.trim_start_matches("task.").trim_start_matches("container.");
-        it.after
-            .as_array()
-            .map_or(std::slice::from_ref(&it.after), Vec::as_slice)
-            .iter()
-            .map(move |value| (name, text(name, value)))
-    });
-    let values = Vec::from_iter(values.chain(
-        of_service.chain(of_container).map(|(name, (key, value))| (name, format!("{key}={value}"))),
-    ));
+    fields
+}
+
+/// Whether a field says more than its absence would.
+fn is_set(FieldDiff { field, after, .. }: &FieldDiff) -> bool {
+    // The global modes are empty objects, which mean something just by being present.
+    if field.starts_with("global") {
+        return true;
+    }
+
+    let is_default = after.as_str().is_some_and(|variant| DEFAULT_VARIANTS.contains(&variant));
+    !is_default && !after.is_object()
+}
+
+/// Returns the values of a field, under a name without the prefixes that most fields share.
+fn field_values(field: &FieldDiff) -> impl Iterator<Item = SettingValue<'_>> {
+    let setting = field.field.trim_start_matches("task.").trim_start_matches("container.");
+    let values = match field.after.as_array() {
+        Some(items) => items.as_slice(),
+        None => slice::from_ref(&field.after),
+    };
+
+    values.iter().map(move |value| SettingValue { setting, text: value_text(setting, value) })
+}
+
+/// Returns each label as a value `key=value` of one setting.
+fn label_values(
+    setting: &str,
+    labels: BTreeMap<String, String>,
+) -> impl Iterator<Item = SettingValue<'_>> {
+    labels
+        .into_iter()
+        .map(move |(key, value)| SettingValue { setting, text: format!("{key}={value}") })
+}
+
+/// Renders one row for each setting, with all its values. Their number and length are bounded,
+/// because users choose both.
+fn settings_table(values: &[SettingValue<'_>]) -> Markup {
+    let shown = &values[..values.len().min(VALUES_MAX)];
     let rows = html! {
-        @for field in values[..values.len().min(VALUES_MAX)].chunk_by(|one, other| one.0 == other.0) {
-            tr { td.text { (short(field[0].0)) } td.text { @for (_, value) in field { div { code { (shortened(value, VALUE_CHARS_MAX)) } } } } }
+        @for of_setting in shown.chunk_by(|one, other| one.setting == other.setting) {
+            tr {
+                td.text { (short(of_setting[0].setting)) }
+                td.text {
+                    @for value in of_setting {
+                        div { code { (shortened(&value.text, VALUE_CHARS_MAX)) } }
+                    }
+                }
+            }
         }
     };
-    card(
-        "Configuration",
-        html! { (table(&["Setting", "Value"], rows)) (more(values.len(), VALUES_MAX)) },
-    )
-}
 
-/// Whether a field says more than its absence. Global modes are empty objects.
-fn is_set(FieldDiff { field, after, .. }: &FieldDiff) -> bool {
-    let is_default = after
-        .as_str()
-        .is_some_and(|it| ["DEFAULT", "ISOLATION_DEFAULT", "STICKY_DEFAULT"].contains(&it));
-    field.starts_with("global") || !is_default && !after.is_object()
-}
-
-fn text(field: &str, value: &Value) -> String {
-    match (value, value.as_i64()) {
-        (_, Some(bytes)) if field.ends_with("bytes") => human::bytes(bytes),
-        (_, Some(nanos)) if field.ends_with("nano_cpus") => format!("{} CPUs", nanos as f64 / 1e9),
-        (_, Some(mode)) if field == "file.mode" => format!("{mode:04o}"),
-        (Value::String(text), _) => text.clone(),
-        (Value::Object(parts), _) if !parts.is_empty() => {
-            let parts = diff(&Value::Null, value)
-                .into_iter()
-                .filter(|it| is_set(it) && !it.field.ends_with("_id"));
-            Vec::from_iter(parts.map(|it| format!("{}={}", it.field, text(&it.field, &it.after))))
-                .join(", ")
-        }
-        _ => value.to_string(),
+    html! {
+        (table(&["Setting", "Value"], rows))
+        (more(values.len(), VALUES_MAX))
     }
+}
+
+/// Formats the JSON value of a field for people.
+fn value_text(field: &str, value: &Value) -> String {
+    if let Some(number) = value.as_i64() {
+        number_text(field, number)
+    } else if let Some(text) = value.as_str() {
+        text.to_owned()
+    } else if value.as_object().is_some_and(|parts| !parts.is_empty()) {
+        object_text(value)
+    } else {
+        value.to_string()
+    }
+}
+
+/// Formats a number in the unit that the name of its field implies.
+fn number_text(field: &str, number: i64) -> String {
+    if field.ends_with("bytes") {
+        human::bytes(number)
+    } else if field.ends_with("nano_cpus") {
+        format!("{} CPUs", number as f64 / NANO_CPUS_PER_CPU)
+    } else if field == "file.mode" {
+        format!("{number:04o}")
+    } else {
+        number.to_string()
+    }
+}
+
+/// Formats an item of a list, such as a mount, as `key=value` pairs. IDs are left out, because
+/// references also have names.
+fn object_text(object: &Value) -> String {
+    let parts = diff(&Value::Null, object);
+    let shown = parts.iter().filter(|part| is_set(part) && !part.field.ends_with("_id"));
+
+    let pairs =
+        shown.map(|part| format!("{}={}", part.field, value_text(&part.field, &part.after)));
+    Vec::from_iter(pairs).join(", ")
 }

@@ -12,8 +12,10 @@ use protocol::{swarm::NodeSummary, wire::PortConfig};
 use swarm_client::{human, time};
 
 pub(crate) use self::{
-    charts::usage_charts,
-    tables::{change_table, service_table, spec_changes, table, task_counts, task_table},
+    charts::{UsageLimits, usage_charts},
+    tables::{
+        change_table, service_table, spec_changes, table, task_counts, task_table, usage_of_task,
+    },
     topology::topology,
 };
 use crate::health::Health;
@@ -80,6 +82,8 @@ pub(crate) fn more(total: usize, shown: usize) -> Markup {
     html! { @if total > shown { p.muted { "… and " (total - shown) " more" } } }
 }
 
+/// Renders a search field after further `fields`. Its action makes the browser scroll back to the
+/// form, which may be far down the page.
 pub(crate) fn search_form(search: Option<&str>, label: &str, fields: impl Render) -> Markup {
     html! {
         form.controls #search role="search" action="#search" {

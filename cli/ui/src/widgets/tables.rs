@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use protocol::{
     image::ImageReference,
-    swarm::{GetUsageResponse, ServiceSummary, TaskSummary},
+    swarm::{GetUsageResponse, ServiceSummary, TaskSummary, UsageSample},
     wire::ServiceSpec,
 };
 use swarm_client::{
@@ -15,6 +15,7 @@ use super::{age, empty, link, more, node_link, path, port, short};
 use crate::health::Health;
 
 const CHANGES_MAX: usize = 15;
+const IMAGE_CHARS_MAX: usize = 60;
 const PORTS_MAX: usize = 3;
 
 /// On a narrow screen it scrolls, also by keyboard.
@@ -36,16 +37,19 @@ pub(crate) fn task_counts(service: &ServiceSummary) -> String {
     }
 }
 
+/// Renders a row for each service. Images are shown without their digests, which would fill the
+/// column.
 pub(crate) fn service_table(services: &[&ServiceSummary]) -> Markup {
     let rows = html! {
         @for service in services {
+            @let image = ImageReference::of(&service.image).without_digest;
             tr id=(service.id) {
                 th scope="row" { (link("services", &service.name)) }
                 td { (Health::of_service(service)) }
                 td { (task_counts(service)) @if service.is_global { " " span.tag { "global" } } }
                 td { (service.restarts) }
                 td { (link("stacks", &service.stack)) }
-                td { code { (human::shortened(ImageReference::of(&service.image).without_digest, 60)) } }
+                td { code { (human::shortened(image, IMAGE_CHARS_MAX)) } }
                 td {
                     @for one in service.ports.iter().take(PORTS_MAX) { span.tag { (port(one)) } " " }
                     @if service.ports.len() > PORTS_MAX { "…" }
@@ -56,29 +60,45 @@ pub(crate) fn service_table(services: &[&ServiceSummary]) -> Markup {
     table(&["Service", "Health", "Tasks", "Restarts", "Stack", "Image", "Ports"], rows)
 }
 
+/// Renders a row for each task, with its newest usage where that is known.
 pub(crate) fn task_table(tasks: &[TaskSummary], usage: Option<&GetUsageResponse>) -> Markup {
     if tasks.is_empty() {
         return empty("No tasks.");
     }
-    let sample = |id: &str| {
-        usage?.tasks.iter().find(|row| row.task.as_ref().is_some_and(|it| it.id == id))?.usage
-    };
+
     let rows = html! {
         @for task in tasks {
-            @let sample = sample(&task.id);
+            @let sample = usage.and_then(|usage| usage_of_task(usage, &task.id));
             tr id=(task.id) {
-                th scope="row" { a href=[(!task.service.is_empty()).then(|| path("tasks", &task.id))] title=(task.id) { (task.name) } }
+                th scope="row" { (task_link(task)) }
                 td { (Health::of_task(task)) }
                 td { (node_link(&task.node_id, &task.node)) }
                 td { (age(task.since)) }
-                td { (sample.map_or("–".into(), |it| human::cpu_percent(it.nano_cpus))) }
-                td { (sample.map_or("–".into(), |it| human::bytes(it.memory_bytes as i64))) }
+                @if let Some(sample) = sample {
+                    td { (human::cpu_percent(sample.nano_cpus)) }
+                    td { (human::bytes(sample.memory_bytes as i64)) }
+                } @else {
+                    td { "–" }
+                    td { "–" }
+                }
                 td { (task.restarts) }
                 td.text { (task.error) }
             }
         }
     };
     table(&["Task", "State", "Node", "Since", "CPU", "Memory", "Restarts", "Error"], rows)
+}
+
+/// Renders the name of a task, which leads to its page if the task belongs to a service.
+fn task_link(task: &TaskSummary) -> Markup {
+    let address = if task.service.is_empty() { None } else { Some(path("tasks", &task.id)) };
+    html! { a href=[address] title=(task.id) { (task.name) } }
+}
+
+/// Returns the newest sample of a task. A response has samples only for the busiest tasks.
+pub(crate) fn usage_of_task(usage: &GetUsageResponse, id: &str) -> Option<UsageSample> {
+    let row = usage.tasks.iter().find(|row| row.task.as_ref().is_some_and(|task| task.id == id))?;
+    row.usage
 }
 
 /// The only way in which a spec gets onto a page.
