@@ -45,6 +45,7 @@ pub(crate) struct Context<'r> {
     folder: PathBuf,
     /// Whether files mean what they mean to Compose, and not to `docker stack deploy`.
     pub(crate) is_compose: bool,
+    /// The texts that `peek` has read, until `text` takes them.
     peeked: BTreeMap<PathBuf, String>,
     reads: usize,
     values: usize,
@@ -57,7 +58,6 @@ pub(crate) struct Context<'r> {
 
 impl<'r> Context<'r> {
     pub(crate) fn new(reader: FileReader<'r>, folder: PathBuf) -> Self {
-        let (warnings, payload_variables) = Default::default();
         Self {
             reader,
             folder,
@@ -66,8 +66,8 @@ impl<'r> Context<'r> {
             reads: 0,
             values: 0,
             bytes: 0,
-            warnings,
-            payload_variables,
+            warnings: BTreeSet::new(),
+            payload_variables: BTreeMap::new(),
         }
     }
 
@@ -97,8 +97,12 @@ impl<'r> Context<'r> {
         }
     }
 
+    /// Whether a file exists. An unreadable file counts, so that its error is reported when it is read.
     pub(crate) fn exists(&self, path: &Path) -> bool {
-        !(self.reader)(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+        match (self.reader)(path) {
+            Ok(_) => true,
+            Err(error) => error.kind() != io::ErrorKind::NotFound,
+        }
     }
 
     /// Reads a file that must exist. `asker` is the place that names it.
@@ -114,10 +118,12 @@ impl<'r> Context<'r> {
         }
     }
 
-    /// The same, and keeps the text for the next read: the file may be a pipe.
+    /// Reads a text file that must exist, and keeps its text for the next call of `text`. The file may be a
+    /// pipe, which can be read only once.
     pub(crate) fn peek(&mut self, path: &Path, asker: &Place) -> Result<String> {
-        self.text(path, asker, true)
-            .inspect(|text| _ = self.peeked.insert(path.to_owned(), text.clone()))
+        let text = self.text(path, asker, true)?;
+        self.peeked.insert(path.to_owned(), text.clone());
+        Ok(text)
     }
 
     fn read(&mut self, path: &Path, asker: &Place, is_required: bool) -> Result<Vec<u8>> {

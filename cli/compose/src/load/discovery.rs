@@ -16,8 +16,11 @@ use crate::{
     yaml,
 };
 
+/// The names of a project's main file. The first that exists is read.
 const FILES: [&str; 4] =
     ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
+
+/// The names of the file that overrides the main file. The first that exists is read.
 const OVERRIDES: [&str; 4] = [
     "compose.override.yml",
     "compose.override.yaml",
@@ -27,48 +30,73 @@ const OVERRIDES: [&str; 4] = [
 
 const NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
 
-/// Returns the options with the files of `COMPOSE_FILE`, or else those in the nearest folder that has any.
+/// Completes the options with the files that the command line does not name: those of `COMPOSE_ENV_FILES`
+/// and `COMPOSE_FILE`, or else the compose files of the nearest folder that has any.
 pub(super) fn with_files(options: &Options, context: &mut Context<'_>) -> Result<Options> {
     let mut options = options.clone();
-    if let (Some(list), []) = (options.environment.get("COMPOSE_ENV_FILES"), &*options.env_files) {
+    if options.env_files.is_empty()
+        && let Some(list) = options.environment.get("COMPOSE_ENV_FILES")
+    {
         options.env_files =
-            list.split(',').filter(|it| !it.is_empty()).map(PathBuf::from).collect();
+            list.split(',').filter(|path| !path.is_empty()).map(PathBuf::from).collect();
     }
     if !options.files.is_empty() {
         return Ok(options);
     }
-    let env_files = Vec::from_iter(
-        options.env_files.iter().map(|it| (absolute(&options.folder, it), context.place_of(it))),
-    );
-    let caller = Variables { caller: Rc::new(options.environment.clone()), files: Vec::new() };
-    let variables = FileScope::new(options.folder.clone(), caller, &env_files, context)?.variables;
-    let given = |name| variables.get(name).filter(|it| !it.is_empty());
-    let first = |folder: &Path, names: [&str; 4]| {
-        names.map(|it| folder.join(it)).into_iter().find(|it| context.exists(it))
+
+    let variables = working_directory_variables(&options, context)?;
+    options.files = match files_from_variables(&variables) {
+        Some(files) => files,
+        None => nearest_files(&options.folder, context)?,
     };
-    options.files = match given("COMPOSE_FILE") {
-        Some(list) => {
-            list.split(given("COMPOSE_PATH_SEPARATOR").unwrap_or(":")).map(PathBuf::from).collect()
-        }
-        None => {
-            let found = options
-                .folder
-                .ancestors()
-                .find_map(|it| Some([first(it, FILES)?].into_iter().chain(first(it, OVERRIDES))));
-            let none = || {
-                Place::file(FILES[0]).diagnostic("no such file in this folder or above it: change to the folder of a project, or name a file with -f")
-            };
-            found.ok_or_else(none)?.collect()
-        }
-    };
-    // These variables come before those beside the files.
-    for (name, value) in variables.files.iter().flat_map(|it| &**it) {
+
+    // As part of the environment, these variables win over the `.env` beside the compose files.
+    for (name, value) in variables.files.iter().flat_map(|file| file.iter()) {
         options.environment.entry(name.clone()).or_insert_with(|| value.clone());
     }
     Ok(options)
 }
 
-/// Returns the name of a project, and adds it to the variables.
+/// Returns the variables that are known before the project is found: the environment, and the named env
+/// files or else the `.env` of the working directory.
+fn working_directory_variables(options: &Options, context: &mut Context<'_>) -> Result<Variables> {
+    let named = |path: &PathBuf| (absolute(&options.folder, path), context.place_of(path));
+    let env_files: Vec<NamedFile> = options.env_files.iter().map(named).collect();
+
+    let caller = Variables { caller: Rc::new(options.environment.clone()), files: Vec::new() };
+    Ok(FileScope::new(options.folder.clone(), caller, &env_files, context)?.variables)
+}
+
+/// Returns the files that `COMPOSE_FILE` lists. An empty variable counts as unset.
+fn files_from_variables(variables: &Variables) -> Option<Vec<PathBuf>> {
+    let non_empty = |name| variables.get(name).filter(|value| !value.is_empty());
+
+    let list = non_empty("COMPOSE_FILE")?;
+    let separator = non_empty("COMPOSE_PATH_SEPARATOR").unwrap_or(":");
+    Some(list.split(separator).map(PathBuf::from).collect())
+}
+
+/// Searches `start` and the folders above it for a main file. Returns it, with its override if it has one.
+fn nearest_files(start: &Path, context: &Context<'_>) -> Result<Vec<PathBuf>> {
+    for folder in start.ancestors() {
+        let first_existing = |names: &[&str]| {
+            names.iter().map(|name| folder.join(name)).find(|path| context.exists(path))
+        };
+        if let Some(main_file) = first_existing(&FILES) {
+            let mut files = vec![main_file];
+            files.extend(first_existing(&OVERRIDES));
+            return Ok(files);
+        }
+    }
+
+    Err(Place::file(FILES[0]).diagnostic(
+        "no such file in this folder or above it: change to the folder of a project, or name a \
+         file with -f",
+    ))
+}
+
+/// Returns the name of a project: from the command line, `COMPOSE_PROJECT_NAME`, the files or their folder,
+/// in this order. It also sets that variable, so that the files can use the name.
 pub(super) fn name(
     given: Option<&str>,
     files: &[NamedFile],
@@ -76,29 +104,48 @@ pub(super) fn name(
     variables: &mut Variables,
     context: &mut Context<'_>,
 ) -> Result<String> {
-    let given = given.or(variables.get(NAME_VARIABLE)).filter(|it| !it.is_empty());
-    let mut name = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    for (path, asker) in files.iter().filter(|_| given.is_none()) {
-        let root = yaml::parse(&context.peek(path, asker)?, &context.place_of(path), context)?;
-        let own = interpolate(
-            root.text_of("name"),
-            &|it| variables.get(it).map(str::to_owned),
-            asker,
-            context,
-        )?;
-        if !own.is_empty() {
-            name = own;
+    let name = match given.or(variables.get(NAME_VARIABLE)) {
+        Some(name) if !name.is_empty() => name.to_owned(),
+        Some(_) | None => {
+            let in_files = name_in_files(files, variables, context)?;
+            let of_folder = folder.file_name().unwrap_or_default().to_string_lossy();
+            normalized_name(in_files.as_deref().unwrap_or(&of_folder))
         }
-    }
-    let name = name
-        .to_lowercase()
-        .replace(|it: char| !it.is_ascii_alphanumeric() && !"-_".contains(it), "");
-    let name = given.unwrap_or(name.trim_start_matches(['-', '_'])).to_owned();
+    };
     if name.is_empty() {
-        return Err(context
-            .place_of(&files[0].0)
-            .diagnostic("the folder gives the project no name: set one with -p"));
+        let (first_file, _) = &files[0];
+        let text = "the folder gives the project no name: set one with -p";
+        return Err(context.place_of(first_file).diagnostic(text));
     }
+
     Rc::make_mut(&mut variables.caller).insert(NAME_VARIABLE.to_owned(), name.clone());
     Ok(name)
+}
+
+/// Returns the top-level `name` of the last file that has one. It is read ahead of the other keys, because
+/// they can refer to it.
+fn name_in_files(
+    files: &[NamedFile],
+    variables: &Variables,
+    context: &mut Context<'_>,
+) -> Result<Option<String>> {
+    let lookup = |variable: &str| variables.get(variable).map(str::to_owned);
+
+    let mut last_name = None;
+    for (path, asker) in files {
+        let text = context.peek(path, asker)?;
+        let root = yaml::parse(&text, &context.place_of(path), context)?;
+        let name = interpolate(root.text_of("name"), &lookup, asker, context)?;
+        if !name.is_empty() {
+            last_name = Some(name);
+        }
+    }
+    Ok(last_name)
+}
+
+/// Makes a project name of any text as Compose does: `_My.Shop` becomes `myshop`.
+fn normalized_name(text: &str) -> String {
+    let mut name = text.to_lowercase();
+    name.retain(|character| character.is_ascii_alphanumeric() || matches!(character, '-' | '_'));
+    name.trim_start_matches(['-', '_']).to_owned()
 }

@@ -58,9 +58,7 @@ pub(super) fn read(
                 let later = lines.by_ref().map(|(_, line)| line);
                 quoted(quote, &value.trim_start()[1..], later, &place)?
             }
-            _ if context.is_compose => {
-                value.trim_start().split(" #").next().unwrap_or_default().trim_end().to_owned()
-            }
+            _ if context.is_compose => without_compose_comment(value).to_owned(),
             Some(_) | None => without_comment(value).trim().to_owned(),
         };
         let lookup =
@@ -69,6 +67,12 @@ pub(super) fn read(
         found.insert(name.to_owned(), value);
     }
     Ok(found)
+}
+
+/// Trims an unquoted value as Compose does: a comment begins at ` #`, but not before the value has begun.
+fn without_compose_comment(value: &str) -> &str {
+    let before_comment = value.trim_start().split(" #").next().unwrap_or_default();
+    before_comment.trim_end()
 }
 
 fn without_comment(value: &str) -> &str {

@@ -18,7 +18,7 @@ pub(super) const FILE_KEYS: [(&str, &str); 2] =
     [("env_file", "environment"), ("label_file", "labels")];
 
 /// Gives variables without a value that of the same name. An empty value is replaced only by one of
-/// the caller, as in Docker.
+/// the caller, as in Docker, and stays empty in a Compose project.
 pub(super) fn inherit(
     entries: &mut Mapping,
     variables: &Variables,
@@ -45,7 +45,10 @@ pub(super) fn read_files(
     variables: &Variables,
     context: &mut Context<'_>,
 ) -> Result<Mapping> {
-    let (mut entries, mut with_earlier) = (Mapping::new(), variables.clone());
+    let mut entries = Mapping::new();
+    // Under Compose, a file can use the variables of the files before it.
+    let mut with_earlier = variables.clone();
+
     for item in files.one_or_more() {
         let (path, is_required, is_literal) = if item.as_map().is_some() {
             let [path, required, format] = item.fields(["path", "required", "format"])?;
@@ -55,6 +58,7 @@ pub(super) fn read_files(
             (item, true, !context.is_compose)
         };
         let path = absolute(folder, path.text()?);
+
         if !is_literal {
             let presence = if is_required { Presence::Required } else { Presence::Optional };
             let found = dotenv::read(&path, &item.place, presence, &with_earlier, context)?;
@@ -64,8 +68,9 @@ pub(super) fn read_files(
             entries.extend(found.into_iter().map(|(name, value)| (name, item.with_text(value))));
             continue;
         }
-        let (text, file) =
-            (context.text(&path, &item.place, is_required)?, context.place_of(&path));
+
+        let text = context.text(&path, &item.place, is_required)?;
+        let file = context.place_of(&path);
         for (number, line) in (1..).zip(text.lines()) {
             let place = file.at(number, 1);
             let own = |name: &str| variables.get(name).map(str::to_owned);

@@ -64,26 +64,36 @@ impl FileScope {
     ) -> Result<Option<Node>> {
         let mut merged = None;
         for (path, asker) in files {
-            let mut root = read(path, asker, &self.folder, &self.variables, context)?;
-            let (mut included, includes) = (root.with_fields([]), root.remove("include"));
-            for item in Field(includes.as_ref()).list()? {
-                self.include(
-                    if context.is_compose { &mut included } else { &mut root },
-                    item,
-                    context,
-                )?;
-            }
-            if context.is_compose && includes.is_some() {
-                merge::files(&mut included, root, true);
-                root = included;
-            }
+            let root = read(path, asker, &self.folder, &self.variables, context)?;
+            let mut root = self.with_includes(root, context)?;
             self.extend_services(&mut root, context)?;
+
             match &mut merged {
                 Some(base) => merge::files(base, root, context.is_compose),
                 None => merged = Some(root),
             }
         }
         Ok(merged)
+    }
+
+    /// Replaces the key `include` of a file by the objects of the files that it names.
+    fn with_includes(&self, mut root: Node, context: &mut Context<'_>) -> Result<Node> {
+        let Some(includes) = root.remove("include") else { return Ok(root) };
+
+        if !context.is_compose {
+            for item in includes.list()? {
+                self.include(&mut root, item, context)?;
+            }
+            return Ok(root);
+        }
+
+        // Compose lets a file override the objects that it includes.
+        let mut included = root.with_fields([]);
+        for item in includes.list()? {
+            self.include(&mut included, item, context)?;
+        }
+        merge::files(&mut included, root, context.is_compose);
+        Ok(included)
     }
 
     /// Adds the objects of other files, which have a folder and variables of their own.

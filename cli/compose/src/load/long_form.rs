@@ -7,7 +7,7 @@ use super::{environment, short_syntax, variables::Variables};
 use crate::{
     context::{Context, absolute},
     diagnostic::Result,
-    tree::{Mapping, MergeTag, Node, Value},
+    tree::{DEFAULT_CONTEXT_KEY, Mapping, MergeTag, Node, RELATIVE_SOURCE_KEY, Value},
 };
 
 /// The maximum length of a name in DNS.
@@ -21,16 +21,15 @@ pub(super) struct LongForm<'l, 'r> {
 }
 
 impl LongForm<'_, '_> {
+    /// Rewrites the keys of all services, networks, volumes, secrets and configs of a file.
     pub(super) fn file(&mut self, root: &mut Node) -> Result<()> {
         for (section, node) in entries(root) {
             for (_, object) in entries(node) {
                 for (key, value) in entries(object) {
                     match (&**section, &**key) {
                         ("services", _) => self.service_key(key, value)?,
-                        ("volumes", "driver_opts")
-                            if self.context.is_compose && value.text_of("o") == "bind" =>
-                        {
-                            value.get_mut("device").into_iter().try_for_each(|it| self.path(it))?;
+                        ("volumes", "driver_opts") if self.context.is_compose => {
+                            self.volume_options(value)?
                         }
                         (_, "labels") => self.pairs(value)?,
                         ("secrets" | "configs", "file") => self.path(value)?,
@@ -43,19 +42,24 @@ impl LongForm<'_, '_> {
         Ok(())
     }
 
+    /// Makes the `device` of a volume absolute if the volume binds a folder, as Compose does.
+    fn volume_options(&self, options: &mut Node) -> Result<()> {
+        if options.text_of("o") == "bind"
+            && let Some(device) = options.get_mut("device")
+        {
+            self.path(device)?;
+        }
+        Ok(())
+    }
+
+    /// Brings the value of one key of a service into its only form.
     fn service_key(&mut self, key: &str, node: &mut Node) -> Result<()> {
         match key {
             "build" if self.context.is_compose => self.build(node)?,
             "annotations" if self.context.is_compose => self.pairs(node)?,
-            "devices" if self.context.is_compose => expand_items(node, |item| {
-                let Some(_) = item.as_map() else { return Ok(vec![item.clone()]) };
-                let parts = item
-                    .fields(["source", "target", "permissions"])?
-                    .into_iter()
-                    .filter_map(|it| it.0?.as_text());
-                let parts = parts.take(if item.text_of("source").starts_with('/') { 3 } else { 1 });
-                Ok(vec![item.with_text(Vec::from_iter(parts).join(":"))])
-            })?,
+            "devices" if self.context.is_compose => {
+                expand_items(node, |item| Ok(vec![device_as_text(item)?]))?
+            }
             "labels" | "sysctls" => self.pairs(node)?,
             "environment" => {
                 self.pairs(node)?;
@@ -90,31 +94,37 @@ impl LongForm<'_, '_> {
         Ok(())
     }
 
+    /// Expands the key `build`, whose short form is its context.
     fn build(&mut self, build: &mut Node) -> Result<()> {
         if let Some(context) = build.as_text() {
             build.value = build.with_fields([("context", context)]).value;
         }
-        let context = |this: &Self, node: &mut Node| {
-            if node.text()?.contains(':') { Ok(()) } else { this.path(node) }
-        };
+
         for (key, node) in entries(build) {
             match &**key {
-                "context" => context(self, node)?,
+                "context" => self.build_context(node)?,
                 "args" => self.service_key("environment", node)?,
                 "labels" | "secrets" | "extra_hosts" => self.service_key(key, node)?,
                 "ssh" => self.pairs(node)?,
                 "additional_contexts" => {
                     self.pairs(node)?;
-                    entries(node).try_for_each(|(_, node)| context(self, node))?;
+                    entries(node).try_for_each(|(_, context)| self.build_context(context))?;
                 }
                 _ => {}
             }
         }
-        // It counts only if no file names a context.
+
+        // The default has a key of its own, so that it does not override the context of another file.
         if build.get("context").is_none() {
-            build.insert("x-folder", build.with_text(self.joined(build, ".")?));
+            build.insert(DEFAULT_CONTEXT_KEY, build.with_text(self.joined(build, ".")?));
         }
         Ok(())
+    }
+
+    /// Makes the context of a build absolute, unless it is a URL or a reference such as `service:NAME`.
+    fn build_context(&self, context: &mut Node) -> Result<()> {
+        let has_scheme = context.text()?.contains(':');
+        if has_scheme { Ok(()) } else { self.path(context) }
     }
 
     /// Looks up the variable with the data of a secret or config. An included file has its own variables.
@@ -167,31 +177,32 @@ impl LongForm<'_, '_> {
         Ok(())
     }
 
+    /// Returns the absolute form of a path in this file. Compose also expands a leading `~/`.
     fn joined(&self, node: &Node, path: &str) -> Result<String> {
-        let in_home = path
-            .strip_prefix("~/")
-            .zip(self.variables.get("HOME"))
-            .filter(|_| self.context.is_compose);
-        let (path, folder) =
-            in_home.map_or((path, self.folder), |(path, home)| (path, Path::new(home)));
-        let whole = absolute(folder, path).into_os_string().into_string();
+        let whole = if self.context.is_compose
+            && let Some(in_home) = path.strip_prefix("~/")
+            && let Some(home) = self.variables.get("HOME")
+        {
+            absolute(Path::new(home), in_home)
+        } else {
+            absolute(self.folder, path)
+        };
+
+        let whole = whole.into_os_string().into_string();
         whole.map_err(|_| node.error("the path of this folder is not UTF-8: rename or move it"))
     }
 
+    /// Expands an item of `volumes`, and makes the source of a bind mount absolute.
     fn volume(&mut self, item: &Node) -> Result<Node> {
         let mut volume = short_syntax::volume(item, self.context)?;
-        let is_bind = volume.text_of("type") == "bind";
-        if is_bind && self.context.is_compose {
-            if !short_syntax::is_absolute(volume.text_of("source")) {
-                volume.insert("x-relative", item.with_text(volume.text_of("source")));
-            }
-            if item.as_text().is_some() {
-                let mut bind = volume.remove("bind").unwrap_or(item.with_fields([]));
-                bind.insert("create_host_path", item.with_text("true"));
-                volume.insert("bind", bind);
-            }
+        if volume.text_of("type") != "bind" {
+            return Ok(volume);
         }
-        let Some(source) = volume.get_mut("source").filter(|_| is_bind) else { return Ok(volume) };
+        if self.context.is_compose {
+            complete_project_bind(item, &mut volume);
+        }
+
+        let Some(source) = volume.get_mut("source") else { return Ok(volume) };
         let path = source.text()?;
         if let Some(rest) = path.strip_prefix('~') {
             let home = self.variables.get("HOME");
@@ -251,4 +262,36 @@ fn hosts(node: &mut Node) -> Result<()> {
     items.sort_by(|one, other| one.as_text().cmp(&other.as_text()));
     node.value = Value::List(items);
     Ok(())
+}
+
+/// Adds to the long form of a bind mount what a Compose project needs to know about the `item` as written.
+fn complete_project_bind(item: &Node, volume: &mut Node) {
+    let source = volume.text_of("source");
+    if !short_syntax::is_absolute(source) {
+        volume.insert(RELATIVE_SOURCE_KEY, item.with_text(source));
+    }
+
+    // Compose creates a missing source if the mount has the short form.
+    if item.as_text().is_some() {
+        let mut options = volume.remove("bind").unwrap_or(item.with_fields([]));
+        options.insert("create_host_path", item.with_text("true"));
+        volume.insert("bind", options);
+    }
+}
+
+/// Returns an item of `devices` as `SOURCE[:TARGET][:PERMISSIONS]`, the form of its container option.
+fn device_as_text(item: &Node) -> Result<Node> {
+    if item.as_map().is_none() {
+        return Ok(item.clone());
+    }
+
+    let fields = item.fields(["source", "target", "permissions"])?;
+    let mut parts: Vec<_> = fields.into_iter().filter_map(|field| field.0?.as_text()).collect();
+
+    // A CDI name has neither a target nor permissions.
+    let is_cdi_name = !item.text_of("source").starts_with('/');
+    if is_cdi_name {
+        parts.truncate(1);
+    }
+    Ok(item.with_text(parts.join(":")))
 }

@@ -6,45 +6,49 @@ use protocol::device;
 
 use crate::tree::{MergeTag, Node, Value};
 
-/// Merges the top level of two files.
+/// Merges the top level of two files. Compose also merges the definitions of networks, volumes, secrets and
+/// configs; in a stack, the later definition replaces the earlier one.
 pub(super) fn files(base: &mut Node, over: Node, is_compose: bool) {
     entries(base, over, |section, base, over| match section {
         "services" => entries(base, over, |_, base, over| {
-            // Docker reads the `env_file` of each file before it merges them.
-            for name in over
-                .get("env_file")
-                .and_then(Node::as_map)
-                .filter(|_| !is_compose)
-                .into_iter()
-                .flatten()
-            {
-                base.get_mut("environment").and_then(|environment| environment.remove(name.0));
+            if !is_compose {
+                remove_overridden_variables(base, &over);
             }
             service(base, over, is_compose);
         }),
-        _ if is_compose => entries(base, over, |_, base, over| {
-            if over.get("ipam").is_some_and(|it| it.get("config").is_some()) {
-                base.get_mut("ipam").and_then(|it| it.remove("config"));
-            }
-            values(base, over);
-        }),
+        _ if is_compose => entries(base, over, |_, base, over| definition(base, over)),
         _ => entries(base, over, |_, base, over| *base = over),
     });
+}
+
+/// Lets the `env_file` of a later file win over the `environment` of an earlier one. Docker reads the
+/// `env_file` of each file before it merges them.
+fn remove_overridden_variables(base: &mut Node, over: &Node) {
+    let Some(later) = over.get("env_file").and_then(Node::as_map) else { return };
+    let Some(environment) = base.get_mut("environment") else { return };
+
+    for name in later.keys() {
+        environment.remove(name);
+    }
+}
+
+/// Merges two definitions of a network, volume, secret or config. Later subnets replace the earlier ones.
+fn definition(base: &mut Node, over: Node) {
+    let has_subnets = over.get("ipam").is_some_and(|ipam| ipam.get("config").is_some());
+    if has_subnets && let Some(ipam) = base.get_mut("ipam") {
+        ipam.remove("config");
+    }
+
+    values(base, over);
 }
 
 /// Merges two definitions of a service.
 pub(super) fn service(base: &mut Node, over: Node, is_compose: bool) {
     let had_volumes = base.get("volumes").is_some();
     entries(base, over, |key, base, over| match key {
-        "ports" if is_compose => items(base, over, |it| {
-            format!("{} {} {}", it.text_of("host_ip"), it.text_of("target"), port_identity(it))
-        }),
-        "secrets" | "configs" if is_compose => items(base, over, |it| {
-            it.get("target").and_then(Node::as_text).unwrap_or(it.text_of("source")).to_owned()
-        }),
-        "devices" if is_compose => items(base, over, |it| {
-            it.as_text().map_or("", |it| device::mapping(it).map_or(it, |it| it[1])).to_owned()
-        }),
+        "ports" if is_compose => items(base, over, project_port_identity),
+        "secrets" | "configs" if is_compose => items(base, over, payload_target),
+        "devices" if is_compose => items(base, over, device_target),
         "command" | "entrypoint" => *base = over,
         "environment" | "healthcheck" | "labels" | "sysctls" | "ulimits" => {
             entries(base, over, |_, base, over| *base = over);
@@ -71,6 +75,26 @@ pub(super) fn service(base: &mut Node, over: Node, is_compose: bool) {
         && had_volumes
     {
         volumes.sort_by(|one, other| one.text_of("target").cmp(other.text_of("target")));
+    }
+}
+
+/// Identifies a port in a merge as Compose does: a port with another address or target is another port.
+fn project_port_identity(port: &Node) -> String {
+    format!("{} {} {}", port.text_of("host_ip"), port.text_of("target"), port_identity(port))
+}
+
+/// Identifies a secret or config of a service in a merge by its target, which defaults to its source.
+fn payload_target(reference: &Node) -> String {
+    let target = reference.get("target").and_then(Node::as_text);
+    target.unwrap_or(reference.text_of("source")).to_owned()
+}
+
+/// Identifies a device in a merge by its path in the container, or else by its CDI name.
+fn device_target(item: &Node) -> String {
+    let text = item.as_text().unwrap_or_default();
+    match device::mapping(text) {
+        Some([_source, target, _access]) => target.to_owned(),
+        None => text.to_owned(),
     }
 }
 

@@ -68,7 +68,8 @@ pub fn load<'r>(options: &Options, reader: FileReader<'r>) -> Result<Project<'r>
     read(options, None, Context::new(reader, options.folder.clone()))
 }
 
-/// The same as Compose does it. Without files it looks for them, and the project always has a name.
+/// Reads and merges files as Docker Compose does. If the options name no files, it looks for them. The
+/// project always gets a name: `name`, or the one that Compose would give it.
 pub fn load_as_compose<'r>(
     options: &Options,
     name: Option<&str>,
@@ -76,9 +77,13 @@ pub fn load_as_compose<'r>(
 ) -> Result<Project<'r>, Diagnostic> {
     let mut context = Context::new(reader, options.folder.clone());
     context.is_compose = true;
-    read(&discovery::with_files(options, &mut context)?, name, context)
+
+    let options = discovery::with_files(options, &mut context)?;
+    read(&options, name, context)
 }
 
+/// Reads the files of `options` into one tree, without the services of inactive profiles. Only a Compose
+/// project uses `name`.
 fn read<'r>(
     options: &Options,
     name: Option<&str>,
@@ -94,24 +99,29 @@ fn read<'r>(
     let env_files: Vec<_> = options.env_files.iter().map(named).collect();
     let first = files.first().filter(|(path, _)| !is_input(path));
     let folder = first.map_or(options.folder.clone(), |(path, _)| absolute(path, ".."));
+
     let variables = Variables { caller: Rc::new(options.environment.clone()), files: Vec::new() };
     let mut scope = FileScope::new(folder.clone(), variables, &env_files, &mut context)?;
-    let name = context
-        .is_compose
-        .then(|| discovery::name(name, &files, &folder, &mut scope.variables, &mut context))
-        .transpose()?;
+    let name = if context.is_compose {
+        Some(discovery::name(name, &files, &folder, &mut scope.variables, &mut context)?)
+    } else {
+        None
+    };
+
     let root = scope.read_all(&files, &mut context)?;
     let mut root = root.ok_or_else(|| Place::file("--compose-file").diagnostic("name a file"))?;
     merge::remove_reset(&mut root);
     if let Some(name) = name {
         root.insert("name", root.with_text(name));
     }
+
     let profiles = match &options.profiles[..] {
         [] => scope.variables.get("COMPOSE_PROFILES").unwrap_or_default().to_owned(),
         given => given.join(","),
     };
     let inactive = select_profiles(&mut root, &profiles, &mut context)?;
     remove_inactive_payloads(&mut root, &inactive);
+
     let services = root.get_mut("services").and_then(Node::as_map_mut).into_iter().flatten();
     services.map(|(_, service)| service).try_for_each(environment::inline_files)?;
     Ok(Project { root, context, inactive, folder })

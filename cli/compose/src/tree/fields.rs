@@ -46,6 +46,11 @@ impl<'n> Field<'n> {
         Ok(self.read(Node::list)?.unwrap_or_default())
     }
 
+    /// Returns the items of a key that takes a list or a single value.
+    pub(crate) fn one_or_more(self) -> &'n [Node] {
+        self.0.map(Node::one_or_more).unwrap_or_default()
+    }
+
     pub(crate) fn texts(self) -> Result<Vec<String>> {
         self.list()?.iter().map(|item| item.text().map(str::to_owned)).collect()
     }

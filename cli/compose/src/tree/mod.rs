@@ -8,6 +8,12 @@ use std::{collections::BTreeMap, fmt::Display};
 pub(crate) use self::fields::{Field, Keys};
 use crate::diagnostic::{Diagnostic, Place, Result};
 
+/// The key that loading adds to a `build` without a context: the folder of its file.
+pub(crate) const DEFAULT_CONTEXT_KEY: &str = "x-folder";
+
+/// The key that loading adds to a bind mount: its relative source, as the file has it.
+pub(crate) const RELATIVE_SOURCE_KEY: &str = "x-relative";
+
 pub(crate) type Mapping = BTreeMap<String, Node>;
 
 #[derive(Clone, Debug)]
@@ -129,7 +135,9 @@ impl Node {
 
     /// Sets a key, if this is a mapping.
     pub(crate) fn insert(&mut self, key: &str, value: Self) {
-        self.as_map_mut().map(|entries| entries.insert(key.to_owned(), value));
+        if let Some(entries) = self.as_map_mut() {
+            entries.insert(key.to_owned(), value);
+        }
     }
 
     pub(crate) fn remove(&mut self, key: &str) -> Option<Self> {
