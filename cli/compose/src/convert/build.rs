@@ -2,12 +2,22 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use super::scope::StackScope;
+use protocol::wire::container_spec::Ulimit;
+
+use super::{container, payloads, scope::StackScope};
 use crate::{
     context::absolute,
     diagnostic::Result,
-    tree::{Field, Keys, Node},
+    tree::{DEFAULT_CONTEXT_KEY, Field, Keys, Node},
 };
+
+/// The keys with a mapping, and the flags that take each entry as `NAME=VALUE`.
+const MAPPING_FLAGS: [(&str, &str); 4] = [
+    ("args", "build-arg"),
+    ("labels", "label"),
+    ("additional_contexts", "build-context"),
+    ("ssh", "ssh"),
+];
 
 /// The keys with one or more values, and their flags.
 const PLAIN_FLAGS: [(&str, &str); 9] = [
@@ -22,6 +32,10 @@ const PLAIN_FLAGS: [(&str, &str); 9] = [
     ("no_cache_filter", "no-cache-filter"),
 ];
 
+/// The keys that are true or false, and the argument that stands for true.
+const SWITCHES: [(&str, &str); 3] =
+    [("no_cache", "--no-cache"), ("pull", "--pull"), ("privileged", "--allow=security.insecure")];
+
 /// How an image is built.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -30,16 +44,17 @@ pub struct Build {
     pub image: String,
     /// A folder or a URL.
     pub context: String,
-    /// Each is one word, such as `--target=web`.
+    /// The flags of the builder. Each is one word, such as `--target=web`.
     pub flags: Vec<String>,
     /// The content of the Dockerfile, if the compose file has it.
     pub inline: Option<String>,
     /// The secrets that are no files, as the variables that the flags name.
     pub secrets: BTreeMap<String, Vec<u8>>,
-    /// Empty for that of the nodes.
+    /// The platform to build for; empty for the platform of the nodes.
     pub platform: String,
 }
 
+/// Converts the key `build` of a service whose image has the name `image`.
 pub(super) fn convert(
     node: &Node,
     service: &Node,
@@ -47,91 +62,107 @@ pub(super) fn convert(
     scope: &mut StackScope<'_, '_>,
 ) -> Result<Build> {
     let mut keys = Keys::of(node)?;
-    let (context, mut flags) = (keys.take("context").or(keys.take("x-folder")).text()?, Vec::new());
-    if let Some(file) = keys.take("dockerfile").read(Node::text)?.filter(|it| !it.is_empty()) {
-        let file = if context.starts_with('/') {
-            absolute(Path::new(&context), file)
-        } else {
-            file.into()
-        };
-        flags.push(format!("--file={}", file.display()));
-    }
-    for (key, flag) in [
-        ("args", "build-arg"),
-        ("labels", "label"),
-        ("additional_contexts", "build-context"),
-        ("ssh", "ssh"),
-    ] {
-        for (name, value) in keys.take(key).entries()? {
-            if key == "additional_contexts" && value.text()?.starts_with("service:") {
-                return Err(value.error("name the image of that service with docker-image://, and add it to `depends_on`"));
-            }
-            flags.push(format!(
-                "--{flag}={name}{}",
-                value
-                    .unless_null()
-                    .read(Node::text)?
-                    .map(|it| format!("={it}"))
-                    .unwrap_or_default()
-            ));
-        }
-    }
-    for (key, flag) in PLAIN_FLAGS {
-        for value in keys.take(key).0.map_or(&[][..], Node::one_or_more) {
-            flags.push(format!("--{flag}={}", value.text()?));
-        }
-    }
-    for (key, flag) in [
-        ("no_cache", "--no-cache"),
-        ("pull", "--pull"),
-        ("privileged", "--allow=security.insecure"),
-    ] {
-        flags.extend(keys.take(key).flag()?.then(|| flag.to_owned()));
-    }
-    for limit in keys.take("ulimits").entries()?.map(super::container::ulimit) {
-        flags.push(limit.map(|it| format!("--ulimit={}={}:{}", it.name, it.soft, it.hard))?);
-    }
-    let secrets = secrets(keys.take("secrets"), &mut flags, scope)?;
-    for key in ["platforms", "provenance", "sbom", "isolation"] {
-        scope.ignore(
-            keys.take(key),
-            "one image without attestations is built, for the nodes or for `platform`",
-        );
-    }
-    let inline = keys.take("dockerfile_inline").read(Node::text)?.map(str::to_owned);
-    keys.finish()?;
-    Ok(Build {
+    let mut build = Build {
         image: image.to_owned(),
-        context,
-        flags,
-        inline,
-        secrets,
+        context: keys.take("context").or(keys.take(DEFAULT_CONTEXT_KEY)).text()?,
         platform: service.text_of("platform").to_owned(),
-    })
+        ..Build::default()
+    };
+
+    build.add_dockerfile(keys.take("dockerfile"))?;
+    build.add_mapping_flags(&mut keys)?;
+    build.add_plain_flags(&mut keys)?;
+    for secret in keys.take("secrets").list()? {
+        build.add_secret(secret, scope)?;
+    }
+
+    let instead = "one image without attestations is built, for the nodes or for `platform`";
+    for key in ["platforms", "provenance", "sbom", "isolation"] {
+        scope.ignore(keys.take(key), instead);
+    }
+
+    build.inline = keys.take("dockerfile_inline").read(Node::text)?.map(str::to_owned);
+    keys.finish()?;
+    Ok(build)
 }
 
-fn secrets(
-    items: Field<'_>,
-    flags: &mut Vec<String>,
-    scope: &mut StackScope<'_, '_>,
-) -> Result<BTreeMap<String, Vec<u8>>> {
-    let mut secrets = BTreeMap::new();
-    for item in items.list()? {
+impl Build {
+    /// Adds `--file`. Compose looks for the file in the context, and builders look in their working directory,
+    /// so the path becomes absolute unless the context is a URL.
+    fn add_dockerfile(&mut self, dockerfile: Field<'_>) -> Result<()> {
+        let file = dockerfile.text()?;
+        if file.is_empty() {
+            return Ok(());
+        }
+
+        let is_folder = self.context.starts_with('/');
+        let path = if is_folder { absolute(Path::new(&self.context), &file) } else { file.into() };
+        self.flags.push(format!("--file={}", path.display()));
+        Ok(())
+    }
+
+    /// Adds a flag for each entry of the keys that have a mapping, such as `args`.
+    fn add_mapping_flags(&mut self, keys: &mut Keys<'_>) -> Result<()> {
+        for (key, flag) in MAPPING_FLAGS {
+            for (name, value) in keys.take(key).entries()? {
+                if key == "additional_contexts" && value.text()?.starts_with("service:") {
+                    return Err(value.error(
+                        "name the image of that service with docker-image://, and add it to \
+                         `depends_on`",
+                    ));
+                }
+
+                self.flags.push(match value.unless_null().read(Node::text)? {
+                    Some(text) => format!("--{flag}={name}={text}"),
+                    None => format!("--{flag}={name}"),
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the flags for the keys with plain values, for switches, and for `ulimits`.
+    fn add_plain_flags(&mut self, keys: &mut Keys<'_>) -> Result<()> {
+        for (key, flag) in PLAIN_FLAGS {
+            for value in keys.take(key).one_or_more() {
+                self.flags.push(format!("--{flag}={}", value.text()?));
+            }
+        }
+
+        for (key, argument) in SWITCHES {
+            if keys.take(key).flag()? {
+                self.flags.push(argument.to_owned());
+            }
+        }
+
+        for entry in keys.take("ulimits").entries()? {
+            let Ulimit { name, soft, hard } = container::ulimit(entry)?;
+            self.flags.push(format!("--ulimit={name}={soft}:{hard}"));
+        }
+        Ok(())
+    }
+
+    /// Passes a top-level secret to the builder: a file by its path, other data in an environment variable,
+    /// which keeps it off the command line.
+    fn add_secret(&mut self, item: &Node, scope: &mut StackScope<'_, '_>) -> Result<()> {
         let [source, target, ..] = item.fields(["source", "target", "uid", "gid", "mode"])?;
         let name = source.text()?;
-        let defined = scope.root.get("secrets").and_then(|all| all.get(&name));
-        let defined = defined.ok_or_else(|| {
-            item.error(format!("{name} is not among the top-level `secrets`: add it there"))
-        })?;
-        let sources = ["file", "environment", "content"].map(|key| Field(defined.get(key)));
-        let (id, variable) =
-            (target.or(source).text()?, format!("SWARM_BUILD_SECRET_{}", secrets.len()));
-        if let Some(file) = sources[0].read(Node::text)? {
-            flags.push(format!("--secret=id={id},src={file}"));
-        } else {
-            flags.push(format!("--secret=id={id},env={variable}"));
-            secrets.insert(variable, super::payloads::data(defined, sources, scope)?);
+        let Some(definition) = scope.root.get("secrets").and_then(|all| all.get(&name)) else {
+            return Err(
+                item.error(format!("{name} is not among the top-level `secrets`: add it there"))
+            );
+        };
+        let id = target.or(source).text()?;
+
+        if let Some(file) = definition.get("file") {
+            self.flags.push(format!("--secret=id={id},src={}", file.text()?));
+            return Ok(());
         }
+
+        let variable = format!("SWARM_BUILD_SECRET_{}", self.secrets.len());
+        let sources = ["file", "environment", "content"].map(|key| Field(definition.get(key)));
+        self.flags.push(format!("--secret=id={id},env={variable}"));
+        self.secrets.insert(variable, payloads::data(definition, sources, scope)?);
+        Ok(())
     }
-    Ok(secrets)
 }

@@ -32,7 +32,9 @@ pub(super) fn convert(
         search: keys.take("dns_search").texts()?,
         options: keys.take("dns_opt").texts()?,
     };
-    let mut others = ContainerSpec::default();
+
+    // `security_opt` can add container options, which the result takes from here.
+    let mut with_options = ContainerSpec::default();
     Ok(ContainerSpec {
         labels: scope.labels(keys.take("labels"))?,
         command,
@@ -52,13 +54,13 @@ pub(super) fn convert(
         read_only: keys.take("read_only").flag()?,
         init: keys.take("init").read(Node::flag)?,
         isolation: keys.take("isolation").choice(&ISOLATIONS)?.into(),
-        privileges: Some(privileges(keys.take("security_opt"), &mut others, scope)?),
+        privileges: Some(privileges(keys.take("security_opt"), &mut with_options, scope)?),
         sysctls: keys.take("sysctls").pairs()?,
         capability_drop: capabilities(keys.take("cap_drop"), &capability_add)?,
         capability_add,
         ulimits: keys.take("ulimits").entries()?.map(ulimit).collect::<Result<_>>()?,
         oom_score_adj: keys.take("oom_score_adj").number()?,
-        ..others
+        ..with_options
     })
 }
 
@@ -78,7 +80,10 @@ fn command(
         // A spec cannot have an empty entry point, but the command can take its place.
         Some(command) if command.is_empty() => {
             if args.is_empty() {
-                scope.lack(entrypoint, "without a `command`, the entry point of the image runs");
+                scope.refuse_in_project(
+                    entrypoint,
+                    "without a `command`, the entry point of the image runs",
+                );
             }
             (args, command)
         }
@@ -164,6 +169,8 @@ fn health_check(check: &Node, scope: &mut StackScope<'_, '_>) -> Result<HealthCo
     })
 }
 
+/// Converts `security_opt`. An option that `Privileges` cannot express becomes an option of `container` in a
+/// Compose project, and is ignored in a stack.
 fn privileges(
     options: Field<'_>,
     container: &mut ContainerSpec,
@@ -171,7 +178,8 @@ fn privileges(
 ) -> Result<Privileges> {
     let mut privileges = Privileges::default();
     for option in options.list()? {
-        let (mut unreadable, mut has_profile) = (None, false);
+        let mut unreadable = None;
+        let mut has_profile = false;
         let read = |path: &str| {
             has_profile = true;
             scope.context.bytes(Path::new(path), &option.place).map_err(|error| {
@@ -180,25 +188,28 @@ fn privileges(
             })
         };
         let added = notation::add_security_option(&mut privileges, option.text()?, read);
-        unreadable.map_or(Ok(()), Err)?;
-        if let Err(invalid) = added {
-            if has_profile {
-                return Err(option.error(invalid));
-            }
-            match scope.context.is_compose {
-                true => container
+        if let Some(error) = unreadable {
+            return Err(error);
+        }
+
+        match added {
+            Ok(()) => {}
+            Err(invalid) if has_profile => return Err(option.error(invalid)),
+            Err(_) if scope.context.is_compose => {
+                container
                     .add_option("security-opt", option.text()?)
-                    .map_err(|why| option.error(why))?,
-                false => scope.ignore_in_stack(
-                    Field(Some(option)),
-                    "the container keeps the default of its engine",
-                ),
+                    .map_err(|why| option.error(why))?;
+            }
+            Err(_) => {
+                let instead = "the container keeps the default of its engine";
+                scope.ignore_in_stack(Field(Some(option)), instead);
             }
         }
     }
     Ok(privileges)
 }
 
+/// Converts an entry of `ulimits`. A single number is both the soft and the hard limit.
 pub(super) fn ulimit((name, limit): (&String, &Node)) -> Result<Ulimit> {
     let (soft, hard) = match limit.as_map() {
         Some(_) => {

@@ -148,6 +148,7 @@ fn short_restart(restart: &Node) -> Result<RestartPolicy> {
     Ok(RestartPolicy { condition: condition.into(), max_attempts, ..RestartPolicy::default() })
 }
 
+/// Returns on which nodes the tasks may run, from `deploy.placement` and `platform`.
 pub(super) fn placement(
     keys: &mut Keys<'_>,
     deploy: &mut Keys<'_>,
@@ -164,29 +165,36 @@ pub(super) fn placement(
             Ok(Ok(())) => {}
         }
     }
+
+    // WebAssembly needs a `runtime`, and no node of that platform.
+    let platform = keys.take("platform");
+    let is_wasm = scope.context.is_compose && platform.text()?.starts_with("wasi");
+    let platform = if is_wasm { Field(None) } else { platform };
+
     let preference = |item: &Node| {
         let [spread] = item.fields(["spread"])?;
         let spread =
             SpreadOver { spread_descriptor: spread.required(item, "spread")?.text()?.to_owned() };
         Ok(PlacementPreference { preference: Some(Preference::Spread(spread)) })
     };
-    let is_wasm = scope.context.is_compose && keys.take("platform").text()?.starts_with("wasi");
-    let platform = |node: &Node| {
-        let mut parts = node.text()?.split('/').map(str::to_owned);
-        let (os, architecture) =
-            (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
-        if parts.next().is_some() {
-            scope.warn(node, "the variant is ignored: nodes report only their architecture");
-        }
-        Ok(Platform { os, architecture })
-    };
-    // WebAssembly needs a `runtime`, and no node of that platform.
-    let wanted = Field(keys.take("platform").0.filter(|_| !is_wasm));
+
     Ok(Placement {
         constraints: constraints.texts()?,
         preferences: preferences.list()?.iter().map(preference).collect::<Result<_>>()?,
-        platforms: Vec::from_iter(wanted.read(platform)?),
+        platforms: Vec::from_iter(platform.read(|node| node_platform(node, scope))?),
         max_replicas: max_replicas.number()?,
         ..Placement::default()
     })
+}
+
+/// Parses `OS[/ARCHITECTURE[/VARIANT]]`.
+fn node_platform(node: &Node, scope: &mut StackScope<'_, '_>) -> Result<Platform> {
+    let mut parts = node.text()?.split('/').map(str::to_owned);
+    let os = parts.next().unwrap_or_default();
+    let architecture = parts.next().unwrap_or_default();
+
+    if parts.next().is_some() {
+        scope.warn(node, "the variant is ignored: nodes report only their architecture");
+    }
+    Ok(Platform { os, architecture })
 }

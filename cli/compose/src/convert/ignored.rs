@@ -3,7 +3,7 @@
 use protocol::container_option::OPTIONS;
 
 use super::scope::StackScope;
-use crate::tree::Keys;
+use crate::tree::{Field, Keys};
 
 const IGNORED: &[(&[&str], &str)] = &[
     (
@@ -55,8 +55,10 @@ const IGNORED: &[(&[&str], &str)] = &[
     ),
 ];
 
-/// Those that `swarmctl up` applies beside the options of containers, and those that it refuses.
+/// The keys that `swarmctl up` applies although no container option stands for them.
 const APPLIED: [&str; 4] = ["container_name", "gpus", "links", "volumes_from"];
+
+/// The keys that `swarmctl up` refuses, because a project would not work without their effect.
 const NEEDED: [&str; 7] = [
     "external_links",
     "models",
@@ -67,25 +69,40 @@ const NEEDED: [&str; 7] = [
     "use_api_socket",
 ];
 
+/// The values of `pull_policy` that `swarmctl up` accepts without a warning.
 const PULL_POLICIES: [&str; 4] = ["always", "build", "if_not_present", "missing"];
 
-/// Warns about each of these keys that a service has.
+/// Reports each key of a service that has no effect.
 pub(super) fn warn(keys: &mut Keys<'_>, scope: &mut StackScope<'_, '_>) {
     for (names, instead) in IGNORED {
         for name in *names {
             let field = keys.take(name);
-            let is_applied =
-                APPLIED.contains(name) || OPTIONS.iter().any(|it| it.compose_key == *name);
-            match (is_applied, scope.context.is_compose) {
-                (true, true) => {}
-                (true, false) => scope.ignore_in_stack(field, instead),
-                (false, true)
-                    if *name == "expose"
-                        || *name == "pull_policy"
-                            && field.text().is_ok_and(|it| PULL_POLICIES.contains(&&*it)) => {}
-                (false, _) if NEEDED.contains(name) => scope.lack(field, instead),
-                (false, _) => scope.ignore(field, instead),
+            let works_in_project = is_applied_by_up(name) || is_fulfilled_anyway(name, field);
+            if scope.context.is_compose && works_in_project {
+                continue;
+            }
+
+            if is_applied_by_up(name) {
+                scope.ignore_in_stack(field, instead);
+            } else if NEEDED.contains(name) {
+                scope.refuse_in_project(field, instead);
+            } else {
+                scope.ignore(field, instead);
             }
         }
+    }
+}
+
+/// Whether `swarmctl up` applies a key that stacks ignore.
+fn is_applied_by_up(key: &str) -> bool {
+    APPLIED.contains(&key) || OPTIONS.iter().any(|option| option.compose_key == key)
+}
+
+/// Whether a Compose project gets what a key asks for, although its spec has no field for the key.
+fn is_fulfilled_anyway(key: &str, field: Field<'_>) -> bool {
+    match key {
+        "expose" => true,
+        "pull_policy" => field.text().is_ok_and(|policy| PULL_POLICIES.contains(&&*policy)),
+        _ => false,
     }
 }

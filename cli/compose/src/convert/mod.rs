@@ -3,6 +3,7 @@
 mod build;
 mod container;
 mod deploy;
+mod fixed_addresses;
 mod ignored;
 mod mounts;
 mod networks;
@@ -59,11 +60,11 @@ pub struct Stack {
     pub refusals: Vec<Diagnostic>,
     /// The folder of the project, if it was read as Compose does.
     pub project_folder: Option<PathBuf>,
-    /// Then also the builds by the names of their services,
+    /// The builds of a Compose project, by the names of their services.
     pub builds: BTreeMap<String, Declared<Build>>,
-    /// the services with `pull_policy: always`,
+    /// The services of a Compose project that have `pull_policy: always`.
     pub pulled_always: BTreeSet<String>,
-    /// and the sources of bind mounts that the files name by a relative path, with that path.
+    /// The relative paths by which a Compose project names the sources of bind mounts, by their absolute paths.
     pub relative_sources: BTreeMap<String, String>,
 }
 
@@ -92,10 +93,13 @@ pub struct StackService {
 }
 
 impl StackService {
-    /// The message for a leader, with a spec whose references are resolved.
+    /// Returns this service as the leader takes it. `spec` is its spec with resolved references.
     pub fn message(&self, spec: ServiceSpec) -> protocol::swarm::StackService {
-        let depends_on =
-            self.depends_on.iter().map(|(name, it)| (name.clone(), (*it).into())).collect();
+        let depends_on = self
+            .depends_on
+            .iter()
+            .map(|(name, condition)| (name.clone(), (*condition).into()))
+            .collect();
         protocol::swarm::StackService { spec: Some(spec), depends_on }
     }
 }
@@ -108,12 +112,14 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
     if context.is_compose {
         rewrite::resolve_references(&mut root, name, &mut context)?;
     }
+
     let section = |key| Field(root.get(key));
     if let Some(own) = section("name").0
         && own.text()? != name
     {
         context.warn(&own.place, format!("ignored: the command line calls the stack {name}"));
     }
+
     let mut scope = StackScope::new(name, &root, context);
     let services = section("services").required(&root, "services")?;
     let jobs = order::awaited_jobs(services.map()?.values().chain(inactive.values()));
@@ -124,11 +130,13 @@ pub fn convert(project: Project<'_>, name: &str) -> Result<Stack, Diagnostic> {
     }
     ports::check_conflicts(services, &converted, &mut scope);
     let services = order::sorted(services, converted, &mut scope)?;
+
     let (mut networks, external_networks) = networks::definitions(&mut scope)?;
-    networks::reserve_addresses(&mut networks, &services)?;
+    fixed_addresses::reserve(&mut networks, &services)?;
     let secrets = payloads::definitions("secrets", &mut scope)?;
     let configs = payloads::definitions("configs", &mut scope)?;
     mounts::check_definitions(&mut scope)?;
+
     Ok(Stack {
         name: name.to_owned(),
         networks,

@@ -13,7 +13,7 @@ use super::scope::{Definition, StackScope};
 use crate::{
     diagnostic::Result,
     notation,
-    tree::{Field, Keys, Node},
+    tree::{Field, Keys, Node, RELATIVE_SOURCE_KEY},
 };
 
 const TYPES: [(&str, Type); 5] = [
@@ -40,18 +40,21 @@ const PROPAGATIONS: [(&str, Propagation); 6] = [
 
 /// Returns the mounts of `volumes` and `tmpfs`.
 pub(super) fn convert(keys: &mut Keys<'_>, scope: &mut StackScope<'_, '_>) -> Result<Vec<Mount>> {
-    let (mut mounts, mut targets) = (Vec::new(), BTreeSet::new());
+    let mut mounts: Vec<Mount> = Vec::new();
+    let mut targets = BTreeSet::new();
+
     for item in keys.take("volumes").list()? {
         let mount = mount(item, scope)?;
         let is_repeated = !targets.insert(mount.target.clone());
         if is_repeated && scope.context.is_compose {
             scope.warn(item, format!("replaces the earlier mount at {}", mount.target));
-            mounts.retain(|it: &Mount| it.target != mount.target);
+            mounts.retain(|earlier| earlier.target != mount.target);
         } else if is_repeated {
             scope.refuse(&item.place, format!("{} is mounted twice: remove one", mount.target));
         }
         mounts.push(mount);
     }
+
     for item in keys.take("tmpfs").list()? {
         let mount = short_tmpfs(item, scope)?;
         match targets.insert(mount.target.clone()) {
@@ -74,18 +77,20 @@ fn short_tmpfs(item: &Node, scope: &mut StackScope<'_, '_>) -> Result<Mount> {
     // Engines set these two on every tmpfs.
     let options = options.split(',').filter(|option| !matches!(*option, "nosuid" | "nodev"));
     let (known, others): (Vec<_>, Vec<_>) = options.partition(is_known);
-    if !others.is_empty() {
-        match scope.context.is_compose
-            && others.iter().any(|it| it.contains("id="))
-            && known.iter().any(|it| it.starts_with("mode"))
-        {
-            true => scope.refuse(&item.place, "a tmpfs belongs to root: remove uid, gid and mode"),
-            false => scope.warn(item, format!("these options are ignored: {}", others.join(", "))),
-        }
+
+    // With its mode but without its owner, the tmpfs could be closed to the user of the container.
+    let sets_owner = others.iter().any(|option| option.contains("id="));
+    let sets_mode = known.iter().any(|option| option.starts_with("mode"));
+    if scope.context.is_compose && sets_owner && sets_mode {
+        scope.refuse(&item.place, "a tmpfs belongs to root: remove uid, gid and mode");
+    } else if !others.is_empty() {
+        scope.warn(item, format!("these options are ignored: {}", others.join(", ")));
     }
+
     item.with_text(format!("{target}:{}", known.join(","))).parsed(notation::tmpfs)
 }
 
+/// Converts an item of `volumes`. Each kind of mount takes its own options, and the rest cause warnings.
 fn mount(item: &Node, scope: &mut StackScope<'_, '_>) -> Result<Mount> {
     let [kind, source, target, read_only, consistency, mut bind, mut volume, mut tmpfs, image] =
         item.fields([
@@ -116,11 +121,9 @@ fn mount(item: &Node, scope: &mut StackScope<'_, '_>) -> Result<Mount> {
             return Err(item.error("add the key `source`"));
         }
         (Type::Bind | Type::Npipe, source) => {
-            scope.relative_sources.extend(
-                item.get("x-relative")
-                    .and_then(Node::as_text)
-                    .map(|it| (source.to_owned(), it.to_owned())),
-            );
+            if let Some(relative) = item.get(RELATIVE_SOURCE_KEY).and_then(Node::as_text) {
+                scope.relative_sources.insert(source.to_owned(), relative.to_owned());
+            }
             mount.bind_options = Field(bind.0.take()).read(|bind| bind_options(bind, scope))?;
         }
         (Type::Cluster, source) if source.starts_with("group:") => {}

@@ -1,6 +1,6 @@
 //! The networks of a stack, and the attachments of its services.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{collections::BTreeMap, net::IpAddr};
 
 use ipnet::IpNet;
 use protocol::wire::{
@@ -9,7 +9,8 @@ use protocol::wire::{
 };
 
 use super::{
-    Declared, StackService,
+    Declared, fixed_addresses,
+    rewrite::ALIASES_KEY,
     scope::{Definition, StackScope},
 };
 use crate::{
@@ -30,9 +31,11 @@ pub(super) fn attachments(
     is_process: bool,
     scope: &mut StackScope<'_, '_>,
 ) -> Result<(Vec<NetworkAttachmentConfig>, bool)> {
-    let (networks, mode) = (keys.take("networks"), keys.take("network_mode"));
+    let networks = keys.take("networks");
+    let mode = keys.take("network_mode");
     let mut named: Vec<_> = networks.entries()?.map(|(name, node)| (&**name, node)).collect();
     let is_on_host = mode.text()? == "host";
+
     if is_process {
         for field in [networks, Field(mode.0.filter(|_| !is_on_host))] {
             scope.ignore(field, "a process (`image: host`) is on the network of its machine");
@@ -43,20 +46,17 @@ pub(super) fn attachments(
         let host = NetworkAttachmentConfig { target: "host".to_owned(), ..Default::default() };
         return Ok((vec![host], true));
     }
-    if let Some(mode) = mode.0.filter(|it| scope.context.is_compose && it.as_text() != Some("")) {
-        if !named.is_empty() || !["none", "bridge", "default"].contains(&mode.text()?) {
-            let text = "a container cannot share the network of another, which may be on another node: use `networks`, or one of host, bridge and none";
-            scope.refuse(&mode.place, text);
-        } else if service.get("links").is_some() {
-            scope.refuse(
-                &mode.place,
-                "`links` need a network of the project: remove this key from both services",
-            );
-        } else if mode.text()? == "none" && service.get("ports").is_some() {
-            scope.refuse(&mode.place, "a container without a network has no `ports`: remove them");
+    if scope.context.is_compose
+        && let Some(mode) = mode.0
+        && !mode.text()?.is_empty()
+    {
+        let has_networks = !named.is_empty();
+        if let Some(refusal) = network_mode_refusal(mode.text()?, has_networks, service) {
+            scope.refuse(&mode.place, refusal);
         }
         return Ok((Vec::new(), false));
     }
+
     let no_options = service.with(Value::Null);
     if named.is_empty() {
         named.push(("default", &no_options));
@@ -64,15 +64,17 @@ pub(super) fn attachments(
     let mut attachments = Vec::new();
     for (name, node) in named {
         let target = scope.resolve("networks", name, node)?.name;
-        let mut one = attachment(key, scope.without_dots(target), node.unless_null(), scope)?;
-        if scope.context.is_compose && !one.aliases.is_empty() {
-            one.aliases.extend(
-                Field(service.get("x-aliases")).texts()?.into_iter().filter(|it| it != key),
-            );
+        let mut attachment =
+            attachment(key, scope.without_dots(target), node.unless_null(), scope)?;
+        let takes_aliases = !attachment.aliases.is_empty();
+        if scope.context.is_compose && takes_aliases {
+            let aliases = Field(service.get(ALIASES_KEY)).texts()?;
+            attachment.aliases.extend(aliases.into_iter().filter(|alias| alias != key));
         }
-        attachments.push(one);
+        attachments.push(attachment);
     }
     attachments.sort_by(|one, other| one.target.cmp(&other.target));
+
     let targets: Vec<_> = attachments.iter().map(|one| &*one.target).collect();
     let instead =
         format!("the container has a network stack of its own, on {}", targets.join(", "));
@@ -80,6 +82,23 @@ pub(super) fn attachments(
     Ok((attachments, false))
 }
 
+/// Returns why a service of a Compose project cannot have its `network_mode`, if it cannot.
+fn network_mode_refusal(mode: &str, has_networks: bool, service: &Node) -> Option<&'static str> {
+    if has_networks || !matches!(mode, "none" | "bridge" | "default") {
+        Some(
+            "a container cannot share the network of another, which may be on another node: use \
+             `networks`, or one of host, bridge and none",
+        )
+    } else if service.get("links").is_some() {
+        Some("`links` need a network of the project: remove this key from both services")
+    } else if mode == "none" && service.get("ports").is_some() {
+        Some("a container without a network has no `ports`: remove them")
+    } else {
+        None
+    }
+}
+
+/// Converts the options with which a service joins the network `target`.
 fn attachment(
     service: &str,
     target: String,
@@ -97,14 +116,17 @@ fn attachment(
         "mac_address",
         "priority",
     ])?;
-    let (mut addresses, instead) =
-        (Vec::new(), "each task gets a free address; reach the service by its name");
-    match ipv4.0.filter(|_| scope.context.is_compose) {
-        Some(node) => addresses.push(fixed_address(node)?.to_string()),
-        None => scope.ignore_in_stack(ipv4, instead),
+
+    let instead = "each task gets a free address; reach the service by its name";
+    let mut addresses = Vec::new();
+    if !scope.context.is_compose {
+        scope.ignore_in_stack(ipv4, instead);
+    } else if let Some(address) = ipv4.read(fixed_addresses::parse)? {
+        addresses.push(address.to_string());
     }
     scope.ignore(ipv6, instead);
     others.into_iter().for_each(|other| scope.ignore(other, "the node sets up the interface"));
+
     let mut aliases = aliases.texts()?;
     if !PREDEFINED.contains(&&*target) {
         aliases.push(service.to_owned());
@@ -182,42 +204,25 @@ const KEYS: [&str; 10] = [
     "external",
 ];
 
+/// Converts a network that the stack creates. The fields are the values of `KEYS`.
 fn spec(
     definition: Definition<'_>,
     [driver, options, ipam, internal, attachable, ipv4, ipv6, labels, ..]: [Field<'_>; 10],
     scope: &mut StackScope<'_, '_>,
 ) -> Result<NetworkSpec> {
-    let name = Some(driver.text()?)
-        .filter(|it| !(it.is_empty() || scope.context.is_compose && it == "bridge"));
-    let name = name.unwrap_or("overlay".to_owned());
-    let mut pairs = options.pairs()?;
-    for (key, node) in
-        options.entries()?.filter(|(key, _)| key.starts_with("com.docker.network.bridge."))
+    let name = driver_name(driver, scope)?;
+    let options = driver_options(options, scope)?;
+
+    if let Some(node) = ipv6.0
+        && node.flag()?
+        && name.eq_ignore_ascii_case("overlay")
     {
-        if scope.context.is_compose
-            && let Some(value) = pairs.remove(key)
-        {
-            let restricts =
-                value == "false" || key.ends_with("host_binding_ipv4") && value != "0.0.0.0";
-            let report = if restricts { StackScope::lack } else { StackScope::ignore };
-            report(scope, Field(Some(node)), "the network is an ordinary overlay");
-        }
-    }
-    if let Some(driver) = driver.0.filter(|_| !name.eq_ignore_ascii_case("overlay")) {
-        match LOCAL_DRIVERS.contains(&&*name.to_lowercase()) {
-            true => scope.warn(driver, format!(
-                "a {name} network ends at its node and has no service names: remove this key to get \
-                 an overlay"
-            )),
-            false => scope.refuse(&driver.place, "network plugins are not supported: use overlay"),
-        }
-    }
-    if let (Some(node), true) = (ipv6.0, ipv6.flag()? && name.eq_ignore_ascii_case("overlay")) {
         scope.warn(node, "on swarmd nodes, the tasks in an overlay get only IPv4 addresses");
     }
     if ipv4.read(Node::flag)? == Some(false) {
         scope.ignore(ipv4, "every network has IPv4 addresses");
     }
+
     let ipam = ipam.read(|ipam| addresses(ipam, scope))?;
     Ok(NetworkSpec {
         annotations: Some(scope.annotations(
@@ -226,7 +231,7 @@ fn spec(
             definition.name,
             labels,
         )?),
-        driver_config: Some(Driver { name, options: pairs }),
+        driver_config: Some(Driver { name, options }),
         ipv6_enabled: ipv6.flag()?,
         internal: internal.flag()?,
         ipam: ipam.flatten(),
@@ -235,53 +240,55 @@ fn spec(
     })
 }
 
-fn fixed_address(node: &Node) -> Result<IpAddr> {
-    node.text()?
-        .parse()
-        .ok()
-        .filter(IpAddr::is_ipv4)
-        .ok_or_else(|| node.mismatch("an address such as 10.9.0.5"))
+/// Returns the driver of a network, and reports one that does not connect nodes. The bridge of a Compose
+/// project becomes an overlay, so that its services reach each other on any node.
+fn driver_name(driver: Field<'_>, scope: &mut StackScope<'_, '_>) -> Result<String> {
+    let Some(node) = driver.0 else { return Ok("overlay".to_owned()) };
+    let name = node.text()?;
+    let is_project_bridge = scope.context.is_compose && name == "bridge";
+    if name.is_empty() || is_project_bridge {
+        return Ok("overlay".to_owned());
+    }
+
+    if LOCAL_DRIVERS.contains(&&*name.to_lowercase()) {
+        let warning = format!(
+            "a {name} network ends at its node and has no service names: remove this key to get \
+             an overlay"
+        );
+        scope.warn(node, warning);
+    } else if !name.eq_ignore_ascii_case("overlay") {
+        scope.refuse(&node.place, "network plugins are not supported: use overlay");
+    }
+    Ok(name.to_owned())
 }
 
-/// Checks the fixed addresses of services, and gives their subnets a range for all others that has none of them.
-pub(super) fn reserve_addresses(
-    networks: &mut [Declared<NetworkSpec>],
-    services: &[StackService],
-) -> Result<()> {
-    let mut fixed = BTreeSet::new();
-    for service in services {
-        for one in service.spec.task.iter().flat_map(|it| &it.networks) {
-            let Some(address) = one.addresses.first().and_then(|it| it.parse::<IpAddr>().ok())
-            else {
-                continue;
-            };
-            let own = networks
-                .iter()
-                .find(|it| it.value.annotations.as_ref().is_some_and(|it| it.name == one.target));
-            let mut subnets = own
-                .iter()
-                .flat_map(|it| &it.value.ipam)
-                .flat_map(|it| &it.configs)
-                .flat_map(|it| it.subnet.parse::<IpNet>());
-            if !fixed.insert(address) || own.is_some() && !subnets.any(|it| it.contains(&address)) {
-                return Err(service.place.diagnostic(format!(
-                    "{address} must be in a `subnet` of {}, and belong to one service",
-                    one.target
-                )));
-            }
+/// Reads `driver_opts`. A Compose project loses the options of bridges, which overlays do not have. An option
+/// that restricts access is refused, because its loss would expose the services.
+fn driver_options(
+    options: Field<'_>,
+    scope: &mut StackScope<'_, '_>,
+) -> Result<BTreeMap<String, String>> {
+    let mut pairs = options.pairs()?;
+    if !scope.context.is_compose {
+        return Ok(pairs);
+    }
+
+    let instead = "the network is an ordinary overlay";
+    for (key, node) in options.entries()? {
+        if !key.starts_with("com.docker.network.bridge.") {
+            continue;
+        }
+        let Some(value) = pairs.remove(key) else { continue };
+
+        let disables_feature = value == "false";
+        let limits_address = key.ends_with("host_binding_ipv4") && value != "0.0.0.0";
+        if disables_feature || limits_address {
+            scope.refuse_in_project(Field(Some(node)), instead);
+        } else {
+            scope.ignore(Field(Some(node)), instead);
         }
     }
-    for config in
-        networks.iter_mut().flat_map(|it| &mut it.value.ipam).flat_map(|it| &mut it.configs)
-    {
-        let Ok(all) = config.range.parse().or(config.subnet.parse::<IpNet>()) else { continue };
-        let mut blocks = (all.prefix_len()..=32).flat_map(|bits| all.subnets(bits)).flatten();
-        let free = blocks.find(|it| fixed.range(it.network()..=it.broadcast()).next().is_none());
-        if let Some(free) = free.filter(|it| it.prefix_len() > all.prefix_len()) {
-            config.range = free.to_string();
-        }
-    }
-    Ok(())
+    Ok(pairs)
 }
 
 fn addresses(ipam: &Node, scope: &mut StackScope<'_, '_>) -> Result<Option<IpamOptions>> {

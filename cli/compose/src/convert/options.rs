@@ -11,58 +11,83 @@ use crate::{
     tree::{Field, Node},
 };
 
+/// Adds a container option for each key of a service that stands for one, such as `privileged`.
 pub(super) fn add(service: &Node, container: &mut ContainerSpec) -> Result<()> {
     for option in OPTIONS {
-        let Some(node) = service.get(option.compose_key).filter(|it| it.as_text() != Some(""))
-        else {
+        let Some(node) = service.get(option.compose_key) else { continue };
+        if node.as_text() == Some("") {
             continue;
-        };
-        let values = match option.kind {
-            OptionKind::Switch => Vec::from_iter(node.flag()?.then(|| true.to_string())),
-            OptionKind::Bytes => vec![node.parsed(notation::capacity_bytes)?.to_string()],
-            OptionKind::List | OptionKind::Device => Field(Some(node)).texts()?,
-            OptionKind::Pairs => Field(Some(node))
-                .pairs()?
-                .iter()
-                .map(|(key, value)| format!("{key}={value}"))
-                .collect(),
-            OptionKind::Number | OptionKind::Text | OptionKind::Word(_) | _ => {
-                vec![node.text()?.to_owned()]
-            }
-        };
-        values
-            .iter()
-            .try_for_each(|it| container.add_option(option.name, it))
-            .map_err(|why| node.error(why))?;
+        }
+
+        for value in option_values(node, option.kind)? {
+            container.add_option(option.name, &value).map_err(|why| node.error(why))?;
+        }
     }
     Ok(())
 }
 
-/// Reads `gpus`, or the devices that a service reserves.
+/// Converts the value of a key to the texts that a spec stores. A switch that is off has none.
+fn option_values(node: &Node, kind: OptionKind) -> Result<Vec<String>> {
+    let field = Field(Some(node));
+    Ok(match kind {
+        OptionKind::Switch if node.flag()? => vec!["true".to_owned()],
+        OptionKind::Switch => Vec::new(),
+        OptionKind::Bytes => vec![node.parsed(notation::capacity_bytes)?.to_string()],
+        OptionKind::List | OptionKind::Device => field.texts()?,
+        OptionKind::Pairs => {
+            field.pairs()?.iter().map(|(key, value)| format!("{key}={value}")).collect()
+        }
+        OptionKind::Number | OptionKind::Text | OptionKind::Word(_) | _ => vec![field.text()?],
+    })
+}
+
+/// Adds the container options for `gpus`, or for the devices that a service reserves.
 pub(super) fn add_gpus(requests: Field<'_>, container: &mut ContainerSpec) -> Result<()> {
-    for request in requests.0.map_or(&[][..], Node::one_or_more) {
-        let mut add =
-            |name, value: &str| container.add_option(name, value).map_err(|why| request.error(why));
-        if let Some(count) = request.as_text() {
-            add(GPUS, count)?;
-            continue;
-        }
-        let [driver, count, ids, capabilities, options] =
-            request.fields(["driver", "count", "device_ids", "capabilities", "options"])?;
-        let kind = match &*driver.text()? {
-            _ if options.0.is_some() || capabilities.texts()?.iter().any(|it| it == "tpu") => None,
-            "" | "nvidia" => Some("nvidia.com/gpu="),
-            "amd" => Some("amd.com/gpu="),
-            "cdi" => Some(""),
-            _ => None,
-        };
-        let kind = kind.ok_or_else(|| request.error("nodes find devices through CDI: use `driver: cdi` with `device_ids`, and no `options`"))?;
-        match (&*ids.texts()?, &*count.text()?) {
-            ([], "0") => {}
-            ([], "" | "-1") => add(GPUS, "all")?,
-            ([], count) => add(GPUS, count)?,
-            (ids, _) => ids.iter().try_for_each(|id| add(DEVICE, &format!("{kind}{id}")))?,
-        }
+    for request in requests.one_or_more() {
+        add_gpu_request(request, container)?;
     }
     Ok(())
+}
+
+/// Adds one request: a number of GPUs, or devices by their IDs.
+fn add_gpu_request(request: &Node, container: &mut ContainerSpec) -> Result<()> {
+    let mut add =
+        |name, value: &str| container.add_option(name, value).map_err(|why| request.error(why));
+    if let Some(count) = request.as_text() {
+        return add(GPUS, count);
+    }
+
+    let [driver, count, ids, capabilities, options] =
+        request.fields(["driver", "count", "device_ids", "capabilities", "options"])?;
+    let unsupported = || {
+        request.error(
+            "nodes find devices through CDI: use `driver: cdi` with `device_ids`, and no `options`",
+        )
+    };
+    let driver = driver.text()?;
+    if options.0.is_some() || capabilities.texts()?.iter().any(|name| name == "tpu") {
+        return Err(unsupported());
+    }
+    let prefix = cdi_prefix(&driver).ok_or_else(unsupported)?;
+
+    let ids = ids.texts()?;
+    let count = count.text()?;
+    if !ids.is_empty() {
+        return ids.iter().try_for_each(|id| add(DEVICE, &format!("{prefix}{id}")));
+    }
+    match count.as_str() {
+        "0" => Ok(()),
+        "" | "-1" => add(GPUS, "all"),
+        count => add(GPUS, count),
+    }
+}
+
+/// Returns the prefix that turns a device ID of a driver into a CDI name; `None` for an unknown driver.
+fn cdi_prefix(driver: &str) -> Option<&'static str> {
+    match driver {
+        "" | "nvidia" => Some("nvidia.com/gpu="),
+        "amd" => Some("amd.com/gpu="),
+        "cdi" => Some(""),
+        _ => None,
+    }
 }

@@ -32,11 +32,15 @@ pub(super) fn awaited_jobs<'n>(services: impl Iterator<Item = &'n Node>) -> BTre
     dependencies.filter(|(_, node)| is_awaited(node)).map(|(key, _)| &**key).collect()
 }
 
+/// Reads `depends_on` of all services, and reports dependencies on services that the stack lacks.
 fn dependencies<'n>(
     services: &'n Node,
     scope: &mut StackScope<'_, '_>,
 ) -> Result<DependencyGraph<'n>> {
-    let (all, mut graph, mut missing) = (services.map()?, DependencyGraph::new(), 0);
+    let all = services.map()?;
+    let mut graph = DependencyGraph::new();
+    let mut missing = 0;
+
     for (name, service) in all {
         let own = graph.entry(name).or_default();
         for (key, node) in Field(service.get("depends_on")).entries()? {
@@ -47,6 +51,7 @@ fn dependencies<'n>(
             if restart.flag()? {
                 scope.ignore(restart, "an update of a service does not restart others");
             }
+
             if all.contains_key(key) {
                 if !is_required {
                     let instead = format!("the deployment waits for {key}, and fails with it");
@@ -54,19 +59,20 @@ fn dependencies<'n>(
                 }
                 // Under Compose, a container can be reached before it is healthy. A task cannot.
                 let is_checked = scope.context.is_compose && all[key].get("healthcheck").is_some();
-                own.insert(
-                    key,
-                    (if is_checked { condition.max(Condition::Healthy) } else { condition }, node),
-                );
+                let condition =
+                    if is_checked { condition.max(Condition::Healthy) } else { condition };
+                own.insert(key, (condition, node));
                 continue;
             }
+
             missing += 1;
             let candidates =
                 all.keys().map(String::as_str).take_while(|_| missing <= SUGGESTIONS_MAX);
             let advice = suggestion(key, candidates, "add it, or activate its profile");
             let text = format!("the stack has no service {key}: {advice}");
             // Docker deploys files whose short form names an unknown service.
-            if is_required && (condition != Condition::Started || scope.context.is_compose) {
+            let is_tolerated = condition == Condition::Started && !scope.context.is_compose;
+            if is_required && !is_tolerated {
                 return Err(node.error(text));
             }
             scope.ignore(Field(Some(node)), &text);

@@ -116,10 +116,12 @@ pub(super) fn definitions(
                 "name",
                 "external",
             ])?;
-        // That of a build stays on this machine.
+
+        // A project sends only what its services use, so the secret of a build stays on this machine.
         if scope.context.is_compose && !scope.is_used(section, key) {
             continue;
         }
+
         scope.ignore_external(&definition)?;
         let place = definition.place;
         if definition.is_external {
@@ -129,6 +131,7 @@ pub(super) fn definitions(
             }
             continue;
         }
+
         let driver = match driver.0 {
             Some(name) => {
                 scope.refuse(&name.place, "drivers are not supported: use `file` or `environment`");
@@ -148,6 +151,7 @@ pub(super) fn definitions(
                 );
             }
         }
+
         let value = SecretSpec {
             annotations: Some(scope.annotations(section, &place, definition.name, labels)?),
             data: bytes.into(),
@@ -168,6 +172,7 @@ fn template_driver(field: Field<'_>, scope: &mut StackScope<'_, '_>) -> Result<O
     Ok(Some(Driver { name, ..Driver::default() }))
 }
 
+/// Returns the data of a secret or config. `sources` are its keys `file`, `environment` and `content`.
 pub(super) fn data(
     object: &Node,
     sources: [Field<'_>; 3],

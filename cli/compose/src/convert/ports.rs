@@ -33,16 +33,17 @@ pub(super) fn endpoint(
     scope: &mut StackScope<'_, '_>,
 ) -> Result<EndpointSpec> {
     let modes = [("vip", ResolutionMode::Vip), ("dnsrr", ResolutionMode::Dnsrr)];
-    let (mode, items) = (deploy.take("endpoint_mode").choice(&modes)?, keys.take("ports"));
-    let (mut ports, mut published) = (BTreeMap::new(), BTreeSet::new());
+    let mode = deploy.take("endpoint_mode").choice(&modes)?;
+    let items = keys.take("ports");
+
+    let mut ports = BTreeMap::new();
+    let mut published = BTreeSet::new();
     for (index, item) in items.list()?.iter().enumerate() {
         let mut port = convert(item, scope)?;
         if scope.context.is_compose && !is_on_host && has_address(item) {
-            // Only the node of a task can limit a port to one of its addresses.
-            port.set_publish_mode(PublishMode::Host);
-            let value = format!("{}={}", port.address_key(), item.text_of("host_ip"));
-            container.add_option(PORT_ADDRESS, &value).map_err(|why| item.error(why))?;
+            limit_to_address(item, &mut port, container)?;
         }
+
         let is_ingress = port.publish_mode() == PublishMode::Ingress;
         if is_ingress && mode == ResolutionMode::Dnsrr {
             scope.refuse(&item.place, "with `endpoint_mode: dnsrr`, a port needs `mode: host`");
@@ -50,6 +51,7 @@ pub(super) fn endpoint(
         if is_ingress && is_process && port.protocol() != Protocol::Tcp {
             scope.warn(item, "only TCP reaches a process in ingress mode: use `mode: host`");
         }
+
         // Files list a port twice for two addresses. A port that the cluster selects can repeat.
         let serial = if port.published_port == 0 { index } else { 0 };
         let key = (port.target_port, port.published_port, port.protocol, port.publish_mode, serial);
@@ -58,6 +60,7 @@ pub(super) fn endpoint(
             scope.refuse(&item.place, format!("port {} is published twice: remove one", outside.0));
         }
     }
+
     if is_on_host {
         scope.ignore(items, "with `network_mode: host`, the container listens on its node itself");
         ports.clear();
@@ -65,6 +68,19 @@ pub(super) fn endpoint(
     Ok(EndpointSpec { mode: mode.into(), ports: ports.into_values().collect() })
 }
 
+/// Makes a port listen only on its `host_ip`. Only the node of a task can do that, so the port gets host mode.
+fn limit_to_address(
+    item: &Node,
+    port: &mut PortConfig,
+    container: &mut ContainerSpec,
+) -> Result<()> {
+    port.set_publish_mode(PublishMode::Host);
+
+    let value = format!("{}={}", port.address_key(), item.text_of("host_ip"));
+    container.add_option(PORT_ADDRESS, &value).map_err(|why| item.error(why))
+}
+
+/// Whether a port asks for one address of its node, instead of all.
 fn has_address(port: &Node) -> bool {
     !matches!(port.text_of("host_ip"), "" | "0.0.0.0" | "::")
 }

@@ -5,7 +5,7 @@ use protocol::{
     image::is_host,
     swarm::Sticky,
     wire::{
-        RestartPolicy, ServiceSpec, restart_policy::RestartCondition, service_spec::Mode,
+        RestartPolicy, ServiceSpec, TaskSpec, restart_policy::RestartCondition, service_spec::Mode,
         update_config::UpdateOrder,
     },
 };
@@ -16,54 +16,90 @@ use crate::{diagnostic::Result, tree::Node};
 /// The label of services whose files were read as Compose does.
 pub const COMPOSE_LABEL: &str = "swarm.stack.compose";
 
+/// Completes the spec of a service so that it behaves as its container would under Compose.
 pub(super) fn complete(service: &Node, stack: &str, mut spec: ServiceSpec) -> Result<ServiceSpec> {
-    spec.annotations
-        .get_or_insert_default()
-        .labels
-        .insert(COMPOSE_LABEL.to_owned(), true.to_string());
-    let overlaps = !spec.canary.is_empty()
-        || [spec.update, spec.rollback]
-            .iter()
-            .flatten()
-            .any(|it| it.order() == UpdateOrder::StartFirst);
-    let is_single = matches!(spec.mode, Some(Mode::Replicated(it)) if it.replicas <= 1);
-    let (is_job, task) = (spec.is_job(), spec.task.get_or_insert_default());
-    if task.networks.iter().any(|it| !it.addresses.is_empty())
-        && (overlaps || !is_single && !is_job)
-    {
-        return Err(service.error("only one task at a time can have its `ipv4_address`: use one replica and the order stop-first"));
-    }
+    check_fixed_address(service, &spec)?;
+
+    let labels = &mut spec.annotations.get_or_insert_default().labels;
+    labels.insert(COMPOSE_LABEL.to_owned(), true.to_string());
+    set_default_restart(&mut spec);
+
+    let keeps_image_volumes = !has_overlapping_tasks(&spec) && !spec.is_job();
     let is_global = matches!(spec.mode, Some(Mode::Global(_) | Mode::GlobalJob(_)));
-    let has_volumes =
-        task.binding_mounts().next().is_some() && !is_global && task.sticky() == Sticky::Default;
-    if has_volumes {
+    let task = spec.task.get_or_insert_default();
+
+    // Under Compose, all containers of a service always see the same data.
+    let stays_with_volumes = !is_global && has_volumes_without_policy(task);
+    if stays_with_volumes {
         task.placement.get_or_insert_default().set_sticky(Sticky::Require);
     }
-    task.restart.get_or_insert(RestartPolicy {
-        condition: if spec.schedule.is_empty() {
-            RestartCondition::OnFailure
-        } else {
-            RestartCondition::None
-        }
-        .into(),
-        ..Default::default()
-    });
     if task.has_option(GPUS) {
         task.reserve_gpus();
     }
-    let container = task.container_mut().expect("every service has one");
+
+    let container = task.container_mut().expect("every service has a container");
     options::add(service, container)?;
-    // Compose has no templates.
-    container.env.iter_mut().for_each(|it| *it = it.replace("{{", r#"{{"{{"}}"#));
-    for (name, value, applies) in [
-        (OWN_NAMES, "true", true),
-        (KEEP_IMAGE_VOLUMES, "true", !overlaps && !is_job),
-        (SHARE_VOLUMES, stack, has_volumes),
-        (NETWORK, "none", service.text_of("network_mode") == "none"),
-    ] {
-        if applies && !is_host(&container.image) {
-            container.add_option(name, value).expect("these are valid");
-        }
+    escape_templates(&mut container.env);
+    if is_host(&container.image) {
+        return Ok(spec);
+    }
+
+    let mut add_option = |name, value| container.add_option(name, value).expect("these are valid");
+    add_option(OWN_NAMES, "true");
+    if keeps_image_volumes {
+        add_option(KEEP_IMAGE_VOLUMES, "true");
+    }
+    if stays_with_volumes {
+        add_option(SHARE_VOLUMES, stack);
+    }
+    if service.text_of("network_mode") == "none" {
+        add_option(NETWORK, "none");
     }
     Ok(spec)
+}
+
+/// Fails if two tasks of a service would need its fixed address at the same time.
+fn check_fixed_address(service: &Node, spec: &ServiceSpec) -> Result<()> {
+    let mut attachments = spec.task.iter().flat_map(|task| &task.networks);
+    if attachments.all(|attachment| attachment.addresses.is_empty()) {
+        return Ok(());
+    }
+
+    let is_single = matches!(spec.mode, Some(Mode::Replicated(mode)) if mode.replicas <= 1);
+    let has_several_replicas = !is_single && !spec.is_job();
+    if has_several_replicas || has_overlapping_tasks(spec) {
+        return Err(service.error(
+            "only one task at a time can have its `ipv4_address`: use one replica and the order \
+             stop-first",
+        ));
+    }
+    Ok(())
+}
+
+/// Whether an update or a rollback runs the new task of a slot beside the old one.
+fn has_overlapping_tasks(spec: &ServiceSpec) -> bool {
+    let mut configs = spec.update.iter().chain(&spec.rollback);
+    !spec.canary.is_empty() || configs.any(|config| config.order() == UpdateOrder::StartFirst)
+}
+
+/// Whether a task has local volumes, and the files do not say with `sticky` whether it stays with them.
+fn has_volumes_without_policy(task: &TaskSpec) -> bool {
+    task.binding_mounts().next().is_some() && task.sticky() == Sticky::Default
+}
+
+/// Sets the restart policy if the files have none. As under Compose, a container that succeeds stays
+/// stopped. A scheduled job is not restarted at all, because a failing run would hold up later ones.
+fn set_default_restart(spec: &mut ServiceSpec) {
+    let condition =
+        if spec.schedule.is_empty() { RestartCondition::OnFailure } else { RestartCondition::None };
+
+    let task = spec.task.get_or_insert_default();
+    task.restart.get_or_insert(RestartPolicy { condition: condition.into(), ..Default::default() });
+}
+
+/// Keeps nodes from expanding `{{` in environment variables, because Compose has no templates.
+fn escape_templates(variables: &mut [String]) {
+    for variable in variables {
+        *variable = variable.replace("{{", r#"{{"{{"}}"#);
+    }
 }

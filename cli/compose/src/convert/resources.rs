@@ -34,13 +34,13 @@ pub(super) fn convert(
     let [cpus, memory, generic, devices] =
         reservations.fields(["cpus", "memory", "generic_resources", "devices"])?;
     let memory = preferred(memory, keys.take("mem_reservation"), scope);
-    match scope.context.is_compose {
-        true => super::options::add_gpus(devices.or(keys.take("gpus")), container)?,
-        false => scope.ignore_in_stack(
-            devices,
-            "the container gets no devices or GPUs; `generic_resources` reserves them",
-        ),
+    if scope.context.is_compose {
+        super::options::add_gpus(devices.or(keys.take("gpus")), container)?;
+    } else {
+        let instead = "the container gets no devices or GPUs; `generic_resources` reserves them";
+        scope.ignore_in_stack(devices, instead);
     }
+
     let generic = generic.list()?.iter().map(generic_resource).collect::<Result<_>>()?;
     let reserved = Resources { generic, ..amounts(cpus, memory, scope)? };
     Ok(ResourceRequirements {

@@ -10,95 +10,175 @@ use crate::{
     tree::{Field, Mapping, Node, Value},
 };
 
+/// The key that each service gets here: its further names on its networks.
+pub(super) const ALIASES_KEY: &str = "x-aliases";
+
+/// Ends the name of a volume with the slot of its task. Slot 1 has no suffix, so that it keeps its data when
+/// a service grows from one replica to several.
+const SLOT_SUFFIX: &str = r#"{{if ne .Task.Slot "1"}}-{{.Task.Slot}}{{end}}"#;
+
+/// The aliases that `links` give to services, by the key of the linked service.
+type LinkAliases = BTreeMap<String, Vec<Node>>;
+
+/// Expresses `links`, `volumes_from`, container names and anonymous volumes as dependencies, aliases and
+/// named volumes, so that a project can be converted like a stack.
 pub(super) fn resolve_references(
     root: &mut Node,
     stack: &str,
     context: &mut Context<'_>,
 ) -> Result<()> {
     let Some(services) = root.get_mut("services").and_then(Node::as_map_mut) else { return Ok(()) };
-    let (mut volumes, mut aliases) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+
+    let mut new_volumes = Vec::new();
+    let mut link_aliases = LinkAliases::new();
     for (key, service) in services.iter_mut() {
-        volumes.extend(name_anonymous_volumes(key, service));
-        for link in Field(service.get("links")).list()?.to_vec() {
-            let (other, alias) = link.text()?.split_once(':').unzip();
-            let other = other.unwrap_or(link.text()?);
-            aliases.entry(other.to_owned()).or_default().extend(alias.map(|it| link.with_text(it)));
-            child(child(service, "depends_on"), other);
-        }
+        new_volumes.extend(name_anonymous_volumes(key, service));
+        resolve_links(service, &mut link_aliases)?;
     }
-    let before = services.clone();
+
+    // Only now does every volume have a name by which another service can share it.
+    let originals = services.clone();
     for (key, service) in services {
-        if let Some(from) = service.get("volumes_from") {
-            service
-                .insert("volumes", from.with(Value::List(mounts(service, &before, 0, context)?)));
+        if let Some(volumes_from) = service.get("volumes_from") {
+            let mounts = own_and_shared_mounts(service, &originals, 0, context)?;
+            service.insert("volumes", volumes_from.with(Value::List(mounts)));
         }
-        let mut own = aliases.remove(key).unwrap_or_default();
-        own.push(
-            service
-                .get("container_name")
-                .cloned()
-                .unwrap_or(service.with_text(format!("{stack}-{key}-1"))),
-        );
-        own.extend(key.contains('.').then(|| service.with_text(key.replace('.', "-"))));
-        service.insert("x-aliases", service.with(Value::List(own)));
+
+        let mut aliases = link_aliases.remove(key).unwrap_or_default();
+        aliases.extend(container_names(stack, key, service));
+        service.insert(ALIASES_KEY, service.with(Value::List(aliases)));
     }
-    volumes.iter().for_each(|key| _ = child(child(root, "volumes"), key));
+
+    for volume in &new_volumes {
+        declare(root, "volumes", volume);
+    }
     Ok(())
 }
 
-/// The value of a key, by default an empty mapping. A parent of another type stays for its error.
-fn child<'n>(parent: &'n mut Node, key: &str) -> &'n mut Node {
+/// Turns each link, `SERVICE[:ALIAS]`, into a dependency on that service, and collects its alias.
+fn resolve_links(service: &mut Node, aliases: &mut LinkAliases) -> Result<()> {
+    let links = Field(service.get("links")).list()?.to_vec();
+    for link in links {
+        let linked = match link.text()?.split_once(':') {
+            Some((linked, alias)) => {
+                aliases.entry(linked.to_owned()).or_default().push(link.with_text(alias));
+                linked
+            }
+            None => link.text()?,
+        };
+        declare(service, "depends_on", linked);
+    }
+    Ok(())
+}
+
+/// Returns the names that reach a service beside its key: the name that Compose gives its first container,
+/// and the key without dots.
+fn container_names(stack: &str, key: &str, service: &Node) -> Vec<Node> {
+    let container_name = match service.get("container_name") {
+        Some(name) => name.clone(),
+        None => service.with_text(format!("{stack}-{key}-1")),
+    };
+
+    let mut names = vec![container_name];
+    if key.contains('.') {
+        names.push(service.with_text(key.replace('.', "-")));
+    }
+    names
+}
+
+/// Makes sure that a section of `parent` has an entry. A section that is no mapping stays as it is, so that
+/// the conversion reports it.
+fn declare(parent: &mut Node, section: &str, key: &str) {
+    default_to_mapping(parent, section);
+    if let Some(section) = parent.get_mut(section) {
+        default_to_mapping(section, key);
+    }
+}
+
+/// Sets a key to an empty mapping, unless it has a value.
+fn default_to_mapping(parent: &mut Node, key: &str) {
     if parent.get(key).is_none_or(Node::is_null) {
         parent.insert(key, parent.with_fields([]));
     }
-    if parent.get(key).is_none() { parent } else { parent.get_mut(key).expect("it was just found") }
 }
 
-/// Returns the keys of the new volumes. Each replica has its own, and the first keeps that of a single one.
+/// Names the anonymous volumes of a service, so that their data outlasts a task, and returns the names.
+/// Each replica gets volumes of its own.
 fn name_anonymous_volumes(key: &str, service: &mut Node) -> Vec<String> {
-    let replicas = service.get("deploy").and_then(|it| it.get("replicas")).or(service.get("scale"));
-    let slot = if replicas.is_some_and(|it| it.number::<u64>().is_ok_and(|it| it > 1)) {
-        r#"{{if ne .Task.Slot "1"}}-{{.Task.Slot}}{{end}}"#
-    } else {
-        ""
-    };
+    let suffix = if has_several_replicas(service) { SLOT_SUFFIX } else { "" };
     let Some(Node { value: Value::List(mounts), .. }) = service.get_mut("volumes") else {
         return Vec::new();
     };
-    let anonymous = mounts
-        .iter_mut()
-        .filter(|it| it.text_of("type") == "volume" && it.text_of("source").is_empty());
-    Vec::from_iter(anonymous.map(|mount| {
-        let name = volume_name(key, mount.text_of("target")) + slot;
-        mount.insert("source", mount.with_text(&name));
-        name
-    }))
+
+    let mut names = Vec::new();
+    for mount in mounts {
+        let is_anonymous = mount.text_of("type") == "volume" && mount.text_of("source").is_empty();
+        if is_anonymous {
+            let name = volume_name(key, mount.text_of("target")) + suffix;
+            mount.insert("source", mount.with_text(&name));
+            names.push(name);
+        }
+    }
+    names
 }
 
-/// The mounts of a service with those of `volumes_from`.
-fn mounts(
+/// Whether `deploy.replicas`, or else `scale`, is above one. The conversion reports an invalid number.
+fn has_several_replicas(service: &Node) -> bool {
+    let replicas = service.get("deploy").and_then(|deploy| deploy.get("replicas"));
+    let Some(replicas) = replicas.or(service.get("scale")) else { return false };
+    replicas.number::<u64>().is_ok_and(|count| count > 1)
+}
+
+/// Returns the mounts of a service, with those that it gets through `volumes_from`. For each target, its own
+/// mount wins, then that of the last service in the list. `depth` counts the references so far, to end a cycle.
+fn own_and_shared_mounts(
     service: &Node,
-    all: &Mapping,
+    services: &Mapping,
     depth: usize,
     context: &mut Context<'_>,
 ) -> Result<Vec<Node>> {
+    // Copies count against the size limits, because references can multiply them.
     let extent = service.extent();
     context.count(&service.place, extent.values, extent.bytes)?;
-    let mut own = Field(service.get("volumes")).list()?.to_vec();
+
+    let mut mounts = Field(service.get("volumes")).list()?.to_vec();
     for item in Field(service.get("volumes_from")).list()?.iter().rev() {
-        let (name, mode) = item.text()?.split_once(':').unwrap_or((item.text()?, "rw"));
-        let other = all.get(name).filter(|_| depth < NESTING_MAX && ["ro", "rw"].contains(&mode));
-        let mut found =
-            other.map(|it| mounts(it, all, depth + 1, context)).transpose()?.unwrap_or_default();
-        if found.is_empty() {
-            return Err(item.error("only the `volumes` of another service of the project can be shared: list them in both"));
-        }
-        found.retain(|new| own.iter().all(|it| it.text_of("target") != new.text_of("target")));
-        found
-            .iter_mut()
-            .filter(|_| mode == "ro")
-            .for_each(|it| it.insert("read_only", item.with_text("true")));
-        own.extend(found);
+        let mut shared = shared_mounts(item, services, depth, context)?;
+        let is_taken = |target: &str| mounts.iter().any(|mount| mount.text_of("target") == target);
+        shared.retain(|mount| !is_taken(mount.text_of("target")));
+        mounts.extend(shared);
     }
-    Ok(own)
+    Ok(mounts)
+}
+
+/// Returns the mounts that an item of `volumes_from`, `SERVICE[:ro|:rw]`, stands for.
+fn shared_mounts(
+    item: &Node,
+    services: &Mapping,
+    depth: usize,
+    context: &mut Context<'_>,
+) -> Result<Vec<Node>> {
+    let unsupported = || {
+        item.error(
+            "only the `volumes` of another service of the project can be shared: list them in both",
+        )
+    };
+    let text = item.text()?;
+    let (name, mode) = text.split_once(':').unwrap_or((text, "rw"));
+    let owner = services.get(name).ok_or_else(unsupported)?;
+    if depth >= NESTING_MAX || !matches!(mode, "ro" | "rw") {
+        return Err(unsupported());
+    }
+
+    let mut mounts = own_and_shared_mounts(owner, services, depth + 1, context)?;
+    if mounts.is_empty() {
+        return Err(unsupported());
+    }
+
+    if mode == "ro" {
+        for mount in &mut mounts {
+            mount.insert("read_only", item.with_text("true"));
+        }
+    }
+    Ok(mounts)
 }

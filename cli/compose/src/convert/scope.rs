@@ -66,8 +66,17 @@ pub(super) struct Definition<'s> {
 
 impl<'s, 'r> StackScope<'s, 'r> {
     pub(super) fn new(name: &'s str, root: &'s Node, context: Context<'r>) -> Self {
-        let (refusals, builds, pulled_always, relative_sources, used, taken) = Default::default();
-        Self { name, root, context, refusals, builds, pulled_always, relative_sources, used, taken }
+        Self {
+            name,
+            root,
+            context,
+            refusals: BTreeSet::new(),
+            builds: BTreeMap::new(),
+            pulled_always: BTreeSet::new(),
+            relative_sources: BTreeMap::new(),
+            used: BTreeSet::new(),
+            taken: BTreeSet::new(),
+        }
     }
 
     pub(super) fn warn(&mut self, node: &Node, text: impl Display) {
@@ -81,27 +90,30 @@ impl<'s, 'r> StackScope<'s, 'r> {
         }
     }
 
-    /// The same for a key that counts if the files are read as Compose does.
+    /// Warns about a key that a stack ignores, and points to `swarmctl up`, which applies it.
     pub(super) fn ignore_in_stack(&mut self, field: Field<'_>, instead: &str) {
         self.ignore(field, &format!("{instead}; `swarmctl up` applies it"));
     }
 
-    /// The same for a key that a Compose project cannot do without.
-    pub(super) fn lack(&mut self, field: Field<'_>, instead: &str) {
-        match field.0.filter(|_| self.context.is_compose) {
-            Some(node) => self.refuse(
-                &node.place,
-                format!("a cluster cannot do this; without this key, {instead}"),
-            ),
-            None => self.ignore(field, instead),
+    /// Reports a key whose loss would break or expose a service. A Compose project is refused. A stack only
+    /// gets a warning, because Docker deploys it too.
+    pub(super) fn refuse_in_project(&mut self, field: Field<'_>, instead: &str) {
+        let Some(node) = field.0 else { return };
+
+        if self.context.is_compose {
+            let text = format!("a cluster cannot do this; without this key, {instead}");
+            self.refuse(&node.place, text);
+        } else {
+            self.ignore(field, instead);
         }
     }
 
-    /// Names of services and networks have no dots.
+    /// Replaces the dots in the name of a project's service or network: Compose allows them, managers do not.
     pub(super) fn without_dots(&self, name: String) -> String {
         if self.context.is_compose { name.replace('.', "-") } else { name }
     }
 
+    /// Returns the name in the cluster of the service that has this key in the files.
     pub(super) fn service_name(&self, key: &str) -> String {
         self.without_dots(self.scoped(key))
     }

@@ -30,8 +30,10 @@ pub(super) fn convert(
     let no_deploy = node.with(Value::Map(Mapping::new()));
     let mut deploy =
         Keys::of(keys.take("deploy").0.filter(|one| !one.is_null()).unwrap_or(&no_deploy))?;
-    let (image, build) = (keys.take("image"), keys.take("build"));
+    let image = keys.take("image");
+    let build = keys.take("build");
     let is_process = image.0.is_some_and(|image| image.as_text().is_some_and(is_host));
+
     let mut container = container::convert(&mut keys, scope)?;
     container.mounts = mounts::convert(&mut keys, scope)?;
     payloads::add_references(&mut keys, &mut container, scope)?;
@@ -45,24 +47,17 @@ pub(super) fn convert(
         networks,
         ..TaskSpec::default()
     };
+
     let mut spec = deploy::mode_and_updates(node, &mut keys, &mut deploy, is_awaited_job, scope)?;
-    spec.endpoint = Some(ports::endpoint(
-        &mut keys,
-        &mut deploy,
-        is_on_host,
-        is_process,
-        &mut container,
-        scope,
-    )?);
-    let mut annotations = scope.annotations(
-        "services",
-        &node.place,
-        scope.service_name(key),
-        deploy.take("labels"),
-    )?;
+    let endpoint =
+        ports::endpoint(&mut keys, &mut deploy, is_on_host, is_process, &mut container, scope)?;
+    let name = scope.service_name(key);
+    let mut annotations =
+        scope.annotations("services", &node.place, name, deploy.take("labels"))?;
     if scope.context.is_compose && node.text_of("pull_policy") == "always" {
-        scope.pulled_always.insert(scope.service_name(key));
+        scope.pulled_always.insert(annotations.name.clone());
     }
+
     ignored::warn(&mut keys, scope);
     // Other steps read these keys.
     for key in ["depends_on", "env_file", "extends", "label_file", "profiles"] {
@@ -70,18 +65,20 @@ pub(super) fn convert(
     }
     deploy.finish()?;
     keys.finish()?;
+
     let image = image_name(key, node, image, build, scope)?;
+    add_build(key, node, build, &image, scope)?;
     container.image = tagged(&image);
     annotations.labels.insert(IMAGE_LABEL.to_owned(), image);
     if is_process {
         check_process(node, &container, scope);
     }
+
     task.runtime = Some(Runtime::Container(container));
-    let spec = settings::add(
-        node,
-        ServiceSpec { annotations: Some(annotations), task: Some(task), ..spec },
-        scope,
-    )?;
+    spec.task = Some(task);
+    spec.endpoint = Some(endpoint);
+    spec.annotations = Some(annotations);
+    settings::add(node, &mut spec, scope)?;
     if scope.context.is_compose { project::complete(node, scope.name, spec) } else { Ok(spec) }
 }
 
@@ -96,7 +93,7 @@ fn image_name(
     service: &Node,
     image: Field<'_>,
     build: Field<'_>,
-    scope: &mut StackScope<'_, '_>,
+    scope: &StackScope<'_, '_>,
 ) -> Result<String> {
     let name = match (image.0, build.0) {
         (None, Some(_)) => format!("{}-{key}", scope.name).to_lowercase(),
@@ -105,19 +102,27 @@ fn image_name(
     if name.is_empty() {
         return Err(image.0.unwrap_or(service).error("the image is empty: name one"));
     }
-    match build.0.filter(|_| scope.context.is_compose) {
-        Some(node) => {
-            let value = super::build::convert(node, service, &name, scope)?;
-            scope
-                .builds
-                .insert(scope.service_name(key), Declared { place: node.place.clone(), value });
-        }
-        None => scope.ignore_in_stack(
-            build,
-            &format!("nothing is built, so nodes must have or pull the image {name}"),
-        ),
-    }
     Ok(name)
+}
+
+/// Records how a Compose project builds the image of a service. A stack builds nothing, and gets a warning.
+fn add_build(
+    key: &str,
+    service: &Node,
+    build: Field<'_>,
+    image: &str,
+    scope: &mut StackScope<'_, '_>,
+) -> Result<()> {
+    let Some(node) = build.0 else { return Ok(()) };
+
+    if scope.context.is_compose {
+        let value = super::build::convert(node, service, image, scope)?;
+        scope.builds.insert(scope.service_name(key), Declared { place: node.place.clone(), value });
+    } else {
+        let instead = format!("nothing is built, so nodes must have or pull the image {image}");
+        scope.ignore_in_stack(build, &instead);
+    }
+    Ok(())
 }
 
 /// Returns the short name of an image, with the tag `latest` unless it has a tag or a digest.
@@ -127,7 +132,9 @@ fn tagged(image: &str) -> String {
     let name = name.strip_prefix("library/").filter(|rest| !rest.contains('/')).unwrap_or(name);
     // The short name of the registry's image `host` would mean a process.
     let name = if is_host(name) { image } else { name };
-    if ImageReference::of(name).name != name { name.to_owned() } else { format!("{name}:latest") }
+
+    let has_tag_or_digest = ImageReference::of(name).name != name;
+    if has_tag_or_digest { name.to_owned() } else { format!("{name}:latest") }
 }
 
 /// Names the keys that a process cannot have, and those that have no effect on it.

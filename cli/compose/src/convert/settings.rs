@@ -9,81 +9,106 @@ use protocol::{
 
 use super::scope::StackScope;
 use crate::{
-    diagnostic::{Result, suggestion},
-    tree::{Field, Node},
+    diagnostic::{Diagnostic, Result, suggestion},
+    tree::{Mapping, Node},
 };
 
 const KEY: &str = "x-swarm";
 
-/// Reads a route as a text or a mapping. Its secret is one of the file if that has the key, else one of the cluster.
-fn route(node: &Node, scope: &mut StackScope<'_, '_>) -> Result<HttpRoute> {
-    let text = match node.as_map() {
-        Some(fields) => fields
-            .iter()
-            .map(|(key, value)| Ok(format!("{key}={}", value.text()?)))
-            .collect::<Result<Vec<_>>>()?
-            .join(","),
-        None => node.text()?.to_owned(),
+/// Adds the settings under `x-swarm` to a spec, and then the settings that its labels stand for.
+pub(super) fn add(
+    service: &Node,
+    spec: &mut ServiceSpec,
+    scope: &mut StackScope<'_, '_>,
+) -> Result<()> {
+    let deploy_key = |key| service.get("deploy")?.get(key);
+    if let Some(misplaced) = deploy_key(KEY) {
+        return Err(misplaced.error("move this key out of `deploy`, beside `image`"));
+    }
+
+    if let Some(extension) = service.get(KEY) {
+        for (key, node) in extension.unless_null().entries()? {
+            add_setting(key, node, spec, scope)?;
+        }
+    }
+    // This applies the labels. The level of the client matters only beside a stored spec.
+    settings::resolve(None, spec, 0).map_err(|why| service.error(why))?;
+
+    if !spec.schedule.is_empty()
+        && let Some(mode) = deploy_key("mode")
+        && matches!(mode.as_text(), Some("replicated" | "global"))
+    {
+        return Err(mode.error("a schedule needs a job: use replicated-job or global-job"));
+    }
+    Ok(())
+}
+
+/// Applies one key of `x-swarm`. Every setting takes the text of its flag. Routes can also be a list, and a
+/// setting with options can be a mapping.
+fn add_setting(
+    key: &str,
+    node: &Node,
+    spec: &mut ServiceSpec,
+    scope: &mut StackScope<'_, '_>,
+) -> Result<()> {
+    let name = key.replace('_', "-");
+    let Some(setting) = SERVICE.iter().find(|setting| setting.names().any(|own| own == name))
+    else {
+        return Err(unknown_key(key, node));
     };
-    let mut route: HttpRoute = text.parse().map_err(|why| node.error(why))?;
-    if let Some(key) = route
-        .secret()
-        .filter(|key| scope.root.get("secrets").is_some_and(|it| it.get(key).is_some()))
+    if setting.get(spec).is_some() {
+        return Err(node.error("another key has the same meaning: remove one of them"));
+    }
+
+    if name == protocol::http::FEATURE && node.as_text() != Some(settings::DEFAULT) {
+        let routes = node.one_or_more().iter().map(|item| route(item, scope));
+        spec.set_http(routes.collect::<Result<_>>()?);
+        return Ok(());
+    }
+
+    if let Some(group) = GROUPS.iter().find(|group| group.name() == name)
+        && let Some(options) = node.as_map()
+    {
+        return group.set_pairs(spec, text_pairs(options)?).map_err(|why| node.error(why));
+    }
+
+    setting.set(spec, node.text()?).map_err(|why| node.error(why))
+}
+
+/// Returns the error for a key that names no setting. It suggests the nearest key, or lists all.
+fn unknown_key(key: &str, node: &Node) -> Diagnostic {
+    let names = SERVICE.iter().flat_map(|setting| setting.names());
+    let known: Vec<_> = names.map(|name| name.replace('-', "_")).collect();
+
+    let otherwise = format!("use one of {}", known.join(", "));
+    let advice = suggestion(key, known.iter().map(String::as_str), &otherwise);
+    node.error(format!("unknown key: {advice}"))
+}
+
+/// Returns the keys and values of a mapping whose values must all be scalars.
+fn text_pairs(mapping: &Mapping) -> Result<Vec<(String, String)>> {
+    mapping.iter().map(|(key, value)| Ok((key.clone(), value.text()?.to_owned()))).collect()
+}
+
+/// Reads an HTTP route. A TLS secret that the files define gets its name in the cluster; any other name
+/// already refers to a secret of the cluster.
+fn route(node: &Node, scope: &mut StackScope<'_, '_>) -> Result<HttpRoute> {
+    let mut route: HttpRoute = route_text(node)?.parse().map_err(|why| node.error(why))?;
+
+    if let Some(key) = route.secret()
+        && let Some(secrets) = scope.root.get("secrets")
+        && secrets.get(key).is_some()
     {
         route.tls = format!("secret:{}", scope.resolve("secrets", key, node)?.name);
     }
     Ok(route)
 }
 
-/// Adds the settings of a service, and those of its labels.
-pub(super) fn add(
-    service: &Node,
-    mut spec: ServiceSpec,
-    scope: &mut StackScope<'_, '_>,
-) -> Result<ServiceSpec> {
-    if let Some(misplaced) = service.get("deploy").and_then(|deploy| deploy.get(KEY)) {
-        return Err(misplaced.error("move this key out of `deploy`, beside `image`"));
-    }
-    for (key, node) in Field(service.get(KEY).filter(|it| !it.is_null())).entries()? {
-        let name = key.replace('_', "-");
-        let Some(setting) = SERVICE.iter().find(|it| it.names().any(|own| own == name)) else {
-            let keys = Vec::from_iter(
-                SERVICE.iter().flat_map(|it| it.names()).map(|it| it.replace('-', "_")),
-            );
-            let advice = suggestion(
-                key,
-                keys.iter().map(String::as_str),
-                &format!("use one of {}", keys.join(", ")),
-            );
-            return Err(node.error(format!("unknown key: {advice}")));
-        };
-        if setting.get(&spec).is_some() {
-            return Err(node.error("another key has the same meaning: remove one of them"));
-        }
-        if name == protocol::http::FEATURE && node.as_text() != Some(settings::DEFAULT) {
-            spec.set_http(
-                node.one_or_more().iter().map(|it| route(it, scope)).collect::<Result<_>>()?,
-            );
-            continue;
-        }
-        if let Some((group, fields)) = GROUPS.iter().find(|it| it.name() == name).zip(node.as_map())
-        {
-            let pairs = fields
-                .iter()
-                .map(|(key, value)| Ok((key.to_string(), value.text()?.to_owned())))
-                .collect::<Result<_>>()?;
-            group.set_pairs(&mut spec, pairs).map_err(|why| node.error(why))?;
-            continue;
-        }
-        setting.set(&mut spec, node.text()?).map_err(|why| node.error(why))?;
-    }
-    settings::resolve(None, &mut spec, 0).map_err(|why| service.error(why))?;
-    let mode = service
-        .get("deploy")
-        .and_then(|it| it.get("mode"))
-        .filter(|it| matches!(it.as_text(), Some("replicated" | "global")));
-    if let Some(mode) = mode.filter(|_| !spec.schedule.is_empty()) {
-        return Err(mode.error("a schedule needs a job: use replicated-job or global-job"));
-    }
-    Ok(spec)
+/// Returns a route in the notation of `--http`, so that one parser reads both a text and a mapping.
+fn route_text(node: &Node) -> Result<String> {
+    let Some(fields) = node.as_map() else { return Ok(node.text()?.to_owned()) };
+
+    let pairs: Vec<_> =
+        text_pairs(fields)?.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    Ok(pairs.join(","))
 }
