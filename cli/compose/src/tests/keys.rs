@@ -189,9 +189,20 @@ fn settings_come_from_x_swarm_and_from_labels() {
     let spec =
         service("x-swarm: {progress_deadline: 2m}\ndeploy: {labels: {swarm.strategy: binpack}}")
             .spec();
-    let values = protocol::settings::SERVICE.iter().filter_map(|it| it.get(&spec));
-    assert_eq!(Vec::from_iter(values), ["binpack", "120s"]);
+
+    let values: Vec<_> =
+        protocol::settings::SERVICE.iter().filter_map(|setting| setting.get(&spec)).collect();
+    assert_eq!(values, ["binpack", "120s"]);
+}
+
+#[test]
+fn progress_deadline_keeps_the_default_of_one_update_at_a_time() {
+    let spec = service("x-swarm: {progress_deadline: 2m}").spec();
     assert_eq!(spec.update.unwrap().parallelism, 1);
+}
+
+#[test]
+fn wrong_or_misplaced_setting_is_refused_with_advice() {
     for (lines, expected) in [
         ("x-swarm: {stratgy: spread}", "did you mean `strategy`?"),
         ("x-swarm: {strategy: x}", "x-swarm.strategy: must be spread"),

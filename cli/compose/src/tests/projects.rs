@@ -2,6 +2,8 @@
 
 use super::Folder;
 
+/// Returns a project in `a.yml` whose service `a` has these keys. Its service `b` has an anonymous volume, and
+/// its network has the subnet 10.9.0.0/24.
 fn project(keys: &str) -> Folder {
     let text = format!(
         "services: {{a: {{image: a, {keys}}}, b: {{image: b, volumes: [/data]}}}}\n\
@@ -10,19 +12,49 @@ fn project(keys: &str) -> Folder {
     Folder { is_compose: true, ..Folder::of(text) }
 }
 
-#[test]
-fn files_and_name_are_found_above_and_in_variables() {
+/// Returns a project in `/app` that is read from `/app/src` without `-f`. Its image shows the project's name.
+fn project_above() -> Folder {
     let mut folder =
         project("").with("docker-compose.yml", "services: {a: {image: $COMPOSE_PROJECT_NAME}}");
-    (folder.options.files, folder.options.folder) = (Vec::new(), "/app/src".into());
-    let image = |folder: &Folder| folder.spec().container().unwrap().image.clone();
-    assert_eq!(image(&folder), "app:latest");
-    folder = folder.with("compose.override.yaml", "name: My.Shop");
+    folder.options.files.clear();
+    folder.options.folder = "/app/src".into();
+    folder
+}
+
+fn image(folder: &Folder) -> String {
+    folder.spec().container().unwrap().image.clone()
+}
+
+#[test]
+fn project_is_found_above_the_working_directory_and_named_after_its_folder() {
+    assert_eq!(image(&project_above()), "app:latest");
+}
+
+#[test]
+fn name_in_the_override_file_is_normalized_and_wins_over_the_folder() {
+    let folder = project_above().with("compose.override.yaml", "name: My.Shop");
     assert_eq!(image(&folder), "myshop:latest");
-    folder = folder.with(".env", "COMPOSE_PROJECT_NAME=x");
+}
+
+#[test]
+fn name_in_a_variable_wins_over_the_files() {
+    let folder = project_above()
+        .with("compose.override.yaml", "name: My.Shop")
+        .with(".env", "COMPOSE_PROJECT_NAME=x");
     assert_eq!(image(&folder), "x:latest");
-    assert_eq!(image(&folder.clone().with("src/.env", "COMPOSE_FILE=../a.yml")), "a:latest");
+}
+
+#[test]
+fn variable_in_the_working_directory_selects_another_file() {
+    let folder = project_above().with("src/.env", "COMPOSE_FILE=../a.yml");
+    assert_eq!(image(&folder), "a:latest");
+}
+
+#[test]
+fn folder_outside_any_project_is_refused_with_advice() {
+    let mut folder = project_above();
     folder.options.folder = "/other".into();
+
     assert!(folder.error().contains("name a file with -f"));
 }
 
@@ -39,7 +71,9 @@ fn key_whose_loss_exposes_or_breaks_a_service_is_refused() {
         "depends_on: [c]",
         "gpus: some",
     ] {
-        let (error, key) = (project(keys).error(), keys.split(':').next().unwrap());
+        let error = project(keys).error();
+
+        let (key, _value) = keys.split_once(':').unwrap();
         assert!(error.contains(&format!("services.a.{key}")), "{error}");
     }
 }
@@ -47,19 +81,35 @@ fn key_whose_loss_exposes_or_breaks_a_service_is_refused() {
 #[test]
 fn anonymous_volume_gets_a_name_that_others_can_share() {
     let stack = project("volumes_from: ['b:ro']").stack();
-    let mounts =
-        Vec::from_iter(stack.services.iter().flat_map(|it| &it.spec.container().unwrap().mounts));
-    assert!(mounts[0].source.starts_with("demo_b_data-") && mounts[0].source == mounts[1].source);
-    assert_ne!(mounts[0].readonly, mounts[1].readonly);
+
+    let containers = stack.services.iter().map(|service| service.spec.container().unwrap());
+    let mounts: Vec<_> = containers.flat_map(|container| &container.mounts).collect();
+    let [of_a, of_b] = mounts[..] else { panic!("each service has one mount: {mounts:?}") };
+
+    assert!(of_b.source.starts_with("demo_b_data-"));
+    assert_eq!(of_a.source, of_b.source);
+    assert!(of_a.readonly);
+    assert!(!of_b.readonly);
+}
+
+fn project_with_address(address: &str, replicas: u64) -> Folder {
+    project(&format!("scale: {replicas}, networks: {{default: {{ipv4_address: {address}}}}}"))
 }
 
 #[test]
 fn fixed_address_is_outside_the_range_of_all_others() {
-    let fixed = |address, scale| {
-        project(&format!("scale: {scale}, networks: {{default: {{ipv4_address: {address}}}}}"))
-    };
-    let ipam = fixed("10.9.0.2", 1).stack().networks.remove(0).value.ipam.unwrap();
+    let stack = project_with_address("10.9.0.2", 1).stack();
+
+    let ipam = stack.networks[0].value.ipam.as_ref().unwrap();
     assert_eq!(ipam.configs[0].range, "10.9.0.128/25");
-    assert!(fixed("10.9.0.2", 2).error().contains("use one replica"));
-    assert!(fixed("10.8.0.2", 1).error().contains("must be in a `subnet`"));
+}
+
+#[test]
+fn fixed_address_of_two_replicas_is_refused() {
+    assert!(project_with_address("10.9.0.2", 2).error().contains("use one replica"));
+}
+
+#[test]
+fn fixed_address_outside_the_subnet_is_refused() {
+    assert!(project_with_address("10.8.0.2", 1).error().contains("must be in a `subnet`"));
 }

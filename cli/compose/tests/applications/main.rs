@@ -3,23 +3,21 @@
 //! A case is a folder with Compose's flags in `args`. `own` has a recorded answer. The folder `applications` in
 //! `SWARM_COMPOSE_CASES` has more, if `SWARM_TEST_COMPOSE` names the program.
 
+mod service;
+
 use std::{
-    collections::BTreeSet,
     env, fs,
     path::{Path, PathBuf},
     process::Command,
 };
 
-use compose::{Options, Stack};
-use protocol::{
-    container_option::{OPTIONS, PORT_ADDRESS},
-    swarm::Sticky,
-    wire::ServiceSpec,
-};
+use compose::{Build, Options, Stack};
+use protocol::wire::{ServiceSpec, secret_reference::Target};
 use rollout::compare::canonical;
 use serde_json::Value;
 
-/// What is ignored in any case. Overlays have no IPv6, and tasks follow their dependencies only when they start.
+/// Parts of the only warnings about ignored keys that a project may cause. Overlays have no IPv6, and tasks
+/// follow their dependencies only when they start.
 const IGNORED: [&str; 5] = [
     "ipv6_address",
     "SELinux",
@@ -28,169 +26,146 @@ const IGNORED: [&str; 5] = [
     "does not restart others",
 ];
 
+/// Reads a project as `swarmctl up` does. `input` is the content of the file `-`.
 fn load(options: &Options, input: &str) -> Stack {
     let read = |path: &Path| if path == "-" { Ok(input.into()) } else { compose::read_file(path) };
-    let project = compose::load_as_compose(options, None, &read).expect("it is valid");
-    let name = project.name().expect("it has one").to_owned();
-    compose::convert(project, &name).expect("it is valid")
+    let project = compose::load_as_compose(options, None, &read).expect("the files are valid");
+
+    let name = project.name().expect("a project has a name").to_owned();
+    compose::convert(project, &name).expect("the project is valid")
 }
 
-fn text(value: &Value) -> String {
-    value.as_str().map_or(value.to_string(), |it| it.replace("$$", "$"))
+/// Returns the arguments with which Compose reads a case.
+fn arguments(case: &Path) -> Vec<String> {
+    let text = fs::read_to_string(case.join("args")).expect("a case has flags");
+    text.split_whitespace().map(str::to_owned).collect()
 }
 
-fn items(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
-}
-
-fn entries(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
-    value.as_object().into_iter().flatten()
-}
-
-/// Compares the keys that stacks lack or read differently. `cli/compose/tests/cases` compares the others with Docker's requests.
-fn check_service(key: &str, project: &Value, spec: &ServiceSpec) {
-    let (theirs, task) = (&project["services"][key], spec.task.as_ref().expect("a task"));
-    let container = task.container().expect("a container");
-    let variables = entries(&theirs["environment"])
-        .map(|(name, it)| if it.is_null() { name.clone() } else { format!("{name}={}", text(it)) });
-    assert_eq!(BTreeSet::from_iter(variables), BTreeSet::from_iter(container.env.clone()));
-    for option in OPTIONS {
-        let Some(value) = theirs.get(option.compose_key) else { continue };
-        let ours = container
-            .option(option.name)
-            .map(|it| protocol::device::mapping(it).map_or(it.to_owned(), |it| it.join(":")));
-        let devices = items(value)
-            .map(|it| ["source", "target", "permissions"].map(|key| text(&it[key])).join(":"));
-        assert_eq!(
-            BTreeSet::from_iter(ours),
-            if value.is_array() { devices.collect() } else { [text(value)].into() }
-        );
+/// Returns the options that mean the same as Compose's arguments for a case.
+fn options(case: &Path) -> Options {
+    let mut options = Options { folder: case.to_owned(), ..Default::default() };
+    for pair in arguments(case).chunks(2) {
+        match pair {
+            [flag, file] if flag == "-f" => options.files.push(PathBuf::from(file)),
+            [flag, profile] if flag == "--profile" => options.profiles.push(profile.clone()),
+            _ => {}
+        }
     }
-    let addresses = items(&theirs["ports"]).filter_map(|it| it["host_ip"].as_str());
-    assert!(addresses.eq(container.option_pairs(PORT_ADDRESS).map(|it| it.1)));
-    assert_eq!(
-        task.has_option("gpus"),
-        theirs["deploy"]["resources"]["reservations"]["devices"].is_array()
-    );
-    for mount in items(&theirs["volumes"]) {
-        let ours = container
-            .mounts
-            .iter()
-            .find(|it| Path::new(&it.target) == Path::new(&text(&mount["target"])))
-            .expect("it is mounted");
-        let source = project["volumes"][text(&mount["source"])]["name"]
-            .as_str()
-            .or(mount["source"].as_str());
-        assert!(
-            source.is_none_or(|it| Path::new(it) == Path::new(&ours.source))
-                && ours.readonly == (mount["read_only"] == true)
-        );
-        assert!(mount["type"] != "volume" || ours.binds() && task.sticky() == Sticky::Require);
-    }
-    let links = entries(&project["services"]).flat_map(|(_, it)| items(&it["links"]));
-    let names = Vec::from_iter(
-        links
-            .filter_map(|it| it.as_str()?.strip_prefix(key)?.strip_prefix(':'))
-            .chain(theirs["container_name"].as_str())
-            .chain([key]),
-    );
-    for (network, options) in entries(&theirs["networks"]) {
-        let ours = task
-            .networks
-            .iter()
-            .find(|it| project["networks"][network]["name"] == it.target)
-            .expect("it is joined");
-        assert!(names.iter().all(|name| ours.aliases.iter().any(|it| it == name)));
-        assert_eq!(ours.addresses, Vec::from_iter(options["ipv4_address"].as_str()));
-    }
+    options
 }
 
-/// Without what Compose's answer writes in another way, or leaves out.
+/// Returns a spec without the details that Compose's output spells differently or leaves out.
 fn comparable(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = spec.clone();
     let container = spec.container_mut().expect("a container");
     container.remove_option("device");
+
     for mount in &mut container.mounts {
         mount.source = mount.source.trim_end_matches('/').to_owned();
-        (mount.bind_options, mount.target) = (None, mount.target.trim_end_matches('/').to_owned());
+        mount.target = mount.target.trim_end_matches('/').to_owned();
+        mount.bind_options = None;
     }
-    for protocol::wire::secret_reference::Target::File(file) in
-        container.secrets.iter_mut().flat_map(|it| &mut it.target)
-    {
-        file.name = file.name.replace("/run/secrets/", "");
+
+    for secret in &mut container.secrets {
+        if let Some(Target::File(file)) = &mut secret.target {
+            file.name = file.name.replace("/run/secrets/", "");
+        }
     }
     canonical(&spec)
 }
 
-fn check(case: &Path, config: impl FnOnce(&[&str]) -> String) {
-    let args = fs::read_to_string(case.join("args")).expect("it has flags");
-    let args = Vec::from_iter(args.split_whitespace());
-    let values = |flag| args.chunks(2).filter(move |it| it[0] == flag).map(|it| it[1].to_owned());
-    let options = Options {
-        files: values("-f").map(PathBuf::from).collect(),
-        profiles: values("--profile").collect(),
-        folder: case.to_owned(),
-        ..Default::default()
-    };
-    let (ours, config) = (load(&options, ""), config(&args));
-    let resolved = load(&Options { files: vec!["-".into()], ..options }, &config);
-    let project: Value = serde_json::from_str(&config).expect("JSON");
-    assert_eq!(
-        (&ours.name, ours.services.len(), &*ours.refusals),
-        (&resolved.name, resolved.services.len(), &[][..])
-    );
-    for warning in ours.warnings.iter().map(ToString::to_string).filter(|it| it.contains("ignored"))
-    {
-        assert!(IGNORED.iter().any(|it| warning.contains(it)), "{warning}");
-    }
-    for (one, other) in ours.services.iter().zip(&resolved.services) {
-        assert_eq!(
-            (comparable(&one.spec), &one.depends_on),
-            (comparable(&other.spec), &other.depends_on)
-        );
-    }
-    assert!(
-        ours.networks.iter().map(|it| &it.value).eq(resolved.networks.iter().map(|it| &it.value))
-    );
-    assert!(
-        ours.networks.iter().flat_map(|it| &it.value.driver_config).all(|it| it.name == "overlay")
-    );
-    for (key, theirs) in entries(&project["services"]) {
+/// Compares a case with `config`, Compose's output for it. That output is a compose file too, in which
+/// Compose has merged and interpolated everything, so it must give the same stack as the original files.
+fn check(case: &Path, config: &str) {
+    let options = options(case);
+    let ours = load(&options, "");
+    let resolved = load(&Options { files: vec!["-".into()], ..options }, config);
+
+    assert_eq!(ours.name, resolved.name);
+    check_nothing_is_lost(&ours);
+    check_same_services(&ours, &resolved);
+    check_same_overlays(&ours, &resolved);
+
+    let project: Value = serde_json::from_str(config).expect("JSON");
+    for (key, theirs) in service::entries(&project["services"]) {
         let name = format!("{}_{}", ours.name, key.replace('.', "-"));
-        check_service(
-            key,
-            &project,
-            &ours.services.iter().find(|it| it.spec.name() == name).expect("it exists").spec,
-        );
-        let [one, other] = [&ours, &resolved].map(|stack| {
-            let build = &stack.builds.get(&name)?.value;
-            Some((
-                &*build.context,
-                Vec::from_iter(build.flags.iter().filter(|it| !it.ends_with("/Dockerfile"))),
-            ))
-        });
-        assert_eq!(one, other);
-        assert_eq!(one.map(|it| it.0), theirs["build"]["context"].as_str());
+        let own = ours.services.iter().find(|service| service.spec.name() == name);
+
+        service::check(key, &project, &own.expect("the service exists").spec);
+        check_same_build(&name, &ours, &resolved, theirs);
     }
+}
+
+/// Checks that no key is refused, and that only the expected ones are ignored.
+fn check_nothing_is_lost(stack: &Stack) {
+    assert_eq!(stack.refusals, []);
+
+    for warning in stack.warnings.iter().map(ToString::to_string) {
+        if warning.contains("ignored") {
+            assert!(IGNORED.iter().any(|expected| warning.contains(expected)), "{warning}");
+        }
+    }
+}
+
+/// Checks that the original files and Compose's output give the same specs, dependencies and order.
+fn check_same_services(ours: &Stack, resolved: &Stack) {
+    assert_eq!(ours.services.len(), resolved.services.len());
+
+    for (service, expected) in ours.services.iter().zip(&resolved.services) {
+        assert_eq!(comparable(&service.spec), comparable(&expected.spec));
+        assert_eq!(service.depends_on, expected.depends_on);
+    }
+}
+
+/// Checks that the original files and Compose's output give the same networks, and that all are overlays.
+fn check_same_overlays(ours: &Stack, resolved: &Stack) {
+    assert_eq!(ours.networks.len(), resolved.networks.len());
+
+    for (network, expected) in ours.networks.iter().zip(&resolved.networks) {
+        assert_eq!(network.value, expected.value);
+        assert_eq!(network.value.driver_config.as_ref().expect("a driver").name, "overlay");
+    }
+}
+
+/// Checks that the service `name` is built from Compose's context, with the same flags in both stacks.
+fn check_same_build(name: &str, ours: &Stack, resolved: &Stack, theirs: &Value) {
+    let build = ours.builds.get(name).map(|declared| &declared.value);
+    let resolved_build = resolved.builds.get(name).map(|declared| &declared.value);
+    assert_eq!(build.map(comparable_flags), resolved_build.map(comparable_flags));
+
+    let context = theirs["build"]["context"].as_str();
+    assert_eq!(build.map(|build| build.context.as_str()), context);
+    assert_eq!(resolved_build.map(|build| build.context.as_str()), context);
+}
+
+/// Returns the flags of a build without the default Dockerfile, which only Compose's output names.
+fn comparable_flags(build: &Build) -> Vec<&String> {
+    build.flags.iter().filter(|flag| !flag.ends_with("/Dockerfile")).collect()
+}
+
+#[test]
+fn own_project_has_the_settings_that_compose_has_recorded() {
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/applications/own");
+    let recorded = include_str!("own/compose-config.json").replace("${DIR}", folder);
+
+    check(folder.as_ref(), &recorded);
 }
 
 #[test]
 fn projects_have_the_settings_that_compose_finds() {
-    let own = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/applications/own");
-    check(own.as_ref(), |_| include_str!("own/compose-config.json").replace("${DIR}", own));
-    let Some((folder, compose)) =
-        env::var_os("SWARM_COMPOSE_CASES").zip(env::var_os("SWARM_TEST_COMPOSE"))
-    else {
-        return;
-    };
-    let cases =
-        Path::new(&folder).join("applications").read_dir().unwrap().map(|it| it.unwrap().path());
-    for case in cases.filter(|it| it.is_dir()) {
+    let Some(folder) = env::var_os("SWARM_COMPOSE_CASES") else { return };
+    let Some(compose) = env::var_os("SWARM_TEST_COMPOSE") else { return };
+
+    for entry in Path::new(&folder).join("applications").read_dir().unwrap() {
+        let case = entry.unwrap().path();
+        if !case.is_dir() {
+            continue;
+        }
         println!("{}", case.display());
-        check(&case, |args| {
-            let mut command = Command::new(&compose);
-            command.env_clear().current_dir(&case).args(args).args(["config", "--format=json"]);
-            String::from_utf8(command.output().unwrap().stdout).unwrap()
-        });
+
+        let mut command = Command::new(&compose);
+        command.env_clear().current_dir(&case).args(arguments(&case));
+        let output = command.args(["config", "--format=json"]).output().unwrap();
+        check(&case, &String::from_utf8(output.stdout).unwrap());
     }
 }
