@@ -42,6 +42,15 @@ impl Signals {
         })
         .await
     }
+
+    /// Waits for a signal that would end this process, and returns its number.
+    pub(crate) async fn next_ending(&mut self) -> i32 {
+        loop {
+            if let CaughtSignal::Ending(number) = self.next().await {
+                return number;
+            }
+        }
+    }
 }
 
 /// Whether a process with this text in `/proc/PID/status` ignores a signal.

@@ -42,9 +42,12 @@ pub(crate) fn report_line(line: impl Display) {
 
 /// Writes warnings to standard error, one per line.
 pub(crate) fn warn(warnings: &[String]) {
-    for warning in warnings {
-        report_line(format!("Warning: {warning}"));
-    }
+    warnings.iter().for_each(warn_line);
+}
+
+/// Writes one warning to standard error.
+pub(crate) fn warn_line(warning: impl Display) {
+    report_line(format!("Warning: {warning}"));
 }
 
 /// Writes an error to standard error; `advice` returns what follows an error of the command line.

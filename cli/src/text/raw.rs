@@ -19,12 +19,13 @@ pub(crate) fn to_stdout(bytes: &[u8]) -> Result<bool, Error> {
     has_reader(output.write_all(bytes).and_then(|()| output.flush()))
 }
 
-/// Standard output for data that is useless unless the reader takes all of it.
+/// Returns standard output for data that is useless in part, such as an archive. Unlike with `to_stdout`, a
+/// closed pipe is an error.
 pub(crate) fn whole() -> impl Write + Send {
     io::stdout()
 }
 
-/// Standard error, for the progress of another program.
+/// Returns standard error as the output of another program, so that its progress stays out of our results.
 pub(crate) fn for_program() -> std::process::Stdio {
     io::stderr().into()
 }
