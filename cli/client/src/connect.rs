@@ -137,7 +137,7 @@ impl Client {
         })
     }
 
-    /// Whether it uses the control socket, and so runs on the machine of its manager.
+    /// Whether this client uses the control socket, and so runs on the machine of its manager.
     pub fn is_local(&self) -> bool {
         matches!(self.target, Target::Socket(_))
     }
@@ -218,6 +218,8 @@ async fn channel(
         let stream = stream.take();
         async move { stream.ok_or_else(|| io::Error::other("the manager closed the connection")) }
     });
+
+    // The user agent tells the leader which settings this client knows. The leader keeps the others.
     let endpoint = Endpoint::from_static("http://swarm-manager")
         .user_agent(protocol::settings::user_agent())?;
     let endpoint = match target {

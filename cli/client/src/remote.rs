@@ -38,12 +38,15 @@ impl Client {
         Self::open_remote(path, OperatorContext::read(path)?, resolve).await
     }
 
-    /// Fails for a viewer. It reads specs without their values, so a comparison with them would be wrong.
+    /// Fails if this operator is a viewer. Viewers get specs without their values, so a comparison with those
+    /// specs would be wrong.
     pub async fn check_reads_values(&mut self) -> Result<(), Error> {
-        if matches!(self.target, Target::Socket(_)) {
+        if self.is_local() {
             return Ok(());
         }
-        // The roles that may read histories are those that see values. No service has the empty ID.
+
+        // The roles that may read histories are those that see values. The request names no service, so it
+        // only tests the permission.
         match self.updates.history(HistoryRequest::default()).await {
             Err(status) if status.code() == Code::PermissionDenied => Err(status.into()),
             Ok(_) | Err(_) => Ok(()),
@@ -134,16 +137,20 @@ async fn attempt(
     Ok((client, String::from_utf8_lossy(&root.unwrap_or_default().ca_cert).into_owned()))
 }
 
-/// Connects to the first IP of a name that answers.
+/// Connects to the first IP address of a name that answers. The attempts overlap, so that an unreachable
+/// address delays the next one only by its head start.
 async fn connect(address: &str) -> io::Result<TcpStream> {
-    let attempts = (0..).zip(lookup_host(address).await?).map(|(position, ip)| {
-        Box::pin(sleep(HEAD_START * position).then(move |()| TcpStream::connect(ip)))
-    });
-    let attempts = Vec::from_iter(attempts);
+    let mut attempts = Vec::new();
+    for (position, ip) in (0..).zip(lookup_host(address).await?) {
+        let delay = sleep(HEAD_START * position);
+        attempts.push(Box::pin(delay.then(move |()| TcpStream::connect(ip))));
+    }
     if attempts.is_empty() {
         return Err(io::ErrorKind::NotFound.into());
     }
-    Ok(select_ok(attempts).await?.0)
+
+    let (stream, _slower_attempts) = select_ok(attempts).await?;
+    Ok(stream)
 }
 
 fn tls_config(context: &OperatorContext) -> Result<ClientConfig, Box<dyn std::error::Error>> {

@@ -134,27 +134,32 @@ impl Client {
     /// Returns where the volumes, networks and published ports of a service do not work. Managers of Docker and of
     /// earlier releases know of nothing.
     pub async fn service_warnings(&mut self, service_id: &str) -> Vec<String> {
-        let request = ListNetworkWarningsRequest { service_id: service_id.to_owned() };
         let mut warnings = self.volume_warnings(service_id).await.warnings;
-        let answer = timeout(WARNINGS_TIMEOUT, self.networks.list_network_warnings(request)).await;
-        warnings
-            .extend(answer.into_iter().flatten().flat_map(|answer| answer.into_inner().warnings));
+
+        let request = ListNetworkWarningsRequest { service_id: service_id.to_owned() };
+        let call = self.networks.list_network_warnings(request);
+        if let Ok(Ok(answer)) = timeout(WARNINGS_TIMEOUT, call).await {
+            warnings.extend(answer.into_inner().warnings);
+        }
         warnings
     }
 
     /// Returns advice about the volumes of a new service.
     pub async fn volume_hint(&self, service_id: &str) -> Option<String> {
-        Some(self.volume_warnings(service_id).await.hint)
-            .filter(|it| !it.is_empty())
-            .map(|it| format!("Hint: {it}"))
+        let hint = self.volume_warnings(service_id).await.hint;
+        if hint.is_empty() { None } else { Some(format!("Hint: {hint}")) }
     }
 
+    /// Asks the leader about the volumes of a service. An error or a timeout gives an empty answer, because
+    /// a command can do without warnings.
     async fn volume_warnings(&self, service_id: &str) -> ListVolumeWarningsResponse {
         let request = ListVolumeWarningsRequest { service_id: service_id.to_owned() };
-        let answer =
-            timeout(WARNINGS_TIMEOUT, Box::pin(self.volume_data().list_volume_warnings(request)))
-                .await;
-        answer.ok().and_then(Result::ok).map(|it| it.into_inner()).unwrap_or_default()
+        let mut volumes = self.volume_data();
+
+        match timeout(WARNINGS_TIMEOUT, Box::pin(volumes.list_volume_warnings(request))).await {
+            Ok(Ok(answer)) => answer.into_inner(),
+            Ok(Err(_)) | Err(_) => ListVolumeWarningsResponse::default(),
+        }
     }
 
     /// Returns the tasks that match all filters.
@@ -204,6 +209,7 @@ impl Client {
 pub struct NodeNames {
     /// The names by ID; empty if the manager returned none.
     known: BTreeMap<String, String>,
+    /// The IDs of the nodes that were down when their names were requested.
     down: BTreeSet<String>,
 }
 
@@ -226,9 +232,9 @@ impl NodeNames {
         nodes.into_iter().for_each(|node| self.add(node));
     }
 
-    /// Remembers a node.
+    /// Remembers the name of a node, and whether the node is down.
     pub fn add(&mut self, node: Node) {
-        if node.status.as_ref().is_some_and(|it| it.state() == node_status::State::Down) {
+        if node.status.as_ref().is_some_and(|status| status.state() == node_status::State::Down) {
             self.down.insert(node.id.clone());
         }
         let name = node::name(&node).to_owned();

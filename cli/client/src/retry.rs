@@ -34,7 +34,8 @@ pub async fn wait_for_manager(retries: &mut u32, why: &str) -> Result<(), Error>
 }
 
 impl Client {
-    /// Repeats `call` while no leader answers. A repetition must do no harm.
+    /// Repeats `call` while no leader answers, for a limited time. The call must be idempotent, because it is
+    /// also repeated if its write may have been committed.
     pub async fn until_answered<T>(
         &mut self,
         mut call: impl AsyncFnMut(&mut Self) -> Result<T, Error>,
@@ -43,20 +44,26 @@ impl Client {
         loop {
             let Unreachable { why, is_cut } = match Box::pin(call(self)).await {
                 Ok(answer) => return Ok(answer),
-                Err(Error::Status(status))
-                    if ErrorCode::of(&status) == Some(ErrorCode::OutcomeUnknown) =>
-                {
-                    Unreachable { why: status.message().to_owned(), is_cut: false }
-                }
-                Err(error) => unreachable(error)?,
+                Err(error) => temporary_failure(error)?,
             };
+
             wait_for_manager(&mut retries, &why).await?;
             if is_cut {
-                // If this fails, so does the next call.
+                // If reconnecting fails, so does the next call, which leads back here.
                 self.reopen().await.ok();
             }
         }
     }
+}
+
+/// Returns why an idempotent call is worth repeating, or the error itself if it is final.
+fn temporary_failure(error: Error) -> Result<Unreachable, Error> {
+    if let Error::Status(status) = &error
+        && ErrorCode::of(status) == Some(ErrorCode::OutcomeUnknown)
+    {
+        return Ok(Unreachable { why: status.message().to_owned(), is_cut: false });
+    }
+    unreachable(error)
 }
 
 /// Runs `change`, which reads an object and updates it. If another update came in between, `change` runs

@@ -8,28 +8,33 @@ use tonic::transport::Channel;
 
 use crate::{Client, connect::ANSWER_BYTES_MAX};
 
-/// How long the routes may take where they only add to a page.
+/// How long a command waits for routes that only add to its output.
 const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Client {
+    /// Returns a client for the HTTP routes and their certificates.
     pub fn http_routes(&self) -> HttpRoutesClient<Channel> {
         HttpRoutesClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
-    /// The routes of a service, or all if the ID is empty. There are none if the leader cannot tell.
+    /// Returns the routes of a service, or of all services if the ID is empty. An error or a timeout gives an
+    /// empty overview, so that the caller can show the rest of its output.
     pub async fn http_overview(&self, service_id: &str) -> HttpOverview {
         let request = ListHttpRoutesRequest { service_id: service_id.to_owned() };
-        let answer =
-            timeout(OVERVIEW_TIMEOUT, Box::pin(self.http_routes().list_http_routes(request))).await;
-        answer.ok().and_then(Result::ok).map(|it| it.into_inner()).unwrap_or_default()
+        let mut routes = self.http_routes();
+
+        match timeout(OVERVIEW_TIMEOUT, Box::pin(routes.list_http_routes(request))).await {
+            Ok(Ok(answer)) => answer.into_inner(),
+            Ok(Err(_)) | Err(_) => HttpOverview::default(),
+        }
     }
 }
 
-/// All problems, each with its URL or node.
+/// Returns one line for each problem: first the problems of all routes, then those of one route with its URL.
 pub fn problems(overview: &HttpOverview) -> Vec<String> {
-    let of_routes = overview
-        .routes
-        .iter()
-        .flat_map(|route| route.problems.iter().map(|it| format!("{}: {it}", route.url)));
-    overview.warnings.iter().cloned().chain(of_routes).collect()
+    let mut lines = overview.warnings.clone();
+    for route in &overview.routes {
+        lines.extend(route.problems.iter().map(|problem| format!("{}: {problem}", route.url)));
+    }
+    lines
 }

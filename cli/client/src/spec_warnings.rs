@@ -30,6 +30,7 @@ pub fn new_warnings(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
     warnings(after).into_iter().filter(|warning| !known.contains(warning)).collect()
 }
 
+/// Returns the warnings that follow from a spec alone, without a look at the cluster.
 pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
     let Some(container) = spec.container() else { return Vec::new() };
     let mut reasons = faults(container);
@@ -40,73 +41,134 @@ pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
     reasons.chain(shared_target(spec)).chain(shared_volume(spec)).chain(of_workload(spec)).collect()
 }
 
+/// Warns of schedules, canaries and autoscaling rules that are valid but rarely do what their user wants.
 fn of_workload(spec: &ServiceSpec) -> impl Iterator<Item = String> {
-    let restart = spec.task.as_ref().and_then(|it| it.restart).unwrap_or_default();
-    let is_endless = restart.condition() != RestartCondition::None
-        && restart.max_attempts == 0
-        && spec.schedule_rules().timeout.is_none();
-    let writes = spec.task.iter().flat_map(|it| it.binding_mounts()).any(|it| !it.readonly);
-    let scaling = spec.autoscale_rules();
-    [
-        (!spec.schedule.is_empty() && is_endless, "a run that fails is restarted without end, and holds up later ones: limit its restarts, or give the schedule a timeout"),
-        (!spec.canary.is_empty() && writes, "a canary has the volumes of its slot open beside the old task: do not use canaries for a database"),
-        (scaling.is_some_and(|it| it.memory.is_some() && it.cpu.or(it.requests).is_none()), "few programs return memory, so autoscaling by it may never shrink: prefer cpu or requests"),
-        (scaling.is_some_and(|it| it.min == 0) && !spec.ports().is_empty(), "connections to published ports neither wake the service nor keep it awake: only its HTTP routes do"),
-    ].into_iter().filter(|it| it.0).map(|it| it.1.to_owned())
+    let mut warnings = Vec::new();
+
+    if !spec.schedule.is_empty() && can_restart_forever(spec) {
+        warnings.push(
+            "a run that fails is restarted without end, and holds up later ones: limit its \
+             restarts, or give the schedule a timeout",
+        );
+    }
+
+    if !spec.canary.is_empty() && writable_volumes(spec).next().is_some() {
+        warnings.push(
+            "a canary has the volumes of its slot open beside the old task: do not use canaries \
+             for a database",
+        );
+    }
+
+    if let Some(scaling) = spec.autoscale_rules() {
+        if scaling.memory.is_some() && scaling.cpu.is_none() && scaling.requests.is_none() {
+            warnings.push(
+                "few programs return memory, so autoscaling by it may never shrink: prefer cpu \
+                 or requests",
+            );
+        }
+        if scaling.min == 0 && !spec.ports().is_empty() {
+            warnings.push(
+                "connections to published ports neither wake the service nor keep it awake: only \
+                 its HTTP routes do",
+            );
+        }
+    }
+    warnings.into_iter().map(str::to_owned)
 }
 
-/// Warns if tasks of a service write to one local volume at the same time, or seem to.
+/// Whether neither the restart policy nor a timeout of the schedule ends a run that keeps failing.
+fn can_restart_forever(spec: &ServiceSpec) -> bool {
+    let restart = spec.task.as_ref().and_then(|task| task.restart).unwrap_or_default();
+    restart.condition() != RestartCondition::None
+        && restart.max_attempts == 0
+        && spec.schedule_rules().timeout.is_none()
+}
+
+/// Returns the mounts of the local volumes that the tasks of a service can write to.
+fn writable_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
+    spec.task.iter().flat_map(|task| task.binding_mounts()).filter(|mount| !mount.readonly)
+}
+
+/// Warns if several tasks of a service write to a local volume of one name: its replicas, or the old and the
+/// new task of an update.
 fn shared_volume(spec: &ServiceSpec) -> Option<String> {
     let Mode::Replicated(mode) = spec.mode? else { return None };
-    let mut mounts = spec.task.as_ref()?.binding_mounts().filter(|it| !it.readonly).peekable();
-    let first = &mounts.peek()?.source;
-    match mounts.find(|it| mode.replicas > 1 && !it.is_per_slot()) {
-        Some(Mount { source, .. }) => Some(format!(
-            "replicas on different nodes have separate data in volume {source}, and those on one node share it: for \
-             one volume each, name it {source}-{{{{.Task.Slot}}}}"
-        )),
-        None => spec.update.filter(|it| it.order() == UpdateOrder::StartFirst).map(|_| {
-            format!("during an update, two tasks have volume {first} open: for a database, use --update-order stop-first")
-        }),
+
+    if mode.replicas > 1
+        && let Some(Mount { source, .. }) =
+            writable_volumes(spec).find(|mount| !mount.is_per_slot())
+    {
+        return Some(format!(
+            "replicas on different nodes have separate data in volume {source}, and those on one \
+             node share it: for one volume each, name it {source}-{{{{.Task.Slot}}}}"
+        ));
     }
+
+    if spec.update?.order() != UpdateOrder::StartFirst {
+        return None;
+    }
+    let Mount { source, .. } = writable_volumes(spec).next()?;
+    Some(format!(
+        "during an update, two tasks have volume {source} open: for a database, use \
+         --update-order stop-first"
+    ))
 }
 
-/// Warns if specs get a setting while a manager is a Docker engine. `list` is called only for a new setting.
+/// Warns if one of the specs in `after` gains a setting of `table` that some manager would lose.
+/// `list_nodes` is called only for a new setting, so that other changes cost no request.
 pub async fn lost_setting<S, F: Future<Output = Option<Vec<Node>>>>(
     table: &[Setting<S>],
     before: &S,
     after: &[&S],
-    list: impl FnOnce(ListNodesRequest) -> F,
+    list_nodes: impl FnOnce(ListNodesRequest) -> F,
 ) -> Option<String> {
-    let setting = table
-        .iter()
-        .find(|it| it.get(before).is_none() && after.iter().any(|spec| it.get(spec).is_some()))?;
+    let new_setting = table.iter().find(|setting| {
+        setting.get(before).is_none() && after.iter().any(|spec| setting.get(spec).is_some())
+    })?;
+
     let filters =
         list_nodes_request::Filters { roles: vec![NodeRole::Manager.into()], ..Default::default() };
-    let managers = list(ListNodesRequest { filters: Some(filters) }).await?;
-    let is_older =
-        |it: &NodeDescription| !it.is_engine() && !features::contains(it.features(), setting.name);
-    if let Some(older) = managers
-        .iter()
-        .find(|it| setting.level > RELEASED_LEVEL && it.description.as_ref().is_some_and(is_older))
-    {
-        return Some(format!(
-            "manager {} does not know the setting {}, and drops it: upgrade it",
-            node::name(older),
-            setting.name
-        ));
+    let managers = list_nodes(ListNodesRequest { filters: Some(filters) }).await?;
+
+    older_manager_warning(new_setting, &managers)
+        .or_else(|| docker_manager_warning(new_setting, &managers))
+}
+
+/// Warns of a manager whose swarmd is older than a setting.
+fn older_manager_warning<S>(setting: &Setting<S>, managers: &[Node]) -> Option<String> {
+    // These settings are older than the reports of features, so a missing feature says nothing.
+    if setting.level <= RELEASED_LEVEL {
+        return None;
     }
-    let engine =
-        managers.iter().find(|node| node.description.as_ref().is_some_and(|it| it.is_engine()))?;
+
+    let lacks_setting = |description: &NodeDescription| {
+        !description.is_engine() && !features::contains(description.features(), setting.name)
+    };
+    let older =
+        managers.iter().find(|node| node.description.as_ref().is_some_and(lacks_setting))?;
     Some(format!(
-        "manager {} is a Docker engine: while it leads, the setting {} has no effect and can be lost",
+        "manager {} does not know the setting {}, and drops it: upgrade it",
+        node::name(older),
+        setting.name
+    ))
+}
+
+/// Warns of a manager that is a Docker engine, which knows none of swarmd's settings.
+fn docker_manager_warning<S>(setting: &Setting<S>, managers: &[Node]) -> Option<String> {
+    let engine = managers
+        .iter()
+        .find(|node| node.description.as_ref().is_some_and(NodeDescription::is_engine))?;
+    Some(format!(
+        "manager {} is a Docker engine: while it leads, the setting {} has no effect and can be \
+         lost",
         node::name(engine),
         setting.name
     ))
 }
 
 impl Client {
-    /// See [`lost_setting`].
+    /// Warns if one of the specs in `after` gains a setting that a manager of this cluster would lose.
+    /// There is no warning if the managers cannot be listed.
     pub async fn lost_setting<S>(
         &self,
         table: &[Setting<S>],
@@ -337,14 +399,28 @@ mod tests {
         check(|it| it.mounts = volume("v", "/etc"), "would hide the file /etc/site");
     }
 
+    fn spec_with_volume(replicas: u64, name: &str) -> ServiceSpec {
+        spec("a", replicas, |container| container.mounts = volume(name, "/data"))
+    }
+
     #[test]
-    fn tasks_that_share_or_split_a_volume_cause_a_warning() {
-        let with = |replicas, name| spec("a", replicas, |it| it.mounts = volume(name, "/data"));
-        assert!(shared_volume(&with(2, "v")).unwrap().ends_with("name it v-{{.Task.Slot}}"));
-        let mut own = with(2, "v-{{.Task.Slot}}");
-        assert_eq!([shared_volume(&with(1, "v")), shared_volume(&own)], [None, None]);
-        own.update.get_or_insert_default().set_order(UpdateOrder::StartFirst);
-        assert!(warnings(&own).concat().contains("two tasks have volume"));
+    fn replicas_with_one_volume_name_cause_a_warning() {
+        let warning = shared_volume(&spec_with_volume(2, "v")).unwrap();
+        assert!(warning.ends_with("name it v-{{.Task.Slot}}"));
+    }
+
+    #[test]
+    fn volume_of_a_single_slot_causes_no_warning() {
+        assert_eq!(shared_volume(&spec_with_volume(1, "v")), None);
+        assert_eq!(shared_volume(&spec_with_volume(2, "v-{{.Task.Slot}}")), None);
+    }
+
+    #[test]
+    fn start_first_update_with_a_volume_causes_a_warning() {
+        let mut spec = spec_with_volume(2, "v-{{.Task.Slot}}");
+        spec.update.get_or_insert_default().set_order(UpdateOrder::StartFirst);
+
+        assert!(warnings(&spec).concat().contains("two tasks have volume"));
     }
 
     #[test]

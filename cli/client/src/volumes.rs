@@ -42,10 +42,8 @@ impl Client {
             None => String::new(),
         };
         let mut client = self.local_volumes_client();
-        match client
-            .list_local_volumes(ListLocalVolumesRequest { node_id, ..Default::default() })
-            .await
-        {
+        let request = ListLocalVolumesRequest { node_id, ..Default::default() };
+        match client.list_local_volumes(request).await {
             // SwarmKit's managers have cluster volumes only.
             Err(status) if status.code() == Code::Unimplemented && node.is_none() => {
                 let warnings = vec![failed(status).to_string()];
@@ -62,6 +60,7 @@ impl Client {
         self.local_volumes_client().remove_local_volume(request).await.map(drop).map_err(failed)
     }
 
+    /// Returns a client that binds, moves, exports and imports local volumes.
     pub fn volume_data(&self) -> VolumeDataClient<Channel> {
         VolumeDataClient::new(self.channel.clone())
     }

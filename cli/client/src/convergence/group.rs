@@ -8,9 +8,21 @@ use tokio::time::{Instant, sleep};
 use super::{REQUEST_INTERVAL, poll::ServicePoller};
 use crate::{connect::Client, error::Error};
 
+/// The wait for one service, and the poller that feeds it.
+struct AwaitedService {
+    wait: ServiceWait,
+    poller: ServicePoller,
+}
+
+impl AwaitedService {
+    fn is_pending(&self) -> bool {
+        self.wait.reached < self.wait.goal
+    }
+}
+
 /// The waits for several services, by their names.
 pub struct ServiceWaits {
-    waits: BTreeMap<String, (ServiceWait, ServicePoller)>,
+    waits: BTreeMap<String, AwaitedService>,
     start: Instant,
     /// The earliest time of the next round of polls.
     next_poll: Instant,
@@ -25,34 +37,34 @@ impl Default for ServiceWaits {
 impl ServiceWaits {
     /// Follows a service until it has reached `goal` with the spec of a version.
     pub fn add(&mut self, name: &str, id: &str, version: Option<u64>, goal: Stage) {
-        self.waits.insert(
-            name.to_owned(),
-            (ServiceWait::new(version, goal), ServicePoller::without_watch(id)),
-        );
+        let wait = ServiceWait::new(version, goal);
+        let poller = ServicePoller::without_watch(id);
+        self.waits.insert(name.to_owned(), AwaitedService { wait, poller });
     }
 
     pub fn has_reached(&self, name: &str, stage: Stage) -> bool {
-        self.waits.get(name).is_some_and(|(wait, _)| wait.reached >= stage)
+        self.waits.get(name).is_some_and(|service| service.wait.reached >= stage)
     }
 
     /// Returns what the first service waits for; none if all have reached their goals.
     pub fn status(&self) -> Option<String> {
-        let (name, (wait, _)) =
-            self.waits.iter().find(|(_, (wait, _))| wait.reached < wait.goal)?;
-        Some(format!("{name}: {}", wait.status))
+        let (name, service) = self.waits.iter().find(|(_, service)| service.is_pending())?;
+        Some(format!("{name}: {}", service.wait.status))
     }
 
     /// Polls every service that has not reached its goal. Fails if one cannot.
     pub async fn poll(&mut self, client: &mut Client) -> Result<(), Error> {
         sleep(self.next_poll.saturating_duration_since(Instant::now())).await;
-        let (begin, mut outcome) = (Instant::now(), Ok(()));
-        for (name, (wait, poller)) in
-            self.waits.iter_mut().filter(|(_, (wait, _))| wait.reached < wait.goal)
-        {
+
+        let begin = Instant::now();
+        let mut outcome = Ok(());
+        let pending = self.waits.iter_mut().filter(|(_, service)| service.is_pending());
+        for (name, AwaitedService { wait, poller }) in pending {
             let polled = poller.next(client).await;
             let polled = polled
                 .map_err(|error| Error::Failed(format!("no longer waiting for {name}: {error}")))?;
             let is_unreachable = polled.is_err();
+
             let step = match polled {
                 Ok((seen, _)) => wait.update(seen, self.start.elapsed()),
                 Err(why) => wait.tracker.update_unreachable(&why, self.start.elapsed()),
@@ -70,6 +82,7 @@ impl ServiceWaits {
                 break;
             }
         }
+
         // Polls of many services are expensive for the manager, so the pause lasts at least as long.
         self.next_poll = Instant::now() + REQUEST_INTERVAL.max(begin.elapsed());
         outcome
@@ -77,9 +90,9 @@ impl ServiceWaits {
 
     /// For each service: its name, how many of its tasks are done (`2/3`), and the one that is furthest behind.
     pub fn progress(&self) -> impl Iterator<Item = (&str, &str, &Slot)> {
-        self.waits
-            .iter()
-            .map(|(name, (wait, _))| (name.as_str(), wait.count.as_str(), &wait.slowest))
+        self.waits.iter().map(|(name, AwaitedService { wait, .. })| {
+            (name.as_str(), wait.count.as_str(), &wait.slowest)
+        })
     }
 
     /// The time since the waits began.

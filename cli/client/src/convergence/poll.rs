@@ -119,12 +119,9 @@ impl ServicePoller {
             lost_nodes: BTreeSet::new(),
         };
         if seen.is_settled() {
-            let ids = seen
-                .leaving()
-                .chain(seen.with_volumes())
-                .map(|task| task.node_id.clone())
-                .collect();
-            seen.lost_nodes = lost(client, ids).await?;
+            let tasks = seen.leaving().chain(seen.with_volumes());
+            let node_ids = tasks.map(|task| task.node_id.clone()).collect();
+            seen.lost_nodes = lost(client, node_ids).await?;
             if is_global(&seen.service) {
                 without_paused(client, &mut seen).await?;
             }

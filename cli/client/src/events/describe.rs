@@ -61,7 +61,7 @@ struct ObjectState {
     properties: Vec<(u64, ClusterEvent)>,
     /// Whether the object is a task that has ended.
     has_ended: bool,
-    /// The decisions of a service, the newest first. Its last property is the number of that.
+    /// The decisions of a service, the newest first. The number of the newest is the last of `properties`.
     decisions: Vec<Decision>,
 }
 
@@ -119,13 +119,16 @@ impl ObjectState {
         };
         let version = service.spec_version.map_or(0, |version| version.index);
         let status = service.update_status.clone().unwrap_or_default();
-        let decisions =
-            service.workload.as_ref().map(|it| it.decisions.clone()).unwrap_or_default();
+        let workload = service.workload.as_ref();
+        let decisions = workload.map(|workload| workload.decisions.clone()).unwrap_or_default();
+        let newest_decision = decisions.first().map_or(0, |decision| decision.number);
+
         let update = subject.with(update_event(status.state()), &status.message);
         let properties = vec![
             (version, subject.with("updated", &changed_fields(service))),
             (status.state as u64, ClusterEvent { kind: "update", ..update }),
-            (decisions.first().map_or(0, |it| it.number), ClusterEvent::default()),
+            // This property has no event of its own. It tells `changed` which decisions are new.
+            (newest_decision, ClusterEvent::default()),
         ];
         Self { subject, properties, has_ended: false, decisions }
     }
@@ -143,12 +146,12 @@ impl ObjectState {
             ..ClusterEvent::default()
         };
         let state = task::state(task);
-        let left = task
-            .status
-            .as_ref()
-            .map(|it| it.message.clone())
-            .filter(|it| it.starts_with(DATA_LEFT));
-        let event = subject.with(state.as_str_name(), &left.unwrap_or_else(|| task::failure(task)));
+        let detail = match &task.status {
+            Some(status) if status.message.starts_with(DATA_LEFT) => status.message.clone(),
+            Some(_) | None => task::failure(task),
+        };
+        let event = subject.with(state.as_str_name(), &detail);
+
         let has_ended = state > TaskState::Running;
         Self { subject, properties: vec![(state as u64, event)], has_ended, decisions: Vec::new() }
     }
@@ -157,22 +160,24 @@ impl ObjectState {
         self.properties.iter().map(|(value, _)| *value).collect()
     }
 
-    /// Returns the events of the properties that have changed. Missing values are the default.
+    /// Returns the events of the properties that have changed, then those of new decisions. `before` has the
+    /// earlier values of the properties; missing ones are the default.
     fn changed(self, before: &[u64]) -> Vec<ClusterEvent> {
-        let decisions = self
-            .decisions
-            .iter()
-            .rev()
-            .filter(|it| Some(&it.number) > before.last())
-            .map(|it| self.subject.with(&it.event, &it.detail));
-        let before = before.iter().chain(iter::repeat(&0));
-        let properties = self.properties.into_iter().zip(before);
-        let changed = properties.filter(|((value, _), before)| value != *before);
-        changed
-            .map(|((_, event), _)| event)
-            .filter(|event| !event.event.is_empty())
-            .chain(decisions)
-            .collect()
+        let mut events = Vec::new();
+        let old_values = before.iter().chain(iter::repeat(&0));
+        for ((value, event), old_value) in self.properties.into_iter().zip(old_values) {
+            if value != *old_value && !event.event.is_empty() {
+                events.push(event);
+            }
+        }
+
+        let last_known_decision = before.last();
+        for decision in self.decisions.iter().rev() {
+            if last_known_decision.is_none_or(|known| decision.number > *known) {
+                events.push(self.subject.with(&decision.event, &decision.detail));
+            }
+        }
+        events
     }
 }
 

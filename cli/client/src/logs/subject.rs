@@ -72,9 +72,7 @@ async fn awaited(
         let request = GetServiceRequest { service_id: id.clone(), insert_defaults: false };
         let service = found(client.control.get_service(request).await)?.and_then(|it| it.service);
         let itself = ("service", Some(By::Id(id.clone())));
-        if service.as_ref().is_some_and(|service| {
-            !is_job(service) || service.runs().is_some_and(|it| it.next_at != 0)
-        }) {
+        if service.as_ref().is_some_and(runs_indefinitely) {
             return Ok(Some(vec![itself]));
         }
         let service_ids = vec![id.clone()];
@@ -116,11 +114,17 @@ async fn may_write(client: &mut Client, tasks: &[Task]) -> Result<bool, Error> {
     Ok(!nodes.is_empty() && lost(client, nodes.clone()).await? != nodes)
 }
 
+/// Whether a service keeps getting tasks: it is no job, or a job whose schedule has a next run.
+fn runs_indefinitely(service: &Service) -> bool {
+    !is_job(service) || service.runs().is_some_and(|runs| runs.next_at != 0)
+}
+
 /// Whether a job has a task to run, or has yet to get one, in its current iteration.
 fn has_open_work(job: &Service, tasks: &[Task]) -> bool {
     if let Some(runs) = job.runs() {
-        return runs.all().any(|it| it.ended_at == 0);
+        return runs.all().any(|run| run.ended_at == 0);
     }
+
     let iteration = job.job_status.and_then(|status| status.job_iteration).unwrap_or_default();
     let current = || tasks.iter().filter(|it| it.job_iteration.unwrap_or_default() == iteration);
     // A failed task that is still wanted has yet to be replaced.
