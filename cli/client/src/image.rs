@@ -23,16 +23,19 @@ pub struct PinnedImage {
 }
 
 impl Client {
+    /// Returns a client for the images that the cluster keeps itself.
     pub fn images(&self) -> ClusterImagesClient<Channel> {
         ClusterImagesClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
-    /// Returns one image of the cluster, or all if the name is empty.
-    pub async fn stored_images(&self, image: &str, with_users: bool) -> Result<ImageList, Error> {
-        match self.images().list_images(ImageRequest { image: image.to_owned(), with_users }).await {
-            Err(status) if status.code() == Code::Unimplemented => Err(Error::Failed(
-                "this manager or its leader knows neither Compose projects nor pushed images: upgrade the managers to swarmd 0.3.0".to_owned(),
-            )),
+    /// Returns the images of the cluster that a request selects. The default request selects all.
+    pub async fn stored_images(&self, request: ImageRequest) -> Result<ImageList, Error> {
+        match self.images().list_images(request).await {
+            Err(status) if status.code() == Code::Unimplemented => {
+                let text = "this manager or its leader knows neither Compose projects nor pushed \
+                            images: upgrade the managers to swarmd 0.3.0";
+                Err(Error::Failed(text.to_owned()))
+            }
             answer => Ok(answer?.into_inner()),
         }
     }
@@ -44,9 +47,11 @@ impl Client {
         registry_auth: String,
     ) -> Result<PinnedImage, Error> {
         if image.starts_with(cluster_image::PREFIX) {
-            let found = self.stored_images(image, false).await?.images.pop().unwrap_or_default();
+            let request = ImageRequest { image: image.to_owned(), with_users: false };
+            let found = self.stored_images(request).await?.images.pop().unwrap_or_default();
             return Ok(PinnedImage::new(image, &found.digest, Vec::from_iter(found.platform)));
         }
+
         let request = GetDistributionRequest { image: image.to_owned(), registry_auth };
         let found = ImagesClient::new(self.channel.clone()).get_distribution(request).await;
         let found =
@@ -55,33 +60,36 @@ impl Client {
     }
 }
 
-impl PinnedImage {
-    /// An image of the cluster, without a tag.
-    pub fn of(stored: &StoredImage) -> Self {
-        Self {
-            image: stored.pinned(),
-            ..Self::new("", "", Vec::from_iter(stored.platform.clone()))
+/// Converts the platforms of an image to those that the scheduler compares with nodes.
+fn node_platforms(of_image: impl IntoIterator<Item = Platform>) -> Vec<Platform> {
+    let mut platforms = Vec::new();
+    for mut platform in of_image {
+        // Attestations have the platform `unknown`, and WebAssembly runs on any node.
+        if platform.os == "unknown" || platform.os == "wasi" {
+            continue;
+        }
+
+        // Nodes report variants such as `armv7l`.
+        if platform.architecture == "arm" {
+            platform.architecture.clear();
+        }
+        if !platforms.contains(&platform) {
+            platforms.push(platform);
         }
     }
+    platforms
+}
 
+impl PinnedImage {
+    /// Pins an image of the cluster by its digest alone, without a tag.
+    pub fn of(stored: &StoredImage) -> Self {
+        Self { image: stored.pinned(), platforms: node_platforms(stored.platform.clone()) }
+    }
+
+    /// Appends a digest to the name of an image, after its tag or the default tag.
     fn new(image: &str, digest: &str, found: Vec<Platform>) -> Self {
-        let mut platforms = Vec::new();
-        // Attestations have the platform `unknown`, and WebAssembly runs on any.
-        for mut platform in
-            found.into_iter().filter(|platform| !["unknown", "wasi"].contains(&&*platform.os))
-        {
-            // Nodes report variants such as `armv7l`.
-            if platform.architecture == "arm" {
-                platform.architecture.clear();
-            }
-            if !platforms.contains(&platform) {
-                platforms.push(platform);
-            }
-        }
-        Self {
-            image: format!("{image}{}@{digest}", if has_tag(image) { "" } else { ":latest" }),
-            platforms,
-        }
+        let default_tag = if has_tag(image) { "" } else { ":latest" };
+        Self { image: format!("{image}{default_tag}@{digest}"), platforms: node_platforms(found) }
     }
 
     /// Sets the image of a spec, and its platforms unless it has some.

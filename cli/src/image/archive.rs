@@ -1,272 +1,260 @@
 //! Finds images in the archives of `docker save` and in OCI archives, without unpacking them.
 
 use std::{
-    collections::BTreeMap,
     env,
     fs::File,
-    io::{self, BufRead, BufReader, Read, Seek, Write},
-    os::unix::fs::FileExt,
-    path::{Component, Path, PathBuf},
-    sync::Arc,
+    io::{self, Write},
 };
 
-use flate2::bufread::MultiGzDecoder;
 use protocol::{cluster_image, swarm::Blob, wire::Platform};
-use ring::digest::{Context, SHA256};
-use ruzstd::decoding::StreamingDecoder;
 use serde_json::{Value, json};
 use swarm_client::{Error, error::reason};
 
-const JSON_BYTES_MAX: u64 = 8 << 20;
-const FILES_MAX: usize = 100_000;
+use super::{
+    file_range::{FileRange, can_read_in_place, decompressed},
+    tar_index::TarIndex,
+};
 
-/// How deep indexes are nested, and how many links lead to a file.
-const DEPTH_MAX: usize = 4;
+/// How deep OCI indexes can be nested. The limit ends a cycle.
+const NESTING_MAX: usize = 4;
 
-const GZIP: [u8; 2] = [0x1f, 0x8b];
-const ZSTD: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+/// The annotations that can name an image in an OCI index. The first has precedence.
+const NAME_ANNOTATIONS: [&str; 2] =
+    ["io.containerd.image.name", "org.opencontainers.image.ref.name"];
 
-/// A part of a file.
-#[derive(Clone, Debug)]
-pub(crate) struct FileRange {
-    file: Arc<File>,
-    start: u64,
-    bytes: u64,
-}
-
-impl Read for FileRange {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let wanted = self.bytes.min(buffer.len() as u64) as usize;
-        let count = self.file.read_at(&mut buffer[..wanted], self.start)?;
-        (self.start, self.bytes) = (self.start + count as u64, self.bytes - count as u64);
-        Ok(count)
-    }
-}
-
-impl FileRange {
-    fn whole(file: File) -> io::Result<Self> {
-        Ok(Self { bytes: file.metadata()?.len(), file: file.into(), start: 0 })
-    }
-
-    fn json(&self) -> io::Result<Value> {
-        Ok(serde_json::from_reader(BufReader::new(self.clone().take(JSON_BYTES_MAX)))?)
-    }
-
-    fn digest(&self) -> io::Result<String> {
-        let (mut hash, mut rest, mut buffer) =
-            (Context::new(&SHA256), self.clone(), vec![0; 64 << 10]);
-        while let count @ 1.. = rest.read(&mut buffer)? {
-            hash.update(&buffer[..count]);
-        }
-        Ok(cluster_image::digest(hash.finish().as_ref()))
-    }
-}
-
-pub(super) fn decompressed(source: impl Read + Send + 'static) -> io::Result<Box<dyn Read + Send>> {
-    let mut source = BufReader::with_capacity(64 << 10, source);
-    Ok(match source.fill_buf()? {
-        start if start.starts_with(&GZIP) => Box::new(MultiGzDecoder::new(source)),
-        start if start.starts_with(&ZSTD) => {
-            Box::new(StreamingDecoder::new(source).map_err(io::Error::other)?)
-        }
-        _ => Box::new(source),
-    })
-}
-
-/// A file without a name. `/tmp` is often in memory.
+/// Creates a temporary file without a name. It prefers `/var/tmp`, because images are large and `/tmp` is
+/// often in memory.
 pub(crate) fn scratch_file() -> io::Result<File> {
-    tempfile::tempfile_in(env::var_os("TMPDIR").unwrap_or("/var/tmp".into()))
-        .or_else(|_| tempfile::tempfile())
+    let folder = env::var_os("TMPDIR").unwrap_or("/var/tmp".into());
+    tempfile::tempfile_in(folder).or_else(|_| tempfile::tempfile())
 }
 
-/// One image.
+/// The configuration or a layer of an image.
+#[derive(Clone, Debug)]
+pub(super) struct ArchivedBlob {
+    /// The digest of the decompressed data.
+    pub(super) digest: String,
+    /// The data as the archive has it, which may be compressed.
+    pub(super) data: FileRange,
+}
+
+impl ArchivedBlob {
+    /// Returns the digest and the size with which a push announces this blob to the leader.
+    pub(super) fn description(&self) -> Blob {
+        Blob { digest: self.digest.clone(), bytes: self.data.bytes }
+    }
+}
+
+/// One image whose data is in local files.
 #[derive(Clone, Debug)]
 pub(crate) struct ImageArchive {
     pub(crate) names: Vec<String>,
     pub(crate) platform: Platform,
-    /// The configuration, then the layers. Digests are those of the decompressed data.
-    pub(crate) blobs: Vec<(Blob, FileRange)>,
+    /// The configuration, then the layers.
+    pub(super) blobs: Vec<ArchivedBlob>,
 }
 
 impl ImageArchive {
-    /// Reads a file or standard input, which may be compressed.
+    /// Returns the images in a file, or on standard input for `-`. The archive may be compressed.
     pub(super) fn open(path: &str, preferred: &Platform) -> Result<Vec<Self>, Error> {
-        let plain = || {
-            let (file, mut start) =
-                (File::open(if path == "-" { "/dev/stdin" } else { path })?, [0; 4]);
-            if file.read_at(&mut start, 0).is_ok() && !start.starts_with(&GZIP) && start != ZSTD {
-                return Ok(file);
-            }
-            let mut copy = scratch_file()?;
-            io::copy(&mut decompressed(file)?, &mut copy).map(|_| copy)
-        };
-        Self::read(
-            plain().map_err(|error| {
-                Error::Failed(format!("cannot read {path}: {}", reason(&error)))
-            })?,
-            preferred,
-        )
+        let file = open_plain(path)
+            .map_err(|error| Error::Failed(format!("cannot read {path}: {}", reason(&error))))?;
+        Self::read(file, preferred)
     }
 
-    /// Returns at least one image. Of one with several platforms, it takes the preferred one if it can.
+    /// Returns the images in a plain tar archive, at least one. An image for several platforms is read for
+    /// the preferred platform if the archive has it.
     pub(super) fn read(file: File, preferred: &Platform) -> Result<Vec<Self>, Error> {
-        let images =
-            ArchiveIndex::read(file).and_then(|index| index.images(preferred)).map_err(damaged)?;
-        Some(images).filter(|it| !it.is_empty()).ok_or_else(|| damaged("it has no image"))
+        let tar = TarIndex::read(file).map_err(damaged)?;
+
+        let images = all_images(&tar, preferred).map_err(damaged)?;
+        if images.is_empty() {
+            return Err(damaged("it has no image"));
+        }
+        Ok(images)
     }
 
-    /// An image with this tar archive as its only layer.
-    pub(crate) fn of_layer(
-        layer: File,
-        Platform { os, architecture }: &Platform,
-    ) -> io::Result<Self> {
-        let (layer, mut config) = (FileRange::whole(layer)?, scratch_file()?);
-        let rootfs = json!({ "type": "layers", "diff_ids": [layer.digest()?] });
-        write!(
-            config,
-            "{}",
-            json!({ "os": os, "architecture": architecture, "config": {}, "rootfs": rootfs })
-        )?;
-        Self::new(FileRange::whole(config)?, vec![layer])
+    /// Wraps a tar archive as the only layer of an image, so that files can reach nodes the way images do.
+    pub(crate) fn of_layer(layer: File, platform: &Platform) -> io::Result<Self> {
+        let layer = FileRange::whole(layer)?;
+        let mut config_file = scratch_file()?;
+
+        let config = json!({
+            "os": platform.os,
+            "architecture": platform.architecture,
+            "config": {},
+            "rootfs": { "type": "layers", "diff_ids": [layer.digest()?] },
+        });
+        write!(config_file, "{config}")?;
+        Self::new(FileRange::whole(config_file)?, vec![layer])
     }
 
+    /// Assembles an image without a name. Its configuration lists the digests of the layers, so they are not read.
     fn new(config: FileRange, layers: Vec<FileRange>) -> io::Result<Self> {
         let json = config.json()?;
-        let digests = Vec::from_iter(
-            [config.digest()?].into_iter().chain(items(&json["rootfs"]["diff_ids"]).map(text)),
-        );
-        if digests.len() != layers.len() + 1 {
+        let layer_digests = items(&json["rootfs"]["diff_ids"]);
+        if layer_digests.len() != layers.len() {
             return Err(io::Error::other("its configuration names another number of layers"));
         }
-        let blobs = digests.into_iter().zip([config].into_iter().chain(layers));
-        Ok(Self {
-            names: Vec::new(),
-            platform: Platform { os: text(&json["os"]), architecture: text(&json["architecture"]) },
-            blobs: blobs.map(|(digest, data)| (Blob { digest, bytes: data.bytes }, data)).collect(),
-        })
+
+        let mut blobs = vec![ArchivedBlob { digest: config.digest()?, data: config }];
+        for (digest, data) in layer_digests.iter().zip(layers) {
+            blobs.push(ArchivedBlob { digest: text(digest), data });
+        }
+
+        let platform =
+            Platform { os: text(&json["os"]), architecture: text(&json["architecture"]) };
+        Ok(Self { names: Vec::new(), platform, blobs })
+    }
+
+    /// Returns the digest of the configuration, which identifies the image with all its layers.
+    pub(crate) fn config_digest(&self) -> &str {
+        &self.blobs[0].digest
     }
 }
 
+/// Returns the error for an unusable archive. The reason is shortened, because it can quote the archive.
 pub(super) fn damaged(why: impl ToString) -> Error {
     Error::Failed(format!(
-        "the archive is damaged or is not that of an image ({:.200}): create it again with `docker save`",
+        "the archive is damaged or is not that of an image ({:.200}): create it again with \
+         `docker save`",
         why.to_string()
     ))
 }
 
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
+/// Opens an archive for reading at any position. A pipe or a compressed file is first copied to a plain file.
+fn open_plain(path: &str) -> io::Result<File> {
+    let file = File::open(if path == "-" { "/dev/stdin" } else { path })?;
+    if can_read_in_place(&file) {
+        return Ok(file);
+    }
+
+    let mut copy = scratch_file()?;
+    io::copy(&mut decompressed(file)?, &mut copy)?;
+    Ok(copy)
 }
 
+/// Returns the images that the OCI index of an archive lists, or without one those of Docker's own format.
+fn all_images(tar: &TarIndex, preferred: &Platform) -> io::Result<Vec<ImageArchive>> {
+    let index = tar.file("index.json").and_then(|file| file.json()).unwrap_or_default();
+    let descriptors = items(&index["manifests"]);
+    if descriptors.is_empty() {
+        return docker_images(tar);
+    }
+
+    let mut images = Vec::new();
+    for descriptor in descriptors {
+        let annotations = &descriptor["annotations"];
+        let is_attestation = annotations["io.containerd.manifest.subject"].is_string();
+        if !is_attestation {
+            let mut image = oci_image(tar, descriptor, preferred, NESTING_MAX)?;
+            image.names.extend(annotated_name(annotations));
+            images.push(image);
+        }
+    }
+    Ok(images)
+}
+
+/// Returns the images that the `manifest.json` of `docker save` lists.
+fn docker_images(tar: &TarIndex) -> io::Result<Vec<ImageArchive>> {
+    let manifest = tar.file("manifest.json")?.json()?;
+
+    let mut images = Vec::new();
+    for entry in items(&manifest) {
+        let layer_paths = items(&entry["Layers"]).iter().map(text);
+        let mut image = image_at(tar, &text(&entry["Config"]), layer_paths)?;
+        image.names = items(&entry["RepoTags"]).iter().map(text).collect();
+        images.push(image);
+    }
+    Ok(images)
+}
+
+/// Returns the name of an image in an OCI index. An annotation can also be a bare tag, which is no name.
+fn annotated_name(annotations: &Value) -> Option<String> {
+    let mut candidates = NAME_ANNOTATIONS.iter().map(|key| text(&annotations[key]));
+    candidates.find(|name| name.contains([':', '/']))
+}
+
+/// Returns the image that an OCI descriptor leads to: directly, or as the best choice in a nested index.
+fn oci_image(
+    tar: &TarIndex,
+    descriptor: &Value,
+    preferred: &Platform,
+    levels_left: usize,
+) -> io::Result<ImageArchive> {
+    let manifest = tar.file(&blob_path(descriptor))?.json()?;
+
+    if levels_left > 0 {
+        // Attestations have the platform `unknown`.
+        let variants = items(&manifest["manifests"])
+            .iter()
+            .filter(|nested| nested["platform"]["os"] != "unknown")
+            .map(|nested| oci_image(tar, nested, preferred, levels_left - 1));
+        if let Some(best) = variants.max_by_key(|variant| VariantRank::of(variant, preferred)) {
+            return best;
+        }
+    }
+
+    let layer_paths = items(&manifest["layers"]).iter().map(blob_path);
+    image_at(tar, &blob_path(&manifest["config"]), layer_paths)
+}
+
+/// How well one variant of an image for several platforms serves, from worst to best.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum VariantRank {
+    /// An index also lists the platforms whose data the archive lacks.
+    Unreadable,
+    OtherPlatform,
+    PreferredPlatform,
+}
+
+impl VariantRank {
+    fn of(variant: &io::Result<ImageArchive>, preferred: &Platform) -> Self {
+        match variant {
+            Ok(image) if image.platform == *preferred => Self::PreferredPlatform,
+            Ok(_) => Self::OtherPlatform,
+            Err(_) => Self::Unreadable,
+        }
+    }
+}
+
+/// Returns where an OCI archive has the data of a descriptor: `blobs/sha256/HEX`.
+fn blob_path(descriptor: &Value) -> String {
+    format!("blobs/{}", text(&descriptor["digest"]).replace(':', "/"))
+}
+
+/// Returns the image whose configuration and layers are at these paths. The configuration is verified here;
+/// the leader verifies the layers against the digests in it.
+fn image_at(
+    tar: &TarIndex,
+    config_path: &str,
+    layer_paths: impl Iterator<Item = String>,
+) -> io::Result<ImageArchive> {
+    let config = tar.file(config_path)?;
+    let layers = layer_paths.map(|path| tar.file(&path)).collect::<io::Result<_>>()?;
+    let image = ImageArchive::new(config, layers)?;
+
+    if digest_in_path(config_path).is_some_and(|expected| expected != image.config_digest()) {
+        return Err(io::Error::other("its configuration has changed"));
+    }
+    Ok(image)
+}
+
+/// Returns the digest that a file is named after, as in `HEX.json`, `sha256:HEX` or `blobs/sha256/HEX`.
+fn digest_in_path(path: &str) -> Option<String> {
+    let hex = path.trim_end_matches(".json").rsplit(['/', ':']).next()?;
+    let digest = format!("sha256:{hex}");
+
+    let is_valid = cluster_image::hex(&digest).is_some();
+    is_valid.then_some(digest)
+}
+
+/// Returns the items of a JSON array. A missing value, or one of another type, has none.
+fn items(list: &Value) -> &[Value] {
+    list.as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+/// Returns a JSON string. A missing value, or one of another type, is empty.
 fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
-}
-
-fn normalized(path: &Path) -> PathBuf {
-    path.components().fold(PathBuf::new(), |mut whole, part| {
-        match part {
-            Component::Normal(name) => whole.push(name),
-            Component::ParentDir => _ = whole.pop(),
-            Component::Prefix(_) | Component::RootDir | Component::CurDir => {}
-        }
-        whole
-    })
-}
-
-#[derive(Default)]
-struct ArchiveIndex {
-    files: BTreeMap<PathBuf, FileRange>,
-    links: BTreeMap<PathBuf, PathBuf>,
-}
-
-impl ArchiveIndex {
-    fn read(mut file: File) -> io::Result<Self> {
-        file.rewind()?;
-        let (whole, mut index) = (FileRange::whole(file)?, Self::default());
-        for entry in tar::Archive::new(&*whole.file).entries_with_seek()?.take(FILES_MAX) {
-            let entry = entry.map_err(|_| io::Error::other("it is no complete tar archive"))?;
-            let (path, start, bytes) =
-                (normalized(&entry.path()?), entry.raw_file_position(), entry.size());
-            if start.saturating_add(bytes) > whole.bytes {
-                return Err(io::Error::other("its end is missing"));
-            } else if let Some(target) = entry.link_name()? {
-                let folder = if entry.header().entry_type().is_symlink() {
-                    path.join("..")
-                } else {
-                    PathBuf::new()
-                };
-                index.links.insert(path, normalized(&folder.join(target)));
-            } else {
-                index.files.insert(path, FileRange { start, bytes, ..whole.clone() });
-            }
-        }
-        Ok(index)
-    }
-
-    fn file(&self, name: &str) -> io::Result<FileRange> {
-        let path = (0..DEPTH_MAX).fold(normalized(name.as_ref()), |path, _| {
-            self.links.get(&path).cloned().unwrap_or(path)
-        });
-        self.files.get(&path).cloned().ok_or_else(|| io::Error::other(format!("it lacks {name}")))
-    }
-
-    fn images(&self, preferred: &Platform) -> io::Result<Vec<ImageArchive>> {
-        let index = self.file("index.json").and_then(|it| it.json()).unwrap_or_default();
-        if items(&index["manifests"]).next().is_none() {
-            let image = |it: &Value| {
-                let image = self.image(&text(&it["Config"]), items(&it["Layers"]).map(text))?;
-                Ok(ImageArchive { names: items(&it["RepoTags"]).map(text).collect(), ..image })
-            };
-            return items(&self.file("manifest.json")?.json()?).map(image).collect();
-        }
-        let image = |it: &Value| {
-            let [full, short] = ["io.containerd.image.name", "org.opencontainers.image.ref.name"]
-                .map(|key| text(&it["annotations"][key]));
-            let names =
-                Vec::from_iter([full, short].into_iter().find(|it| it.contains([':', '/'])));
-            Ok(ImageArchive { names, ..self.described(it, preferred, DEPTH_MAX)? })
-        };
-        let is_attestation =
-            |it: &&Value| it["annotations"]["io.containerd.manifest.subject"].is_string();
-        items(&index["manifests"]).filter(|it| !is_attestation(it)).map(image).collect()
-    }
-
-    /// Follows an OCI descriptor. An index also lists platforms that the archive lacks.
-    fn described(
-        &self,
-        descriptor: &Value,
-        preferred: &Platform,
-        depth: usize,
-    ) -> io::Result<ImageArchive> {
-        let path =
-            |descriptor: &Value| format!("blobs/{}", text(&descriptor["digest"]).replace(':', "/"));
-        let manifest = self.file(&path(descriptor))?.json()?;
-        let nested = items(&manifest["manifests"])
-            .filter(|it| depth > 0 && it["platform"]["os"] != "unknown");
-        let best = nested
-            .map(|it| self.described(it, preferred, depth - 1))
-            .max_by_key(|it| it.as_ref().ok().map(|it| it.platform == *preferred));
-        best.unwrap_or_else(|| {
-            self.image(&path(&manifest["config"]), items(&manifest["layers"]).map(path))
-        })
-    }
-
-    fn image(
-        &self,
-        config: &str,
-        layers: impl Iterator<Item = String>,
-    ) -> io::Result<ImageArchive> {
-        let image = ImageArchive::new(
-            self.file(config)?,
-            layers.map(|it| self.file(&it)).collect::<io::Result<_>>()?,
-        )?;
-        let named = format!(
-            "sha256:{}",
-            config.trim_end_matches(".json").rsplit(['/', ':']).next().unwrap_or_default()
-        );
-        if cluster_image::hex(&named).is_some() && named != image.blobs[0].0.digest {
-            return Err(io::Error::other("its configuration has changed"));
-        }
-        Ok(image)
-    }
 }

@@ -1,8 +1,9 @@
-//! Runs the user's Docker or buildah. All of it blocks.
+//! Runs the user's Docker or buildah. Every function here blocks its thread.
 
 use std::{
     env,
     ffi::OsStr,
+    fs::File,
     io::{self, Write},
     os::unix::ffi::OsStrExt,
     process::{Command, Stdio},
@@ -11,109 +12,154 @@ use std::{
 use compose::Build;
 use protocol::wire::Platform;
 use swarm_client::Error;
+use tempfile::NamedTempFile;
 
 use super::archive::{ImageArchive, scratch_file};
 use crate::text;
 
+/// The first version of Docker's client that builds with buildx by default.
+const FIRST_BUILDX_VERSION: &str = "23";
+
+/// The length of an image ID as Docker abbreviates it.
+const SHORT_ID_BYTES: usize = 12;
+
+/// The program that builds and keeps images on this machine.
 #[derive(Clone, Copy)]
 pub(crate) enum Builder {
-    /// Clients before version 23 contain BuildKit, and use it only on request.
-    Docker {
-        is_old: bool,
-    },
+    Docker,
+    /// A client before `FIRST_BUILDX_VERSION`. It contains BuildKit, and uses it only on request.
+    OldDocker,
     Buildah,
 }
 
-/// Returns what a command prints, or the end of its errors.
+/// Runs a command and returns what it prints. If it fails, the error is its last line on standard error, or
+/// else its exit status.
 fn run(command: &mut Command) -> io::Result<String> {
     let output = command.stdin(Stdio::null()).output()?;
-    let errors = String::from_utf8_lossy(&output.stderr);
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned()),
-        false => Err(io::Error::other(
-            errors.trim().lines().next_back().map_or(output.status.to_string(), str::to_owned),
-        )),
+    if output.status.success() {
+        return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
     }
+
+    let errors = String::from_utf8_lossy(&output.stderr);
+    let last_line = errors.trim().lines().next_back();
+    Err(io::Error::other(last_line.map_or(output.status.to_string(), str::to_owned)))
 }
 
 impl Builder {
-    /// Takes Docker if its engine answers.
+    /// Returns Docker if its engine answers, and otherwise buildah if it is installed.
     pub(crate) fn find() -> Result<Self, Error> {
         match run(Command::new("docker").args(["version", "--format={{.Client.Version}}"])) {
-            Ok(version) => Ok(Self::Docker { is_old: &*version < "23" }),
+            Ok(version) if version.as_str() < FIRST_BUILDX_VERSION => Ok(Self::OldDocker),
+            Ok(_) => Ok(Self::Docker),
             Err(_) if run(Command::new("buildah").arg("--version")).is_ok() => Ok(Self::Buildah),
             Err(error) => Err(Error::Failed(format!(
-                "this needs a running Docker or buildah on this machine: install one (docker: {error})"
+                "this needs a running Docker or buildah on this machine: install one \
+                 (docker: {error})"
             ))),
         }
     }
 
-    fn command(self, of_docker: &[&str], of_buildah: &[&str]) -> Command {
-        let (program, words) = if matches!(self, Self::Buildah) {
-            ("buildah", of_buildah)
+    /// Returns a command that runs this builder, without arguments yet.
+    fn command(self) -> Command {
+        match self {
+            Self::Docker | Self::OldDocker => Command::new("docker"),
+            Self::Buildah => Command::new("buildah"),
+        }
+    }
+
+    /// Builds an image, and returns its ID. The builder shows its own progress.
+    pub(crate) fn build(self, build: &Build, platform: &str, is_quiet: bool) -> io::Result<String> {
+        let mut command = self.build_command();
+        command.envs(build.secrets.iter().map(|(name, data)| (name, OsStr::from_bytes(data))));
+
+        // The file is deleted at the end of this function.
+        let inline_dockerfile = build.inline.as_deref().map(temporary_file).transpose()?;
+        if let Some(file) = &inline_dockerfile {
+            command.arg("--file").arg(file.path());
+        }
+
+        command.args(&build.flags);
+        if is_quiet {
+            command.arg("--quiet").stdout(Stdio::null());
         } else {
-            ("docker", of_docker)
-        };
-        let mut command = Command::new(program);
-        command.args(words);
+            command.stdout(text::raw::for_program());
+        }
+        command.args(["--platform", platform, "--tag", &build.image, "--", &build.context]);
+        run(command.stderr(Stdio::inherit()))?;
+
+        self.image_id(&build.image)
+    }
+
+    /// Returns the part of a build's command that makes all builders behave alike: they cache layers, and
+    /// leave one image without attestations in their local store.
+    fn build_command(self) -> Command {
+        let mut command = self.command();
+        command.arg("build").env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1");
+
+        match self {
+            // A builder outside the engine would keep the image only in its cache.
+            Self::Docker if env::var_os("BUILDX_BUILDER").is_some() => {
+                command.arg("--load");
+            }
+            Self::OldDocker if env::var_os("DOCKER_BUILDKIT").is_none() => {
+                command.env("DOCKER_BUILDKIT", "1");
+            }
+            Self::Docker | Self::OldDocker => {}
+            Self::Buildah => {
+                command.args(["--layers", "--format=docker"]);
+            }
+        }
         command
     }
 
-    /// Returns the ID of the image. The builder shows its own progress.
-    pub(crate) fn build(self, build: &Build, platform: &str, is_quiet: bool) -> io::Result<String> {
-        let mut command = self.command(&["build"], &["build", "--layers", "--format=docker"]);
-        if matches!(self, Self::Docker { is_old: true }) && env::var_os("DOCKER_BUILDKIT").is_none()
-        {
-            command.env("DOCKER_BUILDKIT", "1");
-        }
-        if matches!(self, Self::Docker { is_old: false }) && env::var_os("BUILDX_BUILDER").is_some()
-        {
-            command.arg("--load");
-        }
-        command.env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1");
-        command.envs(build.secrets.iter().map(|(name, data)| (name, OsStr::from_bytes(data))));
-        let mut inline =
-            build.inline.as_ref().map(|_| tempfile::NamedTempFile::new()).transpose()?;
-        if let Some((file, text)) = inline.as_mut().zip(build.inline.as_ref()) {
-            file.write_all(text.as_bytes())?;
-            command.arg("--file").arg(file.path());
-        }
-        command.args(&build.flags).args(is_quiet.then_some("--quiet"));
-        command.args(["--platform", platform, "--tag", &build.image, "--", &build.context]);
-        run(command
-            .stdout(if is_quiet { Stdio::null() } else { text::raw::for_program() })
-            .stderr(Stdio::inherit()))?;
-        let mut inspect = self.command(
-            &["image", "inspect", "--format={{.Id}}"],
-            &["inspect", "--type=image", "--format=sha256:{{.FromImageID}}"],
-        );
-        run(inspect.args(["--", &build.image]))
+    /// Returns the ID of a local image as `sha256:HEX`.
+    fn image_id(self, image: &str) -> io::Result<String> {
+        let inspect = match self {
+            Self::Docker | Self::OldDocker => ["image", "inspect", "--format={{.Id}}"],
+            Self::Buildah => ["inspect", "--type=image", "--format=sha256:{{.FromImageID}}"],
+        };
+        run(self.command().args(inspect).args(["--", image]))
     }
 
+    /// Exports a local image, given by its name or ID, so that it can be pushed.
     pub(crate) fn save(self, image: &str, preferred: &Platform) -> Result<ImageArchive, Error> {
-        // Without a tag, Docker would save all of them.
-        let is_id = image.len() >= 12 && image.chars().all(|it| it.is_ascii_hexdigit());
-        let tag = if protocol::image::has_tag(image) || image.contains('@') || is_id {
-            ""
-        } else {
-            ":latest"
-        };
-        let name = format!("{image}{tag}");
-        let mut command = self.command(
-            &["save", "--", &name],
-            &[
-                "push",
-                "--quiet",
-                "--",
-                name.trim_start_matches("sha256:"),
-                "docker-archive:/dev/stdout",
-            ],
-        );
-        let saved =
-            scratch_file().and_then(|file| run(command.stdout(file.try_clone()?)).map(|_| file));
-        let file = saved.map_err(|error| {
+        let file = self.write_archive(&with_default_tag(image)).map_err(|error| {
             Error::Failed(format!("cannot read the local image {image}: {error}"))
         })?;
-        Ok(ImageArchive::read(file, preferred)?.remove(0))
+
+        let mut images = ImageArchive::read(file, preferred)?;
+        Ok(images.remove(0))
     }
+
+    /// Has the builder write an image to a temporary file, in the format of `docker save`.
+    fn write_archive(self, image: &str) -> io::Result<File> {
+        let mut command = self.command();
+        match self {
+            Self::Docker | Self::OldDocker => command.args(["save", "--", image]),
+            Self::Buildah => {
+                let image = image.trim_start_matches("sha256:");
+                command.args(["push", "--quiet", "--", image, "docker-archive:/dev/stdout"])
+            }
+        };
+
+        let file = scratch_file()?;
+        run(command.stdout(file.try_clone()?))?;
+        Ok(file)
+    }
+}
+
+/// Returns a file with this content, which is deleted when it is dropped.
+fn temporary_file(content: &str) -> io::Result<NamedTempFile> {
+    let mut file = NamedTempFile::new()?;
+    file.write_all(content.as_bytes())?;
+    Ok(file)
+}
+
+/// Adds `:latest` to a bare name, for which Docker would save the images of all tags.
+fn with_default_tag(image: &str) -> String {
+    let is_id =
+        image.len() >= SHORT_ID_BYTES && image.chars().all(|digit| digit.is_ascii_hexdigit());
+    let names_one_image = is_id || protocol::image::has_tag(image) || image.contains('@');
+
+    if names_one_image { image.to_owned() } else { format!("{image}:latest") }
 }

@@ -2,11 +2,15 @@
 
 pub(crate) mod archive;
 pub(crate) mod builder;
+mod file_range;
+mod listing;
 pub(crate) mod push;
+mod tar_index;
 #[cfg(test)]
 mod tests;
+mod upload;
 
-use std::path::Path;
+use std::{path::Path, slice};
 
 use clap::Subcommand;
 use protocol::{
@@ -14,7 +18,6 @@ use protocol::{
     image::ImageReference,
     swarm::{ImageRequest, StoredImage},
 };
-use serde_json::json;
 use swarm_client::{Client, Error};
 
 use self::{
@@ -24,12 +27,9 @@ use self::{
 };
 use crate::{
     connection::Connection,
-    output::{Format, json},
+    output::Format,
     several,
-    text::{
-        self, human,
-        table::{Layout, Table},
-    },
+    text::{self, Page},
 };
 
 /// The image commands.
@@ -60,106 +60,99 @@ pub(crate) enum Command {
     },
 }
 
+/// Runs an image command.
 pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(), Error> {
     let mut client = connection.open().await?;
     match command {
-        Command::Ls { format } => ls(&client, format).await,
+        Command::Ls { format } => listing::print(&client, format).await,
         Command::Push { source, name, quiet } => {
             Box::pin(push(&mut client, source, name, quiet)).await
         }
         Command::Remove { images } => {
-            several::for_each(images, async |image| {
-                let request = ImageRequest {
-                    image: format!("{PREFIX}{}", image.trim_start_matches(PREFIX)),
-                    with_users: false,
-                };
-                let removed = client.images().remove_image(request).await?.into_inner().images;
-                let names = removed.iter().map(StoredImage::pinned);
-                text::print(&text::Page::of_lines(names.chain(removed.is_empty().then_some(image))))
-            })
-            .await
+            several::for_each(images, async |image| remove(&client, &image).await).await
         }
     }
 }
 
-/// The name and the tag that an image of an engine gets in the cluster.
-pub(crate) fn stored_name(image: &str) -> (String, String) {
-    let ImageReference { name, tag, .. } = ImageReference::of(image);
-    let prefixes = [PREFIX, "docker.io/", "library/", "localhost/"];
-    let name = prefixes.iter().fold(name, |name, it| name.strip_prefix(it).unwrap_or(name));
-    (name.replace(':', "-"), tag.unwrap_or("latest").to_owned())
+/// Removes the images that a name selects, and prints each with its digest. If the leader lists none, the name
+/// itself is printed.
+async fn remove(client: &Client, name: &str) -> Result<(), Error> {
+    let image = format!("{PREFIX}{}", name.trim_start_matches(PREFIX));
+    let request = ImageRequest { image, with_users: false };
+    let removed = client.images().remove_image(request).await?.into_inner().images;
+
+    if removed.is_empty() {
+        return text::print_line(name);
+    }
+    text::print(&Page::of_lines(removed.iter().map(StoredImage::pinned)))
 }
 
+/// What an image is called in the cluster, without the prefix of all its images.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct StoredName {
+    pub(crate) name: String,
+    pub(crate) tag: String,
+}
+
+/// Returns what a local image is called in the cluster. It drops the prefixes that Docker and buildah add, so
+/// that `docker.io/library/web` and `localhost/web` are both `web`.
+pub(crate) fn stored_name(image: &str) -> StoredName {
+    let ImageReference { mut name, tag, .. } = ImageReference::of(image);
+    for prefix in [PREFIX, "docker.io/", "library/", "localhost/"] {
+        name = name.strip_prefix(prefix).unwrap_or(name);
+    }
+
+    // The port of a registry becomes part of a path, which cannot have a colon.
+    StoredName { name: name.replace(':', "-"), tag: tag.unwrap_or("latest").to_owned() }
+}
+
+/// Stores a local image, or all images of an archive, in the cluster. Prints how services can name each.
 async fn push(
     client: &mut Client,
     source: String,
-    mut name: Option<String>,
+    name: Option<String>,
     is_quiet: bool,
 ) -> Result<(), Error> {
     let pusher = Pusher::new(client, is_quiet).await?;
-    let is_file = source == "-"
-        || source.starts_with(['.', '/'])
-        || source.ends_with(".tar")
-        || Path::new(&source).is_file();
-    name = name.or_else(|| (!is_file).then(|| source.clone()));
     let platform = pusher.platform.clone();
-    let images = blocking(move || match is_file {
-        true => ImageArchive::open(&source, &platform),
-        false => Ok(vec![Builder::find()?.save(&source, &platform)?]),
-    })
-    .await?;
-    if name.is_some() && images.len() > 1 {
-        return Err(Error::usage("the archive has several images: push it without a name"));
-    } else if name.is_none() && images.iter().any(|it| it.names.is_empty()) {
-        return Err(Error::usage("an image in the archive has no name: add NAME[:TAG]"));
-    }
-    for archive in &images {
-        for name in if name.is_some() { name.as_slice() } else { &archive.names } {
-            let (name, tag) = stored_name(name);
-            let StoredImage { digest, .. } =
-                pusher.push(client, &name, Some(&tag), archive).await?;
+
+    let mut given_name = name;
+    let images = if is_archive(&source) {
+        blocking(move || ImageArchive::open(&source, &platform)).await?
+    } else {
+        given_name.get_or_insert_with(|| source.clone());
+        vec![blocking(move || Builder::find()?.save(&source, &platform)).await?]
+    };
+    check_names(given_name.as_deref(), &images)?;
+
+    for image in &images {
+        let names = match &given_name {
+            Some(name) => slice::from_ref(name),
+            None => &image.names,
+        };
+        for name in names {
+            let StoredName { name, tag } = stored_name(name);
+            let digest = pusher.push(client, &name, Some(&tag), image).await?.digest;
             text::print_line(format!("{PREFIX}{name}:{tag}@{digest}"))?;
         }
     }
     Ok(())
 }
 
-async fn ls(client: &Client, format: Format) -> Result<(), Error> {
-    let mut list = client.stored_images("", true).await?;
-    list.images
-        .sort_by_key(|it| (it.name.clone(), it.pushed_at.map(|it| (-it.seconds, -it.nanos))));
-    let mut table =
-        Table::new(&["Name", "Tags", "Digest", "Platform", "Size", "Pushed", "Copies", "Used by"]);
-    let mut objects = Vec::new();
-    for image in &list.images {
-        let (name, user) = (
-            format!("{PREFIX}{}", image.name),
-            list.users.get(&image.key()).map_or("", String::as_str),
-        );
-        let platform = image.platform.as_ref().map(push::platform_name).unwrap_or_default();
-        let (pushed_at, copies) = (image.pushed_at.unwrap_or_default(), image.holders.len());
-        let (size, age) =
-            (human::bytes(image.bytes() as i64), human::relative(&pushed_at, &text::now()));
-        table.row(&[
-            &name,
-            &image.tags.join(","),
-            &image.digest,
-            &platform,
-            &size,
-            &age,
-            &copies.to_string(),
-            user,
-        ]);
-        objects.push(json!({
-            "name": name, "tags": image.tags, "digest": image.digest, "platform": platform, "bytes": image.bytes(),
-            "pushed_at": pushed_at.to_string(), "copies": copies, "used_by": user,
-        }));
+/// Whether the source of a push is an archive, and not the name of a local image. A missing file that looks
+/// like a path counts, so that the error is about the file.
+fn is_archive(source: &str) -> bool {
+    let looks_like_path = source.starts_with(['.', '/']) || source.ends_with(".tar");
+    source == "-" || looks_like_path || Path::new(source).is_file()
+}
+
+/// Checks, before anything is sent, that each image has a name of its own.
+fn check_names(given_name: Option<&str>, images: &[ImageArchive]) -> Result<(), Error> {
+    if given_name.is_some() && images.len() > 1 {
+        return Err(Error::usage("the archive has several images: push it without a name"));
     }
-    if format == Format::Json {
-        return json::print(&objects);
+    if given_name.is_none() && images.iter().any(|image| image.names.is_empty()) {
+        return Err(Error::usage("an image in the archive has no name: add NAME[:TAG]"));
     }
-    text::print(&table.align(Layout::LIST))?;
-    let [used, quota] = [list.used_bytes, list.quota_bytes].map(|it| human::bytes(it as i64));
-    text::report_line(format!("{used} of the quota of {quota} are used"));
     Ok(())
 }

@@ -56,7 +56,7 @@ impl ProjectImages<'_> {
                 .pusher
                 .stored
                 .iter()
-                .find(|it| it.name == wanted.0 && it.admin_tags.contains(&wanted.1));
+                .find(|it| it.name == wanted.name && it.admin_tags.contains(&wanted.tag));
             if let Some(stored) = built
                 .get(&wanted)
                 .map(|it| &it.1)
@@ -89,7 +89,7 @@ impl ProjectImages<'_> {
         build: Build,
         platform: Platform,
     ) -> Result<StoredImage, Error> {
-        let ((name, _), is_quiet) = (stored_name(&build.image), self.pusher.is_quiet);
+        let (name, is_quiet) = (stored_name(&build.image).name, self.pusher.is_quiet);
         let target = if build.platform.is_empty() {
             platform_name(&platform)
         } else {
@@ -126,7 +126,7 @@ impl ProjectImages<'_> {
             return Box::pin(self.pusher.push(self.client, &name, None, archive)).await;
         }
         let (digest, platform) =
-            (archive.blobs[0].0.digest.clone(), Some(archive.platform.clone()));
+            (archive.config_digest().to_owned(), Some(archive.platform.clone()));
         Ok(self.known(&name, &digest).unwrap_or(StoredImage {
             name,
             digest,
