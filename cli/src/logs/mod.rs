@@ -110,14 +110,11 @@ pub(crate) async fn of_tasks(
     print(client, LogSelector { task_ids, ..LogSelector::default() }, flags).await
 }
 
-/// Copies all output of tasks until they end, without their names.
+/// Copies all output of tasks until they end. Lines have no prefix, as if the tasks ran in this terminal.
 pub(crate) async fn follow_tasks(client: &mut Client, task_ids: Vec<String>) -> Result<(), Error> {
-    print(
-        client,
-        LogSelector { task_ids, ..LogSelector::default() },
-        &LogFlags { follow: true, raw: true, ..LogFlags::default() },
-    )
-    .await
+    let selector = LogSelector { task_ids, ..LogSelector::default() };
+    let flags = LogFlags { follow: true, raw: true, ..LogFlags::default() };
+    print(client, selector, &flags).await
 }
 
 /// Copies logs to standard output and standard error until they end. With `--follow`, they end with

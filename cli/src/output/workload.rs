@@ -4,46 +4,46 @@ use protocol::wire::Service;
 
 use crate::text::Page;
 
-/// What a change has not waited for.
+/// Returns a line about what follows after a command has stopped waiting for a service: the promotion of its
+/// canaries, or its next scheduled runs.
 pub(crate) fn outlook(service: &Service) -> Option<String> {
     let spec = service.spec.as_ref()?;
     let name = spec.name();
     if service.awaits_promotion() {
         return Some(format!(
-            "The canaries of {name} run. Go on with `swarmctl service promote {name}` or `swarmctl service rollback {name}`."
+            "The canaries of {name} run. Go on with `swarmctl service promote {name}` or \
+             `swarmctl service rollback {name}`."
         ));
     }
-    Some(format!("Next runs of {name}: {}", spec.next_runs(service.runs()?.next_at)?))
+
+    let next_runs = spec.next_runs(service.runs()?.next_at)?;
+    Some(format!("Next runs of {name}: {next_runs}"))
 }
 
-/// The next times and the results of a job with runs.
+/// Returns the lines about the next and the latest runs of a job. A service without runs has none.
 pub(crate) fn runs(service: &Service) -> Page {
     let mut page = Page::default();
-    if let Some((runs, spec)) = service.runs().zip(service.spec.as_ref()) {
-        page.field("Next Runs", spec.next_runs(runs.next_at).as_deref().unwrap_or("none"));
-        runs.all().for_each(|run| page.field("  Run", run.summary(spec)));
+    let Some(runs) = service.runs() else { return page };
+    let Some(spec) = &service.spec else { return page };
+
+    page.field("Next Runs", spec.next_runs(runs.next_at).as_deref().unwrap_or("none"));
+    for run in runs.all() {
+        page.field("  Run", run.summary(spec));
     }
     page
 }
 
-/// The other decisions, the newest first.
+/// Returns the leader's decisions about canaries and autoscaling, the newest first. Decisions about runs are
+/// left out, because [`runs`] shows their results.
 pub(crate) fn decisions(service: &Service) -> Page {
     let mut page = Page::default();
-    for decision in service
-        .workload
-        .iter()
-        .flat_map(|it| &it.decisions)
-        .filter(|it| !it.event.starts_with("run-"))
-    {
-        page.field(
-            "Decision",
-            format!(
-                "{} {}: {}",
-                protocol::workload::utc(decision.time),
-                decision.event,
-                decision.detail
-            ),
-        );
+    let Some(workload) = &service.workload else { return page };
+
+    for decision in &workload.decisions {
+        if !decision.event.starts_with("run-") {
+            let time = protocol::workload::utc(decision.time);
+            page.field("Decision", format!("{time} {}: {}", decision.event, decision.detail));
+        }
     }
     page
 }

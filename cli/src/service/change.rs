@@ -8,8 +8,8 @@ use serde_json::json;
 use swarm_client::{Client, Error};
 
 use crate::{
-    output::{Format, json},
-    text, value,
+    output::{Format, json, workload},
+    routes, text, value,
     wait::{self, Wait},
 };
 
@@ -39,7 +39,7 @@ pub(crate) struct ApplyOptions {
 /// The default timeout of a wait: longer than a slow start, and short enough for unattended scripts.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
-/// A manager that hangs must not hold up a command that is done.
+/// How long a finished command waits to learn of next runs and canaries. A manager that hangs must not hold it up.
 const OUTLOOK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl ApplyOptions {
@@ -48,7 +48,7 @@ impl ApplyOptions {
         self.wait.or(self.detach.map(|detach| !detach))
     }
 
-    /// The same flags with `--wait`.
+    /// Returns these flags as if `--wait` had been given.
     pub(crate) fn waiting(self) -> Self {
         Self { wait: Some(true), ..self }
     }
@@ -80,6 +80,11 @@ impl ApplyOptions {
         self.wait(std::io::stdout().is_terminal() && std::io::stderr().is_terminal())
     }
 
+    /// Returns the timeout of a wait that needs no terminal; `None` only if a flag says not to wait.
+    pub(crate) fn wait_unless_detached(self) -> Option<Duration> {
+        self.wait(true)
+    }
+
     /// Prints the ID of a service.
     pub(super) fn print_id(self, id: &str) -> Result<(), Error> {
         match self.format {
@@ -103,11 +108,16 @@ impl ApplyOptions {
             let wait = Wait { id, name, written, limit, is_quiet: self.quiet };
             outcome = Box::pin(wait::wait(client, wait)).await;
         }
-        if let Ok(Ok(service)) = tokio::time::timeout(OUTLOOK_TIMEOUT, client.service(id)).await {
-            crate::output::workload::outlook(&service).iter().for_each(text::report_line);
+
+        if let Ok(Ok(service)) = tokio::time::timeout(OUTLOOK_TIMEOUT, client.service(id)).await
+            && let Some(outlook) = workload::outlook(&service)
+        {
+            text::report_line(outlook);
         }
         text::warn(&client.service_warnings(id).await);
-        crate::routes::report(client.http_overview(id).await, outcome.is_ok());
+
+        let with_urls = outcome.is_ok();
+        routes::report(client.http_overview(id).await, with_urls);
         outcome
     }
 }

@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{explain, text};
 
+/// Creates a service and waits for its tasks as the flags say. A dry run only shows the plan.
 pub(super) async fn create(
     client: &mut Client,
     mut spec: ServiceSpec,
@@ -24,22 +25,28 @@ pub(super) async fn create(
 ) -> Result<(), Error> {
     references.apply(client, &mut spec).await?;
     pinning::apply(client, changes, &mut spec, None).await;
+
     let before = ServiceSpec::default();
     let mut warnings = warnings(changes, &before, &spec);
     warnings.extend(spec_warnings::warnings(&spec));
     warnings.extend(spec_warnings::taken_targets(client, &[&spec]).await);
     warnings.extend(client.lost_setting(SERVICE, &before, &[&spec]).await);
+
     if manner.dry_run {
         let request = PlanRequest { spec: Some(spec), ..PlanRequest::default() };
         Box::pin(explain::plan(client, &before, request, None, manner.format)).await?;
         text::warn(&warnings);
         return Ok(());
     }
+
     let request = CreateServiceRequest { spec: Some(spec) };
     let service = client.control.create_service(request).await?.into_inner().service;
     text::warn(&warnings);
     let service = service.unwrap_or_default();
     manner.print_id(&service.id)?;
-    client.volume_hint(&service.id).await.iter().for_each(text::report_line);
+    if let Some(hint) = client.volume_hint(&service.id).await {
+        text::report_line(hint);
+    }
+
     manner.await_tasks(client, &service.id, super::name(&service), service.spec_version).await
 }

@@ -282,11 +282,8 @@ pub(crate) async fn ls(
 fn template_fields(service: &Service, status: Option<&ServiceStatus>) -> serde_json::Value {
     let ports = service.endpoint.iter().flat_map(|endpoint| &endpoint.ports).map(|port| {
         let protocol = port.protocol().as_str_name().to_lowercase();
-        let address = service
-            .spec
-            .as_ref()
-            .and_then(|it| it.container())
-            .map_or("*", |it| it.port_address(port));
+        let container = service.spec.as_ref().and_then(|spec| spec.container());
+        let address = container.map_or("*", |container| container.port_address(port));
         format!("{address}:{}->{}/{protocol}", port.published_port, port.target_port)
     });
     json!({

@@ -47,17 +47,7 @@ pub(super) fn page(service: &Service, replicas: &str, failures: &Page) -> Page {
         page.heading(" Container");
         page.append(&container_lines(container, "  "));
         page.append(&placement_lines(task.placement.as_ref()));
-        for setting in SERVICE {
-            if let Some(value) = service.spec.as_ref().and_then(|spec| setting.get(spec)) {
-                page.field(
-                    format!(
-                        "  {}",
-                        human::capitalized(&setting.name.to_uppercase().replace('-', " "))
-                    ),
-                    value,
-                );
-            }
-        }
+        page.append(&setting_lines(service));
         page.append(&resource_lines(&task));
         let ports = service.endpoint.as_ref().map_or(&[][..], |endpoint| &endpoint.ports);
         page.append(&port_lines(ports));
@@ -86,6 +76,20 @@ fn update_lines(status: &UpdateStatus) -> Page {
         lines.field(" Completed", human::relative(completed, &now));
     }
     lines.field(" Message", &status.message);
+    lines
+}
+
+/// Returns one line for each of swarmd's own settings that a service has, labelled after its flag.
+fn setting_lines(service: &Service) -> Page {
+    let mut lines = Page::default();
+    let Some(spec) = &service.spec else { return lines };
+
+    for setting in SERVICE {
+        if let Some(value) = setting.get(spec) {
+            let label = human::capitalized(&setting.name.to_uppercase().replace('-', " "));
+            lines.field(format!("  {label}"), value);
+        }
+    }
     lines
 }
 

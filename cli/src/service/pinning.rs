@@ -12,14 +12,16 @@ use crate::{text, value};
 /// Looks up the tag of a spec, with its credentials or else with those of `docker login`. Warns if that
 /// fails.
 pub(crate) async fn resolve(client: &Client, spec: &ServiceSpec) -> Option<PinnedImage> {
-    let container = spec.container().filter(|it| !is_host(&it.image))?;
+    let container = spec.container().filter(|container| !is_host(&container.image))?;
     let image = ImageReference::of(&container.image).without_digest;
     let auth = container.pull_options.clone().map(|options| options.registry_auth);
     let auth = auth.or_else(|| value::registry_auth(image).ok()).unwrap_or_default();
+
     let warn = |error: &swarm_client::Error| {
-        text::warn(&[format!(
-            "image {image} is not resolved to a digest, so nodes may run different versions of it: {error}"
-        )]);
+        text::warn_line(format!(
+            "image {image} is not resolved to a digest, so nodes may run different versions of \
+             it: {error}"
+        ));
     };
     client.resolve_image(image, auth).await.inspect_err(warn).ok()
 }
@@ -29,8 +31,8 @@ pub(crate) fn has_digest(spec: &ServiceSpec) -> bool {
     image(spec.task.as_ref()).contains('@')
 }
 
-/// Pins an image of the cluster, and others if the flags ask for that. A digest that the user names stays; the one that a service
-/// has follows its tag.
+/// Pins the image of a spec to its digest: a newly named image of the cluster always, other images with
+/// `--resolve-image`. A digest that the user names stays; the digest that a service already has follows its tag.
 pub(super) async fn apply(
     client: &Client,
     changes: &ServiceChanges,
@@ -39,17 +41,22 @@ pub(super) async fn apply(
 ) {
     let is_named = before.is_none() || changes.has("image");
     let is_fixed = has_digest(spec) && (is_named || !has_tag(image(spec.task.as_ref())));
-    let is_stored =
+    let names_cluster_image =
         is_named && image(spec.task.as_ref()).starts_with(protocol::cluster_image::PREFIX);
-    if !(changes.is_on("resolve-image") || is_stored) || is_fixed {
+    let wants_digest = names_cluster_image || changes.is_on("resolve-image");
+    if !wants_digest || is_fixed {
         return;
     }
+
     let Some(pinned) = resolve(client, spec).await else { return };
     // The platforms of a pinned service are those of its earlier image.
     let is_replaced =
         |old: &ServiceSpec| has_digest(old) && image(old.task.as_ref()) != pinned.image;
-    if before.is_some_and(is_replaced) && !changes.has("platform") {
-        spec.task.iter_mut().flat_map(|it| &mut it.placement).for_each(|it| it.platforms.clear());
+    if before.is_some_and(is_replaced)
+        && !changes.has("platform")
+        && let Some(placement) = spec.task.as_mut().and_then(|task| task.placement.as_mut())
+    {
+        placement.platforms.clear();
     }
     pinned.apply(spec);
 }

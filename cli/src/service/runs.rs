@@ -1,11 +1,11 @@
 //! `service run`, `service stop-run`, and the logs of one run.
 
-use std::{collections::BTreeSet, convert::Infallible, process, time::Duration};
+use std::{collections::BTreeSet, ops::RangeInclusive, process, time::Duration};
 
 use clap::Args;
 use protocol::{
     id::Id,
-    swarm::{StartRunRequest, StopRunRequest, job_run::Outcome},
+    swarm::{JobRun, StartRunRequest, StopRunRequest, job_run::Outcome},
     wire::{Task, TaskState, list_tasks_request::Filters, task_status::RuntimeStatus},
 };
 use swarm_client::{
@@ -13,22 +13,26 @@ use swarm_client::{
     object::task::{created, state},
     retry::retry_on_conflict,
 };
-use tokio::time::sleep;
+use tokio::{signal::unix::SignalKind, time::sleep};
 
 use crate::{
     logs::{self, LogFlags},
-    signals::{CaughtSignal, Signals},
+    signals::Signals,
     text,
 };
 
-/// The exit code if that of the command is not known.
-const UNKNOWN: i32 = 125;
+/// The exit code of `service run` if the command of the run has none, or it is not known.
+const UNKNOWN_EXIT_CODE: i32 = 125;
+
+/// The exit codes with which this process can report a failure.
+const FAILURE_EXIT_CODES: RangeInclusive<i32> = 1..=255;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Args)]
 #[command(
-    after_help = "The exit code is that of the command, or 125 if it is unknown or the run is refused. Ctrl-C stops the run."
+    after_help = "The exit code is that of the command, or 125 if it is unknown or the run is \
+                  refused. Ctrl-C stops the run."
 )]
 pub(crate) struct RunFlags {
     /// Service ID or name
@@ -40,7 +44,7 @@ pub(crate) struct RunFlags {
     #[arg(long)]
     entrypoint: Option<String>,
     /// Further environment variable (NAME=VALUE)
-    #[arg(short, long, value_parser = variable)]
+    #[arg(short, long, value_parser = parse_variable)]
     env: Vec<String>,
     /// Image [default: that of the service]
     #[arg(long)]
@@ -50,46 +54,71 @@ pub(crate) struct RunFlags {
     command: Vec<String>,
 }
 
-fn variable(text: &str) -> Result<String, &'static str> {
-    text.find('=').filter(|it| *it > 0).map(|_| text.to_owned()).ok_or("use NAME=VALUE")
+/// Accepts a value of `--env` if it has the form `NAME=VALUE`.
+fn parse_variable(text: &str) -> Result<String, &'static str> {
+    match text.split_once('=') {
+        Some((name, _)) if !name.is_empty() => Ok(text.to_owned()),
+        Some(_) | None => Err("use NAME=VALUE"),
+    }
 }
 
+/// Identifies the run that this command has started.
+struct StartedRun {
+    job_id: String,
+    request_id: String,
+}
+
+/// Starts a run. Unless it is detached, this process prints its output and exits with its exit code.
 pub(super) async fn run(client: &mut Client, flags: &RunFlags) -> Result<(), Error> {
-    let request_id = Id::random(&mut rand::rngs::OsRng).as_str().to_owned();
     let mut signals = Signals::catch()
         .map_err(|error| Error::Failed(format!("cannot catch signals: {error}")))?;
+
+    let interrupted = "interrupted, and the run may have started: see `swarmctl service ls`";
     let started = tokio::select! {
         biased;
-        started = client.until_answered(async |client| retry_on_conflict(async || start(client, flags, &request_id).await).await) => started,
-        _ = ending(&mut signals) => Err(Error::Failed("interrupted, and the run may have started: see `swarmctl service ls`".to_owned())),
+        started = start(client, flags) => started,
+        _ = signals.next_ending() => Err(Error::Failed(interrupted.to_owned())),
     };
-    let service_id = started.unwrap_or_else(|error| {
+    let run = started.unwrap_or_else(|error| {
         text::report_line(format!("Error: {error}"));
-        process::exit(UNKNOWN)
+        process::exit(UNKNOWN_EXIT_CODE)
     });
     if flags.detach {
-        return text::print_line(service_id);
+        return text::print_line(run.job_id);
     }
-    let (run, other) = (StopRunRequest { service_id, request_id }, client.clone());
-    let code = tokio::select! {
+
+    let outcome = tokio::select! {
         biased;
-        Err(error) = Box::pin(stop_on_interrupt(other, &mut signals, &run)) => Err(error),
-        code = Box::pin(follow(client, &run)) => code,
+        error = Box::pin(handle_signals(client.clone(), &mut signals, &run)) => Err(error),
+        exit_code = Box::pin(follow(client, &run)) => exit_code,
     };
-    process::exit(code.unwrap_or_else(|error| {
-        text::report_line(format!(
-            "Error: {error}; see `swarmctl service inspect {}`",
-            run.service_id
-        ));
-        UNKNOWN
-    }))
+    let exit_code = outcome.unwrap_or_else(|error| {
+        text::report_line(format!("Error: {error}; see `swarmctl service inspect {}`", run.job_id));
+        UNKNOWN_EXIT_CODE
+    });
+    process::exit(exit_code)
 }
 
-/// Returns the ID of the job.
-async fn start(client: &mut Client, flags: &RunFlags, request_id: &str) -> Result<String, Error> {
+/// Starts one run. All attempts have the same request ID, so a repetition after a lost answer starts no other.
+async fn start(client: &mut Client, flags: &RunFlags) -> Result<StartedRun, Error> {
+    let request_id = Id::random(&mut rand::rngs::OsRng).as_str().to_owned();
+
+    let attempt = async |client: &mut Client| {
+        retry_on_conflict(async || request_run(client, flags, &request_id).await).await
+    };
+    let job_id = client.until_answered(attempt).await?;
+    Ok(StartedRun { job_id, request_id })
+}
+
+/// Asks the leader for a run of the service in its present version. Returns the ID of the job that has the run.
+async fn request_run(
+    client: &mut Client,
+    flags: &RunFlags,
+    request_id: &str,
+) -> Result<String, Error> {
     let service = client.service(&flags.service).await?;
     let request = StartRunRequest {
-        service_version: service.meta.and_then(|it| it.version).unwrap_or_default().index,
+        service_version: service.meta.and_then(|meta| meta.version).unwrap_or_default().index,
         service_id: service.id,
         request_id: request_id.to_owned(),
         command: flags.command.clone(),
@@ -97,106 +126,127 @@ async fn start(client: &mut Client, flags: &RunFlags, request_id: &str) -> Resul
         entrypoint: flags.entrypoint.clone().unwrap_or_default(),
         env: flags.env.clone(),
     };
-    Ok(client
-        .updates
-        .start_run(request)
-        .await
-        .map_err(|it| Error::of_call("runs", it))?
-        .into_inner()
-        .service_id)
+
+    let answer =
+        client.updates.start_run(request).await.map_err(|status| Error::of_call("runs", status))?;
+    Ok(answer.into_inner().service_id)
 }
 
-async fn ending(signals: &mut Signals) -> i32 {
-    loop {
-        if let CaughtSignal::Ending(number) = signals.next().await {
-            return number;
-        }
-    }
-}
+/// Handles signals while a run is followed, and returns only if the command must end before the run does.
+/// The first Ctrl-C stops the run, whose last output still arrives. A second one, or any other signal such as
+/// that of a lost terminal, ends only this process.
+async fn handle_signals(mut client: Client, signals: &mut Signals, run: &StartedRun) -> Error {
+    let is_ctrl_c = signals.next_ending().await == SignalKind::interrupt().as_raw_value();
 
-/// Only Ctrl-C stops the run. Other signals, as of a lost terminal, and a second one end only this process.
-async fn stop_on_interrupt(
-    mut client: Client,
-    signals: &mut Signals,
-    run: &StopRunRequest,
-) -> Result<Infallible, Error> {
-    if ending(signals).await == tokio::signal::unix::SignalKind::interrupt().as_raw_value() {
-        let stopped =
-            client.until_answered(async |it| Ok(it.updates.stop_run(run.clone()).await?));
+    if is_ctrl_c {
+        let request =
+            StopRunRequest { service_id: run.job_id.clone(), request_id: run.request_id.clone() };
+        let stop = async |client: &mut Client| Ok(client.updates.stop_run(request.clone()).await?);
+        // After a successful call, this goes on waiting for the second signal.
         tokio::select! {
             biased;
-            Err(error) = stopped => return Err(error),
-            _ = ending(signals) => {}
+            Err(error) = client.until_answered(stop) => return error,
+            _ = signals.next_ending() => {}
         }
     }
-    Err(Error::Failed("interrupted, and the run may go on".to_owned()))
+    Error::Failed("interrupted, and the run may go on".to_owned())
 }
 
-/// Prints the output of a run, and returns its exit code.
-async fn follow(
-    client: &mut Client,
-    StopRunRequest { service_id, request_id }: &StopRunRequest,
-) -> Result<i32, Error> {
-    let (mut printed, mut warned) = (BTreeSet::new(), BTreeSet::new());
+/// Prints the output of each task of a run, including those that replace a failed one. Returns the exit code.
+async fn follow(client: &mut Client, started: &StartedRun) -> Result<i32, Error> {
+    let mut followed_tasks = BTreeSet::new();
+    let mut shown_reasons = BTreeSet::new();
     loop {
-        let job = client.until_answered(async |it| it.service(service_id).await).await?;
-        let run = job.runs().and_then(|runs| runs.all().find(|it| it.request_id == *request_id));
-        let run =
-            run.ok_or_else(|| Error::Failed("later runs have displaced its result".to_owned()))?;
-        let tasks =
-            client.until_answered(async |it| tasks_of(it, service_id, run.number).await).await?;
-        let waits = tasks
-            .iter()
-            .filter(|it| state(it) <= TaskState::Pending)
-            .filter_map(|it| Some(&it.status.as_ref()?.err));
-        text::warn(&Vec::from_iter(
-            waits
-                .filter(|it| !it.is_empty() && warned.insert((*it).clone()))
-                .map(|it| format!("the task waits: {it}")),
-        ));
-        let started = tasks
-            .iter()
-            .filter(|it| state(it) >= TaskState::Running && !it.node_id.is_empty())
-            .map(|it| it.id.clone());
-        let new = Vec::from_iter(started.filter(|id| printed.insert(id.clone())));
-        if !new.is_empty() {
-            if let Err(error) = logs::follow_tasks(client, new).await {
-                text::warn(&[format!("output may be missing: {error}")]);
+        let run = read_run(client, started).await?;
+        let tasks = client
+            .until_answered(async |client| tasks_of(client, &started.job_id, run.number).await)
+            .await?;
+        warn_of_waiting_tasks(&tasks, &mut shown_reasons);
+
+        let new_tasks = newly_started(&tasks, &mut followed_tasks);
+        if !new_tasks.is_empty() {
+            if let Err(error) = logs::follow_tasks(client, new_tasks).await {
+                text::warn_line(format!("output may be missing: {error}"));
             }
-        } else if run.ended_at == 0 {
-            sleep(POLL_INTERVAL).await;
-        } else if run.outcome() == Outcome::Succeeded {
-            return Ok(0);
-        } else {
-            let failed = tasks
-                .iter()
-                .filter(|it| state(it) == TaskState::Failed)
-                .min_by_key(|it| created(it));
-            // Only the task has the cause of its error.
-            let error = tasks
-                .iter()
-                .filter_map(|it| it.status.as_ref())
-                .find(|it| it.state() != TaskState::Shutdown && !it.err.is_empty());
-            return failed
-                .and_then(exit_code)
-                .ok_or_else(|| Error::Failed(error.map_or(&run.reason, |it| &it.err).clone()));
+            continue;
+        }
+
+        let has_ended = run.ended_at != 0;
+        if has_ended {
+            return exit_code_of_run(&run, &tasks);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Reads the present state of a run from its job, which keeps only its latest runs.
+async fn read_run(client: &mut Client, started: &StartedRun) -> Result<JobRun, Error> {
+    let job = client.until_answered(async |client| client.service(&started.job_id).await).await?;
+
+    let run =
+        job.runs().and_then(|runs| runs.all().find(|run| run.request_id == started.request_id));
+    run.cloned().ok_or_else(|| Error::Failed("later runs have displaced its result".to_owned()))
+}
+
+/// Says why tasks have no node yet, so that the command does not hang in silence. Each reason is shown once.
+fn warn_of_waiting_tasks(tasks: &[Task], shown_reasons: &mut BTreeSet<String>) {
+    let waiting = tasks.iter().filter(|task| state(task) <= TaskState::Pending);
+    for status in waiting.filter_map(|task| task.status.as_ref()) {
+        if !status.err.is_empty() && shown_reasons.insert(status.err.clone()) {
+            text::warn_line(format!("the task waits: {}", status.err));
         }
     }
 }
 
-fn exit_code(task: &Task) -> Option<i32> {
-    let RuntimeStatus::Container(container) = task.status.as_ref()?.runtime_status.as_ref()?;
-    Some(container.exit_code).filter(|it| (1..=255).contains(it))
+/// Returns the IDs of the tasks that can have output and are not in `followed` yet, and adds them there.
+fn newly_started(tasks: &[Task], followed: &mut BTreeSet<String>) -> Vec<String> {
+    let mut new_ids = Vec::new();
+    for task in tasks {
+        let can_have_output = state(task) >= TaskState::Running && !task.node_id.is_empty();
+        if can_have_output && followed.insert(task.id.clone()) {
+            new_ids.push(task.id.clone());
+        }
+    }
+    new_ids
 }
 
-async fn tasks_of(client: &mut Client, service_id: &str, number: u64) -> Result<Vec<Task>, Error> {
-    let mut tasks = client
-        .tasks(Filters { service_ids: vec![service_id.to_owned()], ..Default::default() })
-        .await?;
-    tasks.retain(|it| number != 0 && it.job_iteration.unwrap_or_default().index == number);
+/// Returns the exit code of a run that has ended, or the cause of a failure without one, such as a missing image.
+fn exit_code_of_run(run: &JobRun, tasks: &[Task]) -> Result<i32, Error> {
+    if run.outcome() == Outcome::Succeeded {
+        return Ok(0);
+    }
+
+    // `created` sorts the newest task first.
+    let failed = tasks.iter().filter(|task| state(task) == TaskState::Failed);
+    if let Some(code) = failed.min_by_key(|task| created(task)).and_then(failure_exit_code) {
+        return Ok(code);
+    }
+
+    // Only a task has the cause of its error, so the reason of the run is the last resort.
+    let mut statuses = tasks.iter().filter_map(|task| task.status.as_ref());
+    let with_error =
+        statuses.find(|status| status.state() != TaskState::Shutdown && !status.err.is_empty());
+    let cause = with_error.map_or(&run.reason, |status| &status.err);
+    Err(Error::Failed(cause.clone()))
+}
+
+/// Returns the exit code of a failed task, if this process can pass it on as a failure.
+fn failure_exit_code(task: &Task) -> Option<i32> {
+    let RuntimeStatus::Container(container) = task.status.as_ref()?.runtime_status.as_ref()?;
+    FAILURE_EXIT_CODES.contains(&container.exit_code).then_some(container.exit_code)
+}
+
+/// Returns the tasks of one run of a job. The number of a run is their job iteration, or 0 until it starts.
+async fn tasks_of(client: &mut Client, job_id: &str, number: u64) -> Result<Vec<Task>, Error> {
+    let filters = Filters { service_ids: vec![job_id.to_owned()], ..Default::default() };
+    let mut tasks = client.tasks(filters).await?;
+
+    let has_started = number != 0;
+    tasks.retain(|task| has_started && task.job_iteration.unwrap_or_default().index == number);
     Ok(tasks)
 }
 
+/// Shows the logs of one run of a job (`service logs --run`).
 pub(super) async fn logs(
     client: &mut Client,
     names: &[String],
@@ -205,17 +255,22 @@ pub(super) async fn logs(
 ) -> Result<(), Error> {
     let [name] = names else { return Err(Error::usage("--run needs exactly one service")) };
     let id = client.service(name).await?.id;
-    match Vec::from_iter(tasks_of(client, &id, number).await?.into_iter().map(|it| it.id)) {
-        none if none.is_empty() => Err(Error::Failed(format!(
-            "no task of run {number} is kept: `swarmctl service inspect {name}` lists the runs, and `cluster update --taskhistory` keeps more tasks"
-        ))),
-        ids => logs::of_tasks(client, ids, flags).await,
+
+    let tasks = tasks_of(client, &id, number).await?;
+    if tasks.is_empty() {
+        return Err(Error::Failed(format!(
+            "no task of run {number} is kept: `swarmctl service inspect {name}` lists the runs, \
+             and `cluster update --taskhistory` keeps more tasks"
+        )));
     }
+    logs::of_tasks(client, tasks.into_iter().map(|task| task.id).collect(), flags).await
 }
 
+/// Stops the active run of a job, whichever request or schedule has started it.
 pub(super) async fn stop(client: &mut Client, name: &str) -> Result<(), Error> {
-    let request =
-        StopRunRequest { service_id: client.service(name).await?.id, request_id: String::new() };
-    client.updates.stop_run(request.clone()).await.map_err(|it| Error::of_call("runs", it))?;
-    text::print_line(request.service_id)
+    let service_id = client.service(name).await?.id;
+
+    let request = StopRunRequest { service_id: service_id.clone(), ..Default::default() };
+    client.updates.stop_run(request).await.map_err(|status| Error::of_call("runs", status))?;
+    text::print_line(service_id)
 }

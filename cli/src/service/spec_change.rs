@@ -106,11 +106,9 @@ impl SpecChange<'_> {
             Self::Flags(changes, _) => warnings(changes, &before, after),
             Self::Scale(_) | Self::Previous | Self::Earlier(_) => Vec::new(),
         };
-        if is_job(service)
-            && before != *after
-            && before.schedule.is_empty()
-            && after.schedule.is_empty()
-        {
+
+        let is_scheduled = !before.schedule.is_empty() || !after.schedule.is_empty();
+        if is_job(service) && !is_scheduled && before != *after {
             found.push("all tasks of the job run again, because it is updated".to_owned());
         }
         found
@@ -205,6 +203,7 @@ async fn write(
     if matches!(change, SpecChange::Flags(changes, _) if !changes.is_empty()) {
         client.check_reads_values().await?;
     }
+
     let service = client.service(name).await?;
     let before = service.spec.clone().unwrap_or_default();
     let mut spec = before.clone();
@@ -216,16 +215,19 @@ async fn write(
     if let SpecChange::Flags(changes, _) = change {
         pinning::apply(client, changes, &mut spec, Some(&before)).await;
     }
+
     let is_same = spec == before;
     if is_same && matches!(change, SpecChange::Flags(..)) && !manner.only_waits() {
         return Err(Error::usage("no changes detected"));
     }
+
     warnings.extend(change.warnings(&service, &spec));
     warnings.extend(spec_warnings::new_warnings(&before, &spec));
     warnings.extend(client.lost_setting(SERVICE, &before, &[&spec]).await);
     if before.task != spec.task {
         warnings.extend(spec_warnings::taken_targets(client, &[&spec]).await);
     }
+
     let service_version = service.meta.and_then(|meta| meta.version);
     if manner.dry_run {
         let settings = change.settings(&service, &spec);
@@ -237,6 +239,7 @@ async fn write(
     if is_same {
         return Ok(Some((service.id, None)));
     }
+
     let request = UpdateServiceRequest {
         service_id: service.id.clone(),
         service_version,
@@ -245,11 +248,14 @@ async fn write(
     };
     let after = client.control.update_service(request).await?.into_inner().service;
     text::warn(&warnings);
-    // The manager cannot tell this rollback from an update.
-    if let (SpecChange::Earlier(_), Some(after)) =
-        (change, after.as_ref().filter(|it| it.trial().is_some()))
+
+    // The manager takes a return to an earlier spec for an update, and starts canaries. A rollback skips them.
+    if let SpecChange::Earlier(_) = change
+        && let Some(after) = &after
+        && after.trial().is_some()
     {
-        client.promote(after, true).await?;
+        let force = true;
+        client.promote(after, force).await?;
     }
     Ok(Some((service.id, after.and_then(|service| service.spec_version))))
 }

@@ -35,26 +35,40 @@ const GROUPS: &[(&str, &[Flag])] = &[
     ("Container options", options::FLAGS),
 ];
 
-/// The same with the flags of the declared settings.
-static FLAGS: LazyLock<Vec<(&str, Flag)>> = LazyLock::new(|| {
-    let own = GROUPS
-        .iter()
-        .flat_map(|(heading, flags)| flags.iter().map(|flag| (*heading, flag.clone())));
-    let declared = SERVICE.iter().filter(|it| !it.help.is_empty()).map(|it| {
-        (it.heading, Flag::new(it.name, it.help, Setter::Declared(it)).aliases(it.aliases))
-    });
-    let options = protocol::workload::GROUPS.into_iter().flat_map(|group| {
-        group
-            .options
-            .iter()
-            .map(move |it| (group.heading, Flag::new(it.flag, it.help, Setter::Option(group, it))))
-    });
-    own.chain(declared).chain(options).collect()
-});
+/// A flag, and its heading in the help.
+struct ListedFlag {
+    heading: &'static str,
+    flag: Flag,
+}
+
+static FLAGS: LazyLock<Vec<ListedFlag>> = LazyLock::new(list_flags);
+
+/// Returns the flags of `GROUPS`, then those that are generated from the declared settings, then the options
+/// of those settings. Flags are applied in this order, so an option finds its setting in the spec.
+fn list_flags() -> Vec<ListedFlag> {
+    let mut listed = Vec::new();
+    for (heading, flags) in GROUPS {
+        listed.extend(flags.iter().map(|flag| ListedFlag { heading, flag: flag.clone() }));
+    }
+
+    // A setting without a help text has no generated flag.
+    for setting in SERVICE.iter().filter(|setting| !setting.help.is_empty()) {
+        let flag = Flag::new(setting.name, setting.help, Setter::Declared(setting));
+        listed.push(ListedFlag { heading: setting.heading, flag: flag.aliases(setting.aliases) });
+    }
+
+    for group in protocol::workload::GROUPS {
+        for option in group.options {
+            let flag = Flag::new(option.flag, option.help, Setter::Option(group, option));
+            listed.push(ListedFlag { heading: group.heading, flag });
+        }
+    }
+    listed
+}
 
 /// All flags.
 pub(super) fn flags() -> impl Iterator<Item = &'static Flag> {
-    FLAGS.iter().map(|(_, flag)| flag)
+    FLAGS.iter().map(|listed| &listed.flag)
 }
 
 /// The changes of a spec that the command line asks for.
@@ -68,7 +82,7 @@ pub(crate) struct ServiceChanges {
 
 impl Args for ServiceChanges {
     fn augment_args(command: Command) -> Command {
-        command.args(FLAGS.iter().map(|(heading, flag)| flag.arg().help_heading(*heading)))
+        command.args(FLAGS.iter().map(|listed| listed.flag.arg().help_heading(listed.heading)))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -129,14 +143,18 @@ impl ServiceChanges {
         text.strip_prefix("config://").map(str::to_owned)
     }
 
-    /// Whether a flag or a label gives a new service a schedule.
+    /// Whether a flag or a label gives a new service a schedule. That decides its mode, which other flags
+    /// depend on, so these two are first tried on an empty spec.
     pub(super) fn is_scheduled(&self) -> bool {
         let mut spec = ServiceSpec::default();
-        // Their errors follow when all flags are applied.
-        flags()
-            .filter(|it| ["label", "schedule"].contains(&it.name))
-            .for_each(|it| _ = it.apply(&self.given, &mut spec, &self.files, false));
-        protocol::settings::resolve(None, &mut spec, 0).is_ok() && !spec.schedule.is_empty()
+        let is_stored = false;
+        for flag in flags().filter(|flag| matches!(flag.name, "label" | "schedule")) {
+            // An invalid value is reported when all flags are applied.
+            let _ = flag.apply(&self.given, &mut spec, &self.files, is_stored);
+        }
+
+        let labels_applied = protocol::settings::resolve(None, &mut spec, 0);
+        labels_applied.is_ok() && !spec.schedule.is_empty()
     }
 
     /// Whether there is nothing to change.
@@ -171,22 +189,38 @@ impl ServiceChanges {
         self.change(spec, true)
     }
 
+    /// Refuses a flag for one container option beside `--container-options`, which would overwrite its value.
+    fn check_container_options(&self) -> Result<(), Error> {
+        if self.has(SETTING)
+            && let Some(flag) = options::FLAGS.iter().find(|flag| flag.is_given(&self.given))
+        {
+            let text =
+                format!("--{SETTING} replaces all options: add --{} to its value", flag.name);
+            return Err(Error::usage(text));
+        }
+        Ok(())
+    }
+
+    /// Whether the command line has a flag whose name begins with `prefix`.
+    fn has_prefix(&self, prefix: &str) -> bool {
+        flags().any(|flag| flag.name.starts_with(prefix) && self.has(flag.name))
+    }
+
+    /// Applies all flags to a spec. Unless it `is_stored`, the spec is a placeholder for checking their values.
     fn change(&self, spec: &mut ServiceSpec, is_stored: bool) -> Result<(), Error> {
         container(spec)?;
-        if let Some(flag) =
-            options::FLAGS.iter().find(|it| it.is_given(&self.given) && self.has(SETTING))
-        {
-            return Err(Error::usage(format!(
-                "--{SETTING} replaces all options: add --{} to its value",
-                flag.name
-            )));
-        }
+        self.check_container_options()?;
+
         if self.force_update {
             task(spec).force_update += 1;
         }
-        let is_given =
-            |prefix: &str| flags().any(|it| it.name.starts_with(prefix) && self.has(it.name));
-        rollout::make_explicit(is_given, spec);
+        if self.has_prefix("update-") {
+            rollout::make_explicit(&mut spec.update);
+        }
+        if self.has_prefix("rollback-") {
+            rollout::make_explicit(&mut spec.rollback);
+        }
+
         flags().try_for_each(|flag| flag.clear(&self.given, spec))?;
         flags().try_for_each(|flag| flag.apply(&self.given, spec, &self.files, is_stored))?;
         if self.no_args {

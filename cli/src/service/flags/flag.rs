@@ -30,7 +30,7 @@ type KeyReader = fn(&ServiceSpec) -> Vec<String>;
 pub(super) enum Setter {
     /// The text of a setting that SwarmKit does not have.
     Declared(&'static Setting<ServiceSpec>),
-    /// An option of such a setting.
+    /// One option of a declared setting, such as `--schedule-timeout`.
     Option(&'static OptionGroup, &'static SettingOption),
     /// A text, which is the new value of a field.
     Field(fn(&mut ServiceSpec) -> Result<&mut String, Error>),
@@ -122,9 +122,13 @@ impl Flag {
         }
     }
 
+    /// Whether this flag is generated for a setting or option that is true or false, and so needs no value.
     fn is_declared_switch(&self) -> bool {
-        matches!(self.setter, Setter::Declared(it) if it.is_switch())
-            || matches!(self.setter, Setter::Option(group, it) if group.set_option(&mut ServiceSpec::default(), it, "true").is_ok())
+        if let Setter::Option(group, option) = self.setter {
+            // Options declare no type, so a switch is one that accepts `true`.
+            return group.set_option(&mut ServiceSpec::default(), option, "true").is_ok();
+        }
+        matches!(self.setter, Setter::Declared(setting) if setting.is_switch())
     }
 
     /// Describes the flags that add and remove items of a list.
@@ -190,11 +194,16 @@ impl Flag {
                     field(spec)?.clone_from(text);
                 }
             }
-            Setter::Declared(setting) => text()
-                .map_or(Ok(()), |text| setting.set_with_label(spec, text))
-                .map_err(|why| Error::usage(format!("--{} value {why}", self.name)))?,
+            Setter::Declared(setting) => {
+                if let Some(text) = text() {
+                    let refused = |why| Error::usage(format!("--{} value {why}", self.name));
+                    setting.set_with_label(spec, text).map_err(refused)?;
+                }
+            }
             Setter::Option(group, option) => {
-                text().map_or(Ok(()), |text| set_option(spec, group, option, text, is_stored))?
+                if let Some(text) = text() {
+                    set_option(spec, group, option, text, is_stored)?;
+                }
             }
             Setter::Text(set) => text().map_or(Ok(()), |text| set(spec, text))?,
             Setter::Number(set) => {
@@ -242,7 +251,7 @@ impl Flag {
     }
 }
 
-/// Sets an option, and also the label of its setting if the service has one.
+/// Sets one option of a setting. Only a spec that `is_stored` shows whether the service has that setting.
 fn set_option(
     spec: &mut ServiceSpec,
     group: &OptionGroup,
@@ -255,11 +264,16 @@ fn set_option(
     if is_stored && group.check(spec).is_err() {
         return Err(refused(&format!("needs --{}", group.name())));
     }
-    let (setting, whole) = (
-        SERVICE.iter().find(|it| it.name == group.name()).expect("it is declared"),
-        group.text(spec),
-    );
+
+    // If the service has a label for the setting, the label must not contradict the new value.
+    let setting = declared_setting(group.name());
+    let whole = group.text(spec);
     setting.set_with_label(spec, whole.as_deref().unwrap_or("none")).map_err(refused)
+}
+
+/// Returns the declaration of a setting whose name is a constant of this program.
+pub(super) fn declared_setting(name: &str) -> &'static Setting<ServiceSpec> {
+    SERVICE.iter().find(|setting| setting.name == name).expect("the setting is declared")
 }
 
 fn with_items(arg: Arg, parser: ItemParser) -> Arg {

@@ -74,25 +74,16 @@ impl CreateService {
         if !has_name || !changes.has("image") && self.words.is_empty() {
             return Err(Error::usage("--name and --image are mandatory"));
         }
+
         let is_scheduled = changes.is_scheduled();
-        let mode = match self.mode.unwrap_or(if is_scheduled {
-            Mode::ReplicatedJob
-        } else {
-            Mode::Replicated
-        }) {
-            Mode::Replicated | Mode::Global if is_scheduled => {
-                return Err(service::only_in("--schedule", "replicated-job or global-job"));
-            }
-            Mode::Replicated => service_spec::Mode::Replicated(ReplicatedService { replicas: 1 }),
-            Mode::Global => service_spec::Mode::Global(GlobalService {}),
-            Mode::ReplicatedJob => service_spec::Mode::ReplicatedJob(ReplicatedJob::default()),
-            Mode::GlobalJob => service_spec::Mode::GlobalJob(GlobalJob {}),
-        };
+        let mode = initial_mode(self.mode, is_scheduled)?;
         let mut spec = ServiceSpec { mode: Some(mode), ..ServiceSpec::default() };
         if !changes.has("name") {
             spec.annotations.get_or_insert_default().name = name::random();
         }
         set_image(&mut spec, &self.words, &changes)?;
+
+        // The default policy restarts without end, which would let one run hold up all later ones.
         if !is_scheduled {
             restart::restart_policy(&mut spec);
         }
@@ -101,9 +92,26 @@ impl CreateService {
         if let Some(service_spec::Mode::ReplicatedJob(job)) = &mut spec.mode {
             complete_job(job, changes.has("replicas") || changes.has("total-completions"));
         }
+
         let references = References::of_new(&self.references, &changes)?;
         Ok((spec, changes, references))
     }
+}
+
+/// Returns the mode of a new service, before flags set its replicas. Only a job can have a schedule.
+fn initial_mode(flag: Option<Mode>, is_scheduled: bool) -> Result<service_spec::Mode, Error> {
+    let default = if is_scheduled { Mode::ReplicatedJob } else { Mode::Replicated };
+    let mode = flag.unwrap_or(default);
+    if is_scheduled && matches!(mode, Mode::Replicated | Mode::Global) {
+        return Err(service::only_in("--schedule", "replicated-job or global-job"));
+    }
+
+    Ok(match mode {
+        Mode::Replicated => service_spec::Mode::Replicated(ReplicatedService { replicas: 1 }),
+        Mode::Global => service_spec::Mode::Global(GlobalService {}),
+        Mode::ReplicatedJob => service_spec::Mode::ReplicatedJob(ReplicatedJob::default()),
+        Mode::GlobalJob => service_spec::Mode::GlobalJob(GlobalJob {}),
+    })
 }
 
 /// Sets what follows the flags in Docker's command line: the image, then the arguments.

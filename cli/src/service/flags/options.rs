@@ -8,6 +8,7 @@ use protocol::{
 use swarm_client::Error;
 
 use super::{
+    edit::{Edit, ListKeys},
     flag::{Flag, Setter},
     parts::{container, task},
 };
@@ -27,22 +28,12 @@ pub(super) const FLAGS: &[Flag] = &[
     Flag::new(
         DEVICE,
         "Devices of the node (PATH[:PATH][:rwm], or a CDI name)",
-        Setter::List(str::parse::<List>, |spec, edit| {
-            let container = container(spec)?;
-            let mut devices = Vec::from_iter(container.option(DEVICE).map(str::to_owned));
-            let keys = edit.apply_to_texts(&mut devices)?;
-            container.remove_option(DEVICE);
-            devices
-                .iter()
-                .try_for_each(|it| container.add_option(DEVICE, it))
-                .map_err(Error::usage)?;
-            Ok(keys)
-        }),
+        Setter::List(str::parse::<List>, edit_devices),
     ),
     Flag::new(
         GPUS,
         "GPUs for each task: a number, or all that are free on its node",
-        Setter::Text(|spec, text| set(spec, GPUS, text).map(|()| task(spec).reserve_gpus())),
+        Setter::Text(set_gpus),
     ),
     Flag::new(
         "ipc",
@@ -74,6 +65,27 @@ pub(super) const FLAGS: &[Flag] = &[
     ),
 ];
 
+/// Applies `--device`, `--device-add` or `--device-rm`. Each device is one container option.
+fn edit_devices(spec: &mut ServiceSpec, edit: &Edit) -> ListKeys {
+    let container = container(spec)?;
+    let mut devices: Vec<_> = container.option(DEVICE).map(str::to_owned).collect();
+    let keys = edit.apply_to_texts(&mut devices)?;
+
+    container.remove_option(DEVICE);
+    for device in &devices {
+        container.add_option(DEVICE, device).map_err(Error::usage)?;
+    }
+    Ok(keys)
+}
+
+/// Applies `--gpus`, and adjusts the reservation by which the scheduler finds a node with free GPUs.
+fn set_gpus(spec: &mut ServiceSpec, text: &str) -> Result<(), Error> {
+    set(spec, GPUS, text)?;
+    task(spec).reserve_gpus();
+    Ok(())
+}
+
+/// Replaces the value of a container option. The value `default` removes the option.
 fn set(spec: &mut ServiceSpec, name: &str, value: &str) -> Result<(), Error> {
     let container = container(spec)?;
     container.remove_option(name);

@@ -95,20 +95,21 @@ pub(super) fn implicit() -> UpdateConfig {
 /// a time if a spec has no settings.
 pub(super) fn set_implicit(spec: &mut ServiceSpec) {
     if !spec.is_job() {
-        (spec.update, spec.rollback) = (Some(implicit()), Some(implicit()));
+        spec.update = Some(implicit());
+        spec.rollback = Some(implicit());
     }
 }
 
-/// Prepares the settings that a flag changes. They keep the parallelism that was in effect, and implicit ones
-/// otherwise give way to the defaults.
-pub(super) fn make_explicit(is_given: impl Fn(&str) -> bool, spec: &mut ServiceSpec) {
-    let configs = [("update-", &mut spec.update), ("rollback-", &mut spec.rollback)];
-    for (prefix, config) in configs {
-        if config.is_none_or(|it| it == implicit()) && is_given(prefix) {
-            let parallelism = config.map_or(1, |it| it.parallelism);
-            *config = Some(UpdateConfig { parallelism, ..UpdateConfig::default() });
-        }
-    }
+/// Prepares the settings of updates or rollbacks for a flag that changes them. Missing or implicit settings
+/// become the defaults, but keep the parallelism that was in effect.
+pub(super) fn make_explicit(config: &mut Option<UpdateConfig>) {
+    let parallelism = match *config {
+        // Without settings, managers replace one task at a time.
+        None => 1,
+        Some(present) if present == implicit() => present.parallelism,
+        Some(_) => return,
+    };
+    *config = Some(UpdateConfig { parallelism, ..UpdateConfig::default() });
 }
 
 fn failure_ratio(prefix: &str, text: &str) -> Result<f32, Invalid> {

@@ -1,39 +1,37 @@
 //! `--http`, which unlike other declared settings is a list.
 
-use protocol::{
-    http::FEATURE,
-    settings::{DEFAULT, SERVICE},
-    swarm::HttpRoute,
-    wire::ServiceSpec,
-};
+use protocol::{http::FEATURE, settings::DEFAULT, swarm::HttpRoute, wire::ServiceSpec};
 use swarm_client::Error;
 
 use super::{
     edit::{Edit, ListKeys, each},
-    flag::{Flag, Setter},
+    flag::{Flag, Setter, declared_setting},
 };
 use crate::value::{self, Invalid};
 
 pub(super) const FLAGS: &[Flag] = &[Flag::new(
     FEATURE,
-    "Routes that every node serves over HTTPS (HOST[/PATH][:TARGET], or host=,path=,target=,tls=,protocol=,strip=,timeout=)",
-    Setter::List(value::records, change),
+    "Routes that every node serves over HTTPS (HOST[/PATH][:TARGET], or \
+     host=,path=,target=,tls=,protocol=,strip=,timeout=)",
+    Setter::List(value::records, edit_routes),
 )];
 
-fn route(text: &str) -> Result<HttpRoute, Invalid> {
+fn parse_route(text: &str) -> Result<HttpRoute, Invalid> {
     text.parse().map_err(|why| Invalid::new(format!("--http {text} {why}")))
 }
 
-fn change(spec: &mut ServiceSpec, edit: &Edit) -> ListKeys {
-    if matches!(edit, Edit::Add(texts) if texts == &[DEFAULT]) {
-        return change(spec, &Edit::Keep);
-    }
+/// Applies `--http`, `--http-add` or `--http-rm`.
+fn edit_routes(spec: &mut ServiceSpec, edit: &Edit) -> ListKeys {
+    // `--http` has already cleared the list, so `--http default` only has to add nothing.
+    let is_default = matches!(edit, Edit::Add(texts) if texts == &[DEFAULT]);
+    let edit = if is_default { &Edit::Keep } else { edit };
+
     let mut routes = spec.http.clone();
-    let keys = edit.apply(&mut routes, each(route), HttpRoute::name)?;
-    let text = Vec::from_iter(routes.iter().map(ToString::to_string)).join(";");
-    let setting = SERVICE.iter().find(|it| it.name == FEATURE).expect("it is declared");
-    setting
-        .set_with_label(spec, if text.is_empty() { DEFAULT } else { &text })
-        .map_err(Error::usage)?;
+    let keys = edit.apply(&mut routes, each(parse_route), HttpRoute::name)?;
+
+    // The routes are set as text, so that a label for them changes too.
+    let text = routes.iter().map(ToString::to_string).collect::<Vec<_>>().join(";");
+    let text = if text.is_empty() { DEFAULT } else { &text };
+    declared_setting(FEATURE).set_with_label(spec, text).map_err(Error::usage)?;
     Ok(keys)
 }

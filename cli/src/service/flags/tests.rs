@@ -440,8 +440,11 @@ fn updates_replace_all_tasks_at_once_by_default() {
 fn service_of_another_client_keeps_the_settings_that_no_flag_names() {
     let mut before = ServiceSpec { update: None, rollback: None, ..created("").unwrap() };
     before.task.as_mut().unwrap().restart = None;
+
     let after = updated(&before, "--update-on-failure rollback");
-    assert_eq!((after.update.unwrap().parallelism, after.rollback), (1, None));
+
+    assert_eq!(after.update.unwrap().parallelism, 1, "as managers do without settings");
+    assert_eq!(after.rollback, None);
     assert_eq!(after.task, before.task, "no task is replaced");
 }
 
