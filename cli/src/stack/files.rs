@@ -21,6 +21,7 @@ pub(crate) struct ComposeFiles {
     selection: FileSelection,
 }
 
+/// The flags that select the variables and profiles of compose files.
 #[derive(Args)]
 struct FileSelection {
     /// File with variables to interpolate, instead of .env beside the first compose file
@@ -31,7 +32,7 @@ struct FileSelection {
     profile: Vec<String>,
 }
 
-/// The same with the flags of Compose.
+/// The files of a Compose project, under the flags that Compose has for them.
 #[derive(Args)]
 pub(crate) struct ProjectFiles {
     /// Compose file; a later one overrides an earlier one [default: compose.yaml and its override, here or above]
@@ -45,16 +46,16 @@ pub(crate) struct ProjectFiles {
 }
 
 impl ProjectFiles {
-    /// Returns the files, and the name if a flag gives it.
+    /// Returns the files as `stack deploy --compose` would name them, and the project name if a flag gives it.
     pub(super) fn split(self) -> (ComposeFiles, Option<String>) {
-        (
-            ComposeFiles { compose_file: self.file, compose: true, selection: self.selection },
-            self.project_name,
-        )
+        let files =
+            ComposeFiles { compose_file: self.file, compose: true, selection: self.selection };
+        (files, self.project_name)
     }
 }
 
 impl ComposeFiles {
+    /// Reads and merges the files, with the environment of this process. Only a Compose project uses `name`.
     pub(super) fn load(self, name: Option<&str>) -> Result<Project<'static>, Error> {
         let folder = env::current_dir().map_err(|error| {
             Error::Failed(format!("cannot read the working directory: {}", error::reason(&error)))
@@ -63,14 +64,17 @@ impl ComposeFiles {
         let environment = env::vars_os()
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
             .collect();
+
         let Self { compose_file: files, compose: is_compose, selection } = self;
         let FileSelection { env_file: env_files, profile: profiles } = selection;
         let files = files.into_iter().flat_map(separated).collect();
         let options = Options { files, env_files, profiles, environment, folder };
-        Ok(match is_compose {
-            true => compose::load_as_compose(&options, name, &compose::read_file)?,
-            false => compose::load(&options, &compose::read_file)?,
-        })
+
+        if is_compose {
+            Ok(compose::load_as_compose(&options, name, &compose::read_file)?)
+        } else {
+            Ok(compose::load(&options, &compose::read_file)?)
+        }
     }
 
     /// Returns the stack with a name, by default that in the files. Prints its warnings.

@@ -3,13 +3,14 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use protocol::swarm::{
-    GetStackRequest, RolloutStep, Stack, rollout_options::Wait, rollout_step::Action,
-    stack_revision::State,
+    GetStackRequest, RolloutStep, Stack, StackRevision, rollout_options::Wait,
+    rollout_step::Action, stack_revision::State,
 };
 use rollout::planner::{Planner, goal, is_change};
 use swarm_client::{
     Client, Error,
     convergence::{POLL_TIMEOUT, ServiceWaits, Stage, within},
+    object::service,
 };
 use tokio::time::sleep;
 use tonic::Code;
@@ -17,11 +18,48 @@ use tonic::Code;
 use super::{local, objects};
 use crate::{output::Format, service::ApplyOptions, text, wait::ServiceBars};
 
-/// The pause between two questions to the leader begins with the first, and doubles up to the second.
-const PAUSES: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(100)];
+/// The first pause between two polls of the leader. It doubles up to `POLL_INTERVAL_MAX`.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
 
-/// What this process needs to write the services itself: the specs, and the names of the pruned services.
-pub(super) type LocalPlan<'p> = (&'p Planner, &'p [&'p str]);
+/// The shortest time for which a command follows an automatic rollback.
+const ROLLBACK_WAIT_MIN: Duration = POLL_TIMEOUT.saturating_mul(6);
+
+/// What the leader does if a rollout fails or times out.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnFailure {
+    Stop,
+    RollBack,
+}
+
+/// What this process needs to write the services itself.
+pub(super) struct LocalPlan<'p> {
+    pub(super) planner: Planner,
+    /// The names of the services to remove.
+    pub(super) pruned: Vec<&'p str>,
+}
+
+/// The leader's answer to a deployment or a rollback.
+pub(super) struct SubmittedRevision {
+    /// The ID of the ticket, which becomes that of the revision.
+    pub(super) id: String,
+    pub(super) stack: Stack,
+}
+
+impl SubmittedRevision {
+    /// Whether the leader has stored no revision for this request, because it would change nothing.
+    fn is_unchanged(&self) -> bool {
+        let revisions = &self.stack.revisions;
+        !revisions.is_empty() && revisions.iter().all(|revision| revision.id != self.id)
+    }
+}
+
+/// Why a command has stopped following a rollout.
+enum WaitEnd {
+    Finished(Result<(), Error>),
+    Interrupted,
+    TimedOut,
+}
 
 /// A rollout as the user sees it.
 pub(super) struct RolloutView {
@@ -29,32 +67,37 @@ pub(super) struct RolloutView {
     pub(super) wait: Wait,
     /// The timeout; none with `--detach`.
     pub(super) limit: Option<Duration>,
-    rolls_back: bool,
+    on_failure: OnFailure,
     format: Format,
     steps: Vec<RolloutStep>,
     /// The services whose line is printed.
     shown: BTreeSet<String>,
     waits: ServiceWaits,
     bars: ServiceBars,
+    /// Whether this process writes the services, so that the rollout ends with it.
     is_local: bool,
-    /// Why the revision has failed whose rollback is shown.
+    /// During an automatic rollback, the beginning of the final error, which says why the revision has failed.
     failure: Option<String>,
 }
 
 impl RolloutView {
-    pub(super) fn new(stack: &str, manner: ApplyOptions, rolls_back: bool) -> Self {
+    /// Returns a view that waits as far as the flags say. An automatic rollback needs a wait for all services.
+    pub(super) fn new(stack: &str, manner: ApplyOptions, on_failure: OnFailure) -> Self {
         // Only a flag ends the wait for dependencies; a missing terminal does not.
-        let limit = manner.wait(true);
+        let limit = manner.wait_unless_detached();
         let wait = match limit {
             None => Wait::Nothing,
-            Some(_) if rolls_back || manner.wait_here().is_some() => Wait::All,
+            Some(_) if on_failure == OnFailure::RollBack || manner.wait_here().is_some() => {
+                Wait::All
+            }
             Some(_) => Wait::Dependencies,
         };
+
         Self {
             stack: stack.to_owned(),
             wait,
             limit,
-            rolls_back,
+            on_failure,
             format: manner.format,
             steps: Vec::new(),
             shown: BTreeSet::new(),
@@ -65,6 +108,7 @@ impl RolloutView {
         }
     }
 
+    /// Prints a line in place of the progress bars. With `--format json`, standard output has only the JSON.
     pub(super) fn report(&mut self, line: &str) -> Result<(), Error> {
         if self.format == Format::Json {
             return Ok(());
@@ -73,7 +117,7 @@ impl RolloutView {
         text::print_line(line)
     }
 
-    /// These lines precede those of networks.
+    /// Prints the line of a pruned service ahead of its step, so that it precedes the lines of new networks.
     pub(super) fn announce_removal(&mut self, name: &str) -> Result<(), Error> {
         self.show(&RolloutStep {
             name: name.to_owned(),
@@ -88,9 +132,12 @@ impl RolloutView {
         if !self.shown.insert(name.clone()) {
             return Ok(());
         }
-        if goal(step, self.wait) > Stage::Written {
-            self.waits.add(name, service_id, Some(step.spec_version), goal(step, self.wait));
+
+        let goal = goal(step, self.wait);
+        if goal > Stage::Written {
+            self.waits.add(name, service_id, Some(step.spec_version), goal);
         }
+
         self.report(&match step.action() {
             Action::Create => format!("Creating service {name}"),
             Action::Update => format!("Updating service {name} (id: {service_id})"),
@@ -100,166 +147,244 @@ impl RolloutView {
         })
     }
 
-    /// Follows the revision with an ID, as far as the flags say. Without one, writes the services itself.
+    /// Follows a rollout until it has come as far as the flags say, or until the timeout or Ctrl-C.
+    /// Without a revision, this process writes the services of `plan` itself.
     pub(super) async fn follow(
         &mut self,
         client: &mut Client,
-        revision: Option<(Stack, &str)>,
-        plan: Option<LocalPlan<'_>>,
+        revision: Option<SubmittedRevision>,
+        plan: Option<&LocalPlan<'_>>,
     ) -> Result<(), Error> {
-        // The leader ends the rollout after the timeout, and its rollback gets as long again.
-        let longest = self.limit.map_or(Duration::MAX, |it| {
-            if self.rolls_back { it.saturating_add(it.max(6 * POLL_TIMEOUT)) } else { it }
-        });
-        let outcome = tokio::select! {
+        let timeout = self.total_timeout();
+        let end = tokio::select! {
             biased;
-            _ = tokio::signal::ctrl_c() => Err("stopped waiting".to_owned()),
-            () = sleep(longest) => Err(format!("timed out after {} s (--wait-timeout)", longest.as_secs_f64())),
-            outcome = Box::pin(self.run(client, revision, plan)) => Ok(outcome),
+            _ = tokio::signal::ctrl_c() => WaitEnd::Interrupted,
+            () = sleep(timeout) => WaitEnd::TimedOut,
+            outcome = Box::pin(self.run(client, revision, plan)) => WaitEnd::Finished(outcome),
         };
-        let mut text = match (outcome, &self.failure) {
-            (Ok(Ok(())), None) => return Ok(()),
-            (Ok(Ok(())), Some(_)) => "completed".to_owned(),
-            (Ok(Err(error)), _) => error.to_string(),
-            (Err(stopped), _) => {
-                let status = self.waits.status().map(|status| format!("; last status of {status}"));
-                let what = if self.is_local {
-                    "written services continue"
-                } else {
-                    "the rollout continues"
-                };
-                format!("{stopped}, {what} in the background{}", status.unwrap_or_default())
+
+        let summary = match end {
+            WaitEnd::Finished(Ok(())) if self.failure.is_none() => return Ok(()),
+            // It is the rollback that has completed, so the deployment has still failed.
+            WaitEnd::Finished(Ok(())) => "completed".to_owned(),
+            WaitEnd::Finished(Err(error)) => error.to_string(),
+            WaitEnd::Interrupted => format!("stopped waiting, {}", self.what_continues()),
+            WaitEnd::TimedOut => {
+                let seconds = timeout.as_secs_f64();
+                format!("timed out after {seconds} s (--wait-timeout), {}", self.what_continues())
             }
         };
-        let pending = Vec::from_iter(
-            self.steps.iter().filter(|it| is_change(it) && !it.is_done).map(|it| &*it.name),
-        );
+        Err(self.final_error(&summary))
+    }
+
+    /// Returns how long the command waits in all. An automatic rollback can begin as late as the timeout of
+    /// the rollout, so it gets as much time again.
+    fn total_timeout(&self) -> Duration {
+        let Some(limit) = self.limit else { return Duration::MAX };
+        match self.on_failure {
+            OnFailure::Stop => limit,
+            OnFailure::RollBack => limit.saturating_add(limit.max(ROLLBACK_WAIT_MIN)),
+        }
+    }
+
+    /// Tells the user what goes on after the command has stopped waiting.
+    fn what_continues(&self) -> String {
+        let what =
+            if self.is_local { "written services continue" } else { "the rollout continues" };
+        match self.waits.status() {
+            Some(status) => format!("{what} in the background; last status of {status}"),
+            None => format!("{what} in the background"),
+        }
+    }
+
+    /// Builds the error of the command: the cause of a rollback, how the wait ended, and the unwritten services.
+    fn final_error(&mut self, summary: &str) -> Error {
+        let mut text = self.failure.take().unwrap_or_default() + summary;
+
+        let pending = pending_services(&self.steps);
         if !pending.is_empty() {
             text += &format!("; not deployed yet: {}", objects::listed(pending));
         }
-        Err(Error::Failed(self.failure.take().unwrap_or_default() + &text))
+        Error::Failed(text)
     }
 
+    /// Follows the leader's rollout if there is one. Otherwise, or if a manager without rollouts becomes the
+    /// leader, this process takes over.
     async fn run(
         &mut self,
         client: &mut Client,
-        revision: Option<(Stack, &str)>,
-        plan: Option<LocalPlan<'_>>,
+        revision: Option<SubmittedRevision>,
+        plan: Option<&LocalPlan<'_>>,
     ) -> Result<(), Error> {
-        let mut is_unchanged = false;
-        if let Some((stack, id)) = revision {
-            is_unchanged =
-                !stack.revisions.is_empty() && stack.revisions.iter().all(|it| it.id != id);
-            if !is_unchanged {
-                match self.follow_leader(client, stack, id).await {
-                    Err(error) if error.has_code(Code::Unimplemented) => {}
-                    outcome => return outcome,
-                }
+        if let Some(revision) = revision {
+            if revision.is_unchanged() {
+                return self.await_unchanged(client, plan.ok_or_else(older_leader_error)?).await;
+            }
+            match self.follow_leader(client, revision).await {
+                Err(error) if error.has_code(Code::Unimplemented) => {}
+                outcome => return outcome,
             }
         }
-        let older = || {
-            Error::Failed(
-                "an older manager has become the leader: the rollout continues under a newer one"
-                    .to_owned(),
-            )
-        };
-        let (planner, pruned) =
-            plan.filter(|_| is_unchanged || !self.rolls_back).ok_or_else(older)?;
-        self.is_local = true;
-        let running = objects::services(client, &self.stack).await?;
-        let running = running
-            .into_iter()
-            .map(|it| (rollout::object::service::name(&it).to_owned(), it))
-            .collect();
-        self.steps = planner.steps(&running, |name| pruned.contains(&name));
-        if is_unchanged && self.steps.iter().any(is_change) {
-            self.steps.clear();
-            return Err(Error::Failed(
-                "superseded: another client has just changed the stack".to_owned(),
-            ));
+
+        // Only a leader can roll back.
+        if self.on_failure == OnFailure::RollBack {
+            return Err(older_leader_error());
         }
-        self.write_services(client, planner).await
+        let plan = plan.ok_or_else(older_leader_error)?;
+        self.take_over(client, plan).await?;
+        self.run_steps(client, &plan.planner).await
     }
 
-    async fn follow_leader(
+    /// Shows the services of a deployment that changes nothing, and waits for them. If they differ from the
+    /// plan by now, another client has written them, and its changes must stay.
+    async fn await_unchanged(
         &mut self,
         client: &mut Client,
-        mut stack: Stack,
-        id: &str,
+        plan: &LocalPlan<'_>,
     ) -> Result<(), Error> {
-        let (mut pause, request) =
-            (PAUSES[0], GetStackRequest { name: self.stack.clone(), ..Default::default() });
-        while !self.update(stack, id)? {
-            sleep(pause).await;
-            pause = PAUSES[1].min(2 * pause);
-            if self.waits.status().is_some() {
-                // These waits only feed the bars. The leader decides.
-                self.waits.poll(client).await.ok();
-                self.bars.draw(&self.waits);
-            }
-            let get = async |client: &mut Client| {
-                within(POLL_TIMEOUT, async { Ok(client.stacks.get(request.clone()).await?) }).await
-            };
-            stack = client.until_answered(get).await?.into_inner().stack.unwrap_or_default();
+        self.take_over(client, plan).await?;
+
+        if self.steps.iter().any(is_change) {
+            self.steps.clear();
+            let text = "superseded: another client has just changed the stack";
+            return Err(Error::Failed(text.to_owned()));
         }
+        self.run_steps(client, &plan.planner).await
+    }
+
+    /// Makes this process responsible for the rollout, and plans its steps from the services that run now.
+    async fn take_over(&mut self, client: &mut Client, plan: &LocalPlan<'_>) -> Result<(), Error> {
+        self.is_local = true;
+
+        let services = objects::services(client, &self.stack).await?;
+        let by_name =
+            services.into_iter().map(|running| (service::name(&running).to_owned(), running));
+        self.steps = plan.planner.steps(&by_name.collect(), |name| plan.pruned.contains(&name));
         Ok(())
     }
 
-    /// Shows what is new. Returns whether the wait has ended.
-    fn update(&mut self, stack: Stack, id: &str) -> Result<bool, Error> {
-        self.steps.clear();
-        let newest = stack
-            .revisions
-            .first()
-            .ok_or_else(|| Error::Failed(format!("stack {} was removed", self.stack)))?;
-        // An automatic rollback has the ID of the revision that has failed.
-        let own = stack.revisions.iter().rfind(|it| it.id == id).unwrap_or(newest);
-        if newest.id != id {
-            let author = newest.author.as_ref().map_or("", |it| &it.name);
-            return Err(Error::Failed(format!(
-                "superseded by revision {} from {author}",
-                newest.number
-            )));
-        }
-        if own.number != newest.number && self.failure.is_none() {
-            self.failure =
-                Some(format!("{}; rollback to revision {}: ", own.message, newest.restores));
-            (self.shown, self.waits) = Default::default();
-            self.report(&format!("Rolling back to revision {}", newest.restores))?;
-        }
-        stack.steps.iter().filter(|step| step.is_done).try_for_each(|step| self.show(step))?;
-        self.steps = stack.steps;
-        match newest.state() {
-            _ if newest.is_written && self.wait != Wait::All => Ok(true),
-            State::RollingOut => Ok(false),
-            State::Completed | State::Adopted => Ok(true),
-            State::Failed | State::Superseded => Err(Error::Failed(newest.message.clone())),
+    /// Polls the leader and shows its progress, until the revision has come far enough or has failed.
+    async fn follow_leader(
+        &mut self,
+        client: &mut Client,
+        revision: SubmittedRevision,
+    ) -> Result<(), Error> {
+        let SubmittedRevision { id, mut stack } = revision;
+        let mut pause = POLL_INTERVAL_MIN;
+        loop {
+            let newest = self.show_progress(stack, &id)?;
+            if self.has_come_far_enough(&newest)? {
+                return Ok(());
+            }
+
+            sleep(pause).await;
+            pause = POLL_INTERVAL_MAX.min(2 * pause);
+
+            if self.waits.status().is_some() {
+                // These waits only feed the bars. The leader decides whether a service has failed.
+                self.waits.poll(client).await.ok();
+                self.bars.draw(&self.waits);
+            }
+            stack =
+                client.until_answered(async |client| read_stack(client, &self.stack).await).await?;
         }
     }
 
-    async fn write_services(
-        &mut self,
-        client: &mut Client,
-        planner: &Planner,
-    ) -> Result<(), Error> {
+    /// Prints the steps that the leader has completed. Returns the newest revision, which is the one with
+    /// this ID or its automatic rollback. Fails if another client has replaced or removed the stack.
+    fn show_progress(&mut self, stack: Stack, id: &str) -> Result<StackRevision, Error> {
+        self.steps.clear();
+        let mut revisions = stack.revisions.into_iter();
+        let Some(newest) = revisions.next() else {
+            return Err(Error::Failed(format!("stack {} was removed", self.stack)));
+        };
+        if newest.id != id {
+            let author = newest.author.unwrap_or_default().name;
+            let number = newest.number;
+            return Err(Error::Failed(format!("superseded by revision {number} from {author}")));
+        }
+
+        // An automatic rollback has the ID of the revision that has failed.
+        if self.failure.is_none()
+            && let Some(failed) = revisions.rfind(|earlier| earlier.id == id)
+        {
+            self.show_rollback(&failed, newest.restores)?;
+        }
+
+        for step in stack.steps.iter().filter(|step| step.is_done) {
+            self.show(step)?;
+        }
+        self.steps = stack.steps;
+        Ok(newest)
+    }
+
+    /// Announces an automatic rollback. The lines and bars start over, because it writes the same services.
+    fn show_rollback(&mut self, failed: &StackRevision, target: u64) -> Result<(), Error> {
+        self.failure = Some(format!("{}; rollback to revision {target}: ", failed.message));
+        self.shown.clear();
+        self.waits = ServiceWaits::default();
+
+        self.report(&format!("Rolling back to revision {target}"))
+    }
+
+    /// Whether a revision has reached what this command waits for. Fails if it never will.
+    fn has_come_far_enough(&self, revision: &StackRevision) -> Result<bool, Error> {
+        if revision.is_written && self.wait != Wait::All {
+            return Ok(true);
+        }
+
+        match revision.state() {
+            State::RollingOut => Ok(false),
+            State::Completed | State::Adopted => Ok(true),
+            State::Failed | State::Superseded => Err(Error::Failed(revision.message.clone())),
+        }
+    }
+
+    /// Does the leader's part of a rollout: writes each service once its dependencies are ready, and waits
+    /// until all have reached their goals.
+    async fn run_steps(&mut self, client: &mut Client, planner: &Planner) -> Result<(), Error> {
         loop {
-            let due = planner
-                .due(&self.steps, self.wait, |name, stage| self.waits.has_reached(name, stage));
-            if due.is_empty() {
-                if self.steps.iter().all(|it| it.is_done) && self.waits.status().is_none() {
+            let has_reached = |name: &str, stage| self.waits.has_reached(name, stage);
+            let operations = planner.due(&self.steps, self.wait, has_reached);
+
+            if operations.is_empty() {
+                let is_written = self.steps.iter().all(|step| step.is_done);
+                if is_written && self.waits.status().is_none() {
                     return Ok(());
                 }
+
+                // The bars also show the state in which a service has failed.
                 let polled = self.waits.poll(client).await;
                 self.bars.draw(&self.waits);
                 polled?;
             }
-            for operation in due {
+
+            for operation in operations {
                 let step =
-                    Box::pin(local::write(client, planner, &mut self.steps, operation)).await?;
+                    Box::pin(local::execute(client, planner, &mut self.steps, operation)).await?;
                 if step.is_done {
                     self.show(&step)?;
                 }
             }
         }
     }
+}
+
+/// Returns the names of the services that a rollout has yet to create, update or remove.
+pub(super) fn pending_services(steps: &[RolloutStep]) -> Vec<&str> {
+    let pending = steps.iter().filter(|step| is_change(step) && !step.is_done);
+    pending.map(|step| step.name.as_str()).collect()
+}
+
+/// Reads the revisions and steps of a stack. A manager that hangs counts as unreachable.
+async fn read_stack(client: &mut Client, name: &str) -> Result<Stack, Error> {
+    let request = GetStackRequest { name: name.to_owned(), ..Default::default() };
+    let answer = within(POLL_TIMEOUT, async { Ok(client.stacks.get(request).await?) }).await?;
+    Ok(answer.into_inner().stack.unwrap_or_default())
+}
+
+/// Returns the error for a rollout that neither the present leader nor this process can continue.
+fn older_leader_error() -> Error {
+    let text = "an older manager has become the leader: the rollout continues under a newer one";
+    Error::Failed(text.to_owned())
 }

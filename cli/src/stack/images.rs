@@ -33,7 +33,7 @@ pub(super) async fn pin(
     client: &Client,
     resolution: ImageResolution,
     services: &mut [StackService],
-    always: &BTreeSet<String>,
+    pulled_always: &BTreeSet<String>,
     running: &BTreeMap<String, Service>,
 ) {
     let before = |spec: &ServiceSpec| {
@@ -42,21 +42,20 @@ pub(super) async fn pin(
     let is_due = |spec: &&mut ServiceSpec| match resolution {
         _ if has_digest(spec) => false,
         ImageResolution::Always => true,
-        ImageResolution::Changed
-            if always.contains(spec.name())
-                || image(spec.task.as_ref()).starts_with(protocol::cluster_image::PREFIX) =>
-        {
-            true
-        }
         ImageResolution::Changed => {
-            before(spec).is_none_or(|old| named_image(old) != named_image(spec))
+            let is_cluster_image =
+                image(spec.task.as_ref()).starts_with(protocol::cluster_image::PREFIX);
+            let follows_its_tag = is_cluster_image || pulled_always.contains(spec.name());
+            follows_its_tag || before(spec).is_none_or(|old| named_image(old) != named_image(spec))
         }
         ImageResolution::Never => false,
     };
+
     let mut by_image = BTreeMap::<String, Vec<_>>::new();
     for spec in services.iter_mut().map(|service| &mut service.spec).filter(is_due) {
         by_image.entry(image(spec.task.as_ref()).to_owned()).or_default().push(spec);
     }
+
     let pin = async |specs: Vec<&mut ServiceSpec>| {
         let Some(pinned) = resolve(client, specs[0]).await else { return };
         for spec in specs {

@@ -14,16 +14,42 @@ use tokio::time::sleep;
 const PORT_INTERVAL: Duration = Duration::from_millis(50);
 const PORT_POLLS_MAX: u32 = 200;
 
-/// Makes a write, and returns its step afterwards.
-pub(super) async fn write(
+/// Executes an operation of the planner, and records the result in its step. Returns a copy of that step.
+pub(super) async fn execute(
     client: &mut Client,
     planner: &Planner,
     steps: &mut [RolloutStep],
     operation: Operation,
 ) -> Result<RolloutStep, Error> {
     let (Operation::Apply(position) | Operation::ReleasePorts(position)) = operation;
-    let (step, only_releases) = (&mut steps[position], operation != Operation::Apply(position));
-    for holder in step.takes_ports_from.iter().filter(|_| !only_releases) {
+    let step = &mut steps[position];
+    let completes_step = matches!(operation, Operation::Apply(_));
+    if completes_step {
+        await_free_ports(client, planner, step).await?;
+    }
+
+    let attempt = async || Box::pin(write_service(client, planner, step, operation)).await;
+    let written = retry_on_conflict(attempt)
+        .await
+        .map_err(|error| Error::Failed(format!("service {}: {error}", step.name)))?;
+
+    if let Some(service) = written {
+        step.service_id = service.id;
+        step.spec_version = service.spec_version.unwrap_or_default().index;
+    }
+    step.is_done = completes_step;
+    step.has_released_ports = true;
+    Ok(step.clone())
+}
+
+/// Waits until the allocator has freed the ports that a service takes over from others. If that takes too
+/// long, the write goes ahead, and the manager reports the conflict.
+async fn await_free_ports(
+    client: &mut Client,
+    planner: &Planner,
+    step: &RolloutStep,
+) -> Result<(), Error> {
+    for holder in &step.takes_ports_from {
         for _ in 0..PORT_POLLS_MAX {
             if !planner.lacks_port(&step.name, &client.service(holder).await?) {
                 break;
@@ -31,51 +57,54 @@ pub(super) async fn write(
             sleep(PORT_INTERVAL).await;
         }
     }
-    let written =
-        retry_on_conflict(async || Box::pin(call(client, planner, step, only_releases)).await)
-            .await;
-    if let Some(service) =
-        written.map_err(|error| Error::Failed(format!("service {}: {error}", step.name)))?
-    {
-        (step.service_id, step.spec_version) =
-            (service.id, service.spec_version.unwrap_or_default().index);
-    }
-    (step.is_done, step.has_released_ports) = (!only_releases, true);
-    Ok(step.clone())
+    Ok(())
 }
 
-async fn call(
+/// Makes the call that a step needs. Returns the service if the step creates or updates it.
+async fn write_service(
     client: &mut Client,
     planner: &Planner,
     step: &RolloutStep,
-    only_releases: bool,
+    operation: Operation,
 ) -> Result<Option<Service>, Error> {
-    let service_id = step.service_id.clone();
-    Ok(match step.action() {
-        Action::Keep | Action::Leave => None,
-        Action::Remove => client
-            .control
-            .remove_service(RemoveServiceRequest { service_id })
-            .await
-            .map(|_| None)?,
+    match step.action() {
+        Action::Keep | Action::Leave => Ok(None),
+        Action::Remove => {
+            let request = RemoveServiceRequest { service_id: step.service_id.clone() };
+            client.control.remove_service(request).await?;
+            Ok(None)
+        }
         Action::Create => {
-            let spec = planner.change(&step.name, None);
-            client.control.create_service(CreateServiceRequest { spec }).await?.into_inner().service
+            let request = CreateServiceRequest { spec: planner.change(&step.name, None) };
+            Ok(client.control.create_service(request).await?.into_inner().service)
         }
-        Action::Update => {
-            // It may have changed during the wait for its dependencies.
-            let running = client.service(&service_id).await?;
-            let spec = match only_releases {
-                true => running.spec.as_ref().and_then(|spec| planner.without_moved_ports(spec)),
-                false => planner.change(&step.name, running.spec.as_ref()),
-            };
-            if spec.is_none() {
-                return Ok(Some(running));
-            }
-            let service_version = running.meta.and_then(|meta| meta.version);
-            let request =
-                UpdateServiceRequest { service_id, service_version, spec, ..Default::default() };
-            client.control.update_service(request).await?.into_inner().service
-        }
-    })
+        Action::Update => Box::pin(update_service(client, planner, step, operation)).await,
+    }
+}
+
+/// Gives a service its new spec, or only takes away the ports that move to other services.
+async fn update_service(
+    client: &mut Client,
+    planner: &Planner,
+    step: &RolloutStep,
+    operation: Operation,
+) -> Result<Option<Service>, Error> {
+    // The service may have changed during the wait for its dependencies.
+    let running = client.service(&step.service_id).await?;
+    let present = running.spec.as_ref();
+    let changed_spec = match operation {
+        Operation::Apply(_) => planner.change(&step.name, present),
+        Operation::ReleasePorts(_) => present.and_then(|spec| planner.without_moved_ports(spec)),
+    };
+    if changed_spec.is_none() {
+        return Ok(Some(running));
+    }
+
+    let request = UpdateServiceRequest {
+        service_id: step.service_id.clone(),
+        service_version: running.meta.and_then(|meta| meta.version),
+        spec: changed_spec,
+        ..Default::default()
+    };
+    Ok(client.control.update_service(request).await?.into_inner().service)
 }

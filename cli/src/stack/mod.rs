@@ -2,6 +2,7 @@
 
 mod changes;
 mod deploy;
+mod deployment;
 mod files;
 mod follow;
 mod images;
@@ -24,7 +25,7 @@ use compose::NAMESPACE_LABEL;
 use serde_json::json;
 use swarm_client::{Client, Error};
 
-use self::{deploy::DeployStack, files::ComposeFiles};
+use self::{deploy::DeployStack, files::ComposeFiles, remove::TaskWait};
 pub(crate) use self::{
     files::ProjectFiles,
     up::{UpProject, down, up},
@@ -132,17 +133,10 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             revisions::history(&mut client.await?, &stack, format).await
         }
         Command::Inspect { stack, revision, format } => {
-            revisions::inspect(&mut client.await?, &stack, revision.unwrap_or_default(), format)
-                .await
+            revisions::inspect(&mut client.await?, &stack, revision, format).await
         }
         Command::Rollback { stack, to, manner } => {
-            Box::pin(revisions::roll_back(
-                &mut client.await?,
-                &stack,
-                to.unwrap_or_default(),
-                manner,
-            ))
-            .await
+            Box::pin(revisions::roll_back(&mut client.await?, &stack, to, manner)).await
         }
         Command::Logs { stack, flags } => {
             let mut client = client.await?;
@@ -156,7 +150,9 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
             task::ps::print(&mut client, &options, |filters| filters.service_ids = ids).await
         }
         Command::Remove { stacks, detach } => {
-            Box::pin(remove::remove(&mut client.await?, &stacks, detach != Some(true))).await
+            let wait =
+                if detach == Some(true) { TaskWait::Detached } else { TaskWait::UntilStopped };
+            Box::pin(remove::remove(&mut client.await?, &stacks, wait)).await
         }
         Command::Services { stack, listing } => {
             let mut filters = output::services(&listing.output.filter)?;

@@ -31,8 +31,10 @@ impl StackReferences {
         versions.insert(name.to_owned(), version);
     }
 
+    /// Returns the IDs of all secrets and configs of the files, including those that no service uses.
     pub(super) fn payload_ids(&self) -> Vec<String> {
-        self.secrets.values().chain(self.configs.values()).map(|it| it.id.clone()).collect()
+        let versions = self.secrets.values().chain(self.configs.values());
+        versions.map(|version| version.id.clone()).collect()
     }
 
     /// Returns a spec with the IDs of all objects that exist.

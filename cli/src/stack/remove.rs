@@ -28,71 +28,126 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Removes stacks kind by kind, because they can share objects, and continues after errors.
-/// If it `waits`, the tasks stop before their networks go.
+/// Whether a removal waits for the tasks of its services before it removes their networks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TaskWait {
+    UntilStopped,
+    Detached,
+}
+
+/// Removes stacks kind by kind, because they can share objects. An object that cannot be removed does not
+/// stop the removal of the others.
 pub(super) async fn remove(
     client: &mut Client,
     stacks: &[String],
-    waits: bool,
+    wait: TaskWait,
 ) -> Result<(), Error> {
-    let (mut errors, mut removed) = (Vec::new(), Vec::new());
-    let mut empty = BTreeSet::from_iter(stacks);
-    let mut begin = |stack: &String, noun: &str, name: &str| {
-        empty.remove(stack);
-        text::print_line(format!("Removing {noun} {name}"))
-            .map(|()| format!("cannot remove {noun} {name}"))
+    let mut removal = StackRemoval {
+        empty_stacks: stacks.iter().map(String::as_str).collect(),
+        removed_services: Vec::new(),
+        errors: Vec::new(),
     };
-    let failed = |what: String, error: Error| Error::Failed(format!("{what}: {error}"));
+
     for stack in stacks {
-        // First, so that no rollout creates services again. If it is refused, their removal ends the rollout.
-        if let Err(status) = client.stacks.forget(ForgetStackRequest { name: stack.clone() }).await
-            && ![Code::Unimplemented, Code::PermissionDenied].contains(&status.code())
-        {
-            return Err(status.into());
-        }
+        forget_revisions(client, stack).await?;
+        removal.remove_services(client, stack).await?;
+    }
+    for stack in stacks {
+        removal.remove_payloads(client, stack, PayloadKind::Secret).await?;
+        removal.remove_payloads(client, stack, PayloadKind::Config).await?;
+    }
+
+    if wait == TaskWait::UntilStopped
+        && !removal.removed_services.is_empty()
+        && let Err(error) = await_stopped(client, &removal.removed_services).await
+    {
+        removal.errors.push(error);
+    }
+    for stack in stacks {
+        removal.remove_networks(client, stack).await?;
+    }
+
+    for stack in removal.empty_stacks {
+        text::report_line(format!("Nothing found in stack: {stack}"));
+    }
+    Error::combined(removal.errors)
+}
+
+/// Has the leader forget a stack, so that no rollout creates its services again. A refusal is no error,
+/// because the removal of a service also ends its rollout.
+async fn forget_revisions(client: &mut Client, stack: &str) -> Result<(), Error> {
+    let request = ForgetStackRequest { name: stack.to_owned() };
+    let Err(status) = client.stacks.forget(request).await else { return Ok(()) };
+
+    let is_refusal = matches!(status.code(), Code::Unimplemented | Code::PermissionDenied);
+    if is_refusal { Ok(()) } else { Err(status.into()) }
+}
+
+/// The progress of one `stack rm`.
+struct StackRemoval<'s> {
+    /// The stacks in which no object was found so far.
+    empty_stacks: BTreeSet<&'s str>,
+    removed_services: Vec<Service>,
+    /// The failures of single objects, which are reported at the end.
+    errors: Vec<Error>,
+}
+
+impl StackRemoval<'_> {
+    /// Removes the services of a stack, and keeps them for the wait for their tasks.
+    async fn remove_services(&mut self, client: &mut Client, stack: &str) -> Result<(), Error> {
         for service in objects::services(client, stack).await? {
-            let what = begin(stack, "service", name(&service))?;
-            match client
-                .control
-                .remove_service(RemoveServiceRequest { service_id: service.id.clone() })
-                .await
-            {
-                Ok(_) => removed.push(service),
-                Err(status) => errors.push(failed(what, status.into())),
+            self.announce(stack, "service", name(&service))?;
+
+            let request = RemoveServiceRequest { service_id: service.id.clone() };
+            match client.control.remove_service(request).await {
+                Ok(_) => self.removed_services.push(service),
+                Err(status) => self.record_failure("service", name(&service), &status.into()),
             }
         }
+        Ok(())
     }
-    for (stack, kind) in
-        stacks.iter().flat_map(|it| [(it, PayloadKind::Secret), (it, PayloadKind::Config)])
-    {
+
+    /// Removes all versions of the secrets, or of the configs, of a stack.
+    async fn remove_payloads(
+        &mut self,
+        client: &mut Client,
+        stack: &str,
+        kind: PayloadKind,
+    ) -> Result<(), Error> {
         let filters =
             list_secrets_request::Filters { labels: objects::label(stack), ..Default::default() };
         for object in client.payloads(kind, filters).await? {
-            let what = begin(stack, kind.noun(), versions::name(&object))?;
-            errors.extend(
-                client
-                    .remove_payload(kind, &object.id)
-                    .await
-                    .err()
-                    .map(|error| failed(what, error)),
-            );
+            let name = versions::name(&object);
+            self.announce(stack, kind.noun(), name)?;
+
+            if let Err(error) = client.remove_payload(kind, &object.id).await {
+                self.record_failure(kind.noun(), name, &error);
+            }
         }
+        Ok(())
     }
-    if waits && !removed.is_empty() {
-        errors.extend(await_stopped(client, &removed).await.err());
-    }
-    for stack in stacks {
+
+    /// Removes the networks that a stack has created. External networks lack its label, and stay.
+    async fn remove_networks(&mut self, client: &mut Client, stack: &str) -> Result<(), Error> {
         for (name, network) in objects::networks(client, objects::label(stack)).await? {
-            let what = begin(stack, "network", &name)?;
-            errors.extend(
-                remove_network(client, &network.id).await.err().map(|error| failed(what, error)),
-            );
+            self.announce(stack, "network", &name)?;
+
+            if let Err(error) = remove_network(client, &network.id).await {
+                self.record_failure("network", &name, &error);
+            }
         }
+        Ok(())
     }
-    for stack in empty {
-        text::report_line(format!("Nothing found in stack: {stack}"));
+
+    /// Prints that an object is being removed, and notes that its stack was not empty.
+    fn announce(&mut self, stack: &str, noun: &str, name: &str) -> Result<(), Error> {
+        self.empty_stacks.remove(stack);
+        text::print_line(format!("Removing {noun} {name}"))
     }
-    Error::combined(errors)
+
+    fn record_failure(&mut self, noun: &str, name: &str, error: &Error) {
+        self.errors.push(Error::Failed(format!("cannot remove {noun} {name}: {error}")));
+    }
 }
 
 /// Waits until no node that is up has a task of the services. Such tasks hold ports, addresses and volumes.

@@ -1,16 +1,17 @@
 //! `stack history`, `inspect` and `rollback`.
 
 use protocol::swarm::{
-    GetStackRequest, GetStackResponse, RollbackStackRequest, RolloutOptions, ServiceDifference,
-    StackRevision,
+    GetStackRequest, GetStackResponse, RollbackStackRequest, RolloutOptions, RolloutStep,
+    ServiceDifference, StackRevision, StackService,
 };
 use rollout::planner::is_change;
 use serde_json::json;
 use swarm_client::{Client, Error};
+use tonic::Code;
 
 use super::{
-    changes::{self, ObjectChange},
-    follow::RolloutView,
+    changes::{self, ChangeAction, ObjectChange},
+    follow::{OnFailure, RolloutView, SubmittedRevision, pending_services},
     objects,
 };
 use crate::{
@@ -22,145 +23,204 @@ use crate::{
     },
 };
 
-async fn get(client: &mut Client, name: &str, revision: u64) -> Result<GetStackResponse, Error> {
-    let answer = client
-        .stacks
-        .get(GetStackRequest { name: name.to_owned(), with_specs: true, revision })
-        .await;
-    answer.map(|it| it.into_inner()).map_err(|status| {
-        match status.code() == tonic::Code::Unimplemented {
-            true => Error::Failed(
-                "this manager or its leader knows no revisions: upgrade them to 0.3.0".to_owned(),
-            ),
-            false => status.into(),
-        }
-    })
-}
-
 const COLUMNS: [&str; 5] = ["Revision", "Created", "Author", "State", "Message"];
 
-fn cells(revision: &StackRevision) -> [String; 5] {
-    let origin = (revision.restores > 0).then(|| format!("rollback to {}", revision.restores));
-    let message = origin.into_iter().chain([revision.message.clone()]).filter(|it| !it.is_empty());
+/// Reads a stack with the specs of one revision, by default the newest.
+async fn read_revision(
+    client: &mut Client,
+    name: &str,
+    number: Option<u64>,
+) -> Result<GetStackResponse, Error> {
+    let request = GetStackRequest {
+        name: name.to_owned(),
+        with_specs: true,
+        revision: number.unwrap_or_default(),
+    };
+
+    match client.stacks.get(request).await {
+        Err(status) if status.code() == Code::Unimplemented => {
+            let text = "this manager or its leader knows no revisions: upgrade them to 0.3.0";
+            Err(Error::Failed(text.to_owned()))
+        }
+        answer => Ok(answer?.into_inner()),
+    }
+}
+
+/// Returns the value of a revision for each of `COLUMNS`.
+fn cells(revision: &StackRevision) -> [String; COLUMNS.len()] {
     [
         revision.number.to_string(),
         human::relative(&revision.created_at.unwrap_or_default(), &text::now()),
         revision.author.clone().unwrap_or_default().name,
         revision.state().as_str_name().to_lowercase().replace('_', " "),
-        Vec::from_iter(message).join(": "),
+        message(revision),
     ]
 }
 
-pub(super) async fn history(client: &mut Client, name: &str, format: Format) -> Result<(), Error> {
-    let revisions = get(client, name, 0).await?.stack.unwrap_or_default().revisions;
-    if format == Format::Json {
-        return json::print(&Vec::from_iter(
-            revisions.iter().map(|it| json::ours("StackRevision", it)),
-        ));
+/// Returns the message of a revision. That of a rollback begins with the revision that it restores.
+fn message(revision: &StackRevision) -> String {
+    let StackRevision { restores, message, .. } = revision;
+    let is_rollback = *restores > 0;
+
+    if !is_rollback {
+        message.clone()
+    } else if message.is_empty() {
+        format!("rollback to {restores}")
+    } else {
+        format!("rollback to {restores}: {message}")
     }
+}
+
+/// Lists the revisions of a stack, the newest first.
+pub(super) async fn history(client: &mut Client, name: &str, format: Format) -> Result<(), Error> {
+    let revisions = read_revision(client, name, None).await?.stack.unwrap_or_default().revisions;
+    if format == Format::Json {
+        let objects = revisions.iter().map(|revision| json::ours("StackRevision", revision));
+        return json::print(&objects.collect::<Vec<_>>());
+    }
+
     let mut table = Table::new(&COLUMNS);
-    revisions.iter().for_each(|it| table.row(&cells(it).each_ref().map(String::as_str)));
+    for revision in &revisions {
+        table.row(&cells(revision).each_ref().map(String::as_str));
+    }
     text::print(&table.align(Layout::LIST))
 }
 
-fn difference(ServiceDifference { deployed, running }: &ServiceDifference) -> ObjectChange {
-    ObjectChange::of_service(deployed.as_ref(), running.as_ref())
+/// Describes what has happened to a service since a revision.
+fn change_since_revision(difference: &ServiceDifference) -> ObjectChange {
+    ObjectChange::of_service(difference.deployed.as_ref(), difference.running.as_ref())
 }
 
+/// Shows a revision of a stack, by default the newest, and how the running services differ from it.
 pub(super) async fn inspect(
     client: &mut Client,
     name: &str,
-    number: u64,
+    number: Option<u64>,
     format: Format,
 ) -> Result<(), Error> {
-    let GetStackResponse { stack, services, differences, .. } = get(client, name, number).await?;
-    let (stack, differences) =
-        (stack.unwrap_or_default(), Vec::from_iter(differences.iter().map(difference)));
-    let position = stack.revisions.iter().position(|it| it.number == number).unwrap_or_default();
-    let revision = stack.revisions.get(position).cloned().unwrap_or_default();
-    let pending = stack.steps.iter().filter(|it| position == 0 && is_change(it) && !it.is_done);
-    let pending = Vec::from_iter(pending.map(|it| it.name.as_str()));
+    let answer = read_revision(client, name, number).await?;
+    let stack = answer.stack.unwrap_or_default();
+    let differences: Vec<_> = answer.differences.iter().map(change_since_revision).collect();
+
+    let newest = stack.revisions.first().cloned().unwrap_or_default();
+    let named = stack.revisions.iter().find(|revision| Some(revision.number) == number);
+    let revision = named.unwrap_or(&newest);
+    // The steps of a stack belong to its newest revision.
+    let pending =
+        if revision.number == newest.number { pending_services(&stack.steps) } else { Vec::new() };
+
     if format == Format::Json {
+        let services: Vec<_> =
+            answer.services.iter().map(|service| json::ours("StackService", service)).collect();
         return json::print(&json!({
             "name": name,
-            "revision": json::ours("StackRevision", &revision),
-            "services": Vec::from_iter(services.iter().map(|it| json::ours("StackService", it))),
+            "revision": json::ours("StackRevision", revision),
+            "services": services,
             "pending": pending,
             "differences": differences,
         }));
     }
-    let names =
-        objects::listed(services.iter().flat_map(|it| &it.spec).map(|it| it.name()).collect());
-    let lists = [("Services", names), ("Not deployed yet", objects::listed(pending))];
-    let mut page = Page::default();
-    page.field("Name", name);
-    for (label, value) in
-        COLUMNS.into_iter().zip(cells(&revision)).chain(lists).filter(|(_, it)| !it.is_empty())
-    {
-        page.field(label, value);
-    }
-    let mut page = Layout::PAGE.align(&page);
+
+    let mut page = revision_page(name, revision, &answer.services, pending);
     page.line("");
-    page.line(if differences.is_empty() {
-        "No differences from the cluster."
-    } else {
-        "Differences (revision -> cluster):"
-    });
-    for ObjectChange { action, name, fields, .. } in &differences {
-        page.line(match *action {
-            "create" => format!("  service {name} is not in the revision"),
-            "remove" => format!("  service {name} is missing"),
-            _ => format!("  service {name} differs"),
-        });
-        fields.iter().for_each(|field| page.line(format!("    {field}")));
-    }
+    page.append(&difference_lines(&differences));
     text::print(&page)
 }
 
+/// Returns the fields of `stack inspect`, without the empty ones.
+fn revision_page(
+    name: &str,
+    revision: &StackRevision,
+    services: &[StackService],
+    pending: Vec<&str>,
+) -> Page {
+    let specs = services.iter().filter_map(|service| service.spec.as_ref());
+    let mut fields: Vec<_> = COLUMNS.into_iter().zip(cells(revision)).collect();
+    fields.push(("Services", objects::listed(specs.map(|spec| spec.name()).collect())));
+    fields.push(("Not deployed yet", objects::listed(pending)));
+
+    let mut page = Page::default();
+    page.field("Name", name);
+    for (label, value) in fields {
+        if !value.is_empty() {
+            page.field(label, value);
+        }
+    }
+    Layout::PAGE.align(&page)
+}
+
+/// Returns the part of `stack inspect` that lists the changes from the revision to the cluster.
+fn difference_lines(differences: &[ObjectChange]) -> Page {
+    if differences.is_empty() {
+        return Page::of_lines(["No differences from the cluster."]);
+    }
+
+    let mut lines = Page::of_lines(["Differences (revision -> cluster):"]);
+    for ObjectChange { action, name, fields, .. } in differences {
+        lines.line(match action {
+            ChangeAction::Create => format!("  service {name} is not in the revision"),
+            ChangeAction::Remove => format!("  service {name} is missing"),
+            ChangeAction::Update | ChangeAction::Keep => format!("  service {name} differs"),
+        });
+        for field in fields {
+            lines.line(format!("    {field}"));
+        }
+    }
+    lines
+}
+
+/// Returns a stack to an earlier revision, by default the last good one before the newest.
 pub(super) async fn roll_back(
     client: &mut Client,
     name: &str,
-    revision: u64,
+    number: Option<u64>,
     manner: ApplyOptions,
 ) -> Result<(), Error> {
-    let ticket = get(client, name, revision).await?.ticket.unwrap_or_default();
-    let (id, mut view) = (ticket.id.clone(), RolloutView::new(name, manner, false));
-    let options = Some(RolloutOptions { wait: view.wait.into(), ..Default::default() });
-    let request = RollbackStackRequest {
+    let ticket = read_revision(client, name, number).await?.ticket.unwrap_or_default();
+    let id = ticket.id.clone();
+    let mut view = RolloutView::new(name, manner, OnFailure::Stop);
+
+    // A dry run comes first in any case: it tells which revision the leader selects, and what that changes.
+    let dry_run = RollbackStackRequest {
         name: name.to_owned(),
         ticket: Some(ticket),
-        options,
-        revision,
+        options: Some(RolloutOptions { wait: view.wait.into(), ..Default::default() }),
+        revision: number.unwrap_or_default(),
         dry_run: true,
     };
     let planned =
-        client.stacks.rollback(request.clone()).await?.into_inner().stack.unwrap_or_default();
-    let revision = planned.revisions.first().map_or(0, |it| it.restores);
-    let differences = get(client, name, revision).await?.differences;
-    let changes = Vec::from_iter(planned.steps.iter().map(|step| {
-        let is_own = |it: &&ServiceDifference| {
-            it.deployed.iter().chain(&it.running).any(|spec| spec.name() == step.name)
-        };
-        match differences.iter().find(is_own).filter(|_| is_change(step)) {
-            Some(it) => ObjectChange::of_service(it.running.as_ref(), it.deployed.as_ref()),
-            None => ObjectChange::new("keep", "service", &step.name),
-        }
-    }));
+        client.stacks.rollback(dry_run.clone()).await?.into_inner().stack.unwrap_or_default();
+    let target = planned.revisions.first().map(|rollback| rollback.restores);
+    let differences = read_revision(client, name, target).await?.differences;
+
     if !manner.dry_run {
-        let request = RollbackStackRequest { revision, dry_run: false, ..request };
-        let answer = client
-            .until_answered(async |client| Ok(client.stacks.rollback(request.clone()).await?))
-            .await?;
+        let revision = target.unwrap_or_default();
+        let request = RollbackStackRequest { revision, dry_run: false, ..dry_run };
+        let call = async |client: &mut Client| Ok(client.stacks.rollback(request.clone()).await?);
+        let stack = client.until_answered(call).await?.into_inner().stack.unwrap_or_default();
+
         view.report(&format!("Rolling back to revision {revision}"))?;
-        Box::pin(view.follow(
-            client,
-            Some((answer.into_inner().stack.unwrap_or_default(), &id)),
-            None,
-        ))
-        .await?;
+        Box::pin(view.follow(client, Some(SubmittedRevision { id, stack }), None)).await?;
     }
+
     if manner.dry_run || manner.format == Format::Json {
+        let changes: Vec<_> =
+            planned.steps.iter().map(|step| rollback_change(step, &differences)).collect();
         changes::print(&changes, manner.format)?;
     }
     Ok(())
+}
+
+/// Describes what a step of a rollback does: it undoes the difference between its service and the revision.
+fn rollback_change(step: &RolloutStep, differences: &[ServiceDifference]) -> ObjectChange {
+    let difference = differences.iter().find(|ServiceDifference { deployed, running }| {
+        deployed.iter().chain(running).any(|spec| spec.name() == step.name)
+    });
+
+    match difference {
+        Some(ServiceDifference { deployed, running }) if is_change(step) => {
+            ObjectChange::of_service(running.as_ref(), deployed.as_ref())
+        }
+        Some(_) | None => ObjectChange::new(ChangeAction::Keep, "service", &step.name),
+    }
 }

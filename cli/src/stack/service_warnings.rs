@@ -1,66 +1,87 @@
 //! Says after a deployment which URLs it has, and where its volumes, networks and ports do not work.
 
-use protocol::wire::{ServiceSpec, port_config::PublishMode};
+use protocol::wire::{Mount, Service, ServiceSpec, port_config::PublishMode};
 use swarm_client::{Client, object::service::name};
 
 use super::objects;
-use crate::text;
+use crate::{output::workload, routes, text};
 
 /// The maximum number of warnings after a deployment.
 const WARNINGS_MAX: usize = 20;
 
-/// The first of the `created` services that has a hint prints it.
-pub(super) async fn print(
-    client: &mut Client,
-    stack: &str,
-    mut created: Vec<&str>,
-    with_urls: bool,
-) {
-    let (services, mut count) = (objects::services(client, stack).await.unwrap_or_default(), 0);
-    if services.iter().flat_map(|it| &it.spec).any(|it| !it.http.is_empty()) {
-        let mut overview = client.http_overview("").await;
-        overview.routes.retain(|route| services.iter().any(|it| name(it) == route.service));
-        crate::routes::report(overview, with_urls);
+/// Reports the routes, next runs, waiting canaries and warnings of a stack. `created` names its new services.
+/// A failed request only shortens the report, because the deployment is over.
+pub(super) async fn print(client: &mut Client, stack: &str, created: &[&str], with_urls: bool) {
+    let services = objects::services(client, stack).await.unwrap_or_default();
+
+    report_routes(client, &services, with_urls).await;
+    for outlook in services.iter().filter_map(workload::outlook).take(WARNINGS_MAX) {
+        text::report_line(outlook);
     }
-    services
-        .iter()
-        .filter_map(crate::output::workload::outlook)
-        .take(WARNINGS_MAX)
-        .for_each(text::report_line);
-    for (service, spec) in services.iter().filter_map(|it| Some((it, it.spec.as_ref()?))) {
-        let has_volumes =
-            spec.container().is_some_and(|it| it.mounts.iter().any(|it| it.is_named_volume()));
+    report_warnings(client, &services, created).await;
+}
+
+/// Reports the HTTP routes of some services. One request for the whole cluster replaces one for each service.
+async fn report_routes(client: &Client, services: &[Service], with_urls: bool) {
+    let mut specs = services.iter().filter_map(|service| service.spec.as_ref());
+    if specs.all(|spec| spec.http.is_empty()) {
+        return;
+    }
+
+    let mut overview = client.http_overview("").await;
+    overview.routes.retain(|route| services.iter().any(|service| name(service) == route.service));
+    routes::report(overview, with_urls);
+}
+
+/// Reports where the volumes, networks and ports of services do not work, up to `WARNINGS_MAX` lines. Of the
+/// `created` services, only the first with a hint about its volumes shows it.
+async fn report_warnings(client: &mut Client, services: &[Service], created: &[&str]) {
+    let mut warning_count = 0;
+    let mut has_shown_hint = false;
+    for service in services {
+        let Some(spec) = &service.spec else { continue };
+        let has_volumes = has_named_volumes(spec);
         if !has_volumes && !is_networked(spec) {
             continue;
         }
-        if has_volumes
-            && created.contains(&name(service))
-            && let Some(hint) = client.volume_hint(&service.id).await
-        {
+
+        let needs_hint = has_volumes && !has_shown_hint && created.contains(&name(service));
+        if needs_hint && let Some(hint) = client.volume_hint(&service.id).await {
             text::report_line(hint);
-            created.clear();
+            has_shown_hint = true;
         }
+
         let warnings = client.service_warnings(&service.id).await;
-        text::warn(&warning_lines(name(service), &warnings, count));
-        count += warnings.len();
-        if count > WARNINGS_MAX {
+        text::warn(&warning_lines(name(service), &warnings, warning_count));
+        warning_count += warnings.len();
+        if warning_count > WARNINGS_MAX {
             break;
         }
     }
 }
 
-/// Whether a service has networks or ingress ports.
+fn has_named_volumes(spec: &ServiceSpec) -> bool {
+    spec.container().is_some_and(|container| container.mounts.iter().any(Mount::is_named_volume))
+}
+
+/// Whether a service depends on the networks of the cluster: it joins one, or a proxy or an ingress port
+/// leads to it.
 pub(super) fn is_networked(spec: &ServiceSpec) -> bool {
-    let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-    spec.task.as_ref().is_some_and(|task| !task.networks.is_empty() || task.is_proxied_container())
-        || ports.any(|port| port.publish_mode() == PublishMode::Ingress)
+    let is_attached = spec
+        .task
+        .as_ref()
+        .is_some_and(|task| !task.networks.is_empty() || task.is_proxied_container());
+    let has_ingress_port =
+        spec.ports().iter().any(|port| port.publish_mode() == PublishMode::Ingress);
+    is_attached || has_ingress_port
 }
 
 /// Returns the lines for the warnings of a service, after `shown` warnings of other services.
 pub(super) fn warning_lines(name: &str, warnings: &[String], shown: usize) -> Vec<String> {
     let room = WARNINGS_MAX.saturating_sub(shown);
     let mut lines: Vec<_> =
-        warnings.iter().take(room).map(|one| format!("service {name}: {one}")).collect();
+        warnings.iter().take(room).map(|warning| format!("service {name}: {warning}")).collect();
+
     if warnings.len() > room {
         lines.push(
             "more warnings are left out: `swarmctl service explain NAME` shows those of a service"

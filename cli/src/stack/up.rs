@@ -8,10 +8,11 @@ use super::{
     files::ProjectFiles,
     objects,
     project::is_compose,
-    remove::remove,
+    remove::{TaskWait, remove},
 };
 use crate::connection::Connection;
 
+/// `swarmctl up`.
 #[derive(Args)]
 pub(crate) struct UpProject {
     #[command(flatten)]
@@ -23,16 +24,19 @@ pub(crate) struct UpProject {
     options: DeployOptions,
 }
 
+/// Deploys a Compose project. This is `stack deploy --compose` under the flags of Compose.
 pub(crate) async fn up(flags: UpProject, connection: &Connection) -> Result<(), Error> {
     let (files, stack) = flags.project.split();
     Box::pin(deploy(DeployStack { stack, files, options: flags.options }, connection)).await
 }
 
+/// Removes the stack of a Compose project. The files are read only to find its name.
 pub(crate) async fn down(project: ProjectFiles, connection: &Connection) -> Result<(), Error> {
     let name = match project.split() {
         (_, Some(name)) => name,
         (files, None) => files.load(None)?.name().expect("a project has a name").to_owned(),
     };
+
     let mut client = connection.open().await?;
     let running = objects::services(&mut client, &name).await?;
     // A folder can have the name of an unrelated stack.
@@ -41,5 +45,6 @@ pub(crate) async fn down(project: ProjectFiles, connection: &Connection) -> Resu
             "stack {name} is not from `swarmctl up`: remove it with `swarmctl stack rm {name}`"
         )));
     }
-    Box::pin(remove(&mut client, &[name], true)).await
+
+    Box::pin(remove(&mut client, &[name], TaskWait::UntilStopped)).await
 }

@@ -1,0 +1,377 @@
+//! One deployment: plans it, writes its networks, secrets and configs, and passes its services to the leader.
+
+use std::{mem, time::Duration};
+
+use compose::{Place, Stack};
+use protocol::{
+    swarm::{
+        DeployStackRequest, DeploymentTicket, ListUnusedRequest, RolloutOptions, StackPlaces,
+        rollout_options::Wait,
+    },
+    wire::CreateNetworkRequest,
+};
+use rollout::{SERVICE_KEY, planner::Planner};
+use swarm_client::{
+    Client, Error,
+    convergence::POLL_TIMEOUT,
+    object::service::name,
+    payload::{PayloadKind, versions},
+};
+use tokio::time::timeout;
+use tonic::{Code, Status};
+
+use super::{
+    changes::{self, ChangeAction, ObjectChange},
+    deploy::DeployOptions,
+    follow::{LocalPlan, OnFailure, RolloutView, SubmittedRevision},
+    images::ImageResolution,
+    plan::{PayloadWrite, PlannedService, StackPlan},
+    references::PayloadVersion,
+    service_warnings,
+};
+use crate::{annotations, output::Format, text};
+
+/// How often a deployment plans again because another one has just created one of its objects.
+const REPLANS_MAX: u32 = 5;
+
+/// A stack on its way into the cluster.
+pub(super) struct Deployment {
+    stack: Stack,
+    flags: DeployOptions,
+    /// The first message for the leader. Without a ticket, this process rolls the stack out.
+    request: DeployStackRequest,
+    view: RolloutView,
+    /// The changes of the first plan. A later plan lacks the objects that an earlier attempt has created.
+    changes: Option<Vec<ObjectChange>>,
+}
+
+/// A plan whose networks, secrets and configs are written.
+struct Submission {
+    plan: StackPlan,
+    /// `None` if the leader stores no revision, so that this process must write the services.
+    revision: Option<SubmittedRevision>,
+}
+
+impl Deployment {
+    /// Prepares a deployment. `places` says where a project has its bind mounts, if that has changed.
+    pub(super) fn new(
+        stack: Stack,
+        flags: DeployOptions,
+        ticket: Option<DeploymentTicket>,
+        places: Option<StackPlaces>,
+    ) -> Self {
+        let view = rollout_view(&stack, &flags);
+        let request = DeployStackRequest {
+            name: stack.name.clone(),
+            ticket,
+            places,
+            options: Some(rollout_options(&view, &flags)),
+            prune: flags.prune == Some(true),
+            inactive_services: stack.inactive_services.iter().cloned().collect(),
+            service_count: stack.services.len() as u64,
+            ..Default::default()
+        };
+        Self { stack, flags, request, view, changes: None }
+    }
+
+    /// Deploys the stack, or with `--dry-run` only prints what that would change.
+    pub(super) async fn run(mut self, client: &mut Client) -> Result<(), Error> {
+        let manner = self.flags.manner;
+        if manner.dry_run {
+            Box::pin(self.checked_plan(client)).await?;
+            if self.flags.prune_secrets {
+                text::warn_line("--dry-run does not show what --prune-secrets removes");
+            }
+        } else {
+            self.warn_of_unawaited_dependencies();
+            Box::pin(self.roll_out(client)).await?;
+            if self.flags.prune_secrets {
+                self.prune_payloads(client).await?;
+            }
+        }
+
+        if manner.dry_run || manner.format == Format::Json {
+            changes::print(&self.changes.unwrap_or_default(), manner.format)?;
+        }
+        Ok(())
+    }
+
+    fn warn_of_unawaited_dependencies(&self) {
+        let is_detached = self.view.limit.is_none();
+        if is_detached && self.stack.services.iter().any(|service| !service.depends_on.is_empty()) {
+            text::warn_line(
+                "with --detach, depends_on only orders the writes: no service waits for another",
+            );
+        }
+    }
+
+    /// Submits the stack and follows its rollout. Warnings follow even after a failure, which they may explain.
+    async fn roll_out(&mut self, client: &mut Client) -> Result<(), Error> {
+        let Submission { plan, revision } = self.submit_with_retries(client).await?;
+
+        let local_plan = LocalPlan {
+            planner: Planner::new(plan.messages()),
+            pruned: plan.pruned.iter().map(name).collect(),
+        };
+        let outcome = Box::pin(self.view.follow(client, revision, Some(&local_plan))).await;
+
+        let created = plan.services.iter().filter(|service| service.running.is_none());
+        let created: Vec<_> = created.map(PlannedService::name).collect();
+        let with_urls = outcome.is_ok();
+        let warnings = service_warnings::print(client, &self.stack.name, &created, with_urls);
+        // Warnings that come later than this are left to `service explain`.
+        let _ = timeout(POLL_TIMEOUT, warnings).await;
+        outcome
+    }
+
+    /// Submits the stack. It plans again if the leader is lost, or if another client creates an object first.
+    async fn submit_with_retries(&mut self, client: &mut Client) -> Result<Submission, Error> {
+        let mut replans = 0;
+        loop {
+            match client.until_answered(async |client| self.submit(client).await).await {
+                Err(error) if is_name_taken(&error) && replans < REPLANS_MAX => replans += 1,
+                // The output may already have announced their removal.
+                Err(error) if self.has_pruned_services() => {
+                    return Err(Error::Failed(format!("{error}; pruned services may still run")));
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    fn has_pruned_services(&self) -> bool {
+        self.changes.iter().flatten().any(|change| change.action == ChangeAction::Remove)
+    }
+
+    /// Plans the deployment, writes the objects that services refer to, and passes the services to the leader.
+    async fn submit(&mut self, client: &mut Client) -> Result<Submission, Error> {
+        let mut plan = Box::pin(self.checked_plan(client)).await?;
+
+        for service in &plan.pruned {
+            self.view.announce_removal(name(service))?;
+        }
+        Box::pin(self.create_networks(client, &mut plan)).await?;
+        Box::pin(self.write_payloads(client, &mut plan)).await?;
+
+        let revision = self.store_revision(client, &plan).await?;
+        Ok(Submission { plan, revision })
+    }
+
+    /// Returns a plan that a manager has checked, so that nothing is written for a stack that it would refuse.
+    async fn checked_plan(&mut self, client: &mut Client) -> Result<StackPlan, Error> {
+        let planning =
+            StackPlan::new(client, self.stack.clone(), self.request.prune, self.image_resolution());
+        let plan = Box::pin(planning).await?;
+
+        if self.request.ticket.is_some()
+            && let Err(status) = client.stacks.check(tokio_stream::iter(self.messages(&plan))).await
+        {
+            self.fall_back_or_fail(&plan, status)?;
+        }
+        // The check above may have dropped the ticket.
+        if self.request.ticket.is_none() {
+            self.refuse_revision_flags("this manager or its leader stores none")?;
+            plan.check_each(client).await?;
+        }
+
+        self.changes.get_or_insert_with(|| changes::changes(&plan));
+        Ok(plan)
+    }
+
+    /// Returns when tags are looked up. By default, a Compose project does not follow a tag that has moved.
+    fn image_resolution(&self) -> ImageResolution {
+        match self.flags.resolve_image {
+            Some(resolution) => resolution,
+            None if self.stack.project_folder.is_some() => ImageResolution::Changed,
+            None => ImageResolution::Always,
+        }
+    }
+
+    /// Has the leader store the services of a plan and roll them out. Returns `None` if the leader cannot.
+    async fn store_revision(
+        &mut self,
+        client: &mut Client,
+        plan: &StackPlan,
+    ) -> Result<Option<SubmittedRevision>, Error> {
+        let Some(ticket) = &self.request.ticket else { return Ok(None) };
+
+        match client.stacks.deploy(tokio_stream::iter(self.messages(plan))).await {
+            Ok(answer) => {
+                let stack = answer.into_inner().stack.unwrap_or_default();
+                Ok(Some(SubmittedRevision { id: ticket.id.clone(), stack }))
+            }
+            Err(status) => {
+                self.fall_back_or_fail(plan, status)?;
+                Ok(None)
+            }
+        }
+    }
+
+    /// Returns the request for the leader. Each service has a message of its own, so that a large stack does
+    /// not exceed the size limit of one message.
+    fn messages(&self, plan: &StackPlan) -> Vec<DeployStackRequest> {
+        let payload_ids = plan.references.payload_ids();
+        let mut messages = vec![DeployStackRequest { payload_ids, ..self.request.clone() }];
+
+        for service in plan.messages() {
+            messages.push(DeployStackRequest { services: vec![service], ..Default::default() });
+        }
+        messages
+    }
+
+    /// Handles a refusal by the leader. If the leader cannot store revisions, the ticket is dropped, and this
+    /// process rolls the stack out. Any other error is returned, with the place of its service in the files.
+    fn fall_back_or_fail(&mut self, plan: &StackPlan, status: Status) -> Result<(), Error> {
+        let refused = refused_service(plan, &status);
+        let error = Error::from(status);
+        if let Some(service) = refused {
+            return Err(service.wanted.place.diagnostic(error).into());
+        }
+        if !error.has_code(Code::Unimplemented) {
+            return Err(error);
+        }
+
+        self.refuse_revision_flags(&error.to_string())?;
+        text::warn_line(format!(
+            "{error}: no revision is stored, and the rollout ends with this command"
+        ));
+        self.request.ticket = None;
+        Ok(())
+    }
+
+    /// Fails if a flag needs stored revisions. `reason` says why the cluster has none.
+    fn refuse_revision_flags(&self, reason: &str) -> Result<(), Error> {
+        if self.flags.rollback_on_failure || self.flags.prune_secrets {
+            return Err(Error::Failed(format!(
+                "--rollback-on-failure and --prune-secrets need revisions, and {reason}: deploy \
+                 without them"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Creates the new networks of a plan, and records their IDs for the specs of its services.
+    async fn create_networks(
+        &mut self,
+        client: &mut Client,
+        plan: &mut StackPlan,
+    ) -> Result<(), Error> {
+        for network in mem::take(&mut plan.networks) {
+            let name = annotations::name(network.value.annotations.as_ref()).to_owned();
+            self.view.report(&format!("Creating network {name}"))?;
+
+            let request = CreateNetworkRequest { spec: Some(network.value) };
+            let answer = client.control.create_network(request).await;
+            let answer = answer.map_err(|status| with_place(&network.place, status.into()))?;
+
+            let created = answer.into_inner().network.unwrap_or_default();
+            plan.references.networks.insert(name, created.id);
+        }
+        Ok(())
+    }
+
+    /// Writes the secrets and configs of a plan, and records new versions for the specs of its services.
+    async fn write_payloads(
+        &mut self,
+        client: &mut Client,
+        plan: &mut StackPlan,
+    ) -> Result<(), Error> {
+        for (kind, write) in mem::take(&mut plan.payloads) {
+            let noun = kind.noun();
+            match write {
+                PayloadWrite::Create { name: shared_name, spec } => {
+                    let name = annotations::name(spec.value.annotations.as_ref()).to_owned();
+                    self.view.report(&format!("Creating {noun} {name}"))?;
+
+                    let created = client.create_payload(kind, spec.value).await;
+                    let id = created.map_err(|error| with_place(&spec.place, error))?;
+                    plan.references.add(kind, &shared_name, PayloadVersion { id, name });
+                }
+                PayloadWrite::Relabel(object) => {
+                    self.view.report(&format!("Updating {noun} {}", versions::name(&object)))?;
+                    client.update_payload(kind, object).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the stack's secrets and configs that no revision or service history names (`--prune-secrets`).
+    async fn prune_payloads(&mut self, client: &mut Client) -> Result<(), Error> {
+        let request = ListUnusedRequest { name: self.stack.name.clone() };
+        let unused = client.stacks.list_unused(request).await?.into_inner();
+
+        let by_kind =
+            [(PayloadKind::Secret, unused.secrets), (PayloadKind::Config, unused.configs)];
+        for (kind, objects) in by_kind {
+            for (id, name) in objects {
+                self.view.report(&format!("Removing {} {name}", kind.noun()))?;
+                client.remove_payload(kind, &id).await?;
+
+                let removal = ObjectChange::new(ChangeAction::Remove, kind.noun(), &name);
+                self.changes.get_or_insert_default().push(removal);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns a view that waits as far as the flags say. A Compose project also waits without a terminal.
+fn rollout_view(stack: &Stack, flags: &DeployOptions) -> RolloutView {
+    let on_failure = if flags.rollback_on_failure { OnFailure::RollBack } else { OnFailure::Stop };
+    let is_compose = stack.project_folder.is_some();
+    if !is_compose {
+        return RolloutView::new(&stack.name, flags.manner, on_failure);
+    }
+
+    let mut view = RolloutView::new(&stack.name, flags.manner.waiting(), on_failure);
+    // Compose waits for dependencies even with --detach.
+    let is_detached = flags.manner.wait_unless_detached().is_none();
+    if is_detached && on_failure == OnFailure::Stop {
+        view.wait = Wait::Dependencies;
+    }
+    view
+}
+
+/// Tells the leader how to roll out. The leader gets the timeout only if it must roll back then; any other
+/// rollout continues after this command has stopped waiting.
+fn rollout_options(view: &RolloutView, flags: &DeployOptions) -> RolloutOptions {
+    let mut options = RolloutOptions {
+        wait: view.wait.into(),
+        rollback_on_failure: flags.rollback_on_failure,
+        ..Default::default()
+    };
+
+    if flags.rollback_on_failure
+        && let Some(limit) = view.limit
+        && limit < Duration::MAX
+    {
+        // Zero would mean no timeout.
+        options.timeout_seconds = limit.as_secs().max(1);
+    }
+    options
+}
+
+/// Returns the service that a refusal is about. The leader sends its position in the metadata.
+fn refused_service<'p>(plan: &'p StackPlan, status: &Status) -> Option<&'p PlannedService> {
+    let position: usize = status.metadata().get(SERVICE_KEY)?.to_str().ok()?.parse().ok()?;
+    plan.services.get(position)
+}
+
+/// Whether an object could not be created because another one has its name.
+fn is_name_taken(error: &Error) -> bool {
+    // For a network, managers send no code for this, only SwarmKit's text.
+    let is_network_conflict =
+        error.has_code(Code::Unknown) && error.to_string().contains("name conflicts");
+    error.has_code(Code::AlreadyExists) || is_network_conflict
+}
+
+/// Adds the place in the files to the refusal of an object. Other errors keep their code, which decides
+/// whether the deployment is tried again.
+fn with_place(place: &Place, error: Error) -> Error {
+    let refusals =
+        [Code::InvalidArgument, Code::PermissionDenied, Code::FailedPrecondition, Code::OutOfRange];
+    let is_refusal = refusals.into_iter().any(|code| error.has_code(code));
+
+    if is_refusal { place.diagnostic(error).into() } else { error }
+}
