@@ -152,36 +152,54 @@ pub(super) fn demotion_warning(name: &str, node: &Node, spec: &NodeSpec) -> Opti
     let was_manager =
         node.role() == NodeRole::Manager && node.spec.as_ref()?.desired_role() == NodeRole::Manager;
     let is_demoted = was_manager && spec.desired_role() == NodeRole::Worker;
-    (is_demoted && node.manager_status.is_none()).then(|| {
-        format!(
-            "node {name} had no vote. If a forced recovery removed it, its log may have writes that the \
-             cluster lacks, and it deletes that log when it returns: to keep it, copy its state directory before you start it"
-        )
-    })
+    let has_vote = node.manager_status.is_some();
+    if !is_demoted || has_vote {
+        return None;
+    }
+
+    Some(format!(
+        "node {name} had no vote. If a forced recovery removed it, its log may have writes that \
+         the cluster lacks, and it deletes that log when it returns: to keep it, copy its state \
+         directory before you start it"
+    ))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn only_the_demotion_of_a_manager_without_a_vote_warns() {
-        use NodeRole::{Manager, Worker};
-        let spec = |role: NodeRole| NodeSpec { desired_role: role.into(), ..Default::default() };
-        for (role, has_vote, desired, warns) in [
-            (Manager, false, Worker, true),
-            (Manager, true, Worker, false),
-            (Manager, false, Manager, false),
-            (Worker, false, Worker, false),
-        ] {
-            let manager_status = has_vote.then(Default::default);
-            let node = Node {
-                role: role.into(),
-                spec: Some(spec(Manager)),
-                manager_status,
-                ..Default::default()
-            };
-            assert_eq!(demotion_warning("m", &node, &spec(desired)).is_some(), warns);
+    fn spec(desired_role: NodeRole) -> NodeSpec {
+        NodeSpec { desired_role: desired_role.into(), ..Default::default() }
+    }
+
+    fn manager_without_vote() -> Node {
+        Node {
+            role: NodeRole::Manager.into(),
+            spec: Some(spec(NodeRole::Manager)),
+            manager_status: None,
+            ..Default::default()
         }
+    }
+
+    #[test]
+    fn demotion_of_a_manager_without_a_vote_warns() {
+        assert!(demotion_warning("m", &manager_without_vote(), &spec(NodeRole::Worker)).is_some());
+    }
+
+    #[test]
+    fn demotion_of_a_manager_with_a_vote_does_not_warn() {
+        let voter = Node { manager_status: Some(Default::default()), ..manager_without_vote() };
+        assert_eq!(demotion_warning("m", &voter, &spec(NodeRole::Worker)), None);
+    }
+
+    #[test]
+    fn update_that_keeps_the_role_of_a_manager_does_not_warn() {
+        assert_eq!(demotion_warning("m", &manager_without_vote(), &spec(NodeRole::Manager)), None);
+    }
+
+    #[test]
+    fn demotion_of_a_worker_that_awaits_its_promotion_does_not_warn() {
+        let worker = Node { role: NodeRole::Worker.into(), ..manager_without_vote() };
+        assert_eq!(demotion_warning("m", &worker, &spec(NodeRole::Worker)), None);
     }
 }

@@ -114,34 +114,41 @@ pub(super) async fn run(
     if options.dry_run {
         return Box::pin(plan(client, &node, options)).await;
     }
+
     if options.move_volumes {
         Box::pin(move_all(client, &node.id)).await?;
     }
-    // A warning is no reason to fail.
-    warn_of_volumes(&Box::pin(client.plan_drain(&node.id, false)).await.unwrap_or_default());
+    // The plan only serves the warnings, so its error is no reason to fail.
+    let is_immediate = false;
+    if let Ok(tasks) = Box::pin(client.plan_drain(&node.id, is_immediate)).await {
+        warn_of_volumes(&tasks);
+    }
+
+    // Draining a node twice is an error, unless the command is there to wait or to move volumes.
     let limit = options.limit();
-    // To wait for a node that is being drained changes nothing, and is no error.
-    let only_waits = is_drained(&node)
-        && options.deadline.is_none()
-        && (limit.is_some() || options.move_volumes);
-    if !only_waits {
+    let changes_spec = !is_drained(&node) || options.deadline.is_some();
+    let has_other_purpose = limit.is_some() || options.move_volumes;
+    if changes_spec || !has_other_purpose {
         let change = Change::Drain { deadline: options.deadline() };
         retry_on_conflict(async || update(client, name, &change).await).await?;
     }
+
     match limit {
         Some(limit) => Box::pin(wait(client, &node, limit)).await,
         None => Ok(()),
     }
 }
 
+/// Warns of the tasks whose local volumes stay on a drained node, and says how to move the data.
 fn warn_of_volumes(tasks: &[DrainedTask]) {
-    let warnings = Vec::from_iter(
-        tasks.iter().map(|it| it.volume_warning.clone()).filter(|it| !it.is_empty()),
-    );
-    text::warn(&warnings);
-    if !warnings.is_empty() {
-        text::report_line("Hint: `swarmctl node drain --move-volumes` takes the data along");
+    let affected = tasks.iter().filter(|task| !task.volume_warning.is_empty());
+    let warnings: Vec<_> = affected.map(|task| task.volume_warning.clone()).collect();
+    if warnings.is_empty() {
+        return;
     }
+
+    text::warn(&warnings);
+    text::report_line("Hint: `swarmctl node drain --move-volumes` takes the data along");
 }
 
 fn is_drained(node: &Node) -> bool {

@@ -21,8 +21,9 @@ fn manager_status(node: &Node) -> String {
     }
 }
 
+/// Returns the version that a node reports; empty if it has not described itself yet.
 fn version(node: &Node) -> String {
-    node.description.as_ref().map(|it| it.version()).unwrap_or_default()
+    node.description.as_ref().map(|description| description.version()).unwrap_or_default()
 }
 
 pub(super) fn listing(nodes: &[Node], quiet: bool) -> Page {

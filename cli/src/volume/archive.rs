@@ -14,13 +14,17 @@ use protocol::{
     swarm::{ArchivePart, ExportVolumeRequest, ImportVolumeRequest},
 };
 use swarm_client::{Client, Error};
+use tempfile::NamedTempFile;
 use tokio::{
     sync::{mpsc, oneshot},
     task::spawn_blocking,
 };
 
-use super::binding::{failed, node_id, print};
+use super::binding::{call_error, node_id, print_change};
 use crate::text;
+
+/// How many parts the thread that reads an archive can be ahead of the connection.
+const QUEUED_PARTS_MAX: usize = 4;
 
 /// How compressed files begin, and the programs that read them.
 const COMPRESSED: [(&[u8], &str); 4] = [
@@ -69,6 +73,12 @@ fn unwritable(error: impl Into<io::Error>) -> Error {
     Error::Failed(format!("cannot write the archive: {}", error.into()))
 }
 
+/// Returns the file that `--input` or `--output` names; `None` for the standard stream, which `-` means too.
+fn named_file(flag: Option<PathBuf>) -> Option<PathBuf> {
+    flag.filter(|path| path != Path::new("-"))
+}
+
+/// Writes the content of a local volume as a tar archive, to a file or to standard output.
 pub(super) async fn export(client: &mut Client, flags: ExportVolume) -> Result<(), Error> {
     let ExportVolume { volume: name, node, executor, output, stop } = flags;
     let request = ExportVolumeRequest {
@@ -77,100 +87,153 @@ pub(super) async fn export(client: &mut Client, flags: ExportVolume) -> Result<(
         executor: executor.unwrap_or_default(),
         stop,
     };
-    match output.filter(|it| it != Path::new("-")) {
+
+    match named_file(output) {
+        Some(path) => download_to_file(client, request, &path).await,
         None if io::stdout().is_terminal() => {
             Err(Error::usage("standard output is a terminal: use --output, or a pipe"))
         }
         None => download(client, request, text::raw::whole()).await,
-        // A device or a link is not replaced.
-        Some(path) if path.symlink_metadata().is_ok_and(|it| !it.is_file()) => {
-            Err(Error::usage(format!(
-                "{} is not a regular file: name one, or redirect standard output",
-                path.display()
-            )))
-        }
-        Some(path) => {
-            let file = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(&path))
-                .map_err(unwritable)?;
-            tokio::select! {
-                biased;
-                _ = tokio::signal::ctrl_c() => return Err(Error::Failed("the export was interrupted".to_owned())),
-                result = download(client, request, file.reopen().map_err(unwritable)?) => result?,
-            }
-            file.as_file().sync_all().map_err(unwritable)?;
-            file.persist(path).map(drop).map_err(unwritable)
-        }
     }
 }
 
+/// Downloads into a temporary file and renames it, so that only a complete archive replaces an earlier one.
+async fn download_to_file(
+    client: &Client,
+    request: ExportVolumeRequest,
+    path: &Path,
+) -> Result<(), Error> {
+    // The rename would replace a device or a link, instead of writing to it.
+    if path.symlink_metadata().is_ok_and(|metadata| !metadata.is_file()) {
+        return Err(Error::usage(format!(
+            "{} is not a regular file: name one, or redirect standard output",
+            path.display()
+        )));
+    }
+
+    let file = NamedTempFile::new_in(path.parent().unwrap_or(path)).map_err(unwritable)?;
+    let output = file.reopen().map_err(unwritable)?;
+    // Ctrl-C is caught, so that the temporary file is deleted.
+    tokio::select! {
+        biased;
+        _ = tokio::signal::ctrl_c() => {
+            return Err(Error::Failed("the export was interrupted".to_owned()));
+        }
+        outcome = download(client, request, output) => outcome?,
+    }
+
+    file.as_file().sync_all().map_err(unwritable)?;
+    file.persist(path).map_err(unwritable)?;
+    Ok(())
+}
+
+/// Copies the archive of a volume to `output`. Fails unless its last part arrives with the right checksum.
 async fn download(
     client: &Client,
     request: ExportVolumeRequest,
     mut output: impl Write + Send + 'static,
 ) -> Result<(), Error> {
-    let mut parts = client.volume_data().export_volume(request).await.map_err(failed)?.into_inner();
-    let (mut checksum, mut is_complete) = (ArchiveChecksum::default(), false);
-    while let Some(part) = parts.message().await.map_err(failed)? {
+    let mut parts =
+        client.volume_data().export_volume(request).await.map_err(call_error)?.into_inner();
+
+    let mut checksum = ArchiveChecksum::default();
+    let mut is_complete = false;
+    while let Some(part) = parts.message().await.map_err(call_error)? {
         is_complete = checksum.verify(&part).map_err(|why| Error::Failed(why.to_owned()))?;
         if !part.warning.is_empty() {
-            text::warn(&[part.warning]);
+            text::warn_line(&part.warning);
         }
-        // The connection must answer pings while a slow reader blocks the output.
-        let written = spawn_blocking(move || {
-            output.write_all(&part.data).and_then(|()| output.flush()).map(|()| output)
-        });
-        output = written.await.map_err(unwritable)?.map_err(unwritable)?;
+        output = write_part(output, part).await.map_err(unwritable)?;
     }
-    is_complete
-        .then_some(())
-        .ok_or_else(|| Error::Failed("the archive is incomplete: try again".to_owned()))
+
+    if !is_complete {
+        return Err(Error::Failed("the archive is incomplete: try again".to_owned()));
+    }
+    Ok(())
 }
 
+/// Writes a part on another thread, and hands the output back. The connection must answer pings while a slow
+/// reader blocks the output.
+async fn write_part<W: Write + Send + 'static>(mut output: W, part: ArchivePart) -> io::Result<W> {
+    let writing = spawn_blocking(move || {
+        output.write_all(&part.data)?;
+        output.flush()?;
+        Ok(output)
+    });
+    writing.await?
+}
+
+/// Fills a local volume from a tar archive. The first message names the volume, and the others carry the data.
 pub(super) async fn import(client: &mut Client, flags: ImportVolume) -> Result<(), Error> {
     let ImportVolume { volume: name, node, executor, input } = flags;
-    let input: Box<dyn Read + Send> =
-        match input.filter(|it| it != Path::new("-")) {
-            None if io::stdin().is_terminal() => {
-                return Err(Error::usage("standard input is a terminal: use --input, or a pipe"));
-            }
-            None => Box::new(io::stdin()),
-            Some(path) => Box::new(File::open(&path).map_err(|error| {
-                Error::usage(format!("cannot read {}: {error}", path.display()))
-            })?),
-        };
+    let input = open_input(input)?;
     let first = ImportVolumeRequest {
         node_id: client.node(&node).await?.id,
         name,
         executor: executor.unwrap_or_default(),
         part: None,
     };
-    let ((sender, mut parts), (report, outcome)) = (mpsc::channel(4), oneshot::channel());
-    // No task of the runtime, which would wait for a silent pipe after a refusal.
-    thread::spawn(move || report.send(read_parts(input, &sender)));
-    let parts = stream::poll_fn(move |context| parts.poll_recv(context));
-    let requests = stream::iter([first])
-        .chain(parts.map(|it| ImportVolumeRequest { part: Some(it), ..Default::default() }));
-    let mut calls = client.volume_data();
+
+    // The runtime waits for its own threads when it ends, so a silent pipe would hold up the command after a
+    // refusal. This thread ends with the process.
+    let (part_sender, mut parts) = mpsc::channel(QUEUED_PARTS_MAX);
+    let (outcome_sender, read_outcome) = oneshot::channel();
+    thread::spawn(move || outcome_sender.send(read_parts(input, &part_sender)));
+
+    let data = stream::poll_fn(move |context| parts.poll_recv(context))
+        .map(|part| ImportVolumeRequest { part: Some(part), ..Default::default() });
+    let requests = stream::iter([first]).chain(data);
+
+    // A read error has precedence, because the leader would only see an incomplete archive.
+    let mut volumes = client.volume_data();
     tokio::select! {
         biased;
-        Ok(Err(error)) = outcome => Err(Error::Failed(format!("cannot read the archive: {error}"))),
-        answer = calls.import_volume(requests) => print(answer),
+        Ok(Err(error)) = read_outcome => {
+            Err(Error::Failed(format!("cannot read the archive: {error}")))
+        }
+        answer = volumes.import_volume(requests) => print_change(answer),
     }
 }
 
+/// Opens the file of `--input`, or else standard input.
+fn open_input(flag: Option<PathBuf>) -> Result<Box<dyn Read + Send>, Error> {
+    if let Some(path) = named_file(flag) {
+        let unreadable = |error| Error::usage(format!("cannot read {}: {error}", path.display()));
+        return Ok(Box::new(File::open(&path).map_err(unreadable)?));
+    }
+
+    if io::stdin().is_terminal() {
+        return Err(Error::usage("standard input is a terminal: use --input, or a pipe"));
+    }
+    Ok(Box::new(io::stdin()))
+}
+
+/// Queues an archive in parts, until its end or the end of the call. An empty last part carries the checksum.
 fn read_parts(mut input: impl Read, parts: &mpsc::Sender<ArchivePart>) -> io::Result<()> {
-    let (mut checksum, mut is_first) = (ArchiveChecksum::default(), true);
+    let mut checksum = ArchiveChecksum::default();
+    let mut is_first = true;
     loop {
         let mut data = Vec::with_capacity(PART_BYTES_MAX);
-        let count = input.by_ref().take(PART_BYTES_MAX as u64).read_to_end(&mut data)?;
-        if let Some((_, program)) =
-            COMPRESSED.iter().find(|(start, _)| is_first && data.starts_with(start))
-        {
-            return Err(io::Error::other(format!("it is compressed: pipe it through {program}")));
+        input.by_ref().take(PART_BYTES_MAX as u64).read_to_end(&mut data)?;
+        if is_first {
+            refuse_compressed(&data)?;
+            is_first = false;
         }
-        is_first = false;
-        if parts.blocking_send(checksum.part(data.into())).is_err() || count == 0 {
+
+        let is_last = data.is_empty();
+        let has_call_ended = parts.blocking_send(checksum.part(data.into())).is_err();
+        if is_last || has_call_ended {
             return Ok(());
         }
     }
+}
+
+/// Fails with advice if an archive begins like a compressed file. Nodes read only plain tar archives.
+fn refuse_compressed(start: &[u8]) -> io::Result<()> {
+    for (magic, program) in COMPRESSED {
+        if start.starts_with(magic) {
+            return Err(io::Error::other(format!("it is compressed: pipe it through {program}")));
+        }
+    }
+    Ok(())
 }

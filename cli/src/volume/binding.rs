@@ -2,36 +2,41 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use protocol::swarm::{BindVolumeRequest, ListVolumeWarningsRequest, VolumeChange};
+use protocol::swarm::{BindVolumeRequest, ListVolumeWarningsRequest, MoveProgress, VolumeChange};
 use swarm_client::{Client, Error};
 use tokio::time::Instant;
-use tonic::{Code, Response, Status};
+use tonic::{Code, Response, Status, Streaming};
 
 use crate::text::{self, human};
 
 /// The minimum time between two lines about the same step.
 const STATUS_INTERVAL: Duration = Duration::from_secs(2);
 
-pub(super) fn failed(status: Status) -> Error {
+/// Converts the status of a call, and names the feature if the manager does not know it.
+pub(super) fn call_error(status: Status) -> Error {
     Error::of_call("volume data", status)
 }
 
-pub(super) fn print(answer: Result<Response<VolumeChange>, Status>) -> Result<(), Error> {
-    text::print_line(answer.map_err(failed)?.into_inner().message)
+/// Prints the leader's description of what a call has changed, or returns the error of the call.
+pub(super) fn print_change(answer: Result<Response<VolumeChange>, Status>) -> Result<(), Error> {
+    text::print_line(answer.map_err(call_error)?.into_inner().message)
 }
 
-/// Returns the ID of a node, which is empty without a name.
+/// Resolves a flag that names a node. Without the flag the ID is empty, which leaves the choice to the leader.
 pub(super) async fn node_id(client: &mut Client, name: Option<String>) -> Result<String, Error> {
     let Some(name) = name else { return Ok(String::new()) };
-    match client.node(&name).await {
-        // Bindings outlive their node, and then name it by its ID.
-        Err(_) if client.local_volumes(None).await?.volumes.iter().any(|it| it.node_id == name) => {
-            Ok(name)
-        }
-        node => Ok(node?.id),
-    }
+    let lookup_error = match client.node(&name).await {
+        Ok(node) => return Ok(node.id),
+        Err(error) => error,
+    };
+
+    // Bindings outlive their node, and then name it by its ID.
+    let volumes = client.local_volumes(None).await?.volumes;
+    let is_removed_node = volumes.iter().any(|volume| volume.node_id == name);
+    if is_removed_node { Ok(name) } else { Err(lookup_error) }
 }
 
+/// Builds the request that `volume move`, `use` and `release` share, with the IDs of the named nodes.
 pub(super) async fn request(
     client: &mut Client,
     name: String,
@@ -47,60 +52,86 @@ pub(super) async fn request(
 
 /// Moves a volume, and reports the progress. The move ends with this process.
 pub(super) async fn move_volume(client: &Client, request: BindVolumeRequest) -> Result<(), Error> {
-    let mut steps = client.volume_data().move_volume(request).await.map_err(failed)?.into_inner();
-    let (mut shown, mut shown_at) = (String::new(), Instant::now());
+    let mut updates =
+        client.volume_data().move_volume(request).await.map_err(call_error)?.into_inner();
+
+    let mut shown_step = String::new();
+    let mut shown_at = Instant::now();
     loop {
-        let step = match steps.message().await {
-            Ok(Some(step)) if step.is_complete => return text::print_line(step.message),
-            Ok(Some(step)) => step,
-            Err(status)
-                if [Code::FailedPrecondition, Code::InvalidArgument].contains(&status.code()) =>
-            {
-                return Err(failed(status));
-            }
-            Ok(None) | Err(_) => {
-                let advice = "its tasks start again with complete data, on the node that `swarmctl volume ls` shows as bound";
-                return Err(Error::Failed(format!(
-                    "the move has lost its connection to the leader; {advice}"
-                )));
-            }
-        };
-        if step.message != shown || shown_at.elapsed() >= STATUS_INTERVAL {
-            let [sent, all] = [step.sent_bytes, step.disk_bytes.max(step.sent_bytes)]
-                .map(|it| human::bytes(it.cast_signed()));
-            let amount = if step.sent_bytes == 0 {
-                String::new()
-            } else {
-                format!(": {sent} of about {all}")
-            };
-            text::report_line(format!("{}{amount}", step.message));
-            (shown, shown_at) = (step.message, Instant::now());
+        let progress = next_progress(&mut updates).await?;
+        if progress.is_complete {
+            return text::print_line(progress.message);
+        }
+
+        let is_new_step = progress.message != shown_step;
+        if is_new_step || shown_at.elapsed() >= STATUS_INTERVAL {
+            text::report_line(progress_line(&progress));
+            shown_step = progress.message;
+            shown_at = Instant::now();
         }
     }
 }
 
-/// Moves all volumes that services are bound to on a node. The leader selects their targets.
-pub(crate) async fn move_all(client: &mut Client, node_id: &str) -> Result<(), Error> {
-    // An earlier leader lists no bindings, which must not look like a node without any.
-    let probe =
-        client.volume_data().list_volume_warnings(ListVolumeWarningsRequest::default()).await;
-    if let Some(status) = probe.err().filter(|it| it.code() == Code::Unimplemented) {
-        return Err(failed(status));
+/// Waits for the next report of a move. After any end but a refusal, the outcome of the move is unknown, so
+/// the error says where to look it up.
+async fn next_progress(updates: &mut Streaming<MoveProgress>) -> Result<MoveProgress, Error> {
+    let refusals = [Code::FailedPrecondition, Code::InvalidArgument];
+    match updates.message().await {
+        Ok(Some(progress)) => Ok(progress),
+        Err(status) if refusals.contains(&status.code()) => Err(call_error(status)),
+        Ok(None) | Err(_) => {
+            let text = "the move has lost its connection to the leader; its tasks start again \
+                        with complete data, on the node that `swarmctl volume ls` shows as bound";
+            Err(Error::Failed(text.to_owned()))
+        }
     }
-    let (mut tried, mut failures) = (BTreeSet::new(), Vec::new());
-    // Each move can take several volumes along.
-    while let Some(next) = client
-        .local_volumes(Some(node_id))
-        .await?
-        .volumes
-        .into_iter()
-        .find(|it| !it.users.is_empty() && tried.insert(it.name.clone()))
-    {
+}
+
+/// Describes the present step of a move, with the amount of data once some is sent.
+fn progress_line(progress: &MoveProgress) -> String {
+    if progress.sent_bytes == 0 {
+        return progress.message.clone();
+    }
+
+    let sent = human::bytes(progress.sent_bytes.cast_signed());
+    // The archive can be larger than the volume is on disk.
+    let total = human::bytes(progress.disk_bytes.max(progress.sent_bytes).cast_signed());
+    format!("{}: {sent} of about {total}", progress.message)
+}
+
+/// Moves all volumes that services are bound to off a node, before its drain. The leader selects their targets.
+pub(crate) async fn move_all(client: &mut Client, node_id: &str) -> Result<(), Error> {
+    check_leader_knows_bindings(client).await?;
+
+    let mut tried = BTreeSet::new();
+    let mut failures = Vec::new();
+    loop {
+        // The list is read again each time, because a move can take other volumes along.
+        let volumes = client.local_volumes(Some(node_id)).await?.volumes;
+        let mut bound = volumes.into_iter().filter(|volume| !volume.users.is_empty());
+        let Some(next) = bound.find(|volume| !tried.contains(&volume.name)) else { break };
+        tried.insert(next.name.clone());
+
         let request =
             BindVolumeRequest { name: next.name, from_node_id: next.node_id, ..Default::default() };
-        failures.extend(move_volume(client, request).await.err().map(|it| it.to_string()));
+        if let Err(error) = move_volume(client, request).await {
+            failures.push(error.to_string());
+        }
+    }
+
+    if failures.is_empty() {
+        return Ok(());
     }
     text::warn(&failures);
-    let advice = "not all volumes have moved, so the drain has not begun: try again, or omit --move-volumes to leave them behind";
-    if failures.is_empty() { Ok(()) } else { Err(Error::Failed(advice.to_owned())) }
+    let advice = "not all volumes have moved, so the drain has not begun: try again, or omit \
+                  --move-volumes to leave them behind";
+    Err(Error::Failed(advice.to_owned()))
+}
+
+/// Fails under a leader of an earlier release. It lists no bindings, which must not look like a node without any.
+async fn check_leader_knows_bindings(client: &Client) -> Result<(), Error> {
+    match client.volume_data().list_volume_warnings(ListVolumeWarningsRequest::default()).await {
+        Err(status) if status.code() == Code::Unimplemented => Err(call_error(status)),
+        Ok(_) | Err(_) => Ok(()),
+    }
 }

@@ -150,12 +150,12 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         Command::Release { volume, node } => {
             let mut client = client.await?;
             let request = binding::request(&mut client, volume, node, None).await?;
-            binding::print(client.volume_data().release_volume(request).await)
+            binding::print_change(client.volume_data().release_volume(request).await)
         }
         Command::Use { volume, node, from } => {
             let mut client = client.await?;
             let request = binding::request(&mut client, volume, Some(node), from).await?;
-            binding::print(client.volume_data().use_volume(request).await)
+            binding::print_change(client.volume_data().use_volume(request).await)
         }
         Command::Inspect { volumes, node, format } => {
             let (mut client, node) = (client.await?, node.as_deref());
@@ -207,11 +207,10 @@ async fn ls(
         return template.print(docker::all("Volume", &cluster).chain(local_objects(&local)));
     }
     if listing.quiet {
-        let words = cluster
-            .iter()
-            .map(|one| &one.id)
-            .chain(local.iter().filter(|one| !one.executor.is_empty()).map(|one| &one.name));
-        return text::print(&Page::of_lines(words));
+        let ids = cluster.iter().map(|volume| &volume.id);
+        let names =
+            local.iter().filter(|volume| page::is_reported(volume)).map(|volume| &volume.name);
+        return text::print(&Page::of_lines(ids.chain(names)));
     }
     match listing.output.format {
         Format::Json => json::print(&json!({

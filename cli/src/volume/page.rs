@@ -33,6 +33,24 @@ fn status(volume: &Volume) -> &'static str {
     }
 }
 
+/// Whether a node has reported a local volume. Otherwise, the leader knows it only from its binding.
+pub(super) fn is_reported(volume: &LocalVolume) -> bool {
+    !volume.executor.is_empty()
+}
+
+/// Returns the column `Status` of a local volume.
+fn local_status(volume: &LocalVolume) -> &'static str {
+    if !is_reported(volume) {
+        return "unknown";
+    }
+
+    // The containers of ended tasks stay with a copy that was left behind, and do not count.
+    let is_abandoned = volume.binding == "left behind" && !volume.is_open;
+    let is_used_by_container = !volume.containers.is_empty() && !is_abandoned;
+    if is_used_by_container || !volume.task_ids.is_empty() { "in use" } else { "created" }
+}
+
+/// Returns the table of `volume ls`: the cluster volumes, then the local volumes.
 pub(super) fn listing(cluster: &[Volume], local: &[LocalVolume], names: &NodeNames) -> Page {
     let mut table = Table::new(&[
         "ID",
@@ -64,17 +82,8 @@ pub(super) fn listing(cluster: &[Volume], local: &[LocalVolume], names: &NodeNam
             "",
         ]);
     }
+
     for volume in local {
-        // The containers of ended tasks stay with a copy that was left behind.
-        let is_left = volume.binding == "left behind" && !volume.is_open;
-        let is_unused = volume.task_ids.is_empty() && (volume.containers.is_empty() || is_left);
-        let status = if volume.executor.is_empty() {
-            "unknown"
-        } else if is_unused {
-            "created"
-        } else {
-            "in use"
-        };
         let node = names.name(&volume.node_id);
         table.row(&[
             "-",
@@ -82,7 +91,7 @@ pub(super) fn listing(cluster: &[Volume], local: &[LocalVolume], names: &NodeNam
             &volume.executor,
             &volume.driver,
             "-",
-            status,
+            local_status(volume),
             node,
             &volume.binding,
             &volume.users.join(","),
