@@ -227,7 +227,7 @@ mod tests {
         }
     }
 
-    /// `just reference` writes the page.
+    /// The reference page is generated from the help texts. If this fails, `just reference` writes it again.
     #[test]
     fn flag_reference_is_current() {
         let options = clap_markdown::MarkdownOptions::new()
@@ -236,6 +236,7 @@ mod tests {
             .show_table_of_contents(false);
         let page = clap_markdown::help_markdown_command_custom(&command(), &options)
             .replace("###### ", "");
+
         expect_test::expect_file![concat!(
             env!("CARGO_MANIFEST_DIR"),
             "/../docs/reference/swarmctl-flags.md"

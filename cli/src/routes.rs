@@ -3,7 +3,8 @@
 use clap::Subcommand;
 use prost_types::Timestamp;
 use protocol::swarm::{HttpOverview, HttpTraffic, ListHttpRoutesRequest, RenewHostRequest};
-use swarm_client::{Error, routes::problems};
+use swarm_client::{Client, Error, routes::problems};
+use tonic::Status;
 
 use crate::{
     connection::Connection,
@@ -36,70 +37,89 @@ pub(crate) enum Command {
     },
 }
 
+/// Runs an HTTP command.
 pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(), Error> {
     let mut client = connection.open().await?;
-    let (mut calls, failed) =
-        (client.http_routes(), |status| Error::of_call("HTTP routes", status));
-    let service_id = match &command {
-        Command::Renew { host } => {
-            calls.renew_host(RenewHostRequest { host: host.clone() }).await.map_err(failed)?;
-            return text::print_line(format!(
-                "{host}: requested, `swarmctl http ls` shows the result"
-            ));
-        }
-        Command::Ls { service: Some(name), .. } => client.service(name).await?.id,
-        Command::Ls { .. } | Command::Ca => String::new(),
-    };
-    let overview = calls
-        .list_http_routes(ListHttpRoutesRequest { service_id })
-        .await
-        .map_err(failed)?
-        .into_inner();
     match command {
-        Command::Ls { format: Format::Json, .. } => {
-            json::print(&json::ours("HttpOverview", &overview))
-        }
-        Command::Ca if overview.local_root.is_empty() => Err(Error::usage(
-            "the cluster has no local authority yet: give a service a route with --http",
-        )),
-        Command::Ca => text::print(&Page::of_document(overview.local_root)),
-        Command::Ls { .. } | Command::Renew { .. } => text::print(&listing(&overview)),
+        Command::Ca => print_local_root(&client).await,
+        Command::Ls { service, format } => ls(&mut client, service.as_deref(), format).await,
+        Command::Renew { host } => renew(&client, &host).await,
     }
 }
 
+/// Converts the status of a call, and names the feature if the manager does not know it.
+fn call_error(status: Status) -> Error {
+    Error::of_call("HTTP routes", status)
+}
+
+/// Prints the root certificate that clients must trust for hosts with a certificate of the cluster's own authority.
+async fn print_local_root(client: &Client) -> Result<(), Error> {
+    let answer = client.http_routes().list_http_routes(ListHttpRoutesRequest::default()).await;
+    let root = answer.map_err(call_error)?.into_inner().local_root;
+
+    if root.is_empty() {
+        return Err(Error::usage(
+            "the cluster has no local authority yet: give a service a route with --http",
+        ));
+    }
+    text::print(&Page::of_document(root))
+}
+
+/// Lists the routes of one service, or of all.
+async fn ls(client: &mut Client, service: Option<&str>, format: Format) -> Result<(), Error> {
+    let mut request = ListHttpRoutesRequest::default();
+    if let Some(name) = service {
+        request.service_id = client.service(name).await?.id;
+    }
+
+    let overview =
+        client.http_routes().list_http_routes(request).await.map_err(call_error)?.into_inner();
+    match format {
+        Format::Json => json::print(&json::ours("HttpOverview", &overview)),
+        Format::Table | Format::Template(_) => text::print(&listing(&overview)),
+    }
+}
+
+/// Asks the leader for a new certificate for a host, and does not wait for the result.
+async fn renew(client: &Client, host: &str) -> Result<(), Error> {
+    let request = RenewHostRequest { host: host.to_owned() };
+    client.http_routes().renew_host(request).await.map_err(call_error)?;
+
+    text::print_line(format!("{host}: requested, `swarmctl http ls` shows the result"))
+}
+
+/// Returns the table of `http ls`, with the problems below it.
 fn listing(overview: &HttpOverview) -> Page {
-    let time = |seconds| {
-        if seconds == 0 {
-            "-".to_owned()
-        } else {
-            human::absolute(&Timestamp { seconds, nanos: 0 })
-        }
-    };
     let mut table =
         Table::new(&["URL", "Service", "Target", "Tasks", "Certificate", "Expires", "Next Order"]);
-    for it in &overview.routes {
-        let (target, issuer) = (
-            it.route.as_ref().map_or(0, |it| it.target),
-            if it.issuer.is_empty() { "-" } else { &it.issuer },
-        );
+    for status in &overview.routes {
+        let target_port = status.route.as_ref().map_or(0, |route| route.target);
+        let issuer = if status.issuer.is_empty() { "-" } else { &status.issuer };
         table.row(&[
-            &it.url,
-            &it.service,
-            &target.to_string(),
-            &it.serving_tasks.to_string(),
+            &status.url,
+            &status.service,
+            &target_port.to_string(),
+            &status.serving_tasks.to_string(),
             issuer,
-            &time(it.expires_at),
-            &time(it.next_attempt_at),
+            &time_cell(status.expires_at),
+            &time_cell(status.next_attempt_at),
         ]);
     }
-    let (mut page, problems) = (table.align(Layout::LIST), problems(overview));
+
+    let mut page = table.align(Layout::LIST);
+    let problems = problems(overview);
     if !problems.is_empty() {
         page.paragraph(&Page::of_lines(problems));
     }
     page
 }
 
-/// The recent traffic of services.
+/// Formats a Unix time for a table. The leader sends 0 if there is no such time.
+fn time_cell(seconds: i64) -> String {
+    if seconds == 0 { "-".to_owned() } else { human::absolute(&Timestamp { seconds, nanos: 0 }) }
+}
+
+/// Returns the table of each service's recent HTTP requests, which `swarmctl top` shows below the tasks.
 pub(crate) fn traffic_table(traffic: &[HttpTraffic]) -> Page {
     let mut table = Table::new(&["Service", "Requests", "Errors", "Median", "99%", "Open"]);
     for service in traffic {
@@ -116,20 +136,26 @@ pub(crate) fn traffic_table(traffic: &[HttpTraffic]) -> Page {
     table.align(Layout::LIST)
 }
 
-/// Reports the URLs and problems after a deployment. Its tasks may still be starting, which is no problem.
+/// Reports the problems of the first routes after a deployment, and their URLs if `with_urls` is set.
 pub(crate) fn report(mut overview: HttpOverview, with_urls: bool) {
     if overview.routes.is_empty() {
         return;
     }
-    let others = overview.routes.split_off(overview.routes.len().min(REPORTED_MAX)).len();
-    for route in &mut overview.routes {
-        if with_urls {
+    let others = overview.routes.len().saturating_sub(REPORTED_MAX);
+    overview.routes.truncate(REPORTED_MAX);
+
+    if with_urls {
+        for route in &overview.routes {
             text::report_line(format!("{}: {}", route.service, route.url));
         }
-        route.problems.retain(|it| !it.starts_with(protocol::http::NO_TASK));
+        if others > 0 {
+            text::report_line(format!("... and {others} more routes, see `swarmctl http ls`"));
+        }
     }
-    if with_urls && others > 0 {
-        text::report_line(format!("... and {others} more routes, see `swarmctl http ls`"));
+
+    // A route without tasks is no problem yet, because they may still be starting.
+    for route in &mut overview.routes {
+        route.problems.retain(|problem| !problem.starts_with(protocol::http::NO_TASK));
     }
     text::warn(&problems(&overview));
 }

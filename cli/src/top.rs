@@ -41,6 +41,7 @@ enum SortColumn {
     Restarts,
 }
 
+/// Shows the resource usage of tasks, and below it the HTTP traffic of their services.
 pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(), Error> {
     let mut client = connection.open().await?;
     let mut request = GetUsageRequest { limit: command.limit, ..Default::default() };
@@ -55,6 +56,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
     if let Some(name) = &command.node {
         request.node_id = client.node(name).await?.id;
     }
+
     // Requests are counted where they arrive, so they say nothing about the tasks of one node.
     let mut traffic = if command.node.is_none() {
         client.http_overview(&request.service_id).await.traffic
@@ -62,10 +64,12 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         Vec::new()
     };
     traffic.truncate(command.limit as usize);
+
     let usage = client.usage.get_usage(request).await;
     let usage =
         usage.map_err(|status| Error::of_call("measurements of tasks", status))?.into_inner();
     text::warn(&usage.warnings);
+
     match command.format {
         Format::Json => json::print(&json::ours("GetUsageResponse", &usage)),
         Format::Table | Format::Template(_) => {

@@ -9,9 +9,11 @@ use std::{
 use backup::{BackupWriter, PART_BYTES_MAX, Passphrase};
 use clap::Args;
 use protocol::swarm::{
-    ExportRequest, backups_client::BackupsClient, local_manager_client::LocalManagerClient,
+    BackupHeader, BackupPart, ExportRequest, backups_client::BackupsClient,
+    local_manager_client::LocalManagerClient,
 };
 use swarm_client::{Error, context::file_beside, error::reason};
+use tonic::{Code, Streaming, transport::Channel};
 
 use crate::{connection::Connection, text};
 
@@ -28,7 +30,7 @@ pub(crate) struct BackupArguments {
     file: PathBuf,
 }
 
-/// The file gets its name only when it is complete, durable and verified.
+/// Writes an encrypted backup. The file gets its name only when it is complete, durable and verified.
 pub(super) async fn run(arguments: BackupArguments, connection: &Connection) -> Result<(), Error> {
     let BackupArguments { passphrase_file, no_images, file: path } = arguments;
     let request = ExportRequest { with_images: !no_images };
@@ -43,24 +45,17 @@ pub(super) async fn run(arguments: BackupArguments, connection: &Connection) -> 
             path.display()
         )));
     }
+
     let file = file_beside(&path).map_err(failed)?;
     let mut writer = BackupWriter::new(file, &passphrase).map_err(failed)?;
     let channel = connection.open().await?.channel;
-    let mut backups = BackupsClient::new(channel.clone()).max_decoding_message_size(PART_BYTES_MAX);
-    let parts = match backups.export(request).await {
-        Err(status) if status.code() == tonic::Code::Unavailable => {
-            let mut manager =
-                LocalManagerClient::new(channel).max_decoding_message_size(PART_BYTES_MAX);
-            manager.export_local(request).await.map_err(|_| status)
-        }
-        parts => parts,
-    };
-    let mut parts = parts.map_err(|status| Error::of_call("online backups", status))?.into_inner();
+    let mut parts = start_export(channel, request).await?;
     while let Some(part) = parts.message().await? {
         writer.write(&part).map_err(failed)?;
     }
     let file = writer.finish().map_err(failed)?;
     file.as_file().sync_all().map_err(failed)?;
+
     let header =
         backup::read(file.reopen().map_err(failed)?, &passphrase, drop).map_err(|error| {
             Error::Failed(format!("the backup failed its verification and was removed: {error}"))
@@ -69,19 +64,46 @@ pub(super) async fn run(arguments: BackupArguments, connection: &Connection) -> 
     file.persist_noclobber(&path).map_err(|error| failed(error.error))?;
     // A folder that cannot be read cannot be synced.
     folder.into_iter().flatten().try_for_each(|folder| folder.sync_all()).map_err(failed)?;
-    if header.may_be_behind {
-        text::warn(&[
-            "there is no leader: the backup has the data of this manager, which is possibly behind"
-                .to_owned(),
-        ]);
-    }
-    if header.missing_blob_count > 0 && !no_images {
-        text::warn(&["the backup lacks images that this manager does not have: `swarmctl image ls` counts their copies".to_owned()]);
-    }
+
+    warn_of_gaps(&header, request);
     text::print_line(format!(
         "{}: {} objects at index {}, verified",
         path.display(),
         header.object_count,
         header.index
     ))
+}
+
+/// Requests the data of the cluster. Without a leader, the connected manager exports its own copy. If that
+/// fails too, the error is about the leader.
+async fn start_export(
+    channel: Channel,
+    request: ExportRequest,
+) -> Result<Streaming<BackupPart>, Error> {
+    let mut backups = BackupsClient::new(channel.clone()).max_decoding_message_size(PART_BYTES_MAX);
+    let answer = match backups.export(request).await {
+        Err(no_leader) if no_leader.code() == Code::Unavailable => {
+            let mut manager =
+                LocalManagerClient::new(channel).max_decoding_message_size(PART_BYTES_MAX);
+            manager.export_local(request).await.map_err(|_| no_leader)
+        }
+        answer => answer,
+    };
+
+    Ok(answer.map_err(|status| Error::of_call("online backups", status))?.into_inner())
+}
+
+/// Warns if a backup may lack recent writes, or lacks images that were requested.
+fn warn_of_gaps(header: &BackupHeader, request: ExportRequest) {
+    if header.may_be_behind {
+        text::warn_line(
+            "there is no leader: the backup has the data of this manager, which is possibly behind",
+        );
+    }
+    if request.with_images && header.missing_blob_count > 0 {
+        text::warn_line(
+            "the backup lacks images that this manager does not have: `swarmctl image ls` counts \
+             their copies",
+        );
+    }
 }

@@ -125,7 +125,8 @@ impl UpdateCluster {
         };
         let external = self.external_ca.map(|all| all.into_iter().map(|one| one.0).collect());
         let external = external.or(self.no_external_ca.then(Vec::new));
-        self.http.apply(&mut ClusterSpec::default())?;
+        self.http.check()?;
+
         let changes = ClusterChanges {
             http: self.http,
             rotation,
@@ -143,7 +144,7 @@ impl UpdateCluster {
             task_docker_api: self.task_docker_api,
             encrypt_networks: self.encrypt_networks,
             publish_ipv6: self.publish_ipv6,
-            require_volumes: self.sticky.map(|it| it == "require"),
+            require_volumes: self.sticky.map(|policy| policy == "require"),
             task_history: self.taskhistory,
             replace_silent: self.replace_silent,
         };
@@ -238,6 +239,7 @@ impl ClusterChanges {
     }
 }
 
+/// Parses the value of `--strategy`, with the same words and errors as the flag of services.
 fn strategy(text: &str) -> Result<PlacementStrategy, String> {
     protocol::settings::strategy(text).map_err(|why| format!("--strategy value {why}"))
 }

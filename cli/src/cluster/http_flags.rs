@@ -31,10 +31,13 @@ pub(super) struct HttpFlags {
     #[arg(long, value_name = "SUBNETS")]
     http_trusted_proxies: Option<String>,
     /// Write http-access.log in the state directory of each node [default: false]
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(long, value_name = "BOOL")]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     http_access_log: Option<String>,
 }
 
+/// Reads the file of `--acme-ca`, because the cluster stores its content. The words that remove the setting
+/// are no paths.
 fn root_file(path: &str) -> std::io::Result<String> {
     match path {
         "none" | DEFAULT => Ok(path.to_owned()),
@@ -43,8 +46,14 @@ fn root_file(path: &str) -> std::io::Result<String> {
 }
 
 impl HttpFlags {
+    /// Checks the values of the flags, so that a mistake is reported before the client connects.
+    pub(super) fn check(&self) -> Result<(), Error> {
+        self.apply(&mut ClusterSpec::default())
+    }
+
+    /// Sets the cluster setting of each flag that was given. A setting has the name of its flag.
     pub(super) fn apply(&self, spec: &mut ClusterSpec) -> Result<(), Error> {
-        for (name, text) in [
+        let flags = [
             ("acme", &self.acme),
             ("acme-email", &self.acme_email),
             ("acme-ca", &self.acme_ca),
@@ -52,11 +61,15 @@ impl HttpFlags {
             ("http-nodes", &self.http_nodes),
             ("http-trusted-proxies", &self.http_trusted_proxies),
             ("http-access-log", &self.http_access_log),
-        ] {
-            let setting = CLUSTER.iter().find(|it| it.name == name).expect("it is declared");
-            text.iter()
-                .try_for_each(|it| setting.set(spec, it))
-                .map_err(|why| Error::usage(format!("--{name} value {why}")))?;
+        ];
+
+        for (name, text) in flags {
+            let Some(text) = text else { continue };
+            let setting = CLUSTER
+                .iter()
+                .find(|setting| setting.name == name)
+                .expect("the setting is declared");
+            setting.set(spec, text).map_err(|why| Error::usage(format!("--{name} value {why}")))?;
         }
         Ok(())
     }

@@ -16,12 +16,12 @@ use swarm_client::{Client, Error, retry::retry_on_conflict};
 use tonic::{Code, Status};
 
 use super::join_token::rotated;
-use crate::{
-    signals::{CaughtSignal, Signals},
-    text,
-};
+use crate::{signals::Signals, text};
 
 const LINE_BYTES_MAX: u64 = 1024;
+
+/// Shells report a process that a signal has ended with this exit code plus the number of the signal.
+const SIGNAL_EXIT_BASE: i32 = 128;
 
 /// `cluster unlock-key`.
 #[derive(Args)]
@@ -36,6 +36,7 @@ pub(crate) struct UnlockKeyArguments {
     rotate: bool,
 }
 
+/// Prints the unlock key. With `--rotate`, it first has a new key made, and then waits until managers use it.
 pub(super) async fn print_key(
     client: &mut Client,
     arguments: UnlockKeyArguments,
@@ -44,29 +45,31 @@ pub(super) async fn print_key(
         let rotation = KeyRotation { manager_unlock_key: true, ..KeyRotation::default() };
         retry_on_conflict(async || rotated(client, Some(rotation)).await).await?;
     }
+
     let answer = match cluster_key(client).await {
-        Err(status) if status.code() == Code::Unavailable && !arguments.rotate => {
-            let mut manager = LocalManagerClient::new(client.channel.clone());
-            let local =
-                manager.get_local_unlock_key(GetUnlockKeyRequest {}).await.map_err(|_| status)?;
-            text::warn(&[
-                "there is no leader: this is the key of this manager, which is possibly behind"
-                    .to_owned(),
-            ]);
-            local.into_inner()
+        // After a rotation, the key of a manager that is behind would be the old one.
+        Err(no_leader) if no_leader.code() == Code::Unavailable && !arguments.rotate => {
+            local_key(client).await.map_err(|_| no_leader)?
         }
         answer => answer.map_err(|status| Error::of_call("unlock keys", status))?,
     };
-    let missing = || Error::Failed("the cluster has no unlock key: turn autolock on".to_owned());
-    text::print_line(match arguments.quiet {
-        true => key(&answer)?.ok_or_else(missing)?.to_string(),
-        false => key_line(&answer)?,
-    })?;
-    if arguments.rotate { await_key_files(client, &answer).await } else { Ok(()) }
+
+    if arguments.quiet {
+        let missing =
+            || Error::Failed("the cluster has no unlock key: turn autolock on".to_owned());
+        text::print_line(key(&answer)?.ok_or_else(missing)?)?;
+    } else {
+        text::print_line(key_line(&answer)?)?;
+    }
+
+    if arguments.rotate {
+        await_key_files(client, &answer).await?;
+    }
+    Ok(())
 }
 
-/// Follows a change of autolock or of its key. The key is printed first, because some managers may need it even
-/// if others fail.
+/// Waits until the managers have applied a change of autolock or of its key. A new key is printed first,
+/// because some managers may need it even if others fail.
 pub(super) async fn confirm_change(client: &mut Client, prints_key: bool) -> Result<(), Error> {
     let answer =
         cluster_key(client).await.map_err(|status| Error::of_call("unlock keys", status))?;
@@ -76,21 +79,38 @@ pub(super) async fn confirm_change(client: &mut Client, prints_key: bool) -> Res
     await_key_files(client, &answer).await
 }
 
+/// Waits until the managers have rewritten their key files for this unlock key, and reports those that have
+/// not. A manager of an earlier release cannot tell, which is no error.
 async fn await_key_files(client: &Client, key: &GetUnlockKeyResponse) -> Result<(), Error> {
     let request = AwaitKeyFilesRequest { cluster_version: key.version.unwrap_or_default().index };
-    let found = match LocalManagerClient::new(client.channel.clone()).await_key_files(request).await
-    {
+    let mut manager = LocalManagerClient::new(client.channel.clone());
+    let report = match manager.await_key_files(request).await {
         Err(status) if status.code() == Code::Unimplemented => return Ok(()),
-        found => found?.into_inner(),
+        answer => answer?.into_inner(),
     };
-    text::warn(&found.warnings);
-    Error::combined(found.failures.into_iter().map(Error::Failed).collect())
+
+    text::warn(&report.warnings);
+    Error::combined(report.failures.into_iter().map(Error::Failed).collect())
 }
 
+/// Asks the leader for the unlock key.
 async fn cluster_key(client: &mut Client) -> Result<GetUnlockKeyResponse, Status> {
     Ok(client.authority.get_unlock_key(GetUnlockKeyRequest {}).await?.into_inner())
 }
 
+/// Asks the connected manager for its copy of the unlock key, and warns that it may be outdated. A cluster can
+/// lack a leader just because its other managers are locked.
+async fn local_key(client: &Client) -> Result<GetUnlockKeyResponse, Status> {
+    let mut manager = LocalManagerClient::new(client.channel.clone());
+    let answer = manager.get_local_unlock_key(GetUnlockKeyRequest {}).await?;
+
+    text::warn_line(
+        "there is no leader: this is the key of this manager, which is possibly behind",
+    );
+    Ok(answer.into_inner())
+}
+
+/// Returns the line that says whether managers are locked, and with which key.
 fn key_line(answer: &GetUnlockKeyResponse) -> Result<String, Error> {
     Ok(match key(answer)? {
         Some(key) => format!("Managers auto-locked.  Unlock key: {key}"),
@@ -98,21 +118,28 @@ fn key_line(answer: &GetUnlockKeyResponse) -> Result<String, Error> {
     })
 }
 
-fn key(
-    GetUnlockKeyResponse { unlock_key: key, .. }: &GetUnlockKeyResponse,
-) -> Result<Option<UnlockKey>, Error> {
-    let invalid = |_| Error::Failed(format!("an unlock key has 32 bytes, not {}", key.len()));
-    (!key.is_empty()).then(|| key[..].try_into().map(UnlockKey).map_err(invalid)).transpose()
+/// Returns the unlock key in an answer; `None` if autolock is off.
+fn key(answer: &GetUnlockKeyResponse) -> Result<Option<UnlockKey>, Error> {
+    let bytes = &answer.unlock_key[..];
+    if bytes.is_empty() {
+        return Ok(None);
+    }
+
+    let invalid = |_| Error::Failed(format!("an unlock key has 32 bytes, not {}", bytes.len()));
+    Ok(Some(UnlockKey(bytes.try_into().map_err(invalid)?)))
 }
 
+/// Starts a locked manager with the key on standard input.
 pub(super) async fn unlock(client: Client) -> Result<(), Error> {
     let unreadable =
         |error| Error::Failed(format!("cannot read the key from standard input: {error}"));
     let signals = &mut Signals::catch().map_err(unreadable)?;
-    let request =
-        UnlockManagerRequest { unlock_key: read_hidden_line(signals).await.map_err(unreadable)? };
+    let unlock_key = read_hidden_line(signals).await.map_err(unreadable)?;
+
+    // Signals stay caught for the rest of the process, so the call has to react to them too.
     let mut node = LocalNodeClient::new(client.channel);
-    match unless_interrupted(signals, node.unlock_manager(request)).await.unwrap_or_else(exit_for) {
+    let call = node.unlock_manager(UnlockManagerRequest { unlock_key });
+    match unless_interrupted(signals, call).await.unwrap_or_else(|signal| signal.exit()) {
         Ok(_) => text::print_line("Manager unlocked"),
         // Only a daemon that has started locked or idle has the service on this socket.
         Err(status) if status.code() == Code::Unimplemented => {
@@ -122,7 +149,8 @@ pub(super) async fn unlock(client: Client) -> Result<(), Error> {
     }
 }
 
-/// A terminal does not show what is typed.
+/// Reads a line from standard input, without echo on a terminal. A signal ends the process, but only after
+/// the echo is restored.
 async fn read_hidden_line(signals: &mut Signals) -> io::Result<String> {
     let input = io::stdin();
     let before = input.is_terminal().then(|| tcgetattr(&input)).transpose()?;
@@ -131,31 +159,39 @@ async fn read_hidden_line(signals: &mut Signals) -> io::Result<String> {
         tcsetattr(&input, OptionalActions::Now, &hidden)?;
         text::report_line("Enter the unlock key:");
     }
+
     let reading = tokio::task::spawn_blocking(|| {
         let mut line = String::new();
         io::stdin().lock().take(LINE_BYTES_MAX).read_line(&mut line).map(|_| line)
     });
     let read = unless_interrupted(signals, reading).await;
-    before.map(|before| tcsetattr(&input, OptionalActions::Now, &before)).transpose()?;
-    read.unwrap_or_else(exit_for)?
+
+    if let Some(before) = before {
+        tcsetattr(&input, OptionalActions::Now, &before)?;
+    }
+    read.unwrap_or_else(|signal| signal.exit())?
 }
 
-/// Returns the number of a signal that comes before the end of `work`.
+/// Returns the result of `work`, or the signal that interrupts it.
 async fn unless_interrupted<T>(
     signals: &mut Signals,
     work: impl Future<Output = T>,
-) -> Result<T, i32> {
-    let mut work = Box::pin(work);
-    loop {
-        tokio::select! {
-            biased;
-            done = &mut work => return Ok(done),
-            caught = signals.next() => if let CaughtSignal::Ending(number) = caught { return Err(number) },
-        }
+) -> Result<T, EndingSignal> {
+    tokio::select! {
+        biased;
+        result = Box::pin(work) => Ok(result),
+        number = signals.next_ending() => Err(EndingSignal { number }),
     }
 }
 
-/// A return from `main` would wait for the thread that reads.
-fn exit_for<T>(signal: i32) -> T {
-    std::process::exit(128 + signal)
+/// A caught signal that is meant to end this process.
+struct EndingSignal {
+    number: i32,
+}
+
+impl EndingSignal {
+    /// Ends the process at once. A return from `main` would wait for the thread that reads standard input.
+    fn exit(self) -> ! {
+        std::process::exit(SIGNAL_EXIT_BASE + self.number)
+    }
 }

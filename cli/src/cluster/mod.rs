@@ -18,7 +18,7 @@ use protocol::{
     overlay::RELAY_WARNING,
     settings::CLUSTER,
     swarm::{EndDoubtRequest, GetDoubtRequest, GetDoubtResponse},
-    wire::{ListClustersRequest, list_clusters_request::Filters},
+    wire::{Cluster, ClusterSpec, ListClustersRequest, list_clusters_request::Filters},
 };
 use serde_json::json;
 use swarm_client::{Client, Error, retry::retry_on_conflict};
@@ -141,59 +141,76 @@ fn check_stored(flag: &str, is_dropped: bool) -> Result<(), Error> {
     Ok(())
 }
 
+/// Compares the spec that the leader has stored with the one that was sent. An older leader silently drops the
+/// settings that it does not know, which matters only for a value other than the default.
+fn check_all_stored(wanted: &ClusterSpec, stored: &ClusterSpec) -> Result<(), Error> {
+    let lost_on = |wanted, stored: Option<bool>| wanted == Some(true) && stored.is_none();
+    check_stored("--encrypt-networks", lost_on(wanted.encrypt_networks, stored.encrypt_networks))?;
+    check_stored("--publish-ipv6", lost_on(wanted.publish_ipv6, stored.publish_ipv6))?;
+    check_stored("--sticky", lost_on(wanted.require_volumes, stored.require_volumes))?;
+    check_stored("for HTTP routes", wanted.http.is_some() && stored.http.is_none())?;
+
+    let lost_off = |wanted, stored: Option<bool>| wanted == Some(false) && stored.is_none();
+    check_stored("--exec", lost_off(wanted.exec, stored.exec))?;
+    check_stored("--task-docker-api", lost_off(wanted.task_docker_api, stored.task_docker_api))
+}
+
+/// Applies the flags of `cluster update`, and prints the ID of the cluster.
 async fn update(client: &mut Client, name: &str, changes: &ClusterChanges) -> Result<(), Error> {
-    let written = async || {
-        let cluster = client.cluster(name).await?;
-        let spec = cluster.spec.unwrap_or_default();
-        let mut warnings = changes.dropped_warnings(&spec);
-        let cluster_version = cluster.meta.and_then(|meta| meta.version);
-        if let Some(request) = changes.request(&cluster.id, cluster_version, spec.clone()) {
-            let wanted = request.spec.clone().unwrap_or_default();
-            warnings.extend(client.lost_setting(CLUSTER, &spec, &[&wanted]).await);
-            let updated = client.control.update_cluster(request).await?.into_inner().cluster;
-            let stored = updated.and_then(|cluster| cluster.spec).unwrap_or_default();
-            let is_dropped =
-                |wanted, stored: Option<bool>| wanted == Some(false) && stored.is_none();
-            for (flag, wanted, stored) in [
-                ("--encrypt-networks", wanted.encrypt_networks, stored.encrypt_networks),
-                ("--publish-ipv6", wanted.publish_ipv6, stored.publish_ipv6),
-                ("--sticky", wanted.require_volumes, stored.require_volumes),
-            ] {
-                check_stored(flag, wanted == Some(true) && stored.is_none())?;
-            }
-            if changes.encrypt_networks == Some(true) {
-                let port = Some(cluster.vxlanudp_port)
-                    .filter(|port| *port != 0)
-                    .unwrap_or(defaults::DATA_PATH_PORT)
-                    + 1;
-                warnings.push(format!("nodes now need UDP port {port}: test that with `swarmctl network check ingress`"));
-                warnings.push(RELAY_WARNING.to_owned());
-            }
-            check_stored("for HTTP routes", wanted.http.is_some() && stored.http.is_none())?;
-            check_stored("--exec", is_dropped(wanted.exec, stored.exec))?;
-            check_stored(
-                "--task-docker-api",
-                is_dropped(wanted.task_docker_api, stored.task_docker_api),
-            )?;
-            check_stored(
-                "--rotate-data-key",
-                changes.rotate_data_key && stored.data_key_request == 0,
-            )?;
-        }
-        text::warn(&warnings);
-        Ok(cluster.id)
-    };
-    let id = retry_on_conflict(written).await?;
+    let id = retry_on_conflict(async || Box::pin(write_spec(client, name, changes)).await).await?;
     if changes.replace_silent {
         let ended = client.doubt.end_doubt(EndDoubtRequest {}).await;
         ended.map_err(|status| Error::of_call("suspected partitions", status))?;
     }
     text::print_line(id)?;
-    let rotates = changes.rotation.manager_unlock_key;
-    if rotates || changes.autolock.is_some() {
-        lock::confirm_change(client, rotates || changes.autolock == Some(true)).await?;
+
+    let rotates_key = changes.rotation.manager_unlock_key;
+    if rotates_key || changes.autolock.is_some() {
+        let prints_key = rotates_key || changes.autolock == Some(true);
+        lock::confirm_change(client, prints_key).await?;
     }
     Ok(())
+}
+
+/// Reads a cluster, writes its changed spec, and prints the warnings about the change. Returns its ID.
+async fn write_spec(
+    client: &mut Client,
+    name: &str,
+    changes: &ClusterChanges,
+) -> Result<String, Error> {
+    let mut cluster = client.cluster(name).await?;
+    let before = cluster.spec.take().unwrap_or_default();
+    let version = cluster.meta.and_then(|meta| meta.version);
+    let mut warnings = changes.dropped_warnings(&before);
+
+    if let Some(request) = changes.request(&cluster.id, version, before.clone()) {
+        let wanted = request.spec.clone().unwrap_or_default();
+        warnings.extend(client.lost_setting(CLUSTER, &before, &[&wanted]).await);
+
+        let updated = client.control.update_cluster(request).await?.into_inner().cluster;
+        let stored = updated.and_then(|cluster| cluster.spec).unwrap_or_default();
+        check_all_stored(&wanted, &stored)?;
+        check_stored("--rotate-data-key", changes.rotate_data_key && stored.data_key_request == 0)?;
+
+        if changes.encrypt_networks == Some(true) {
+            warnings.push(wireguard_port_warning(&cluster));
+            warnings.push(RELAY_WARNING.to_owned());
+        }
+    }
+
+    text::warn(&warnings);
+    Ok(cluster.id)
+}
+
+/// Names the port that firewalls must allow for encrypted networks: the one after the port of VXLAN.
+fn wireguard_port_warning(cluster: &Cluster) -> String {
+    let vxlan_port = match cluster.vxlanudp_port {
+        0 => defaults::DATA_PATH_PORT,
+        configured => configured,
+    };
+
+    let port = vxlan_port + 1;
+    format!("nodes now need UDP port {port}: test that with `swarmctl network check ingress`")
 }
 
 /// Returns the suspected partition, if there is one. An error is ignored, so that the rest of the page is

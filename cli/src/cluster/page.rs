@@ -107,15 +107,19 @@ pub(super) fn page(cluster: &Cluster, partition: Option<GetDoubtResponse>) -> Pa
     Layout::PAGE.align(&page)
 }
 
+/// Adds a line for each HTTP setting that is set. A value of several lines, such as a certificate, is not shown.
 fn add_http(page: &mut Page, spec: &ClusterSpec) {
-    let only = ClusterSpec { http: spec.http.clone(), ..Default::default() };
-    for (name, value) in
-        protocol::settings::CLUSTER.iter().filter_map(|it| Some((it.name, it.get(&only)?)))
-    {
-        page.line(format!("  {name}: {}", if value.contains('\n') { "set" } else { &value }));
+    // The table has all settings of a cluster, and the others have lines of their own.
+    let http_only = ClusterSpec { http: spec.http.clone(), ..Default::default() };
+
+    for setting in protocol::settings::CLUSTER {
+        let Some(value) = setting.get(&http_only) else { continue };
+        let shown = if value.contains('\n') { "set" } else { &value };
+        page.line(format!("  {}: {shown}", setting.name));
     }
 }
 
+/// Adds a line for each setting that an operator has turned on or off. Defaults are not shown.
 fn add_switches(page: &mut Page, spec: &ClusterSpec) {
     for (name, setting) in [
         ("Exec in tasks", spec.exec),

@@ -26,9 +26,11 @@ pub(crate) async fn explain_service(
     let service = client.service(name).await?;
     let request = ExplainRequest { service_id: service.id.clone(), task_id: String::new() };
     let answer = client.advisor.explain(request).await?.into_inner();
+
     let mut warnings = client.service_warnings(&service.id).await;
     let http = client.http_overview(&service.id).await;
     warnings.extend(swarm_client::routes::problems(&http));
+
     if format == Format::Json {
         let mut answer = json::ours("ExplainResponse", &answer);
         if !warnings.is_empty() {
@@ -36,9 +38,12 @@ pub(crate) async fn explain_service(
         }
         return json::print(&answer);
     }
+
     let status = client.service_status(&service.id).await?;
     let mut shown = page::service(&service, &status, &answer.update);
-    http.measurements.iter().for_each(|it| shown.line(format!("Measured: {it}")));
+    for measurement in &http.measurements {
+        shown.line(format!("Measured: {measurement}"));
+    }
     warnings.iter().for_each(|warning| shown.line(format!("Warning: {warning}")));
     for task in pages(client, &answer.tasks).await {
         shown.paragraph(&task);

@@ -282,15 +282,20 @@ fn status_lines(task: &Task) -> Page {
     lines
 }
 
-/// The published ports of a task, each behind its address. `any` stands for all addresses.
-fn ports(task: &Task, any: &str) -> String {
-    let ports = task.status.iter().flat_map(|it| &it.port_status).flat_map(|it| &it.ports);
+/// Lists the published ports of a task as `ADDRESS:PUBLISHED->TARGET/PROTOCOL`. A port that listens on all
+/// addresses shows `wildcard`.
+fn ports(task: &Task, wildcard: &str) -> String {
     let text = |port: &PortConfig| {
         let protocol = port.protocol().as_str_name().to_lowercase();
-        let address =
-            task.container().map(|it| it.port_address(port)).filter(|it| *it != "*").unwrap_or(any);
+        let address = match task.container().map(|container| container.port_address(port)) {
+            Some("*") | None => wildcard,
+            Some(address) => address,
+        };
         format!("{address}:{}->{}/{protocol}", port.published_port, port.target_port)
     };
+
+    let port_status = task.status.as_ref().and_then(|status| status.port_status.as_ref());
+    let ports = port_status.iter().flat_map(|status| &status.ports);
     ports.map(text).collect::<Vec<_>>().join(", ")
 }
 

@@ -81,13 +81,15 @@ fn table<'t>(
     service: impl Fn(&'t Task) -> &'t str,
     is_whole: bool,
 ) -> Page {
+    // After a rollback, an older task can be the one that stays. The sort is stable, so the others keep their order.
+    let mut tasks: Vec<_> = tasks.iter().collect();
+    tasks.sort_by_cached_key(|task| {
+        let is_given_up = task.desired_state() > TaskState::Running;
+        (place(task, global), is_given_up)
+    });
+
     let mut table = Table::plain(&COLUMNS);
     let mut last = None;
-    let mut tasks = Vec::from_iter(tasks);
-    // After a rollback, an older task can be the one that stays.
-    tasks.sort_by_cached_key(|task| {
-        (place(task, global), task.desired_state() > TaskState::Running)
-    });
     for task in tasks {
         let place = place(task, global);
         let name = name(service(task), &place.2);
@@ -99,11 +101,7 @@ fn table<'t>(
         };
         let image = image(task.spec.as_ref());
         let tag = ImageReference::of(image).without_digest;
-        let mut error = failure(task);
-        let has_ended = task.status.as_ref().is_some_and(|it| it.state() > TaskState::Running);
-        if error.is_empty() && !has_ended && nodes.is_down(&task.node_id) {
-            error = "node is down".to_owned();
-        }
+        let error = error_text(task, nodes);
         let error = if is_whole { error } else { human::shortened(&error, ERROR_CHARS_MAX) };
         let error = if error.is_empty() { error } else { format!("\"{error}\"") };
         table.row(&[
@@ -119,6 +117,18 @@ fn table<'t>(
         last = Some(place);
     }
     table.align(Layout::PS)
+}
+
+/// Returns the column `ERROR` of a task. A task on a node that is down keeps its last reported state, so the
+/// column says why that state may be wrong.
+fn error_text(task: &Task, nodes: &NodeNames) -> String {
+    let error = failure(task);
+    let has_ended = task.status.as_ref().is_some_and(|status| status.state() > TaskState::Running);
+
+    if error.is_empty() && !has_ended && nodes.is_down(&task.node_id) {
+        return "node is down".to_owned();
+    }
+    error
 }
 
 /// Prints tasks with a template, by instance and the newest first.
@@ -213,26 +223,39 @@ mod tests {
 
     #[test]
     fn task_that_stays_is_above_a_newer_one_that_was_given_up() {
-        let mut tasks =
-            [task("b", 1, 2, TaskState::Shutdown, 0), task("a", 1, 1, TaskState::Running, 0)];
-        tasks[0].set_desired_state(TaskState::Shutdown);
-        assert!(rows(&tasks, &[], false)[1].starts_with("a web.1 "));
+        let staying = task("a", 1, 1, TaskState::Running, 0);
+        let mut newer = task("b", 1, 2, TaskState::Shutdown, 0);
+        newer.set_desired_state(TaskState::Shutdown);
+
+        let rows = rows(&[newer, staying], &[], false);
+
+        let below_header = &rows[1];
+        assert!(below_header.starts_with("a web.1 "));
+    }
+
+    /// Whether the table says "node is down" for a task and its node in these states.
+    fn says_node_is_down(node_state: State, task_state: TaskState) -> bool {
+        let status = Some(NodeStatus { state: node_state.into(), ..NodeStatus::default() });
+        let mut nodes = NodeNames::default();
+        nodes.add(Node { id: "n1".to_owned(), status, ..Node::default() });
+
+        let tasks = [task("a", 1, 1, task_state, 0)];
+        table(&tasks, &BTreeSet::new(), &nodes, service_name, false).contains("node is down")
     }
 
     #[test]
     fn task_that_has_not_ended_says_that_its_node_is_down() {
-        for (node, state, is_said) in [
-            (State::Down, TaskState::Running, true),
-            (State::Down, TaskState::Complete, false),
-            (State::Ready, TaskState::Running, false),
-        ] {
-            let mut nodes = NodeNames::default();
-            let status = Some(NodeStatus { state: node.into(), ..NodeStatus::default() });
-            nodes.add(Node { id: "n1".to_owned(), status, ..Node::default() });
-            let shown =
-                table(&[task("a", 1, 1, state, 0)], &BTreeSet::new(), &nodes, service_name, false);
-            assert_eq!(shown.lines().any(|line| line.contains("node is down")), is_said);
-        }
+        assert!(says_node_is_down(State::Down, TaskState::Running));
+    }
+
+    #[test]
+    fn task_that_has_ended_does_not_mention_its_node() {
+        assert!(!says_node_is_down(State::Down, TaskState::Complete));
+    }
+
+    #[test]
+    fn task_on_a_ready_node_does_not_mention_its_node() {
+        assert!(!says_node_is_down(State::Ready, TaskState::Running));
     }
 
     #[test]

@@ -26,8 +26,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, transport::Channel};
 
 use self::terminal::RawMode;
-use crate::signals::{CaughtSignal, Signals};
-use crate::text;
+use crate::{
+    signals::{CaughtSignal, Signals},
+    text,
+};
 
 /// The exit code of a process that SIGPIPE ends.
 const BROKEN_PIPE: i32 = 141;
