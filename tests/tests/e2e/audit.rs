@@ -2,7 +2,9 @@
 
 use std::fs;
 
-use protocol::wire::{WatchRequest, watch_client::WatchClient, watch_request::WatchEntry};
+use protocol::wire::{
+    WatchActionKind, WatchRequest, watch_client::WatchClient, watch_request::WatchEntry,
+};
 use serde_json::{Value, json};
 
 use crate::{
@@ -110,22 +112,28 @@ fn reads_of_the_join_tokens_have_a_line() {
     let mut daemon = Daemon::idle();
     let docker = daemon.state().with_file_name("docker.sock");
     daemon.launch_with(&["--listen-docker-api".as_ref(), docker.as_os_str()]);
+
     daemon.swarmctl("cluster join-token worker");
     await_line(&daemon, &json!({ "from": "control-socket", "call": "Control/ListClusters" }));
+
     request(&docker, "GET /v1.41/swarm", "").expect("an answer");
     await_line(&daemon, &json!({ "call": "GET /swarm" }));
 }
 
+/// The cluster object contains the join tokens, so a watch of it counts as a read of them.
 #[tokio::test]
 async fn only_a_watch_of_the_cluster_object_has_a_line() {
     let daemon = Daemon::start();
     for (kind, lines) in [("service", 0), ("cluster", 1)] {
-        let entry = WatchEntry { kind: kind.to_owned(), action: 1, ..Default::default() };
+        let action = WatchActionKind::WatchActionCreate.into();
+        let entry = WatchEntry { kind: kind.to_owned(), action, ..Default::default() };
         let request = WatchRequest { entries: vec![entry], ..Default::default() };
         WatchClient::new(connect(daemon.socket())).watch(request).await.expect("it begins");
-        // Lines are written in order.
+
+        // Lines are written in order, so that of the watch would come before that of this call.
         daemon.swarmctl(&format!("service create --name {kind} --replicas 0 host true"));
         await_line(&daemon, &json!({ "name": kind }));
+
         let log = fs::read_to_string(daemon.state().join("audit.log")).expect("a log");
         assert_eq!(log.matches("Watch/Watch").count(), lines, "{log}");
     }

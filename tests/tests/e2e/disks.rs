@@ -6,13 +6,17 @@ use std::{
     process::Command,
 };
 
+use serde_json::{Value, json};
+
 use crate::{
     audit::await_line,
+    checks::require,
     daemon::{Daemon, Place, ends, error_line, eventually},
     fleet::{await_nodes, processes_on},
     metrics::value,
     monitoring::await_text,
     swarm::{Swarm, invitation},
+    volume_data::assert_has,
     volumes::await_output,
 };
 
@@ -178,34 +182,46 @@ fn read_only_disk_is_reported() {
 #[test]
 #[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 fn manager_with_a_full_disk_fails_autolock_and_counts_lost_audit_lines() {
-    let (mut swarm, mut full) =
-        (Swarm::of(1), Daemon::at(Place { metrics: true, ..Place::here("m2") }));
-    let _mounted = Mounted::new(&full.state());
-    full.launch_with(&invitation(&swarm.managers[0], "manager"));
-    swarm.managers.push(full);
+    let mut swarm = Swarm::of(1);
+    let mut follower = Daemon::at(Place { metrics: true, ..Place::here("m2") });
+    let _mounted = Mounted::new(&follower.state());
+    follower.launch_with(&invitation(&swarm.managers[0], "manager"));
+    swarm.managers.push(follower);
     swarm.await_reachable(2);
-    let (leader, full) = (&swarm.managers[0], &swarm.managers[1]);
-    full.swarmctl("cluster unlock-key");
-    await_line(full, &serde_json::json!({ "call": "CA/GetUnlockKey" }));
-    let filler = full.state().join("filler");
+
+    let leader = &swarm.managers[0];
+    let follower = &swarm.managers[1];
+    follower.swarmctl("cluster unlock-key");
+    await_line(follower, &json!({ "call": "CA/GetUnlockKey" }));
+
+    let filler = follower.state().join("filler");
     fill(&filler).expect_err("the disk is full");
     let error =
         leader.try_swarmctl("cluster update default --autolock").expect_err("a key is in clear");
-    assert!(
-        error.contains("manager m2 is unchanged") && error.contains("No space left"),
-        "{error}"
-    );
-    eventually("a lost line", || {
-        full.swarmctl("cluster unlock-key");
-        let page = await_text(full, "/metrics", "swarm_disk_full 1");
-        (value(&page, "swarm_audit_lost_lines_total") > Some(2.0)).then_some(()).ok_or(page)
-    });
+    assert_has(&error, "manager m2 is unchanged");
+    assert_has(&error, "No space left");
+    lose_audit_lines(follower);
+
     fs::remove_file(&filler).expect("the filler can be removed");
-    eventually("a line with the count", || {
-        let text = fs::read_to_string(full.state().join("audit.log")).expect("it exists");
-        let is_whole =
-            text.lines().all(|line| serde_json::from_str::<serde_json::Value>(line).is_ok());
-        (is_whole && text.contains("\"lost\":")).then_some(()).ok_or(text)
-    });
+    await_count_of_lost_lines(follower);
     leader.swarmctl("cluster update default --autolock");
+}
+
+/// Makes audited calls until the metrics count several lost lines. The first lines may still fit
+/// into the last block of the file.
+fn lose_audit_lines(manager: &Daemon) {
+    eventually("a lost line", || {
+        manager.swarmctl("cluster unlock-key");
+        let page = await_text(manager, "/metrics", "swarm_disk_full 1");
+        require(value(&page, "swarm_audit_lost_lines_total") > Some(2.0), page)
+    });
+}
+
+/// Waits until the audit log says how many lines it has lost, and has no partly written line.
+fn await_count_of_lost_lines(manager: &Daemon) {
+    eventually("a line with the count", || {
+        let log = fs::read_to_string(manager.state().join("audit.log")).expect("it exists");
+        let are_lines_whole = log.lines().all(|line| serde_json::from_str::<Value>(line).is_ok());
+        require(are_lines_whole && log.contains("\"lost\":"), log)
+    });
 }

@@ -33,6 +33,22 @@ fn write_through_each(swarm: &Swarm, prefix: &str) {
     }
 }
 
+/// Restarts the first manager with `--force-new-cluster` still set. It must return as a normal
+/// member, and so learn of a write that it has missed.
+fn flag_has_no_effect_on_the_next_start(swarm: &mut Swarm) {
+    swarm.managers[0].kill();
+    swarm.await_reachable(2);
+    swarm.managers[1].swarmctl("service create --name missed --replicas 0 host true");
+
+    let restarted = &mut swarm.managers[0];
+    restarted.launch_with(&["--force-new-cluster"]);
+    restarted.swarmctl("service inspect missed");
+    assert!(restarted.log().contains("To force again, delete "));
+
+    restarted.swarmctl("service rm missed");
+    swarm.await_reachable(3);
+}
+
 #[test]
 fn last_manager_continues_alone_with_all_acknowledged_writes() {
     let mut swarm = Swarm::of(3);
@@ -72,15 +88,7 @@ fn last_manager_continues_alone_with_all_acknowledged_writes() {
     let before = node_ids(&swarm.managers[0]);
     assert_eq!(before.len(), 3, "the lost ones are gone from the list: {before:?}");
 
-    // The flag has acted, so it starts as a normal member of the group.
-    swarm.managers[0].kill();
-    swarm.await_reachable(2);
-    swarm.managers[1].swarmctl("service create --name missed --replicas 0 host true");
-    swarm.managers[0].launch_with(&["--force-new-cluster"]);
-    swarm.managers[0].swarmctl("service inspect missed");
-    assert!(swarm.managers[0].log().contains("To force again, delete "));
-    swarm.managers[0].swarmctl("service rm missed");
-    swarm.await_reachable(3);
+    flag_has_no_effect_on_the_next_start(&mut swarm);
     assert_eq!(node_ids(&swarm.managers[0]), before);
     write_through_each(&swarm, "again");
     results.check_all(&swarm);

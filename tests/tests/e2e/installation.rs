@@ -13,6 +13,8 @@ use nix::{
 };
 
 use crate::{
+    checks::swarmctl_with_script,
+    containers::await_end,
     daemon::{Daemon, NO_ENGINE, binary, ends, eventually},
     swarm,
 };
@@ -150,6 +152,8 @@ fn packages_have_the_programs_and_their_files() {
 #[test]
 fn shutdown_gives_a_process_its_own_signal_and_counts_as_a_failure() {
     let mut daemon = Daemon::start();
+
+    // The task creates the file once its trap is set, and fills it a moment after its stop signal.
     let file = daemon.state().with_file_name("said");
     let script = format!(
         "trap 'sleep 0.2; echo done >{0}; exit 0' USR2; : >{0}; sleep 1000 & wait",
@@ -157,15 +161,18 @@ fn shutdown_gives_a_process_its_own_signal_and_counts_as_a_failure() {
     );
     let line =
         "service create --name job --stop-signal SIGUSR2 --restart-condition none host sh -c";
-    assert!(daemon.run_words(&Vec::from_iter(line.split(' ').chain([&*script]))).status.success());
+    swarmctl_with_script(&daemon, line, &script);
     daemon.await_replicas("job", "1/1");
     eventually("a trap", || fs::read(&file).map_err(|error| error.to_string()));
+
+    // A machine that shuts down ends the daemon, and then runs `stop-processes`.
     daemon.kill();
     let stopped = Command::new(binary("swarmd"))
         .env("SWARMD_STATE_DIR", daemon.state())
         .arg("stop-processes")
         .output();
     assert_eq!(fs::read_to_string(&file).expect("it exists"), "done\n", "{stopped:?}");
+
     daemon.launch();
-    crate::containers::await_end(&daemon, "job", "FAILED", "interrupted by a shutdown");
+    await_end(&daemon, "job", "FAILED", "interrupted by a shutdown");
 }

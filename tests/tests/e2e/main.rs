@@ -7,6 +7,7 @@ mod autolock;
 mod backup;
 mod bad_inputs;
 mod bench;
+mod checks;
 mod churn;
 mod commands;
 mod containers;

@@ -2,15 +2,25 @@
 
 use std::process::Command;
 
-use protocol::swarm::{GetSummaryRequest, summaries_client::SummariesClient};
+use protocol::swarm::{GetSummaryRequest, ServiceSummary, summaries_client::SummariesClient};
 use serde_json::Value;
 
 use crate::{
+    checks::require,
     daemon::{Daemon, Place, connect, eventually},
     metrics::{addresses, ask, value},
     swarm::Swarm,
 };
 
+const ALERT_RULES: &str = include_str!("../../../docs/examples/alerts.yml");
+
+/// Returns the metrics that the example alert rules use, so that tests can check that they exist.
+pub(crate) fn metrics_of_alert_rules() -> impl Iterator<Item = &'static str> {
+    let is_separator = |character: char| !character.is_alphanumeric() && character != '_';
+    ALERT_RULES.split(is_separator).filter(|word| word.starts_with("swarm_"))
+}
+
+/// Requests a path from the metrics port of a daemon, and returns the whole response.
 pub(crate) fn get(daemon: &Daemon, path: &str) -> String {
     ask(addresses(daemon)["metrics"].as_str().expect("metrics are served"), &format!("GET {path}"))
 }
@@ -80,12 +90,11 @@ fn services_have_metrics_and_tasks_their_usage() {
             "{series}: {page}"
         );
     }
-    let words = include_str!("../../../docs/examples/alerts.yml")
-        .split(|it: char| !it.is_alphanumeric() && it != '_');
-    words
-        // The tests of routes check the others.
-        .filter(|word| word.starts_with("swarm_") && !word.starts_with("swarm_http_"))
-        .for_each(|name| assert!(page.contains(name), "{name}"));
+
+    // The tests of routes check the metrics of HTTP.
+    for name in metrics_of_alert_rules().filter(|name| !name.starts_with("swarm_http_")) {
+        assert!(page.contains(name), "{name}");
+    }
     assert_eq!(
         manager.log().matches("service has no running task").count(),
         1,
@@ -134,9 +143,10 @@ fn alert_rules_are_valid_and_fire() {
 #[test]
 fn every_alert_rule_fires_in_the_tests_of_the_rules() {
     let tests = include_str!("../../data/alerts-test.yml");
-    let rules = include_str!("../../../docs/examples/alerts.yml").lines();
-    let names = Vec::from_iter(rules.filter_map(|line| line.trim().strip_prefix("- alert: ")));
-    assert!(names.len() > 10);
+    let names: Vec<&str> =
+        ALERT_RULES.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
+    assert!(names.len() > 10, "the search finds the rules");
+
     for name in names {
         assert!(tests.contains(&format!("{{alertname=\"{name}\"}}")), "{name}");
     }
@@ -146,22 +156,27 @@ fn every_alert_rule_fires_in_the_tests_of_the_rules() {
 fn service_keeps_restarting_until_its_spec_changes() {
     let daemon = Daemon::start();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let await_restarting = |expected: bool| {
-        eventually("the summary of the service", || {
-            let ask = async {
-                SummariesClient::new(connect(daemon.socket()))
-                    .get_summary(GetSummaryRequest::default())
-                    .await
-            };
-            let services =
-                runtime.block_on(ask).map_err(|it| it.to_string())?.into_inner().services;
-            (services[0].keeps_restarting == expected).then_some(()).ok_or(format!("{services:?}"))
-        });
-    };
+    let summary = || runtime.block_on(summary_of_only_service(&daemon));
+
     daemon.swarmctl(
         "service create --name s --restart-delay 100ms --image host --command sleep --args 0.3",
     );
-    await_restarting(true);
+    eventually("a service that keeps restarting", || {
+        let service = summary()?;
+        require(service.keeps_restarting, format!("{service:?}"))
+    });
+
     daemon.swarmctl("service update s --args 104701");
-    await_restarting(false);
+    eventually("a service that stays up", || {
+        let service = summary()?;
+        require(!service.keeps_restarting, format!("{service:?}"))
+    });
+}
+
+async fn summary_of_only_service(daemon: &Daemon) -> Result<ServiceSummary, String> {
+    let mut client = SummariesClient::new(connect(daemon.socket()));
+    match client.get_summary(GetSummaryRequest::default()).await {
+        Ok(response) => Ok(response.into_inner().services.remove(0)),
+        Err(status) => Err(status.to_string()),
+    }
 }

@@ -1,24 +1,39 @@
 //! Recoveries that need no leader, lose nothing, and work as they are printed.
 
-use std::{fs, net::TcpListener, process::Command};
+use std::{fs, net::TcpListener, path::Path, process::Command};
 
 use serde_json::json;
 
 use crate::{
     autolock::start_locked,
     backup::swarmd,
+    checks::require,
     daemon::{Daemon, Place, binary, eventually},
     fleet::{await_nodes, lasting},
     force_new_cluster::await_no_leader,
     swarm::{self, Swarm, invitation},
+    volume_data::assert_has,
 };
 
+/// Waits until a daemon has logged a text.
 #[track_caller]
 fn await_log(daemon: &Daemon, text: &str) {
-    eventually(text, || daemon.log().contains(text).then_some(()).ok_or_else(|| daemon.log()));
+    eventually(text, || {
+        let log = daemon.log();
+        require(log.contains(text), log)
+    });
 }
 
-/// A daemon without a cluster, as the package starts it.
+/// Writes the file `backup` to a folder, and its passphrase to the file `pass`.
+fn write_backup(manager: &Daemon, folder: &Path) {
+    fs::write(folder.join("pass"), "a passphrase").expect("a file");
+    manager.swarmctl(&format!(
+        "cluster backup --passphrase-file {0}/pass {0}/backup",
+        folder.display()
+    ));
+}
+
+/// Starts a daemon without a cluster, as the package does.
 fn packaged(place: Place) -> Daemon {
     let mut daemon = Daemon::at(place);
     daemon.spawn_with_words(&["--idle"]);
@@ -34,15 +49,20 @@ fn managers_that_a_forced_recovery_removes_set_their_locked_logs_aside() {
     swarm.managers[0].swarmctl("cluster update default --autolock");
     fs::write(&key, swarm.managers[0].swarmctl("cluster unlock-key -q")).expect("a file");
     let unlock = format!("--unlock-key-file={}", key.display());
+
+    // The first manager misses a write, and then forces a new cluster without that write.
     swarm.managers[0].kill();
     swarm.await_reachable(2);
     swarm.managers[1].swarmctl("service create --name newer --replicas 0 host true");
     swarm.managers[1..].iter_mut().for_each(Daemon::kill);
     swarm.managers[0].launch_with(&[&unlock, "--force-new-cluster"]);
     swarm::persist(&swarm.managers[0], "node rm --force m3");
+
+    // The others keep the write in a copy of their logs, which still needs the unlock key.
     for removed in &mut swarm.managers[1..] {
         removed.spawn_with_words(&[&unlock, "--idle"]);
         await_log(removed, "raft log set aside");
+
         let inspect = format!("inspect {}", removed.state().join("former-manager.1").display());
         assert!(swarmd(folder.path(), &inspect).is_err_and(|error| error.contains("is locked")));
         let listing = swarmd(folder.path(), &format!("{inspect} {unlock}")).expect("a listing");
@@ -55,6 +75,7 @@ fn demotion_after_a_forced_recovery_says_how_to_keep_the_log() {
     let mut swarm = Swarm::on(["m1", "m2"].map(lasting).into());
     swarm.managers.iter_mut().for_each(Daemon::kill);
     swarm.managers[0].launch_with(&["--force-new-cluster"]);
+
     let said = eventually("a demotion", || {
         let output = swarm.managers[0].run("node demote m2");
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -66,49 +87,62 @@ fn demotion_after_a_forced_recovery_says_how_to_keep_the_log() {
 #[test]
 fn manager_without_a_leader_gives_its_key_and_a_backup_and_leaves_while_locked() {
     let mut swarm = Swarm::of(2);
-    let (other, mut manager) = (swarm.managers.remove(0), swarm.managers.remove(0));
+    let other = swarm.managers.remove(0);
+    let mut manager = swarm.managers.remove(0);
+    let folder = manager.state().with_file_name("");
     manager.swarmctl("service create --name kept --constraint node.hostname==m2 host sleep 104702");
     manager.await_processes("104702", 1);
     manager.swarmctl("cluster update default --autolock");
     let key = manager.swarmctl("cluster unlock-key -q");
+
     drop(other);
     await_no_leader(&manager);
     assert_eq!(manager.swarmctl("cluster unlock-key -q"), key);
-    let folder = manager.state().with_file_name("");
-    fs::write(folder.join("pass"), "a passphrase").expect("a file");
-    manager.swarmctl(&format!(
-        "cluster backup --passphrase-file {0}/pass {0}/backup",
-        folder.display()
-    ));
-    let listing = swarmd(&folder, "inspect --passphrase-file pass backup").expect("a listing");
-    assert!(listing.contains("possibly behind") && listing.contains(" kept\n"), "{listing}");
+    backup_without_a_leader_says_that_it_may_be_behind(&manager, &folder);
+    locked_manager_leaves_by_force_and_stops_its_task(&mut manager);
 
-    manager.kill();
-    start_locked(&mut manager);
-    assert!(manager.refused("cluster leave").contains("--force"));
-    manager.swarmctl("cluster leave --force");
-    manager.await_processes("104702", 0);
-    manager.wait();
+    // The backup brings the service back.
     swarmd(&folder, "restore -d state --passphrase-file pass backup").expect("no cluster is left");
     manager.launch();
     manager.swarmctl("service rm kept");
 }
 
+fn backup_without_a_leader_says_that_it_may_be_behind(manager: &Daemon, folder: &Path) {
+    write_backup(manager, folder);
+
+    let listing = swarmd(folder, "inspect --passphrase-file pass backup").expect("a listing");
+    assert_has(&listing, "possibly behind");
+    assert_has(&listing, " kept\n");
+}
+
+fn locked_manager_leaves_by_force_and_stops_its_task(manager: &mut Daemon) {
+    manager.kill();
+    start_locked(manager);
+    assert_has(&manager.refused("cluster leave"), "--force");
+
+    manager.swarmctl("cluster leave --force");
+    manager.await_processes("104702", 0);
+    manager.wait();
+}
+
+/// Runs on a worker the command that `cluster join-token` prints, as an operator would.
+fn join_as_printed(worker: &Daemon, manager: &Daemon) {
+    let printed = manager.swarmctl("cluster join-token worker");
+    let command = printed.lines().find_map(|line| line.trim().strip_prefix("swarmctl "));
+    worker.swarmctl(command.expect("a command"));
+}
+
 #[test]
 fn packaged_nodes_follow_a_restore_and_a_newer_worker_joins_again() {
     let swarm = Swarm::of(1);
-    let (old, known) = (&swarm.managers[0], packaged(Place::here("known")));
-    let printed = old.swarmctl("cluster join-token worker");
-    known.swarmctl(
-        printed.lines().find_map(|line| line.trim().strip_prefix("swarmctl ")).expect("a command"),
-    );
+    let lost_manager = &swarm.managers[0];
+
+    // The worker `known` joins before the backup, and `newer` after it.
+    let known = packaged(Place::here("known"));
+    join_as_printed(&known, lost_manager);
     let mut restored = packaged(Place::here("m1"));
     let folder = restored.state().with_file_name("");
-    fs::write(folder.join("pass"), "a passphrase").expect("a file");
-    old.swarmctl(&format!(
-        "cluster backup --passphrase-file {0}/pass {0}/backup",
-        folder.display()
-    ));
+    write_backup(lost_manager, &folder);
     let mut newer = swarm.worker(Place::here("newer"));
     drop(swarm);
 
@@ -116,6 +150,8 @@ fn packaged_nodes_follow_a_restore_and_a_newer_worker_joins_again() {
     swarmd(&folder, "restore -d state --passphrase-file pass backup").expect("it is restored");
     restored.launch_with(&["--idle"]);
     let address = swarm::address(&restored);
+
+    // The new address is enough for `known`, but `newer` needs a token again.
     known.swarmctl(&format!("cluster reconnect {address}"));
     newer.kill();
     newer.spawn_with_words(&["--idle", "--join-addr", &address]);
@@ -127,14 +163,21 @@ fn packaged_nodes_follow_a_restore_and_a_newer_worker_joins_again() {
 
 #[test]
 fn silent_managers_do_not_hide_one_that_answers() {
-    let (swarm, mut worker) = (Swarm::of(1), packaged(Place::here("w1")));
-    let silent = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
-    let mut addresses =
-        Vec::from_iter(silent.iter().map(|it| it.local_addr().expect("bound").to_string()));
+    let swarm = Swarm::of(1);
+    let mut worker = packaged(Place::here("w1"));
+
+    // Three addresses that never answer come before that of the manager.
+    let silent = Vec::from_iter((0..3).map(|_| TcpListener::bind("127.0.0.1:0").expect("a port")));
+    let mut addresses: Vec<String> =
+        silent.iter().map(|listener| listener.local_addr().expect("bound").to_string()).collect();
     addresses.push(swarm::address(&swarm.managers[0]));
+
+    // The worker joins without a failed download.
     let token = swarm::token(&swarm.managers[0], "worker");
     worker.swarmctl(&format!("cluster join --token {token} {}", addresses.join(" ")));
     assert!(!worker.log().contains("root certificate download"), "{}", worker.log());
+
+    // After a restart with the same addresses and an empty log, it registers again.
     worker.kill();
     let known = Vec::from_iter(addresses.iter().map(|addr| json!({ "node_id": "", "addr": addr })));
     fs::write(worker.state().join("state.json"), json!(known).to_string()).expect("a file");
@@ -144,20 +187,27 @@ fn silent_managers_do_not_hide_one_that_answers() {
 }
 
 #[test]
-fn join_command_has_an_address_and_a_path_is_no_volume() {
+fn join_command_has_no_unspecified_address() {
     let mut daemon = Daemon::at(Place { address: "0.0.0.0:0".to_owned(), ..Place::here("m1") });
     daemon.launch();
+
     let printed = daemon.swarmctl("cluster join-token worker");
     assert!(!printed.contains(" 0.0.0.0"), "{printed}");
-    assert!(
-        daemon
-            .refused("service create --mount source=/srv,target=/data redis")
-            .contains("type=bind")
-    );
+}
+
+#[test]
+fn path_as_the_source_of_a_volume_is_refused_with_a_hint() {
+    let daemon = Daemon::start();
+
+    let error = daemon.refused("service create --mount source=/srv,target=/data redis");
+
+    assert_has(&error, "type=bind");
 }
 
 #[test]
 fn interrupted_unlock_prompt_turns_echo_on_again() {
+    /// Runs its arguments on a terminal, ends them at their prompt, and checks the echo before and
+    /// after.
     const TERMINAL: &str = "
 import os, pty, signal, subprocess, sys, termios
 outer, inner = pty.openpty()
@@ -168,7 +218,9 @@ child.send_signal(signal.SIGTERM)
 child.wait()
 assert termios.tcgetattr(inner)[3] & termios.ECHO
 ";
-    let (daemon, mut python) = (Daemon::start(), Command::new("python3"));
+    let daemon = Daemon::start();
+
+    let mut python = Command::new("python3");
     python.args(["-c", TERMINAL]).arg(binary("swarmctl")).args(["cluster", "unlock"]);
     assert!(python.env("SWARM_SOCKET", daemon.socket()).status().expect("it starts").success());
 }

@@ -20,7 +20,8 @@ const DA33446: &str = "state-da33446.tar.gz";
 /// A locked manager with a stack and an operator. Its certificate is valid until 2036.
 const A536225: &str = "state-a536225.tar.gz";
 const A536225_NODE: &str = "kyufj491euptmk4h5up345065";
-/// Its unlock key, the file of its operator, and its backup with the passphrase.
+/// The folder with that manager's unlock key, the file of its operator, and its backup and
+/// passphrase.
 const A536225_FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/a536225");
 
 /// A daemon that is not started yet, with the state directory in this archive.
@@ -96,15 +97,18 @@ fn file_of_a536225(name: &str) -> String {
     fs::read_to_string(Path::new(A536225_FILES).join(name)).expect("test data")
 }
 
-/// Both have one node ID, and so one folder for secrets: they cannot run at the same time.
+/// The two managers run one after the other, because they have the same node ID, and so the same
+/// folder for secrets.
 #[test]
 fn locked_state_directory_and_backup_of_a536225_open_with_all_data() {
     check_cluster_of_a536225(&unlocked_a536225());
     check_cluster_of_a536225(&restored_a536225());
-    // Another user could not run this test after it.
+
+    // If the folder for secrets stayed, its owner would be the only user who can run this test.
     fs::remove_dir_all(format!("/dev/shm/swarmd-{A536225_NODE}.processes")).ok();
 }
 
+/// Starts a manager on the release's state directory, and unlocks it with the release's key.
 fn unlocked_a536225() -> Daemon {
     let mut daemon = unpacked(A536225);
     start_locked(&mut daemon);
@@ -112,6 +116,7 @@ fn unlocked_a536225() -> Daemon {
     daemon
 }
 
+/// Starts a manager on a state directory that is restored from the release's backup.
 fn restored_a536225() -> Daemon {
     let mut daemon = Daemon::at(Place::here("old-1"));
     let state = daemon.state();
@@ -121,6 +126,8 @@ fn restored_a536225() -> Daemon {
     daemon
 }
 
+/// Checks that a manager has the objects, the unlock key and the operator that the release has
+/// written.
 fn check_cluster_of_a536225(daemon: &Daemon) {
     for (command, text) in [
         ("node ls -q", A536225_NODE),
@@ -130,14 +137,24 @@ fn check_cluster_of_a536225(daemon: &Daemon) {
     ] {
         await_output(daemon, command, text);
     }
+
     await_key(daemon, &file_of_a536225("unlock-key"));
+    check_operator_of_a536225(daemon);
+
+    // A new task prints the stored secret and config.
+    daemon.swarmctl("service scale shop_web=1");
+    await_output(daemon, "service logs shop_web", "planted-secret color=blue");
+}
+
+/// Checks that the release's operator file still gives the rights of a deployer, and no others.
+fn check_operator_of_a536225(daemon: &Daemon) {
+    let former_address = "127.0.0.1:24242";
     let credentials =
-        file_of_a536225("operator.json").replace("127.0.0.1:24242", &swarm::address(daemon));
+        file_of_a536225("operator.json").replace(former_address, &swarm::address(daemon));
     let mut file = tempfile::NamedTempFile::new().expect("a file");
     file.write_all(credentials.as_bytes()).expect("written");
+
     let deployer = Context(file.path().to_owned());
     assert!(deployer.ok("service ls").contains("shop_web"));
     deployer.denied("cluster unlock-key", "deployer");
-    daemon.swarmctl("service scale shop_web=1");
-    await_output(daemon, "service logs shop_web", "planted-secret color=blue");
 }
