@@ -1,124 +1,203 @@
-//! What becomes of unusual and of malformed messages.
+//! What becomes of unusual and of malformed messages. A `|` stands for the end of a line.
 
-use std::{io::ErrorKind, thread::sleep, time::Duration};
+use std::{io::ErrorKind, net::TcpListener, thread::sleep, time::Duration};
 
-use super::{GET, OK, RoutedCluster, read_until, receive, send};
+use super::{END_OF_HEAD, GET, OK, RoutedCluster, read_until, receive, respond_and_close, send};
 use crate::volume_data::assert_has;
 
-/// A request, the end of what the task gets, a part of that, and a part that it must not have.
-const REQUESTS: &[[&str; 4]] = &[
-    [
-        "PURGE /a%2Fb//c;d?e=%zz;f HTTP/1.1|Host: A.:1||",
-        "||",
-        "PURGE /a%2Fb//c;d?e=%zz;f HTTP/1.1|Host: A.:1|",
-        "Length",
-    ],
-    ["GET http://a/x HTTP/1.1|Host: other||", "||", "GET /x HTTP/1.1|Host: a|", "other"],
-    ["GET http://a?q HTTP/1.0||", "||", "GET /?q HTTP/1.1|", "Transfer"],
-    [
-        "GET /cut?q HTTP/1.1|Host: a|X-Forwarded-Prefix: /forged||",
-        "X-Forwarded-Prefix: /cut||",
-        "GET /?q ",
-        "forged",
-    ],
-    [
-        "GET / HTTP/1.1|Host: a|X-Forwarded-For: forged|Connection: x-forwarded-for||",
-        "||",
-        "X-Forwarded-For: 127.0.0.1|",
-        "forged",
-    ],
-    ["GET / HTTP/1.1|Host: a|Connection: Upgrade|Upgrade: h2c||", "||", "Host: a", "h2c"],
-    [
-        "GET / HTTP/1.1|Host: a|Transfer-Encoding: chunked|Trailer: x||1;e=f|b|0|X: y||",
-        "1|b|0|X: y||",
-        "chunked",
-        "e=f",
-    ],
-    [
-        "POST / HTTP/1.1|Host: a|Content-Length: 1|Transfer-Encoding: chunked||2|bb|0||",
-        "2|bb|0||",
-        "chunked",
-        "Length",
-    ],
-    ["POST / HTTP/1.1|Host: a||", "||", "Content-Length: 0", "chunked"],
-];
+/// A request of a client, and what the task gets of it.
+struct ForwardedRequest {
+    sent: &'static str,
+    ends_with: &'static str,
+    has: &'static str,
+    lacks: &'static str,
+}
 
-/// The response of a task, and a part of what the client gets.
-const RESPONSES: &[[&str; 2]] = &[
-    ["HTTP/1.0 200 OK||to the end", "A|to the end|0||"],
-    [
-        "HTTP/1.1 100 Continue||HTTP/1.1 299 Odd|Connection: close|Set-Cookie: a|Set-Cookie: b||",
-        "Set-Cookie: a|Set-Cookie: b|",
-    ],
-    ["HTTP/1.1 200 OK|Connection: close|Content-Length: 2|Content-Length: 2||ab", "||ab"],
-    [
-        "HTTP/1.1 200 OK|Connection: close|Content-Length: 1|Transfer-Encoding: chunked||2|ab|0||",
-        "2|ab|0||",
-    ],
-    ["HTTP/1.1 200 OK|Content-Length: 1|Content-Length: 2||ab", "502"],
-    ["HTTP/1.1 101 OK|Upgrade: unasked||", "502"],
-    ["SSH-2.0|", "502"],
-];
-
-const REFUSED: &[[&str; 2]] = &[
-    ["GET / HTTP/1.1|Host: b||", "404"],
-    ["GET / HTTP/1.1||", "400"],
-    ["GET / HTTP/1.1|Host: a|Host: b||", "400"],
-    ["GET /cut/%2e%2e/ HTTP/1.1|Host: a||", "400"],
-    ["POST / HTTP/1.1|Host: a|Content-Length: 1|Content-Length: 2||", "400"],
-    ["POST / HTTP/1.1|Host: a|Transfer-Encoding : chunked||", "400"],
-    ["POST / HTTP/1.1|Host: a|Transfer-Encoding: chunked, identity||", "400"],
-    ["POST / HTTP/1.1|Host: a|Transfer-Encoding: gzip, chunked||", "501"],
-    ["CONNECT a:1 HTTP/1.1|Host: a||", "501"],
+const FORWARDED_REQUESTS: &[ForwardedRequest] = &[
+    // An unknown method, an odd path and an odd host pass unchanged.
+    ForwardedRequest {
+        sent: "PURGE /a%2Fb//c;d?e=%zz;f HTTP/1.1|Host: A.:1||",
+        ends_with: END_OF_HEAD,
+        has: "PURGE /a%2Fb//c;d?e=%zz;f HTTP/1.1|Host: A.:1|",
+        lacks: "Length",
+    },
+    // The host of an absolute URL wins over the header.
+    ForwardedRequest {
+        sent: "GET http://a/x HTTP/1.1|Host: other||",
+        ends_with: END_OF_HEAD,
+        has: "GET /x HTTP/1.1|Host: a|",
+        lacks: "other",
+    },
+    ForwardedRequest {
+        sent: "GET http://a?q HTTP/1.0||",
+        ends_with: END_OF_HEAD,
+        has: "GET /?q HTTP/1.1|",
+        lacks: "Transfer",
+    },
+    // A client can neither forge nor remove forwarding headers.
+    ForwardedRequest {
+        sent: "GET /cut?q HTTP/1.1|Host: a|X-Forwarded-Prefix: /forged||",
+        ends_with: "X-Forwarded-Prefix: /cut||",
+        has: "GET /?q ",
+        lacks: "forged",
+    },
+    ForwardedRequest {
+        sent: "GET / HTTP/1.1|Host: a|X-Forwarded-For: forged|Connection: x-forwarded-for||",
+        ends_with: END_OF_HEAD,
+        has: "X-Forwarded-For: 127.0.0.1|",
+        lacks: "forged",
+    },
+    // Requests inside an upgrade to h2c would bypass the routes.
+    ForwardedRequest {
+        sent: "GET / HTTP/1.1|Host: a|Connection: Upgrade|Upgrade: h2c||",
+        ends_with: END_OF_HEAD,
+        has: "Host: a",
+        lacks: "h2c",
+    },
+    // Trailers pass, and chunk extensions do not.
+    ForwardedRequest {
+        sent: "GET / HTTP/1.1|Host: a|Transfer-Encoding: chunked|Trailer: x||1;e=f|b|0|X: y||",
+        ends_with: "1|b|0|X: y||",
+        has: "chunked",
+        lacks: "e=f",
+    },
+    // A POST gets exactly one framing.
+    ForwardedRequest {
+        sent: "POST / HTTP/1.1|Host: a|Content-Length: 1|Transfer-Encoding: chunked||2|bb|0||",
+        ends_with: "2|bb|0||",
+        has: "chunked",
+        lacks: "Length",
+    },
+    ForwardedRequest {
+        sent: "POST / HTTP/1.1|Host: a||",
+        ends_with: END_OF_HEAD,
+        has: "Content-Length: 0",
+        lacks: "chunked",
+    },
 ];
 
 #[test]
 fn messages_keep_their_meaning_or_are_refused() {
-    let cluster = RoutedCluster::start(None);
+    let cluster = RoutedCluster::start();
     let backend = cluster.backend("--http host=a,tls=off --http host=a,tls=off,path=/cut,strip");
-    REFUSED.iter().for_each(|[request, status]| cluster.await_head(request, status));
-    for [request, end, kept, removed] in REQUESTS {
-        let mut client = cluster.request(request);
-        let (mut server, seen) = receive(&backend, end);
-        assert!(seen.contains(kept) && !seen.contains(removed), "{request}: {seen}");
+
+    unroutable_and_ambiguous_requests_are_refused(&cluster);
+    requests_keep_their_meaning(&cluster, &backend);
+    responses_keep_their_meaning_or_become_502(&cluster, &backend);
+    forwarding_headers_of_a_trusted_proxy_count(&cluster, &backend);
+}
+
+fn unroutable_and_ambiguous_requests_are_refused(cluster: &RoutedCluster) {
+    for (request, status) in [
+        ("GET / HTTP/1.1|Host: b||", "404"),
+        ("GET / HTTP/1.1||", "400"),
+        ("GET / HTTP/1.1|Host: a|Host: b||", "400"),
+        ("GET /cut/%2e%2e/ HTTP/1.1|Host: a||", "400"),
+        ("POST / HTTP/1.1|Host: a|Content-Length: 1|Content-Length: 2||", "400"),
+        ("POST / HTTP/1.1|Host: a|Transfer-Encoding : chunked||", "400"),
+        ("POST / HTTP/1.1|Host: a|Transfer-Encoding: chunked, identity||", "400"),
+        ("POST / HTTP/1.1|Host: a|Transfer-Encoding: gzip, chunked||", "501"),
+        ("CONNECT a:1 HTTP/1.1|Host: a||", "501"),
+    ] {
+        cluster.await_head(request, status);
+    }
+}
+
+fn requests_keep_their_meaning(cluster: &RoutedCluster, backend: &TcpListener) {
+    for ForwardedRequest { sent, ends_with, has, lacks } in FORWARDED_REQUESTS {
+        let mut client = cluster.request(sent);
+        let (mut server, received) = receive(backend, ends_with);
+        assert!(received.contains(has), "{sent}: {received}");
+        assert!(!received.contains(lacks), "{sent}: {received}");
+
         send(&mut server, OK);
-        read_until(&mut client, "200 OK").unwrap();
+        read_until(&mut client, "200 OK").expect("the response");
     }
-    for [response, expected] in RESPONSES {
+}
+
+fn responses_keep_their_meaning_or_become_502(cluster: &RoutedCluster, backend: &TcpListener) {
+    for (response_of_task, part_for_client) in [
+        ("HTTP/1.0 200 OK||to the end", "A|to the end|0||"),
+        (
+            "HTTP/1.1 100 Continue||\
+             HTTP/1.1 299 Odd|Connection: close|Set-Cookie: a|Set-Cookie: b||",
+            "Set-Cookie: a|Set-Cookie: b|",
+        ),
+        ("HTTP/1.1 200 OK|Connection: close|Content-Length: 2|Content-Length: 2||ab", "||ab"),
+        (
+            "HTTP/1.1 200 OK|Connection: close|Content-Length: 1|Transfer-Encoding: chunked||\
+             2|ab|0||",
+            "2|ab|0||",
+        ),
+        ("HTTP/1.1 200 OK|Content-Length: 1|Content-Length: 2||ab", "502"),
+        ("HTTP/1.1 101 OK|Upgrade: unasked||", "502"),
+        ("SSH-2.0|", "502"),
+    ] {
         let mut client = cluster.request(GET);
-        send(&mut receive(&backend, "||").0, response);
-        read_until(&mut client, expected).unwrap();
+        respond_and_close(backend, response_of_task);
+        read_until(&mut client, part_for_client).expect(response_of_task);
     }
+}
+
+fn forwarding_headers_of_a_trusted_proxy_count(cluster: &RoutedCluster, backend: &TcpListener) {
     cluster.manager.swarmctl("cluster update default --http-trusted-proxies 127.0.0.0/8");
     cluster.manager.swarmctl("service update web --http-add b");
     cluster.await_head("GET / HTTP/1.1|Host: b||", "308");
+
+    // A request that has reached the trusted proxy over HTTPS is not redirected.
     let _client =
         cluster.request("GET / HTTP/1.1|Host: b|X-Forwarded-Proto: https|X-Forwarded-For: ::2||");
-    receive(&backend, "X-Forwarded-For: ::2, 127.0.0.1|");
+    receive(backend, "X-Forwarded-For: ::2, 127.0.0.1|");
 }
 
 #[test]
 fn bodies_stream_and_only_harmless_requests_are_repeated() {
-    let cluster = RoutedCluster::start(None);
+    let cluster = RoutedCluster::start();
     let backend = cluster.backend("--http host=a,tls=off --http host=quick,tls=off,timeout=1s");
-    for (request, deliveries) in [
-        (GET, 2),
-        ("POST / HTTP/1.1|Host: a||", 1),
-        ("PUT / HTTP/1.1|Host: a|Content-Length: 1||a", 1),
+
+    only_idempotent_requests_without_a_body_are_repeated(&cluster, &backend);
+    bodies_stream_and_only_a_complete_request_times_out(&cluster, &backend);
+}
+
+fn only_idempotent_requests_without_a_body_are_repeated(
+    cluster: &RoutedCluster,
+    backend: &TcpListener,
+) {
+    for (method, request, deliveries) in [
+        ("GET ", GET, 2),
+        ("POST", "POST / HTTP/1.1|Host: a||", 1),
+        ("PUT ", "PUT / HTTP/1.1|Host: a|Content-Length: 1||a", 1),
     ] {
         let mut client = cluster.request(request);
-        (0..deliveries).for_each(|_| assert_has(&receive(&backend, "||").1, &request[..4]));
-        read_until(&mut client, "502").unwrap();
+
+        // The task closes each connection without a response.
+        for _ in 0..deliveries {
+            let (_server, head) = receive(backend, END_OF_HEAD);
+            assert_has(&head, method);
+        }
+
+        read_until(&mut client, "502").expect("the proxy gives up");
     }
-    // The timeout has not begun while the request is incomplete.
+}
+
+fn bodies_stream_and_only_a_complete_request_times_out(
+    cluster: &RoutedCluster,
+    backend: &TcpListener,
+) {
+    // The route's timeout of one second does not begin while the request is incomplete.
     let mut client = cluster.request("POST / HTTP/1.1|Host: quick|Content-Length: 9||first");
-    let (mut server, _) = receive(&backend, "first");
+    let (mut server, _) = receive(backend, "first");
     sleep(Duration::from_millis(1500));
+
     send(&mut server, "HTTP/1.1 200 OK|Transfer-Encoding: chunked||5|event|");
-    read_until(&mut client, "event").unwrap();
+    read_until(&mut client, "event").expect("the response streams");
     send(&mut client, "last");
-    read_until(&mut server, "last").unwrap();
+    read_until(&mut server, "last").expect("the request streams");
+
+    // A response that breaks off must not look complete.
     drop(server);
-    assert_eq!(read_until(&mut client, "0||").unwrap_err().kind(), ErrorKind::ConnectionReset);
+    let error = read_until(&mut client, "0||").expect_err("there is no last chunk");
+    assert_eq!(error.kind(), ErrorKind::ConnectionReset);
+
     cluster.await_head("POST / HTTP/1.1|Host: quick|Content-Length: 1||a", "504");
 }

@@ -1,9 +1,14 @@
 //! Canaries and autoscaling by the requests that a proxy counts.
 
-use std::thread;
+use std::{thread, time::Duration};
 
-use super::{GET, RoutedCluster, read_until};
-use crate::{daemon::eventually, volume_data::assert_has, volumes::await_output};
+use super::{GET, RoutedCluster, read_head};
+use crate::{
+    checks::{require, swarmctl_with_script},
+    daemon::eventually,
+    volume_data::assert_has,
+    volumes::await_output,
+};
 
 /// Answers with the status in `STATUS`, and never to a POST.
 const SERVER: &str = "
@@ -13,51 +18,60 @@ class Handler(h.BaseHTTPRequestHandler):
     def do_POST(self): self.rfile.read()
 h.ThreadingHTTPServer(('127.0.0.1', int(os.environ['SWARM_PORT_80'])), Handler).serve_forever()";
 
+/// Starts a cluster with the service `web`, which runs [`SERVER`] and answers with 200.
 fn start(flags: &str) -> RoutedCluster {
-    let cluster = RoutedCluster::start(None);
+    let cluster = RoutedCluster::start();
     let line = format!(
         "service create --name web --http host=a,tls=off --env STATUS=200 {flags} host python3 -c"
     );
-    assert!(
-        cluster
-            .manager
-            .run_words(&Vec::from_iter(line.split(' ').chain([SERVER])))
-            .status
-            .success()
-    );
+    swarmctl_with_script(&cluster.manager, &line, SERVER);
     cluster
+}
+
+/// Updates `web` and waits for the result. Meanwhile it sends the requests by which canaries are
+/// judged.
+fn update_under_load(cluster: &RoutedCluster, flags: &str) -> Result<String, String> {
+    let line = format!("service update web --wait {flags}");
+    thread::scope(|scope| {
+        let update = scope.spawn(|| cluster.manager.try_swarmctl(&line));
+        while !update.is_finished() {
+            read_head(&mut cluster.request(GET));
+            thread::sleep(Duration::from_millis(20));
+        }
+        update.join().expect("swarmctl starts")
+    })
+}
+
+/// Waits until one task is left, and checks by its status which version that is.
+#[track_caller]
+fn assert_remaining_task_answers(cluster: &RoutedCluster, status: &str) {
+    eventually("one task", || {
+        let tasks = cluster.worker.tasks();
+        require(tasks.len() == 1, format!("{tasks:?}"))
+    });
+    assert_has(&read_head(&mut cluster.request(GET)), status);
 }
 
 #[test]
 fn healthy_canary_with_errors_is_rolled_back_and_a_good_one_is_promoted() {
     let cluster = start("--canary 1");
     cluster.await_head(GET, "200");
-    for (flags, decision, status) in [
-        ("STATUS=500", "canary-failed", "200"),
-        ("STATUS=201 --canary-promote 3s", "healthy for 3s; 0 errors in", "201"),
-    ] {
-        thread::scope(|scope| {
-            let update = scope.spawn(|| {
-                cluster.manager.try_swarmctl(&format!("service update web --wait --env {flags}"))
-            });
-            while !update.is_finished() {
-                read_until(&mut cluster.request(GET), "||").unwrap();
-                thread::sleep(std::time::Duration::from_millis(20));
-            }
-            assert_eq!(update.join().unwrap().is_ok(), status == "201");
-        });
-        await_output(&cluster.manager, "service explain web", decision);
-        eventually("one task", || {
-            (cluster.worker.tasks().len() == 1).then_some(()).ok_or_else(String::new)
-        });
-        assert_has(&read_until(&mut cluster.request(GET), "||").unwrap(), status);
-    }
+
+    update_under_load(&cluster, "--env STATUS=500").expect_err("it is rolled back");
+    await_output(&cluster.manager, "service explain web", "canary-failed");
+    assert_remaining_task_answers(&cluster, "200");
+
+    update_under_load(&cluster, "--env STATUS=201 --canary-promote 3s").expect("it is promoted");
+    await_output(&cluster.manager, "service explain web", "healthy for 3s; 0 errors in");
+    assert_remaining_task_answers(&cluster, "201");
 }
 
 #[test]
 fn request_wakes_a_service_and_open_ones_make_it_grow() {
     let cluster = start("--replicas 0 --autoscale 0-2 --autoscale-requests 1");
-    assert_has(&read_until(&mut cluster.request(GET), "||").unwrap(), "200");
-    let _open = [(); 8].map(|()| cluster.request("POST / HTTP/1.1|Host: a||"));
+    assert_has(&read_head(&mut cluster.request(GET)), "200");
+
+    // The server never answers a POST.
+    let _open = Vec::from_iter((0..8).map(|_| cluster.request("POST / HTTP/1.1|Host: a||")));
     await_output(&cluster.manager, "service explain web", "autoscaled: from 1 to 2");
 }

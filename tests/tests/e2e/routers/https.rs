@@ -4,7 +4,10 @@ use std::{
     fs,
     path::Path,
     process::{Child, Command, Stdio},
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     thread,
     time::Duration,
 };
@@ -13,63 +16,113 @@ use serde_json::json;
 
 use super::{CLIENT, Hosts};
 use crate::{
+    checks::{require, swarmctl_with_script},
     daemon::{Daemon, eventually},
     docker_engine::IMAGE,
-    http_routes::https_get,
-    network::within,
+    http_routes::{HttpsPage, https_get},
+    network::{Network, within},
     volume_data::assert_has,
     volumes::await_output,
 };
 
 const HOST: &str = "shop.example.com";
 
-/// The authority and its name server, on the machine of the client. All names lead to the last host.
-struct Pebble([Child; 2]);
+/// The host to which all names lead, so the authority sends its challenges there.
+const CHALLENGED_HOST: usize = 2;
+
+/// The authority and its name server, on the machine of the client. Dropping it ends both.
+struct Pebble {
+    name_server: Child,
+    authority: Child,
+}
 
 impl Pebble {
-    fn start(hosts: &Hosts, folder: &Path) -> Self {
-        let own = rcgen::generate_simple_self_signed([hosts.network.host(CLIENT)]).expect("a name");
-        let config = json!({"pebble": {
-            "listenAddress": ":14000", "managementListenAddress": ":15000", "certificate": "own.crt", "privateKey": "own.key",
-            "httpPort": 80, "tlsPort": 443,
-        }});
-        for (name, text) in [
-            ("own.crt", own.cert.pem()),
-            ("own.key", own.signing_key.serialize_pem()),
-            ("config", config.to_string()),
-        ] {
-            fs::write(folder.join(name), text).expect("a file");
-        }
-        let names = format!(
+    fn start(network: &Network, folder: &Path) -> Self {
+        Self::write_config(network, folder);
+
+        // The empty flags turn off the answers to challenges, which must come from the cluster.
+        let flags = format!(
             "-http01= -https01= -tlsalpn01= -defaultIPv6= -defaultIPv4={}",
-            hosts.network.host(2)
+            network.host(CHALLENGED_HOST)
         );
-        Self(
-            [
-                ("pebble-challtestsrv", &*names),
-                ("pebble", "-config=config -dnsserver=127.0.0.1:8053"),
-            ]
-            .map(|(program, flags)| {
-                let mut command = Command::new(program);
-                command.args(flags.split(' ')).current_dir(folder).stdout(Stdio::null());
-                command.envs([
-                    ("PEBBLE_VA_NOSLEEP", "1"),
-                    ("PEBBLE_AUTHZREUSE", "0"),
-                    ("PEBBLE_WFE_NONCEREJECT", "0"),
-                ]);
-                within(&hosts.network.file(CLIENT), || command.spawn())
-                    .expect("pebble is installed")
-            }),
-        )
+        let name_server = Self::spawn(network, folder, "pebble-challtestsrv", &flags);
+        let authority =
+            Self::spawn(network, folder, "pebble", "-config=config -dnsserver=127.0.0.1:8053");
+        Self { name_server, authority }
+    }
+
+    /// Writes the configuration, and the certificate `own.crt` with which the authority serves its
+    /// API.
+    fn write_config(network: &Network, folder: &Path) {
+        let own = rcgen::generate_simple_self_signed([network.host(CLIENT)]).expect("a name");
+        fs::write(folder.join("own.crt"), own.cert.pem()).expect("a file");
+        fs::write(folder.join("own.key"), own.signing_key.serialize_pem()).expect("a file");
+
+        let config = json!({"pebble": {
+            "listenAddress": ":14000",
+            "managementListenAddress": ":15000",
+            "certificate": "own.crt",
+            "privateKey": "own.key",
+            "httpPort": 80,
+            "tlsPort": 443,
+        }});
+        fs::write(folder.join("config"), config.to_string()).expect("a file");
+    }
+
+    /// Starts one of Pebble's programs, without its random delays, reuses and refusals.
+    fn spawn(network: &Network, folder: &Path, program: &str, flags: &str) -> Child {
+        let mut command = Command::new(program);
+        command.args(flags.split(' ')).current_dir(folder).stdout(Stdio::null());
+        command.envs([
+            ("PEBBLE_VA_NOSLEEP", "1"),
+            ("PEBBLE_AUTHZREUSE", "0"),
+            ("PEBBLE_WFE_NONCEREJECT", "0"),
+        ]);
+
+        within(&network.file(CLIENT), || command.spawn()).expect("pebble is installed")
     }
 }
 
 impl Drop for Pebble {
     fn drop(&mut self) {
-        self.0.iter_mut().for_each(|it| _ = it.kill().and_then(|()| it.wait()));
+        for process in [&mut self.name_server, &mut self.authority] {
+            if process.kill().is_ok() {
+                process.wait().ok();
+            }
+        }
     }
 }
 
+/// A client outside the cluster that trusts only the root of the authority.
+struct Browser {
+    network: Arc<Network>,
+    root: String,
+}
+
+impl Browser {
+    /// Requests the page through the proxy of one host.
+    fn get(&self, host: usize) -> Result<HttpsPage, String> {
+        let ip = self.network.host(host);
+        within(&self.network.file(CLIENT), || https_get(&ip, 443, HOST, &self.root))
+    }
+
+    /// Requests the page through each host in turn until `is_done` is set. Returns the errors.
+    fn request_until(&self, is_done: &AtomicBool) -> Vec<String> {
+        let mut errors = Vec::new();
+        for host in (0..CLIENT).cycle() {
+            if is_done.load(Relaxed) {
+                break;
+            }
+            thread::sleep(Duration::from_millis(20));
+            if let Err(error) = self.get(host) {
+                errors.push(error);
+            }
+        }
+        errors
+    }
+}
+
+/// Runs `curl` on the client without checking certificates, and returns its output.
 fn curl(hosts: &Hosts, line: &str) -> Result<String, String> {
     let output = within(&hosts.network.file(CLIENT), || {
         Command::new("curl").args(["-ksSf", "--noproxy", "*"]).args(line.split(' ')).output()
@@ -85,65 +138,88 @@ fn curl(hosts: &Hosts, line: &str) -> Result<String, String> {
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn certificate_is_issued_and_no_request_fails() {
-    let (mut hosts, folder) = (Hosts::start(), tempfile::tempdir().unwrap());
-    let (_pebble, network) = (Pebble::start(&hosts, folder.path()), hosts.network.clone());
+    let mut hosts = Hosts::start();
+    let folder = tempfile::tempdir().unwrap();
+    let _pebble = Pebble::start(&hosts.network, folder.path());
     let root = eventually("the authority", || curl(&hosts, "https://127.0.0.1:15000/roots/0"));
-    let get =
-        |host| within(&network.file(CLIENT), || https_get(&network.host(host), 443, HOST, &root));
-    let line = format!(
-        "service create --name web --replicas 3 --http {HOST}:81 --update-order start-first --update-monitor 100ms {IMAGE} sh -c"
-    );
-    let script = "echo page >/index.html; trap exit TERM; httpd -f -p 81 -h / & wait";
-    assert!(
-        hosts
-            .manager()
-            .run_words(&Vec::from_iter(line.split(' ').chain([script])))
-            .status
-            .success()
-    );
+    let browser = Browser { network: hosts.network.clone(), root };
 
-    // HTTP-01 fails, so the next attempt uses TLS-ALPN-01. The renewal uses HTTP-01 again.
-    let block =
-        |verb| network.run(2, &format!("iptables {verb} INPUT -p tcp --dport 80 -j REJECT"));
-    block("-I");
-    hosts.manager().swarmctl(&format!(
-        "cluster update default --acme https://{}:14000/dir --acme-ca {}/own.crt",
-        network.host(CLIENT),
-        folder.path().display()
-    ));
-    await_output(hosts.manager(), "http ls", "connection refused");
-    hosts.manager().swarmctl(&format!("http renew {HOST}"));
-    hosts.manager().await_replicas("web", "3/3");
-    let [first, ..] = [0, 1, 2].map(|host| eventually("a trusted page", || get(host)).0);
-    block("-D");
-    assert_has(
-        &curl(&hosts, &format!("-i --resolve {HOST}:443:{} https://{HOST}", network.host(1)))
-            .unwrap(),
-        "HTTP/2 200",
-    );
+    create_web_service(hosts.manager());
+    let certificate = obtain_certificate_without_port_80(&hosts, &browser, folder.path());
+    proxy_speaks_http_2(&hosts);
 
     let is_done = AtomicBool::new(false);
     thread::scope(|scope| {
-        let requests = (0..CLIENT)
-            .cycle()
-            .take_while(|_| !is_done.load(Relaxed))
-            .inspect(|_| thread::sleep(Duration::from_millis(20)));
-        let load = scope.spawn(|| Vec::from_iter(requests.filter_map(|host| get(host).err())));
-        let faults = scope.spawn(|| {
-            hosts.manager().swarmctl(&format!("http renew {HOST}"));
-            eventually("another certificate", || {
-                (get(1)?.0 != first).then_some(()).ok_or_else(String::new)
-            });
+        let load = scope.spawn(|| browser.request_until(&is_done));
+        // The steps have a thread of their own, so that the load also ends if one of them panics.
+        let steps = scope.spawn(|| {
+            renew_certificate(hosts.manager(), &browser, &certificate);
             hosts.manager().swarmctl("node drain h2");
             hosts.manager().swarmctl("service update web --force --wait");
-            hosts.nodes.iter_mut().for_each(Daemon::kill);
-            (0..CLIENT).for_each(|host| assert_has(&get(host).unwrap().1, "page"));
-            hosts.nodes[0].launch();
-            hosts.nodes[1..].iter_mut().for_each(Daemon::spawn);
-            await_output(hosts.manager(), "network check ingress", "OK: 3 machines");
+            proxies_serve_while_all_daemons_restart(&mut hosts, &browser);
         });
-        let faults = faults.join();
+        let outcome = steps.join();
         is_done.store(true, Relaxed);
-        assert_eq!((faults.is_ok(), load.join().unwrap()), (true, Vec::new()));
+
+        let errors = load.join().unwrap();
+        assert!(errors.is_empty(), "{errors:?}");
+        outcome.expect("all steps succeed");
     });
+}
+
+/// Creates three containers behind the route of [`HOST`], whose updates start new tasks first.
+fn create_web_service(manager: &Daemon) {
+    let line = format!(
+        "service create --name web --replicas 3 --http {HOST}:81 --update-order start-first \
+         --update-monitor 100ms {IMAGE} sh -c"
+    );
+    let script = "echo page >/index.html; trap exit TERM; httpd -f -p 81 -h / & wait";
+    swarmctl_with_script(manager, &line, script);
+}
+
+/// Lets the challenge HTTP-01 fail, so that the next attempt uses TLS-ALPN-01. Returns the
+/// certificate once every host serves a trusted one.
+fn obtain_certificate_without_port_80(hosts: &Hosts, browser: &Browser, folder: &Path) -> Vec<u8> {
+    let manager = hosts.manager();
+    let rule = "INPUT -p tcp --dport 80 -j REJECT";
+    hosts.network.run(CHALLENGED_HOST, &format!("iptables -I {rule}"));
+
+    manager.swarmctl(&format!(
+        "cluster update default --acme https://{}:14000/dir --acme-ca {}/own.crt",
+        hosts.network.host(CLIENT),
+        folder.display()
+    ));
+    await_output(manager, "http ls", "connection refused");
+
+    // The request for a renewal ends the back-off.
+    manager.swarmctl(&format!("http renew {HOST}"));
+    manager.await_replicas("web", "3/3");
+    let [page, ..] = [0, 1, 2].map(|host| eventually("a trusted page", || browser.get(host)));
+
+    hosts.network.run(CHALLENGED_HOST, &format!("iptables -D {rule}"));
+    page.certificate
+}
+
+fn proxy_speaks_http_2(hosts: &Hosts) {
+    let line = format!("-i --resolve {HOST}:443:{} https://{HOST}", hosts.network.host(1));
+    assert_has(&curl(hosts, &line).expect("a page"), "HTTP/2 200");
+}
+
+/// Requests a renewal, which uses HTTP-01 again, and waits until a proxy serves its result.
+fn renew_certificate(manager: &Daemon, browser: &Browser, old: &[u8]) {
+    manager.swarmctl(&format!("http renew {HOST}"));
+    eventually("another certificate", || {
+        require(browser.get(1)?.certificate != old, "the old one")
+    });
+}
+
+fn proxies_serve_while_all_daemons_restart(hosts: &mut Hosts, browser: &Browser) {
+    hosts.nodes.iter_mut().for_each(Daemon::kill);
+    for host in 0..CLIENT {
+        assert_has(&browser.get(host).expect("the proxy runs").response, "page");
+    }
+
+    hosts.nodes[0].launch();
+    hosts.nodes[1..].iter_mut().for_each(Daemon::spawn);
+    await_output(hosts.manager(), "network check ingress", "OK: 3 machines");
 }
