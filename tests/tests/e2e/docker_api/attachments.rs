@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::{Hosts, get, request};
-use crate::{daemon::eventually, docker_engine::IMAGE};
+use super::{Hosts, IdleNode, get, request};
+use crate::{daemon::eventually, docker_engine::IMAGE, volume_data::assert_has};
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
@@ -39,9 +39,13 @@ fn containers_on_two_hosts_find_each_other_until_they_are_removed() {
     let listed = hosts.nodes[1].docker("network ls --format {{.Name}}/{{.Driver}}");
     assert_eq!(listed, "back/overlay\nbridge/bridge\nfront/overlay\nhost/host\nnone/null");
 
-    answers_agree_on_a_worker(&hosts);
-    addresses_and_names_follow_their_container(&hosts);
-    task_joins_a_further_network(&hosts);
+    let manager = &hosts.nodes[0];
+    let worker = &hosts.nodes[1];
+    worker_describes_a_network_as_the_manager_does(manager, worker);
+    containers_show_their_aliases_and_overlay_addresses(manager, worker);
+    container_is_created_with_two_networks(worker);
+    addresses_and_names_follow_their_container(manager, worker);
+    task_joins_a_further_network(manager, worker);
 
     hosts.nodes.iter_mut().for_each(|node| node.restart());
     hosts.nodes[1].docker("stop --time 0 client");
@@ -64,46 +68,57 @@ fn containers_on_two_hosts_find_each_other_until_they_are_removed() {
     hosts.engines[0].await_clean();
 }
 
-fn answers_agree_on_a_worker(hosts: &Hosts) {
-    let (manager, worker) = (&hosts.nodes[0], &hosts.nodes[1]);
-    let endpoints =
-        &get(&worker.socket(), "/containers/client/json")["NetworkSettings"]["Networks"];
-    assert_eq!(endpoints.as_object().map(|all| all.len()), Some(2), "{endpoints}");
+/// Tools pass the network ID of a container to other calls, so all of them must know that ID.
+fn worker_describes_a_network_as_the_manager_does(manager: &IdleNode, worker: &IdleNode) {
+    let container = get(&worker.socket(), "/containers/client/json");
+    let endpoints = &container["NetworkSettings"]["Networks"];
+    assert_eq!(endpoints.as_object().expect("a map").len(), 2, "{endpoints}");
     let id = endpoints["back"]["NetworkID"].as_str().expect("an ID");
-    let inspect = format!(
-        "network inspect -f {{{{.Id}}}}{{{{.Labels}}}}{{{{.Internal}}}}{{{{.Attachable}}}} {id}"
-    );
+
+    let fields = "{{.Id}}{{.Labels}}{{.Internal}}{{.Attachable}}";
+    let inspect = format!("network inspect -f {fields} {id}");
     assert_eq!(worker.docker(&inspect), manager.docker(&inspect));
+
     assert_eq!(worker.docker(&format!("ps --format {{{{.Names}}}} -f network={id}")), "client");
     assert_eq!(worker.docker("network ls -q --no-trunc -f label=a=b"), id);
-    assert!(
-        worker
-            .docker(&format!("events --since 1h --until 0s -f network={id}"))
-            .contains(&format!("network connect {id}"))
-    );
-    assert_eq!(
-        manager.docker("inspect -f {{.NetworkSettings.Networks.front.Aliases}} web"),
-        "[www]"
-    );
-    assert!(!worker.docker("exec client busybox hostname -i").contains("172."));
+    let events = worker.docker(&format!("events --since 1h --until 0s -f network={id}"));
+    assert_has(&events, &format!("network connect {id}"));
+}
 
-    // What Compose sends, whichever version the engine has.
-    ["one", "two"].iter().for_each(|name| drop(worker.docker(&format!("network create {name}"))));
-    let endpoints =
-        json!({ "EndpointsConfig": { "one": {}, "two": { "MacAddress": "02:00:00:00:00:07" } } });
-    let body = json!({ "Image": IMAGE, "HostConfig": { "NetworkMode": "two" }, "NetworkingConfig": endpoints });
+fn containers_show_their_aliases_and_overlay_addresses(manager: &IdleNode, worker: &IdleNode) {
+    let aliases = manager.docker("inspect -f {{.NetworkSettings.Networks.front.Aliases}} web");
+    assert_eq!(aliases, "[www]");
+
+    let addresses = worker.docker("exec client busybox hostname -i");
+    assert!(!addresses.contains("172."), "other hosts cannot reach a bridge: {addresses}");
+}
+
+/// Compose names all networks of a container in one request, whichever version the engine has.
+fn container_is_created_with_two_networks(worker: &IdleNode) {
+    worker.docker("network create one");
+    worker.docker("network create two");
+
+    let mac = "02:00:00:00:00:07";
+    let body = json!({
+        "Image": IMAGE,
+        "HostConfig": { "NetworkMode": "two" },
+        "NetworkingConfig": { "EndpointsConfig": { "one": {}, "two": { "MacAddress": mac } } },
+    });
     let created = request(&worker.socket(), "POST /containers/create?name=both", &body.to_string());
     assert!(matches!(created, Ok((201, _))), "{created:?}");
+
     worker.docker("start both");
     let links = worker.docker("exec both busybox ip link");
-    assert!(links.contains("eth1") && links.contains("02:00:00:00:00:07"), "{links}");
+    assert_has(&links, "eth1");
+    assert_has(&links, mac);
+
     worker.docker("rm -f both");
     worker.docker("network rm one two");
 }
 
-/// Replaces `db` as Compose does.
-fn addresses_and_names_follow_their_container(hosts: &Hosts) {
-    let (manager, worker) = (&hosts.nodes[0], &hosts.nodes[1]);
+/// Replaces `db` as Compose does: a new container asks for the same address, and gets the name
+/// later.
+fn addresses_and_names_follow_their_container(manager: &IdleNode, worker: &IdleNode) {
     manager
         .docker(&format!("create --name next --network back --ip 10.8.0.77 {IMAGE} httpd -f -h /"));
     manager.docker("kill db");
@@ -111,22 +126,28 @@ fn addresses_and_names_follow_their_container(hosts: &Hosts) {
         Err(error) if error.contains("bad address") => Ok(()),
         other => Err(format!("{other:?}")),
     });
+
     for line in ["rename db former", "rename next db", "start db", "restart -t 0 db", "rm former"] {
         manager.docker(line);
     }
     eventually("the new db", || worker.try_docker("exec client wget -qO- db/seed/file", &[]));
 }
 
-fn task_joins_a_further_network(hosts: &Hosts) {
-    let (manager, worker) = (&hosts.nodes[0], &hosts.nodes[1]);
-    manager.docker(&format!("service create -d --no-resolve-image --name task --network front --constraint node.role==worker {IMAGE}"));
+fn task_joins_a_further_network(manager: &IdleNode, worker: &IdleNode) {
+    manager.docker(&format!(
+        "service create -d --no-resolve-image --name task --network front \
+         --constraint node.role==worker {IMAGE}"
+    ));
     manager.0.await_replicas("task", "1/1");
     let task = worker.docker("ps -qf name=task");
-    for (verb, name) in [("connect", "db"), ("disconnect", "web")] {
-        worker.docker(&format!("network {verb} back {task}"));
-        eventually(name, || {
-            worker.try_docker(&format!("exec {task} wget -qO- {name}/seed/file"), &[])
-        });
-    }
+    let fetch_from =
+        |name| worker.try_docker(&format!("exec {task} wget -qO- {name}/seed/file"), &[]);
+
+    worker.docker(&format!("network connect back {task}"));
+    eventually("an answer in the further network", || fetch_from("db"));
+
+    worker.docker(&format!("network disconnect back {task}"));
+    eventually("an answer in the task's own network", || fetch_from("web"));
+
     manager.docker("service rm task");
 }

@@ -65,6 +65,7 @@ impl IdleNode {
         self.launch_with(&[]);
     }
 
+    /// Starts the daemon with further flags, and waits until its Docker API answers.
     fn launch_with(&mut self, flags: &[&str]) {
         let socket = self.socket().display().to_string();
         self.0.spawn_with_words(&[&["--idle", "--listen-docker-api", &socket], flags].concat());

@@ -3,7 +3,7 @@
 use std::{
     io::{ErrorKind, Read, Write},
     net::{TcpListener, UdpSocket},
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::Command,
     sync::Arc,
 };
@@ -13,200 +13,297 @@ use nix::sys::signal::Signal;
 
 use super::{Hosts, IdleNode};
 use crate::{
+    checks::require,
     daemon::{Daemon, Place, binary, eventually},
     docker_engine::{Engine, IMAGE},
     network::{Network, within},
     routers::clients::{ANSWER_TIMEOUT, connect, get, is_reachable, look_up, serve_name},
+    volume_data::assert_has,
 };
+
+/// The machines of the two servers.
+const MANAGER: usize = 0;
+const WORKER: usize = 1;
 
 /// The machine that translates addresses. It is also the client and the name server.
 const CLOUD: usize = 2;
 
+/// Starts a cluster of two servers that reach each other only at their public addresses. Each has
+/// an address in a subnet that the cluster would otherwise allocate.
 fn start() -> Hosts {
     let mut hosts =
         Hosts { nodes: Vec::new(), engines: Vec::new(), network: Arc::new(Network::of(3)) };
-    let network = &hosts.network;
-    network.run(CLOUD, "sysctl -w net.ipv4.ip_forward=1 net.ipv4.conf.all.send_redirects=0 net.ipv4.conf.cable.send_redirects=0");
-    for host in 0..CLOUD {
-        let (private, public) = (network.host(host), format!("203.0.113.{}", host + 1));
-        network.run(
-            CLOUD,
-            &format!("iptables -t nat -A PREROUTING -d {public} -j DNAT --to {private}"),
-        );
-        network.run(
-            CLOUD,
-            &format!("iptables -t nat -A POSTROUTING -s {private} -j SNAT --to {public}"),
-        );
-        network.run(host, &format!("ip route add default via {}", network.host(CLOUD)));
-        network.run(host, &format!("ip route add blackhole {}", network.host(1 - host)));
-        network.run(host, &format!("ip addr add 10.0.{}.1/{} dev cable", 2 * host, [24, 32][host]));
-        let mut engine = Engine::on(network, host);
-        if host == 0 {
-            engine.end(Signal::SIGTERM);
-            engine.launch_with(&["--dns", &network.host(CLOUD), "--dns-search=corp.example"]);
-        }
-        let mut node = IdleNode(Daemon::at(Place {
-            network: Some(engine.network()),
-            engine: engine.host(),
-            ..Place::here(&format!("h{host}"))
-        }));
-        node.launch_with(&["--gateway-subnet=10.99.0.0/24"][..host]);
-        hosts.nodes.push(node);
-        hosts.engines.push(engine);
-    }
-    hosts.nodes[0].docker("swarm init --advertise-addr 203.0.113.1");
-    let token = hosts.nodes[0].docker("swarm join-token --quiet worker");
-    hosts.nodes[1]
-        .docker(&format!("swarm join --data-path-addr 203.0.113.2 --token {token} 203.0.113.1"));
-    eventually("a described node", || hosts.nodes[0].0.try_swarmctl("node inspect h1"));
+    hosts.network.run(
+        CLOUD,
+        "sysctl -w net.ipv4.ip_forward=1 net.ipv4.conf.all.send_redirects=0 \
+         net.ipv4.conf.cable.send_redirects=0",
+    );
+
+    put_behind_nat(&hosts.network, MANAGER, "203.0.113.1");
+    hosts.network.run(MANAGER, "ip addr add 10.0.0.1/24 dev cable");
+    let mut engine = Engine::on(&hosts.network, MANAGER);
+    engine.end(Signal::SIGTERM);
+    engine.launch_with(&["--dns", &hosts.network.host(CLOUD), "--dns-search=corp.example"]);
+    add_node(&mut hosts, "h0", engine, &[]);
+
+    put_behind_nat(&hosts.network, WORKER, "203.0.113.2");
+    hosts.network.run(WORKER, "ip addr add 10.0.2.1/32 dev cable");
+    let engine = Engine::on(&hosts.network, WORKER);
+    add_node(&mut hosts, "h1", engine, &["--gateway-subnet=10.99.0.0/24"]);
+
+    let manager = &hosts.nodes[MANAGER];
+    let worker = &hosts.nodes[WORKER];
+    manager.docker("swarm init --advertise-addr 203.0.113.1");
+    let token = manager.docker("swarm join-token --quiet worker");
+    worker.docker(&format!("swarm join --data-path-addr 203.0.113.2 --token {token} 203.0.113.1"));
+    eventually("a described node", || manager.0.try_swarmctl("node inspect h1"));
     hosts
 }
 
-/// Creates a web server in the network `app`. Returns the name and the namespace of its container.
-fn serve(hosts: &Hosts, name: &str, host: usize, flags: &str) -> (String, PathBuf) {
-    hosts.nodes[0].docker(&format!(
-        "service create --detach --no-resolve-image --name {name} --constraint node.hostname==h{host} \
-         --stop-signal KILL --network app {flags} {IMAGE} httpd -f -h /"
-    ));
-    hosts.nodes[0].0.await_replicas(name, "1/1");
-    let container = hosts.engines[host].running(name).expect("it answers").concat();
-    let namespace =
-        format!("/proc/{}/ns/net", hosts.engines[host].inspect(&container)["State"]["Pid"]);
-    (container, namespace.into())
+/// Gives a server a public address at the cloud, and cuts its direct path to the other server.
+fn put_behind_nat(network: &Network, server: usize, public: &str) {
+    let private = network.host(server);
+    let inbound = format!("iptables -t nat -A PREROUTING -d {public} -j DNAT --to {private}");
+    let outbound = format!("iptables -t nat -A POSTROUTING -s {private} -j SNAT --to {public}");
+    network.run(CLOUD, &inbound);
+    network.run(CLOUD, &outbound);
+
+    let other_server = if server == MANAGER { WORKER } else { MANAGER };
+    network.run(server, &format!("ip route add default via {}", network.host(CLOUD)));
+    network.run(server, &format!("ip route add blackhole {}", network.host(other_server)));
+}
+
+/// Starts a daemon without a cluster beside an engine, and adds both to `hosts`.
+fn add_node(hosts: &mut Hosts, hostname: &str, engine: Engine, flags: &[&str]) {
+    let place =
+        Place { network: Some(engine.network()), engine: engine.host(), ..Place::here(hostname) };
+    let mut node = IdleNode(Daemon::at(place));
+    node.launch_with(flags);
+
+    hosts.nodes.push(node);
+    hosts.engines.push(engine);
+}
+
+/// The only task of a service in the network `app`.
+struct WebServer {
+    container: String,
+    /// The file of its network namespace.
+    namespace: PathBuf,
+}
+
+impl WebServer {
+    /// Creates the service on one host, and waits for its container.
+    fn start(hosts: &Hosts, name: &str, host: usize, flags: &str) -> Self {
+        let manager = &hosts.nodes[MANAGER];
+        manager.docker(&format!(
+            "service create --detach --no-resolve-image --name {name} \
+             --constraint node.hostname==h{host} --stop-signal KILL --network app {flags} {IMAGE} \
+             httpd -f -h /"
+        ));
+        manager.0.await_replicas(name, "1/1");
+
+        let engine = &hosts.engines[host];
+        let container = engine.running(name).expect("it answers").concat();
+        let pid = &engine.inspect(&container)["State"]["Pid"];
+        Self { container, namespace: format!("/proc/{pid}/ns/net").into() }
+    }
+
+    /// Returns the address that the name server of the container gives for a name.
+    fn resolve(&self, name: &str) -> String {
+        let is_tcp = false;
+        within(&self.namespace, || look_up("127.0.0.11", name, A, is_tcp)).concat()
+    }
 }
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn servers_behind_nat_give_programs_the_network_that_they_expect() {
     let hosts = start();
-    let (manager, subnet) =
-        (&hosts.nodes[0], "network inspect -f {{range.IPAM.Config}}{{.Subnet}}{{end}}");
+    let manager = &hosts.nodes[MANAGER];
     manager.docker("network create -d overlay app");
-    let (web, near) =
-        serve(&hosts, "web", 0, "-p 8080:80 -p 5353:5000/udp --host gate:host-gateway");
-    let (_, far) = serve(&hosts, "db", 1, "--dns 127.0.0.1");
-    assert_eq!(manager.docker(&format!("{subnet} ingress app")), "10.0.1.0/24\n10.0.3.0/24");
-    let gateways = Vec::from_iter(
-        hosts.engines.iter().map(|it| it.docker(&format!("{subnet} swarm_gateway"))),
-    );
-    assert_eq!(gateways, ["172.16.240.0/20", "10.99.0.0/24"]);
-    eventually("a tunnel", || hosts.engines[0].try_shell(&web, "wget -qO- db/seed/file"));
+    let web_flags = "-p 8080:80 -p 5353:5000/udp --host gate:host-gateway";
+    let web = WebServer::start(&hosts, "web", MANAGER, web_flags);
+    let db = WebServer::start(&hosts, "db", WORKER, "--dns 127.0.0.1");
 
-    let shell = |script| hosts.engines[0].shell(&web, script);
-    let own = shell("busybox hostname -i");
-    assert!(
-        own.starts_with("10.0.3.")
-            && shell("busybox ip addr show eth0").contains(&format!("{own}/24")),
-        "{own}"
-    );
-    let files =
-        shell("echo >>/etc/resolv.conf && echo >>/etc/hosts && cat /etc/resolv.conf /etc/hosts");
-    assert!(files.contains("search corp.example") && files.contains("172.17.0.1\tgate"), "{files}");
-    let ask = |from: &PathBuf, name: &str| {
-        within(from, || look_up("127.0.0.11", name, A, false)).concat()
-    };
-    manager.docker("network create --subnet 10.98.0.0/24 local");
-    manager.docker(&format!("run -d --name cache --network local --ip 10.98.0.9 {IMAGE}"));
-    manager.docker(&format!("network connect local {web}"));
-    eventually("a name of the bridge", || {
-        Some(ask(&near, "cache")).filter(|it| it == "10.98.0.9").ok_or(String::new())
+    subnets_avoid_those_of_the_servers(&hosts);
+    eventually("a tunnel", || {
+        hosts.engines[MANAGER].try_shell(&web.container, "wget -qO- db/seed/file")
     });
-    for (client, server, address) in
-        [(&near, &hosts.network.file(CLOUD), "0.0.0.0"), (&far, &far, "127.0.0.1")]
-    {
-        let served = serve_name(server, address);
-        assert_eq!(ask(client, "outside.example"), "198.51.100.7");
-        served.join().expect("it has answered");
-    }
-
-    ports_answer_on_ipv6_on_request(&hosts, &near);
+    container_has_the_address_and_files_that_docker_gives(&hosts, &web);
+    names_of_a_bridge_network_resolve(manager, &web);
+    other_names_go_to_the_configured_servers(&hosts, &web, &db);
+    ports_answer_on_ipv6_on_request(&hosts);
+    udp_over_ipv6_is_answered_from_the_called_address(&hosts, &web);
     dropping_chain_is_named(&hosts);
 
-    // Clients that only wait learn that the node has died.
-    let server = within(&far, || TcpListener::bind("0.0.0.0:7000")).expect("a free port");
-    let open = |address: String| {
-        within(&near, || connect(&format!("{address}:7000"), ANSWER_TIMEOUT)).expect("a connection")
-    };
-    let clients = ["db", "tasks.db"].map(|name| (open(ask(&near, name)), server.accept()));
-    hosts.network.unplug(1);
-    manager.docker("node rm --force h1");
-    for (mut client, _server) in clients {
-        assert_eq!(
-            client.read(&mut [0]).map_err(|error| error.kind()),
-            Err(ErrorKind::ConnectionReset)
-        );
-    }
-
-    let mut idle = within(&hosts.network.file(CLOUD), || connect("10.77.0.1:8080", ANSWER_TIMEOUT))
-        .expect("a connection");
-    idle.write_all(b"GET ").expect("it is open");
-    manager.0.swarmctl("service update web --force --update-monitor 1ms --wait");
-    assert!(
-        !manager.0.log().contains("task stops with open connections"),
-        "the only task does not wait"
-    );
+    let listener =
+        within(&db.namespace, || TcpListener::bind("0.0.0.0:7000")).expect("a free port");
+    waiting_clients_are_reset_when_the_worker_dies(&hosts, &web, &listener);
+    only_task_stops_without_waiting_for_its_connections(&hosts);
 }
 
-fn ports_answer_on_ipv6_on_request(hosts: &Hosts, web: &std::path::Path) {
-    let (network, client) = (&hosts.network, hosts.network.file(CLOUD));
-    for (machine, last) in [(1, 1), (1, 2), (CLOUD, 3)] {
-        network.run(machine, &format!("ip addr add 2001:db8::{last}/64 dev cable nodad"));
-    }
+fn subnets_avoid_those_of_the_servers(hosts: &Hosts) {
+    let show_subnets = "network inspect -f {{range.IPAM.Config}}{{.Subnet}}{{end}}";
+    let overlays = hosts.nodes[MANAGER].docker(&format!("{show_subnets} ingress app"));
+    assert_eq!(overlays, "10.0.1.0/24\n10.0.3.0/24");
+
+    // The manager has the default, and the worker the subnet of its flag.
+    let show_gateway = format!("{show_subnets} swarm_gateway");
+    assert_eq!(hosts.engines[MANAGER].docker(&show_gateway), "172.16.240.0/20");
+    assert_eq!(hosts.engines[WORKER].docker(&show_gateway), "10.99.0.0/24");
+}
+
+fn container_has_the_address_and_files_that_docker_gives(hosts: &Hosts, web: &WebServer) {
+    let shell = |script| hosts.engines[MANAGER].shell(&web.container, script);
+
+    // The host name and the first interface belong to the overlay network.
+    let address = shell("busybox hostname -i");
+    assert!(address.starts_with("10.0.3."), "{address}");
+    assert_has(&shell("busybox ip addr show eth0"), &format!("{address}/24"));
+
+    // Both files are writable, and have the settings of the engine.
+    let files =
+        shell("echo >>/etc/resolv.conf && echo >>/etc/hosts && cat /etc/resolv.conf /etc/hosts");
+    assert_has(&files, "search corp.example");
+    assert_has(&files, "172.17.0.1\tgate");
+}
+
+fn names_of_a_bridge_network_resolve(manager: &IdleNode, web: &WebServer) {
+    manager.docker("network create --subnet 10.98.0.0/24 local");
+    manager.docker(&format!("run -d --name cache --network local --ip 10.98.0.9 {IMAGE}"));
+    manager.docker(&format!("network connect local {}", web.container));
+
+    eventually("a name of the bridge", || {
+        let address = web.resolve("cache");
+        require(address == "10.98.0.9", address)
+    });
+}
+
+fn other_names_go_to_the_configured_servers(hosts: &Hosts, web: &WebServer, db: &WebServer) {
+    // `web` uses the name server of its engine.
+    let server = serve_name(&hosts.network.file(CLOUD), "0.0.0.0");
+    assert_eq!(web.resolve("outside.example"), "198.51.100.7");
+    server.join().expect("it has answered");
+
+    // `db` names a server on the loopback of its own container.
+    let server = serve_name(&db.namespace, "127.0.0.1");
+    assert_eq!(db.resolve("outside.example"), "198.51.100.7");
+    server.join().expect("it has answered");
+}
+
+fn ports_answer_on_ipv6_on_request(hosts: &Hosts) {
+    let client = hosts.network.file(CLOUD);
+    hosts.network.run(WORKER, "ip addr add 2001:db8::1/64 dev cable nodad");
+    hosts.network.run(WORKER, "ip addr add 2001:db8::2/64 dev cable nodad");
+    hosts.network.run(CLOUD, "ip addr add 2001:db8::3/64 dev cable nodad");
     assert!(!within(&client, || is_reachable("[2001:db8::1]:8080")));
-    hosts.nodes[0].0.swarmctl("cluster update default --publish-ipv6");
+
+    hosts.nodes[MANAGER].0.swarmctl("cluster update default --publish-ipv6");
     eventually("an answer over IPv6", || {
         within(&client, || get("[2001:db8::1]:8080", "/seed/file"))
     });
-    let [server, socket] =
-        [(web, "0.0.0.0:5000"), (&client, "[::]:0")].map(|(namespace, address)| {
-            let socket = within(namespace, || UdpSocket::bind(address)).expect("a free port");
-            socket.set_read_timeout(Some(ANSWER_TIMEOUT)).map(|()| socket).expect("a timeout")
-        });
-    // More flows than one network may have.
-    within(&client, || {
+}
+
+/// Opens a socket in a network namespace. Its reads time out, so that a lost datagram fails the
+/// test.
+fn bind_udp(namespace: &Path, address: &str) -> UdpSocket {
+    let socket = within(namespace, || UdpSocket::bind(address)).expect("a free port");
+    socket.set_read_timeout(Some(ANSWER_TIMEOUT)).expect("a timeout");
+    socket
+}
+
+fn udp_over_ipv6_is_answered_from_the_called_address(hosts: &Hosts, web: &WebServer) {
+    let cloud = hosts.network.file(CLOUD);
+    let server = bind_udp(&web.namespace, "0.0.0.0:5000");
+    let client = bind_udp(&cloud, "[::]:0");
+
+    // These are more flows than one network of clients may have, and new ones must still pass.
+    within(&cloud, || {
         for port in 2000..3100 {
-            UdpSocket::bind(("::", port))
-                .and_then(|it| it.send_to(b"?", "[2001:db8::1]:5353"))
-                .expect("it is sent");
+            let sender = UdpSocket::bind(("::", port)).expect("a free port");
+            sender.send_to(b"?", "[2001:db8::1]:5353").expect("it is sent");
+            drop(sender);
             server.recv(&mut [0]).expect("a request");
         }
     });
+
     for called in ["[2001:db8::1]:5353", "[2001:db8::2]:5353"] {
-        socket.send_to(b"?", called).expect("it is sent");
-        server.send_to(b"!", server.recv_from(&mut [0]).expect("a request").1).expect("it is sent");
-        assert_eq!(socket.recv_from(&mut [0]).expect("a reply").1.to_string(), called);
+        client.send_to(b"?", called).expect("it is sent");
+        let (_, caller) = server.recv_from(&mut [0]).expect("a request");
+        server.send_to(b"!", caller).expect("it is sent");
+
+        let (_, source) = client.recv_from(&mut [0]).expect("a reply");
+        assert_eq!(source.to_string(), called);
     }
 }
 
+/// Checks that three commands name a firewall that drops forwarded packets, and that their advice
+/// works.
 fn dropping_chain_is_named(hosts: &Hosts) {
-    let (network, manager, named) = (
-        &hosts.network,
-        &hosts.nodes[0].0,
-        "chain inet own pass drops published ports and outgoing",
+    let network = &hosts.network;
+    let manager = &hosts.nodes[MANAGER].0;
+    let warning = "chain inet own pass drops published ports and outgoing";
+
+    network.run(
+        WORKER,
+        "nft table inet own { chain pass { type filter hook forward priority 0; policy drop; \
+         ct state established,related accept; }; }",
     );
-    network.run(1, "nft table inet own { chain pass { type filter hook forward priority 0; policy drop; ct state established,related accept; }; }");
-    let await_warning = |is_expected| {
-        eventually("another explanation", || match manager.swarmctl("service explain web") {
-            page if page.contains(named) == is_expected => Ok(()),
-            page => Err(page),
-        })
-    };
-    await_warning(true);
-    let check = || {
-        Command::new(binary("swarmd"))
-            .args(["check", "--engine-addr", &hosts.engines[1].host()])
-            .output()
-    };
-    for output in [
-        manager.run_words(&["network", "check", "app"]),
-        within(&network.file(1), check).expect("it starts"),
-    ] {
-        assert!(String::from_utf8_lossy(&output.stdout).contains(named), "{output:?}");
+    eventually("the warning", || {
+        let page = manager.swarmctl("service explain web");
+        require(page.contains(warning), page)
+    });
+
+    let network_check = manager.run_words(&["network", "check", "app"]);
+    let mut command = Command::new(binary("swarmd"));
+    command.args(["check", "--engine-addr", &hosts.engines[WORKER].host()]);
+    let machine_check = within(&network.file(WORKER), || command.output()).expect("it starts");
+    for output in [network_check, machine_check] {
+        assert!(String::from_utf8_lossy(&output.stdout).contains(warning), "{output:?}");
     }
+
     for key in ["iifname", "oifname"] {
-        network.run(1, &format!("nft insert rule inet own pass {key} \"swarm*\" accept"));
+        network.run(WORKER, &format!("nft insert rule inet own pass {key} \"swarm*\" accept"));
     }
-    await_warning(false);
+    eventually("the end of the warning", || {
+        let page = manager.swarmctl("service explain web");
+        require(!page.contains(warning), page)
+    });
     within(&network.file(CLOUD), || get("10.77.0.2:8080", "/seed/file"))
         .expect("the named rules are enough");
+}
+
+/// Checks connections to the virtual IP and to the task. A client that sends nothing would
+/// otherwise wait forever.
+fn waiting_clients_are_reset_when_the_worker_dies(
+    hosts: &Hosts,
+    web: &WebServer,
+    db_listener: &TcpListener,
+) {
+    let connections = ["db", "tasks.db"].map(|name| {
+        let address = format!("{}:7000", web.resolve(name));
+        let client = within(&web.namespace, || connect(&address, ANSWER_TIMEOUT));
+        (client.expect("a connection"), db_listener.accept())
+    });
+
+    hosts.network.unplug(WORKER);
+    hosts.nodes[MANAGER].docker("node rm --force h1");
+
+    for (mut client, _server) in connections {
+        let error = client.read(&mut [0]).expect_err("the connection breaks");
+        assert_eq!(error.kind(), ErrorKind::ConnectionReset);
+    }
+}
+
+/// No other task could serve during a drain, so waiting would only lengthen the outage.
+fn only_task_stops_without_waiting_for_its_connections(hosts: &Hosts) {
+    let manager = &hosts.nodes[MANAGER].0;
+    let mut idle = within(&hosts.network.file(CLOUD), || connect("10.77.0.1:8080", ANSWER_TIMEOUT))
+        .expect("a connection");
+    idle.write_all(b"GET ").expect("it is open");
+
+    manager.swarmctl("service update web --force --update-monitor 1ms --wait");
+
+    let has_drain_timed_out = manager.log().contains("task stops with open connections");
+    assert!(!has_drain_timed_out, "the only task does not wait");
 }

@@ -13,6 +13,7 @@ use nix::{
 
 use super::{Hosts, await_status, get, request};
 use crate::{
+    checks::require,
     containers::await_end,
     daemon::{eventually, processes},
     docker_engine::IMAGE,
@@ -162,30 +163,53 @@ fn seconds() -> u64 {
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn other_containers_get_the_api_under_the_same_label_and_setting() {
     let mut hosts = Hosts::with_nodes(1);
-    let bind = format!("{}:/api", hosts.engines[0].socket().display());
-    let socket = |hosts: &Hosts, id: &str| {
-        PathBuf::from(format!("/proc/{}/root", hosts.engines[0].inspect(id)["State"]["Pid"]))
-            .join("api")
-    };
-    let run = |flags: &str| {
-        socket(&hosts, &hosts.nodes[0].docker(&format!("run -d -v {bind} {flags} {IMAGE}")))
-    };
-    let first = run("--name tool");
-    assert!(is_of_swarmd(&first) && !is_of_swarmd(&run("-l swarm.docker-api=engine")));
-    assert_eq!(get(&first, "/containers/tool/json")["HostConfig"]["Binds"][0], bind);
-    hosts.nodes[0].docker("swarm init");
-    eventually("the API in a cluster", || {
-        is_of_swarmd(&run("")).then_some(()).ok_or(String::new())
-    });
-    hosts.nodes[0].0.swarmctl("cluster update default --task-docker-api=false");
-    eventually("the bare engine", || (!is_of_swarmd(&run(""))).then_some(()).ok_or(String::new()));
-    await_status(&run("-l swarm.docker-api=viewer"), "DELETE /containers/tool", 403);
+
+    // The socket of `swarmd` replaces that of the engine, which `inspect` does not show.
+    let tool = run_with_socket(&hosts, "--name tool");
+    assert!(is_of_swarmd(&tool));
+    assert!(!is_of_swarmd(&run_with_socket(&hosts, "-l swarm.docker-api=engine")));
+    assert_eq!(get(&tool, "/containers/tool/json")["HostConfig"]["Binds"][0], socket_bind(&hosts));
+
+    cluster_setting_decides_for_containers_without_a_label(&hosts);
 
     hosts.nodes[0].restart();
-    assert!(is_of_swarmd(&first));
-    // As after a reboot.
+    assert!(is_of_swarmd(&tool));
+
+    // A reboot also ends the processes that keep the sockets.
     hosts.nodes[0].0.kill();
     kill_keepers(&hosts, 0);
     hosts.nodes[0].launch();
-    eventually("a new socket", || request(&socket(&hosts, "tool"), "GET /_ping", ""));
+    eventually("a new socket", || request(&mounted_socket(&hosts, "tool"), "GET /_ping", ""));
+}
+
+fn cluster_setting_decides_for_containers_without_a_label(hosts: &Hosts) {
+    let node = &hosts.nodes[0];
+    let new_container_gets_swarmd = || is_of_swarmd(&run_with_socket(hosts, ""));
+
+    node.docker("swarm init");
+    eventually("the API in a cluster", || require(new_container_gets_swarmd(), "the engine"));
+
+    node.0.swarmctl("cluster update default --task-docker-api=false");
+    eventually("the bare engine", || require(!new_container_gets_swarmd(), "swarmd"));
+
+    let viewer = run_with_socket(hosts, "-l swarm.docker-api=viewer");
+    await_status(&viewer, "DELETE /containers/tool", 403);
+}
+
+/// Returns the value of `-v` that mounts the socket of the first engine at `/api`.
+fn socket_bind(hosts: &Hosts) -> String {
+    format!("{}:/api", hosts.engines[0].socket().display())
+}
+
+/// Runs a container that asks for the socket of the engine, and returns the socket that it gets.
+fn run_with_socket(hosts: &Hosts, flags: &str) -> PathBuf {
+    let bind = socket_bind(hosts);
+    let container = hosts.nodes[0].docker(&format!("run -d -v {bind} {flags} {IMAGE}"));
+    mounted_socket(hosts, &container)
+}
+
+/// Returns the path under which the test reaches `/api` of a container.
+fn mounted_socket(hosts: &Hosts, container: &str) -> PathBuf {
+    let pid = &hosts.engines[0].inspect(container)["State"]["Pid"];
+    PathBuf::from(format!("/proc/{pid}/root")).join("api")
 }

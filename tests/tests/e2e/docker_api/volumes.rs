@@ -3,7 +3,10 @@
 use serde_json::json;
 
 use super::{IdleNode, await_status, get, request};
-use crate::daemon::Place;
+use crate::{
+    checks::require,
+    daemon::{Place, eventually},
+};
 
 #[test]
 fn cluster_volumes_are_created_listed_updated_and_removed() {
@@ -19,16 +22,18 @@ fn cluster_volumes_are_created_listed_updated_and_removed() {
     assert_eq!(get(&socket, "/volumes")["Volumes"][0]["Name"], "data");
 
     // The leader records that the plugin is missing, which can outdate the version.
-    crate::daemon::eventually("an update of the volume", || {
+    eventually("an update of the volume", || {
         let mut shown = get(&socket, "/volumes/data")["ClusterVolume"].take();
         assert_eq!(shown["Spec"]["Group"], "db");
         shown["Spec"]["Availability"] = "drain".into();
+
         let line = format!("PUT /volumes/data?version={}", shown["Version"]["Index"]);
         let (status, text) = post(&line, json!({ "Spec": shown["Spec"] }).to_string());
         assert!(status == 200 || text.contains("out of sequence"), "{text}");
-        (status == 200).then_some(()).ok_or(text)
+        require(status == 200, text)
     });
     assert!(node.0.swarmctl("volume inspect data").to_lowercase().contains("drain"));
+
     await_status(&socket, "DELETE /volumes/data?force=1", 204);
     await_status(&socket, "GET /volumes/data", 404);
 }

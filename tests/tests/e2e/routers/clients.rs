@@ -74,7 +74,8 @@ pub(crate) fn look_up(server: &str, name: &str, kind: RecordType, is_tcp: bool) 
     answers
 }
 
-/// Answers one query at an address in a namespace with 198.51.100.7.
+/// Starts a name server outside the cluster, which answers one query with 198.51.100.7 and then
+/// ends.
 pub(crate) fn serve_name(namespace: &Path, address: &str) -> JoinHandle<()> {
     let upstream = within(namespace, || UdpSocket::bind((address, 53))).expect("a free port");
     upstream.set_read_timeout(Some(ANSWER_TIMEOUT)).expect("a timeout");
@@ -82,6 +83,7 @@ pub(crate) fn serve_name(namespace: &Path, address: &str) -> JoinHandle<()> {
         let mut query = [0; 512];
         let (length, client) = upstream.recv_from(&mut query).expect("a query");
         let query = Message::from_vec(&query[..length]).expect("it is valid");
+
         let mut response = Message::response(query.metadata.id, OpCode::Query);
         let address = RData::A(std::net::Ipv4Addr::new(198, 51, 100, 7).into());
         response.add_answer(Record::from_rdata(query.queries[0].name.clone(), 1, address));

@@ -25,8 +25,10 @@ pub(super) fn check_all(hosts: &mut Hosts) {
 fn rule_of_the_manual_closes_a_port(hosts: &Hosts) {
     let rule = "DOCKER-USER -o swarm0 -p tcp --dport 8080 ! -s 192.0.2.0/24 -j REJECT";
     assert!(include_str!("../../../../docs/guides/published-ports.md").contains(rule));
+
     hosts.network.run(2, &format!("iptables -I {rule}"));
     assert!(hosts.get(2).is_err());
+
     hosts.network.run(2, &format!("iptables -D {rule}"));
     hosts.await_answers();
 }
@@ -134,8 +136,8 @@ fn check_names_the_port_and_the_mtu(hosts: &Hosts) {
 
 /// The engine starts before the links of its networks exist.
 fn everything_returns_after_a_reboot(hosts: &mut Hosts) {
-    let first_parent =
-        hosts.engines[1].docker("network inspect app_back --format {{.Options.parent}}");
+    let first_parent = parent_link(hosts);
+
     hosts.nodes[1].kill();
     hosts.engines[1].end(Signal::SIGTERM);
     kill_resolver(hosts, 1);
@@ -152,20 +154,36 @@ fn everything_returns_after_a_reboot(hosts: &mut Hosts) {
     eventually("a new task of api", || hosts.containers("app_api").pop().ok_or(String::new()));
     hosts.await_answers();
 
-    // The engine now finds the links, and would restore its records from before the reboot.
+    restarted_engine_has_no_stale_network(hosts);
+    let parent = parent_link(hosts);
+    assert_ne!(parent, first_parent);
+    task_is_replaced_when_its_link_is_deleted(hosts, &parent);
+}
+
+/// Returns the link to which the second engine attaches the containers of the network `app_back`.
+fn parent_link(hosts: &Hosts) -> String {
+    hosts.engines[1].docker("network inspect app_back --format {{.Options.parent}}")
+}
+
+/// On its second start the engine finds the links, and could restore its records from before the
+/// reboot.
+fn restarted_engine_has_no_stale_network(hosts: &mut Hosts) {
     let before = hosts.containers("app_api");
     hosts.engines[1].end(Signal::SIGTERM);
     hosts.engines[1].launch();
-    eventually("another task of api", || {
-        hosts.containers("app_api").pop().filter(|new| !before.contains(new)).ok_or(String::new())
+
+    eventually("another task of api", || match hosts.containers("app_api").pop() {
+        Some(container) if !before.contains(&container) => Ok(()),
+        other => Err(format!("{other:?}")),
     });
     hosts.await_answers();
+
     let log = hosts.engines[1].log();
     assert!(!log.contains("already using parent interface"), "{log}");
-    let parent = hosts.engines[1].docker("network inspect app_back --format {{.Options.parent}}");
-    assert_ne!(parent, first_parent);
+}
 
-    // A container cannot get a deleted interface back, so its task is replaced.
+/// A container cannot get a deleted interface back, so it needs a replacement.
+fn task_is_replaced_when_its_link_is_deleted(hosts: &Hosts, parent: &str) {
     let before = hosts.containers("app_api");
     hosts.network.run(1, &format!("ip link delete {parent}"));
     eventually("its replacement", || match hosts.containers("app_api") {

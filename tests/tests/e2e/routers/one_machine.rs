@@ -111,17 +111,22 @@ fn node_without_nft_says_so_and_opens_ports_with_the_next_update() {
     manager.swarmctl("service update web --force");
     eventually("an open port", page);
 
+    encrypted_network_works_or_is_explained(&manager, &server);
+}
+
+/// Which of the two happens depends on whether the kernel that runs the test has WireGuard.
+fn encrypted_network_works_or_is_explained(manager: &Daemon, server_flags: &str) {
     manager.swarmctl("network create --name secret --opts encrypted");
-    manager.swarmctl(&format!("service create --name hidden --network secret {server}"));
+    manager.swarmctl(&format!("service create --name hidden --network secret {server_flags}"));
+
     if ::network::probe_encryption().is_ok() {
-        return manager.await_replicas("hidden", "1/1");
+        manager.await_replicas("hidden", "1/1");
+    } else {
+        let reason =
+            "network secret is encrypted, and it cannot encrypt: the kernel has no WireGuard";
+        await_explanation(manager, "hidden", reason);
+        await_explanation(manager, "hidden", "encrypted networks not supported on 1 node");
     }
-    await_explanation(
-        &manager,
-        "hidden",
-        "network secret is encrypted, and it cannot encrypt: the kernel has no WireGuard",
-    );
-    await_explanation(&manager, "hidden", "encrypted networks not supported on 1 node");
 }
 
 #[test]
