@@ -1,11 +1,18 @@
 //! The data of local volumes on its way between nodes, and into archives.
 
-use std::{fs, os::unix::fs::MetadataExt, path::Path, process::Command};
+use std::{
+    fs,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
+use rustix::fs::{XattrFlags, getxattr, setxattr};
 use serde_json::json;
 
 use crate::{
     audit::await_line,
+    checks::require,
     daemon::{Daemon, Place, eventually, swarmctl},
     dashboard::Ui,
     disks::Mounted,
@@ -28,6 +35,7 @@ pub(crate) fn assert_has(text: &str, part: &str) {
     assert!(text.contains(part), "{text}");
 }
 
+/// Runs a script, which must succeed, in a folder. Returns its standard output.
 fn shell(folder: &Path, script: &str) -> String {
     let output =
         Command::new("sh").args(["-ec", script]).current_dir(folder).output().expect("a shell");
@@ -35,75 +43,129 @@ fn shell(folder: &Path, script: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// Everything about the files of a volume that a copy must keep.
+/// Returns a path below the volumes of a node. It begins with the name of a volume.
+fn volume_path(node: &Daemon, path: &str) -> PathBuf {
+    node.state().join("volumes").join(path)
+}
+
+/// Fills a volume with what a careless copy loses: links, a pipe, holes, a name that is not UTF-8,
+/// owners, modes and an extended attribute.
+fn fill_volume(folder: &Path) {
+    fs::create_dir_all(folder.join("deep")).expect("a folder");
+    let script = r"
+        seq 200000 >deep/file; ln deep/file hard; ln -s /nowhere link; mkfifo pipe
+        truncate -s 64M holes; echo end >>holes
+        touch $(printf 'a\377')
+        chown -hR 4711:4712 .; chmod 4750 hard; chmod 700 .";
+    shell(folder, script);
+    setxattr(folder.join("hard"), "user.mark", b"a\0\nb", XattrFlags::empty())
+        .expect("an attribute");
+}
+
+/// Describes all that a copy must keep of the files of `fill_volume`, and checks that holes stay
+/// holes.
 fn fingerprint(folder: &Path) -> String {
-    let mut value = [0; 4];
-    rustix::fs::getxattr(folder.join("deep/file"), "user.mark", &mut value).expect("the attribute");
-    assert!(fs::metadata(folder.join("holes")).expect("a file").blocks() < 1000);
-    shell(folder, r"find . -printf '%p %y %m %U:%G %n %T@ %l\n' | sort; cksum deep/file holes")
-        + &format!("{value:?}")
+    let mut attribute = [0; 4];
+    getxattr(folder.join("deep/file"), "user.mark", &mut attribute).expect("the attribute");
+
+    let allocated_blocks = fs::metadata(folder.join("holes")).expect("a file").blocks();
+    assert!(allocated_blocks < 1000, "the file is sparse");
+
+    let script = r"find . -printf '%p %y %m %U:%G %n %T@ %l\n' | sort; cksum deep/file holes";
+    let metadata_and_checksums = shell(folder, script);
+    format!("{metadata_and_checksums}{attribute:?}")
+}
+
+/// Creates the service `db` with the volumes `data` and `log`, mounted below `folder`. Each start
+/// of a task adds a line to `log/runs`.
+fn create_db(manager: &Daemon, folder: &Path) {
+    let top = folder.display();
+    let mounts = format!(
+        "--mount source=data,target={top}/d --mount source=log,target={top}/l --workdir {top}/l"
+    );
+    let flags = format!("--name db --sticky require --singleton --restart-condition none {mounts}");
+    create(manager, &flags, "echo run >>runs; exec sleep 7211");
+}
+
+/// Waits until the volume `log` of a node has recorded exactly `count` starts of `db`.
+#[track_caller]
+fn await_starts(manager: &Daemon, node: &Daemon, count: usize) {
+    await_text(manager, &volume_path(node, "log/runs"), &"run\n".repeat(count));
 }
 
 #[test]
 #[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 fn move_and_archive_keep_everything_and_overwrite_nothing() {
-    let (swarm, folder) = (Swarm::of(2), tempfile::tempdir().expect("a folder"));
-    let (first, manager, top) = (&swarm.managers[0], &swarm.managers[1], folder.path().display());
+    let swarm = Swarm::of(2);
+    let folder = tempfile::tempdir().expect("a folder");
+    let m1 = &swarm.managers[0];
+    // All commands go through the second manager.
+    let manager = &swarm.managers[1];
     let worker = swarm.worker(Place::here("w1"));
-    let at = |node: &Daemon, path: &str| node.state().join("volumes").join(path);
-    fs::create_dir_all(at(&worker, "data/deep")).expect("a folder");
-    shell(
-        &at(&worker, "data"),
-        r"seq 200000 >deep/file; ln deep/file hard; ln -s /nowhere link; mkfifo pipe; truncate -s 64M holes
-        echo end >>holes; touch $(printf 'a\377'); chown -hR 4711:4712 .; chmod 4750 hard; chmod 700 .",
-    );
-    rustix::fs::setxattr(
-        at(&worker, "data/hard"),
-        "user.mark",
-        b"a\0\nb",
-        rustix::fs::XattrFlags::empty(),
-    )
-    .expect("an attribute");
-    let expected = fingerprint(&at(&worker, "data"));
-    let mounts = format!(
-        "--mount source=data,target={top}/d --mount source=log,target={top}/l --workdir {top}/l"
-    );
-    create(
-        manager,
-        &format!("--name db --sticky require --singleton --restart-condition none {mounts}"),
-        "echo run >>runs; exec sleep 7211",
-    );
-    await_text(manager, &at(&worker, "log/runs"), "run\n");
-    assert_has(
-        &said(manager, "node drain w1 --dry-run"),
-        "`swarmctl volume move data --from w1 --to NODE`",
-    );
 
-    let small = Mounted::new(&at(manager, ""));
-    assert_has(&manager.refused("volume move data --to m2"), "MiB are free");
-    drop(small);
+    fill_volume(&volume_path(&worker, "data"));
+    let original = fingerprint(&volume_path(&worker, "data"));
+    create_db(manager, folder.path());
+    await_starts(manager, &worker, 1);
+
+    let advice = said(manager, "node drain w1 --dry-run");
+    assert_has(&advice, "`swarmctl volume move data --from w1 --to NODE`");
+    move_to_a_small_disk_is_refused(manager);
+    move_takes_the_task_and_all_its_volumes(manager, m1, &original);
+    drain_moves_volumes_back_and_sets_older_copies_aside(manager, &worker);
+    export_warns_unless_it_stops_the_task(manager, &worker, folder.path());
+    import_takes_only_a_whole_archive_into_a_new_volume(manager, m1, folder.path(), &original);
+}
+
+fn move_to_a_small_disk_is_refused(m2: &Daemon) {
+    let _small_disk = Mounted::new(&m2.state().join("volumes/"));
+    assert_has(&m2.refused("volume move data --to m2"), "MiB are free");
+}
+
+fn move_takes_the_task_and_all_its_volumes(manager: &Daemon, m1: &Daemon, original: &str) {
     assert_has(&said(manager, "volume move data --to m1"), "moved data log to m1");
-    await_text(manager, &at(first, "log/runs"), &"run\n".repeat(2));
-    assert_eq!(fingerprint(&at(first, "data")), expected);
+
+    await_starts(manager, m1, 2);
+    assert_eq!(fingerprint(&volume_path(m1, "data")), original);
     await_output(manager, "volume ls --node w1", "data process local - created w1 left behind");
     await_line(manager, &json!({"call": "VolumeData/MoveVolume", "name": "data"}));
-    manager.swarmctl("node pause m2");
-    let moved = said(manager, "node drain m1 --move-volumes --wait");
-    await_text(manager, &at(&worker, "log/runs"), &"run\n".repeat(3));
-    let aside =
-        moved.split_whitespace().find(|it| it.starts_with("log.before-")).expect("the older copy");
-    await_text(manager, &at(&worker, aside).join("runs"), "run\n");
+}
 
-    assert_has(
-        &said(manager, &format!("volume export data -o {top}/a.tar")),
-        "may be inconsistent",
-    );
+fn drain_moves_volumes_back_and_sets_older_copies_aside(manager: &Daemon, worker: &Daemon) {
+    // The only target left is the worker, which has the copies from before the first move.
+    manager.swarmctl("node pause m2");
+    let report = said(manager, "node drain m1 --move-volumes --wait");
+    await_starts(manager, worker, 3);
+
+    let older_copy = report
+        .split_whitespace()
+        .find(|word| word.starts_with("log.before-"))
+        .expect("the older copy");
+    await_text(manager, &volume_path(worker, older_copy).join("runs"), "run\n");
+}
+
+/// Leaves the archive `a.tar` in `folder`.
+fn export_warns_unless_it_stops_the_task(manager: &Daemon, worker: &Daemon, folder: &Path) {
+    let top = folder.display();
+    let warning = said(manager, &format!("volume export data -o {top}/a.tar"));
+    assert_has(&warning, "may be inconsistent");
+
     assert_eq!(said(manager, &format!("volume export data --stop -o {top}/a.tar")), "");
-    await_text(manager, &at(&worker, "log/runs"), &"run\n".repeat(4));
+    await_starts(manager, worker, 4);
+}
+
+fn import_takes_only_a_whole_archive_into_a_new_volume(
+    manager: &Daemon,
+    m1: &Daemon,
+    folder: &Path,
+    original: &str,
+) {
+    let top = folder.display();
     let import = |name, file| format!("volume import {name} --node m1 -i {top}/{file}");
     manager.swarmctl(&import("new", "a.tar"));
-    assert_eq!(fingerprint(&at(first, "new")), expected);
-    shell(folder.path(), "head -c 99999 a.tar >cut; gzip -k a.tar");
+    assert_eq!(fingerprint(&volume_path(m1, "new")), original);
+
+    shell(folder, "head -c 99999 a.tar >cut; gzip -k a.tar");
     for (name, file, error) in [
         ("new", "a.tar", "is not empty"),
         ("b", "cut", "tar"),
@@ -112,56 +174,72 @@ fn move_and_archive_keep_everything_and_overwrite_nothing() {
     ] {
         assert_has(&manager.refused(&import(name, file)), error);
     }
-    assert!(!at(first, "b").exists());
+    assert!(!volume_path(m1, "b").exists(), "a failed import leaves nothing");
 }
 
 #[test]
 #[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 fn data_that_stays_behind_is_reported_everywhere() {
-    let (swarm, folder) = (
-        Swarm::on(vec![Place { metrics: true, ..Place::here("m1") }]),
-        tempfile::tempdir().expect("a folder"),
-    );
-    let (manager, top) = (&swarm.managers[0], folder.path().display());
-    let created = said(
-        manager,
-        &format!(
-            "service create --name db --wait --mount source=data,target={top} host sleep 7212"
-        ),
-    );
-    assert_eq!(created.matches("--sticky require").count(), 1, "{created}");
-    let (_worker, ui) =
-        (swarm.worker(Place::here("w1")), Ui::start(swarmctl(&manager.socket(), &["ui"])));
+    let swarm = Swarm::on(vec![Place { metrics: true, ..Place::here("m1") }]);
+    let folder = tempfile::tempdir().expect("a folder");
+    let manager = &swarm.managers[0];
+
+    new_service_with_a_volume_gets_one_hint(manager, folder.path());
+    let _worker = swarm.worker(Place::here("w1"));
+    let ui = Ui::start(swarmctl(&manager.socket(), &["ui"]));
     ui.await_text("/volumes", "db.1");
+
+    drain_warns_in_commands_dashboard_and_metrics(manager, &ui);
+    return_to_the_data_ends_the_warning(manager);
+    sticky_task_waits_for_its_drained_node(manager);
+}
+
+fn new_service_with_a_volume_gets_one_hint(manager: &Daemon, mount_point: &Path) {
+    let top = mount_point.display();
+    let line =
+        format!("service create --name db --wait --mount source=data,target={top} host sleep 7212");
+
+    let output = said(manager, &line);
+    assert_eq!(output.matches("--sticky require").count(), 1, "{output}");
+}
+
+fn drain_warns_in_commands_dashboard_and_metrics(manager: &Daemon, ui: &Ui) {
     assert_has(&said(manager, "node drain m1 --wait"), "db.1 starts elsewhere without its data");
+
     let warning = "its data in volume data stayed behind on m1";
     assert_has(&said(manager, "service update db --env-add A=b --wait"), warning);
     await_output(manager, "service explain db", warning);
-    for (path, text) in [
-        ("/", warning),
-        ("/volumes", "left behind"),
-        ("/events", "data stayed behind: volume data on m1"),
-    ] {
-        ui.await_text(path, text);
-    }
-    let await_metric = |value| {
-        eventually("the metric", || {
-            let page = monitoring::get(manager, "/metrics");
-            let is_meant =
-                |it: &str| it.starts_with("swarm_service_data_left_behind{") && it.ends_with(value);
-            if page.lines().any(is_meant) { Ok(()) } else { Err(page) }
-        })
-    };
-    await_metric(" 1");
+
+    ui.await_text("/", warning);
+    ui.await_text("/volumes", "left behind");
+    ui.await_text("/events", "data stayed behind: volume data on m1");
+    await_left_behind_metric(manager, 1);
+}
+
+fn return_to_the_data_ends_the_warning(manager: &Daemon) {
     manager.swarmctl("node activate m1");
     manager.swarmctl("volume use data --node m1");
+
     manager.await_processes("7212", 1);
-    await_metric(" 0");
+    await_left_behind_metric(manager, 0);
+}
+
+fn sticky_task_waits_for_its_drained_node(manager: &Daemon) {
     manager.swarmctl("cluster update default --sticky require");
     manager.swarmctl("node drain m1");
-    await_output(
-        manager,
-        "service explain db",
-        "volume data is on m1, which is drained; move the data",
-    );
+
+    let reason = "volume data is on m1, which is drained; move the data";
+    await_output(manager, "service explain db", reason);
+}
+
+/// Waits until the metric of data that a service has left behind has this value.
+#[track_caller]
+fn await_left_behind_metric(manager: &Daemon, value: u32) {
+    let is_expected = |line: &str| {
+        line.starts_with("swarm_service_data_left_behind{") && line.ends_with(&format!(" {value}"))
+    };
+    eventually("the metric", || {
+        let page = monitoring::get(manager, "/metrics");
+        require(page.lines().any(is_expected), page)
+    });
 }

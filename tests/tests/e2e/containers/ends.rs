@@ -61,15 +61,22 @@ fn ends_of_containers_reach_the_managers() {
     await_end(&manager, "fine", "FAILED", "unhealthy container");
     await_stopped(&engine, "fine");
     check_health_settings(&manager, &engine);
+    check_shutdown_of_the_machine(&manager, &engine);
+    clear(&manager, &engine);
+}
 
-    // What a shutdown of the machine does.
-    create("--name interrupted", &["sh", "-c", "trap 'exit 0' TERM; >/fine; sleep 1000000 & wait"]);
-    let name = &await_containers(&manager, &engine, "interrupted", 1)[0];
+/// Checks that a container that a shutdown stops has failed, although it exits with 0.
+fn check_shutdown_of_the_machine(manager: &Daemon, engine: &Engine) {
+    let script = "trap 'exit 0' TERM; >/fine; sleep 1000000 & wait";
+    create(manager, "--restart-condition none --name interrupted", &[IMAGE, "sh", "-c", script]);
+    let name = &await_containers(manager, engine, "interrupted", 1)[0];
     eventually("a trap", || engine.try_shell(name, "cat /fine"));
+
+    // A machine that shuts down takes these two steps.
     assert!(manager.command().arg("stop-processes").status().expect("it starts").success());
     engine.docker(&format!("stop {name}"));
-    await_end(&manager, "interrupted", "FAILED", "interrupted by a shutdown");
-    clear(&manager, &engine);
+
+    await_end(manager, "interrupted", "FAILED", "interrupted by a shutdown");
 }
 
 /// Checks the health check of an image, the timeout and the start period.
