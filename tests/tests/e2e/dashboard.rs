@@ -1,6 +1,7 @@
 //! The dashboard, over plain HTTP and in a browser.
 
 use std::{
+    fs,
     io::{BufRead, BufReader, Read, Write},
     net::TcpStream,
     process::{Child, Command, Stdio},
@@ -83,6 +84,7 @@ fn dashboard_has_the_rights_of_its_operator_until_that_is_removed() {
     assert!(!ui.await_text("/", "Permission denied").contains("/services/web"));
 }
 
+/// A stack with something for every page. No page may show the word `planted`.
 const APPLICATION: &str = r#"
 secrets: {key: {file: key}}
 services:
@@ -95,22 +97,53 @@ services:
     x-swarm: {http: web.localhost, canary: {tasks: 1, promote: manual}}
   crash: {image: host, command: ["false"], deploy: {restart_policy: {delay: 2s}}}
   stuck: {image: host, command: ["true"], deploy: {placement: {constraints: [node.labels.a == b]}}}
-  job: {image: host, command: ["true"], deploy: {labels: {team: first}}, x-swarm: {schedule: "@yearly"}}
+  job:
+    image: host
+    command: ["true"]
+    deploy: {labels: {team: first}}
+    x-swarm: {schedule: "@yearly"}
 "#;
 
 #[test]
 fn pages_show_configuration_logs_and_failures_and_restore_versions() {
     let manager = Daemon::start();
-    let [file, key] = ["a.yml", "key"].map(|it| manager.state().with_file_name(it));
-    std::fs::write(key, "planted").unwrap();
+    deploy_two_revisions(&manager);
+    let ui = Ui::start(swarmctl(&manager.socket(), &["ui"]));
+
+    // The search in logs ignores case and colour codes.
+    let page = ui.await_text("/services/a_web?search=RED", "a_web.2</span> red 2<");
+    let task = first_linked_task(&page);
+
+    pages_show_their_facts_and_no_secret(&ui, task);
+    log_of_one_task_can_be_downloaded(&ui, task);
+    earlier_versions_can_be_restored(&ui);
+
+    manager.swarmctl("service update a_web --force --wait");
+    confirm_action(&ui, "/services/a_web/promote");
+    ui.await_text("/services/a_web", "canary-promoted");
+}
+
+/// Deploys [`APPLICATION`] with the label `team=first`, and then with `team=second`.
+fn deploy_two_revisions(manager: &Daemon) {
+    fs::write(manager.state().with_file_name("key"), "planted").expect("a file");
+    // No proxy may open the ports 80 and 443 of this machine.
     manager.swarmctl("cluster update default --http-nodes node.id==none");
+
+    let file = manager.state().with_file_name("a.yml");
     for team in ["first", "second"] {
-        std::fs::write(&file, APPLICATION.replace("first", team)).unwrap();
+        fs::write(&file, APPLICATION.replace("first", team)).expect("a file");
         manager.swarmctl(&format!("stack deploy -c {} a", file.display()));
     }
-    let ui = Ui::start(swarmctl(&manager.socket(), &["ui"]));
-    let page = ui.await_text("/services/a_web?search=RED", "a_web.2</span> red 2<");
-    let task = &page.split("/tasks/").nth(1).unwrap()[..25];
+}
+
+/// Returns the ID of the first task to which a page links.
+fn first_linked_task(page: &str) -> &str {
+    const ID_BYTES: usize = 25;
+    let (_, rest) = page.split_once("/tasks/").expect("a link");
+    &rest[..ID_BYTES]
+}
+
+fn pages_show_their_facts_and_no_secret(ui: &Ui, task: &str) {
     for (path, text) in [
         ("/services/a_web", "plain=</code>"),
         (&format!("/tasks/{task}"), "PASSWORD=(hidden)"),
@@ -126,25 +159,34 @@ fn pages_show_configuration_logs_and_failures_and_restore_versions() {
     ] {
         assert!(!ui.await_text(path, text).contains("planted"), "{path}");
     }
-    let log = ui.await_text(&format!("/services/a_web/logs?task={task}"), " 200\n");
-    assert!(log.contains("attachment") && log.matches(" red ").count() == 1, "{log}");
-    let confirm = |path: &str| {
-        let plan = ui.await_text(path, "Confirm").replace("&amp;", "&");
-        let line =
-            format!("POST {}", plan.split("action=\"").nth(1).unwrap().split('"').next().unwrap());
-        assert!(
-            ui.request(&line).starts_with("HTTP/1.1 303 ")
-                && ui.request(&line).starts_with("HTTP/1.1 409 "),
-            "{line}"
-        );
-    };
-    confirm("/services/a_web/restore?to=0");
+}
+
+fn log_of_one_task_can_be_downloaded(ui: &Ui, task: &str) {
+    let last_line = " 200\n";
+    let response = ui.await_text(&format!("/services/a_web/logs?task={task}"), last_line);
+
+    assert!(response.contains("attachment"), "{response}");
+    assert_eq!(response.matches(" red ").count(), 1, "each task prints this once: {response}");
+}
+
+fn earlier_versions_can_be_restored(ui: &Ui) {
+    confirm_action(ui, "/services/a_web/restore?to=0");
     ui.await_text("/services/a_web", "team=first");
-    confirm("/stacks/a/restore?to=1");
+
+    confirm_action(ui, "/stacks/a/restore?to=1");
     ui.await_text("/services/a_job", "team=first");
-    manager.swarmctl("service update a_web --force --wait");
-    confirm("/services/a_web/promote");
-    ui.await_text("/services/a_web", "canary-promoted");
+}
+
+/// Opens the plan of an action and submits its form twice. The second time, the plan is outdated.
+#[track_caller]
+fn confirm_action(ui: &Ui, path: &str) {
+    let plan = ui.await_text(path, "Confirm").replace("&amp;", "&");
+    let (_, rest) = plan.split_once("action=\"").expect("a form");
+    let (target, _) = rest.split_once('"').expect("the end of the attribute");
+
+    let submit = format!("POST {target}");
+    assert!(ui.request(&submit).starts_with("HTTP/1.1 303 "), "{submit}");
+    assert!(ui.request(&submit).starts_with("HTTP/1.1 409 "), "{submit}");
 }
 
 #[test]

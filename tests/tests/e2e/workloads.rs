@@ -1,4 +1,5 @@
-//! Schedules, one-off runs, and the settings of canaries and autoscaling. `http_routes` has their traffic.
+//! Schedules, one-off runs, and the settings of canaries and autoscaling. `http_routes` has their
+//! traffic.
 
 use std::{
     env, fs,
@@ -11,18 +12,17 @@ use nix::{
 };
 
 use crate::{
-    daemon::{Daemon, Place, binary, swarmctl},
+    daemon::{Daemon, Place, binary},
     monitoring,
     volume_data::assert_has,
     volumes::await_output,
 };
 
+/// Runs a script in which `swarmctl` talks to this daemon. Returns both outputs in their order.
 fn shell(daemon: &Daemon, script: &str) -> String {
-    let path = format!(
-        "{}:{}",
-        binary("swarmctl").parent().expect("a folder").display(),
-        env::var("PATH").unwrap_or_default()
-    );
+    let programs = binary("swarmctl").parent().expect("a folder");
+    let path = format!("{}:{}", programs.display(), env::var("PATH").unwrap_or_default());
+
     let output = Command::new("sh")
         .args(["-ec", &format!("exec 2>&1\n{script}")])
         .env("PATH", path)
@@ -31,6 +31,15 @@ fn shell(daemon: &Daemon, script: &str) -> String {
         .expect("sh starts");
     assert!(output.status.success(), "{script}: {output:?}");
     String::from_utf8_lossy(&output.stdout).into()
+}
+
+/// Returns the first code block of a guide as a script, without its prompts.
+fn first_example(guide: &str) -> String {
+    let path = format!("{}/../docs/guides/{guide}.md", env!("CARGO_MANIFEST_DIR"));
+    let page = fs::read_to_string(path).expect("the guide exists");
+
+    let first_block = page.split("```").nth(1).expect("it has an example");
+    first_block.replace("\n$ ", "\n")
 }
 
 #[test]
@@ -49,46 +58,75 @@ fn first_examples_of_the_guides_run() {
         ),
         ("autoscaling", &["2/2 (auto 2-10)", "\nworker\n"]),
     ] {
-        let page =
-            fs::read_to_string(format!("{}/../docs/guides/{guide}.md", env!("CARGO_MANIFEST_DIR")))
-                .unwrap();
-        let output = shell(&daemon, &page.split("```").nth(1).unwrap().replace("\n$ ", "\n"));
-        expected.iter().for_each(|it| assert_has(&output, it));
+        let output = shell(&daemon, &first_example(guide));
+        for text in expected {
+            assert_has(&output, text);
+        }
     }
 }
+
+/// A job with a schedule in a label, and a service with settings in `x-swarm`. Each run of the job
+/// prints its time and then fails, because the variable `NOTHING` is not set.
+const STACK: &str = r#"services:
+  job:
+    image: host
+    command: [printenv, SWARM_SCHEDULED_AT, NOTHING]
+    deploy: {labels: {swarm.schedule: "{cron: '*/2 * * * * *', timezone: Asia/Tokyo}"}}
+  web:
+    image: host
+    command: [sleep, "1000"]
+    x-swarm: {autoscale: {replicas: 2-3, cpu: 1}, canary: 1}
+"#;
 
 #[test]
 fn settings_of_files_and_labels_outlast_deployments_and_show_their_decisions() {
     let mut daemon = Daemon::at(Place { metrics: true, ..Place::here("m1") });
     daemon.launch();
+
+    second_deployment_changes_nothing(&daemon);
+    failed_runs_are_reported(&daemon);
+    paused_schedule_is_listed(&daemon);
+    dry_run_announces_canaries(&daemon);
+    commands_that_contradict_the_settings_are_refused(&daemon);
+}
+
+fn second_deployment_changes_nothing(daemon: &Daemon) {
     let file = daemon.state().with_file_name("a.yml");
-    let text = r#"services:
- job: {image: host, command: [printenv, SWARM_SCHEDULED_AT, NOTHING], deploy: {labels: {swarm.schedule: "{cron: '*/2 * * * * *', timezone: Asia/Tokyo}"}}}
- web: {image: host, command: [sleep, "1000"], x-swarm: {autoscale: {replicas: 2-3, cpu: 1}, canary: 1}}"#;
-    fs::write(&file, text).unwrap();
-    let deploy =
-        || shell(&daemon, &format!("swarmctl stack deploy --wait -c {} a", file.display()));
-    assert_has(&deploy(), " JST, ");
-    deploy();
-    ["job", "web"].iter().for_each(|it| {
-        assert_has(&daemon.refused(&format!("service rollback a_{it}")), "previous spec")
-    });
-    await_output(&daemon, "service inspect a_job", "JST: failed after");
-    await_output(&daemon, "service logs a_job --raw", "Z 20");
-    assert_has(
-        &shell(&daemon, "timeout 20 swarmctl events --since 1h | grep -m1 run-failed"),
-        "run 1, due",
-    );
-    assert_has(
-        &monitoring::get(&daemon, "/metrics"),
-        "swarm_schedule_success_due_timestamp_seconds{",
-    );
+    fs::write(&file, STACK).expect("a file");
+    let deploy = format!("swarmctl stack deploy --wait -c {} a", file.display());
+
+    // The first deployment prints the next runs in their time zone.
+    assert_has(&shell(daemon, &deploy), " JST, ");
+    shell(daemon, &deploy);
+
+    // An update would have left a spec to roll back to.
+    assert_has(&daemon.refused("service rollback a_job"), "previous spec");
+    assert_has(&daemon.refused("service rollback a_web"), "previous spec");
+}
+
+fn failed_runs_are_reported(daemon: &Daemon) {
+    await_output(daemon, "service inspect a_job", "JST: failed after");
+    // This is the end of the time that one run prints, and the start of the next one's.
+    await_output(daemon, "service logs a_job --raw", "Z 20");
+
+    let event = shell(daemon, "timeout 20 swarmctl events --since 1h | grep -m1 run-failed");
+    assert_has(&event, "run 1, due");
+
+    let metrics = monitoring::get(daemon, "/metrics");
+    assert_has(&metrics, "swarm_schedule_success_due_timestamp_seconds{");
+}
+
+fn paused_schedule_is_listed(daemon: &Daemon) {
     daemon.swarmctl("service update a_job --schedule-paused");
-    await_output(&daemon, "service ls", "paused, last");
-    assert_has(
-        &daemon.swarmctl("service update a_web --force --dry-run"),
-        "canaries run first, 1 beside 2 old tasks, for 60s",
-    );
+    await_output(daemon, "service ls", "paused, last");
+}
+
+fn dry_run_announces_canaries(daemon: &Daemon) {
+    let plan = daemon.swarmctl("service update a_web --force --dry-run");
+    assert_has(&plan, "canaries run first, 1 beside 2 old tasks, for 60s");
+}
+
+fn commands_that_contradict_the_settings_are_refused(daemon: &Daemon) {
     for (line, expected) in [
         ("scale a_web=3", "--autoscale MIN-MAX"),
         ("update a_web --replicas 3", "--autoscale MIN-MAX"),
@@ -113,60 +151,75 @@ fn run_has_the_output_and_the_code_of_its_command_and_stops_only_for_ctrl_c() {
     daemon.swarmctl(
         "service create --name app --replicas 0 --health-cmd false --env A=1 host sleep 1000",
     );
-    let output = daemon.run_words(&[
-        "service",
-        "run",
-        "app",
-        "-e",
-        "B={{",
-        "--",
-        "sh",
-        "-c",
-        "echo $A $B; echo bad >&2; exit 7",
-    ]);
-    assert_eq!(
-        (output.status.code(), &*output.stdout, &*output.stderr),
-        (Some(7), &b"1 {{\n"[..], &b"bad\n"[..])
-    );
-    for (signal, left) in [(Signal::SIGINT, 0), (Signal::SIGTERM, 1)] {
-        let own = swarmctl(&daemon.socket(), &["service", "run", "app", "sleep", "1001"]);
-        // A job of a shell in the background would ignore SIGINT.
-        let mut client = Command::new("env")
-            .arg("--default-signal")
-            .arg(own.get_program())
-            .args(own.get_args())
-            .env("SWARM_SOCKET", daemon.socket())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
-        daemon.await_processes("1001", 1);
-        kill(Pid::from_raw(client.id().cast_signed()), signal).unwrap();
-        assert_eq!(
-            (client.wait().unwrap().code(), daemon.processes("1001").len()),
-            (Some(125), left)
-        );
-    }
+
+    run_passes_on_variables_outputs_and_exit_code(&daemon);
+
+    signal_client_of_a_run(&daemon, Signal::SIGINT);
+    assert_eq!(daemon.processes("1001").len(), 0, "Ctrl-C stops the run");
+    signal_client_of_a_run(&daemon, Signal::SIGTERM);
+    assert_eq!(daemon.processes("1001").len(), 1, "the run outlasts its client");
+
+    run_needs_exec_and_a_command(&daemon);
+}
+
+fn run_passes_on_variables_outputs_and_exit_code(daemon: &Daemon) {
+    // `A` comes from the service, and the value of `B` must not be read as a template.
+    let script = "echo $A $B; echo bad >&2; exit 7";
+    let output =
+        daemon.run_words(&["service", "run", "app", "-e", "B={{", "--", "sh", "-c", script]);
+
+    assert_eq!(output.status.code(), Some(7), "{output:?}");
+    assert_eq!(output.stdout, b"1 {{\n");
+    assert_eq!(output.stderr, b"bad\n");
+}
+
+/// Starts a run of `sleep 1001`, sends its client a signal, and waits until the client has ended.
+fn signal_client_of_a_run(daemon: &Daemon, signal: Signal) {
+    // If a shell has started the tests in the background, the client would inherit an ignored
+    // SIGINT.
+    let mut client = Command::new("env")
+        .arg("--default-signal")
+        .arg(binary("swarmctl"))
+        .args(["service", "run", "app", "sleep", "1001"])
+        .env("SWARM_SOCKET", daemon.socket())
+        .stderr(Stdio::null())
+        .spawn()
+        .expect("it starts");
+    daemon.await_processes("1001", 1);
+
+    kill(Pid::from_raw(client.id().cast_signed()), signal).expect("it runs");
+    assert_eq!(client.wait().expect("it ends").code(), Some(125), "after {signal}");
+}
+
+fn run_needs_exec_and_a_command(daemon: &Daemon) {
     daemon.swarmctl("cluster update default --exec=false");
-    for (line, expected) in
-        [("service run app true", "switched off"), ("service run app", "name a command")]
-    {
-        assert_has(&daemon.try_swarmctl(line).unwrap_err(), expected);
-    }
+
+    let error_of = |line| daemon.try_swarmctl(line).expect_err(line);
+    assert_has(&error_of("service run app true"), "switched off");
+    assert_has(&error_of("service run app"), "name a command");
 }
 
 #[test]
 fn old_tasks_keep_their_secret_beside_canaries_and_rollbacks_have_none() {
     let daemon = Daemon::start();
     let script = r#"
+        # The second deployment starts a canary with the new secret, which awaits its promotion.
         for key in old new; do
             echo 1 | swarmctl secret create $key
-            echo "{secrets: {$key: {external: true}}, services: {web: {image: host, command: [sleep, '1000'], secrets: [$key],
-                x-swarm: {canary: {tasks: 1, promote: manual}}}}}" | swarmctl stack deploy --wait -c - a
+            echo "{secrets: {$key: {external: true}}, services: {web: {image: host,
+                command: [sleep, '1000'], secrets: [$key],
+                x-swarm: {canary: {tasks: 1, promote: manual}}}}}" |
+                swarmctl stack deploy --wait -c - a
         done
+
+        # The removal fails, because the old task still uses its secret.
         swarmctl secret rm old || swarmctl service promote a_web
         swarmctl service update a_web --wait
+
+        # The rollback must not start a second canary.
         swarmctl stack rollback a --wait
         swarmctl service explain a_web"#;
+
     let output = shell(&daemon, script);
     assert_has(&output, "is in use");
     assert_eq!(output.matches("canary-started").count(), 1, "{output}");

@@ -4,8 +4,10 @@ use std::fs;
 
 use super::Dev;
 use crate::{
+    checks::require,
     daemon::{error_line, eventually, processes},
     docker_engine::{Engine, IMAGE},
+    http_routes::await_sample,
     stacks::example,
 };
 
@@ -13,16 +15,22 @@ use crate::{
 fn example_of_the_readme_answers_over_https() {
     let mut dev = Dev::start(&["-c", &example("web.yml")]);
     dev.line(|line| line == "service dev_web: 3/3 running");
-    crate::http_routes::await_sample(|words| dev.try_swarmctl(words));
+    await_sample(|words| dev.try_swarmctl(words));
+
+    // The client that deploys the file prints the URL last.
     eventually("the end of the deployment", || {
-        let clients = processes(|it| {
-            it.iter().any(|it| it.ends_with("examples/web.yml")) && it[0].ends_with("swarmctl")
-        });
-        clients.is_empty().then_some(()).ok_or_else(String::new)
+        require(processes(is_deploying_client).is_empty(), "swarmctl runs")
     });
     dev.swarmctl(&["http", "ls"]);
+
     dev.interrupt();
-    assert!(dev.ended().1.contains("dev_web: https://hello.localhost:"));
+    let (_, said) = dev.ended();
+    assert!(said.contains("dev_web: https://hello.localhost:"), "{said}");
+}
+
+/// Whether a command line is that of the `swarmctl` that deploys the example.
+fn is_deploying_client(words: &[&str]) -> bool {
+    words[0].ends_with("swarmctl") && words.iter().any(|word| word.ends_with("examples/web.yml"))
 }
 
 #[test]
@@ -32,30 +40,38 @@ fn example_of_processes_runs_as_a_stack() {
         assert!(!line.ends_with(": ASSIGNED"), "{line}");
         line.starts_with("dev_greeter.3 | ") && line.contains("Hello, world")
     });
+
     eventually("the output of both services", || {
         let logs = dev.try_swarmctl(&["stack", "logs", "dev"])?;
-        if logs.contains("setup is done") && logs.contains("Hello, world") {
-            Ok(())
-        } else {
-            Err(logs)
-        }
+        require(logs.contains("setup is done") && logs.contains("Hello, world"), logs)
     });
     assert_eq!(dev.swarmctl(&["service", "ls", "-q"]).lines().count(), 2, "there is no sample");
-    dev.interrupt();
-    assert_eq!(dev.ended().0.code(), Some(0));
-    assert!(!dev.folder().exists(), "its folder is gone");
 
+    dev.interrupt();
+    let (status, _) = dev.ended();
+    assert_eq!(status.code(), Some(0));
+    assert!(!dev.folder().exists(), "its folder is gone");
+}
+
+#[test]
+fn missing_compose_file_ends_the_cluster_with_an_error() {
     let mut dev = Dev::start(&["-c", "none.yml"]);
     let (status, said) = dev.ended();
+
     assert!(error_line(&said).contains("cannot deploy the stack: none.yml: cannot read"), "{said}");
-    assert!(status.code() == Some(1) && !dev.folder().exists());
+    assert_eq!(status.code(), Some(1));
+    assert!(!dev.folder().exists(), "its folder is gone");
 }
 
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn compose_project_is_built_and_reads_its_own_folder() {
-    let (engine, folder) = (Engine::isolated(), tempfile::tempdir().expect("a folder"));
-    let service = "{build: ., stop_signal: SIGKILL, network_mode: host, volumes: ['./mounted:/mounted:ro'], entrypoint: [sh, /built]}";
+    let engine = Engine::isolated();
+    let folder = tempfile::tempdir().expect("a folder");
+
+    // The script `built` gets into the image, and prints a word from the mounted file.
+    let service = "{build: ., stop_signal: SIGKILL, network_mode: host, \
+                   volumes: ['./mounted:/mounted:ro'], entrypoint: [sh, /built]}";
     for (name, text) in [
         ("Dockerfile", &*format!("FROM {IMAGE}\nCOPY built /")),
         ("built", "read word </mounted; echo built and $word; sleep 1000"),
@@ -64,6 +80,7 @@ fn compose_project_is_built_and_reads_its_own_folder() {
     ] {
         fs::write(folder.path().join(name), text).expect("a file");
     }
+
     let file = folder.path().join("compose.yaml").display().to_string();
     let mut dev = Dev::start_on(&engine.host(), &["--compose", "-c", &file]);
     dev.line(|line| line.ends_with("| built and mounted"));

@@ -8,6 +8,7 @@ use std::{
 
 use super::{Project, assert_has, example};
 use crate::{
+    checks::require,
     daemon::{Daemon, Place, eventually},
     docker_engine::{Engine, IMAGE},
     network::within,
@@ -69,6 +70,7 @@ fn stack_that_docker_has_deployed_keeps_its_tasks() {
     let first = eventually("a task", || {
         tasks().and_then(|ids| if ids.is_empty() { Err(ids) } else { Ok(ids) })
     });
+
     let (out, said) = project.run_with("stack deploy --resolve-image changed -c a.yml d", 0);
     assert_eq!(out, "Keeping service d_web\n");
     assert_eq!(
@@ -84,17 +86,27 @@ fn stack_that_docker_has_deployed_keeps_its_tasks() {
     let after = spec();
     assert_eq!([&after["task"], &after["endpoint"]], [&before["task"], &before["endpoint"]]);
     assert_has(&tasks().expect("it has tasks"), &first);
+
+    // An engine that leads keeps no revisions.
     assert_has(
-        &project.run_with("stack deploy -c a.yml --rollback-on-failure d", 255).1,
+        &project.error_of("stack deploy -c a.yml --rollback-on-failure d"),
         "need revisions",
     );
-    for (x, y) in [(70, 71), (71, 70)] {
-        let service = |port| format!("{{image: x, scale: 0, ports: ['{port}:1']}}");
-        project.write("p.yml", &format!("services: {{x: {}, y: {}}}", service(x), service(y)));
-        project.run("stack deploy -c p.yml --resolve-image never p");
-    }
+    services_can_swap_their_ports(&project);
+
     assert_has(&project.run("stack rm d p"), "Removing network d_front");
     assert_eq!(engine.docker("stack ls --format {{.Name}}"), "");
+}
+
+/// Deploys the stack `p` twice. The second time, each service needs the port that the other one
+/// holds.
+fn services_can_swap_their_ports(project: &Project<'_>) {
+    let service = |port| format!("{{image: x, scale: 0, ports: ['{port}:1']}}");
+    for (port_of_x, port_of_y) in [(70, 71), (71, 70)] {
+        let file = format!("services: {{x: {}, y: {}}}", service(port_of_x), service(port_of_y));
+        project.write("p.yml", &file);
+        project.run("stack deploy -c p.yml --resolve-image never p");
+    }
 }
 
 #[test]
@@ -129,48 +141,82 @@ fn engine_that_follows_loses_no_setting_and_its_stack_is_adopted() {
     let engine = Engine::isolated();
     let mut manager = Daemon::at(place(&engine));
     manager.launch();
-    let id = engine.join(&manager, "manager");
+    let engine_id = engine.join(&manager, "manager");
     let project = Project::new(&manager);
+
+    nodes_name_their_programs(&project, &engine_id);
+    service_settings_outlast_updates_by_the_engine(&project, &engine);
+    cluster_settings_outlast_updates_by_the_engine(&project, &engine);
+    stack_of_the_engine_is_adopted_until_the_engine_removes_it(&project, &engine);
+}
+
+/// Repeats a `docker` command until it succeeds, because an engine that has just joined may refuse
+/// it.
+#[track_caller]
+fn retry_docker(engine: &Engine, line: &str) {
+    eventually(line, || engine.try_docker(line));
+}
+
+fn nodes_name_their_programs(project: &Project<'_>, engine_id: &str) {
     assert_has(&project.run("node inspect m1"), concat!("swarmd ", env!("CARGO_PKG_VERSION")));
+
     eventually("its description", || {
-        let page = manager.try_swarmctl(&format!("node inspect {id}"))?;
-        page.contains(": Docker ").then_some(()).ok_or(page)
+        let page = project.manager.try_swarmctl(&format!("node inspect {engine_id}"))?;
+        require(page.contains(": Docker "), page)
     });
-    let docker = |line: &str| eventually(line, || engine.try_docker(line));
-    let said = project
-        .run_with(
-            "service create --name s --replicas 0 --strategy binpack --progress-deadline 1m x",
-            0,
-        )
-        .1;
-    assert_has(&said, "is a Docker engine: while it leads, the setting strategy");
-    for (label, expected) in [("a=b", "binpack"), ("swarm.strategy=spread", "spread")] {
-        docker(&format!("service update --detach --no-resolve-image --label-add {label} s"));
+}
+
+/// An engine drops the fields that it does not know from a spec, so the leader has to keep them.
+fn service_settings_outlast_updates_by_the_engine(project: &Project<'_>, engine: &Engine) {
+    let create = "service create --name s --replicas 0 --strategy binpack --progress-deadline 1m x";
+    let (_, warnings) = project.run_with(create, 0);
+    assert_has(&warnings, "is a Docker engine: while it leads, the setting strategy");
+
+    // Through an engine, only the label of a setting changes it.
+    for (label, strategy) in [("a=b", "BINPACK"), ("swarm.strategy=spread", "SPREAD")] {
+        let update = format!("service update --detach --no-resolve-image --label-add {label} s");
+        retry_docker(engine, &update);
+
         let spec = project.json("service inspect s")["service"]["spec"].take();
-        assert_eq!(spec["task"]["placement"]["strategy"], expected.to_uppercase());
+        assert_eq!(spec["task"]["placement"]["strategy"], strategy);
         assert_eq!(spec["update"]["progress_deadline"], "60s");
     }
+
+    // `swarmctl` knows the setting, so it can remove it.
     project.run("service update s --strategy default");
     assert!(!project.run("service inspect s").contains("Strategy"));
+}
+
+fn cluster_settings_outlast_updates_by_the_engine(project: &Project<'_>, engine: &Engine) {
     project.run(
         "cluster update default --strategy binpack --rebalance-per-minute 3 --service-history 4",
     );
     let settings =
         || project.json("cluster inspect default")["cluster"]["spec"]["orchestration"].take();
     let before = settings();
-    docker("swarm join-token --rotate worker");
-    assert_eq!(settings(), before);
 
+    // For a rotation, the engine writes back the whole spec as far as it knows it.
+    retry_docker(engine, "swarm join-token --rotate worker");
+
+    assert_eq!(settings(), before);
+}
+
+fn stack_of_the_engine_is_adopted_until_the_engine_removes_it(
+    project: &Project<'_>,
+    engine: &Engine,
+) {
     project.write("a.yml", FILE);
     project.write("key.txt", "key");
-    docker(&format!("stack deploy --resolve-image never -c {} d", project.path("a.yml").display()));
-    assert_eq!(
-        project.run("stack deploy --resolve-image changed -c a.yml d"),
-        "Keeping service d_web\n"
-    );
+    let file = project.path("a.yml");
+    retry_docker(engine, &format!("stack deploy --resolve-image never -c {} d", file.display()));
+
+    let progress = project.run("stack deploy --resolve-image changed -c a.yml d");
+    assert_eq!(progress, "Keeping service d_web\n");
     assert_eq!(project.json("stack history d")[1]["state"], "ADOPTED");
-    docker("stack rm d");
+
+    retry_docker(engine, "stack rm d");
     eventually("no revision", || {
-        manager.try_swarmctl("stack history d").err().ok_or(String::new())
+        let history = project.manager.try_swarmctl("stack history d");
+        require(history.is_err(), format!("{history:?}"))
     });
 }

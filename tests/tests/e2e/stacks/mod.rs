@@ -59,6 +59,13 @@ impl<'p> Project<'p> {
         self.run_with(line, 0).0
     }
 
+    /// Runs `swarmctl`, which must fail, and returns its standard error.
+    #[track_caller]
+    fn error_of(&self, line: &str) -> String {
+        let (_, said) = self.run_with(line, 255);
+        said
+    }
+
     #[track_caller]
     fn json(&self, line: &str) -> Value {
         serde_json::from_str(&self.run(&format!("{line} --format json"))).expect("JSON")

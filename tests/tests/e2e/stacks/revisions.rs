@@ -4,31 +4,31 @@ use std::process::{Child, Stdio};
 
 use super::{Project, assert_has};
 use crate::{
+    checks::require,
     daemon::{Daemon, eventually},
     operators::Context,
     swarm::Swarm,
 };
 
-/// Starts the deployment of a version whose migration waits for the file `go`.
-fn begin(project: &Project<'_>, version: u32) -> Child {
+/// Starts a client that deploys a version, and waits until that is a revision. The deployment
+/// cannot finish before the file `go` exists, because `web` depends on a job that waits for it.
+fn begin_deployment(project: &Project<'_>, version: u32) -> Child {
     let job = format!("command: sh -c 'until test -e HERE/go; do sleep 0.1; done' {version}");
     let web = format!(
-        "command: sleep 10481{version}, depends_on: {{job: {{condition: service_completed_successfully}}}}"
+        "command: sleep 10481{version}, \
+         depends_on: {{job: {{condition: service_completed_successfully}}}}"
     );
-    project.write(
-        "a.yml",
-        &format!("services: {{job: {{image: host, {job}}}, web: {{image: host, {web}}}}}"),
-    );
-    let child = project
-        .command("stack deploy -c a.yml a")
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .spawn();
+    let file = format!("services: {{job: {{image: host, {job}}}, web: {{image: host, {web}}}}}");
+    project.write("a.yml", &file);
+
+    let mut command = project.command("stack deploy -c a.yml a");
+    let client = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("it starts");
+
     eventually("the revision", || {
-        let listed = project.manager.try_swarmctl("stack history a")?;
-        listed.contains(&format!("\n{version} ")).then_some(()).ok_or(listed)
+        let history = project.manager.try_swarmctl("stack history a")?;
+        require(history.contains(&format!("\n{version} ")), history)
     });
-    child.expect("it starts")
+    client
 }
 
 #[test]
@@ -37,26 +37,33 @@ fn later_deployment_wins_although_its_client_and_the_leader_are_killed() {
     let mut leader = swarm.managers.remove(swarm.await_reachable(3));
     let project = Project::new(&swarm.managers[0]);
     project.run(&format!("node drain {}", leader.hostname()));
-    let (first, mut second) = (begin(&project, 1), begin(&project, 2));
+
+    let first = begin_deployment(&project, 1);
+    let mut second = begin_deployment(&project, 2);
     let output = first.wait_with_output().unwrap();
     assert!(!output.status.success());
     assert_has(
         &String::from_utf8_lossy(&output.stderr),
         "Error: superseded by revision 2 from node ",
     );
-    second.kill().and_then(|()| second.wait()).unwrap();
+
+    // The next leader finishes the second deployment on its own.
+    second.kill().unwrap();
+    second.wait().unwrap();
     leader.kill();
     project.write("go", "");
     project.manager.await_replicas("a_web", "1/1");
-    assert_has(&project.run("service inspect a_web"), "104812");
+    let argument_of_version_2 = "104812";
+    assert_has(&project.run("service inspect a_web"), argument_of_version_2);
 }
 
-fn write(project: &Project<'_>, key: &str, more: &str) {
+/// Writes a stack with the service `web`, whose secret has this content, and with other services.
+fn write_stack(project: &Project<'_>, secret: &str, other_services: &str) {
     let web = "image: x, secrets: [key], environment: [PW=hunter2], scale: 0";
-    project.write(
-        "a.yml",
-        &format!("secrets: {{key: {{content: {key}}}}}\nservices:\n web: {{{web}}}\n {more}"),
+    let file = format!(
+        "secrets: {{key: {{content: {secret}}}}}\nservices:\n web: {{{web}}}\n {other_services}"
     );
+    project.write("a.yml", &file);
 }
 
 const DEPLOY: &str = "stack deploy -c a.yml --resolve-image never --prune --wait a";
@@ -65,44 +72,65 @@ const DEPLOY: &str = "stack deploy -c a.yml --resolve-image never --prune --wait
 fn rollback_restores_secrets_and_services_and_inspect_shows_changes_by_hand() {
     let manager = Daemon::start();
     let project = Project::new(&manager);
-    write(&project, "one", "old: {image: x, scale: 0}");
+    write_stack(&project, "one", "old: {image: x, scale: 0}");
     project.run(DEPLOY);
-    write(&project, "two", "new: {image: x, scale: 0}");
+    write_stack(&project, "two", "new: {image: x, scale: 0}");
     project.run(DEPLOY);
-    assert_has(
-        &project.run("stack rollback a --dry-run"),
-        "remove service a_new\ncreate service a_old\nupdate service a_web\n",
-    );
-    assert_has(
-        &project.run("stack rollback a --wait"),
-        "Removing service a_new\nCreating service a_old\n",
-    );
-    assert_has(&project.run("stack inspect a --revision 1"), "No differences");
-    assert_has(&project.run_with("stack rollback a --to 9", 255).1, "has no revision 9");
 
-    write(&project, "three", "bad: {image: host, command: /no/program, restart: 'no'}");
-    let said = project.run_with(&format!("{DEPLOY} --rollback-on-failure"), 255).1;
-    assert!(
-        said.contains("/no/program") && said.ends_with("rollback to revision 3: completed\n"),
-        "{said}"
-    );
+    rollback_restores_the_first_revision(&project);
+    failed_deployment_rolls_itself_back(&project);
+    automatic_rollback_spares_services_that_its_deployment_spared(&project);
+    inspect_shows_a_change_by_hand(&project);
+    roles_limit_what_operators_see_and_restore(&project);
+}
+
+fn rollback_restores_the_first_revision(project: &Project<'_>) {
+    let plan = project.run("stack rollback a --dry-run");
+    assert_has(&plan, "remove service a_new\ncreate service a_old\nupdate service a_web\n");
+
+    let progress = project.run("stack rollback a --wait");
+    assert_has(&progress, "Removing service a_new\nCreating service a_old\n");
     assert_has(&project.run("stack inspect a --revision 1"), "No differences");
 
-    // An automatic rollback leaves the services alone that its deployment has left alone.
+    assert_has(&project.error_of("stack rollback a --to 9"), "has no revision 9");
+}
+
+fn failed_deployment_rolls_itself_back(project: &Project<'_>) {
+    write_stack(project, "three", "bad: {image: host, command: /no/program, restart: 'no'}");
+
+    let said = project.error_of(&format!("{DEPLOY} --rollback-on-failure"));
+
+    // Revision 3 is the earlier rollback, so it equals revision 1.
+    assert_has(&said, "/no/program");
+    assert!(said.ends_with("rollback to revision 3: completed\n"), "{said}");
+    assert_has(&project.run("stack inspect a --revision 1"), "No differences");
+}
+
+fn automatic_rollback_spares_services_that_its_deployment_spared(project: &Project<'_>) {
     project.run("service update a_old --label-add by=hand");
-    project.run_with(&DEPLOY.replace("--prune", "--rollback-on-failure"), 255);
-    assert_has(&project.run("service inspect a_old"), "hand");
 
+    // The file fails again. It lacks `old`, which stays as it is without `--prune`.
+    project.error_of(&DEPLOY.replace("--prune", "--rollback-on-failure"));
+
+    assert_has(&project.run("service inspect a_old"), "hand");
+}
+
+fn inspect_shows_a_change_by_hand(project: &Project<'_>) {
     project.run("service update a_web --env-add PW=hunter3");
     assert_has(&project.run("stack inspect a"), r#"["PW=hunter2"] -> ["PW=hunter3"]"#);
-    let viewer = Context::create(&manager, project.folder.path(), "viewer", "");
+}
+
+fn roles_limit_what_operators_see_and_restore(project: &Project<'_>) {
+    let viewer = Context::create(project.manager, project.folder.path(), "viewer", "");
     let seen = viewer.ok("stack inspect a --format json") + &viewer.ok("stack history a");
-    assert!(
-        seen.contains("PW=") && !seen.contains("hunter") && !seen.contains("/no/program"),
-        "{seen}"
-    );
+    assert_has(&seen, "PW=");
+    for hidden in ["hunter", "/no/program"] {
+        assert!(!seen.contains(hidden), "{seen}");
+    }
     viewer.denied("stack rollback a", "needs the role deployer");
-    let deployer = Context::create(&manager, project.folder.path(), "deployer", "");
+
+    // Revision 4 is the failed deployment, which has a process on the host.
+    let deployer = Context::create(project.manager, project.folder.path(), "deployer", "");
     deployer.denied("stack rollback a --to 4", "cannot use host processes");
 }
 
@@ -110,31 +138,45 @@ fn rollback_restores_secrets_and_services_and_inspect_shows_changes_by_hand() {
 fn only_secrets_that_nothing_names_are_pruned() {
     let manager = Daemon::start();
     let project = Project::new(&manager);
-    for version in 1..=12 {
-        write(&project, &format!("v{version}"), "");
-        // The service remembers one version more than the stack.
-        let out = project.run(&format!("{DEPLOY} --prune-secrets"));
-        let removed = Vec::from_iter(out.lines().filter(|line| line.starts_with("Removing")));
-        assert_eq!(removed, Vec::from_iter((version == 12).then_some("Removing secret a_key")));
+    let deploy_and_list_removals = |version: u32| -> Vec<String> {
+        write_stack(&project, &format!("v{version}"), "");
+        let progress = project.run(&format!("{DEPLOY} --prune-secrets"));
+        progress.lines().filter(|line| line.starts_with("Removing")).map(str::to_owned).collect()
+    };
+
+    // The service remembers one version more than the stack, and a rollback needs their secrets.
+    let remembered_versions = 11;
+    for version in 1..=remembered_versions {
+        let removals = deploy_and_list_removals(version);
+        assert!(removals.is_empty(), "version {version}: {removals:?}");
     }
+
+    assert_eq!(deploy_and_list_removals(remembered_versions + 1), ["Removing secret a_key"]);
+}
+
+/// Returns a compose file with 250 services of 20 kB and one of 700 kB.
+fn large_stack(filler: &str) -> String {
+    let anchor =
+        format!("x-a: &a {{image: x, scale: 0, environment: [A={}]}}\n", filler.repeat(20_000));
+    let services = String::from_iter((0..250).map(|number| format!(" s{number}: *a\n")));
+    let huge = format!(" huge: {{image: x, scale: 0, labels: [a={}]}}", filler.repeat(700_000));
+    format!("{anchor}services:\n{services}{huge}")
 }
 
 #[test]
 fn stack_larger_than_a_request_exists_when_detach_returns() {
     let manager = Daemon::start();
     let project = Project::new(&manager);
-    for letter in ["x", "y"] {
-        let anchor =
-            format!("x-a: &a {{image: x, scale: 0, environment: [A={}]}}\n", letter.repeat(20_000));
-        let services = String::from_iter((0..250).map(|number| format!(" s{number}: *a\n")));
-        let huge = format!(" huge: {{image: x, scale: 0, labels: [a={}]}}", letter.repeat(700_000));
-        project.write("a.yml", &format!("{anchor}services:\n{services}{huge}"));
-        assert_eq!(
-            project.run_with("stack deploy -c a.yml --resolve-image never --detach a", 0).1,
-            ""
-        );
+
+    // The first round creates all services, and the second one changes them.
+    for filler in ["x", "y"] {
+        project.write("a.yml", &large_stack(filler));
+        let (_, warnings) =
+            project.run_with("stack deploy -c a.yml --resolve-image never --detach a", 0);
+        assert_eq!(warnings, "");
         assert_has(&project.run("stack inspect a"), "No differences");
     }
+
     assert_eq!(project.json("stack ls")[0]["services"], 251);
 }
 
@@ -149,6 +191,7 @@ fn stacks_that_share_a_network_are_removed_together() {
         );
         project.run(&format!("stack deploy -c a.yml --resolve-image never {name}"));
     }
+
     assert_has(&project.run("stack rm a b"), "Removing network a_default");
-    assert_has(&project.run_with("stack history a", 255).1, "has no revision");
+    assert_has(&project.error_of("stack history a"), "has no revision");
 }
