@@ -287,10 +287,7 @@ fn status_lines(task: &Task) -> Page {
 fn ports(task: &Task, wildcard: &str) -> String {
     let text = |port: &PortConfig| {
         let protocol = port.protocol().as_str_name().to_lowercase();
-        let address = match task.container().map(|container| container.port_address(port)) {
-            Some("*") | None => wildcard,
-            Some(address) => address,
-        };
+        let address = task.instructions().address_of(port).unwrap_or(wildcard);
         format!("{address}:{}->{}/{protocol}", port.published_port, port.target_port)
     };
 

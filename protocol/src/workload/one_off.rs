@@ -122,7 +122,8 @@ fn isolate_from_traffic(task: &mut TaskSpec, own_alias: Option<&str>) {
 
 /// Removes the settings that belong to the program of the service, and not to another command.
 fn remove_service_settings(container: &mut ContainerSpec) {
-    container.options.retain(|option| ![KEEP_IMAGE_VOLUMES, PORT_ADDRESS].contains(&key(option)));
+    container.remove_option(KEEP_IMAGE_VOLUMES);
+    container.remove_option(PORT_ADDRESS);
     container.hostname.clear();
     container.labels.clear();
     container.tty = false;

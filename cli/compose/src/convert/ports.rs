@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
-    container_option::PORT_ADDRESS,
+    container_option::Instruction,
     wire::{
         ContainerSpec, EndpointSpec, PortConfig, ServiceSpec,
         endpoint_spec::ResolutionMode,
@@ -76,8 +76,8 @@ fn limit_to_address(
 ) -> Result<()> {
     port.set_publish_mode(PublishMode::Host);
 
-    let value = format!("{}={}", port.address_key(), item.text_of("host_ip"));
-    container.add_option(PORT_ADDRESS, &value).map_err(|why| item.error(why))
+    let limit = Instruction::PortAddress { port, address: item.text_of("host_ip") };
+    container.add_instruction(limit).map_err(|why| item.error(why))
 }
 
 /// Whether a port asks for one address of its node, instead of all.

@@ -1,7 +1,7 @@
 //! What Compose does for every service without a key that asks for it.
 
 use protocol::{
-    container_option::{GPUS, KEEP_IMAGE_VOLUMES, NETWORK, OWN_NAMES, SHARE_VOLUMES},
+    container_option::Instruction,
     image::is_host,
     swarm::Sticky,
     wire::{
@@ -33,7 +33,7 @@ pub(super) fn complete(service: &Node, stack: &str, mut spec: ServiceSpec) -> Re
     if stays_with_volumes {
         task.placement.get_or_insert_default().set_sticky(Sticky::Require);
     }
-    if task.has_option(GPUS) {
+    if task.engine_flags().gpus().is_some() {
         task.reserve_gpus();
     }
 
@@ -44,16 +44,16 @@ pub(super) fn complete(service: &Node, stack: &str, mut spec: ServiceSpec) -> Re
         return Ok(spec);
     }
 
-    let mut add_option = |name, value| container.add_option(name, value).expect("these are valid");
-    add_option(OWN_NAMES, "true");
+    let mut add = |instruction| container.add_instruction(instruction).expect("these are valid");
+    add(Instruction::OwnNames);
     if keeps_image_volumes {
-        add_option(KEEP_IMAGE_VOLUMES, "true");
+        add(Instruction::KeepImageVolumes);
     }
     if stays_with_volumes {
-        add_option(SHARE_VOLUMES, stack);
+        add(Instruction::ShareVolumes { stack });
     }
     if service.text_of("network_mode") == "none" {
-        add_option(NETWORK, "none");
+        container.disable_network();
     }
     Ok(spec)
 }

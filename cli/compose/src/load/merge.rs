@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use protocol::device;
+use protocol::device::DeviceMapping;
 
 use crate::tree::{MergeTag, Node, Value};
 
@@ -92,8 +92,8 @@ fn payload_target(reference: &Node) -> String {
 /// Identifies a device in a merge by its path in the container, or else by its CDI name.
 fn device_target(item: &Node) -> String {
     let text = item.as_text().unwrap_or_default();
-    match device::mapping(text) {
-        Some([_source, target, _access]) => target.to_owned(),
+    match DeviceMapping::parse(text) {
+        Some(mapping) => mapping.in_container.to_owned(),
         None => text.to_owned(),
     }
 }

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, path::Path};
 
 use protocol::{
-    container_option::{OPTIONS, PORT_ADDRESS},
+    container_option::OPTIONS,
     device,
     swarm::Sticky,
     wire::{ContainerSpec, ServiceSpec, TaskSpec},
@@ -26,7 +26,7 @@ pub(super) fn check(key: &str, project: &Value, spec: &ServiceSpec) {
     }
 
     let reserves_devices = theirs["deploy"]["resources"]["reservations"]["devices"].is_array();
-    assert_eq!(task.has_option("gpus"), reserves_devices);
+    assert_eq!(task.engine_flags().gpus().is_some(), reserves_devices);
 }
 
 /// Checks that a container has exactly the variables that Compose has found.
@@ -66,7 +66,7 @@ fn check_port_addresses(theirs: &Value, container: &ContainerSpec) {
     let expected: Vec<_> =
         items(&theirs["ports"]).filter_map(|port| port["host_ip"].as_str()).collect();
     let ours: Vec<_> =
-        container.option_pairs(PORT_ADDRESS).map(|(_port, address)| address).collect();
+        container.instructions().port_addresses().map(|limit| limit.address).collect();
 
     assert_eq!(ours, expected);
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 
 use compose::{Build, Declared, Stack};
 use protocol::{
-    container_option::FILL_VOLUME,
+    container_option::Instruction,
     image::is_host,
     swarm::StoredImage,
     wire::{ContainerSpec, Platform, Service, ServiceSpec},
@@ -157,10 +157,7 @@ impl ProjectImages<'_> {
                 .filter_map(|it| it.spec.as_ref()?.container())
                 .find(|it| mounts(it))
             {
-                Some(user) => user
-                    .option_pairs(FILL_VOLUME)
-                    .find(|it| it.0 == volume)
-                    .map(|it| it.1.to_owned()),
+                Some(user) => user.instructions().fill_of(volume).map(|fill| fill.image.to_owned()),
                 None if !folder.is_dir() => None,
                 None => {
                     let (folder, platform) = (folder.clone(), self.platform(users[0]));
@@ -183,7 +180,7 @@ impl ProjectImages<'_> {
                 users.into_iter().filter_map(|it| it.container_mut().zip(image.as_ref()))
             {
                 container
-                    .add_option(FILL_VOLUME, &format!("{volume}={image}"))
+                    .add_instruction(Instruction::FillVolume { volume, image })
                     .map_err(Error::Failed)?;
             }
         }

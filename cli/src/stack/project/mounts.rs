@@ -9,7 +9,7 @@ use std::{
 
 use compose::{Declared, NAMESPACE_LABEL, Place, Stack, StackService};
 use protocol::{
-    container_option::{PORT_ADDRESS, SHARE_VOLUMES, UNPACK, volume_name},
+    container_option::{Instruction, PortAddress, volume_name},
     swarm::{MountPlace, StackPlaces, Sticky},
     wire::{
         Annotations, FileTarget, Mount, Node, SecretReference, SecretSpec, ServiceSpec,
@@ -55,7 +55,7 @@ fn binds(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
 }
 
 fn has_address(spec: &ServiceSpec) -> bool {
-    spec.task.as_ref().is_some_and(|it| it.has_option(PORT_ADDRESS))
+    spec.task.as_ref().is_some_and(|task| task.instructions().port_addresses().next().is_some())
 }
 
 fn is_on_host(spec: &ServiceSpec) -> bool {
@@ -224,8 +224,8 @@ impl<'p> MountPlan<'p> {
         }
         container(spec).mounts = mounts;
         if home.is_empty() {
-            let ports = container(spec).option_pairs(PORT_ADDRESS);
-            self.lines.extend(ports.map(|(port, address)| {
+            let ports = container(spec).instructions().port_addresses();
+            self.lines.extend(ports.map(|PortAddress { port, address, .. }| {
                 format!("{name}: port {port} listens on {address} of the node that runs it")
             }));
             return Ok(());
@@ -253,9 +253,10 @@ impl<'p> MountPlan<'p> {
         let mut addresses = spec
             .container()
             .into_iter()
-            .flat_map(|it| it.option_pairs(PORT_ADDRESS))
-            .filter(|it| !it.1.starts_with("127.") && it.1 != "::1");
-        let owner = addresses.find_map(|(_, address)| {
+            .flat_map(|container| container.instructions().port_addresses())
+            .map(|limit| limit.address)
+            .filter(|address| !address.starts_with("127.") && *address != "::1");
+        let owner = addresses.find_map(|address| {
             self.nodes.iter().find(|it| it.status.as_ref().is_some_and(|it| it.addr == address))
         });
         let is_active = |it: &&Node| {
@@ -325,7 +326,7 @@ impl<'p> MountPlan<'p> {
                 .placement
                 .get_or_insert_default()
                 .set_sticky(Sticky::Require);
-            container(spec).add_option(SHARE_VOLUMES, &self.stack)?;
+            container(spec).add_instruction(Instruction::ShareVolumes { stack: &self.stack })?;
         }
         let volume_options =
             Some(VolumeOptions { nocopy: true, labels: self.labels(), ..Default::default() });
@@ -365,7 +366,7 @@ impl<'p> MountPlan<'p> {
                 .push(format!("{line}, which is read-only: add :ro, or mount its folder")),
         }
         if is_packed {
-            container(spec).add_option(UNPACK, &mount.target)?;
+            container(spec).add_instruction(Instruction::Unpack { target: &mount.target })?;
         }
         let target = Some(Target::File(FileTarget { name: mount.target, ..file }));
         container(spec).secrets.push(SecretReference {

@@ -7,7 +7,6 @@ use actors_placement::bindings::VolumeUser;
 use actors_runtime::injected_bug;
 use actors_state::store::View;
 use protocol::{
-    container_option::KEEP_IMAGE_VOLUMES,
     objects::{Service, TaskState},
     swarm::{Sticky, canary_status::Phase},
     wire::{
@@ -107,7 +106,7 @@ fn check_canary_data(view: &View, service: &Service, task: &TaskSpec) -> Result<
         ));
     }
 
-    if task.has_option(KEEP_IMAGE_VOLUMES) {
+    if task.instructions().keeps_image_volumes() {
         return Err(Error::invalid(
             "a canary would have the volumes of the image open beside the old task: set canary in \
              the compose file",

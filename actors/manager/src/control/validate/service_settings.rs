@@ -5,7 +5,8 @@ use std::{cell::LazyCell, collections::BTreeSet, slice};
 use actors_sessions::ingress::logic::http::{PEM_BYTES_MAX, newest_secrets, secret_pem};
 use actors_state::store::View;
 use protocol::{
-    cluster_image, container_option,
+    cluster_image,
+    container_option::PortAddress,
     http::read_routes,
     image::is_host,
     swarm::{HttpRoute, Sticky},
@@ -95,17 +96,15 @@ fn check_cluster_image(image: &str) -> Result<(), Error> {
 /// Checks that the container options are valid, fit the order of updates, and belong to a
 /// container.
 fn check_options(spec: &ServiceSpec, container: &ContainerSpec) -> Result<(), Error> {
-    let keeps_image_volumes =
-        container.option(container_option::KEEP_IMAGE_VOLUMES).next().is_some();
-    if keeps_image_volumes && has_start_first_order(spec) {
+    if container.instructions().keeps_image_volumes() && has_start_first_order(spec) {
         return Err(Error::invalid(
             "with start-first, two tasks would have the volumes of the image open: set the order \
              in the compose file",
         ));
     }
 
-    for item in &container.options {
-        let (option, _) = container_option::read(item).map_err(Error::invalid)?;
+    for checked in container.checked_options() {
+        let option = checked.map_err(Error::invalid)?;
         if is_host(&container.image) {
             return Err(Error::invalid(format!(
                 "a process cannot have the option {}: remove it, or name an image",
@@ -119,15 +118,13 @@ fn check_options(spec: &ServiceSpec, container: &ContainerSpec) -> Result<(), Er
 /// Checks that each port which is limited to an address is in host mode. In ingress mode it would
 /// be open on all nodes.
 fn check_port_addresses(spec: &ServiceSpec, container: &ContainerSpec) -> Result<(), Error> {
-    for (key, address) in container.option_pairs(container_option::PORT_ADDRESS) {
-        let is_host_port = spec
-            .ports()
-            .iter()
-            .any(|port| port.address_key() == key && port.publish_mode() == PublishMode::Host);
-
-        if !is_host_port {
+    for limit in container.instructions().port_addresses() {
+        let mut host_ports =
+            spec.ports().iter().filter(|port| port.publish_mode() == PublishMode::Host);
+        if !host_ports.any(|port| limit.is_for(port)) {
+            let PortAddress { port, address, .. } = limit;
             return Err(Error::invalid(format!(
-                "port {key:.32} is limited to {address}, so it must stay in host mode: change it \
+                "port {port:.32} is limited to {address}, so it must stay in host mode: change it \
                  in the compose file, or remove port-address with --container-options"
             )));
         }
