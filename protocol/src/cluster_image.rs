@@ -70,6 +70,7 @@ pub fn digest(hash: &[u8]) -> String {
 /// digits, with a separator between two words.
 pub fn is_name(name: &str) -> bool {
     let is_in_word = |character: char| character.is_ascii_lowercase() || character.is_ascii_digit();
+    // The empty gap between two characters of a word passes as a run of no hyphens.
     let is_separator = |gap: &str| {
         matches!(gap, "." | "_" | "__" | "/") || gap.chars().all(|character| character == '-')
     };

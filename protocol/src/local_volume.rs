@@ -60,8 +60,8 @@ impl Mount {
             return false;
         }
 
-        // A name that depends on the node or on the task says that the data is not that of the
-        // slot.
+        // A user who names a volume after its node or its task does not expect the next task of
+        // the slot to find the same data.
         !PER_NODE_OR_TASK.iter().any(|placeholder| self.has_placeholder(placeholder))
     }
 

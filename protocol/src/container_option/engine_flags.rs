@@ -79,7 +79,8 @@ impl<'a> EngineFlags<'a> {
             return Some(GpuRequest::AllFree);
         }
 
-        // A client of the API can repeat the flag. The first value then counts, and `all` as one.
+        // A client of the API can repeat the flag. Only the first value then counts, and `all`
+        // means one GPU.
         let count = self.0.values(GPUS).next()?;
         Some(GpuRequest::Count(count.parse().unwrap_or(1)))
     }

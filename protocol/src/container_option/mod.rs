@@ -3,7 +3,7 @@
 //! A spec stores them as one sorted list of `NAME=VALUE`, which only this module decodes. Other
 //! code reads the list through two types: [`EngineFlags`], which the engine applies, and the
 //! [`Instructions`] of `swarmctl up`, which the scheduler and the node follow. Both borrow the list
-//! and allocate nothing, because the scheduler reads them for every task.
+//! instead of copying it, because the scheduler reads them for every task.
 
 mod check;
 mod encoding;
