@@ -74,8 +74,8 @@ impl BindingChange {
     }
 }
 
-/// Whether a task has run all the time on the node that its binding has left last. Its replacement
-/// was then given up, so no data stays behind when the binding returns.
+/// Whether a task has kept running on its node while its binding moved away with a replacement.
+/// That replacement was given up, so no data stays behind when the binding returns to the task.
 fn has_never_left(task: &Task, binding: &VolumeBinding) -> bool {
     let has_run = task.running_since != 0;
     has_run && binding.left_node_ids.last().is_some_and(|left| left == task.node_id.as_str())

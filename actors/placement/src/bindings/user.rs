@@ -16,7 +16,7 @@ use super::record;
 /// The slot that gets the main copy of a volume which the replicas of a service do not share.
 const FIRST_SLOT: u64 = 1;
 
-/// The slot of a user that stands for a whole job.
+/// The slot that is assumed for a job, whose name as a user has no slot number.
 const JOB_SLOT: u64 = 0;
 
 /// A slot of a replicated service, or a whole job, that has local volumes.
