@@ -15,8 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) async fn await_image_copies(raft: &RaftReader, node_id: &str) {
     let copied = async {
         while let Ok(status) = raft.status().await {
-            let view = raft.store.view();
-            if check_image_copies(&view, &node_id.into(), &managers(&status)).is_ok() {
+            if check_image_copies(&raft.store.view(), &node_id.into(), &managers(&status)).is_ok() {
                 return;
             }
             sleep(POLL_INTERVAL).await;
