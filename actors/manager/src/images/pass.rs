@@ -50,6 +50,8 @@ impl PassRunner {
     pub(super) async fn run(&mut self) -> PassOutcome {
         let has_images = self.replication.store.view().states::<StoredImage>("").next().is_some();
         if !has_images && self.replication.blobs.is_empty() {
+            // Otherwise the next pass would delete a new upload of a layer that a removed image had.
+            self.images.clear();
             return PassOutcome::Complete;
         }
         let Some(status) = self.status_if_loaded().await else {
