@@ -45,7 +45,7 @@ impl StderrFile {
         Self(options.open(path).ok())
     }
 
-    /// Opens the file of a companion that was started earlier. One of release 0.3 has none.
+    /// Opens the file of a companion that was started earlier. Release 0.3 created no such file.
     pub(super) fn open(path: &Path) -> Self {
         Self(File::open(path).ok())
     }

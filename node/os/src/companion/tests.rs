@@ -9,7 +9,10 @@ use std::{
 };
 
 use nix::{
-    sys::signal::{Signal, kill, raise},
+    sys::{
+        prctl,
+        signal::{Signal, kill, raise},
+    },
     unistd::Pid,
 };
 use tempfile::TempDir;
@@ -21,6 +24,9 @@ use super::{
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const POLLS_MAX: u32 = 6000;
+
+/// How long a test waits for a fake that does not hang. A busy machine may start it slowly.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The start of the process name of every fake companion.
 const FAKE_PREFIX: &str = "fake-";
@@ -77,9 +83,13 @@ fn obey(command: &str) -> io::Result<()> {
                 catch_unwind(|| panic!("panic {number} {}", "é".repeat(5000))).ok();
             }
         }
-        "flood" => loop {
-            io::stderr().write_all(&[b'x'; 4096])?;
-        },
+        "flood" => {
+            // The signal at the file's limit would leave a core dump.
+            prctl::set_dumpable(false)?;
+            loop {
+                io::stderr().write_all(&[b'x'; 4096])?;
+            }
+        }
         other => panic!("unknown command {other}"),
     }
     Ok(())
@@ -92,9 +102,27 @@ fn read_line(stream: &UnixStream) -> io::Result<String> {
 /// Returns a call that sends `command` to a fake companion, and reads its process ID.
 fn call(command: &str) -> impl FnOnce(UnixStream) -> io::Result<Pid> {
     move |mut stream| {
+        if command != "hang" {
+            stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
+        }
+
         writeln!(stream, "{command}")?;
         Ok(Pid::from_raw(read_line(&stream)?.parse().unwrap()))
     }
+}
+
+/// Waits until nothing listens on a socket. The listener can outlive its companion, because a
+/// process that another test is starting has copies of all descriptors until its `exec`.
+#[track_caller]
+fn await_refusal(socket: &Path) {
+    for _ in 0..POLLS_MAX {
+        match connect(socket).and_then(call("answer")) {
+            Err(error) if error.kind() == ErrorKind::ConnectionRefused => return,
+            Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+            Ok(_) | Err(_) => thread::sleep(POLL_INTERVAL),
+        }
+    }
+    panic!("the socket does not refuse connections");
 }
 
 /// A daemon with a folder of its own. Its companions end when the folder is deleted.
@@ -132,6 +160,7 @@ impl TestDaemon {
 
         self.ask("panic").unwrap_err();
         child.wait().unwrap();
+        await_refusal(&self.companion.current_paths().socket);
     }
 
     fn ask(&self, command: &str) -> io::Result<Pid> {
@@ -140,7 +169,9 @@ impl TestDaemon {
 
     /// Returns the log lines about this daemon's companions that contain `text`.
     fn log_lines(&self, text: &str) -> Vec<String> {
-        let log = fs::read_to_string(format!("/proc/self/fd/{}", LOG.as_raw_fd())).unwrap();
+        let bytes = fs::read(format!("/proc/self/fd/{}", LOG.as_raw_fd())).unwrap();
+        // A line that another thread is writing may end within a character.
+        let log = String::from_utf8_lossy(&bytes);
         let own_field = format!("process={:?}", self.companion.names.process);
 
         let lines = log.lines().filter(|line| line.contains(&own_field) && line.contains(text));
@@ -250,8 +281,7 @@ fn companion_that_hangs_at_its_start_is_killed() {
     let error = daemon.replace("hang").unwrap_err();
 
     assert_eq!(error.to_string(), "it did not answer in time");
-    let refusal = connect(&daemon.companion.candidate_paths().socket).unwrap_err();
-    assert_eq!(refusal.kind(), ErrorKind::ConnectionRefused);
+    await_refusal(&daemon.companion.candidate_paths().socket);
 }
 
 #[test]
