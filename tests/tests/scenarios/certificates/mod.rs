@@ -27,6 +27,9 @@ use self::authority::{
 const HOUR: i64 = 3600;
 const DAY: i64 = 24 * HOUR;
 
+/// For how many seconds renewals are watched: long enough for at least two of each certificate.
+const RUN_TIME: i64 = 35 * DAY;
+
 /// How many validations of a host may fail in an hour.
 const FAILURES_MAX: usize = 5;
 
@@ -119,7 +122,7 @@ fn no_certificate_expires_and_no_leader_exceeds_a_limit() {
     for seed in 0..8 {
         println!("seed {seed}");
         let orders =
-            run_leaders(seed, view_with_routes(&hosts), 35 * DAY, assert_no_certificate_expires);
+            run_leaders(seed, view_with_routes(&hosts), RUN_TIME, assert_no_certificate_expires);
 
         assert_renewals_are_on_time(&orders, seed);
         assert_failing_hosts_are_retried_slowly(&orders);
@@ -146,9 +149,11 @@ fn assert_no_certificate_expires(view: &View, now: i64) {
 /// their lifetime. Faults may delay that by some days.
 fn assert_renewals_are_on_time(orders: &[FakeOrder], seed: u64) {
     let expected_age = if suggests_windows(seed) { 5 * DAY..9 * DAY } else { 10 * DAY..14 * DAY };
+    let renewals_min = (RUN_TIME / expected_age.end) as usize;
 
     for host in WORKING_HOSTS {
         let ages = validation_gaps(orders, host, 1);
+        assert!(ages.len() >= renewals_min, "{host} has too few renewals: {ages:?}");
         assert!(ages.iter().all(|age| expected_age.contains(age)), "{host}: {ages:?}");
     }
 }
