@@ -72,7 +72,7 @@ async fn promotion_needs_a_running_canary_and_replaces_all_tasks(sim: &mut Autom
 /// Deploys a version of `web`, and checks that the leader rolls it back for a reason, without
 /// touching the task of `v0`.
 async fn assert_rolled_back(sim: &mut AutomationWorld, version: &str, keys: &str, reason: &str) {
-    let old_task = sim.world.view().tasks().next().expect("v0 runs").clone();
+    let old_task = sim.world.view().tasks().find(|task| is_wanted(task)).expect("v0 runs").clone();
 
     deploy(sim, "web", version, keys).await;
     sim.watch(10).await;
@@ -97,6 +97,14 @@ fn canary_that_exits_is_rolled_back() {
 #[test]
 fn canary_that_answers_with_errors_is_rolled_back() {
     with_service("web", AUTOMATIC, async |sim| {
+        assert_rolled_back(sim, "bad", AUTOMATIC, "errors in").await;
+    });
+}
+
+#[test]
+fn canary_that_follows_a_failed_one_is_rolled_back_for_its_own_reason() {
+    with_service("web", AUTOMATIC, async |sim| {
+        assert_rolled_back(sim, "crash", AUTOMATIC, "the end of canary").await;
         assert_rolled_back(sim, "bad", AUTOMATIC, "errors in").await;
     });
 }
