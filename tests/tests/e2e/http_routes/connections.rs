@@ -1,4 +1,7 @@
-//! How long connections through the proxy last, and how clients share it.
+//! How long connections through the proxy last, and how clients share the proxy.
+//!
+//! In messages, a `|` stands for the end of a line. A `backend` is a socket on which the test
+//! listens in the place of a task.
 
 use std::{
     fs,
@@ -89,10 +92,12 @@ fn connections_outlast_daemons_upgrades_and_other_routes_and_delay_the_stop_of_t
     let tasks = cluster.worker.tasks();
     let old_proxy = await_proxy(&cluster.manager);
 
+    // The proxy is a process of its own, so it serves while no daemon runs.
     cluster.manager.kill();
     cluster.worker.kill();
     assert_request_is_served(&cluster, &backend);
 
+    // An upgraded daemon starts a new proxy. The old proxy stays for the open WebSocket.
     spawn_as_upgraded(&mut cluster.manager);
     cluster.worker.spawn();
     assert_ne!(await_proxy(&cluster.manager), old_proxy);
@@ -106,6 +111,7 @@ fn connections_outlast_daemons_upgrades_and_other_routes_and_delay_the_stop_of_t
     connection_works_after_scaling_to_zero(&cluster, &mut web_socket);
     assert_eq!(cluster.worker.tasks(), tasks);
 
+    // The old proxy ends with its last connection, and the port closes with the last route.
     drop(web_socket);
     cluster.manager.swarmctl("service rm web");
     eventually("no port and no proxy", || {
@@ -123,7 +129,8 @@ fn proxy_is_not_root_and_is_replaced_after_a_crash(manager: &Daemon) {
     eventually("another proxy", || require(await_proxy(manager) != pid, "the same process"));
 }
 
-/// Starts a daemon from a copy of its program, which it takes for another version than its proxy.
+/// Simulates an upgrade by starting the daemon from a copy of `swarmd`. The running proxy comes
+/// from another file, so the daemon treats that proxy as another version.
 fn spawn_as_upgraded(daemon: &mut Daemon) {
     let copy = daemon.state().with_file_name("swarmd");
     let copied = Command::new("cp").args([binary("swarmd"), &copy]).status();
@@ -173,11 +180,12 @@ fn is_closed(client: &mut TcpStream) -> bool {
 
 #[test]
 fn slow_and_greedy_clients_leave_room_for_others() {
-    // With this limit, the proxy has room for 100 clients.
+    // The proxy accepts a sixth as many clients as it may open files, so 100 here.
     let cluster = RoutedCluster::with_manager_at(Place { open_files: Some(600), ..lasting("m1") });
+    // The proxy itself answers for `a`, with a 308 to HTTPS. The task behind `b` never answers.
     let _backend = cluster.backend("--http a --http host=b,tls=off");
 
-    // One address uses up its share with unfinished requests. Another one is still served.
+    // One address uses up its share with unfinished requests. Another address is still served.
     let mut slow_clients = Vec::from_iter((0..60).map(|_| cluster.request("GET / HT")));
     let response = read_until(&mut cluster.request(GET), END_OF_HEAD);
     assert!(response.is_err(), "one address has half of 100");
@@ -206,7 +214,7 @@ fn slow_and_greedy_clients_leave_room_for_others() {
     cluster.await_head(&format!("POST / HTTP/1.1|Host: a|Content-Length: 9000000||{body}"), "308");
 }
 
-/// Passes the bytes of one connection to a Unix socket and back.
+/// Accepts one connection from the proxy, and passes its bytes to a Unix socket and back.
 fn relay_to_socket(backend: &TcpListener, socket: &Path) {
     let (proxy, _) = backend.accept().expect("a request");
     let server = UnixStream::connect(socket).expect("it listens");
@@ -233,8 +241,9 @@ fn grpc_passes_with_its_trailers() {
         let endpoint = Endpoint::from_shared(url).unwrap().origin("http://a".parse().unwrap());
         let mut client = ControlClient::new(endpoint.connect_lazy());
 
+        // gRPC sends the status of a successful call in trailers, so this call needs them.
         let listed = client.list_nodes(ListNodesRequest::default()).await.unwrap();
-        assert_eq!(listed.into_inner().nodes.len(), 2);
+        assert_eq!(listed.into_inner().nodes.len(), 2, "the manager and the worker");
 
         let refusal = client.get_node(GetNodeRequest { node_id: "x".into() }).await.unwrap_err();
         assert_eq!(refusal.code(), Code::NotFound);

@@ -17,6 +17,7 @@ use crate::{
 fn failed_deployment_prints_no_url() {
     let cluster = RoutedCluster::start();
     let file = cluster.manager.state().with_file_name("stack.yml");
+    // The program `/none` does not exist, so both deployments below fail.
     let service = "{image: host, command: [/none], x-swarm: {http: a.localhost}}";
     fs::write(&file, format!("services: {{a: {service}}}")).unwrap();
 
@@ -35,7 +36,8 @@ fn failed_deployment_prints_no_url() {
     await_output(&cluster.manager, "http ls", "https://b.localhost");
 }
 
-/// Returns a service of a compose file that answers below `path` with its `slot`.
+/// Returns a service of a compose file that answers requests below `path`. Its page contains `slot
+/// N`, by which tests tell the services apart. Its certificate is in the secret `key`.
 fn sample_service(slot: u32, path: &str) -> Value {
     json!({
         "image": "host",
@@ -44,8 +46,8 @@ fn sample_service(slot: u32, path: &str) -> Value {
     })
 }
 
-/// Deploys the stack `s` with a new self-signed certificate, and returns that. The service `a`
-/// answers with slot 0, and `b` with slot 1.
+/// Deploys the stack `s` with a new self-signed certificate, and returns the certificate in PEM.
+/// The page of the service `a` contains `slot 0`, and the page of `b` contains `slot 1`.
 fn deploy(cluster: &RoutedCluster, path_of_a: &str, path_of_b: &str) -> String {
     let signed = rcgen::generate_simple_self_signed(["*.test.example".to_owned()]).expect("a name");
     let pem = signed.cert.pem() + &signed.signing_key.serialize_pem();
@@ -63,7 +65,7 @@ fn deploy(cluster: &RoutedCluster, path_of_a: &str, path_of_b: &str) -> String {
     signed.cert.pem()
 }
 
-/// Waits until `/` is served with this certificate and has a text.
+/// Waits until `/` is served with this certificate and the page contains `text`.
 #[track_caller]
 fn await_page(cluster: &RoutedCluster, certificate: &str, text: &str) {
     eventually(text, || {
@@ -80,6 +82,7 @@ fn stack_brings_its_certificate_and_moves_a_route_and_problems_are_named() {
 
     // A port that is taken is reported, and opened once it is free.
     let other_program = TcpListener::bind(("127.0.0.1", port)).unwrap();
+    // The first path goes to `s_a`, which answers `slot 0`, and the second to `s_b` (`slot 1`).
     let first_certificate = deploy(&cluster, "/", "/b");
     await_output(manager, "http ls", &format!("node m1: cannot listen on 127.0.0.1:{port}"));
     drop(other_program);
@@ -91,7 +94,8 @@ fn stack_brings_its_certificate_and_moves_a_route_and_problems_are_named() {
     await_page(&cluster, &second_certificate, "slot 1");
     conflicting_services_are_refused(manager, port);
 
-    // Without the second version of the secret, the routes depend on the first again.
+    // The two certificates are in the secrets `s_key` and `s_key.2`. Without the second secret, the
+    // routes depend on the first again.
     manager.swarmctl("secret rm s_key.2");
     assert_has(&manager.refused("secret rm s_key"), "in use");
 
@@ -100,6 +104,7 @@ fn stack_brings_its_certificate_and_moves_a_route_and_problems_are_named() {
     failed_request_is_in_the_metrics_and_the_access_log(manager);
 }
 
+/// Expects that the service `s_b` has the route `*.test.example`, with the secret `s_key` for TLS.
 fn conflicting_services_are_refused(manager: &Daemon, https_port: u16) {
     for (flags, error) in [
         ("--http host=*.test.example,tls=secret:s_key", "service s_b already has the route"),
@@ -111,6 +116,8 @@ fn conflicting_services_are_refused(manager: &Daemon, https_port: u16) {
     }
 }
 
+/// Changes the target port of the route of `s_b`. Requests must still reach the old task, which
+/// answers `slot 1` on the old port.
 fn old_task_keeps_its_target_until_it_is_replaced(cluster: &RoutedCluster, certificate: &str) {
     // The constraint keeps the new task from starting.
     cluster.manager.swarmctl(
@@ -121,8 +128,8 @@ fn old_task_keeps_its_target_until_it_is_replaced(cluster: &RoutedCluster, certi
 }
 
 fn task_that_does_not_listen_is_explained(cluster: &RoutedCluster) {
-    // The task binds its port, which the daemon of another test could otherwise give to a task that
-    // listens.
+    // The task binds its port without listening. If the port stayed free, the daemon of another
+    // test could give it to a task that does listen.
     let script = "import os, socket, time; s = socket.socket(); \
                   s.bind(('', int(os.environ['SWARM_PORT_81']))); time.sleep(1000)";
     let line = "service create --name deaf --http host=a,tls=off,target=81 host python3 -c";
@@ -134,6 +141,7 @@ fn task_that_does_not_listen_is_explained(cluster: &RoutedCluster) {
     await_output(&cluster.manager, "top deaf", error_share);
 }
 
+/// Looks for the one request to the service `deaf`, which got a 502 in the previous step.
 fn failed_request_is_in_the_metrics_and_the_access_log(manager: &Daemon) {
     let series = r#"swarm_http_requests_total{service="deaf",route="a",code="502"} 1"#;
     let page = await_text(manager, "/metrics", series);

@@ -1,4 +1,7 @@
 //! What becomes of unusual and of malformed messages. A `|` stands for the end of a line.
+//!
+//! A `backend` is a socket on which the test listens in the place of a task. The host `a` has a
+//! route to that task.
 
 use std::{io::ErrorKind, net::TcpListener, thread::sleep, time::Duration};
 
@@ -8,6 +11,7 @@ use crate::volume_data::assert_has;
 /// A request of a client, and what the task gets of it.
 struct ForwardedRequest {
     sent: &'static str,
+    /// The text up to which the task reads. `has` and `lacks` apply to what it has read by then.
     ends_with: &'static str,
     has: &'static str,
     lacks: &'static str,
@@ -89,13 +93,17 @@ fn messages_keep_their_meaning_or_are_refused() {
 
 fn unroutable_and_ambiguous_requests_are_refused(cluster: &RoutedCluster) {
     for (request, status) in [
+        // The host has no route, is missing, or is ambiguous.
         ("GET / HTTP/1.1|Host: b||", "404"),
         ("GET / HTTP/1.1||", "400"),
         ("GET / HTTP/1.1|Host: a|Host: b||", "400"),
+        // An encoded `..` would leave the path of the route `/cut`.
         ("GET /cut/%2e%2e/ HTTP/1.1|Host: a||", "400"),
+        // The proxy and the task could disagree about where the body ends.
         ("POST / HTTP/1.1|Host: a|Content-Length: 1|Content-Length: 2||", "400"),
         ("POST / HTTP/1.1|Host: a|Transfer-Encoding : chunked||", "400"),
         ("POST / HTTP/1.1|Host: a|Transfer-Encoding: chunked, identity||", "400"),
+        // These requests are valid, but the proxy does not implement them.
         ("POST / HTTP/1.1|Host: a|Transfer-Encoding: gzip, chunked||", "501"),
         ("CONNECT a:1 HTTP/1.1|Host: a||", "501"),
     ] {
@@ -117,18 +125,23 @@ fn requests_keep_their_meaning(cluster: &RoutedCluster, backend: &TcpListener) {
 
 fn responses_keep_their_meaning_or_become_502(cluster: &RoutedCluster, backend: &TcpListener) {
     for (response_of_task, part_for_client) in [
+        // A body that ends with its connection is sent in chunks. `A` is the length, in
+        // hexadecimal.
         ("HTTP/1.0 200 OK||to the end", "A|to the end|0||"),
+        // An interim response and an unknown status do no harm, and cookies stay separate.
         (
             "HTTP/1.1 100 Continue||\
              HTTP/1.1 299 Odd|Connection: close|Set-Cookie: a|Set-Cookie: b||",
             "Set-Cookie: a|Set-Cookie: b|",
         ),
+        // Two equal lengths are accepted, and chunks win over a length.
         ("HTTP/1.1 200 OK|Connection: close|Content-Length: 2|Content-Length: 2||ab", "||ab"),
         (
             "HTTP/1.1 200 OK|Connection: close|Content-Length: 1|Transfer-Encoding: chunked||\
              2|ab|0||",
             "2|ab|0||",
         ),
+        // Conflicting lengths, an upgrade that was not requested, and another protocol are errors.
         ("HTTP/1.1 200 OK|Content-Length: 1|Content-Length: 2||ab", "502"),
         ("HTTP/1.1 101 OK|Upgrade: unasked||", "502"),
         ("SSH-2.0|", "502"),
@@ -139,9 +152,12 @@ fn responses_keep_their_meaning_or_become_502(cluster: &RoutedCluster, backend: 
     }
 }
 
+/// The test plays a load balancer in front of the cluster, whose `X-Forwarded-*` headers are
+/// trusted.
 fn forwarding_headers_of_a_trusted_proxy_count(cluster: &RoutedCluster, backend: &TcpListener) {
     cluster.manager.swarmctl("cluster update default --http-trusted-proxies 127.0.0.0/8");
     cluster.manager.swarmctl("service update web --http-add b");
+    // The new route `b` has TLS, so a plain request is redirected to HTTPS.
     cluster.await_head("GET / HTTP/1.1|Host: b||", "308");
 
     // A request that has reached the trusted proxy over HTTPS is not redirected.
@@ -184,7 +200,8 @@ fn bodies_stream_and_only_a_complete_request_times_out(
     cluster: &RoutedCluster,
     backend: &TcpListener,
 ) {
-    // The route's timeout of one second does not begin while the request is incomplete.
+    // The route `quick` has a timeout of one second, which does not begin while the request is
+    // incomplete. The nine bytes of the body are `first` and `last`.
     let mut client = cluster.request("POST / HTTP/1.1|Host: quick|Content-Length: 9||first");
     let (mut server, _) = receive(backend, "first");
     sleep(Duration::from_millis(1500));
@@ -199,5 +216,6 @@ fn bodies_stream_and_only_a_complete_request_times_out(
     let error = read_until(&mut client, "0||").expect_err("there is no last chunk");
     assert_eq!(error.kind(), ErrorKind::ConnectionReset);
 
+    // This request is complete and the task does not answer, so the timeout applies.
     cluster.await_head("POST / HTTP/1.1|Host: quick|Content-Length: 1||a", "504");
 }

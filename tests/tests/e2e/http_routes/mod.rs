@@ -1,5 +1,5 @@
 //! HTTP routes to processes, on one machine. In the messages of these tests, a `|` stands for the
-//! end of a line.
+//! end of a line. A `backend` is a socket on which a test listens in the place of a task.
 
 mod connections;
 mod deployments;
@@ -30,6 +30,7 @@ use crate::{
     volume_data::assert_has,
 };
 
+/// A request for the host `a`, which most tests route to their service.
 const GET: &str = "GET / HTTP/1.1|Host: a||";
 const OK: &str = "HTTP/1.1 200 OK|Connection: close|Content-Length: 0||";
 const END_OF_HEAD: &str = "||";
@@ -43,7 +44,8 @@ fn connect(ip: &str, port: u16) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Reads up to `end` and no further, with `|` for the end of a line. An error has the text so far.
+/// Reads up to `end` and no further, with `|` for the end of a line. If a read fails, the message
+/// of the error is the text that has arrived so far.
 fn read_until(stream: &mut impl Read, end: &str) -> io::Result<String> {
     let mut text = String::new();
     while !text.ends_with(end) {
@@ -72,11 +74,11 @@ fn send(stream: &mut impl Write, text: &str) {
     stream.write_all(text.replace('|', "\r\n").as_bytes()).expect("the peer reads");
 }
 
-/// Accepts a connection of the proxy. Returns it with its request, read up to `end`.
+/// Accepts a connection from the proxy. Returns the connection and its request, read up to `end`.
 #[track_caller]
 fn receive(backend: &TcpListener, end: &str) -> (TcpStream, String) {
     let (mut stream, _) = backend.accept().expect("a request");
-    let request = read_until(&mut stream, end).expect("all of it");
+    let request = read_until(&mut stream, end).expect("the request up to the expected end");
     (stream, request)
 }
 
@@ -121,8 +123,8 @@ pub(crate) fn https_get(ip: &str, port: u16, host: &str, root: &str) -> Result<H
     get().map_err(|error| format!("{ip}: {error}"))
 }
 
-/// Waits for the page of `docs/examples/web.yml`, at the URL and with the root that `swarmctl`
-/// prints.
+/// Waits until the service of `docs/examples/web.yml` answers over HTTPS. Like a user, the function
+/// takes the URL and the root certificate from the output of `swarmctl`.
 pub(crate) fn await_sample(swarmctl: impl Fn(&[&str]) -> Result<String, String>) {
     let port_of_url = |word: &str| word.strip_prefix("https://hello.localhost:")?.parse().ok();
 
@@ -134,6 +136,7 @@ pub(crate) fn await_sample(swarmctl: impl Fn(&[&str]) -> Result<String, String>)
         let root = swarmctl(&["http", "ca"])?;
         https_get("127.0.0.1", port, "hello.localhost", &root)
     });
+    // The example runs `swarmd sample-http`, whose page names the slot of the task.
     assert_has(&page.response, "slot ");
 }
 
@@ -150,6 +153,7 @@ impl RoutedCluster {
         Self::with_manager_at(lasting("m1"))
     }
 
+    /// Starts the manager, whose place must have the host name `m1`, and the worker `w1`.
     fn with_manager_at(place: Place) -> Self {
         let mut swarm = Swarm::on(vec![Place { metrics: true, ..place }]);
         let worker = swarm.worker(Place::here("w1"));
@@ -162,19 +166,21 @@ impl RoutedCluster {
             "cluster update default --http-ports {http_port},{https_port} \
              --http-nodes node.role==manager"
         ));
+        // A paused node gets no new tasks, so all tasks run on the worker.
         manager.swarmctl("node pause m1");
 
         Self { manager, worker, http_port, https_port }
     }
 
-    /// Creates the service `web`, whose task only sleeps, and listens on the task's port in its
-    /// place. So a test sees and controls every byte behind the proxy.
+    /// Creates the service `web`, whose task only sleeps, and returns a listener on the task's
+    /// port. The test plays the task, so it sees and controls every byte behind the proxy.
     fn backend(&self, flags: &str) -> TcpListener {
         self.manager.swarmctl(&format!(
             "service create --name web --stop-grace-period 30s {flags} host sleep 1000"
         ));
         self.manager.await_replicas("web", "1/1");
 
+        // The daemon tells a process in `SWARM_PORT_80` which real port stands for its port 80.
         let pid = self.worker.tasks()[0];
         let environment = fs::read_to_string(format!("/proc/{pid}/environ")).expect("it runs");
         let port = environment
@@ -189,7 +195,7 @@ impl RoutedCluster {
         listener
     }
 
-    /// Connects to the plain port of the proxy as soon as that is open.
+    /// Waits until the proxy has opened its HTTP port, and returns a connection to that port.
     fn await_connection(&self) -> TcpStream {
         eventually("a proxy", || {
             connect("127.0.0.1", self.http_port).map_err(|error| error.to_string())
@@ -203,8 +209,8 @@ impl RoutedCluster {
         stream
     }
 
-    /// Repeats a request until the head of its response has a text, because routes take time to
-    /// arrive.
+    /// Repeats a request until the head of the response contains `expected`, because a new route
+    /// takes time to reach the proxy.
     #[track_caller]
     fn await_head(&self, request: &str, expected: &str) {
         eventually(expected, || match read_until(&mut self.request(request), END_OF_HEAD) {

@@ -10,7 +10,7 @@ use crate::{
     volumes::await_output,
 };
 
-/// Answers with the status in `STATUS`, and never to a POST.
+/// Answers a GET with the status in the variable `STATUS`, and never answers a POST.
 const SERVER: &str = "
 import http.server as h, os
 class Handler(h.BaseHTTPRequestHandler):
@@ -42,7 +42,8 @@ fn update_under_load(cluster: &RoutedCluster, flags: &str) -> Result<String, Str
     })
 }
 
-/// Waits until one task is left, and checks by its status which version that is.
+/// Waits until one task is left, and checks the HTTP status of its answers. Each version of `web`
+/// answers with another status, so the status tells which version has remained.
 #[track_caller]
 fn assert_remaining_task_answers(cluster: &RoutedCluster, status: &str) {
     eventually("one task", || {
@@ -71,7 +72,7 @@ fn request_wakes_a_service_and_open_ones_make_it_grow() {
     let cluster = start("--replicas 0 --autoscale 0-2 --autoscale-requests 1");
     assert_has(&read_head(&mut cluster.request(GET)), "200");
 
-    // The server never answers a POST.
+    // The server never answers a POST, so these requests stay open and count as load.
     let _open = Vec::from_iter((0..8).map(|_| cluster.request("POST / HTTP/1.1|Host: a||")));
     await_output(&cluster.manager, "service explain web", "autoscaled: from 1 to 2");
 }
