@@ -1,4 +1,8 @@
 //! Containers of users in the networks of the cluster.
+//!
+//! The steps share two overlay networks: `front`, and `back` with the label `a=b`. The manager runs
+//! the containers `web` (in `front`, with the alias `www`) and `db` (in `back`, at 10.8.0.77), which
+//! serve the file `/seed/file` of the test image. The worker runs `client`, in both networks.
 
 use serde_json::json;
 
@@ -68,7 +72,8 @@ fn containers_on_two_hosts_find_each_other_until_they_are_removed() {
     hosts.engines[0].await_clean();
 }
 
-/// Tools pass the network ID of a container to other calls, so all of them must know that ID.
+/// Reads the ID of the network `back` from a container on the worker, and checks that the worker's
+/// other calls know that ID. Tools pass IDs from one call to the next in this way.
 fn worker_describes_a_network_as_the_manager_does(manager: &IdleNode, worker: &IdleNode) {
     let container = get(&worker.socket(), "/containers/client/json");
     let endpoints = &container["NetworkSettings"]["Networks"];
@@ -90,10 +95,12 @@ fn containers_show_their_aliases_and_overlay_addresses(manager: &IdleNode, worke
     assert_eq!(aliases, "[www]");
 
     let addresses = worker.docker("exec client busybox hostname -i");
+    // The bridges of a host have addresses that begin with 172.
     assert!(!addresses.contains("172."), "other hosts cannot reach a bridge: {addresses}");
 }
 
-/// Compose names all networks of a container in one request, whichever version the engine has.
+/// Creates a container with two networks in one request. Compose sends such requests, so they must
+/// work whichever version the engine has.
 fn container_is_created_with_two_networks(worker: &IdleNode) {
     worker.docker("network create one");
     worker.docker("network create two");

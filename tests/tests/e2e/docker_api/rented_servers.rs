@@ -1,4 +1,8 @@
 //! Two servers behind one-to-one NAT, with networks, engine settings and firewalls of their own.
+//!
+//! The manager `h0` runs the service `web`, which publishes 8080:80 and 5353:5000/udp. The worker
+//! `h1` runs `db`. Both services are in the overlay network `app`, and serve the file `/seed/file`
+//! of the test image. The network interface of each machine is called `cable`.
 
 use std::{
     io::{ErrorKind, Read, Write},
@@ -17,7 +21,9 @@ use crate::{
     daemon::{Daemon, Place, binary, eventually},
     docker_engine::{Engine, IMAGE},
     network::{Network, within},
-    routers::clients::{ANSWER_TIMEOUT, connect, get, is_reachable, look_up, serve_name},
+    routers::clients::{
+        ANSWER_TIMEOUT, SERVED_ADDRESS, connect, get, is_reachable, look_up, serve_name,
+    },
     volume_data::assert_has,
 };
 
@@ -28,11 +34,13 @@ const WORKER: usize = 1;
 /// The machine that translates addresses. It is also the client and the name server.
 const CLOUD: usize = 2;
 
-/// Starts a cluster of two servers that reach each other only at their public addresses. Each has
-/// an address in a subnet that the cluster would otherwise allocate.
+/// Starts a cluster of two servers that reach each other only at their public addresses. Each
+/// server also has an address in a subnet that the cluster would otherwise give to an overlay
+/// network.
 fn start() -> Hosts {
     let mut hosts =
         Hosts { nodes: Vec::new(), engines: Vec::new(), network: Arc::new(Network::of(3)) };
+    // The cloud routes between the servers, and must not redirect them to a path without NAT.
     hosts.network.run(
         CLOUD,
         "sysctl -w net.ipv4.ip_forward=1 net.ipv4.conf.all.send_redirects=0 \
@@ -42,6 +50,7 @@ fn start() -> Hosts {
     put_behind_nat(&hosts.network, MANAGER, "203.0.113.1");
     hosts.network.run(MANAGER, "ip addr add 10.0.0.1/24 dev cable");
     let mut engine = Engine::on(&hosts.network, MANAGER);
+    // The engine restarts with DNS settings, which the containers of tasks must inherit.
     engine.end(Signal::SIGTERM);
     engine.launch_with(&["--dns", &hosts.network.host(CLOUD), "--dns-search=corp.example"]);
     add_node(&mut hosts, "h0", engine, &[]);
@@ -56,11 +65,13 @@ fn start() -> Hosts {
     manager.docker("swarm init --advertise-addr 203.0.113.1");
     let token = manager.docker("swarm join-token --quiet worker");
     worker.docker(&format!("swarm join --data-path-addr 203.0.113.2 --token {token} 203.0.113.1"));
+    // The manager knows the name `h1` once the worker has sent its description.
     eventually("a described node", || manager.0.try_swarmctl("node inspect h1"));
     hosts
 }
 
-/// Gives a server a public address at the cloud, and cuts its direct path to the other server.
+/// Makes the machine `CLOUD` translate between a public address and the private address of a
+/// server, and cuts the server's direct path to the other server.
 fn put_behind_nat(network: &Network, server: usize, public: &str) {
     let private = network.host(server);
     let inbound = format!("iptables -t nat -A PREROUTING -d {public} -j DNAT --to {private}");
@@ -73,7 +84,8 @@ fn put_behind_nat(network: &Network, server: usize, public: &str) {
     network.run(server, &format!("ip route add blackhole {}", network.host(other_server)));
 }
 
-/// Starts a daemon without a cluster beside an engine, and adds both to `hosts`.
+/// Starts a daemon without a cluster on the machine of an engine. Adds the daemon and the engine to
+/// `hosts`.
 fn add_node(hosts: &mut Hosts, hostname: &str, engine: Engine, flags: &[&str]) {
     let place =
         Place { network: Some(engine.network()), engine: engine.host(), ..Place::here(hostname) };
@@ -145,9 +157,10 @@ fn servers_behind_nat_give_programs_the_network_that_they_expect() {
 fn subnets_avoid_those_of_the_servers(hosts: &Hosts) {
     let show_subnets = "network inspect -f {{range.IPAM.Config}}{{.Subnet}}{{end}}";
     let overlays = hosts.nodes[MANAGER].docker(&format!("{show_subnets} ingress app"));
+    // `start` gave the servers addresses in 10.0.0.0/24 and 10.0.2.0/24, so both are skipped.
     assert_eq!(overlays, "10.0.1.0/24\n10.0.3.0/24");
 
-    // The manager has the default, and the worker the subnet of its flag.
+    // The manager has the default subnet. `start` gave the worker a `--gateway-subnet`.
     let show_gateway = format!("{show_subnets} swarm_gateway");
     assert_eq!(hosts.engines[MANAGER].docker(&show_gateway), "172.16.240.0/20");
     assert_eq!(hosts.engines[WORKER].docker(&show_gateway), "10.99.0.0/24");
@@ -156,12 +169,13 @@ fn subnets_avoid_those_of_the_servers(hosts: &Hosts) {
 fn container_has_the_address_and_files_that_docker_gives(hosts: &Hosts, web: &WebServer) {
     let shell = |script| hosts.engines[MANAGER].shell(&web.container, script);
 
-    // The host name and the first interface belong to the overlay network.
+    // The host name and the first interface belong to the network `app`, which has 10.0.3.0/24.
     let address = shell("busybox hostname -i");
     assert!(address.starts_with("10.0.3."), "{address}");
     assert_has(&shell("busybox ip addr show eth0"), &format!("{address}/24"));
 
-    // Both files are writable, and have the settings of the engine.
+    // Both files are writable. The search domain comes from the engine's `--dns-search`. `web` has
+    // `--host gate:host-gateway`, which stands for the address of the engine's default bridge.
     let files =
         shell("echo >>/etc/resolv.conf && echo >>/etc/hosts && cat /etc/resolv.conf /etc/hosts");
     assert_has(&files, "search corp.example");
@@ -180,17 +194,19 @@ fn names_of_a_bridge_network_resolve(manager: &IdleNode, web: &WebServer) {
 }
 
 fn other_names_go_to_the_configured_servers(hosts: &Hosts, web: &WebServer, db: &WebServer) {
-    // `web` uses the name server of its engine.
+    // `web` uses the name server of its engine, whose `--dns` names the machine `CLOUD`.
     let server = serve_name(&hosts.network.file(CLOUD), "0.0.0.0");
-    assert_eq!(web.resolve("outside.example"), "198.51.100.7");
+    assert_eq!(web.resolve("outside.example"), SERVED_ADDRESS.to_string());
     server.join().expect("it has answered");
 
-    // `db` names a server on the loopback of its own container.
+    // `db` has `--dns 127.0.0.1`, which is the loopback of its own container.
     let server = serve_name(&db.namespace, "127.0.0.1");
-    assert_eq!(db.resolve("outside.example"), "198.51.100.7");
+    assert_eq!(db.resolve("outside.example"), SERVED_ADDRESS.to_string());
     server.join().expect("it has answered");
 }
 
+/// Checks that a published port answers on IPv6 only after `--publish-ipv6`. The worker's second
+/// address is for the next step, which checks UDP.
 fn ports_answer_on_ipv6_on_request(hosts: &Hosts) {
     let client = hosts.network.file(CLOUD);
     hosts.network.run(WORKER, "ip addr add 2001:db8::1/64 dev cable nodad");
@@ -212,12 +228,15 @@ fn bind_udp(namespace: &Path, address: &str) -> UdpSocket {
     socket
 }
 
+/// Calls the UDP port of `web` at both IPv6 addresses of the worker. A real client would drop a
+/// reply that comes from the other address.
 fn udp_over_ipv6_is_answered_from_the_called_address(hosts: &Hosts, web: &WebServer) {
     let cloud = hosts.network.file(CLOUD);
     let server = bind_udp(&web.namespace, "0.0.0.0:5000");
     let client = bind_udp(&cloud, "[::]:0");
 
-    // These are more flows than one network of clients may have, and new ones must still pass.
+    // Each source port is a flow. One subnet of clients may have 1,024 flows, and the datagrams of
+    // further flows must still pass.
     within(&cloud, || {
         for port in 2000..3100 {
             let sender = UdpSocket::bind(("::", port)).expect("a free port");
@@ -237,8 +256,8 @@ fn udp_over_ipv6_is_answered_from_the_called_address(hosts: &Hosts, web: &WebSer
     }
 }
 
-/// Checks that three commands name a firewall that drops forwarded packets, and that their advice
-/// works.
+/// Adds a firewall chain that drops forwarded packets. Checks that `service explain`, `network
+/// check` and `swarmd check` name the chain, and that the rules that they advise open the port.
 fn dropping_chain_is_named(hosts: &Hosts) {
     let network = &hosts.network;
     let manager = &hosts.nodes[MANAGER].0;
@@ -262,6 +281,7 @@ fn dropping_chain_is_named(hosts: &Hosts) {
         assert!(String::from_utf8_lossy(&output.stdout).contains(warning), "{output:?}");
     }
 
+    // The advised rules accept packets from and to the interfaces of the cluster.
     for key in ["iifname", "oifname"] {
         network.run(WORKER, &format!("nft insert rule inet own pass {key} \"swarm*\" accept"));
     }
@@ -269,12 +289,14 @@ fn dropping_chain_is_named(hosts: &Hosts) {
         let page = manager.swarmctl("service explain web");
         require(!page.contains(warning), page)
     });
-    within(&network.file(CLOUD), || get("10.77.0.2:8080", "/seed/file"))
+    let port_on_worker = format!("{}:8080", network.host(WORKER));
+    within(&network.file(CLOUD), || get(&port_on_worker, "/seed/file"))
         .expect("the named rules are enough");
 }
 
-/// Checks connections to the virtual IP and to the task. A client that sends nothing would
-/// otherwise wait forever.
+/// Checks that connections to the virtual IP (`db`) and to the task (`tasks.db`) are reset when the
+/// task's node is lost. Without a reset, a client that only reads would wait forever. `db_listener`
+/// listens on port 7000 in the container of `db`.
 fn waiting_clients_are_reset_when_the_worker_dies(
     hosts: &Hosts,
     web: &WebServer,
@@ -295,10 +317,12 @@ fn waiting_clients_are_reset_when_the_worker_dies(
     }
 }
 
-/// No other task could serve during a drain, so waiting would only lengthen the outage.
+/// Replaces the only task of `web` while a connection is open. No other task could serve in the
+/// meantime, so waiting for the connection to end would only lengthen the outage.
 fn only_task_stops_without_waiting_for_its_connections(hosts: &Hosts) {
     let manager = &hosts.nodes[MANAGER].0;
-    let mut idle = within(&hosts.network.file(CLOUD), || connect("10.77.0.1:8080", ANSWER_TIMEOUT))
+    let port_on_manager = format!("{}:8080", hosts.network.host(MANAGER));
+    let mut idle = within(&hosts.network.file(CLOUD), || connect(&port_on_manager, ANSWER_TIMEOUT))
         .expect("a connection");
     idle.write_all(b"GET ").expect("it is open");
 

@@ -159,12 +159,14 @@ fn seconds() -> u64 {
         .as_secs()
 }
 
+/// Containers of `docker run` that mount the engine's socket are treated like tasks: the label
+/// `swarm.docker-api` and the cluster's `--task-docker-api` decide which API they get.
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn other_containers_get_the_api_under_the_same_label_and_setting() {
     let mut hosts = Hosts::with_nodes(1);
 
-    // The socket of `swarmd` replaces that of the engine, which `inspect` does not show.
+    // The container gets the socket of `swarmd`, while `inspect` still shows the requested mount.
     let tool = run_with_socket(&hosts, "--name tool");
     assert!(is_of_swarmd(&tool));
     assert!(!is_of_swarmd(&run_with_socket(&hosts, "-l swarm.docker-api=engine")));
@@ -192,6 +194,8 @@ fn cluster_setting_decides_for_containers_without_a_label(hosts: &Hosts) {
     node.0.swarmctl("cluster update default --task-docker-api=false");
     eventually("the bare engine", || require(!new_container_gets_swarmd(), "swarmd"));
 
+    // A label wins over the setting. The bare engine would allow this removal, and a viewer may
+    // not.
     let viewer = run_with_socket(hosts, "-l swarm.docker-api=viewer");
     await_status(&viewer, "DELETE /containers/tool", 403);
 }

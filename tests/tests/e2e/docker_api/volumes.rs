@@ -21,7 +21,8 @@ fn cluster_volumes_are_created_listed_updated_and_removed() {
     assert_eq!(created.0, 201, "{}", created.1);
     assert_eq!(get(&socket, "/volumes")["Volumes"][0]["Name"], "data");
 
-    // The leader records that the plugin is missing, which can outdate the version.
+    // The leader records in the volume that its plugin is missing. If that write comes between the
+    // read and the update below, the update is out of sequence and has to be repeated.
     eventually("an update of the volume", || {
         let mut shown = get(&socket, "/volumes/data")["ClusterVolume"].take();
         assert_eq!(shown["Spec"]["Group"], "db");

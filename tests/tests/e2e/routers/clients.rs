@@ -2,7 +2,7 @@
 
 use std::{
     io::{self, Read, Write},
-    net::{TcpStream, UdpSocket},
+    net::{Ipv4Addr, TcpStream, UdpSocket},
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -74,7 +74,10 @@ pub(crate) fn look_up(server: &str, name: &str, kind: RecordType, is_tcp: bool) 
     answers
 }
 
-/// Starts a name server outside the cluster, which answers one query with 198.51.100.7 and then
+/// The address that `serve_name` gives for any name.
+pub(crate) const SERVED_ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 7);
+
+/// Starts a name server outside the cluster, which answers one query with `SERVED_ADDRESS` and then
 /// ends.
 pub(crate) fn serve_name(namespace: &Path, address: &str) -> JoinHandle<()> {
     let upstream = within(namespace, || UdpSocket::bind((address, 53))).expect("a free port");
@@ -85,8 +88,9 @@ pub(crate) fn serve_name(namespace: &Path, address: &str) -> JoinHandle<()> {
         let query = Message::from_vec(&query[..length]).expect("it is valid");
 
         let mut response = Message::response(query.metadata.id, OpCode::Query);
-        let address = RData::A(std::net::Ipv4Addr::new(198, 51, 100, 7).into());
-        response.add_answer(Record::from_rdata(query.queries[0].name.clone(), 1, address));
+        let address = RData::A(SERVED_ADDRESS.into());
+        let ttl = 1;
+        response.add_answer(Record::from_rdata(query.queries[0].name.clone(), ttl, address));
         upstream.send_to(&response.to_vec().expect("it is valid"), client).expect("it is sent");
     })
 }

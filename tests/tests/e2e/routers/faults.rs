@@ -22,6 +22,8 @@ pub(super) fn check_all(hosts: &mut Hosts) {
     everything_returns_after_a_reboot(hosts);
 }
 
+/// Checks the firewall rule with which the guide limits a published port to one subnet. The rule
+/// goes on host 2, and the client is outside that subnet.
 fn rule_of_the_manual_closes_a_port(hosts: &Hosts) {
     let rule = "DOCKER-USER -o swarm0 -p tcp --dport 8080 ! -s 192.0.2.0/24 -j REJECT";
     assert!(include_str!("../../../../docs/guides/published-ports.md").contains(rule));
@@ -155,6 +157,7 @@ fn everything_returns_after_a_reboot(hosts: &mut Hosts) {
     hosts.await_answers();
 
     restarted_engine_has_no_stale_network(hosts);
+    // The link has a new name, so that the engine's stale record of the network cannot claim it.
     let parent = parent_link(hosts);
     assert_ne!(parent, first_parent);
     task_is_replaced_when_its_link_is_deleted(hosts, &parent);
@@ -165,8 +168,9 @@ fn parent_link(hosts: &Hosts) -> String {
     hosts.engines[1].docker("network inspect app_back --format {{.Options.parent}}")
 }
 
-/// On its second start the engine finds the links, and could restore its records from before the
-/// reboot.
+/// Restarts the engine of the rebooted host once more, and checks that its networks still work.
+/// This time the parent links exist when the engine starts, so stale records of networks from
+/// before the reboot could claim those links.
 fn restarted_engine_has_no_stale_network(hosts: &mut Hosts) {
     let before = hosts.containers("app_api");
     hosts.engines[1].end(Signal::SIGTERM);
@@ -182,7 +186,8 @@ fn restarted_engine_has_no_stale_network(hosts: &mut Hosts) {
     assert!(!log.contains("already using parent interface"), "{log}");
 }
 
-/// A container cannot get a deleted interface back, so it needs a replacement.
+/// Deletes the host's link `parent`, and with it the interface of the container of `api`. A
+/// container cannot get a deleted interface back, so the task must be replaced.
 fn task_is_replaced_when_its_link_is_deleted(hosts: &Hosts, parent: &str) {
     let before = hosts.containers("app_api");
     hosts.network.run(1, &format!("ip link delete {parent}"));

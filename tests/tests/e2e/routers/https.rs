@@ -1,4 +1,5 @@
-//! HTTP routes to containers on three hosts, with Pebble as the authority.
+//! HTTP routes to containers on three hosts, with certificates from Pebble, an ACME authority for
+//! tests. The hosts are the machines `0..CLIENT`, and the machine `CLIENT` is outside the cluster.
 
 use std::{
     fs,
@@ -27,7 +28,8 @@ use crate::{
 
 const HOST: &str = "shop.example.com";
 
-/// The host to which all names lead, so the authority sends its challenges there.
+/// The host to which Pebble's name server resolves all names, so the authority sends its challenges
+/// there.
 const CHALLENGED_HOST: usize = 2;
 
 /// The authority and its name server, on the machine of the client. Dropping it ends both.
@@ -37,6 +39,7 @@ struct Pebble {
 }
 
 impl Pebble {
+    /// Starts the name server, which listens on port 8053, and the authority that queries it.
     fn start(network: &Network, folder: &Path) -> Self {
         Self::write_config(network, folder);
 
@@ -69,7 +72,8 @@ impl Pebble {
         fs::write(folder.join("config"), config.to_string()).expect("a file");
     }
 
-    /// Starts one of Pebble's programs, without its random delays, reuses and refusals.
+    /// Starts one of Pebble's programs on the client machine. By default Pebble delays validations,
+    /// reuses authorizations and rejects nonces at random, which the variables turn off.
     fn spawn(network: &Network, folder: &Path, program: &str, flags: &str) -> Child {
         let mut command = Command::new(program);
         command.args(flags.split(' ')).current_dir(folder).stdout(Stdio::null());
@@ -141,6 +145,7 @@ fn certificate_is_issued_and_no_request_fails() {
     let mut hosts = Hosts::start();
     let folder = tempfile::tempdir().unwrap();
     let _pebble = Pebble::start(&hosts.network, folder.path());
+    // Pebble serves its root certificate on its management port.
     let root = eventually("the authority", || curl(&hosts, "https://127.0.0.1:15000/roots/0"));
     let browser = Browser { network: hosts.network.clone(), root };
 
@@ -177,8 +182,8 @@ fn create_web_service(manager: &Daemon) {
     swarmctl_with_script(manager, &line, script);
 }
 
-/// Lets the challenge HTTP-01 fail, so that the next attempt uses TLS-ALPN-01. Returns the
-/// certificate once every host serves a trusted one.
+/// Turns ACME on while port 80 is blocked. The challenge HTTP-01 fails, so the next attempt uses
+/// TLS-ALPN-01. Returns the certificate of the first host once the browser trusts every host.
 fn obtain_certificate_without_port_80(hosts: &Hosts, browser: &Browser, folder: &Path) -> Vec<u8> {
     let manager = hosts.manager();
     let rule = "INPUT -p tcp --dport 80 -j REJECT";
@@ -191,7 +196,7 @@ fn obtain_certificate_without_port_80(hosts: &Hosts, browser: &Browser, folder: 
     ));
     await_output(manager, "http ls", "connection refused");
 
-    // The request for a renewal ends the back-off.
+    // A requested renewal starts the next attempt at once, without the back-off after the failure.
     manager.swarmctl(&format!("http renew {HOST}"));
     manager.await_replicas("web", "3/3");
     let [page, ..] = [0, 1, 2].map(|host| eventually("a trusted page", || browser.get(host)));
@@ -205,7 +210,8 @@ fn proxy_speaks_http_2(hosts: &Hosts) {
     assert_has(&curl(hosts, &line).expect("a page"), "HTTP/2 200");
 }
 
-/// Requests a renewal, which uses HTTP-01 again, and waits until a proxy serves its result.
+/// Requests a renewal, which uses HTTP-01 again, and waits until a proxy serves the new
+/// certificate.
 fn renew_certificate(manager: &Daemon, browser: &Browser, old: &[u8]) {
     manager.swarmctl(&format!("http renew {HOST}"));
     eventually("another certificate", || {
@@ -216,10 +222,12 @@ fn renew_certificate(manager: &Daemon, browser: &Browser, old: &[u8]) {
 fn proxies_serve_while_all_daemons_restart(hosts: &mut Hosts, browser: &Browser) {
     hosts.nodes.iter_mut().for_each(Daemon::kill);
     for host in 0..CLIENT {
+        // `create_web_service` has written the word `page` to `index.html`.
         assert_has(&browser.get(host).expect("the proxy runs").response, "page");
     }
 
     hosts.nodes[0].launch();
     hosts.nodes[1..].iter_mut().for_each(Daemon::spawn);
+    // All three daemons are back once they take part in a check.
     await_output(hosts.manager(), "network check ingress", "OK: 3 machines");
 }

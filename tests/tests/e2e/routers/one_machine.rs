@@ -114,7 +114,8 @@ fn node_without_nft_says_so_and_opens_ports_with_the_next_update() {
     encrypted_network_works_or_is_explained(&manager, &server);
 }
 
-/// Which of the two happens depends on whether the kernel that runs the test has WireGuard.
+/// Creates a service in an encrypted network. If the kernel has WireGuard, the task must run.
+/// Otherwise `service explain` must say why the task cannot run.
 fn encrypted_network_works_or_is_explained(manager: &Daemon, server_flags: &str) {
     manager.swarmctl("network create --name secret --opts encrypted");
     manager.swarmctl(&format!("service create --name hidden --network secret {server_flags}"));

@@ -1,4 +1,8 @@
-//! `swarmctl up` on three hosts.
+//! `swarmctl up` on three hosts, and the devices of containers.
+//!
+//! The project `shop` in `project.yml` has three services. `web` and `db.main` serve their own file
+//! systems over HTTP. The build of their image writes the argument `WORD`, at first `one`, to the
+//! file `/word`. The hosts are the machines `0..CLIENT`, and `CLIENT` is outside the cluster.
 
 use std::{fs, net::UdpSocket, path::Path, process::Command, time::Duration};
 
@@ -22,7 +26,8 @@ fn write(folder: &Path, name: &str, text: &str) {
 }
 
 impl Hosts {
-    /// Runs `swarmctl` on the client, with the first engine for builds. Returns all that it prints.
+    /// Runs `swarmctl` in `folder` on the client machine, with the first engine for builds. Returns
+    /// both outputs of the command.
     fn run_in(&self, folder: &Path, line: &str) -> Result<String, String> {
         let mut command = Command::new(binary("swarmctl"));
         command
@@ -36,7 +41,8 @@ impl Hosts {
         if output.status.success() { Ok(text) } else { Err(text) }
     }
 
-    /// Deploys the project as a remote operator, so that its folders are sent instead of mounted.
+    /// Deploys the project as a remote operator, so that the project's folders are sent to the
+    /// cluster instead of being mounted from the host. Returns the output of `up`.
     #[track_caller]
     fn up_as_deployer(&self, folder: &Path) -> String {
         self.run_in(folder, "--context ./deployer up --resolve-image never")
@@ -68,10 +74,13 @@ fn project_is_built_and_keeps_its_names_files_and_data() {
     names_files_and_settings_are_those_of_compose(&hosts);
     only_ports_on_loopback_are_private(&hosts);
     task_gets_the_reply_to_a_datagram_from_its_published_port(&hosts);
+    // A second `up` changes none of the three services.
     assert_eq!(hosts.up_as_deployer(folder).matches("Keeping service").count(), 3);
 
     new_image_keeps_the_data_and_can_be_rolled_back(&hosts, folder);
 
+    // The last steps use a smaller file, which mounts `./data` and a folder that does not exist
+    // yet.
     let web = format!("{{image: '{IMAGE}', volumes: [./new/a:/a, ./data:/b]}}");
     write(folder, "compose.yml", &format!("name: shop\nservices: {{web: {web}}}"));
     stack_deploy_does_not_take_over_the_project(&hosts, folder);
@@ -94,12 +103,15 @@ fn names_files_and_settings_are_those_of_compose(hosts: &Hosts) {
                   shop-db.main-1/data/seed; echo $FORMAT; cat /proc/mounts";
     let output = hosts.shell("shop_web", script);
 
+    // `write_project` has filled the four files with `a`, `a`, nothing and `s`. `project.yml` sets
+    // `FORMAT` to `{{.Name}}` and `shm_size` to 8m.
     let files_and_unexpanded_template = "aas{{.Name}}";
     assert!(output.starts_with(files_and_unexpanded_template), "{output}");
     let shm_size = "size=8192k";
     assert_has(&output, shm_size);
 }
 
+/// `web` publishes port 8080 on all addresses, and `db.main` publishes 8081 only on 127.0.0.1.
 fn only_ports_on_loopback_are_private(hosts: &Hosts) {
     let network = &hosts.network;
     let (host_of_db, _) = hosts.containers("shop_db-main")[0];
@@ -114,6 +126,7 @@ fn only_ports_on_loopback_are_private(hosts: &Hosts) {
     }
 }
 
+/// Sends a datagram out of the container of `web`, from its published UDP port 5000.
 fn task_gets_the_reply_to_a_datagram_from_its_published_port(hosts: &Hosts) {
     let bind = |namespace: &Path| {
         let socket = within(namespace, || UdpSocket::bind("0.0.0.0:5000")).expect("a socket");
@@ -131,13 +144,14 @@ fn task_gets_the_reply_to_a_datagram_from_its_published_port(hosts: &Hosts) {
 }
 
 fn new_image_keeps_the_data_and_can_be_rolled_back(hosts: &Hosts, folder: &Path) {
-    // These change a volume of the image, a volume without a name, and a folder that was sent.
+    // `/state` is a volume of the image, `/cache` an anonymous volume, and `/data` a sent folder.
     hosts.shell("shop_web", "echo kept >/state/a");
     hosts.shell("shop_db-main", "echo kept >/cache/a; rm /data/seed");
 
     write(folder, "compose.yml", &FILE.replace("WORD: one", "WORD: two"));
     hosts.up_as_deployer(folder);
     assert_eq!(hosts.shell("shop_web", "cat /word /state/a"), "two\nkept");
+    // The pattern `/data/*` matches nothing, because the deleted file has not been sent again.
     assert_eq!(
         hosts.shell("shop_db-main", "cat /word /cache/a; echo /data/*"),
         "two\nkept\n/data/*"
@@ -147,26 +161,31 @@ fn new_image_keeps_the_data_and_can_be_rolled_back(hosts: &Hosts, folder: &Path)
     assert_eq!(hosts.shell("shop_web", "cat /word"), "one");
 }
 
-/// `stack deploy` reads a file differently than `up`, so it shows the changes and asks for a flag.
+/// `stack deploy` interprets a compose file differently than `up`. For a project that `up` has
+/// deployed, it therefore only shows what would change, and asks for `--change-reading`.
 fn stack_deploy_does_not_take_over_the_project(hosts: &Hosts, folder: &Path) {
     let refusal = hosts.run_in(folder, "stack deploy -c compose.yml").expect_err("it is refused");
     assert_has(&refusal, "--change-reading");
     assert_has(&refusal, "update service shop_web");
 }
 
+/// The remote operator has sent `./data` into a volume. An `up` on the manager could mount the
+/// folder itself, but keeps the volume and its data unless it gets `--reset-mounts`.
 fn sent_folder_stays_a_volume_until_mounts_are_reset(hosts: &Hosts, folder: &Path) {
     let run_on_manager = |line| hosts.run_in(folder, line).expect(line);
 
     run_on_manager("down");
     assert_has(&run_on_manager("up --dry-run"), "./data is volume shop_data-");
 
-    // Now the task mounts the project's own folders, which still have the file that a task deleted.
+    // Now the task mounts the project's own folders: `./new/a`, which is created, and `./data` at
+    // `/b`. An earlier step deleted `seed` only from the volume, so the folder still has that file.
     assert_has(&run_on_manager("up --reset-mounts"), "runs on h0");
     assert!(folder.join("new/a").is_dir());
     assert_eq!(hosts.shell("shop_web", "cat /b/seed"), "s");
 }
 
-/// Starts a manager whose CDI file declares three GPUs. Each is `/dev/zero` under another name.
+/// Starts a manager whose Container Device Interface (CDI) file declares three GPUs, `/dev/gpu0` to
+/// `/dev/gpu2`. Each GPU is `/dev/zero` under another name.
 fn start_with_three_gpus(engine: &Engine) -> Daemon {
     let mut spec = "cdiVersion: 0.5.0\nkind: example.com/gpu\ndevices:\n".to_owned();
     for number in 0..3 {
@@ -192,19 +211,19 @@ fn tasks_get_only_their_own_gpus_and_wait_for_a_node_with_their_devices() {
         manager.swarmctl(&format!("service create --name {name} {flags} {IMAGE}"));
         eventually("a container", || engine.running(name)?.pop().ok_or_else(String::new))
     };
-    let has_engine_options = |container: &str| {
+    let has_host_pids_and_cpu_shares = |container: &str| {
         let config = &engine.inspect(container)["HostConfig"];
         config["PidMode"] == "host" && config["CpuShares"] == 7
     };
 
     let first = start_container("a", "--gpus 1 --device /dev/null:/dev/gpux");
     assert_eq!(engine.shell(&first, "cd /dev; echo gpu*"), "gpu0 gpux");
-    assert!(!has_engine_options(&first));
+    assert!(!has_host_pids_and_cpu_shares(&first));
 
     // `all` takes the GPUs that the first task has left.
     let second = start_container("b", "--gpus all --pid host --cpu-shares 7");
     assert_eq!(engine.shell(&second, "cd /dev; echo gpu*"), "gpu1 gpu2");
-    assert!(has_engine_options(&second));
+    assert!(has_host_pids_and_cpu_shares(&second));
 
     manager.swarmctl(&format!("service create --name c --device /dev/absent {IMAGE}"));
     await_output(&manager, "service explain c", "it has no device absent");
