@@ -1,4 +1,5 @@
-//! `swarmd dev` with compose files.
+//! `swarmd dev` with compose files, which it deploys as the stack `dev`. The examples are in
+//! `docs/examples/`.
 
 use std::fs;
 
@@ -13,11 +14,13 @@ use crate::{
 
 #[test]
 fn example_of_the_readme_answers_over_https() {
+    // The example has three replicas of `web` behind the route `hello.localhost`.
     let mut dev = Dev::start(&["-c", &example("web.yml")]);
     dev.line(|line| line == "service dev_web: 3/3 running");
     await_sample(|words| dev.try_swarmctl(words));
 
-    // The client that deploys the file prints the URL last.
+    // The `swarmctl` that deploys the file prints the URL last, so it must end before the
+    // interrupt.
     eventually("the end of the deployment", || {
         require(processes(is_deploying_client).is_empty(), "swarmctl runs")
     });
@@ -35,8 +38,10 @@ fn is_deploying_client(words: &[&str]) -> bool {
 
 #[test]
 fn example_of_processes_runs_as_a_stack() {
+    // In the example, a job prints `setup is done`, and then three greeters print `Hello, world`.
     let mut dev = Dev::start(&["-c", &example("processes.yml")]);
     dev.line(|line| {
+        // This early state of a task must not clutter the output.
         assert!(!line.ends_with(": ASSIGNED"), "{line}");
         line.starts_with("dev_greeter.3 | ") && line.contains("Hello, world")
     });
@@ -45,7 +50,7 @@ fn example_of_processes_runs_as_a_stack() {
         let logs = dev.try_swarmctl(&["stack", "logs", "dev"])?;
         require(logs.contains("setup is done") && logs.contains("Hello, world"), logs)
     });
-    assert_eq!(dev.swarmctl(&["service", "ls", "-q"]).lines().count(), 2, "there is no sample");
+    assert_eq!(dev.swarmctl(&["service", "ls", "-q"]).lines().count(), 2, "no sample service");
 
     dev.interrupt();
     let (status, _) = dev.ended();

@@ -73,6 +73,8 @@ fn stack_that_docker_has_deployed_keeps_its_tasks() {
 
     let (out, said) = project.run_with("stack deploy --resolve-image changed -c a.yml d", 0);
     assert_eq!(out, "Keeping service d_web\n");
+    // `FILE` causes two warnings: for the unquoted number 1.10, and for the volume that two tasks
+    // have open during a start-first update.
     assert_eq!(
         said.lines().count(),
         2,
@@ -157,6 +159,7 @@ fn retry_docker(engine: &Engine, line: &str) {
     eventually(line, || engine.try_docker(line));
 }
 
+/// Checks that `node inspect` tells whether a node runs `swarmd`, as `m1` does, or Docker.
 fn nodes_name_their_programs(project: &Project<'_>, engine_id: &str) {
     assert_has(&project.run("node inspect m1"), concat!("swarmd ", env!("CARGO_PKG_VERSION")));
 
@@ -166,13 +169,14 @@ fn nodes_name_their_programs(project: &Project<'_>, engine_id: &str) {
     });
 }
 
-/// An engine drops the fields that it does not know from a spec, so the leader has to keep them.
+/// Updates a service through the engine, and checks that the settings that only `swarmd` knows
+/// stay. An engine drops unknown fields from a spec, so the leader has to put them back.
 fn service_settings_outlast_updates_by_the_engine(project: &Project<'_>, engine: &Engine) {
     let create = "service create --name s --replicas 0 --strategy binpack --progress-deadline 1m x";
     let (_, warnings) = project.run_with(create, 0);
     assert_has(&warnings, "is a Docker engine: while it leads, the setting strategy");
 
-    // Through an engine, only the label of a setting changes it.
+    // Through an engine, only the label `swarm.strategy` changes the strategy.
     for (label, strategy) in [("a=b", "BINPACK"), ("swarm.strategy=spread", "SPREAD")] {
         let update = format!("service update --detach --no-resolve-image --label-add {label} s");
         retry_docker(engine, &update);
@@ -182,7 +186,7 @@ fn service_settings_outlast_updates_by_the_engine(project: &Project<'_>, engine:
         assert_eq!(spec["update"]["progress_deadline"], "60s");
     }
 
-    // `swarmctl` knows the setting, so it can remove it.
+    // Unlike the engine, `swarmctl` knows the strategy, so its update can remove the setting.
     project.run("service update s --strategy default");
     assert!(!project.run("service inspect s").contains("Strategy"));
 }
@@ -195,7 +199,8 @@ fn cluster_settings_outlast_updates_by_the_engine(project: &Project<'_>, engine:
         || project.json("cluster inspect default")["cluster"]["spec"]["orchestration"].take();
     let before = settings();
 
-    // For a rotation, the engine writes back the whole spec as far as it knows it.
+    // To rotate a token, the engine writes back the cluster's spec without the fields unknown to
+    // it.
     retry_docker(engine, "swarm join-token --rotate worker");
 
     assert_eq!(settings(), before);
@@ -210,6 +215,8 @@ fn stack_of_the_engine_is_adopted_until_the_engine_removes_it(
     let file = project.path("a.yml");
     retry_docker(engine, &format!("stack deploy --resolve-image never -c {} d", file.display()));
 
+    // `swarmctl` deploys the same file, so the file's only service stays as it is. The history
+    // records what the engine had deployed as an adopted revision.
     let progress = project.run("stack deploy --resolve-image changed -c a.yml d");
     assert_eq!(progress, "Keeping service d_web\n");
     assert_eq!(project.json("stack history d")[1]["state"], "ADOPTED");

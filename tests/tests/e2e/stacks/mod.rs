@@ -62,7 +62,8 @@ impl<'p> Project<'p> {
     /// Runs `swarmctl`, which must fail, and returns its standard error.
     #[track_caller]
     fn error_of(&self, line: &str) -> String {
-        let (_, said) = self.run_with(line, 255);
+        let failure_exit_code = 255;
+        let (_, said) = self.run_with(line, failure_exit_code);
         said
     }
 

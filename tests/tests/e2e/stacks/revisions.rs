@@ -1,4 +1,7 @@
 //! Revisions: overlapping deployments, rollbacks, large stacks, and what operators see.
+//!
+//! The stack is called `a`, so its service `web` is `a_web`. Services with `scale: 0` run no task,
+//! so their image `x` need not exist.
 
 use std::process::{Child, Stdio};
 
@@ -10,9 +13,12 @@ use crate::{
     swarm::Swarm,
 };
 
-/// Starts a client that deploys a version, and waits until that is a revision. The deployment
-/// cannot finish before the file `go` exists, because `web` depends on a job that waits for it.
+/// Starts a `swarmctl` that deploys a version of the stack, and returns the process once the
+/// history lists a revision with the number `version`. The deployment cannot finish before the file
+/// `go` exists, because `web` depends on a job that waits for that file.
 fn begin_deployment(project: &Project<'_>, version: u32) -> Child {
+    // The version is part of both commands, so that each version changes both services.
+    // `Project::write` replaces `HERE` with the folder of the project.
     let job = format!("command: sh -c 'until test -e HERE/go; do sleep 0.1; done' {version}");
     let web = format!(
         "command: sleep 10481{version}, \
@@ -36,6 +42,7 @@ fn later_deployment_wins_although_its_client_and_the_leader_are_killed() {
     let mut swarm = Swarm::of(3);
     let mut leader = swarm.managers.remove(swarm.await_reachable(3));
     let project = Project::new(&swarm.managers[0]);
+    // The leader is killed below, and no task is to be lost with it.
     project.run(&format!("node drain {}", leader.hostname()));
 
     let first = begin_deployment(&project, 1);
@@ -53,11 +60,13 @@ fn later_deployment_wins_although_its_client_and_the_leader_are_killed() {
     leader.kill();
     project.write("go", "");
     project.manager.await_replicas("a_web", "1/1");
+    // `begin_deployment` gives `web` the command `sleep 10481{version}`.
     let argument_of_version_2 = "104812";
     assert_has(&project.run("service inspect a_web"), argument_of_version_2);
 }
 
-/// Writes a stack with the service `web`, whose secret has this content, and with other services.
+/// Writes `a.yml` with the service `web` and with `other_services`, which is a line of YAML. `web`
+/// uses the secret `key`, whose content is `secret`.
 fn write_stack(project: &Project<'_>, secret: &str, other_services: &str) {
     let web = "image: x, secrets: [key], environment: [PW=hunter2], scale: 0";
     let file = format!(
@@ -84,6 +93,7 @@ fn rollback_restores_secrets_and_services_and_inspect_shows_changes_by_hand() {
     roles_limit_what_operators_see_and_restore(&project);
 }
 
+/// Revision 2 has replaced the service `old` with `new`, and has changed the secret of `web`.
 fn rollback_restores_the_first_revision(project: &Project<'_>) {
     let plan = project.run("stack rollback a --dry-run");
     assert_has(&plan, "remove service a_new\ncreate service a_old\nupdate service a_web\n");
@@ -109,13 +119,15 @@ fn failed_deployment_rolls_itself_back(project: &Project<'_>) {
 fn automatic_rollback_spares_services_that_its_deployment_spared(project: &Project<'_>) {
     project.run("service update a_old --label-add by=hand");
 
-    // The file fails again. It lacks `old`, which stays as it is without `--prune`.
+    // `a.yml` still has the failing service of the previous step, and lacks `old`. Without
+    // `--prune` the deployment leaves `old` alone, so its rollback must keep the label.
     project.error_of(&DEPLOY.replace("--prune", "--rollback-on-failure"));
 
     assert_has(&project.run("service inspect a_old"), "hand");
 }
 
 fn inspect_shows_a_change_by_hand(project: &Project<'_>) {
+    // `write_stack` has set `PW=hunter2`.
     project.run("service update a_web --env-add PW=hunter3");
     assert_has(&project.run("stack inspect a"), r#"["PW=hunter2"] -> ["PW=hunter3"]"#);
 }
@@ -123,6 +135,8 @@ fn inspect_shows_a_change_by_hand(project: &Project<'_>) {
 fn roles_limit_what_operators_see_and_restore(project: &Project<'_>) {
     let viewer = Context::create(project.manager, project.folder.path(), "viewer", "");
     let seen = viewer.ok("stack inspect a --format json") + &viewer.ok("stack history a");
+    // A viewer sees the name of a variable, but neither its values (`hunter2`, `hunter3`) nor the
+    // command of the failed deployment.
     assert_has(&seen, "PW=");
     for hidden in ["hunter", "/no/program"] {
         assert!(!seen.contains(hidden), "{seen}");
@@ -144,13 +158,15 @@ fn only_secrets_that_nothing_names_are_pruned() {
         progress.lines().filter(|line| line.starts_with("Removing")).map(str::to_owned).collect()
     };
 
-    // The service remembers one version more than the stack, and a rollback needs their secrets.
+    // A service keeps its current spec and ten earlier specs, which is one more than the ten
+    // revisions of a stack. A rollback to any of these specs needs its secret.
     let remembered_versions = 11;
     for version in 1..=remembered_versions {
         let removals = deploy_and_list_removals(version);
         assert!(removals.is_empty(), "version {version}: {removals:?}");
     }
 
+    // `a_key` is the secret of version 1, which is now forgotten.
     assert_eq!(deploy_and_list_removals(remembered_versions + 1), ["Removing secret a_key"]);
 }
 
@@ -177,6 +193,7 @@ fn stack_larger_than_a_request_exists_when_detach_returns() {
         assert_has(&project.run("stack inspect a"), "No differences");
     }
 
+    // `large_stack` has 250 equal services and a huge one.
     assert_eq!(project.json("stack ls")[0]["services"], 251);
 }
 
