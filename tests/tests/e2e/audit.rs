@@ -107,6 +107,7 @@ fn audit_log_names_who_changed_what_and_no_disk_has_a_secret() {
     }
 }
 
+/// Most reads are not audited. These two are, because their responses contain the join tokens.
 #[test]
 fn reads_of_the_join_tokens_have_a_line() {
     let mut daemon = Daemon::idle();
@@ -120,7 +121,8 @@ fn reads_of_the_join_tokens_have_a_line() {
     await_line(&daemon, &json!({ "call": "GET /swarm" }));
 }
 
-/// The cluster object contains the join tokens, so a watch of it counts as a read of them.
+/// The cluster object contains the join tokens, so watching that object is audited like any read of
+/// the tokens.
 #[tokio::test]
 async fn only_a_watch_of_the_cluster_object_has_a_line() {
     let daemon = Daemon::start();
@@ -130,7 +132,8 @@ async fn only_a_watch_of_the_cluster_object_has_a_line() {
         let request = WatchRequest { entries: vec![entry], ..Default::default() };
         WatchClient::new(connect(daemon.socket())).watch(request).await.expect("it begins");
 
-        // Lines are written in order, so that of the watch would come before that of this call.
+        // Lines are written in order. Once this later call has its line, a line for the watch is
+        // either in the log or will never come.
         daemon.swarmctl(&format!("service create --name {kind} --replicas 0 host true"));
         await_line(&daemon, &json!({ "name": kind }));
 

@@ -2,8 +2,8 @@
 
 use crate::daemon::Daemon;
 
-/// Turns a condition into the result of an attempt of `eventually`, which prints `seen` if it times
-/// out.
+/// Turns a condition into the result of one attempt of `eventually`. `seen` describes the actual
+/// state, and `eventually` prints it if the condition never holds.
 pub(crate) fn require(condition: bool, seen: impl Into<String>) -> Result<(), String> {
     if condition { Ok(()) } else { Err(seen.into()) }
 }

@@ -251,7 +251,7 @@ impl Daemon {
             .args(csi_plugin.iter().flat_map(|plugin| ["--csi-plugin", plugin]))
             .env("DOCKER_CONFIG", self.docker_config())
             .env("HTTPS_PROXY", REFUSING_PROXY)
-            // The ACME server of the tests.
+            // The ACME server of `routers/https.rs` must be reached without the proxy.
             .env("NO_PROXY", "10.77.0.4")
             .stdin(Stdio::null())
             .stdout(Stdio::null());

@@ -110,7 +110,8 @@ fn pages_show_configuration_logs_and_failures_and_restore_versions() {
     deploy_two_revisions(&manager);
     let ui = Ui::start(swarmctl(&manager.socket(), &["ui"]));
 
-    // The search in logs ignores case and colour codes.
+    // Each task of `web` prints `red` and its slot, with a colour code inside the word. The search
+    // in logs ignores case and colour codes.
     let page = ui.await_text("/services/a_web?search=RED", "a_web.2</span> red 2<");
     let task = first_linked_task(&page);
 
@@ -118,6 +119,7 @@ fn pages_show_configuration_logs_and_failures_and_restore_versions() {
     log_of_one_task_can_be_downloaded(&ui, task);
     earlier_versions_can_be_restored(&ui);
 
+    // An update of `web` starts a canary that waits for a manual promotion.
     manager.swarmctl("service update a_web --force --wait");
     confirm_action(&ui, "/services/a_web/promote");
     ui.await_text("/services/a_web", "canary-promoted");
@@ -143,14 +145,18 @@ fn first_linked_task(page: &str) -> &str {
     &rest[..ID_BYTES]
 }
 
+/// Checks that each page shows its part of `APPLICATION`, and never `planted`, which is the value
+/// of the secret and of the variable `PASSWORD`. `task` is the ID of a task of `web`.
 fn pages_show_their_facts_and_no_secret(ui: &Ui, task: &str) {
     for (path, text) in [
+        // The label `plain` has an empty value.
         ("/services/a_web", "plain=</code>"),
         (&format!("/tasks/{task}"), "PASSWORD=(hidden)"),
         ("/services/a_crash", "Waits for its restart."),
         ("/services/a_job", "Next: "),
         ("/nodes", "a_stuck: 1 pending"),
         ("/nodes", "a_crash.1: restarting"),
+        // The repeated failures of `crash` share a row with a count, such as "3 times".
         ("/events?search=failed", " times<"),
         ("/routes", "web.localhost"),
         ("/secrets?search=a_web", "a_key"),
@@ -162,6 +168,7 @@ fn pages_show_their_facts_and_no_secret(ui: &Ui, task: &str) {
 }
 
 fn log_of_one_task_can_be_downloaded(ui: &Ui, task: &str) {
+    // Each of the two tasks of `web` prints a line with `red`, and then the numbers up to 200.
     let last_line = " 200\n";
     let response = ui.await_text(&format!("/services/a_web/logs?task={task}"), last_line);
 
@@ -169,6 +176,8 @@ fn log_of_one_task_can_be_downloaded(ui: &Ui, task: &str) {
     assert_eq!(response.matches(" red ").count(), 1, "each task prints this once: {response}");
 }
 
+/// Restores the first version of one service, and then the first revision of the whole stack. Both
+/// have the label `team=first`, which the second deployment has changed.
 fn earlier_versions_can_be_restored(ui: &Ui) {
     confirm_action(ui, "/services/a_web/restore?to=0");
     ui.await_text("/services/a_web", "team=first");
@@ -177,7 +186,9 @@ fn earlier_versions_can_be_restored(ui: &Ui) {
     ui.await_text("/services/a_job", "team=first");
 }
 
-/// Opens the plan of an action and submits its form twice. The second time, the plan is outdated.
+/// Opens the page that shows the plan of an action, and submits its form twice. The first
+/// submission succeeds and redirects (303). The second is refused (409), because the plan is then
+/// outdated.
 #[track_caller]
 fn confirm_action(ui: &Ui, path: &str) {
     let plan = ui.await_text(path, "Confirm").replace("&amp;", "&");

@@ -191,11 +191,13 @@ fn manager_with_a_full_disk_fails_autolock_and_counts_lost_audit_lines() {
 
     let leader = &swarm.managers[0];
     let follower = &swarm.managers[1];
+    // An audited call shows that the follower's audit log works before its disk fills up.
     follower.swarmctl("cluster unlock-key");
     await_line(follower, &json!({ "call": "CA/GetUnlockKey" }));
 
     let filler = follower.state().join("filler");
     fill(&filler).expect_err("the disk is full");
+    // Autolock fails, because the follower cannot write its key in encrypted form.
     let error =
         leader.try_swarmctl("cluster update default --autolock").expect_err("a key is in clear");
     assert_has(&error, "manager m2 is unchanged");
@@ -207,8 +209,9 @@ fn manager_with_a_full_disk_fails_autolock_and_counts_lost_audit_lines() {
     leader.swarmctl("cluster update default --autolock");
 }
 
-/// Makes audited calls until the metrics count several lost lines. The first lines may still fit
-/// into the last block of the file.
+/// Makes audited calls on a manager whose disk is full, until its metrics count several lost lines.
+/// The number of calls varies, because some lines may still fit into the last block of the audit
+/// log.
 fn lose_audit_lines(manager: &Daemon) {
     eventually("a lost line", || {
         manager.swarmctl("cluster unlock-key");

@@ -114,7 +114,8 @@ fn docker_works_as_worker_manager_and_leader() {
     ));
     swarm.managers[0].await_processes(&argument.to_string(), 2);
     for id in &ids {
-        // The engine may still write the node, which refuses an update as out of sequence.
+        // The engine may still be writing the node object, and then refuses the promotion as out of
+        // sequence.
         eventually("a promotion", || engine.try_docker(&format!("node promote {id}")));
     }
     eventually("a manager under an engine", || swarm.managers[1].try_swarmctl("node ls"));

@@ -33,8 +33,8 @@ fn write_through_each(swarm: &Swarm, prefix: &str) {
     }
 }
 
-/// Restarts the first manager with `--force-new-cluster` still set. It must return as a normal
-/// member, and so learn of a write that it has missed.
+/// Restarts the first of three managers with `--force-new-cluster` still set from its recovery. The
+/// flag acts only once, so the manager must return as a normal member and learn of a missed write.
 fn flag_has_no_effect_on_the_next_start(swarm: &mut Swarm) {
     swarm.managers[0].kill();
     swarm.await_reachable(2);

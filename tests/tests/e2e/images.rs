@@ -1,4 +1,5 @@
-//! The images that managers keep.
+//! The images that managers keep. A service names such an image `swarm.invalid/NAME`. A manager
+//! stores each layer and each configuration as one file, a blob.
 
 use std::{fs, path::Path, process::Command};
 
@@ -23,12 +24,12 @@ const LAYER_BYTES: usize = 1 << 20;
 /// An image with two layers has a third blob, its configuration.
 const BLOBS_OF_TWO_LAYERS: usize = 3;
 
-/// Writes the image `app:1` as `docker save` would, and returns the path of the archive. Each layer
-/// consists of one repeated byte, so archives with the same byte share that layer.
-fn archive(folder: &Path, layer_bytes: &[u8]) -> String {
+/// Writes the image `app:1` as `docker save` would, and returns the path of the archive. Each byte
+/// of `layer_fillers` is repeated to fill one layer, so archives with the same byte share a layer.
+fn archive(folder: &Path, layer_fillers: &[u8]) -> String {
     let mut layer_files = Vec::new();
     let mut digests = Vec::new();
-    for &byte in layer_bytes {
+    for &byte in layer_fillers {
         let data = vec![byte; LAYER_BYTES];
         fs::write(folder.join(byte.to_string()), &data).expect("a file");
         layer_files.push(byte.to_string());
@@ -69,6 +70,8 @@ fn push_sends_what_is_missing_and_refuses_damage_and_a_full_quota() {
     manager.launch_with(&["--image-quota", "3m"]);
     await_output(&manager, "node ls", "READY");
 
+    // The command pushes `app:1` with one layer of 1 MiB for each number. Equal numbers give equal
+    // layers.
     let push_command = |layers: &[u8]| format!("image push {}", archive(folder.path(), layers));
     manager.swarmctl(&push_command(&[1]));
     manager.swarmctl("service create --name web --replicas 0 swarm.invalid/app:1");
@@ -80,7 +83,7 @@ fn push_sends_what_is_missing_and_refuses_damage_and_a_full_quota() {
     deployer.denied(&push_command(&[1, 2]), "cannot move the tag app:1");
     assert_has(&said(&manager, &push_command(&[1, 2])), "sent 1.0 MiB of 2.0 MiB");
 
-    // A third layer fits once the unused version is gone. The version of the service stays.
+    // Layer 3 fits once the unused version with layer 2 is gone. The version that `web` uses stays.
     assert_has(&manager.refused(&push_command(&[3])), "quota of 3 MiB");
     manager.swarmctl("image rm app");
     assert_has(&manager.refused("image rm app"), "in use by service web");
@@ -89,9 +92,13 @@ fn push_sends_what_is_missing_and_refuses_damage_and_a_full_quota() {
 
 fn invalid_images_and_options_are_refused(manager: &Daemon) {
     for (flags, error) in [
+        // A tag of 64 hexadecimal digits is reserved: on engines it stands for a digest.
         (&*format!("swarm.invalid/app:{:064}", 0), "invalid name of an image"),
+        // The image `host` means a process, which has no options of containers.
         ("--privileged host true", "a process cannot have"),
+        // A port that is limited to one address cannot be published on every node.
         ("-p 1:1 --container-options port-address=1:1/tcp=::1 a", "must stay in host mode"),
+        // The old and the new task would both have the volumes of the image open.
         ("--update-order start-first --container-options keep-image-volumes=true a", "two tasks"),
     ] {
         let result = manager.try_swarmctl(&format!("service create {flags}"));
@@ -137,6 +144,7 @@ fn image_reaches_every_manager_and_survives_a_demotion_and_a_restore() {
     }
 }
 
+/// Restores a backup with images and a backup without. The manager has one image with two layers.
 fn backup_has_the_image_unless_told_otherwise(manager: &Daemon, folder: &Path) {
     fs::write(folder.join("pass"), "x").expect("a file");
     for (name, flag, blobs) in [("whole", "", BLOBS_OF_TWO_LAYERS), ("small", "--no-images", 0)] {
@@ -168,6 +176,7 @@ fn damage_blobs(manager: &Daemon) {
 #[test]
 #[cfg_attr(not(feature = "engine"), ignore = "needs a Docker Engine: --features tests/engine")]
 fn engine_with_another_loopback_gets_an_image_although_one_copy_is_damaged() {
+    // The engine has a network namespace of its own, so it cannot pull from the daemon's loopback.
     let engine = Engine::isolated();
     let swarm =
         Swarm::on(vec![Place { engine: engine.host(), ..Place::here("m1") }, Place::here("m2")]);
@@ -183,6 +192,7 @@ fn engine_with_another_loopback_gets_an_image_although_one_copy_is_damaged() {
     manager.swarmctl(&format!("service create --name web swarm.invalid/{IMAGE}"));
     manager.await_replicas("web", "1/1");
 
+    // The node removes the image from the engine once no task uses it.
     manager.swarmctl("service rm web");
     eventually("no image", || {
         let images = engine.docker("images -q");

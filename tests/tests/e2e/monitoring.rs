@@ -14,7 +14,8 @@ use crate::{
 
 const ALERT_RULES: &str = include_str!("../../../docs/examples/alerts.yml");
 
-/// Returns the metrics that the example alert rules use, so that tests can check that they exist.
+/// Returns the names of the metrics in the example alert rules, so that tests can check that a
+/// daemon exports each metric.
 pub(crate) fn metrics_of_alert_rules() -> impl Iterator<Item = &'static str> {
     let is_separator = |character: char| !character.is_alphanumeric() && character != '_';
     ALERT_RULES.split(is_separator).filter(|word| word.starts_with("swarm_"))

@@ -15,6 +15,9 @@ use crate::{
     volume_data::assert_has,
 };
 
+/// Identifies the process of the service `kept` among the processes of all tests.
+const SLEEP_ARGUMENT: &str = "104702";
+
 /// Waits until a daemon has logged a text.
 #[track_caller]
 fn await_log(daemon: &Daemon, text: &str) {
@@ -33,8 +36,8 @@ fn write_backup(manager: &Daemon, folder: &Path) {
     ));
 }
 
-/// Starts a daemon without a cluster, as the package does.
-fn packaged(place: Place) -> Daemon {
+/// Starts a daemon that waits for `init` or `join`, as after the installation of the package.
+fn start_as_packaged(place: Place) -> Daemon {
     let mut daemon = Daemon::at(place);
     daemon.spawn_with_words(&["--idle"]);
     await_log(&daemon, "waiting for init or join");
@@ -58,7 +61,8 @@ fn managers_that_a_forced_recovery_removes_set_their_locked_logs_aside() {
     swarm.managers[0].launch_with(&[&unlock, "--force-new-cluster"]);
     swarm::persist(&swarm.managers[0], "node rm --force m3");
 
-    // The others keep the write in a copy of their logs, which still needs the unlock key.
+    // The other managers keep the write: each sets its raft log aside in `former-manager.1`.
+    // Reading that log still needs the unlock key.
     for removed in &mut swarm.managers[1..] {
         removed.spawn_with_words(&[&unlock, "--idle"]);
         await_log(removed, "raft log set aside");
@@ -90,11 +94,14 @@ fn manager_without_a_leader_gives_its_key_and_a_backup_and_leaves_while_locked()
     let other = swarm.managers.remove(0);
     let mut manager = swarm.managers.remove(0);
     let folder = manager.state().with_file_name("");
-    manager.swarmctl("service create --name kept --constraint node.hostname==m2 host sleep 104702");
-    manager.await_processes("104702", 1);
+    manager.swarmctl(&format!(
+        "service create --name kept --constraint node.hostname==m2 host sleep {SLEEP_ARGUMENT}"
+    ));
+    manager.await_processes(SLEEP_ARGUMENT, 1);
     manager.swarmctl("cluster update default --autolock");
     let key = manager.swarmctl("cluster unlock-key -q");
 
+    // One of two managers is no majority.
     drop(other);
     await_no_leader(&manager);
     assert_eq!(manager.swarmctl("cluster unlock-key -q"), key);
@@ -112,6 +119,7 @@ fn backup_without_a_leader_says_that_it_may_be_behind(manager: &Daemon, folder: 
 
     let listing = swarmd(folder, "inspect --passphrase-file pass backup").expect("a listing");
     assert_has(&listing, "possibly behind");
+    // The calling test has created the service `kept`.
     assert_has(&listing, " kept\n");
 }
 
@@ -121,7 +129,7 @@ fn locked_manager_leaves_by_force_and_stops_its_task(manager: &mut Daemon) {
     assert_has(&manager.refused("cluster leave"), "--force");
 
     manager.swarmctl("cluster leave --force");
-    manager.await_processes("104702", 0);
+    manager.await_processes(SLEEP_ARGUMENT, 0);
     manager.wait();
 }
 
@@ -138,9 +146,9 @@ fn packaged_nodes_follow_a_restore_and_a_newer_worker_joins_again() {
     let lost_manager = &swarm.managers[0];
 
     // The worker `known` joins before the backup, and `newer` after it.
-    let known = packaged(Place::here("known"));
+    let known = start_as_packaged(Place::here("known"));
     join_as_printed(&known, lost_manager);
-    let mut restored = packaged(Place::here("m1"));
+    let mut restored = start_as_packaged(Place::here("m1"));
     let folder = restored.state().with_file_name("");
     write_backup(lost_manager, &folder);
     let mut newer = swarm.worker(Place::here("newer"));
@@ -164,7 +172,7 @@ fn packaged_nodes_follow_a_restore_and_a_newer_worker_joins_again() {
 #[test]
 fn silent_managers_do_not_hide_one_that_answers() {
     let swarm = Swarm::of(1);
-    let mut worker = packaged(Place::here("w1"));
+    let mut worker = start_as_packaged(Place::here("w1"));
 
     // Three addresses that never answer come before that of the manager.
     let silent = Vec::from_iter((0..3).map(|_| TcpListener::bind("127.0.0.1:0").expect("a port")));
@@ -172,12 +180,14 @@ fn silent_managers_do_not_hide_one_that_answers() {
         silent.iter().map(|listener| listener.local_addr().expect("bound").to_string()).collect();
     addresses.push(swarm::address(&swarm.managers[0]));
 
-    // The worker joins without a failed download.
+    // The worker joins. It would log the download of the root certificate only if an attempt
+    // failed.
     let token = swarm::token(&swarm.managers[0], "worker");
     worker.swarmctl(&format!("cluster join --token {token} {}", addresses.join(" ")));
     assert!(!worker.log().contains("root certificate download"), "{}", worker.log());
 
-    // After a restart with the same addresses and an empty log, it registers again.
+    // The worker also registers after a restart with these addresses in `state.json`, its list of
+    // managers. The log is removed so that the first registration cannot satisfy the wait.
     worker.kill();
     let known = Vec::from_iter(addresses.iter().map(|addr| json!({ "node_id": "", "addr": addr })));
     fs::write(worker.state().join("state.json"), json!(known).to_string()).expect("a file");
@@ -206,8 +216,9 @@ fn path_as_the_source_of_a_volume_is_refused_with_a_hint() {
 
 #[test]
 fn interrupted_unlock_prompt_turns_echo_on_again() {
-    /// Runs its arguments on a terminal, ends them at their prompt, and checks the echo before and
-    /// after.
+    /// Runs the command in its arguments on a terminal, and ends the command at its prompt. Echo
+    /// must be off at the prompt and on afterwards. Item 3 of `tcgetattr` has the terminal's local
+    /// modes.
     const TERMINAL: &str = "
 import os, pty, signal, subprocess, sys, termios
 outer, inner = pty.openpty()

@@ -1,4 +1,4 @@
-//! Managers whose syncs hang or take long.
+//! Managers whose syncs to disk hang or take long. A preloaded library adds the delay.
 
 use std::{fs, path::Path, process::Command, thread};
 
@@ -17,7 +17,8 @@ const HUNG: u32 = u32::MAX;
 
 const STALLED: &str = "disk of the raft log is stalled";
 
-/// Compiles the library that delays each sync by the time in the file `SYNC_DELAY_FILE`.
+/// Compiles to `path` the library that delays each sync. The library reads the delay from the file
+/// that the variable `SYNC_DELAY_FILE` names.
 fn build_slow_sync_library(path: &Path) {
     let status = Command::new("rustc")
         .args(["--edition=2024", "--crate-type=cdylib", "-Dwarnings", "data/slow_sync.rs", "-o"])
@@ -75,6 +76,7 @@ fn leader_whose_disk_hangs_gives_way_and_names_the_disk() {
         assert!(await_text(hung, probe, STALLED).starts_with("HTTP/1.1 503 "));
     }
     let page = await_text(hung, "/metrics", "swarm_manager_leader 0");
+    // A disk counts as stalled once a write has waited for four seconds.
     assert!(value(&page, "swarm_raft_disk_wait_seconds") >= Some(4.0), "{page}");
     assert!(hung.log().contains(STALLED));
 

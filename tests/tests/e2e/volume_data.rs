@@ -1,4 +1,8 @@
 //! The data of local volumes on its way between nodes, and into archives.
+//!
+//! The managers are `m1` and `m2`, and the worker is `w1`. The service `db` has the volume `data`.
+//! In the test of moves, `db` also has the volume `log`, whose file `runs` gets a line for each
+//! start of a task, and `original` is the fingerprint of `data` before the first move.
 
 use std::{
     fs,
@@ -21,7 +25,10 @@ use crate::{
     volumes::{await_output, await_text, create},
 };
 
-/// Returns both outputs of a command that succeeds.
+/// Identifies the process of the service that leaves its data behind.
+const SLEEP_ARGUMENT: &str = "7212";
+
+/// Runs `swarmctl`, which must succeed. Returns its standard error followed by its standard output.
 #[track_caller]
 pub(crate) fn said(manager: &Daemon, line: &str) -> String {
     let output = manager.run_words(&Vec::from_iter(line.split(' ')));
@@ -43,7 +50,7 @@ fn shell(folder: &Path, script: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// Returns a path below the volumes of a node. It begins with the name of a volume.
+/// Returns where a node stores `path`, which begins with the name of a volume, as in `log/runs`.
 fn volume_path(node: &Daemon, path: &str) -> PathBuf {
     node.state().join("volumes").join(path)
 }
@@ -62,8 +69,8 @@ fn fill_volume(folder: &Path) {
         .expect("an attribute");
 }
 
-/// Describes all that a copy must keep of the files of `fill_volume`, and checks that holes stay
-/// holes.
+/// Returns the metadata and checksums of the files that `fill_volume` has created, as a text that
+/// is equal for a faithful copy. Also checks that the sparse file `holes` is still sparse.
 fn fingerprint(folder: &Path) -> String {
     let mut attribute = [0; 4];
     getxattr(folder.join("deep/file"), "user.mark", &mut attribute).expect("the attribute");
@@ -118,6 +125,7 @@ fn move_and_archive_keep_everything_and_overwrite_nothing() {
 }
 
 fn move_to_a_small_disk_is_refused(m2: &Daemon) {
+    // This mounts a file system of only 40 MiB on the folder of the volumes.
     let _small_disk = Mounted::new(&m2.state().join("volumes/"));
     assert_has(&m2.refused("volume move data --to m2"), "MiB are free");
 }
@@ -125,6 +133,7 @@ fn move_to_a_small_disk_is_refused(m2: &Daemon) {
 fn move_takes_the_task_and_all_its_volumes(manager: &Daemon, m1: &Daemon, original: &str) {
     assert_has(&said(manager, "volume move data --to m1"), "moved data log to m1");
 
+    // The task has started once on `w1`, and now on `m1`.
     await_starts(manager, m1, 2);
     assert_eq!(fingerprint(&volume_path(m1, "data")), original);
     await_output(manager, "volume ls --node w1", "data process local - created w1 left behind");
@@ -137,6 +146,7 @@ fn drain_moves_volumes_back_and_sets_older_copies_aside(manager: &Daemon, worker
     let report = said(manager, "node drain m1 --move-volumes --wait");
     await_starts(manager, worker, 3);
 
+    // The worker's copy of `log` is renamed to `log.before-…`, and has only the first start.
     let older_copy = report
         .split_whitespace()
         .find(|word| word.starts_with("log.before-"))
@@ -144,16 +154,19 @@ fn drain_moves_volumes_back_and_sets_older_copies_aside(manager: &Daemon, worker
     await_text(manager, &volume_path(worker, older_copy).join("runs"), "run\n");
 }
 
-/// Leaves the archive `a.tar` in `folder`.
+/// Exports `data` while its task runs, and then with `--stop`. Leaves the archive `a.tar` in
+/// `folder` for the import.
 fn export_warns_unless_it_stops_the_task(manager: &Daemon, worker: &Daemon, folder: &Path) {
     let top = folder.display();
     let warning = said(manager, &format!("volume export data -o {top}/a.tar"));
     assert_has(&warning, "may be inconsistent");
 
     assert_eq!(said(manager, &format!("volume export data --stop -o {top}/a.tar")), "");
+    // The stopped task starts again, after its first start and those of the two moves.
     await_starts(manager, worker, 4);
 }
 
+/// Imports `a.tar`, which the export has left in `folder`.
 fn import_takes_only_a_whole_archive_into_a_new_volume(
     manager: &Daemon,
     m1: &Daemon,
@@ -165,6 +178,7 @@ fn import_takes_only_a_whole_archive_into_a_new_volume(
     manager.swarmctl(&import("new", "a.tar"));
     assert_eq!(fingerprint(&volume_path(m1, "new")), original);
 
+    // A volume with data, a truncated archive, a compressed archive and a bad name are refused.
     shell(folder, "head -c 99999 a.tar >cut; gzip -k a.tar");
     for (name, file, error) in [
         ("new", "a.tar", "is not empty"),
@@ -196,13 +210,16 @@ fn data_that_stays_behind_is_reported_everywhere() {
 
 fn new_service_with_a_volume_gets_one_hint(manager: &Daemon, mount_point: &Path) {
     let top = mount_point.display();
-    let line =
-        format!("service create --name db --wait --mount source=data,target={top} host sleep 7212");
+    let line = format!(
+        "service create --name db --wait --mount source=data,target={top} \
+         host sleep {SLEEP_ARGUMENT}"
+    );
 
     let output = said(manager, &line);
     assert_eq!(output.matches("--sticky require").count(), 1, "{output}");
 }
 
+/// Drains `m1`, where `db` runs. The service is not sticky, so its task moves without the volume.
 fn drain_warns_in_commands_dashboard_and_metrics(manager: &Daemon, ui: &Ui) {
     assert_has(&said(manager, "node drain m1 --wait"), "db.1 starts elsewhere without its data");
 
@@ -216,11 +233,12 @@ fn drain_warns_in_commands_dashboard_and_metrics(manager: &Daemon, ui: &Ui) {
     await_left_behind_metric(manager, 1);
 }
 
+/// Sends the task of `db` back to `m1`, where its data has stayed.
 fn return_to_the_data_ends_the_warning(manager: &Daemon) {
     manager.swarmctl("node activate m1");
     manager.swarmctl("volume use data --node m1");
 
-    manager.await_processes("7212", 1);
+    manager.await_processes(SLEEP_ARGUMENT, 1);
     await_left_behind_metric(manager, 0);
 }
 

@@ -1,5 +1,8 @@
-//! Schedules, one-off runs, and the settings of canaries and autoscaling. `http_routes` has their
-//! traffic.
+//! Schedules, one-off runs, and the settings of canaries and autoscaling. The tests of canaries
+//! and autoscaling that need requests are in `http_routes`.
+//!
+//! `a_job` and `a_web` are the services of `STACK`: a job that fails every two seconds on Tokyo
+//! time (JST), and a service without a route that has one canary and scales from two to three tasks.
 
 use std::{
     env, fs,
@@ -18,7 +21,14 @@ use crate::{
     volumes::await_output,
 };
 
-/// Runs a script in which `swarmctl` talks to this daemon. Returns both outputs in their order.
+/// Identifies the process of the one-off run whose client gets a signal.
+const RUN_SLEEP_ARGUMENT: &str = "1001";
+
+/// The exit code of `service run` if it has no exit code of the command to pass on.
+const UNKNOWN_EXIT_CODE: i32 = 125;
+
+/// Runs a script, which must succeed, in which `swarmctl` talks to this daemon. Returns standard
+/// output and standard error, interleaved as they were written.
 fn shell(daemon: &Daemon, script: &str) -> String {
     let programs = binary("swarmctl").parent().expect("a folder");
     let path = format!("{}:{}", programs.display(), env::var("PATH").unwrap_or_default());
@@ -45,6 +55,7 @@ fn first_example(guide: &str) -> String {
 #[test]
 fn first_examples_of_the_guides_run() {
     let daemon = Daemon::start();
+    // The names and numbers come from the first code block of `docs/guides/{guide}.md`.
     for (guide, expected) in [
         ("schedules", &["Next runs of report: ", ": succeeded after "][..]),
         ("one-off-runs", &["\nhello\n", "\napp\n"]),
@@ -106,7 +117,8 @@ fn second_deployment_changes_nothing(daemon: &Daemon) {
 
 fn failed_runs_are_reported(daemon: &Daemon) {
     await_output(daemon, "service inspect a_job", "JST: failed after");
-    // This is the end of the time that one run prints, and the start of the next one's.
+    // Each run prints its due time in UTC, as in `2030-01-01T00:00:00Z`. `Z 20` spans the end of
+    // one time and the start of the next, so the log has at least two runs.
     await_output(daemon, "service logs a_job --raw", "Z 20");
 
     let event = shell(daemon, "timeout 20 swarmctl events --since 1h | grep -m1 run-failed");
@@ -123,6 +135,7 @@ fn paused_schedule_is_listed(daemon: &Daemon) {
 
 fn dry_run_announces_canaries(daemon: &Daemon) {
     let plan = daemon.swarmctl("service update a_web --force --dry-run");
+    // 60 seconds is the default delay before a promotion.
     assert_has(&plan, "canaries run first, 1 beside 2 old tasks, for 60s");
 }
 
@@ -148,6 +161,7 @@ fn commands_that_contradict_the_settings_are_refused(daemon: &Daemon) {
 #[test]
 fn run_has_the_output_and_the_code_of_its_command_and_stops_only_for_ctrl_c() {
     let daemon = Daemon::start();
+    // The health check always fails, and must not affect a run.
     daemon.swarmctl(
         "service create --name app --replicas 0 --health-cmd false --env A=1 host sleep 1000",
     );
@@ -155,15 +169,15 @@ fn run_has_the_output_and_the_code_of_its_command_and_stops_only_for_ctrl_c() {
     run_passes_on_variables_outputs_and_exit_code(&daemon);
 
     signal_client_of_a_run(&daemon, Signal::SIGINT);
-    assert_eq!(daemon.processes("1001").len(), 0, "Ctrl-C stops the run");
+    assert_eq!(daemon.processes(RUN_SLEEP_ARGUMENT).len(), 0, "Ctrl-C stops the run");
     signal_client_of_a_run(&daemon, Signal::SIGTERM);
-    assert_eq!(daemon.processes("1001").len(), 1, "the run outlasts its client");
+    assert_eq!(daemon.processes(RUN_SLEEP_ARGUMENT).len(), 1, "the run outlasts its client");
 
     run_needs_exec_and_a_command(&daemon);
 }
 
 fn run_passes_on_variables_outputs_and_exit_code(daemon: &Daemon) {
-    // `A` comes from the service, and the value of `B` must not be read as a template.
+    // The service `app` has `A=1`. The value of `B` must not be read as a template.
     let script = "echo $A $B; echo bad >&2; exit 7";
     let output =
         daemon.run_words(&["service", "run", "app", "-e", "B={{", "--", "sh", "-c", script]);
@@ -173,22 +187,23 @@ fn run_passes_on_variables_outputs_and_exit_code(daemon: &Daemon) {
     assert_eq!(output.stderr, b"bad\n");
 }
 
-/// Starts a run of `sleep 1001`, sends its client a signal, and waits until the client has ended.
+/// Starts a long `sleep` with `swarmctl service run`, sends a signal to `swarmctl`, and waits until
+/// `swarmctl` has ended.
 fn signal_client_of_a_run(daemon: &Daemon, signal: Signal) {
     // If a shell has started the tests in the background, the client would inherit an ignored
-    // SIGINT.
+    // SIGINT. `env --default-signal` resets the signal.
     let mut client = Command::new("env")
         .arg("--default-signal")
         .arg(binary("swarmctl"))
-        .args(["service", "run", "app", "sleep", "1001"])
+        .args(["service", "run", "app", "sleep", RUN_SLEEP_ARGUMENT])
         .env("SWARM_SOCKET", daemon.socket())
         .stderr(Stdio::null())
         .spawn()
         .expect("it starts");
-    daemon.await_processes("1001", 1);
+    daemon.await_processes(RUN_SLEEP_ARGUMENT, 1);
 
     kill(Pid::from_raw(client.id().cast_signed()), signal).expect("it runs");
-    assert_eq!(client.wait().expect("it ends").code(), Some(125), "after {signal}");
+    assert_eq!(client.wait().expect("it ends").code(), Some(UNKNOWN_EXIT_CODE), "after {signal}");
 }
 
 fn run_needs_exec_and_a_command(daemon: &Daemon) {

@@ -65,8 +65,10 @@ fn ends_of_containers_reach_the_managers() {
     clear(&manager, &engine);
 }
 
-/// Checks that a container that a shutdown stops has failed, although it exits with 0.
+/// Checks that a task counts as failed if a shutdown of the machine stops its container, even
+/// though the container exits with 0.
 fn check_shutdown_of_the_machine(manager: &Daemon, engine: &Engine) {
+    // The file `/fine` shows that the trap is set.
     let script = "trap 'exit 0' TERM; >/fine; sleep 1000000 & wait";
     create(manager, "--restart-condition none --name interrupted", &[IMAGE, "sh", "-c", script]);
     let name = &await_containers(manager, engine, "interrupted", 1)[0];

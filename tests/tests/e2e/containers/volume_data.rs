@@ -1,4 +1,4 @@
-//! Volumes of engines that existed before their service.
+//! Docker volumes that already exist on an engine when a service mounts them.
 
 use super::{await_containers, beside, create};
 use crate::{
@@ -23,6 +23,7 @@ fn volume_of_a_plain_container_is_adopted_and_moves_to_another_engine() {
     changed_driver_options_cause_a_warning(manager);
 }
 
+/// `source` is the engine of the node `w1`, where a plain container first writes to the volume.
 fn service_adopts_a_volume_once_its_container_is_gone(manager: &Daemon, source: &Engine) {
     source.docker(&format!("run -d --name old -v data:/data {IMAGE}"));
     source.shell("old", "echo row >/data/table");
@@ -36,6 +37,8 @@ fn service_adopts_a_volume_once_its_container_is_gone(manager: &Daemon, source: 
     await_containers(manager, source, "db", 1);
 }
 
+/// Moves the volume of `db` from `w1` to `m1`, whose engine is `target`. The previous step has
+/// written `row` to the file `table` of that volume.
 fn volume_moves_with_its_task_and_leaves_a_copy(manager: &Daemon, target: &Engine) {
     manager.swarmctl("volume move data --to m1");
 
@@ -47,7 +50,8 @@ fn volume_moves_with_its_task_and_leaves_a_copy(manager: &Daemon, target: &Engin
     manager.swarmctl("volume rm data --node w1");
 }
 
-/// An engine keeps the options with which it has created a volume, so new ones have no effect.
+/// Mounts one tmpfs volume with `o=size=1m` and then with `o=size=2m`. An engine keeps the options
+/// with which it has created a volume, so the second size has no effect and deserves a warning.
 fn changed_driver_options_cause_a_warning(manager: &Daemon) {
     let mount =
         "source=fast,target=/fast,volume-opt=type=tmpfs,volume-opt=device=tmpfs,volume-opt=o=size";
