@@ -1,4 +1,5 @@
-//! The metrics of the HTTP proxy of this node. No label comes from a request.
+//! The metrics of the HTTP proxy of this node. No label comes from a request, so clients cannot
+//! create new series.
 
 use prometheus::proto::{Bucket, Histogram, Metric, MetricType};
 use protocol::{

@@ -79,7 +79,8 @@ fn desired_tasks(service: &ServiceSummary) -> u64 {
     if is_between_runs { 0 } else { service.desired.saturating_sub(service.completed) }
 }
 
-/// Returns the runs of a job whose schedule is not paused.
+/// Returns the runs of a job with an active schedule. `next_at` is 0 without a schedule, and while
+/// the schedule is paused.
 fn scheduled_runs(service: &ServiceSummary) -> Option<&JobRuns> {
     service.runs.as_ref().filter(|runs| runs.next_at != 0)
 }

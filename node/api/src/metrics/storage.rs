@@ -10,7 +10,8 @@ use super::{
     families::{MetricFamilies, counter},
 };
 
-/// A file system that hangs must not block another thread with each request.
+/// Allows one read at a time, so that a file system that hangs does not block another thread with
+/// each request.
 static DISK_READS: Semaphore = Semaphore::const_new(1);
 
 /// The space on the file system of the state directory.
@@ -20,7 +21,8 @@ struct DiskSpace {
     is_full: bool,
 }
 
-/// Reads the space on a blocking thread, which keeps its turn even if the caller gives up.
+/// Reads the space on the disk of `state` on a blocking thread. The thread keeps the only permit
+/// even if the caller gives up, so a disk that hangs blocks no further threads.
 async fn read_disk_space(state: PathBuf) -> Option<DiskSpace> {
     let turn = DISK_READS.acquire().await;
     let read = spawn_blocking(move || {

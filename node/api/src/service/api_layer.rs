@@ -97,8 +97,9 @@ impl ApiState {
         Ok(response)
     }
 
-    /// Begins the audit line of a call, if it may need one. The lines of watches and of anonymous
-    /// clients are deferred, because most of those would only push other lines out of the log.
+    /// Begins the audit line of a call, or returns `None` if the call is not audited. For watches
+    /// and anonymous clients, the response decides whether a line is written: these calls are so
+    /// frequent that they would push other lines out of the log.
     fn begin_line(
         &self,
         arrival: &IncomingCall,
@@ -119,8 +120,9 @@ impl ApiState {
         Some(PendingLine::Begun(CallRecord::begin(&self.audit, client, arrival.rpc, view, request)))
     }
 
-    /// Writes an audit line. A deferred line is written only for a watch of the cluster object, and
-    /// for an anonymous call that has succeeded, which is a join.
+    /// Writes the audit line of a call that has been answered. A deferred line is written in two
+    /// cases: for a watch of the cluster object, which has the join tokens, and for an anonymous
+    /// call that has succeeded, which means that a node has joined.
     fn finish_line(&self, line: PendingLine, arrival: &IncomingCall, response: &Response<Body>) {
         let client = match line {
             PendingLine::Begun(record) => return record.finish(response),

@@ -139,14 +139,16 @@ pub(super) fn reveals_tokens<B>(arrival: &IncomingCall, request: &Request<B>) ->
     }
 
     match arrival.operator() {
+        // Among operators, only admins get the tokens.
         Some(connection) => connection
             .known
             .as_ref()
             .is_some_and(|known| known.operator.role == OperatorRole::Admin),
-        // The Docker API, the other local client, also reads the cluster for other purposes. It
-        // writes a line itself when it passes the tokens on.
+        // A local call comes from the control socket or from the Docker API, and only the socket
+        // counts here. The Docker API also reads the cluster for other purposes, and writes its own
+        // line when it passes the tokens on.
         None if arrival.is_own() => request.extensions().get::<ControlClient>().is_some(),
-        // The manager that has forwarded a call has written its line.
+        // A forwarded call is already in the audit log of the manager that has forwarded it.
         None => !arrival.is_forwarded(),
     }
 }

@@ -124,7 +124,8 @@ impl BackupService {
                 "{BACKUPS_MAX} backups are in progress: try again later"
             ))
         })?;
-        // After the view: a later certificate still verifies against its root.
+        // The identity is read after the view, because a certificate that is newer than the view
+        // still verifies against the view's root.
         let identity = self.identity().await?;
         if view.default_cluster().is_none() {
             return Err(Status::unavailable("the cluster is not created yet: try again"));
@@ -145,7 +146,8 @@ impl BackupService {
         let mut all = backup_parts(header, view, blobs.readers);
 
         let (sender, parts) = mpsc::channel(1);
-        // A stream that is not read would keep its permit. Clients notice that objects are missing.
+        // A separate task sends the parts and gives up if the client stops reading, so that the client cannot
+        // keep the permit for ever. The counts in the header tell the client that its backup is incomplete.
         #[expect(clippy::disallowed_methods, reason = "it ends with its call")]
         tokio::spawn(async move {
             let _held = permit;
@@ -158,7 +160,8 @@ impl BackupService {
         Ok(until_shutdown(ReceiverStream::new(parts), self.end.clone()))
     }
 
-    /// Finds the blobs of the view's images on this manager, if the request asks for images.
+    /// Returns a reader for each image blob that goes into a backup. A blob counts as missing if
+    /// this manager lacks it, or if the request does not ask for images.
     async fn find_blobs(
         &self,
         view: &View,

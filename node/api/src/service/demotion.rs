@@ -10,8 +10,8 @@ use super::RaftReader;
 const COPY_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Waits until the images have enough copies without this node, for [`COPY_TIMEOUT`] at most. It
-/// reports nothing, because the transaction of the demotion checks the copies again.
+/// Waits until the images have enough copies without the node `node_id`, for [`COPY_TIMEOUT`] at most. A
+/// timeout is no error here, because the transaction of the demotion checks the copies again.
 pub(super) async fn await_image_copies(raft: &RaftReader, node_id: &str) {
     let copied = async {
         while let Ok(status) = raft.status().await {

@@ -39,6 +39,9 @@ impl HttpRouteCalls {
 
 #[tonic::async_trait]
 impl HttpRoutes for HttpRouteCalls {
+    /// Lists the stored routes with what the proxies of the nodes report about them. Asking the
+    /// nodes is expensive, so a call queues behind the other calls of its operator, and then for a
+    /// place among all calls.
     async fn list_http_routes(
         &self,
         request: Request<ListHttpRoutesRequest>,
@@ -59,6 +62,7 @@ impl HttpRoutes for HttpRouteCalls {
         run_blocking(move || Ok(overview::overview(&view, &service_id, &proxies, now))).await
     }
 
+    /// Makes the next attempt to get a certificate for a host due now.
     async fn renew_host(
         &self,
         request: Request<RenewHostRequest>,

@@ -35,6 +35,7 @@ fn status(error: RoutesInterrupted) -> Status {
 impl ingress_server::Ingress for IngressService {
     type ListenRoutesStream = ResponseStream<RouteUpdate>;
 
+    /// Gives a task to services that have scaled to zero.
     async fn wake(&self, request: Request<WakeRequest>) -> Result<Response<WakeResponse>, Status> {
         self.handle.wake(request.into_inner().service_ids).await.map_err(status)?;
         Ok(Response::new(WakeResponse {}))
@@ -46,6 +47,7 @@ impl ingress_server::Ingress for IngressService {
     ) -> Result<Response<Self::ListenRoutesStream>, Status> {
         let here = request.extensions().get::<LocalAddress>();
         let leader_ip = here.map(|LocalAddress(here)| here.to_string()).unwrap_or_default();
+        // `with_http` says that the calling node has an HTTP proxy, and so also needs the HTTP routes.
         let proxy_node =
             if request.get_ref().with_http { Some(calling_node(&request)?) } else { None };
 

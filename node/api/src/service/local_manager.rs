@@ -48,7 +48,8 @@ pub struct LocalManagerService {
     pub tls: Arc<ClientConfig>,
 }
 
-/// Refuses remote callers, because a manager that is behind may not know that one was removed.
+/// Refuses all remote callers. Without a leader the store may be behind, and would then admit a
+/// node or an operator that has been removed.
 fn check_is_local<T>(request: &Request<T>) -> Result<(), Status> {
     if !matches!(caller(request)?, Caller::LocalNode(_)) {
         return Err(Status::permission_denied("this call needs the control socket of a manager"));
@@ -82,6 +83,7 @@ impl LocalManagerService {
 
         match timeout(RESPONSE_TIMEOUT, client.describe_manager(DescribeManagerRequest {})).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
+            // The other manager does not have this gRPC service.
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
                 Err("it is a Docker engine or an earlier swarmd".to_owned())
             }
@@ -90,7 +92,8 @@ impl LocalManagerService {
         }
     }
 
-    /// Asks a manager until its key file has this version, for [`KEY_FILE_TIMEOUT`] at most.
+    /// Polls a manager until it has written its key file for `version` of the cluster object, for
+    /// [`KEY_FILE_TIMEOUT`] at most.
     async fn await_key_file(&self, member: &GroupMember, version: u64) -> KeyFileState {
         let deadline = Instant::now() + KEY_FILE_TIMEOUT;
         loop {
@@ -125,6 +128,8 @@ impl LocalManager for LocalManagerService {
         Ok(Response::new(self.description.borrow().clone()))
     }
 
+    /// Waits until all managers have rewritten their key files after a change of the unlock key. A file that
+    /// is known to be outdated is a failure, while a manager that cannot be asked is only a warning.
     async fn await_key_files(
         &self,
         request: Request<AwaitKeyFilesRequest>,
@@ -154,13 +159,15 @@ impl LocalManager for LocalManagerService {
         Ok(Response::new(response))
     }
 
+    /// Returns the unlock key as this manager knows it, so that an operator can get the key without a leader.
     async fn get_local_unlock_key(
         &self,
         request: Request<GetUnlockKeyRequest>,
     ) -> Result<Response<GetUnlockKeyResponse>, Status> {
         check_is_local(&request)?;
 
-        // The key file comes first: its key unlocks this manager, whatever the store says.
+        // The key file takes precedence over the store, because a restart needs the key with which
+        // the file is locked.
         let key_file = self.backups.identity().await?.key_file;
         let response = match key_file.unlock_key {
             Some(key) => GetUnlockKeyResponse { unlock_key: key.0.to_vec().into(), version: None },
@@ -169,6 +176,8 @@ impl LocalManager for LocalManagerService {
         Ok(Response::new(response))
     }
 
+    /// Streams a backup of this manager's own store. The backup needs no leader, but may lack the
+    /// last writes.
     async fn export_local(
         &self,
         request: Request<ExportRequest>,

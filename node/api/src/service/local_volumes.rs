@@ -66,12 +66,14 @@ impl LocalVolumeService {
             .filter_map(|outcome| ready(outcome.err()))
             .map(|error| Err(control_error(&error)));
 
-        // Queued messages are preferred to further work.
+        // `sent`, the left stream, is polled first, so the work continues only when its queued
+        // messages are delivered.
         let responses = stream::select_with_strategy(sent, failure, |(): &mut ()| PollNext::Left);
         let mut responses =
             until_shutdown(responses.boxed(), self.exec.end.clone()).into_inner().fuse();
 
-        // A refusal becomes the status of the call, which the audit log records.
+        // The first item is awaited here, so that an immediate error becomes the status of the
+        // call. The audit log records only that status, and no error within the stream.
         let first = responses.next().await.transpose()?;
         Ok(Response::new(stream::iter(first.map(Ok)).chain(responses).boxed()))
     }
@@ -84,6 +86,7 @@ fn changed(result: Result<String, Error>) -> Result<Response<VolumeChange>, Stat
 
 #[tonic::async_trait]
 impl LocalVolumes for LocalVolumeService {
+    /// Lists the volumes of one node, which must exist, or of all nodes if `node_id` is empty.
     async fn list_local_volumes(
         &self,
         request: Request<ListLocalVolumesRequest>,
@@ -97,6 +100,8 @@ impl LocalVolumes for LocalVolumeService {
         calls.list(request.node_id).await.map(Response::new).map_err(status)
     }
 
+    /// Has a node delete a volume. The outer result is the leader's check of the request, and the
+    /// inner result is the outcome of asking the node.
     async fn remove_local_volume(
         &self,
         request: Request<RemoveLocalVolumeRequest>,
@@ -107,7 +112,8 @@ impl LocalVolumes for LocalVolumeService {
 
         match checked(calls.remove(request).await)? {
             Ok(()) => Ok(Response::new(RemoveLocalVolumeResponse {})),
-            // Not the code of a manager that does not lead: a repeated call could delete a new volume.
+            // The node may have deleted the volume already. The code is not `Unavailable`, because
+            // clients would repeat the call, and could delete a new volume with the same name.
             Err(QuestionError::Broker(error)) => Err(Status::aborted(error.to_string())),
             Err(error) => Err(Status::failed_precondition(error.to_string())),
         }
@@ -119,6 +125,7 @@ impl VolumeData for LocalVolumeService {
     type MoveVolumeStream = ResponseStream<MoveProgress>;
     type ExportVolumeStream = ResponseStream<ArchivePart>;
 
+    /// Tells where the tasks of a service do not have the data that its spec suggests.
     async fn list_volume_warnings(
         &self,
         request: Request<ListVolumeWarningsRequest>,
@@ -135,6 +142,7 @@ impl VolumeData for LocalVolumeService {
         self.respond(|progress| calls.move_volume(request.into_inner(), progress)).await
     }
 
+    /// Binds a volume to the copy that a node already has, without moving any data.
     async fn use_volume(
         &self,
         request: Request<BindVolumeRequest>,
@@ -142,6 +150,7 @@ impl VolumeData for LocalVolumeService {
         changed(self.calls().await?.use_copy(request.into_inner()).await)
     }
 
+    /// Removes the bindings of a volume to a node, without deleting any data.
     async fn release_volume(
         &self,
         request: Request<BindVolumeRequest>,
@@ -157,6 +166,8 @@ impl VolumeData for LocalVolumeService {
         self.respond(|parts| calls.export(request.into_inner(), parts)).await
     }
 
+    /// Fills a volume from the archive that the client streams. A shutdown of this manager cancels
+    /// the import.
     async fn import_volume(
         &self,
         request: Request<Streaming<ImportVolumeRequest>>,

@@ -104,7 +104,8 @@ impl raft_membership_server::RaftMembership for Membership {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         let node_id = &calling_node(&request)?;
 
-        // A new manager needs the features that are in use. A member only announces its address.
+        // A new manager must support the features that the cluster uses. An existing member is not
+        // checked, because it calls `Join` only to announce its address.
         let is_member = self
             .directory
             .group()

@@ -1,5 +1,5 @@
-//! Lets each operator have one expensive call in progress, so that its other calls queue behind its own and
-//! not in front of those of other clients.
+//! Lets each operator have only one expensive call in progress. The operator's further calls wait
+//! in a queue of their own, so they do not delay other clients.
 
 use std::{
     collections::BTreeMap,
@@ -21,8 +21,8 @@ type CallQueue = Mutex<()>;
 pub(super) struct OperatorTurns(Arc<Mutex<BTreeMap<String, Weak<CallQueue>>>>);
 
 impl OperatorTurns {
-    /// Waits until an operator's earlier calls have ended, and fails if it has too many. Other
-    /// callers do not wait.
+    /// Waits until an operator's earlier calls have ended, and returns the guard that holds back its later
+    /// calls. Fails if the operator has too many calls. A caller that is no operator gets `None` at once.
     pub(super) async fn take(
         &self,
         caller: Option<&Caller>,
@@ -30,6 +30,7 @@ impl OperatorTurns {
         let Some(Caller::Operator { name, .. }) = caller else { return Ok(None) };
 
         let queue = self.queue_of(name).await;
+        // Each call that runs or waits, including this call, has one reference to the queue.
         let call_count = Arc::strong_count(&queue);
         if call_count > CALLS_MAX {
             let text = format!(

@@ -58,8 +58,9 @@ impl Raft {
         }
     }
 
-    /// Passes on the messages of a stream. A reply of raft would wake this thread once more for each message, so it
-    /// waits for one only if the mailbox is full, has too many bytes, or the sender may have been removed.
+    /// Passes the messages of a stream to raft, usually without waiting for replies, which would wake this
+    /// thread once more for each message. A reply is awaited to slow the sender down if the mailbox is full
+    /// or has too many bytes, and to pass on raft's refusal if the sender may have been removed.
     async fn process_stream(
         self,
         caller: Caller,

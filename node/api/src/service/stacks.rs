@@ -1,4 +1,7 @@
 //! `swarm.v1.Stacks`: stores and reads the revisions of stacks.
+//!
+//! The specs of a stack can take much memory, so a call waits for a turn before it holds them. A
+//! ticket identifies a deployment, and orders deployments by their start.
 
 use std::{mem, sync::Arc, time::Duration};
 
@@ -48,8 +51,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 type StackResult<T> = Result<Response<T>, Status>;
 
-/// The right of a call to hold the specs of a stack. It moves into blocking work and back, so that
-/// the work still counts if the call is cancelled.
+/// The right of a call to hold the specs of a stack. The turn moves into blocking work and back,
+/// because that work goes on holding the specs if the call is cancelled.
 struct StackTurn {
     _of_operator: Option<OwnedMutexGuard<()>>,
     _of_listener: OwnedSemaphorePermit,
@@ -107,6 +110,7 @@ impl StackCalls {
             let author = author(&view, &caller)?;
             let submission =
                 Submission::deployment(&view, request, author, level, now, &mut OsRng)?;
+            // After a mere check, the client can still create the objects that the services refer to.
             let needs_objects = mode == SubmitMode::Deploy;
             let verdict = submission.check(&view, needs_objects, &mut OsRng);
             Ok((verdict.map(|()| submission), turn))
@@ -121,7 +125,8 @@ impl StackCalls {
         Ok(Response::new(DeployStackResponse { stack }))
     }
 
-    /// Stores a revision. The parts that do not fit into its commit are written first.
+    /// Stores a revision, and returns the view after the write. `uploads` are the parts that do not fit into
+    /// the transaction of the revision, so each is written beforehand in a transaction of its own.
     async fn store(&self, mut submission: Submission) -> Result<View, Status> {
         for (key, part) in mem::take(&mut submission.uploads) {
             self.control.write(move |tx| Ok(tx.put_state(&key, &part)?)).await?;
@@ -131,8 +136,8 @@ impl StackCalls {
     }
 }
 
-/// Converts a refusal. The metadata has the position of the service, so that the client can tell
-/// which of its specs is refused.
+/// Returns the gRPC status for a service that a deployment cannot have. The metadata has the position of the
+/// service in the request, so that the client can tell which of its specs is refused.
 fn deployment_refusal(ServiceRefusal { position, error, .. }: ServiceRefusal) -> Status {
     let mut status = control_error(&error);
     if let Some(position) = position {
@@ -141,7 +146,8 @@ fn deployment_refusal(ServiceRefusal { position, error, .. }: ServiceRefusal) ->
     status
 }
 
-/// Converts a refusal. The text names the service, because the client has sent no specs.
+/// Returns the gRPC status for a service that cannot be rolled back. The text names the service,
+/// because the client has sent no specs to which a position could refer.
 fn rollback_refusal(ServiceRefusal { name, error, .. }: ServiceRefusal) -> Status {
     Status::new(control_error(&error).code(), format!("cannot roll back service {name}: {error}"))
 }
@@ -151,7 +157,8 @@ fn newest_ticket(view: &View, name: &str) -> Option<DeploymentTicket> {
     view.state::<Stack>(name)?.ticket
 }
 
-/// Removes a stack's record, unless it has been deployed since the caller's rights were checked.
+/// Removes a stack's record. Fails if the stack has been deployed again since `checked_ticket`, the
+/// deployment for which the caller's rights were checked.
 fn forget_unless_deployed(
     tx: &mut Transaction,
     name: &str,
@@ -182,7 +189,8 @@ async fn collect(mut stream: Streaming<DeployStackRequest>) -> Result<DeployStac
         ))?;
     }
 
-    // A client that is killed ends its stream too, and the missing services would be pruned.
+    // The stream also ends if the client is killed halfway. Deploying such a partial list could
+    // remove the services that have not arrived.
     if request.services.len() as u64 != request.service_count {
         return Err(Status::invalid_argument(
             "the stream has another number of services than service_count",
@@ -193,6 +201,8 @@ async fn collect(mut stream: Streaming<DeployStackRequest>) -> Result<DeployStac
 
 #[tonic::async_trait]
 impl Stacks for StackCalls {
+    /// Returns a stack, with a new ticket for the client's next deployment. Viewers get no
+    /// confidential values.
     async fn get(&self, request: Request<GetStackRequest>) -> StackResult<GetStackResponse> {
         let is_viewer = operator_role(request.extensions()) == Some(OperatorRole::Viewer);
         let turn = if request.get_ref().with_specs {
@@ -229,6 +239,7 @@ impl Stacks for StackCalls {
         self.submit(request, SubmitMode::Deploy).await
     }
 
+    /// Deploys an earlier revision again. A dry run returns the resulting stack without storing it.
     async fn rollback(
         &self,
         request: Request<RollbackStackRequest>,
@@ -261,6 +272,7 @@ impl Stacks for StackCalls {
         Ok(Response::new(DeployStackResponse { stack }))
     }
 
+    /// Ends the rollout of a stack and deletes its revisions, if the caller has the right. Its objects stay.
     async fn forget(
         &self,
         request: Request<ForgetStackRequest>,
@@ -281,6 +293,7 @@ impl Stacks for StackCalls {
         Ok(Response::new(ForgetStackResponse {}))
     }
 
+    /// Lists the secrets and configs of a stack that no revision, service or service history names.
     async fn list_unused(
         &self,
         request: Request<ListUnusedRequest>,

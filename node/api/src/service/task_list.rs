@@ -24,7 +24,8 @@ struct EncodedTasks {
     tasks: Vec<Bytes>,
 }
 
-/// Returns a route for this one method, which takes precedence over the route of its service.
+/// Returns a router that answers only `ListTasks`. Its exact path takes precedence over the
+/// wildcard route of the generated `Control` service, which is added later.
 pub(super) fn routes(control: Control) -> Routes {
     let method = service_fn(move |request: http::Request<_>| {
         let control = control.clone();
@@ -57,6 +58,7 @@ async fn answer(
         buffer.clear();
         task.encode(&mut buffer);
 
+        // In the response, a field tag and a length precede each task.
         response_bytes += buffer.len() + FIELD_BYTES_MAX;
         if response_bytes > ANSWER_BYTES_MAX {
             return Err(list_too_large(found.len(), "tasks", TASK_FILTERS));

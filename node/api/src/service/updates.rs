@@ -37,6 +37,7 @@ impl updates_server::Updates for Control {
         Ok(Response::new(ResumeResponse {}))
     }
 
+    /// Lets the update of a service go on from its canaries to the other tasks.
     async fn promote(
         &self,
         request: Request<PromoteRequest>,
@@ -47,6 +48,8 @@ impl updates_server::Updates for Control {
         Ok(Response::new(PromoteResponse {}))
     }
 
+    /// Starts a run, and returns the ID of its job: a scheduled job itself, or a one-off job that
+    /// is made from a service and gets `new_id`.
     async fn start_run(
         &self,
         request: Request<StartRunRequest>,

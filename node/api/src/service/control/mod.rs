@@ -101,7 +101,8 @@ fn answer<'a, T: 'a, W, R>(
     Ok(Response::new(place(Some(shown(found)))))
 }
 
-/// Returns the level of the settings that the client of a call knows, which its user agent names.
+/// Returns the settings level in the user agent of a call. The level says which of our additional
+/// spec fields the client knows, so that an update can keep the other fields.
 pub(super) fn settings_level<T>(request: &Request<T>) -> u32 {
     let user_agent = request.metadata().get("user-agent").and_then(|value| value.to_str().ok());
     settings::level_of(user_agent.unwrap_or_default())

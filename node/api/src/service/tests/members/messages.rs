@@ -303,7 +303,8 @@ fn stream_ends_at_a_message_in_another_name_or_of_a_removed_member() {
     });
 }
 
-/// The answer of raft reaches the sender only if the stream has waited for it.
+/// The fake raft answers every message with an error. The sender gets that error only if the stream
+/// has waited for an answer, so the error shows the wait.
 #[test]
 fn stream_waits_for_raft_after_some_mebibytes() {
     run(&Answers { receives: Err(MemberRemoved), ..Answers::default() }, async |world| {
@@ -311,7 +312,7 @@ fn stream_waits_for_raft_after_some_mebibytes() {
         world.directory.group().set_for_test(1, None, vec![member]);
         let mut client = ReplicationClient::new(world.called_by(&world.node("n2")).await);
 
-        // Two messages of 3 MiB stay below the limit of 8 MiB, and three exceed it.
+        // Two messages of 3 MiB stay below `UNCONFIRMED_BYTES_MAX` (8 MiB), and three exceed it.
         for (count, has_waited) in [(2, false), (3, true)] {
             let request = ProcessRaftMessageRequest { message: Some(snapshot(3 << 20)) };
             let mut answers = client.send(stream::iter(vec![request; count])).await.unwrap();
