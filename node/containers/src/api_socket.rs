@@ -81,9 +81,11 @@ impl SocketMount {
         Self { task_id: task.id.clone(), role, is_named, paths, api: config.api.clone() }
     }
 
-    /// Returns the socket in `folder` for all containers with a role that are no tasks.
+    /// Returns the socket that all containers with `role` share if they are no tasks. The socket is
+    /// in a subfolder of `folder` with the name of the role.
     pub fn shared(folder: &Path, engine: &Path, role: SocketRole, api: ApiChannels) -> Self {
-        // The slash tells this key from the ID of a task.
+        // Served sockets are registered by task ID. This key, such as `containers/viewer`, stands
+        // in for an ID, and its slash shows that it is none.
         let key = format!("containers/{}", role.name());
         let paths = SocketPaths { folder: folder.join(role.name()), engine: engine.to_owned() };
         Self { task_id: key, role, is_named: false, paths: Some(paths), api }
@@ -106,8 +108,8 @@ impl SocketMount {
         folder.exists().then_some(folder)
     }
 
-    /// Returns the path to mount in place of `source`, if that is the socket of the engine. Fails
-    /// for a viewer that would reach the engine's socket through a folder.
+    /// Returns the path to mount in place of `source`, if `source` is the socket of the engine. Fails if a
+    /// viewer mounts a folder with the engine's socket, through which it could do more than read.
     pub fn substitute_for(&self, source: &str) -> Result<Option<String>, ExecutorError> {
         let Some(SocketPaths { folder, engine }) = &self.paths else { return Ok(None) };
         let substitute = || folder.join(SOCKET).to_string_lossy().into_owned();
@@ -117,7 +119,7 @@ impl SocketMount {
             return Ok(Some(substitute()));
         }
 
-        // Beside its usual paths, any link can lead to the socket.
+        // `source` is none of the usual paths of the socket, but may be a symbolic link to the socket.
         let Ok(real_source) = fs::canonicalize(source) else { return Ok(None) };
         let Ok(real_socket) = engine.canonicalize() else { return Ok(None) };
         if real_source == real_socket {
@@ -132,8 +134,9 @@ impl SocketMount {
         Ok(None)
     }
 
-    /// Serves the socket again that running containers have mounted. Returns false if neither this
-    /// daemon nor a keeper has it open.
+    /// Resumes serving a socket that running containers have mounted. A `socket-keeper` process
+    /// holds the socket open across restarts of the daemon. Returns false if neither that process
+    /// nor this daemon has the socket.
     pub async fn adopt(&self) -> io::Result<bool> {
         let Some(folder) = self.existing_folder() else {
             return Ok(false);

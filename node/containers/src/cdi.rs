@@ -95,7 +95,8 @@ pub(super) fn gpus(devices: &CdiDevices) -> Vec<&str> {
     gpus
 }
 
-/// Gives a container its GPUs and the other CDI devices that it names.
+/// Adds the GPUs and the other CDI devices of a task to the request for its container. An engine that knows
+/// CDI needs only their names. For any other engine, this daemon applies the CDI files itself.
 pub(super) async fn pass_devices(
     engine: &Engine,
     task: &Task,
@@ -137,8 +138,8 @@ fn requested_names(task: &Task) -> Result<Vec<String>, ExecutorError> {
     Ok(names)
 }
 
-/// Returns the CDI names of the GPUs that the scheduler has assigned to a task. Fails without any,
-/// because a mere number does not say which devices to pass.
+/// Returns the CDI names of the GPUs that the scheduler has assigned to a task. Fails if there are no names,
+/// as on a node that declares only a number of GPUs, because a number does not say which devices to pass.
 fn assigned_gpus(task: &Task) -> Result<Vec<String>, ExecutorError> {
     let mut names = Vec::new();
     for assigned in &task.assigned_generic_resources {
@@ -230,11 +231,13 @@ devices:
 
     #[test]
     fn gpu_with_several_names_counts_once() {
+        // `FILE` also has `GPU-x`, a second name of GPU 0, and `all`.
         assert_eq!(gpus(&devices_of(FILE)), ["a.com/gpu=0", "a.com/gpu=1"]);
     }
 
     #[test]
     fn hooks_are_refused_for_an_engine_without_cdi() {
+        // `FILE` has a hook among the edits that all its devices need.
         let device = &devices_of(FILE)["a.com/gpu=0"];
         assert!(apply_edits(&device.common_edits, &mut ContainerCreateBody::default()).is_err());
     }

@@ -41,6 +41,7 @@ pub(super) async fn hand_over(
     let registry = bound.map_err(|error| temporary(&error.to_string()))?;
     let name_in_registry = format!("{}/{}", registry.address, image.key());
     let credentials = DockerCredentials {
+        // The temporary registry expects its password also as the name of the user.
         username: Some(registry.password.clone()),
         password: Some(registry.password.clone()),
         serveraddress: Some(registry.address.to_string()),
@@ -54,15 +55,16 @@ pub(super) async fn hand_over(
 
     let outcome = match pulled {
         Ok(()) => rename(engine, &name_in_registry, &local_name(name)).await,
-        // A rootless or remote engine has another loopback.
+        // The pull has never reached the registry, because a rootless or remote engine has another
+        // loopback. Such an engine gets the image through its API.
         Err(_) if !registry.is_reached.get() => load_archive(engine, sources, name, &image).await,
         Err(error) => Err(error),
     };
     outcome.map_err(|error| temporary(&error.to_string()))
 }
 
-/// Gives a pulled image its local name. The name in the temporary registry is removed even if that
-/// fails, because nothing would remove it later.
+/// Renames an image from `pulled_as`, its name in the temporary registry, to `local`. The old name
+/// is removed even if the tagging fails, because nothing would remove that name later.
 async fn rename(engine: &Engine, pulled_as: &str, local: &str) -> Result<(), EngineError> {
     let ImageReference { name, tag, .. } = ImageReference::of(local);
     let target = format!("/images/{pulled_as}/tag?repo={name}&tag={}", tag.unwrap_or("latest"));

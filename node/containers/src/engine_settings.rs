@@ -34,7 +34,8 @@ impl EngineSettings {
         Self::of_command(&command.unwrap_or_default())
     }
 
-    /// Parses a command line as `/proc` has it, and reads the file that it names or the usual one.
+    /// Parses the engine's command line, whose words end with NUL as in `/proc`. Also reads the
+    /// file that `--config-file` names, or else the usual `daemon.json`.
     fn of_command(line: &str) -> Self {
         let words = line.split('\0').flat_map(|word| word.splitn(2, '='));
         let only_flags = Self { words: words.map(str::to_owned).collect(), file: Value::Null };
@@ -49,7 +50,8 @@ impl EngineSettings {
         Self { file, ..only_flags }
     }
 
-    /// Returns the values of a flag on the command line, then those in the file.
+    /// Returns the values of a setting such as `dns-opt`: first from the command line, then from
+    /// `daemon.json`.
     pub(super) fn get(&self, flag: &str) -> Vec<String> {
         let mut values = Vec::new();
         for pair in self.words.windows(2) {
@@ -60,7 +62,7 @@ impl EngineSettings {
             }
         }
 
-        // The key in the file can be the plural, and can have one text or a list.
+        // The key in the file can be the plural, such as `dns-opts`. Its value is a string or a list.
         for entry in [&self.file[flag], &self.file[format!("{flag}s")]] {
             match entry.as_str() {
                 Some(value) => values.push(value.to_owned()),
@@ -75,7 +77,8 @@ impl EngineSettings {
 async fn engine_pid(address: &EngineAddress) -> Option<i32> {
     match socket_creator(address).await {
         Some(pid) if pid > INIT_PID => Some(pid),
-        // systemd may have created the socket.
+        // The socket does not reveal the engine, as when systemd (PID 1) has created it on the
+        // engine's behalf.
         Some(_) | None => fs::read_to_string(PID_FILE).ok()?.trim().parse().ok(),
     }
 }

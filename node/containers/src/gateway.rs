@@ -1,5 +1,5 @@
-//! The subnet of the gateway bridge. Operators name it in firewalls and access lists, so it must
-//! not depend on which other bridges happen to exist.
+//! The subnet of the gateway bridge, through which containers reach the outside. Operators name the subnet in
+//! firewalls and access lists, so it must not depend on which other bridges happen to exist.
 
 use bollard::models::Network;
 use ipnet::Ipv4Net;
@@ -21,7 +21,8 @@ pub(super) fn router_of(bridge: &Value) -> Option<String> {
         return Some(address.to_owned());
     }
 
-    // After its first start, an engine leaves the address out. It is the first of the subnet.
+    // An engine that runs for the first time reports no `Gateway`. The machine then has the first
+    // address of the subnet.
     let subnet: Ipv4Net = config["Subnet"].as_str()?.parse().ok()?;
     Some(subnet.hosts().next()?.to_string())
 }
@@ -33,6 +34,7 @@ pub(super) fn is_outdated(network: &Network, configured: Option<Ipv4Net>) -> boo
         return false;
     }
 
+    // Earlier releases created the bridge without this option.
     let is_of_earlier_release =
         network.options.as_ref().is_none_or(|options| !options.contains_key(PREFIX_OPTION));
     let has_other_subnet =
@@ -53,7 +55,8 @@ pub(super) fn select_subnet(engine_info: &Value, present: &[Network]) -> Option<
     free_subnet(candidates, &taken)
 }
 
-/// Returns the last subnet of an address pool, which the engine gives to other bridges last.
+/// Returns the last subnet of one of the engine's address pools. The engine allocates from the
+/// beginning of a pool, so the last subnet is the least likely to be taken.
 fn last_subnet(pool: &Value) -> Option<Ipv4Net> {
     let range: Ipv4Net = pool["Base"].as_str()?.parse().ok()?;
     let prefix_length = u8::try_from(pool["Size"].as_u64()?).ok()?;

@@ -157,8 +157,9 @@ impl Images {
 }
 
 impl Pull {
-    /// Starts a pull in the background. It is cancelled when no task asks for it any more.
-    /// `failures` is the number of pulls that have failed in a row before it.
+    /// Starts a pull in the background, which is cancelled when no task asks for the image any
+    /// more. `failures` counts the preceding pulls that have failed in a row, and lengthens the
+    /// delay after another failure.
     fn start(images: &Images, (image, registry_auth): (String, String), failures: u32) -> Self {
         let (sender, state) = watch::channel(PullState::Running(PullProgress::default()));
         let is_wanted = Rc::new(Cell::new(true));
@@ -236,10 +237,11 @@ async fn until_unwanted(is_wanted: &Cell<bool>) {
     }
 }
 
-/// Returns how long the result of a pull also answers later tasks.
+/// Returns how long later tasks reuse the result of a pull, instead of pulling again.
 fn validity(image: &str, result: &Result<(), ExecutorError>, earlier_failures: u32) -> Duration {
     match result {
-        // An image of the cluster leaves the engine with its last task.
+        // An image of the cluster leaves the engine with its last task, so the next task may not
+        // find the image.
         Ok(()) if image.starts_with(cluster_image::PREFIX) => Duration::ZERO,
         Ok(()) => SUCCESS_VALIDITY,
         Err(ExecutorError::Temporary(_)) => RETRY_BACKOFF.delay(earlier_failures + 1),

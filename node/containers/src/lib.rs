@@ -131,9 +131,9 @@ pub struct ApiChannels {
     pub sockets: watch::Sender<BTreeMap<String, TaskSocket>>,
     /// The network attachments of containers that are no tasks.
     pub attachments: watch::Sender<BTreeMap<String, AttachmentState>>,
-    /// The networks of the tasks. A worker knows no others.
+    /// The networks of each task of this node, by task ID. A worker knows no other networks of the cluster.
     pub networks: watch::Sender<BTreeMap<String, Vec<wire::Network>>>,
-    /// The network of the node, which hears the settings of the cluster.
+    /// The container network of the node, from which the Docker API learns the settings of the cluster.
     pub node_network: watch::Sender<Option<NodeNetwork>>,
 }
 
@@ -264,7 +264,8 @@ impl Executor for DockerExecutor {
 pub struct EngineObstacle(Rc<NodeEngine>);
 
 impl EngineObstacle {
-    /// An engine that does not answer is as it was last.
+    /// Returns why the engine's containers cannot have overlay networks, or `None` if they can. The engine's
+    /// last description is used, so the result stays the same while the engine does not answer.
     pub async fn get(&self) -> Option<String> {
         let is_node =
             self.0.described.borrow().as_ref().is_some_and(|(_, it)| description::is_node(it));

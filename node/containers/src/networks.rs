@@ -71,12 +71,14 @@ impl EngineNetworks {
         self.held.borrow_mut().remove(task_id);
     }
 
+    /// Locks the engine's networks against the other nodes of this machine until the returned file
+    /// is closed. Returns `None` if the machine has no such lock, or if the wait times out.
     async fn lock_machine(&self, is_exclusive: bool) -> Option<File> {
         self.machine.as_ref()?.lock_engine(is_exclusive).await
     }
 
-    /// Creates those networks that do not exist. Fails if a network of a user or of another cluster
-    /// has the name of one.
+    /// Creates the wanted networks that do not exist, and returns a guard that keeps them from
+    /// being removed. Fails if a network of a user or of another cluster has a wanted name.
     pub(super) async fn ensure(
         &self,
         engine: &Engine,
@@ -107,7 +109,7 @@ impl EngineNetworks {
             provide(engine, node_id, &network).await?;
         }
 
-        // This replaces the exclusive lock.
+        // Both locks become shared. For the file, taking a shared lock replaces the exclusive lock.
         let machine = machine.filter(|file| file.try_lock_shared().is_ok());
         Ok(Some((exclusive.downgrade(), machine)))
     }
@@ -163,8 +165,8 @@ impl EngineNetworks {
         Ok(Some(Ipam { config: Some(vec![config]), ..Ipam::default() }))
     }
 
-    /// Returns the IDs of the networks that no container uses and no attachment holds, among those
-    /// that this node has created or that have one of the IDs `attached_ids` in the cluster.
+    /// Returns the engine's IDs of the networks that no container uses and no attachment holds. A network
+    /// counts only if this node has created it, or if its ID in the cluster is in `attached_ids`.
     async fn unused(
         &self,
         engine: &Engine,
@@ -187,15 +189,16 @@ impl EngineNetworks {
         Ok(unused)
     }
 
-    /// Removes the networks of a node that no container uses, not even one that has yet to start.
-    /// Those that have one of the IDs `attached_ids` in the cluster may also be of another node, which
-    /// shares the engine and could not remove them.
+    /// Removes the networks of this node that no container uses, not even a container that has yet to start.
+    /// A network whose ID in the cluster is in `attached_ids` is removed even if another node on the same
+    /// engine has created it, because that node could not remove the network while it was in use.
     pub(super) async fn remove_unused(
         &self,
         engine: &Engine,
         node_id: &str,
         attached_ids: &[&str],
     ) -> Result<(), EngineError> {
+        // The first check takes no lock, because the lock would hold up the creation of containers.
         if self.unused(engine, node_id, attached_ids).await?.is_empty() {
             return Ok(());
         }
@@ -208,22 +211,26 @@ impl EngineNetworks {
     }
 }
 
-/// Makes sure that the wanted network is the only one with its name.
+/// Creates the wanted network unless it exists, after removing earlier networks with its name. The
+/// networks are listed again after each step, because other daemons may share the engine.
 async fn provide(
     engine: &Engine,
     node_id: &str,
     wanted: &NetworkCreateRequest,
 ) -> Result<(), ExecutorError> {
-    let (name, mut refusal) = (&wanted.name, None);
+    let name = &wanted.name;
+    let mut refusal = None;
     for _ in 0..STEPS_MAX {
         match network_step(wanted, &list(engine).await?, node_id) {
             NetworkStep::Join => return Ok(()),
             NetworkStep::Create => {
+                // If the last creation was refused and the network is still missing, the refusal is final.
                 refusal.map_or(Ok(()), Err)?;
                 let create = |docker: Docker| async move {
                     accepted(docker.create_network(wanted.clone()).await)
                 };
-                // Another daemon on this machine may have been faster.
+                // A refusal is no failure yet: another daemon on this machine may have just created
+                // the network.
                 refusal = engine.call(CALL_TIMEOUT, create).await.err();
             }
             NetworkStep::RemoveOne(ids) => {
@@ -243,7 +250,8 @@ async fn provide(
     Err(ExecutorError::Temporary(text))
 }
 
-/// Removes the first network that the engine gives up. Returns whether there was one.
+/// Tries to remove the networks in order, and stops after the first success. Returns whether a
+/// network is gone.
 async fn remove_one(engine: &Engine, ids: &[String]) -> Result<bool, EngineError> {
     for id in ids {
         if remove(engine, id).await? {
@@ -253,7 +261,7 @@ async fn remove_one(engine: &Engine, ids: &[String]) -> Result<bool, EngineError
     Ok(false)
 }
 
-/// Returns whether the network is gone. The engine keeps one in which containers run.
+/// Removes a network, and returns whether it is gone. The engine refuses while containers run in the network.
 async fn remove(engine: &Engine, id: &str) -> Result<bool, EngineError> {
     let remove = |docker: Docker| async move { docker.remove_network(id).await };
     match engine.call(CALL_TIMEOUT, remove).await {
@@ -267,9 +275,9 @@ async fn remove(engine: &Engine, id: &str) -> Result<bool, EngineError> {
 }
 
 /// Whether any container, running or not, needs a network. In an overlay network, a container
-/// without an address does not: it gets a new attachment when it starts.
+/// without an address does not count, because its next start prepares the network again.
 async fn has_users(engine: &Engine, network: &Network) -> Result<bool, EngineError> {
-    // A container that has yet to start only knows the name.
+    // The search is by name, because a container that has yet to start does not have the ID of the network.
     let name = network.name.as_deref().unwrap_or_default();
     let is_overlay =
         network.labels.as_ref().is_some_and(|labels| labels.contains_key(ROUTER_LABEL));
@@ -306,7 +314,8 @@ async fn list(engine: &Engine) -> Result<Vec<Network>, EngineError> {
     Ok(listed.iter().map(network).collect())
 }
 
-/// Returns what decisions need to know of a listed network.
+/// Converts an entry of the engine's list of networks. Only the fields that decide whether a
+/// network is joined, replaced or removed are read.
 fn network(listed: &Value) -> Network {
     let text = |value: &Value| value.as_str().map(str::to_owned);
     let subnets = items(&listed["IPAM"]["Config"])

@@ -1,4 +1,5 @@
-//! Reports the devices of this machine, so that containers run where theirs are.
+//! Reports the devices of this machine, so that the scheduler places containers on nodes with the
+//! devices they need.
 
 use std::{fs, path::Path};
 
@@ -16,7 +17,7 @@ const LABEL_BYTES_MAX: usize = 8 << 10;
 pub fn describe_devices(node: &mut NodeDescription) {
     let cdi_devices = cdi::devices();
 
-    // Only containers can ask for devices.
+    // Only containers can ask for devices, and the plugin `docker` marks a node that runs containers.
     if let Some(engine) = &mut node.engine
         && engine.plugins.iter().any(|plugin| plugin.name == "docker")
     {
@@ -30,8 +31,8 @@ pub fn describe_devices(node: &mut NodeDescription) {
     }
 }
 
-/// Returns the value of the label with the devices. It is sorted, so that the description of the
-/// node changes only when the devices do.
+/// Returns the names of all devices, separated by commas, or `UNLISTED` if they are too many for a label. The
+/// names are sorted, so that the description of the node changes only when the devices do.
 fn device_list(cdi_devices: &CdiDevices) -> String {
     let mut names = Vec::from_iter(cdi_devices.keys().cloned());
     add_device_files(Path::new(""), &mut names);
@@ -41,8 +42,8 @@ fn device_list(cdi_devices: &CdiDevices) -> String {
     if list.len() <= LABEL_BYTES_MAX { list } else { UNLISTED.to_owned() }
 }
 
-/// Adds the names that nodes report from a folder and its subfolders. Both the folder and the names
-/// are relative to `/dev`.
+/// Adds the device files in a folder and its subfolders to `names`, except the kinds that nodes do
+/// not report. Both the folder and the names are relative to `/dev`, such as `dri` and `dri/card0`.
 fn add_device_files(folder: &Path, names: &mut Vec<String>) {
     let Ok(entries) = fs::read_dir(Path::new("/dev").join(folder)) else { return };
     for entry in entries.filter_map(Result::ok) {

@@ -229,7 +229,7 @@ fn exit(state: &Value) -> Result<(), ExecutorError> {
         return Ok(());
     }
 
-    // The flag is also set if the kernel only killed a child at some earlier time.
+    // `OOMKilled` alone is no proof: the engine also sets it if the kernel has killed only a child process.
     let reason = if code == KILLED_CODE && state["OOMKilled"] == true {
         Some(OUT_OF_MEMORY)
     } else {
@@ -300,8 +300,8 @@ mod tests {
     fn only_a_kill_with_the_flag_of_the_engine_names_the_memory_limit() {
         let names_limit = |state| exit(&state).unwrap_err().to_string().contains("memory limit");
 
-        assert!(names_limit(json!({ "ExitCode": 137, "OOMKilled": true })));
-        assert!(!names_limit(json!({ "ExitCode": 137, "OOMKilled": false })));
+        assert!(names_limit(json!({ "ExitCode": KILLED_CODE, "OOMKilled": true })));
+        assert!(!names_limit(json!({ "ExitCode": KILLED_CODE, "OOMKilled": false })));
         assert!(!names_limit(json!({ "ExitCode": 1, "OOMKilled": true })));
     }
 

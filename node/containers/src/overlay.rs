@@ -94,8 +94,8 @@ impl TaskOverlays<'_> {
         })
     }
 
-    /// Removes what [`Self::complete`] has added from the container with this process, because it
-    /// has left the network of an attachment and may go on running.
+    /// Removes the routes and rules that [`Self::complete`] has added to the container with the process
+    /// `pid`. A container that leaves the network of an attachment may go on running, and would keep them.
     pub(super) async fn detach(&self, pid: i32) {
         let Some(network) = &self.node.network else { return };
         if let Err(error) = network.detach(pid, self.setup(None)).await {

@@ -1,5 +1,5 @@
-//! Secrets that stand for a file or a folder: a tar archive with gzip, whose only top entry has a
-//! fixed name.
+//! Unpacks packed secrets, which carry a file or a whole folder as a tar archive with gzip. The
+//! only top entry of such an archive is `content`, the file or folder that the container mounts.
 
 use std::{
     fs,
@@ -13,29 +13,33 @@ use flate2::read::GzDecoder;
 use nix::unistd::geteuid;
 use node_task_inputs::payloads::PayloadFile;
 use protocol::{
-    cluster_image::FILL_FOLDER,
+    cluster_image,
     container_option::{UNPACKED_BYTES_MAX, UNPACKED_ENTRY_BYTES},
     wire::Task,
 };
 use tar::{Archive, EntryType};
 
-/// The extension of the folder beside a packed secret that has its whole content.
-const UNPACKED: &str = "d";
+/// The extension of the folder into which a secret is unpacked: the archive `0` gets the folder `0.d`.
+const UNPACKED_EXTENSION: &str = "d";
 
 /// The extension of that folder while it is written.
-const UNFINISHED: &str = "new";
+const UNFINISHED_EXTENSION: &str = "new";
 
 /// The maximum size of a decompressed archive. It also bounds the headers, which no entry counts.
 const ARCHIVE_BYTES_MAX: u64 = 2 * UNPACKED_BYTES_MAX;
 
+/// The name of an archive's top entry, `content`. Images that fill volumes have the same layout.
+const TOP_ENTRY: &str = cluster_image::FILL_FOLDER;
+
 const MIB: u64 = 1 << 20;
 
-/// Points the mounts of packed secrets at their unpacked content, and not at the archives.
+/// Points the mounts of packed secrets at their unpacked content, and not at the archives. For
+/// example, the source `TASK/0` becomes `TASK/0.d/content`.
 pub(super) fn redirect(task: &Task, mounts: &mut [Mount]) {
     for mount in mounts {
         let Mount { source: Some(source), target: Some(target), .. } = mount else { continue };
         if task.instructions().is_packed(target) {
-            *source = format!("{source}.{UNPACKED}/{FILL_FOLDER}");
+            *source = format!("{source}.{UNPACKED_EXTENSION}/{TOP_ENTRY}");
         }
     }
 }
@@ -78,18 +82,19 @@ impl UnpackBudget {
 /// Unpacks an archive into a folder beside it, unless that folder exists. The folder gets its name
 /// only when it is complete, because the daemon can be killed at any time.
 fn unpack(file: &Path, budget: &mut UnpackBudget) -> io::Result<()> {
-    let unpacked = file.with_extension(UNPACKED);
+    let unpacked = file.with_extension(UNPACKED_EXTENSION);
     if unpacked.exists() {
         return Ok(());
     }
 
-    let unfinished = file.with_extension(UNFINISHED);
+    let unfinished = file.with_extension(UNFINISHED_EXTENSION);
     fs::remove_dir_all(&unfinished).ok();
     fs::create_dir(&unfinished)?;
 
     for entry in open_archive(file)?.entries()? {
         let mut entry = entry?;
-        // Collecting drops a trailing slash, with which a link would be followed.
+        // Collecting the components drops a trailing slash. With the slash, the check for links in
+        // `is_safe` would follow a link and not notice it.
         let path: PathBuf = entry.path()?.components().collect();
         budget.take_entry(entry.size())?;
 
@@ -108,9 +113,9 @@ fn open_archive(file: &Path) -> io::Result<Archive<impl Read>> {
     let decompressed = GzDecoder::new(fs::File::open(file)?).take(ARCHIVE_BYTES_MAX);
 
     let mut archive = Archive::new(decompressed);
-    // Only root can give a file away.
+    // Only root can make another user the owner of a file.
     archive.set_preserve_ownerships(geteuid().is_root());
-    // Caches that go by the time of a file must see a change.
+    // Files get the current time, so that caches which compare modification times notice new content.
     archive.set_preserve_mtime(false);
     archive.set_overwrite(false);
     Ok(archive)
@@ -119,14 +124,15 @@ fn open_archive(file: &Path) -> io::Result<Archive<impl Read>> {
 /// Whether an entry can be unpacked into `folder` without giving access to other files of the node.
 fn is_safe(kind: EntryType, path: &Path, folder: &Path) -> bool {
     let is_plain = matches!(kind, EntryType::Regular | EntryType::Directory);
-    // The top entry is the source of a mount, so the engine would follow a link there on the node.
-    let is_inner_link = kind.is_symlink() && path != Path::new(FILL_FOLDER);
+    // The top entry must be no link: it is the source of a mount, so the engine would follow the
+    // link on the node.
+    let is_inner_link = kind.is_symlink() && path != Path::new(TOP_ENTRY);
     if !is_plain && !is_inner_link {
         return false;
     }
 
     let only_descends = path.components().all(|part| matches!(part, Component::Normal(_)));
-    if !path.starts_with(FILL_FOLDER) || !only_descends {
+    if !path.starts_with(TOP_ENTRY) || !only_descends {
         return false;
     }
 
@@ -158,8 +164,8 @@ mod tests {
         archive.into_inner().unwrap().finish().unwrap()
     }
 
-    /// Whether an archive with these entries is unpacked. Also checks that the file `a` appears
-    /// only if it is, and never at the target of a link.
+    /// Unpacks an archive with these entries, and returns whether that succeeds. Also checks that the entry
+    /// `content/a` appears only after a success, and that no file `a` is written through a link.
     #[track_caller]
     fn is_accepted(entries: &[(&str, EntryType)]) -> bool {
         let folder = tempfile::tempdir().unwrap();

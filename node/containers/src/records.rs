@@ -19,8 +19,8 @@ const SHUTDOWN: &str = "shutdown";
 /// How long the processes and then the engine may take to stop.
 const SHUTDOWN_SECONDS_MAX: i64 = 20 * 60;
 
-/// Records that the machine shuts down now, as the time of a file beside the folder of the records.
-/// The next daemon then knows which containers did not end by themselves.
+/// Records that the machine shuts down now, as the modification time of the file `FOLDER.shutdown` beside the
+/// folder of the records. The next daemon then knows which containers did not end by themselves.
 pub fn mark_shutdown(folder: &Path) {
     fs::write(folder.with_extension(SHUTDOWN), "\n").ok();
 }
@@ -40,8 +40,8 @@ impl ContainerRecords {
         self.0.join(format!("{task_id}{HOSTS_SUFFIX}"))
     }
 
-    /// Whether a shutdown of the machine has stopped a container that ran in these seconds since
-    /// 1970.
+    /// Whether a shutdown of the machine has stopped a container: the container ran when the last
+    /// shutdown began, and ended soon after. `lifetime` has its start and its end in Unix seconds.
     pub(super) fn is_interrupted(&self, lifetime: &RangeInclusive<i64>) -> bool {
         let Ok(mark) = fs::metadata(self.0.with_extension(SHUTDOWN)) else { return false };
         let shutdown = mark.mtime();

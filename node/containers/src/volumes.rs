@@ -33,7 +33,7 @@ pub struct EngineVolumes {
 }
 
 impl EngineVolumes {
-    /// Whether this node has an engine that it uses.
+    /// Whether this node has an engine and runs containers in it.
     pub async fn is_available(&self) -> Result<bool, StorageError> {
         if !self.node.has_socket() {
             return Ok(false);
@@ -92,14 +92,17 @@ impl EngineVolumes {
 
     /// Whether the engine gets no containers from this node, because it is in swarm mode.
     async fn is_left_alone(&self) -> Result<bool, EngineError> {
+        // With `--executor docker`, the node uses its engine in any case.
         if self.kind == ExecutorKind::Docker {
             return Ok(false);
         }
+        // The label `ENGINE` is present only if there is a reason not to use the engine.
         let engine = self.node.new_description().await?.engine;
         Ok(engine.is_some_and(|engine| engine.labels.contains_key(ENGINE)))
     }
 
-    /// Adds to each volume the tasks of this node that have not ended, and all other containers.
+    /// Records in each volume which containers mount it, and whether any of them runs. A task of this node
+    /// that has not exited is recorded by its task ID, and every other container by its name.
     async fn add_users(
         &self,
         volumes: &mut BTreeMap<String, LocalVolume>,
@@ -139,8 +142,8 @@ impl EngineVolumes {
     }
 }
 
-/// Converts a volume that the engine has listed. It is foreign unless it has the label of this
-/// executor, which is not shown among its labels.
+/// Converts a volume that the engine has listed. A volume without this executor's owner label is
+/// foreign: no task has created it. The owner label is internal, and is left out of the result.
 fn local_volume(listed: &Value) -> Option<LocalVolume> {
     let mut labels: BTreeMap<String, String> = pairs(&listed["Labels"]);
     let owner = labels.remove(OWNER_LABEL);

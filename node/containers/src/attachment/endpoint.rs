@@ -1,4 +1,7 @@
 //! Finds the container of an attachment, sets up its endpoint in the network, and disconnects it.
+//!
+//! An attachment is a task that reserves an address in a network of the cluster for a container
+//! that is no task.
 
 use std::{fs, io, os::unix::fs::FileExt};
 
@@ -36,7 +39,8 @@ impl Attachment {
         &container["NetworkSettings"]["Networks"][&self.network.name]
     }
 
-    /// Returns the request with which a stopped container gets a new attachment at its next start.
+    /// Returns what the client of a stopped container has asked for in this network. The Docker API
+    /// stores that request in a driver option, and gets a new attachment from it at the next start.
     fn request_for_next_start<'c>(&self, container: &'c Value) -> Option<&'c str> {
         let has_stopped = container["State"]["Running"] == false;
         if !has_stopped {
@@ -45,7 +49,7 @@ impl Attachment {
         self.endpoint(container)["DriverOpts"][REQUEST_OPTION].as_str()
     }
 
-    /// Whether a container can do without its address: it has stopped, and its next start gets one.
+    /// Whether a container can do without its address: it has stopped, and its next start gets a new address.
     pub(super) fn can_release(&self, container: &Value) -> bool {
         self.request_for_next_start(container).is_some()
     }
@@ -78,13 +82,13 @@ impl Attachment {
             return container["Id"] == **container_id;
         }
 
-        // After a restart of the daemon the ID is unknown. The address then decides, and without
-        // one any container counts that is no task.
+        // The ID of the container is unknown, as after a restart of the daemon. If the attachment has an
+        // address, the match above is enough. Otherwise, any container counts that is no task.
         self.network.address.is_some() || container["Labels"][TASK_LABEL].is_null()
     }
 
-    /// Gives a container its names, routes and rules. The routes and rules are added only once for
-    /// each start or reconnection.
+    /// Sets up the name resolution, the routes and the packet rules of a container. The routes and
+    /// rules are added only once for each start or reconnection.
     pub(super) async fn complete(&self, container: &Value) -> Result<(), ExecutorError> {
         let observed = ObservedContainer::new(container);
         self.overlays().set_name_sources(Some(&observed)).await;
@@ -95,14 +99,16 @@ impl Attachment {
             return Ok(());
         }
 
-        // The `hosts` of a remote engine, or of one that runs as another user, stays as it is.
+        // An error is ignored, because this daemon cannot write the `hosts` of an engine that is
+        // remote or runs as another user.
         hide_gateway_address(container).ok();
         self.overlays().complete(&observed).await?;
         self.completed.replace(Some(current));
         Ok(())
     }
 
-    /// Takes the address from its container, because another container may get it.
+    /// Takes the attachment's address, routes and rules away from the container, because the
+    /// cluster may give the address to another container next.
     pub(super) async fn disconnect(&self) -> Result<(), EngineError> {
         let is_prepared = self.node.records.contains(&self.task.id);
         let holds_address = self.network.address.is_some() && !self.is_released.get();
@@ -121,8 +127,8 @@ impl Attachment {
         Ok(())
     }
 
-    /// Disconnects a container from the network. A stopped container is connected again without an
-    /// address, so that the engine keeps its request for the next start.
+    /// Disconnects a container from the network. A stopped container is connected again without an address,
+    /// because the endpoint stores the client's request, from which the next start gets a new address.
     async fn remove_address(&self, container: &Value) -> Result<(), EngineError> {
         let id = text(&container["Id"]);
         let disconnection =
@@ -150,6 +156,8 @@ impl Attachment {
 fn hide_gateway_address(container: &Value) -> io::Result<()> {
     let address = text(&container["NetworkSettings"]["Networks"][GATEWAY]["IPAddress"]);
     let path = text(&container["HostsPath"]);
+    // The engine's own file is like `/var/lib/docker/containers/ID/hosts`. A file that the user has
+    // mounted stays as it is.
     let is_file_of_engine = path.ends_with(&format!("/{}/hosts", text(&container["Id"])));
     if address.is_empty() || !is_file_of_engine || fs::metadata(path)?.len() >= HOSTS_BYTES_MAX {
         return Ok(());

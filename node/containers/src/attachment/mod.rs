@@ -109,7 +109,8 @@ struct Attachment {
     network: AttachedNetwork,
     /// Whether this daemon has prepared it, so that a container is about to be created.
     is_new: Cell<bool>,
-    /// Whether it has let go of its container, which may get the same address again.
+    /// Whether the address has been taken from the container. That must happen only once, because a
+    /// later attachment may give the container the same address.
     is_released: Cell<bool>,
     /// The endpoint for which the container was last set up.
     completed: RefCell<Option<RunningEndpoint>>,
@@ -180,8 +181,8 @@ impl Attachment {
         })
     }
 
-    /// Offers the network to the Docker API, serves the container that joins it, and reports when
-    /// the address is unused. It then waits for ever, because only a removal deletes the task.
+    /// Offers the network to the Docker API, serves the container that joins the network, and reports when
+    /// the address is unused. The function then never returns: the task ends when the Docker API removes it.
     async fn wait(&self) -> Result<(), ExecutorError> {
         if self.is_new.take() {
             self.publish(AttachmentState::Ready(self.network.clone()));
@@ -200,13 +201,14 @@ impl Attachment {
     }
 
     /// Sets up the container after each of its starts. Returns when the container is gone, or when
-    /// none has needed the address for [`RELEASE_DELAY`].
+    /// no container has needed the address for [`RELEASE_DELAY`].
     async fn follow_container(&self) -> Result<(), ExecutorError> {
         let mut followed = None;
         let mut has_delayed_release = false;
         loop {
             let found = self.container().await.map_err(temporary)?;
-            // Only an address identifies the container for certain.
+            // The ID is recorded only if the container was found by its address. In a network
+            // without addresses, it could be the container of another attachment.
             if let Some(container) = &found
                 && self.network.address.is_some()
             {
@@ -219,9 +221,11 @@ impl Attachment {
                     self.complete(&container).await?;
                     self.next_event(&mut followed, text(&container["Id"])).await;
                 }
+                // The container of an earlier round has been removed or disconnected.
                 None if followed.is_some() => return Ok(()),
                 Some(_) | None if has_delayed_release => return Ok(()),
-                // The container may be restarting, or may need the router for its first start.
+                // The container has stopped or does not exist yet. The release waits once, because
+                // the container may be restarting, or may be about to start for the first time.
                 Some(_) | None => {
                     has_delayed_release = true;
                     sleep(RELEASE_DELAY).await;

@@ -146,7 +146,8 @@ impl TaskContainer {
         Box::pin(self.name_image_volumes(&mut plan)).await?;
 
         match self.create(&plan, networks).await {
-            // The removal of another task may have taken the image away.
+            // An image of the cluster leaves the engine with its last task, which may have been
+            // removed since the pull. The next attempt fetches the image again.
             Err(error) if error.is_not_found() && plan.image.starts_with(cluster_image::PREFIX) => {
                 Err(ExecutorError::Temporary(error.to_string()))
             }

@@ -35,15 +35,16 @@ impl TaskContainer {
             }
 
             if self.needs_folder_from_daemon(mount).await? {
-                // After a failure, the engine reports that the path is missing.
+                // An error is ignored, because the engine then refuses the container and names the
+                // missing path.
                 spawn_blocking(move || create_folder(Path::new(&source))).await.ok();
             }
         }
         Ok(())
     }
 
-    /// Whether this daemon has to create the source of a bind mount, because the engine on its
-    /// machine is too old for that.
+    /// Whether this daemon has to create the missing source of a bind mount, because the engine is
+    /// too old to do so. The daemon can do that only for an engine on the same machine.
     async fn needs_folder_from_daemon(&self, mount: &Mount) -> Result<bool, ExecutorError> {
         let asks_for_folder =
             mount.bind_options.as_ref().is_some_and(|bind| bind.create_mountpoint.is_some());
@@ -83,7 +84,8 @@ impl TaskContainer {
 
     /// Returns the mount of the slot's volume for a path that the image declares.
     fn image_volume_mount(&self, path: &str) -> Mount {
-        // With the ID in the name, no service can get the volume of another one.
+        // The volume gets a name like `db.1.SERVICE_ID_var-lib-data-CHECKSUM`. The ID keeps a later
+        // service with the same name from getting the data.
         let service = self.task.service_annotations.as_ref().map_or("", |service| &service.name);
         let owner = format!("{service}.{}.{}", self.task.slot, self.task.service_id);
 

@@ -1,6 +1,6 @@
-//! The `resolv.conf` and the `hosts` of a container in an overlay network. With the engine's, it
-//! would get the names of all containers on the gateway bridge, and its host name would have the
-//! addresses there and in the ingress network.
+//! Writes the `resolv.conf` and the `hosts` of a container in an overlay network. With the engine's
+//! own files, the container would resolve the names of all containers on the gateway bridge, and
+//! its host name would resolve to its addresses on that bridge and in the ingress network.
 
 use std::{
     fs,
@@ -81,8 +81,8 @@ impl TaskContainer {
         resolv_conf(server, &config, &of_machine)
     }
 
-    /// Completes the `hosts` of a container in an overlay network with the extra hosts of its spec,
-    /// and with its own names. This follows the creation, because the host name may need the ID.
+    /// Completes the `hosts` of a container in an overlay network with the extra hosts of the spec, and with
+    /// the container's own names. The container must exist, because its default host name is its short ID.
     pub(super) async fn write_hosts(
         &self,
         container_id: &str,
@@ -117,6 +117,7 @@ impl TaskContainer {
         if let Some((short_name, _domain)) = hostname.split_once('.') {
             names.push(short_name);
         }
+        // The spec can ask that the names of the service resolve to the container itself.
         if self.task.instructions().has_own_names() {
             let aliases = self.task.networks.iter().flat_map(|network| &network.aliases);
             names.extend(aliases.map(String::as_str));
@@ -124,9 +125,9 @@ impl TaskContainer {
         names.join(" ")
     }
 
-    /// Returns the address that `host-gateway` stands for: the one in the engine's settings, or
-    /// that of its default bridge. Without either it is empty, and the engine refuses the start
-    /// anyway.
+    /// Returns the address that `host-gateway` stands for in an extra host: the engine's setting
+    /// `host-gateway-ip`, or else the machine's address on the default bridge. Without either, the
+    /// result is empty, which does no harm because the engine then refuses to start the container.
     async fn host_gateway(&self) -> Result<String, ExecutorError> {
         let settings = EngineSettings::read(&self.node.config.engine).await;
         if let Some(address) = settings.get("host-gateway-ip").first() {

@@ -41,6 +41,7 @@ impl<'a> VolumeFiller<'a> {
             node,
             volume: fill.volume,
             image: fill.image,
+            // In the state directory, this is `worker/containers.fills`.
             markers: node.config.record_folder.with_extension("fills"),
             container: format!("swarm-fill-{}", fill.volume),
         }
@@ -71,6 +72,8 @@ impl<'a> VolumeFiller<'a> {
             return Ok(());
         }
 
+        // The engine copies while it creates the container, so the container proves that the copy
+        // is complete.
         let is_copied = self.engine_has(&format!("/containers/{}/json", self.container)).await?;
         if !is_copied {
             return Err(self.temporary(format!(
@@ -94,6 +97,7 @@ impl<'a> VolumeFiller<'a> {
     async fn copy_content(&self, mount_of_task: &Mount) -> Result<(), EngineError> {
         let mut mount = mount_of_task.clone();
         mount.target = Some(format!("/{FILL_FOLDER}"));
+        // The task's mount may have options that would prevent the copy.
         mount.read_only = None;
         mount.volume_options.get_or_insert_default().no_copy = None;
 
@@ -118,6 +122,7 @@ impl<'a> VolumeFiller<'a> {
             sync_folder(&self.markers).ok();
         }
 
+        // `v=1` also removes anonymous volumes. The filled volume has a name, and stays.
         let target = format!("/containers/{}?v=1", self.container);
         send(&self.node.engine, Method::DELETE, &target).await.ok();
     }

@@ -169,8 +169,9 @@ pub(super) fn container_plan(
     })
 }
 
-/// Returns the name of an image in the engine. An image of the cluster has the hash of its digest
-/// as its tag there, because a tag cannot contain `@`. All other names stay as they are.
+/// Returns the name of an image in the engine. For an image of the cluster, `NAME@sha256:HASH`
+/// becomes `NAME:HASH`, because this daemon names the image by a tag, which cannot contain `@`. All
+/// other names stay as they are.
 pub(super) fn local_name(image: &str) -> String {
     if let Some(reference) = cluster_image::reference(image)
         && let Some(hash) = reference.digest.and_then(cluster_image::hex)

@@ -126,9 +126,10 @@ impl ContainerNetworks {
     /// order of the spec. The engine would sort them by the names of their networks.
     pub(super) fn name_interfaces(&mut self) {
         let has_overlay = self.name_server.is_some();
-        // The order is that of `created`, which lacks the predefined networks of the engine.
+        // `created` has the order of the spec, but lacks the engine's predefined networks. The
+        // order is unknown if the container is in such a network.
         let is_order_known = self.created.len() == self.endpoints.len();
-        // The driver options of the spec must not be replaced.
+        // The name is set as a driver option, which would replace the driver options of the spec.
         let has_own_options =
             self.endpoints.values().any(|endpoint| endpoint.driver_opts.is_some());
         if !has_overlay || !is_order_known || has_own_options {

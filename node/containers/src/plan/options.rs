@@ -39,7 +39,8 @@ pub(super) fn apply(
     Ok(())
 }
 
-/// Writes one flag to a `HostConfig` in its JSON form. Lists and maps keep what they have.
+/// Writes one flag to a `HostConfig` in its JSON form. An item of a list or a map is added to the
+/// present items.
 fn write_field(host: &mut Value, field: HostConfigField<'_>) -> Result<(), String> {
     let target = &mut host[field.name];
     match field.value {
@@ -48,6 +49,7 @@ fn write_field(host: &mut Value, field: HostConfigField<'_>) -> Result<(), Strin
         HostConfigValue::Text(text) => *target = text.into(),
         HostConfigValue::ListItem(item) => *target = texts(target).chain([item]).collect(),
         HostConfigValue::MapEntry { key, value } => target[key] = value.into(),
+        // A kind of value that this code does not know must not be dropped silently.
         _ => return Err(format!("this node cannot set {} of a container", field.name)),
     }
     Ok(())
