@@ -187,8 +187,8 @@ fn container_config(
     })
 }
 
-/// Returns the managers from which the node fetches the cluster's images: the manager in this
-/// process, if there is one, and then the others. A random offset spreads the nodes over those.
+/// Returns the managers from which the node fetches the cluster's images: first the manager in this process,
+/// if any, and then the remote managers. Each node begins at a random remote manager, which spreads the load.
 fn image_sources(node: &NodeContext) -> Result<ImageSources> {
     let state = node.links.node_state.subscribe();
     let remotes = node.remotes.clone();
@@ -286,8 +286,9 @@ pub(super) fn ip_of(address: &str) -> Option<IpAddr> {
     address.parse::<SocketAddr>().ok().map(|address| address.ip())
 }
 
-/// Checks the addresses for published ports and tunnels, which are used much later. The data path
-/// address is not bound, because a machine behind NAT does not have it.
+/// Checks `--ingress-addr` and `--data-path-addr` at the start, because a mistake would otherwise
+/// show much later. Only the ingress address is tested by binding it: behind NAT, the data path
+/// address is not on this machine.
 pub(crate) fn check_local_addresses(configuration: &Configuration) -> Result<()> {
     if let Some(ip) = configuration.ingress_addr {
         let bound = TcpListener::bind((ip, 0));
@@ -300,7 +301,8 @@ pub(crate) fn check_local_addresses(configuration: &Configuration) -> Result<()>
     Ok(())
 }
 
-/// Builds the executor of the node's tasks, and the other parts of the node that its agent feeds.
+/// Builds the executor of the node's tasks, and the agent's handles on the proxies, the networks
+/// and the volumes.
 fn node_executor(
     tree: &Tree,
     kind: node_executor::ExecutorKind,
@@ -370,6 +372,8 @@ impl NodeUpdateHandler for RenewerNotifier {
             tracing::warn!(%error, "removal of the node was not written to the state directory");
         }
 
+        // A node of which the cluster has no record counts as removed (`is_known`) only if it has
+        // the flags to join again. `Forgotten` makes it join.
         let rejected = if self.removal.is_forgotten() && self.removal.is_known() {
             Rejected::Forgotten
         } else {

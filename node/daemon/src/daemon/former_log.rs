@@ -1,5 +1,6 @@
-//! The log of a node that is no longer a member of its raft group. A demotion deletes it. After a
-//! forced recovery elsewhere it may have the only copy of some writes, so it is set aside.
+//! The raft log of a node that is no longer a member of its raft group. After a demotion, the log
+//! is deleted. After `--force-new-cluster` on another manager, the log may have the only copy of
+//! some writes, so it is set aside.
 
 use std::{
     fs::{self, DirBuilder},
@@ -25,7 +26,8 @@ pub(super) fn has_log(folder: &Path) -> Result<bool> {
     Ok(!log::is_uninitialized(names))
 }
 
-/// Deletes the raft state. With it, a removed member would be refused forever.
+/// Deletes the raft log and the images of a former manager. With its old log, the node would return
+/// from a promotion as the removed member, which the raft group refuses for ever.
 pub(super) fn delete(state: &Path) -> Result<()> {
     let folder = state.join(RAFT);
     if folder.exists() {
@@ -39,6 +41,7 @@ pub(super) fn delete(state: &Path) -> Result<()> {
 
 /// Deletes the blobs of the cluster's images. Their folder stays, because it may be a mount point.
 pub(super) fn delete_images(state: &Path) {
+    // The store is opened only to delete, so it needs no space.
     let quota_bytes = 0;
     BlobStore::open(state.join(IMAGES), quota_bytes).retain(|_digest, _modified| false);
 }
@@ -76,7 +79,8 @@ pub(super) fn set_aside(state: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Returns the first numbered folder without a log. It may exist, from an interrupted attempt.
+/// Returns the first of `former-manager.1`, `former-manager.2` and so on that has no log. The
+/// folder may already exist if an earlier attempt was interrupted.
 fn free_folder(state: &Path) -> PathBuf {
     let mut folders = (1..u32::MAX).map(|number| state.join(format!("{FORMER_MANAGER}{number}")));
     folders.find(|folder| !folder.join(RAFT).exists()).expect("one is free")
@@ -89,7 +93,7 @@ fn move_into(state: &Path, folder: &Path) -> io::Result<()> {
     sync_folder(folder)?;
     sync_folder(state)?;
 
-    // The folder of the images may be absent, or a mount point.
+    // An error is ignored, because the folder of the images may be absent, or a mount point that cannot move.
     fs::rename(state.join(IMAGES), folder.join(IMAGES)).ok();
     fs::rename(state.join(RAFT), folder.join(RAFT))?;
     sync_folder(folder)?;

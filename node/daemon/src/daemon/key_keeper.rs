@@ -122,8 +122,8 @@ impl KeyKeeper {
         })
     }
 
-    /// Publishes for which version of the cluster the key file is written, or why it is not.
-    /// A client that has changed the unlock key waits for this.
+    /// Publishes for which version of the cluster object the key file is written, or why the write
+    /// has failed. A client that has changed the unlock key waits for this outcome.
     fn publish_outcome(&self, version: u64, edited: &Result<KeyFile>) {
         self.description.send_modify(|description| match edited {
             Ok(_) => {

@@ -104,7 +104,8 @@ impl ProcessLinks {
         self.key_access.is_locked(&self.state.path().join(CERTIFICATES))
     }
 
-    /// Lets the node also use this address, if a manager of its cluster answers there.
+    /// Adds an address to the managers that this node knows, as after the managers have moved.
+    /// Fails unless a manager of the node's cluster answers at the address.
     pub(crate) async fn add_manager_address(&self, address: &str) -> Result<()> {
         let node =
             self.running.load_full().context("this node is starting or stopping: try again")?;

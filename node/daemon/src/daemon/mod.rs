@@ -377,6 +377,8 @@ impl NodeContext {
             return Ok(None);
         }
 
+        // The raft group has removed this node, but the node is still a manager. It joins again
+        // with a new log.
         if self.has_former_log.load(Ordering::Relaxed) {
             former_log::set_aside(self.state.path())?;
             self.has_former_log.store(false, Ordering::Relaxed);
@@ -434,8 +436,9 @@ impl NodeContext {
         let has_seen_demotion = role == Some(NodeRole::Worker);
         match end {
             ManagerExit::Shutdown | ManagerExit::Failed(_) => {}
-            // The log stays until the node's next certificate shows whether it was demoted while it
-            // was away.
+            // A forced recovery may have removed this manager, and its log may then have writes
+            // that the cluster lacks. The log stays until the next certificate shows whether the
+            // node was only demoted.
             ManagerExit::Removed if !has_seen_demotion => {
                 self.has_former_log.store(true, Ordering::Relaxed)
             }

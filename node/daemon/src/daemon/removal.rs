@@ -84,7 +84,8 @@ pub(crate) fn prepare(state: &Path, configuration: &Configuration) -> Result<()>
         return Err(Rejected::Removed(removed).into());
     }
 
-    // A node that leaves gives up its log, and a log without its key file cannot be read.
+    // The raft log may have writes that the cluster lacks. It is kept unless the operator has told
+    // the node to leave, or the key file that decrypts the log is gone.
     let keeps_log = !is_leaving(state) && state.join(CERTIFICATES).exists();
     if keeps_log {
         super::former_log::set_aside(state)?;

@@ -45,6 +45,8 @@ impl WorkerClient {
                     let mut answer = pin!(channel.oneshot(request));
                     let answer = match timeout(SLOW_ANSWER_TIMEOUT, &mut answer).await {
                         Ok(answer) => answer,
+                        // The manager may be frozen. Later calls go to the next manager, while this
+                        // call keeps waiting.
                         Err(_) => {
                             give_up();
                             answer.await

@@ -162,14 +162,15 @@ impl NodeLifecycle {
         }
     }
 
-    /// Returns the error unless the process can outlive the end of its membership: with `--idle` it
-    /// waits for its next cluster, and a node that its cluster has forgotten joins again.
+    /// Decides whether the process goes on after its node has stopped with `error`, and returns the
+    /// error if not. A removed node with `--idle` goes on to wait for its next cluster. A node of
+    /// which the cluster has no record goes on to join again.
     fn continue_if_removed(&mut self, error: anyhow::Error) -> Result<()> {
         match error.downcast_ref() {
             Some(Rejected::Removed(_)) if !self.flags.idle => {
                 if let Some(reply) = self.left.take() {
-                    // A client has told a locked manager to leave. Its state is deleted as with
-                    // `--idle` before the process ends.
+                    // A client has told a locked manager to leave, and waits for the reply. The state must be
+                    // deleted before the process ends, and `prepare` does that for an idle node.
                     let as_idle = Configuration { idle: true, ..self.flags.clone() };
                     removal::prepare(self.links.state.path(), &as_idle)?;
                     reply.send(Ok(Default::default())).ok();
@@ -233,7 +234,8 @@ impl NodeLifecycle {
                         saved.save(state.path())?;
                     } else if !is_accepted && !removal::is_leaving(state.path()) {
                         removal::abandon(state.path())?;
-                        // The log of a failed attempt has no writes, so it is not set aside.
+                        // The log of a failed attempt has no writes worth keeping. With this mark,
+                        // it is deleted and not set aside.
                         removal::mark_leaving(state.path())?;
                     }
                     reply.send(Err(status)).ok();

@@ -45,7 +45,8 @@ impl Observable for ProcessLinks {
 
         let lacks_manager = *role.borrow() == NodeRole::Manager && sources.manager.load().is_none();
         match (sources.health().await, timeout(AGENT_TIMEOUT, agent.has_session()).await) {
-            // The agent may wait for the same disk.
+            // A stalled disk takes precedence, because it may also be the reason why the agent does
+            // not respond.
             (stalled @ NodeHealth::Stalled(_), _) => stalled,
             (_, Err(_)) => NodeHealth::Unresponsive("the agent does not respond"),
             (NodeHealth::Ready, Ok(false)) => {
@@ -110,6 +111,7 @@ async fn report_to_systemd(links: ProcessLinks) {
 fn notification(health: NodeHealth) -> Vec<NotifyState<'static>> {
     match health {
         NodeHealth::Ready => vec![NotifyState::Status("ready"), NotifyState::Watchdog],
+        // `Watchdog` keeps systemd from restarting the daemon, which would bring back no leader and no disk.
         NodeHealth::NotReady(reason) | NodeHealth::Stalled(reason) => {
             vec![NotifyState::Status(reason), NotifyState::Watchdog]
         }

@@ -105,17 +105,20 @@ pub async fn restore(options: RestoreOptions, configuration: &Configuration) -> 
     Ok(())
 }
 
-/// Reads the backup a second time, and writes the blobs of its images. The complete blobs of an
-/// earlier attempt stay.
+/// Writes the image blobs of a backup into the state directory, in a second pass over the file. The
+/// complete blobs of an interrupted restore are kept.
 fn restore_blobs(file: &Path, passphrase_file: &Path, state_dir: &Path) -> Result<()> {
     let no_quota = u64::MAX;
     let store = BlobStore::open(state_dir.join(IMAGES), no_quota);
-    // A partial blob has no size. It is deleted, because the backup has each from its beginning.
+    // Partial blobs, for which `size` is `None`, are deleted, because each blob is written from its
+    // beginning.
     store.retain(|digest, _| store.size(digest).is_some());
 
     let backup = fs::File::open(file)?;
     let passphrase = Passphrase::read(passphrase_file)?;
     let mut restorer = BlobRestorer { store, writer: None };
+    // `drop` discards the objects, which the first pass has read. The callback for blobs cannot
+    // fail, so it keeps its first error here.
     let mut outcome = Ok(());
     backup::read_with_blobs(backup, &passphrase, drop, |part| {
         if outcome.is_ok() {

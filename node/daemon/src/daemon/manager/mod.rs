@@ -288,8 +288,8 @@ async fn bind_listeners(node: &NodeContext) -> Result<(Option<ControlSocket>, Re
     Ok((socket, port))
 }
 
-/// Replaces a wildcard in the advertised address, which no node can join, with the data path
-/// address.
+/// Returns the address at which other nodes can join this manager. A wildcard such as `0.0.0.0` in
+/// `advertised` cannot be dialled, and is replaced with the IP that the node uses for overlay networks.
 fn reachable_address(node: &NodeContext, advertised: String) -> String {
     let is_wildcard = ip_of(&advertised).is_some_and(|ip| ip.is_unspecified());
     if is_wildcard && let Some((_, port)) = advertised.rsplit_once(':') {

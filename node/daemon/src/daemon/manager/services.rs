@@ -44,6 +44,7 @@ fn raft_reader(store: &Store, raft: &Address<RaftNode>) -> service::RaftReader {
     service::RaftReader { store: store.clone(), reads: raft.recipient(), status: raft.recipient() }
 }
 
+/// Opens this manager's store of image blobs, and creates the part that copies blobs between managers.
 pub(super) fn image_copies(
     node: &NodeContext,
     store: &Store,
@@ -51,7 +52,8 @@ pub(super) fn image_copies(
     directory: &MemberAddresses,
 ) -> anyhow::Result<service::ImageCopies> {
     let blobs = BlobStore::open(node.state.path().join(IMAGES), node.configuration.image_quota);
-    let (tls, clock) = (node.credentials.client_config()?, node.context.environment.clock.clone());
+    let tls = node.credentials.client_config()?;
+    let clock = node.context.environment.clock.clone();
     Ok(service::ImageCopies::new(blobs, raft_reader(store, raft), directory.clone(), tls, clock))
 }
 
@@ -61,8 +63,8 @@ pub(super) struct ListenerRoutes {
     pub(super) port: Routes,
 }
 
-/// Creates the service for backups. It reads the node's identity for each backup, because renewals
-/// replace it.
+/// Creates the service for backups. The node's certificate and key are read again for each backup,
+/// because a renewal replaces them.
 fn backup_service(
     node: &NodeContext,
     services: &Services,
@@ -90,7 +92,7 @@ impl ManagerRuntime {
     ) -> ListenerRoutes {
         let backups =
             backup_service(node, services, end.clone()).with_blobs(self.images.blobs.clone());
-        let stored = ClusterImagesServer::new(service::ImageCalls::new(
+        let cluster_images = ClusterImagesServer::new(service::ImageCalls::new(
             services.control.clone(),
             self.images.clone(),
             end,
@@ -113,7 +115,7 @@ impl ManagerRuntime {
             routes
                 .add_service(backups.clone())
                 .add_service(images.clone())
-                .add_service(stored.clone())
+                .add_service(cluster_images.clone())
                 .add_service(http.clone())
                 .add_service(local.clone())
         };
