@@ -142,7 +142,8 @@ pub(crate) async fn attach(
 }
 
 impl Drop for Attachment {
-    /// Tells the controller to look for the container from now on.
+    /// Marks the attachment as taken, so that its controller stops waiting for this API and follows
+    /// the container.
     fn drop(&mut self) {
         // An empty ID matches no container, so the controller finds the attachment unused.
         let taken = AttachmentState::Taken(self.container.take().unwrap_or_default());
@@ -152,8 +153,8 @@ impl Drop for Attachment {
     }
 }
 
-/// Waits until a container that has stopped has lost its attachments to overlay networks, for
-/// [`RELEASE_TIMEOUT`] at most. It keeps those to other networks until it is removed.
+/// Waits until a stopped container has lost its attachments to overlay networks, for [`RELEASE_TIMEOUT`] at
+/// most. Attachments to other networks are not awaited, because they last until the container is removed.
 pub(crate) async fn await_release(config: &Config, container: &str) {
     let taken = AttachmentState::Taken(container.to_owned());
     let is_released = |states: &BTreeMap<String, AttachmentState>| {

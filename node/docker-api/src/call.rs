@@ -92,8 +92,8 @@ impl ApiSocket {
         }
     }
 
-    /// Returns the socket of a task. All sockets that are made from `self` share its totals, so
-    /// that many tasks together cannot exhaust the daemon.
+    /// Returns the socket of a task. Besides its own limits, it shares overall limits with all
+    /// sockets that are made from `self`, so that many tasks together cannot exhaust the daemon.
     pub(crate) fn for_task(&self, task: String, role: SocketRole) -> Self {
         Self {
             api: self.api.clone(),
@@ -242,7 +242,8 @@ impl Call {
     /// Returns the control API if this socket has one.
     pub(crate) fn control_of(&self, member: Arc<ClusterMember>) -> Option<ControlApi> {
         let ApiSocket { is_viewer, lists, task, .. } = &*self.socket;
-        // The leader answers a worker's viewers, unless they are containers that are no tasks.
+        // A worker has to ask the leader, which answers only on behalf of tasks with the role
+        // viewer. A container that is no task therefore gets no control API on a worker.
         let is_known_viewer = *is_viewer && task.as_deref().is_none_or(SocketMount::is_of_task);
         let has_control = member.is_manager || is_known_viewer;
 

@@ -132,7 +132,8 @@ impl ListLimits {
         self.calls.take().await
     }
 
-    /// Counts an answer until the permit is dropped.
+    /// Reserves memory for an answer of this size until the permit is dropped. Fails if unread
+    /// answers use up the quota.
     pub(crate) fn reserve(&self, bytes: usize) -> Result<QuotaPermit> {
         self.bytes.try_take(bytes).ok_or_else(|| {
             Error::unavailable(

@@ -46,6 +46,8 @@ impl Quota {
         let amount = amount.min(self.max) as u32;
         let own = self.own.clone().try_acquire_many_owned(amount).ok()?;
 
+        // A small part of each socket's limit does not count against the total, so that other tasks
+        // cannot lock the socket out.
         let is_within_reserve = self.used() <= self.max / RESERVED_DIVISOR;
         let shared_amount = if is_within_reserve { 0 } else { amount };
         let shared = self.shared.clone().try_acquire_many_owned(shared_amount).ok()?;
@@ -79,6 +81,7 @@ mod tests {
     use super::*;
 
     const LIMIT: usize = 1_024;
+    /// What a socket can take without counting against the total: `LIMIT / RESERVED_DIVISOR`.
     const RESERVE: usize = 8;
 
     /// Takes single units until the quota refuses.
@@ -95,9 +98,11 @@ mod tests {
         let third = exhaust(&quota.sibling());
         let fourth = exhaust(&quota.sibling());
 
+        // The total is `SHARED_FACTOR` times the limit, which is enough for two sockets.
         assert_eq!(first.len(), LIMIT);
         assert_eq!(second.len(), LIMIT);
-        // The reserves of the first two sockets did not count against the total.
+        // The third socket gets its own reserve, and what is left of the total because the first
+        // two reserves did not count against it.
         assert_eq!(third.len(), RESERVE + 2 * RESERVE);
         assert_eq!(fourth.len(), RESERVE);
     }

@@ -288,5 +288,6 @@ async fn request_with_plain_quotes_is_answered_after_a_half_close() {
 
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await.unwrap();
+    // `fake_engine` has API version 1.41, and answers with the request line that it has received.
     assert!(answer.contains("GET /v1.41/images/json?filters={%22a%22:[]}"), "{answer}");
 }

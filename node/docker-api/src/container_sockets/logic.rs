@@ -41,7 +41,8 @@ pub(super) fn requested_role(body: &Value) -> Result<Option<SocketRole>> {
     }
 }
 
-/// Chooses the socket of a container. Its own label overrules the setting of the cluster.
+/// Chooses the socket of a container. The role that its label has `requested` overrules the setting
+/// of the cluster.
 pub(super) fn choose_socket(
     requested: Option<SocketRole>,
     setting: ClusterSetting,
@@ -52,6 +53,7 @@ pub(super) fn choose_socket(
         None => match setting {
             ClusterSetting::NoCluster | ClusterSetting::Enabled => SocketChoice::ThisApi,
             ClusterSetting::Disabled => SocketChoice::Engine,
+            // The cluster may have disabled this API for containers, so it is not handed out.
             ClusterSetting::Unknown => SocketChoice::EngineWithWarning,
         },
     }

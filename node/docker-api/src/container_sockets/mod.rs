@@ -64,6 +64,7 @@ impl Actor for ContainerSockets {
 impl Handler<OpenSocket> for ContainerSockets {
     type Result = AtomicResponse<Self, Result<()>>;
 
+    /// Opens a socket. `AtomicResponse` holds back the next message meanwhile, so no socket is created twice.
     fn handle(&mut self, OpenSocket(socket): OpenSocket, _: &mut Self::Context) -> Self::Result {
         AtomicResponse::new(Box::pin(wrap_future(self.clone().adopt_or_create(socket))))
     }
@@ -93,7 +94,8 @@ impl ContainerSockets {
             return Ok(());
         }
 
-        // The list comes first, so that it has no container that started with the new socket.
+        // The containers are listed before the socket is created, so that none is restarted that
+        // already has the new socket.
         let running = self.engine.get(self.api_version, "/containers/json").await?;
 
         let folder = &self.config.socket_folder;
@@ -118,8 +120,9 @@ impl ContainerSockets {
         }
     }
 
-    /// Opens the sockets that containers have ever got, at the start and then periodically. That
-    /// takes them over from an earlier daemon, and replaces a keeper that has ended.
+    /// Opens each shared socket whose file exists, at the start and then periodically. Opening
+    /// takes a socket over from an earlier daemon. It also replaces a dead `socket-keeper`, the
+    /// process that holds the socket open while the daemon restarts.
     async fn keep_open(self) {
         loop {
             for role in [SocketRole::Full, SocketRole::Viewer] {

@@ -54,6 +54,8 @@ pub(crate) async fn substitute(
     }
 }
 
+/// Returns what this node knows of `task-docker-api`, the setting that gives containers this API.
+/// The leader sends the setting to the node's container network.
 fn cluster_setting(config: &Config) -> ClusterSetting {
     if matches!(*config.state.borrow(), NodeState::Idle) {
         return ClusterSetting::NoCluster;
@@ -89,8 +91,8 @@ fn with_socket(body: &Value, socket: &SocketMount) -> Result<Option<Value>> {
     Ok(Some(changed))
 }
 
-/// Reverts [`substitute`] in an answer of the engine, because a client may create the container
-/// again from that answer.
+/// Reverts [`substitute`] in the engine's description of a container, so that the mounts show the path that
+/// the client has asked for. A client may create the container again from that description.
 pub(crate) fn restore(config: &Config, container: &mut Value) {
     let Some(original) = take_source_label(container) else { return };
 

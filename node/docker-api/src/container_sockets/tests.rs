@@ -54,6 +54,8 @@ fn new_socket_affects_only_the_containers_that_mount_its_path() {
     assert_eq!(containers_that_mount(&running, Path::new("/sockets/full")), ["a"]);
 }
 
+/// Each request for a new socket lists the containers of the engine, so the connections to the
+/// engine show how many requests the actor handles at once.
 #[tokio::test]
 async fn second_request_for_a_socket_waits_until_the_first_has_failed() {
     let folder = TempDir::new().unwrap();

@@ -15,6 +15,7 @@ pub(super) fn bearer_challenge(headers: &HeaderMap) -> Option<ChallengeParameter
 
 /// Finds the `Bearer` challenge in one header, which can offer several schemes.
 fn parse_bearer(header: &str) -> Option<ChallengeParameters> {
+    // Some registries omit required quotes, so an invalid header is parsed again with quotes added.
     let quoted = quote_values(header);
     let challenges = http_auth::parse_challenges(header)
         .or_else(|_| http_auth::parse_challenges(&quoted))

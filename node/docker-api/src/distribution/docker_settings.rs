@@ -50,8 +50,8 @@ impl<'a> DockerSettings<'a> {
     }
 }
 
-/// Whether all addresses of a host are in `ranges`. One is not enough, because the connection may
-/// go to any of them.
+/// Whether all addresses of a host are in `ranges`. A single match is not enough, because the
+/// connection may go to any address of the host.
 async fn is_within(host: &str, ranges: &[IpNet]) -> bool {
     if ranges.is_empty() {
         return false;

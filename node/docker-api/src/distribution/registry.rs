@@ -111,7 +111,9 @@ struct Registry {
     authorization: Option<Authorization>,
 }
 
-/// Returns the answer of `/distribution`. `folder` has Docker's `daemon.json` and `certs.d`.
+/// Looks up the digest and the platforms of an image, as the answer of `/distribution`. For Docker
+/// Hub, its mirrors are tried first. `folder` has Docker's `daemon.json` and `certs.d`, and `auth`
+/// is the client's login as JSON in Base64.
 pub(super) async fn inspect(folder: &Path, image: &str, auth: &str) -> Result<Value> {
     let ImageName { host, repository, reference } = ImageName::parse(image)?;
     let settings = DockerSettings::read(folder);
@@ -164,7 +166,8 @@ impl Registry {
     ) -> Result<Self> {
         let url = Url::parse(base_url).map_err(failed)?;
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-        // The settings have `HOST[:PORT]` as it is written, and `Url` drops a default port.
+        // This is the `HOST[:PORT]` of `https://HOST[:PORT]/`. It is cut from the text, because
+        // Docker's settings name a registry as it is written, and `Url` would drop `:443`.
         let authority = base_url.split('/').nth(2).unwrap_or_default();
 
         let is_listed = settings.is_listed_as_insecure(host, authority).await;
@@ -172,8 +175,8 @@ impl Registry {
             host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
         let is_insecure = is_loopback || is_listed || url.scheme() == "http";
 
-        let unchecked_host = is_insecure.then(|| host.to_owned());
-        let tls = client_config(&settings.certificate_folder(authority), unchecked_host)
+        let insecure_host = is_insecure.then(|| host.to_owned());
+        let tls = client_config(&settings.certificate_folder(authority), insecure_host)
             .map_err(failed)?;
         let mut client = Client::builder()
             .use_preconfigured_tls(tls)
@@ -251,7 +254,8 @@ impl Registry {
     /// Answers the challenge in a refusal, and keeps the authorization for the next requests.
     async fn log_in(&mut self, refusal: &Response) -> Result<()> {
         let asked_by = refusal.url().clone();
-        // Another host to which the registry has redirected gets only an anonymous token.
+        // The client's login is meant for the registry alone. If a redirection has led to another
+        // host, the login is dropped and the token is anonymous.
         if Url::parse(&self.url).map_err(failed)?.origin() != asked_by.origin() {
             self.login = Value::Null;
         }
@@ -308,6 +312,7 @@ impl Registry {
         let Some(realm) = challenge.get("realm") else {
             return Ok(basic);
         };
+        // The client has brought a token of its own, so the token service is not needed.
         if let Some(token) = self.login("registrytoken") {
             return Ok(Some(format!("Bearer {token}")));
         }
@@ -319,8 +324,9 @@ impl Registry {
         Ok(token.map(|token| format!("Bearer {token}")))
     }
 
-    /// Asks the token service at `realm` for a token, with the client's identity token if it has
-    /// one, and otherwise with the header `basic`.
+    /// Asks the token service at `realm` for a token. The request authenticates with the client's
+    /// `identitytoken`, an OAuth refresh token, or else with `basic`, the header with the user and
+    /// the password.
     async fn fetch_token(
         &self,
         realm: &str,

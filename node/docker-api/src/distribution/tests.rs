@@ -25,6 +25,7 @@ const CHALLENGES: [&str; 2] =
     [r#"Bearer realm="URL",service="s""#, r#"Basic realm="a", bearer Service=s, realm=URL"#];
 
 const INDEX: &str = r#"{"manifests":[{"platform":{"architecture":"arm64","os":"linux"}}]}"#;
+/// The SHA-256 of the text of `INDEX`.
 const INDEX_DIGEST: &str =
     "sha256:e48aca6c1d081f94b7734ae8c5fcf4033e06b06fa9a770a116abc0d802902229";
 
@@ -90,6 +91,7 @@ fn serve(challenge: &str, tls: Option<Arc<ServerConfig>>) -> SocketAddr {
 #[tokio::test]
 async fn registry_or_mirror_with_tokens_gives_the_digest_and_the_platforms() {
     let folder = TempDir::new().unwrap();
+    // The fake registry accepts only this login, which is `BASIC_LOGIN`, and has only the image `app:1`.
     let auth = URL_SAFE_NO_PAD.encode(r#"{"Username":"me","password":"secret"}"#);
 
     for challenge in CHALLENGES {
@@ -101,6 +103,7 @@ async fn registry_or_mirror_with_tokens_gives_the_digest_and_the_platforms() {
         let in_mirror = "app:1";
         for image in [&in_registry, in_mirror] {
             let found = inspect(folder.path(), image, &auth).await.unwrap();
+            // The fake registry serves `INDEX`, which lists this one platform.
             assert_eq!(found["Platforms"], json!([{ "architecture": "arm64", "os": "linux" }]));
             assert_eq!(found["Descriptor"]["digest"], INDEX_DIGEST);
         }
@@ -117,6 +120,7 @@ async fn client_without_a_login_gets_the_refusal_of_the_registry() {
         let refusal = inspect(folder.path(), &image, "").await.unwrap_err();
 
         assert_eq!(refusal.status, StatusCode::UNAUTHORIZED);
+        // "log in" is the reason that the fake registry gives in `answer`.
         assert_eq!(refusal.message, "the registry answers 401 Unauthorized: log in");
     }
 }
@@ -164,8 +168,8 @@ impl TlsCase {
             }
         }
 
-        let unchecked_host = self.is_insecure.then(|| address.ip().to_string());
-        let tls = client_config(folder.path(), unchecked_host).unwrap();
+        let insecure_host = self.is_insecure.then(|| address.ip().to_string());
+        let tls = client_config(folder.path(), insecure_host).unwrap();
         let client =
             reqwest::Client::builder().use_preconfigured_tls(tls).no_proxy().build().unwrap();
         client.get(format!("https://{address}")).send().await

@@ -25,15 +25,16 @@ struct RegistryVerifier {
     /// The root certificates of the machine, and the certificates in the registry's folder.
     trusted: Vec<CertificateDer<'static>>,
     /// The host of an insecure registry, whose certificate is not checked.
-    unchecked_host: Option<String>,
+    insecure_host: Option<String>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
 /// Returns the TLS settings from a registry's folder. The files `*.crt` and `*.pem` are trusted,
-/// and the first `NAME.cert` with its `NAME.key` identifies this client.
+/// and the first `NAME.cert` with its `NAME.key` identifies this client. The certificate of
+/// `insecure_host` is not checked.
 pub(super) fn client_config(
     folder: &Path,
-    unchecked_host: Option<String>,
+    insecure_host: Option<String>,
 ) -> Result<ClientConfig, Box<dyn Error>> {
     let files = sorted_files(folder);
     let files_of_type = |extension: &'static str| {
@@ -47,7 +48,7 @@ pub(super) fn client_config(
 
     let provider = ring::default_provider();
     let algorithms = provider.signature_verification_algorithms;
-    let verifier = RegistryVerifier { trusted, unchecked_host, algorithms };
+    let verifier = RegistryVerifier { trusted, insecure_host, algorithms };
     let builder = ClientConfig::builder_with_provider(provider.into())
         .with_safe_default_protocol_versions()?
         .dangerous()
@@ -62,7 +63,8 @@ pub(super) fn client_config(
     Ok(builder.with_client_auth_cert(read_certificates(certificate_path)?, key)?)
 }
 
-/// Lists a folder. A registry needs no folder, so one that cannot be read counts as empty.
+/// Lists the files in a registry's folder, sorted by name. The folder is optional, so it counts as
+/// empty if it cannot be read.
 fn sorted_files(folder: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(folder) else { return Vec::new() };
 
@@ -82,6 +84,7 @@ fn unreadable(path: &Path, error: impl Display) -> String {
 }
 
 impl ServerCertVerifier for RegistryVerifier {
+    /// Accepts a certificate for `name` that a trusted authority has signed, or that is itself trusted.
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -90,7 +93,9 @@ impl ServerCertVerifier for RegistryVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        if self.unchecked_host.as_deref() == Some(&name.to_str()) {
+        // As in Docker, an insecure registry, such as an entry of `insecure-registries`, may have
+        // any certificate. Other hosts to which it redirects are still checked.
+        if self.insecure_host.as_deref() == Some(&name.to_str()) {
             return Ok(ServerCertVerified::assertion());
         }
 
@@ -105,8 +110,10 @@ impl ServerCertVerifier for RegistryVerifier {
             self.algorithms.all,
         );
         match chain_check {
-            // A self-signed certificate is usually marked as an authority. rustls refuses that
-            // after it has checked the dates, and Go accepts it.
+            // Docker accepts a certificate that is itself among the trusted ones, while rustls
+            // refuses it in two cases. `Other`: the certificate is marked as an authority, as
+            // self-signed ones usually are. `UnknownIssuer`: its issuer is not trusted too. rustls
+            // checks the dates first, so an expired certificate still fails.
             Err(rustls::Error::InvalidCertificate(
                 CertificateError::Other(_) | CertificateError::UnknownIssuer,
             )) if self.trusted.contains(certificate) => {}

@@ -18,7 +18,8 @@ pub(crate) fn updated_service(stored: &ServiceSpec, sent: ServiceSpec) -> Servic
 
 /// Completes `sent` with the fields of `stored` that Docker's JSON cannot express.
 fn with_hidden_fields(stored: ServiceSpec, mut sent: ServiceSpec) -> ServiceSpec {
-    // A part that comes back as the client has seen it stays exactly as it is stored.
+    // `seen` is the stored spec as a client reads it in Docker's JSON. A part of `sent` that equals
+    // `seen` is unchanged, and stays exactly as it is stored.
     let seen: ServiceSpec = super::read(&super::to_value(stored.clone())).unwrap_or_default();
     if sent.task == seen.task {
         sent.task = stored.task;

@@ -1,4 +1,6 @@
 //! Shows containers in the networks of the cluster, and not in the helpers that carry them.
+//!
+//! A helper is a network that this node creates in the engine to stand for a network of the cluster.
 
 use axum::{extract::Request, response::Response};
 use http::StatusCode;
@@ -40,8 +42,8 @@ pub(super) async fn read(call: Call, mut request: Request) -> Result<Response> {
     Ok(response::streamed(response::JSON, futures_util::stream::iter([bytes]), memory))
 }
 
-/// Returns the path and the query for the engine. The engine knows the networks of the cluster only
-/// by their names, so a filter with the ID of such a network gets its name too.
+/// Returns the path and the query to send to the engine. The engine does not know the IDs of the cluster's
+/// networks, so for each such ID in the filter `network`, the name of the network is added.
 pub(super) async fn engine_target(call: &Call) -> Result<String> {
     let filters = call.filters().unwrap_or_default();
     let ids = filters.get("network");

@@ -33,7 +33,8 @@ const KINDS: [UsageKind; 4] = [
     UsageKind { list: "BuildCache", totals: "BuildCacheUsage", size: "/Size" },
 ];
 
-/// Answers with the engine's disk usage, and adds the totals if only the client knows them.
+/// Answers with the engine's disk usage. The totals are added if the client's API version expects
+/// them and the engine is too old to send them.
 pub(super) async fn read(call: Call, request: Request) -> Result<Response> {
     let answer = super::pass_on(&call, request).await?;
     if !ApiVersions::of(&call).await?.is_known_only_to_client(TOTALS_VERSION) {

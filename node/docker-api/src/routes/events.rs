@@ -1,4 +1,6 @@
 //! `/events`: those of the cluster and those of the engine.
+//!
+//! A helper is a network that this node creates in the engine to carry a network of the cluster.
 
 use std::{collections::BTreeMap, future::pending, sync::Arc, time::Duration};
 
@@ -116,7 +118,8 @@ fn carried_id(network: &Value) -> Option<Value> {
 }
 
 impl EngineEvents {
-    /// Subscribes to the engine's events and notes its helpers. After a failure, there is no body.
+    /// Subscribes to the engine's events, and notes which of its networks are helpers. After a
+    /// failure, `self.body` is not set.
     async fn connect(&mut self) {
         let call = &self.call;
         let engine = call.engine();
@@ -152,7 +155,9 @@ impl EngineEvents {
             }
 
             if let Some(network_id) = self.carried_by(&event).await {
-                // The cluster itself reports the creation and the removal of its networks.
+                // Of a helper's events, clients see only the connections and disconnections of
+                // containers, because the cluster itself reports creations and removals. The
+                // gateway bridge is hidden entirely.
                 let is_about_container = event["Actor"]["Attributes"]["container"].is_string();
                 if network_id == GATEWAY || !is_about_container {
                     continue;

@@ -47,8 +47,9 @@ fn is_predefined(network: &Network) -> bool {
     annotations.is_some_and(|annotations| annotations.labels.contains_key(PREDEFINED_LABEL))
 }
 
-/// Returns the network of the cluster that a helper carries. A worker cannot ask for it, so the
-/// description comes from a task of this node, or else from the helper itself.
+/// Describes the network of the cluster for which a helper stands in the engine. A worker cannot
+/// ask the managers, so the description comes from a task of this node in that network, or else
+/// from the helper itself.
 fn carried(call: &Call, mut helper: Value) -> Option<Value> {
     let id = helper["Labels"][NETWORK_LABEL].as_str().filter(|id| *id != GATEWAY)?.to_owned();
     let executor = &call.socket.api.config.executor;
@@ -102,7 +103,7 @@ pub(super) async fn shared(call: &Call) -> Result<Vec<Value>> {
         return Ok(networks.map(|network| json::to_value(NetworkResource(network))).collect());
     }
 
-    // The node is a worker, or has no leader.
+    // The node is a worker or has no leader, so it knows only the networks that have a helper in its engine.
     let local = of_engine(call, "/networks").await?;
     Ok(local.into_iter().filter_map(|network| carried(call, network)).collect())
 }

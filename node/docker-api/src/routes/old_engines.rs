@@ -1,5 +1,7 @@
 //! Requests of a newer API version than the engine has. The engine would ignore the options that it
 //! does not know, so each is translated, refused, or named in a warning.
+//!
+//! A version is given by its minor number: 44 stands for API version 1.44.
 
 use serde_json::{Map, Value};
 
@@ -164,14 +166,16 @@ fn adapt_endpoints(body: &mut Value, versions: ApiVersions) -> Result<Vec<String
         if first.as_ref() == Some(&name) {
             body["MacAddress"] = endpoint["MacAddress"].clone();
         } else {
-            // This is no error, because clients copy MAC addresses from an earlier container.
+            // The loss is only a warning, because clients copy MAC addresses from an earlier
+            // container without needing them.
             warnings.push(format!("in network {name}, {loss}"));
         }
     }
     Ok(warnings)
 }
 
-/// Leaves one network in the request for a container, and returns the others.
+/// Leaves only the first network in the request for a container, because an old engine accepts no
+/// more. Returns the other endpoints, which have to be connected after the creation.
 pub(super) fn take_further_endpoints(body: &mut Value) -> Map<String, Value> {
     let Some(first) = first_network(body) else { return Map::new() };
     let Some(Value::Object(endpoints)) = body.pointer_mut("/NetworkingConfig/EndpointsConfig")
@@ -201,6 +205,7 @@ mod tests {
         adapt_container(&mut request_with_subpath(), OLD_ENGINE).unwrap_err();
     }
 
+    /// The option `Subpath` exists since version 45.
     #[test]
     fn option_passes_if_the_engine_knows_it_or_the_client_does_not() {
         for versions in
@@ -213,6 +218,7 @@ mod tests {
         }
     }
 
+    /// `OLD_ENGINE` knows neither option. Only `StartInterval` has a value, and causes the warning.
     #[test]
     fn dispensable_option_causes_a_warning_unless_it_is_empty() {
         let original =
@@ -241,6 +247,7 @@ mod tests {
         assert_eq!(body["MacAddress"], "2");
     }
 
+    /// The option `GwPriority` exists since version 48.
     #[test]
     fn endpoint_option_that_the_engine_would_ignore_is_refused() {
         let mut body = json!({

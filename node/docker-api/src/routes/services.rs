@@ -101,11 +101,13 @@ fn set_credentials(call: &Call, spec: &mut ServiceSpec, earlier: Option<&Service
     };
 }
 
-/// Returns the warnings that `swarmctl` prints for the same change.
+/// Returns the warnings about a change of a service from `before` to `after`, the same that
+/// `swarmctl` prints.
 async fn warnings(control: &ControlApi, before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
     let mut warnings = spec_warnings::new_warnings(before, after);
 
-    // `docker service scale` cannot be told from a deployment, which must not be refused.
+    // A new number of replicas is ignored for an autoscaled service. That is only a warning, because
+    // `docker service scale` sends the same request as `docker stack deploy`, which must not fail.
     let scales_autoscaled_service = !after.autoscale.is_empty() && before.mode != after.mode;
     if scales_autoscaled_service && let Some(kept) = before.replicas() {
         warnings.push(format!(

@@ -13,7 +13,8 @@ use crate::{
     response::{self, JSON},
 };
 
-/// Refuses a container name with which the engine could read the path differently from this API.
+/// Refuses a container name with special characters or a leading dot. With a name such as `..`, the
+/// engine could resolve the path to an endpoint that viewers must not reach.
 fn check_name(call: &Call) -> Result<()> {
     let is_name = |one: char| one.is_ascii_alphanumeric() || "-_.".contains(one);
     let is_plain = call.id.chars().all(is_name) && !call.id.starts_with('.');

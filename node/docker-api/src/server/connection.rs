@@ -82,7 +82,8 @@ pub(crate) async fn accept(
             }
         };
 
-        // A connection above the limit gets no socket, and so an error as its answer.
+        // A connection above the limit is served without an `ApiSocket`, which answers it with an
+        // error. If there are too many such refusals too, the connection is closed.
         let admission = match socket.connections.try_take(1) {
             Some(place) => Some((place, Some(socket.clone()))),
             None => refusals.try_take(1).map(|place| (place, None)),
@@ -190,6 +191,7 @@ impl ClientStream {
 }
 
 impl AsyncRead for ClientStream {
+    /// Reads the client's bytes, with the characters escaped that hyper would refuse in a request line.
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -200,7 +202,9 @@ impl AsyncRead for ClientStream {
             ready!(this.poll_fill(context, buffer))?;
         }
 
-        // hyper abandons a request when the input ends, so the end waits for the answer.
+        // A client such as `nc` closes its sending side and still expects an answer. hyper abandons
+        // a request when the input ends, so the end is reported late. After an upgrade, the end
+        // belongs to the other protocol and is reported at once.
         let has_input_ended = this.unread.is_empty();
         if has_input_ended && !this.lines.is_upgraded() && this.can_client_receive() {
             let delay = this.half_closed.get_or_insert_with(|| Box::pin(sleep(HALF_CLOSE_TIMEOUT)));

@@ -36,7 +36,8 @@ pub(super) struct RequestLines {
 }
 
 impl RequestLines {
-    /// Whether the client may have left HTTP.
+    /// Whether the further bytes may be no HTTP, after an `Upgrade` header or an invalid length.
+    /// They pass unchanged.
     pub(super) fn is_upgraded(&self) -> bool {
         self.expected == Expected::Anything
     }
@@ -132,7 +133,9 @@ fn needs_escape(byte: u8) -> bool {
     b"\"#<>`".contains(&byte) || !byte.is_ascii()
 }
 
-/// Returns what follows a header. As in HTTP, chunks take precedence over a length.
+/// Returns what is expected after the header `name`, given the `framing` from the earlier headers.
+/// As in HTTP, chunks take precedence over a length. After an upgrade or an invalid length, no
+/// further request line can be found.
 fn after_header(framing: BodyFraming, name: &str, value: &str) -> Expected {
     match name {
         "content-length" if framing != BodyFraming::Chunked => match value.trim().parse() {

@@ -1,4 +1,5 @@
-//! Asks the cluster for the attachment of a container to one of its networks.
+//! Asks the cluster for an attachment: a task that prepares a network of the cluster on this node,
+//! and reserves an address in it for a container.
 
 use node_containers::TASK_LABEL;
 use protocol::{docker_api::NAME_SERVERS_OPTION, wire::NetworkAttachmentConfig};
@@ -45,7 +46,9 @@ pub(super) async fn attach_if_shared(
     found(attach(&call.socket.api.config, &member, key, wanted).await)
 }
 
-/// Whether `network` is a network mode, or exactly names a network of the engine that is no helper.
+/// Whether the engine handles `network` alone: it is a mode such as `host`, or the whole name or ID
+/// of one of the engine's own networks. A helper, which stands in the engine for a network of the
+/// cluster, does not count.
 async fn is_of_engine(call: &Call, network: &str) -> Result<bool> {
     if BUILT_IN.contains(&network) || network.starts_with("container:") {
         return Ok(true);
@@ -64,14 +67,16 @@ impl JoiningContainer<'_> {
     /// Returns the key by which the cluster knows the container. All its attachments need the same
     /// key, so that the container can resolve the names of all its networks.
     fn key(&self) -> &str {
-        // The container of a task has the task's ID at the end of its name.
+        // The container of a task is known by the task's ID. The name is checked too, because any
+        // container can have a copy of the label.
         if let Some(task_id) = self.container["Config"]["Labels"][TASK_LABEL].as_str()
             && self.name().ends_with(task_id)
         {
             return task_id;
         }
 
-        // An attachment from the creation of a container cannot have its ID, so it has the name.
+        // Before its creation, a container has no ID and is known by its name. If an attachment
+        // from that time still exists, later attachments must use the name too.
         let id = text(&self.container["Id"]);
         let was_attached_at_creation =
             endpoints(self.container).any(|(_, endpoint)| has_lasting_address(endpoint));
@@ -106,8 +111,9 @@ impl JoiningContainer<'_> {
         aliases
     }
 
-    /// Returns the name servers that the client has asked for. If the router has replaced them in
-    /// `HostConfig`, the request in an endpoint still has them.
+    /// Returns the name servers that the client has asked for. If this API has replaced them in
+    /// `HostConfig` with the router of an overlay network, they are read from the client's request
+    /// that an endpoint stores.
     fn name_servers(&self) -> Vec<String> {
         let replaced = endpoints(self.container)
             .find_map(|(_, endpoint)| EndpointRequest::of(endpoint)?.name_servers);
@@ -115,7 +121,8 @@ impl JoiningContainer<'_> {
     }
 }
 
-/// Whether an endpoint has an address, and no request from which a start would renew the address.
+/// Whether an endpoint keeps one address until its container is removed. Other endpoints store the
+/// client's request, from which each start gets a new address.
 fn has_lasting_address(endpoint: &Value) -> bool {
     endpoint["IPAMConfig"]["IPv4Address"].is_string() && EndpointRequest::of(endpoint).is_none()
 }

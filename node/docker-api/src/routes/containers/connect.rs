@@ -42,6 +42,8 @@ pub(crate) async fn connect(call: Call, JsonBody(body): JsonBody) -> Result<()> 
         let address = if is_running { network.address } else { None };
         endpoint = EndpointRequest::new(&network.id, &endpoint, None).endpoint(address);
     }
+    // An attachment without a container is soon released. That suits a stopped container in an
+    // overlay network, which gets a new attachment at its next start.
     if is_running || !is_overlay {
         attachment.container = Some(text(&container["Id"]).to_owned());
     }
@@ -49,8 +51,8 @@ pub(crate) async fn connect(call: Call, JsonBody(body): JsonBody) -> Result<()> 
     join(&call, &container["Id"], &network.name, endpoint).await.map(drop)
 }
 
-/// Disconnects a container. The ID of a network of the cluster is replaced by its name, because
-/// the engine knows only the name.
+/// Disconnects a container. If the client gives the ID of a network of the cluster, the engine needs the name
+/// instead. The name comes from the helper, the engine's network that stands for the cluster's network.
 pub(crate) async fn disconnect(call: Call, JsonBody(body): JsonBody) -> Result<()> {
     let mut name = call.id.clone();
     if find_local(&call, &name).await?.is_none()
@@ -59,7 +61,8 @@ pub(crate) async fn disconnect(call: Call, JsonBody(body): JsonBody) -> Result<(
         helper["Name"].as_str().unwrap_or_default().clone_into(&mut name);
     }
 
-    // The helper may be gone if the container has stopped, but its endpoint still has the ID.
+    // The helper may be gone if the container has stopped, but the container's endpoint still has
+    // the network's ID.
     let container = inspect(&call, text(&body["Container"])).await.unwrap_or_default();
     let name = network_name_by_id(&container, &name).unwrap_or(&name);
 

@@ -39,6 +39,8 @@ pub(crate) async fn create(call: Call, JsonBody(mut body): JsonBody) -> Result<R
         post(&call, call.target(), &body).await?
     };
 
+    // A lasting attachment stays with the container until its removal. The other attachments have
+    // only prepared their networks, and each start gets new ones.
     for attachment in attachments.iter_mut().filter(|attachment| attachment.is_lasting) {
         attachment.container = Some(text(&created["Id"]).to_owned());
     }
@@ -64,8 +66,8 @@ async fn create_then_join(call: &Call, mut body: Value) -> Result<Value> {
     Ok(created)
 }
 
-/// Has the cluster prepare its networks that a request names, and changes the request to use them.
-/// The returned attachments keep these networks on the engine while the container is created.
+/// Prepares on the engine each network of the cluster that a request names, and changes the request to use
+/// these networks. The returned attachments keep the networks on the engine while the container is created.
 async fn prepare_networks(call: &Call, body: &mut Value) -> Result<Vec<Attachment>> {
     let container = planned_container(call, body);
     let mut networking = Networking {
@@ -81,7 +83,8 @@ async fn prepare_networks(call: &Call, body: &mut Value) -> Result<Vec<Attachmen
             is_fixed.then_some(JoiningContainer { container: &container, endpoint: &endpoint });
         match attach_if_shared(call, &name, joining).await? {
             Some(mut attachment) => {
-                // A network of one node has no address to release between two starts.
+                // A lasting attachment stays while the container is stopped. Outside overlay
+                // networks every attachment lasts, because it has no address to release.
                 attachment.is_lasting = is_fixed || attachment.network.address.is_none();
                 networking.add_shared(&name, endpoint, attachment);
             }
@@ -105,7 +108,8 @@ fn planned_container(call: &Call, body: &Value) -> Value {
     json!({ "Name": name, "Config": body, "HostConfig": body["HostConfig"] })
 }
 
-/// Returns the endpoints of a request by network. A network that only `NetworkMode` names has null.
+/// Returns the endpoints of a request by network. If only `NetworkMode` names a network, its
+/// endpoint is JSON null.
 fn requested_endpoints(body: &Value) -> Map<String, Value> {
     let mut endpoints =
         body["NetworkingConfig"]["EndpointsConfig"].as_object().cloned().unwrap_or_default();
@@ -117,8 +121,8 @@ fn requested_endpoints(body: &Value) -> Map<String, Value> {
     endpoints
 }
 
-/// Whether an endpoint must not be replaced at each start. An engine that keeps MAC addresses in
-/// endpoints would forget the requested MAC address.
+/// Whether a container must keep one endpoint until its removal. Usually each start replaces the
+/// endpoint, but newer engines store a requested MAC address there, and would lose it.
 async fn needs_fixed_endpoint(call: &Call, body: &Value, endpoint: &Value) -> Result<bool> {
     let has_mac =
         !text(&endpoint["MacAddress"]).is_empty() || !text(&body["MacAddress"]).is_empty();
@@ -149,7 +153,8 @@ impl Networking {
             self.mode.clone_from(&network.name);
         }
 
-        // The mode can name a network by its ID, and the endpoints by its name.
+        // A network occurs twice if `NetworkMode` has its ID and an endpoint has its name. The null
+        // entry of the mode must not replace that endpoint.
         let is_duplicate = endpoint.is_null() && self.endpoints.contains_key(&network.name);
         if is_duplicate {
             return;
@@ -162,8 +167,9 @@ impl Networking {
         self.attachments.push(attachment);
     }
 
-    /// Returns the endpoint in an overlay network. It usually has only the client's request, from
-    /// which each start gets an address. A lasting one has its address and no request.
+    /// Returns the endpoint for the engine in an overlay network. Usually the endpoint only stores
+    /// the client's request, from which each start gets an address. With a lasting attachment, the
+    /// endpoint has its address now and stores no request, so that starts leave it alone.
     fn overlay_endpoint(&self, requested: &Value, attachment: &Attachment) -> Value {
         let network = &attachment.network;
         let request = EndpointRequest::new(&network.id, requested, Some(self.name_servers.clone()));
@@ -182,8 +188,8 @@ impl Networking {
         self.attachments.iter().map(|attachment| &attachment.network)
     }
 
-    /// Whether the container needs the gateway network as its way out, because it is in no network
-    /// of the engine.
+    /// Whether the container needs the gateway bridge to reach the outside: it is only in networks
+    /// of the cluster, and at least one of them asks for the bridge.
     fn needs_gateway(&self) -> bool {
         let is_shared = |name: &String| self.shared_networks().any(|network| network.name == *name);
         self.endpoints.keys().all(is_shared)

@@ -36,6 +36,7 @@ async fn post(call: &Call, target: &str, body: &Value) -> Result<Value> {
     call.engine().json(call.version, Method::POST, target, Some(body)).await
 }
 
+/// Has the engine connect a container to a network. `container` is the ID, as a JSON string.
 async fn join(call: &Call, container: &Value, network: &str, endpoint: Value) -> Result<Value> {
     let body = json!({ "Container": container, "EndpointConfig": endpoint });
     post(call, &format!("/networks/{}/connect", escaped(network)), &body).await

@@ -36,12 +36,14 @@ async fn attach_and_start(call: Call, request: Request) -> Result<Response> {
     // The engine reports a missing container itself when it gets the request.
     let container = inspect(&call, &call.id).await.unwrap_or_default();
     let attachments = attach_stopped(&call, &container).await;
-    // The client waits for the removal that follows a failed start.
+    // After a failed start, `docker run --rm` waits for the removal of the container. The engine
+    // never gets this start, so this API has to remove the container.
     if attachments.is_err() && container["HostConfig"]["AutoRemove"] == true {
         discard(&call, &container["Id"]).await;
     }
 
-    // Once the attachments are dropped, their controllers expect a running container.
+    // The attachments must live until the engine has answered. Once they are dropped, the addresses
+    // of a container that does not run are released.
     let _until_started = attachments?;
     pass_on(&call, request).await
 }
@@ -53,7 +55,8 @@ async fn attach_stopped(call: &Call, container: &Value) -> Result<Vec<Attachment
         return Ok(Vec::new());
     }
 
-    // While its last attachment is released, a container briefly lacks the endpoint.
+    // Releasing the address of the previous run briefly removes the container's endpoint. The
+    // container is therefore inspected again after the release.
     let id = &container["Id"];
     await_release(&call.socket.api.config, text(id)).await;
     let container = &inspect(call, text(id)).await?;
@@ -67,7 +70,8 @@ async fn attach_stopped(call: &Call, container: &Value) -> Result<Vec<Attachment
         }
     }
 
-    // The gateway may have been replaced since the last start.
+    // The gateway bridge may have been created again since the last run, and the old endpoint would
+    // name a network that is gone.
     let has_gateway = endpoints(container).any(|(network, _)| network == GATEWAY);
     if has_gateway && container["State"]["Status"] == "exited" {
         replace_endpoint(call, id, GATEWAY, json!({})).await?;
@@ -95,7 +99,8 @@ async fn attach_endpoint(
     request.network_id.clone_from(&attachment.network.id);
     let endpoint = request.endpoint(attachment.network.address);
     if let Err(error) = replace_endpoint(call, id, network, endpoint).await {
-        // The container must keep its request for the next start.
+        // The old endpoint may be gone already. An endpoint without an address keeps the client's
+        // request for the next start.
         join(call, id, network, request.endpoint(None)).await.ok();
         return Err(error);
     }
