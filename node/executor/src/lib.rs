@@ -34,7 +34,7 @@ pub struct NodeExecutor {
     processes: Box<dyn Executor>,
     containers: Box<dyn Executor>,
     volumes: Option<Rc<NodeVolumes>>,
-    /// The container network, and what keeps the containers of the engine from it.
+    /// The container network, and the check that tells why the engine's containers cannot join that network.
     network: Option<(NodeNetwork, EngineObstacle)>,
 }
 
@@ -60,11 +60,13 @@ impl NodeExecutor {
         Self { network: Some((network, engine)), ..self }
     }
 
-    /// Describes the machine with the labels of its data path.
+    /// Describes the machine, and adds the labels about its overlay networks. The labels include
+    /// the obstacle, if any, that keeps the engine's containers out of these networks.
     fn describe_network(
         &self,
     ) -> LocalBoxFuture<'static, Result<wire::NodeDescription, ExecutorError>> {
-        let (kind, machine) = (self.kind, self.describe_machine());
+        let kind = self.kind;
+        let machine = self.describe_machine();
         let Some((network, obstacle)) = self.network.clone() else { return machine };
         Box::pin(async move {
             let mut machine = machine.await?;
@@ -78,10 +80,12 @@ impl NodeExecutor {
         })
     }
 
+    /// Describes the machine, together with its engine unless the node runs only processes.
     fn describe_machine(
         &self,
     ) -> LocalBoxFuture<'static, Result<wire::NodeDescription, ExecutorError>> {
-        let (kind, machine) = (self.kind, self.processes.describe());
+        let kind = self.kind;
+        let machine = self.processes.describe();
         if kind == ExecutorKind::Process {
             return machine;
         }
@@ -91,6 +95,7 @@ impl NodeExecutor {
 }
 
 impl Executor for NodeExecutor {
+    /// Describes the node to the managers: its machine and network, and its CSI plugins, version and devices.
     fn describe(&self) -> LocalBoxFuture<'static, Result<wire::NodeDescription, ExecutorError>> {
         let machine = self.describe_network();
         let Some(volumes) = self.volumes.clone() else { return machine };
@@ -108,6 +113,7 @@ impl Executor for NodeExecutor {
         Some(Box::pin(usage::measure(tasks)))
     }
 
+    /// Removes what the container network has created on the machine, when the node leaves its cluster.
     fn leave(&self) -> LocalBoxFuture<'static, ()> {
         let network = self.network.clone();
         Box::pin(async move {
@@ -117,7 +123,9 @@ impl Executor for NodeExecutor {
         })
     }
 
-    /// The selected executor refuses what it cannot run.
+    /// Returns a task's controller from the executor for processes or for containers. A node with
+    /// only one kind gives every task to that executor, which refuses what it cannot run. Mounts of
+    /// cluster volumes get their paths on this node first.
     fn controller(
         &self,
         task: &wire::Task,
@@ -133,8 +141,8 @@ impl Executor for NodeExecutor {
         }
     }
 
-    /// Also removes the known tasks that an earlier daemon has started with another `ExecutorKind`
-    /// and that this daemon does not run.
+    /// Removes all tasks except the `known` tasks. An executor that this daemon does not use keeps no task at
+    /// all, because an earlier daemon with another `ExecutorKind` may have left tasks there.
     fn retain(
         &self,
         known: BTreeSet<TaskId>,
@@ -150,7 +158,7 @@ impl Executor for NodeExecutor {
     }
 }
 
-/// Whether a task has an image other than that of the host, or stands for a container.
+/// Whether a task needs the engine: its image is not `host`, or it attaches a user's container to a network.
 fn is_container(task: &wire::Task) -> bool {
     match task.spec.as_ref().and_then(|spec| spec.runtime.as_ref()) {
         Some(Runtime::Container(container)) => !is_host(&container.image),

@@ -129,8 +129,8 @@ async fn finish(tar: &mut Child, accepted_codes: &[i32]) -> Result<(), StorageEr
     }
 }
 
-/// Sends the archive of a directory, without its sockets. The last part is returned and not sent:
-/// it makes the archive valid, and the caller may have more to check.
+/// Sends the archive of a directory, without the sockets in the directory. The last part, whose checksum
+/// makes the archive valid, is returned and not sent, so that the caller can still fail the transfer.
 pub(super) async fn pack(
     directory: &Path,
     changes: FileChanges,
@@ -162,6 +162,7 @@ async fn send_parts(
         let mut data = BytesMut::with_capacity(PART_BYTES_MAX);
         pipe.read_buf(&mut data).await.map_err(failed)?;
 
+        // At the end of the pipe, `data` is empty, and only an empty part gets the checksum.
         let part = checksum.part(data.freeze());
         if part.checksum.is_some() {
             return Ok(part);
@@ -191,7 +192,8 @@ pub(super) async fn unpack(
 }
 
 /// Verifies the parts of an archive and passes them to tar. Returns whether tar has got a complete
-/// archive. An incomplete one is no error here, so that the message of tar takes precedence.
+/// archive, which ends with a run of zeros. An incomplete archive is no error here, so that tar's
+/// own message takes precedence.
 async fn write_parts(
     mut parts: mpsc::Receiver<ArchivePart>,
     mut pipe: ChildStdin,
@@ -235,7 +237,8 @@ mod tests {
     }
 
     impl Delivery {
-        /// Creates the folders, and takes what a script prints there as the archive.
+        /// Runs a script in a new directory with the folders `volume` and `outside` and the file
+        /// `file`. The output of the script is the archive.
         async fn of(script: &str) -> Self {
             let top = tempfile::tempdir().unwrap();
             let script = format!("mkdir volume outside; echo text > file; {script}");

@@ -90,8 +90,8 @@ impl NodeVolumes {
         (volumes, result)
     }
 
-    /// Lists volumes as [`Self::list`] does, but fails if any executor does, so that a volume which
-    /// is not listed does not exist.
+    /// Lists volumes as [`Self::list`] does, but fails if any executor fails. The caller can
+    /// therefore conclude that a volume which is not listed does not exist.
     async fn list_completely(
         &self,
         executor: &str,
@@ -173,6 +173,8 @@ impl NodeStorage for NodeVolumes {
         Box::pin(async move { volumes.run_transfer(request, parts, output).await })
     }
 
+    /// Lists the volumes that tasks have created and the volumes in `request.names`, or with `only_names`
+    /// just the named volumes. The error of one executor is returned beside the volumes of the other.
     fn list_local(
         &self,
         request: ListLocalVolumesRequest,

@@ -1,5 +1,6 @@
-//! Receives a local volume. Its archive is unpacked beside the volume, and renamed when it is on
-//! the disk, so a crash never leaves a volume with part of the content.
+//! Receives a local volume. The archive is unpacked into a staging directory, which replaces the
+//! volume's directory once all files are on the disk. A crash therefore never leaves a volume with
+//! part of the content.
 
 use std::{
     collections::BTreeMap,
@@ -50,12 +51,14 @@ struct StagingGuard {
 }
 
 impl Drop for StagingGuard {
+    /// Deletes the staging directory on another thread, and only then lets the next transfer begin.
     fn drop(&mut self) {
         let path = self.path.clone();
         let turn = self.turn.take();
 
         spawn_blocking(move || {
-            // The killed tar may have created one more file during the first attempt.
+            // A cancelled transfer kills its tar, which may still create a file and so make the
+            // first deletion fail.
             if delete(&path).is_err() {
                 thread::sleep(DELETE_RETRY_DELAY);
                 delete(&path).ok();
@@ -148,6 +151,8 @@ impl NodeVolumes {
             return Err(StorageError("it is receiving another volume: try again later".to_owned()));
         };
 
+        // The directory is inside a temporary volume of the same executor, so that a rename can
+        // move it into place.
         let incoming = self.create(&volume.executor, INCOMING, &BTreeMap::new()).await?;
         let staging = StagingGuard { path: incoming.join("data"), turn: Some(turn) };
         on_disk(&staging.path, create_empty).await?;
@@ -218,8 +223,8 @@ async fn on_disk<T: Send + 'static>(
     result.map_err(|error| failed(path, &error))
 }
 
-/// Moves a directory to a path that is free or an empty directory. It does not use [`on_disk`]:
-/// another thread could still rename after the session has ended.
+/// Moves a directory to a path that is free or an empty directory. The rename runs on this thread,
+/// because with [`on_disk`] it could still happen after the transfer has been cancelled.
 fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
     fs::rename(from, to).map_err(|error| failed(to, &error))
 }

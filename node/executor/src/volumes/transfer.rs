@@ -39,6 +39,8 @@ impl NodeVolumes {
             Action::MeasureSpace => Output::ByteCount(self.free_bytes(&volume).await?),
             Action::SendLive => Output::Archive(self.send_live(&volume, &output).await?),
             Action::Send => Output::Archive(self.send_unused(&volume, &output).await?),
+            // There is an answer only if the volume had files, which have moved to the new volume
+            // `aside_name`.
             Action::Receive => match self.receive(&volume, aside_name, parts).await? {
                 Some(set_aside) => Output::Volume(set_aside),
                 None => return Ok(()),
@@ -48,8 +50,8 @@ impl NodeVolumes {
         Ok(())
     }
 
-    /// Returns the executor whose volume a request means. If the request names none, that is the
-    /// engine on a node that uses one.
+    /// Returns the executor whose volume a request means. If the request names no executor, the
+    /// engine is preferred, and a node without an engine uses the executor for processes.
     async fn select_executor(&self, wanted: &str) -> Result<&'static str, StorageError> {
         match (wanted, &self.containers) {
             (ANY_EXECUTOR | DOCKER, Some(engine)) if engine.is_available().await? => Ok(DOCKER),
@@ -107,7 +109,8 @@ impl NodeVolumes {
     }
 }
 
-/// Checks the names of the volumes in a request, because they become parts of paths.
+/// Checks the names of the volumes in a request, because they become parts of paths. `aside_name`
+/// is for the volume that gets the replaced files, and `INCOMING` is reserved for unpacking.
 fn check_names(name: &str, aside_name: Option<&str>) -> Result<(), StorageError> {
     if is_name(name) && name != INCOMING && aside_name.is_none_or(is_name) {
         return Ok(());
@@ -115,7 +118,7 @@ fn check_names(name: &str, aside_name: Option<&str>) -> Result<(), StorageError>
     Err(StorageError(format!("a volume cannot have the name {name:?}")))
 }
 
-/// Fails if a task or another container has a volume open, and names it.
+/// Fails if a task or another container has a volume open. The error names that task or container.
 pub(super) fn check_unused(volume: &LocalVolume) -> Result<(), StorageError> {
     if !volume.is_open {
         return Ok(());
