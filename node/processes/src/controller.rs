@@ -95,6 +95,7 @@ impl Controller for ProcessController {
         Some(self.process.status())
     }
 
+    /// Returns the ports of the task, with the addresses of the relays through which other nodes reach them.
     fn port_status(&self) -> Option<wire::PortStatus> {
         let Some(relays) = self.forwarding.as_ref().and_then(|forwarding| forwarding.relays())
         else {

@@ -53,8 +53,8 @@ pub(super) struct TaskRelays {
 }
 
 impl TaskRelays {
-    /// Returns the relays that the ports of a task need. One that is unavailable is left out, and
-    /// the task runs without it.
+    /// Returns the relays that the ports of a task need. An unavailable relay is only logged, so
+    /// that the task still runs.
     fn of(task_id: &str, ports: &[TaskPort], ingress: &Ingress) -> Self {
         let warn = |error: &io::Error| {
             tracing::warn!(task_id, %error, "relay unavailable, task gets no connections");
@@ -113,8 +113,8 @@ impl TaskForwarding {
         })
     }
 
-    /// The relays that the task reports. One that has ended reports none, so that another relay of
-    /// the next daemon does not change its status.
+    /// Returns the relays for the status of the task, or `None` if the task has ended. The next
+    /// daemon may have other relay addresses, which must not change the status of an ended task.
     pub(super) fn relays(&self) -> Option<TaskRelays> {
         let has_ended = matches!(self.directory.read::<Exit>(), Ok(Some(_)));
         if has_ended { None } else { Some(self.relays) }
