@@ -174,8 +174,8 @@ impl TaskDirectory {
         self.path.join(SWEPT).exists()
     }
 
-    /// Records that a shutdown of the machine ends the task, which has then failed with any exit
-    /// code.
+    /// Records that a shutdown of the machine ends the task. The task then counts as failed even if
+    /// it exits with 0.
     pub fn mark_interrupted(&self) {
         File::create(self.path.join(INTERRUPTED)).ok();
     }

@@ -241,7 +241,7 @@ impl Task<'_> {
 
             let received = take_signals(self.signals);
             let asked = received.contains(&STOP_REQUEST);
-            // The daemon has a signal of its own, so SIGTERM means that the machine shuts down.
+            // The daemon stops a task with `STOP_REQUEST`, so a SIGTERM means that the machine shuts down.
             if received.contains(&Signal::TERM) {
                 shutdown_began = Some(clock::monotonic());
             }
