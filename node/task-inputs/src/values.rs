@@ -19,7 +19,8 @@ pub const OUT_OF_MEMORY: &str = "out of memory, killed at the memory limit";
 /// The error of a task that exited with 0 because its machine shut down.
 pub const INTERRUPTED: &str = "task: interrupted by a shutdown of its machine";
 
-/// Returns one variable per kind, with the names or the number of the assigned resources.
+/// Returns an environment variable for each kind of assigned resource, with the names or the
+/// number: `DOCKER_RESOURCE_GPU=a,b` or `DOCKER_RESOURCE_SSD=2`.
 pub fn generic_resources(resources: &[wire::GenericResource]) -> impl Iterator<Item = String> {
     let mut kinds: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for resource in resources.iter().filter_map(|resource| resource.resource.as_ref()) {
