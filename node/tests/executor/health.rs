@@ -251,6 +251,8 @@ async fn check_that_the_task_itself_prevents_fails() {
     assert_eq!(end(&task).await, unhealthy(&failure), "its folder is gone");
 }
 
+/// The limit `nproc` counts all processes of a user. A second task of the same arbitrary user
+/// exceeds the first task's limit, so the first task's health check can no longer run.
 #[tokio::test]
 #[cfg_attr(not(feature = "root-tests"), ignore = "needs root: --features root-tests")]
 async fn check_over_the_process_limit_of_its_user_fails() {
@@ -295,14 +297,16 @@ const LEAKED_PER_CHECK: usize = 3;
 
 /// Returns a health check that leaves processes behind, and appends their IDs to `pid_file`.
 fn leaking_check(pid_file: &Path, tracking: Tracking) -> String {
-    let forget = match tracking {
+    let clear_env = match tracking {
         Tracking::Environment => "",
         Tracking::ControlGroup => "env -i",
     };
 
-    // The first process stays in the session of the check; the second is a child of a third one.
+    // Three processes stay: a `sleep` in the session of the check (its ID is in `FILE.mine`), and a
+    // shell in a new session with another `sleep` (`FILE.next`). `env -i` clears their environment,
+    // so that only the control group reveals these two.
     format!(
-        "sleep 1000 & echo $! > {0}.mine; {forget} setsid sh -c 'sleep 1000 & \
+        "sleep 1000 & echo $! > {0}.mine; {clear_env} setsid sh -c 'sleep 1000 & \
              echo $! $$ > {0}.next; wait' & while [ ! -s {0}.next ]; do sleep 0.01; done; \
              cat {0}.mine {0}.next >> {0}; rm {0}.next",
         pid_file.display()

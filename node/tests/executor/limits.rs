@@ -37,6 +37,8 @@ fn read(group: &Cgroup, file: &str) -> Option<String> {
 async fn available_control_groups_are_used() {
     let world = World::new();
     let label = label(&world).await;
+    // The label `swarm.cgroups` begins with `none` on a node without control groups, and names
+    // missing controllers after `without`.
     let missing = label.split_once(" without ").map_or("", |(_, missing)| missing);
 
     assert!(!label.starts_with("none"), "{label}");
