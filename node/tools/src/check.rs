@@ -137,17 +137,19 @@ fn wireguard() -> Finding {
     network::probe_encryption().map_err(|error| {
         warning(error, "Encrypted networks need root and the kernel module wireguard.")
     })?;
+    // WireGuard uses the port after the port of unencrypted overlay traffic.
     Ok(format!("networks can be encrypted, over UDP port {}", DATA_PATH_PORT + 1))
 }
 
 /// Warns of a chain of nftables that drops the traffic of containers.
 fn firewall() -> Finding {
-    // A ruleset that cannot be read would look like one without an obstacle.
+    // `firewall_obstacle` also finds nothing if it cannot read the rules, so that case is ruled out first.
     if output("nft", &["list", "tables"]).is_none() {
         return Err(warning("unknown", "Run as root, with nftables installed."));
     }
 
     match network::firewall_obstacle() {
+        // `text` names the chain and the rules that it lacks.
         Some(text) => Err(warning(
             text,
             "Add them where the chain is defined, such as in /etc/nftables.conf.",

@@ -50,7 +50,8 @@ impl SampleServices {
 
         let updated = with_retries(async || {
             let request = self.http_ports_request(&ports).await?;
-            // Every failure is retried, because a new leader's own write can outdate the request.
+            // Every failure becomes `Unavailable`, which is retried: a new leader also writes the
+            // cluster object, and can outdate the version in the request.
             self.control
                 .update_cluster(request)
                 .await
@@ -110,7 +111,8 @@ impl SampleServices {
     }
 }
 
-/// Returns two free ports as `HTTP,HTTPS`. The system chooses one if the preferred port is taken.
+/// Returns two free ports as `HTTP,HTTPS`. If a preferred port is taken, binding port 0 lets the
+/// system choose another.
 fn free_http_ports() -> std::io::Result<String> {
     let bind = |port| std::net::TcpListener::bind(("127.0.0.1", port));
     let plain = bind(HTTP_PORT).or_else(|_| bind(0))?;

@@ -352,6 +352,8 @@ mod tests {
             LogMessage { data: b"\xff\x1b[31m\ra\n"[..].into(), ..Default::default() };
         message.context.get_or_insert_default().task_id = "t".into();
 
+        // `task` makes slot 1 of the service `sample`. The invalid byte is replaced, the colour is
+        // dropped, and `\r` becomes a space.
         assert_eq!(board.output_line(&message), "sample.1 | \u{fffd} a");
     }
 

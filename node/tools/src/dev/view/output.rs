@@ -47,7 +47,8 @@ impl OutputFollower {
     }
 }
 
-/// Returns a reader that selects tasks by their nodes, so that it also follows later services.
+/// Returns a reader for the output of all tasks. Selecting by node also covers services that are
+/// created later.
 async fn reader_for_all_nodes(manager: &mut Client) -> Option<LogReader<Client>> {
     let nodes = manager.all_nodes().await.ok()?;
     let node_ids = nodes.into_iter().map(|node| node.id).collect();
