@@ -29,12 +29,13 @@ pub(crate) async fn first_success<T, E>(
         match finished {
             Some(Ok(found)) => return Some(Ok(found)),
             Some(Err(error)) => last_error = Some(error),
+            // No attempt runs, and none was left to start.
             None => return last_error.map(Err),
         }
     }
 }
 
-/// Connects to the first IP of a name that answers.
+/// Resolves a host name, and connects to the first of its IP addresses that answers.
 pub(crate) async fn connect_any(address: impl ToSocketAddrs) -> io::Result<TcpStream> {
     let attempts = lookup_host(address).await?.map(TcpStream::connect).collect();
     first_success(attempts).await.unwrap_or_else(|| Err(io::ErrorKind::NotFound.into()))

@@ -94,9 +94,10 @@ impl Identity {
         KeyFileAccess::default().identity(folder, now)
     }
 
-    /// Replaces a locked identity with one that has the same IDs, but a new root that no cluster
-    /// accepts. A node that leaves without its unlock key needs that, so that its agent can start
-    /// and remove the tasks. The key is written last, so an interrupted call leaves the node locked.
+    /// Replaces a locked identity with an unlocked identity that has the same IDs, but a new root
+    /// that no cluster accepts. A node that leaves without its unlock key needs a readable
+    /// identity, so that its agent can start and remove the tasks. The key is written last, so an
+    /// interrupted call leaves the node locked.
     pub fn discard_locked(folder: &Path, now: &Timestamp) -> Result<(), Error> {
         let files = Files::new(folder);
         let path = files.certificate_path();

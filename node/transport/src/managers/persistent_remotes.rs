@@ -76,7 +76,8 @@ impl PersistentRemotes {
         self.0.remotes.load().known().map(peer).collect()
     }
 
-    /// Returns the other managers in the order in which they are tried. `draw` is uniform in [0, 1).
+    /// Returns the managers other than `own`, in the order in which they are tried. `draw` is a
+    /// random number from 0 to below 1, which spreads the nodes over the managers.
     pub(crate) fn in_order(&self, own: &NodeId, draw: f64) -> Vec<Remote> {
         self.0.remotes.load().in_order(own, draw)
     }

@@ -123,7 +123,8 @@ impl traits::ManagerSelector for WeightedSelector {
             let thread = self.heartbeat_thread.clone();
             let removal = self.removal.clone();
             async move {
-                // A slow attempt that is cancelled also counts as a failure of the manager.
+                // Unless it succeeds, the attempt counts against the manager, even if it is only
+                // dropped because another manager has answered first.
                 let attempt = ObservedAttempt::new(remotes, remote);
                 RemoteDispatcherConnection::connect(attempt, tls, thread, removal).await
             }

@@ -1,4 +1,6 @@
 //! Whether the cluster has removed this node.
+//!
+//! A node is forgotten if the cluster has no record of it, as after the restore of an earlier backup.
 
 use std::sync::{
     Arc,
@@ -60,6 +62,7 @@ impl Removal {
         }
 
         let count = self.not_found.fetch_add(1, Ordering::Relaxed) + 1;
+        // The advice is logged when the node first counts as forgotten, and then at intervals.
         let needs_advice = !self.can_join && count % ADVICE_INTERVAL == NOT_FOUND_MAX;
         if needs_advice {
             tracing::error!(
@@ -69,6 +72,7 @@ impl Removal {
             );
         }
 
+        // The node now counts as removed, which makes the daemon join again.
         if self.can_join && self.is_forgotten() {
             self.is_known.store(true, Ordering::Relaxed);
         }
