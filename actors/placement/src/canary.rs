@@ -1,17 +1,12 @@
-//! Which tasks are canaries, and which get traffic beside them.
+//! Which tasks get traffic while a service has canaries.
 
 use actors_state::store::View;
 use protocol::{
-    objects::{Service, Task},
+    objects::Task,
     workload::{RolloutPhase, TaskRole, TrialStage},
 };
 
 use crate::spec::is_dirty;
-
-/// Whether a task tries the new spec of its service.
-pub fn is_canary(service: &Service, task: &Task) -> bool {
-    service.role_of(task) == TaskRole::Canary
-}
 
 /// Whether a running task is in the pools of its service. The answer follows from the phase of the
 /// service, so one write switches all pools.

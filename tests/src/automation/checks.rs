@@ -8,6 +8,7 @@ use protocol::{
     objects::{Service, Task, TaskState},
     swarm::JobRun,
     wire::{node_status::State, restart_policy::RestartCondition},
+    workload::RolloutPhase,
 };
 
 use super::version;
@@ -38,7 +39,7 @@ impl JobObservations {
     /// Records a run, and checks that its request has not started another run before (RUN-1).
     fn record(&mut self, run: &JobRun) {
         let is_scheduled = run.request_id.is_empty();
-        let has_started = run.number != 0;
+        let has_started = run.has_started();
 
         if is_scheduled {
             self.explained_periods.insert(run.due_at, run.due_until.max(run.due_at));
@@ -74,7 +75,7 @@ impl Observations {
                 runs.all().for_each(|run| job.record(run));
             }
             check_replica_range(service);
-            if service.is_on_trial() {
+            if let RolloutPhase::Trial(_) = service.rollout_phase() {
                 check_canaries(view, service);
             }
         }

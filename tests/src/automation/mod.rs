@@ -30,6 +30,7 @@ use protocol::{
     objects::{Service, Task},
     swarm::{PromoteRequest, StartRunRequest},
     wire::{PortStatus, TaskSpec},
+    workload::RolloutPhase,
 };
 use tokio::time::{Instant, sleep};
 
@@ -182,7 +183,7 @@ impl AutomationWorld {
     pub async fn roll_back(&self, name: &str) -> Result<(), String> {
         let now = self.world.now();
         self.change(name, move |tx, stored| {
-            if !stored.is_on_trial() {
+            if !matches!(stored.rollout_phase(), RolloutPhase::Trial(_)) {
                 return Ok(());
             }
 

@@ -84,7 +84,7 @@ impl ImageUsers {
         for service in view.services() {
             let history = service.history.iter().map(|version| &*version.spec);
             let previous = service.previous_spec.as_deref();
-            let stable = service.stable.iter().flat_map(|stable| &stable.spec);
+            let stable = service.stable_spec_copy();
 
             for spec in history.chain(previous).chain(stable) {
                 self.add(spec.container(), || format!("the history of service {}", service.name()));

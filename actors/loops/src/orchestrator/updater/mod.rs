@@ -55,7 +55,7 @@ pub use self::logic::{
     policy::{UpdatePolicy, is_in_progress, next_iteration},
     stable::{
         amends_update, continues_update, follow_stable_spec, has_same_tasks, rollback_target,
-        stable_after, with_proven_spec,
+        with_proven_spec,
     },
 };
 

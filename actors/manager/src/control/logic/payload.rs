@@ -9,6 +9,7 @@ use protocol::{
         Annotations, ContainerSpec, ServiceSpec, update_config::FailureAction,
         update_status::UpdateState,
     },
+    workload::TaskRole,
 };
 use subtle::ConstantTimeEq;
 
@@ -53,9 +54,9 @@ pub(super) fn check_unused(
 /// Returns an earlier spec whose secrets and configs a service still needs: the spec that new tasks
 /// get beside canaries or during a run, or else the spec to which a failing update would return.
 pub(super) fn fallback(service: &Service) -> Option<ServiceSpec> {
-    let (effective, version) = service.effective_spec();
-    if version != service.spec_version {
-        return Some(effective.clone());
+    let regular = service.spec_for(TaskRole::Regular);
+    if regular.version != service.spec_version {
+        return Some(regular.spec.clone());
     }
 
     let state = service.update_status.as_ref().map(|status| status.state());

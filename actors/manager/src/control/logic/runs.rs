@@ -89,7 +89,7 @@ fn check_can_run_without_command(source: &Service, request: &StartRunRequest) ->
     let has_overrides =
         !request.image.is_empty() || !request.entrypoint.is_empty() || !request.env.is_empty();
 
-    if source.spec.schedule.is_empty() || has_overrides {
+    if !source.spec.has_schedule() || has_overrides {
         return Err(Error::invalid(
             "name a command after `--`: without one, only a scheduled job runs, and as it is",
         ));
@@ -165,7 +165,7 @@ pub fn stop(tx: &mut Transaction, request: &StopRunRequest, now: Timestamp) -> R
     }
 
     let is_meant = |run: &JobRun| {
-        let has_started = run.number != 0;
+        let has_started = run.has_started();
         if names_run { run.request_id == request.request_id } else { has_started }
     };
     runs::stop(&mut job, is_meant, "an operator has stopped it", now.seconds);

@@ -6,8 +6,8 @@ use actors_loops::orchestrator::{
     runs::follow_schedule,
     task::{is_job, job_iteration},
     updater::{
-        amends_update, continues_update, follow_canary_spec, next_iteration, rollback_target,
-        stable_after, with_proven_spec,
+        amends_update, continues_update, follow_canary_spec, follow_stable_spec, next_iteration,
+        rollback_target, with_proven_spec,
     },
 };
 use actors_placement::spec::history_up_to;
@@ -21,6 +21,7 @@ use protocol::{
         self, JobStatus, PortConfig, ServiceSpec, UpdateStatus, Version, port_config::PublishMode,
         service_spec::Mode, update_status::UpdateState,
     },
+    workload::RolloutPhase,
 };
 
 use super::{features::check_settings, http, readonly_devices, updates, workloads};
@@ -37,11 +38,7 @@ pub fn get<'a>(view: &'a View, id: &str) -> Result<&'a Arc<Service>, Error> {
 /// The service as responses show it: without its history and its stable spec, which would make every
 /// list long.
 pub fn to_response(service: &Service) -> wire::Service {
-    let shown = Service { history: List::default(), stable: None, ..service.clone() };
-    // The state of runs, canaries and autoscaling is stored with the stable spec, but clients need
-    // it.
-    let workload = service.workload().cloned().map(Box::new);
-    wire::Service { workload, ..wire::Service::from(&shown) }
+    service.to_wire_without_history()
 }
 
 /// Creates a service under a new id.
@@ -127,7 +124,7 @@ pub fn update(
     workloads::check(transaction, &service)?;
 
     follow_schedule(Some(&stored), &mut service, now.seconds);
-    service.stable = stable_after(transaction, &stored, &service);
+    follow_stable_spec(transaction, &stored, &mut service);
     follow_canary_spec(&stored, &mut service, valid.is_restored, now);
     workloads::check_trial(&stored, &service)?;
 
@@ -182,7 +179,8 @@ fn with_new_spec(
     }
 
     // No rollback may lead to the spec of an amended update, or to one that only canaries have had.
-    let keeps_previous_spec = amends_update(stored, &new) || stored.is_on_trial();
+    let has_canaries = matches!(stored.rollout_phase(), RolloutPhase::Trial(_));
+    let keeps_previous_spec = amends_update(stored, &new) || has_canaries;
     if !keeps_previous_spec {
         service.previous_spec = Some(service.spec);
         service.previous_spec_version = service.spec_version;
@@ -210,7 +208,7 @@ fn with_earlier_spec(
     service.meta.version = version;
     service.update_iteration = next_iteration(&service);
 
-    let has_canaries = stored.is_on_trial();
+    let has_canaries = matches!(stored.rollout_phase(), RolloutPhase::Trial(_));
     if has_canaries && let Some((stable_version, stable)) = rollback_target(stored) {
         service.previous_spec = Some(stable.into());
         service.previous_spec_version = Some(stable_version);

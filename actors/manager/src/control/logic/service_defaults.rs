@@ -18,13 +18,14 @@ fn stored(default: std::time::Duration) -> Duration {
 
 /// Returns the spec with defaults for all unset parts.
 pub fn with_defaults(mut spec: ServiceSpec) -> ServiceSpec {
+    let has_schedule = spec.has_schedule();
     let task = spec.task.get_or_insert_default();
-    if spec.schedule.is_empty() {
-        spec.update = Some(filled_update(spec.update));
-    } else {
+    if has_schedule {
         // A scheduled job has no updates. Its default is the empty policy, which never restarts.
         spec.update = None;
         task.restart.get_or_insert_default();
+    } else {
+        spec.update = Some(filled_update(spec.update));
     }
 
     fill_task(task);

@@ -12,6 +12,7 @@ use protocol::{
     objects::Service,
     swarm::{HistoryResponse, PromoteRequest},
     wire::{UpdateStatus, update_status::UpdateState},
+    workload::RolloutPhase,
 };
 
 use super::service;
@@ -120,7 +121,7 @@ pub fn promote(
     let refuse =
         |why: &str| Err(Error::FailedPrecondition(format!("service {} {why}", service.name())));
 
-    if !service.is_on_trial() {
+    if !matches!(service.rollout_phase(), RolloutPhase::Trial(_)) {
         return refuse(
             "has no canaries: `swarmctl service explain` shows what became of the last ones",
         );

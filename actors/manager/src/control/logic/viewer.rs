@@ -212,7 +212,7 @@ pub fn redact_changes(message: &mut wire::WatchMessage, role: OperatorRole) {
             Object::Cluster(cluster) => cluster.redact(),
             _ if role == OperatorRole::Deployer => {}
             Object::Service(service) => {
-                (service.history, service.stable) = (None, None);
+                service.remove_history();
                 service.redact();
             }
             Object::Config(config) => config.redact(),

@@ -8,11 +8,11 @@ use actors_runtime::injected_bug;
 use actors_state::store::View;
 use protocol::{
     objects::{Service, TaskState},
-    swarm::{Sticky, canary_status::Phase},
+    swarm::Sticky,
     wire::{
         ReplicatedService, ServiceSpec, TaskSpec, port_config::PublishMode, service_spec::Mode,
     },
-    workload::GROUPS,
+    workload::{GROUPS, RolloutPhase, TaskRole, TrialStage},
 };
 
 use crate::control::Error;
@@ -38,7 +38,7 @@ pub(super) fn check(view: &View, service: &Service) -> Result<(), Error> {
 
 /// Refuses canaries that could never start while the old task of their slot runs.
 fn check_room_for_canary(spec: &ServiceSpec, task: &TaskSpec) -> Result<(), Error> {
-    if spec.canary.is_empty() {
+    if !spec.uses_canaries() {
         return Ok(());
     }
 
@@ -63,7 +63,7 @@ fn check_room_for_canary(spec: &ServiceSpec, task: &TaskSpec) -> Result<(), Erro
 
 /// Checks that a spec with a schedule is a job without update settings.
 fn check_schedule(spec: &ServiceSpec) -> Result<(), Error> {
-    if spec.schedule.is_empty() {
+    if !spec.has_schedule() {
         return Ok(());
     }
 
@@ -80,7 +80,7 @@ fn check_schedule(spec: &ServiceSpec) -> Result<(), Error> {
 
 /// Refuses canaries and autoscaling for a service that has no number of replicas.
 fn check_replicated_mode(spec: &ServiceSpec) -> Result<(), Error> {
-    let needs_replicas = !spec.canary.is_empty() || spec.autoscale_rules().is_some();
+    let needs_replicas = spec.uses_canaries() || spec.is_autoscaled();
     if needs_replicas && spec.replicas().is_none() {
         return Err(Error::invalid(
             "canaries and autoscaling need the mode replicated: remove the setting",
@@ -91,7 +91,7 @@ fn check_replicated_mode(spec: &ServiceSpec) -> Result<(), Error> {
 
 /// Refuses canaries that would open the same data as the old task of their slot.
 fn check_canary_data(view: &View, service: &Service, task: &TaskSpec) -> Result<(), Error> {
-    if service.spec.canary.is_empty() {
+    if !service.spec.uses_canaries() {
         return Ok(());
     }
 
@@ -121,9 +121,7 @@ fn check_canary_routes(spec: &ServiceSpec) -> Result<(), Error> {
         return Ok(());
     }
 
-    let limits_errors = spec.canary.contains_key("errors");
-    let traffic_share = spec.canary_rules().and_then(|rules| rules.traffic);
-    if limits_errors || traffic_share.is_some_and(|share| share > 0.0) {
+    if spec.canary_rules().is_some_and(|rules| rules.needs_http_route()) {
         return Err(Error::invalid(
             "the traffic and the errors of canaries are those of HTTP routes: add a route, or \
              remove these options",
@@ -160,7 +158,7 @@ fn check_autoscaling(spec: &ServiceSpec) -> Result<(), Error> {
 pub(super) fn with_kept_replicas(old: &ServiceSpec, new: &Arc<ServiceSpec>) -> Arc<ServiceSpec> {
     let mut new = new.clone();
 
-    if !new.autoscale.is_empty() && !injected_bug!(AutoscaledReplicasReset) {
+    if new.is_autoscaled() && !injected_bug!(AutoscaledReplicasReset) {
         let mut replicas = old.replicas().unwrap_or_default();
         if !has_same_tasks(old, &new) {
             // A sleeping service wakes up, so that the update tries a task of the new spec.
@@ -170,7 +168,7 @@ pub(super) fn with_kept_replicas(old: &ServiceSpec, new: &Arc<ServiceSpec>) -> A
     }
 
     // Without autoscaling, no request would wake a sleeping service again.
-    if old.is_asleep() && new.autoscale.is_empty() && new.replicas() == Some(0) {
+    if old.is_asleep() && !new.is_autoscaled() && new.replicas() == Some(0) {
         Arc::make_mut(&mut new).mode = Some(Mode::Replicated(ReplicatedService { replicas: 1 }));
     }
     new
@@ -182,7 +180,7 @@ pub(super) fn check_new_schedule(
     old: &Service,
     new: &ServiceSpec,
 ) -> Result<(), Error> {
-    let adds_schedule = !new.schedule.is_empty() && old.runs().is_none();
+    let adds_schedule = new.has_schedule() && old.runs().is_none();
     if !adds_schedule {
         return Ok(());
     }
@@ -204,19 +202,20 @@ pub(super) fn check_new_schedule(
 
 /// Refuses to start canaries if that would take traffic from the tasks that have it.
 pub(super) fn check_trial(old: &Service, new: &Service) -> Result<(), Error> {
-    let starts_trial = new.is_on_trial() && old.update_iteration != new.update_iteration;
+    let starts_trial = matches!(new.rollout_phase(), RolloutPhase::Trial(_))
+        && old.update_iteration != new.update_iteration;
     if !starts_trial {
         return Ok(());
     }
 
-    let old_phase = old.canary_status().map(|status| status.phase());
-    if matches!(old_phase, Some(Phase::Switched | Phase::Retiring)) {
+    if let RolloutPhase::Trial(TrialStage::Switched) | RolloutPhase::Retiring = old.rollout_phase()
+    {
         let text = "the tasks from before the last switch still stand by: wait, or end that with \
                     `swarmctl service promote`";
         return Err(Error::FailedPrecondition(text.to_owned()));
     }
 
-    let (stable, _) = new.effective_spec();
+    let stable = new.spec_for(TaskRole::Regular).spec;
     let keeps_names = network_names(stable).is_subset(&network_names(&new.spec));
     if !has_same_ports(stable, &new.spec) || !keeps_names {
         return Err(Error::invalid(
@@ -270,7 +269,7 @@ pub(super) fn notes(service: &Service) -> Vec<String> {
         notes.push(format!("nothing starts now; next runs: {times}"));
     }
 
-    if service.is_on_trial()
+    if let RolloutPhase::Trial(_) = service.rollout_phase()
         && let Some(rules) = spec.canary_rules()
     {
         let count = rules.count(replicas);

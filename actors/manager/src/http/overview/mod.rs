@@ -11,6 +11,7 @@ use protocol::{
         HttpIssuer, HttpOverview, HttpRoute, HttpRouteStatus, HttpSettings, HttpTraffic,
         ProxyStatus, ServiceLoad,
     },
+    workload::RolloutPhase,
 };
 
 pub use self::certificates::renew;
@@ -139,10 +140,10 @@ impl OverviewSources<'_> {
         let load = ServiceLoad::sum(loads, service.update_iteration);
 
         let mut lines = Vec::new();
-        if service.is_on_trial() {
+        if let RolloutPhase::Trial(_) = service.rollout_phase() {
             lines.push(load.comparison());
         }
-        if service.spec.autoscale_rules().is_some() {
+        if service.spec.is_autoscaled() {
             lines.push(format!("{:.2} concurrent requests in the last 30s", load.concurrent));
         }
         lines

@@ -12,6 +12,7 @@ use protocol::{
     objects::{Node, Service, Task, TaskState},
     swarm::{ClusterSummary, JobRuns, MemberSummary, NodeSummary, RaftSummary, ServiceSummary},
     wire::{service_spec::Mode, task_spec::Runtime},
+    workload::RolloutPhase,
 };
 
 use super::{is_active, is_running, networks, shortened};
@@ -137,11 +138,11 @@ fn of_service(view: &View, service: &Service, tally: &TaskTally<'_>) -> ServiceS
         waiting: tally.waiting,
         completed: tally.completed,
         restarts: 0,
-        schedule: service.spec.schedule.get("cron").cloned().unwrap_or_default(),
+        schedule: service.spec.cron_text().unwrap_or_default().to_owned(),
         unplaced: tally.unplaced,
         runs: service.runs().map(without_history),
-        autoscale: service.spec.autoscale.get("replicas").cloned().unwrap_or_default(),
-        has_canaries: service.is_on_trial(),
+        autoscale: service.spec.autoscale_range_text().unwrap_or_default().to_owned(),
+        has_canaries: matches!(service.rollout_phase(), RolloutPhase::Trial(_)),
         keeps_restarting: false,
         data_left_behind: shortened(&first_left_behind(view, service).unwrap_or_default()),
         update: service.update_status.clone(),

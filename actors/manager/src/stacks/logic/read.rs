@@ -152,7 +152,7 @@ fn payloads_of_services_and_tasks(view: &View) -> BTreeSet<String> {
 /// Returns the spec of a service, and all earlier specs to which it can return.
 fn kept_specs(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
     let history = service.history.iter().map(|entry| &*entry.spec);
-    let stable = service.stable.as_ref().and_then(|stable| stable.spec.as_ref());
+    let stable = service.stable_spec_copy();
     history.chain(service.previous_spec.as_deref()).chain(stable).chain([&*service.spec])
 }
 

@@ -136,7 +136,7 @@ pub(super) fn restoration(
 
     content.services.retain(|service| {
         let Some(spec) = &service.spec else { return false };
-        let would_run_again = spec.is_job() && spec.schedule.is_empty();
+        let would_run_again = spec.is_job() && !spec.has_schedule();
         !would_run_again && may_change(spec.name())
     });
     Ok(Restoration { planner: Planner::new(content.services), added_since })

@@ -9,6 +9,7 @@ use protocol::{
     objects::{List, Task},
     reason::NO_VOLUME,
     wire::VolumeAttachment,
+    workload::TaskRole,
 };
 
 use super::{
@@ -343,7 +344,7 @@ impl SchedulerState {
         let Some(task) = task.filter(|task| !task.service_id.is_empty()) else { return false };
         let service = self.view.service(&task.service_id);
         service.is_none_or(|service| {
-            let versions = service.effective_spec().1.zip(task.spec_version);
+            let versions = service.spec_for(TaskRole::Regular).version.zip(task.spec_version);
             versions.is_some_and(|(new, own)| new > own) && is_dirty(task, service, None)
         })
     }

@@ -6,10 +6,7 @@ use std::{
     net::Ipv4Addr,
 };
 
-use actors_placement::{
-    allocator::{networks_of_service, vxlan_ids},
-    canary::is_canary,
-};
+use actors_placement::allocator::{networks_of_service, vxlan_ids};
 use actors_state::store::View;
 use ipnet::Ipv4Net;
 use protocol::{
@@ -27,6 +24,7 @@ use protocol::{
     },
     template::{Context, expand_hostname},
     wire::{self, node_status, port_config::PublishMode, task_spec::Runtime},
+    workload::TaskRole,
 };
 
 /// The limits of the MTU under a network: the smallest one of IPv4 with room for the tunnel, and that of
@@ -297,7 +295,9 @@ pub(super) fn endpoints(
 fn is_running_canary(view: &View, task: &Task) -> bool {
     task.status.state == TaskState::RUNNING
         && task.desired_state < TaskState::SHUTDOWN
-        && view.service(&task.service_id).is_some_and(|service| is_canary(service, task))
+        && view
+            .service(&task.service_id)
+            .is_some_and(|service| service.role_of(task) == TaskRole::Canary)
 }
 
 /// Returns `canary.NAME` for the service and its aliases, so that clients can reach only the

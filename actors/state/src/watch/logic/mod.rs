@@ -162,11 +162,7 @@ fn shown(object: &objects::Object) -> wire::Object {
         Stored::Resource(resource) => Object::Resource(resource.as_ref().into()),
         Stored::Secret(secret) => Object::Secret(redaction::secret(secret)),
         // The history is only for the store: it would repeat up to ten specs in every message.
-        Stored::Service(service) => Object::Service(wire::Service {
-            history: None,
-            stable: None,
-            ..service.as_ref().into()
-        }),
+        Stored::Service(service) => Object::Service(service.to_wire_without_history()),
         Stored::Task(task) => Object::Task(task.as_ref().into()),
         Stored::Volume(volume) => Object::Volume(volume.as_ref().into()),
     };

@@ -10,7 +10,6 @@ use prost_types::Timestamp;
 use protocol::{
     docker_api::has_same_role,
     objects::{Service, Task, unix_nanos},
-    swarm::StableSpec,
     wire::{ServiceSpec, service_spec::Mode, update_status::UpdateState},
     workload::RolloutPhase,
 };
@@ -101,13 +100,6 @@ fn is_proven(view: &View, service: &Service, now: Timestamp) -> bool {
 
     let mut tasks = view.tasks_of_service(&service.id).take(TASKS_READ_MAX);
     tasks.any(|task| has_lasted(task) && !is_outdated(view, service, task))
-}
-
-/// The record that [`follow_stable_spec`] gives a service.
-pub fn stable_after(view: &View, old: &Service, new: &Service) -> Option<Arc<StableSpec>> {
-    let mut new = new.clone();
-    follow_stable_spec(view, old, &mut new);
-    new.stable
 }
 
 /// Sets the stable spec of a service whose spec a client has changed.

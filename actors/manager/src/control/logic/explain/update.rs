@@ -8,6 +8,7 @@ use actors_state::store::View;
 use protocol::{
     objects::{Service, Task, TaskState},
     wire::{update_config::UpdateOrder, update_status::UpdateState},
+    workload::RolloutPhase,
 };
 
 use super::reason;
@@ -18,9 +19,10 @@ pub(super) fn clauses(view: &View, service: &Service) -> Vec<String> {
         return Vec::new();
     };
     let remedy = "resume it, or update the service again";
+    let is_on_trial = matches!(service.rollout_phase(), RolloutPhase::Trial(_));
     match status.state() {
         // While canaries run, the message of the status says what the update waits for.
-        UpdateState::Updating if service.is_on_trial() => Vec::new(),
+        UpdateState::Updating if is_on_trial => Vec::new(),
         UpdateState::Updating | UpdateState::RollbackStarted => {
             // The updater adds to its message when tasks stop before their successors start.
             let stops_first = status.message.split_once("; ").map(|(_, clause)| clause.to_owned());

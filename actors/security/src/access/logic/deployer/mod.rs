@@ -194,10 +194,14 @@ fn service<'a>(id: &str, view: &'a View) -> Result<&'a Service, Error> {
 
 /// The spec that an automatic rollback restores, unless it is the current one. Tasks may still run with it.
 fn stable_spec(service: &Service) -> Option<&wire::ServiceSpec> {
+    if let Some(copy) = service.stable_spec_copy() {
+        return Some(copy);
+    }
+
     let state = service.update_status.as_ref().map(|status| status.state());
-    let is_previous = match &service.stable {
-        Some(stable) if stable.spec.is_some() => return stable.spec.as_ref(),
-        Some(stable) => stable.version == service.previous_spec_version.unwrap_or_default(),
+    let is_previous = match service.stable_version() {
+        Some(version) => version == service.previous_spec_version.unwrap_or_default(),
+        // Other managers record no stable spec. During their updates it is the previous one.
         None => matches!(state, Some(UpdateState::Updating | UpdateState::Paused)),
     };
     service.previous_spec.as_deref().filter(|_| is_previous)

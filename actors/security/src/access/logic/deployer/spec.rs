@@ -84,7 +84,7 @@ fn owner_of_image_volume<'v>(name: &str, view: &'v View) -> Option<&'v Service> 
 /// that a rollback can restore.
 fn sources_with_node_access(view: &View) -> Vec<&str> {
     let specs = view.services().flat_map(|service| {
-        let stable = service.stable.as_ref().and_then(|stable| stable.spec.as_ref());
+        let stable = service.stable_spec_copy();
         [Some(&*service.spec), service.previous_spec.as_deref(), stable].into_iter().flatten()
     });
 

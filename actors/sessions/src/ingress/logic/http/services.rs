@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeMap, iter};
 
-use actors_placement::canary::is_canary;
 use actors_state::store::View;
 use protocol::{
     objects::{Service, Task},
     overlay::ipv4,
     swarm::{HttpService, HttpTask},
     wire::{self, ServiceSpec},
+    workload::{RolloutPhase, TaskRole},
 };
 
 use crate::ingress::logic::serving::{is_serving, relay_of};
@@ -24,7 +24,7 @@ pub(super) fn service_entry(view: &View, service: &Service) -> HttpService {
     HttpService {
         name: service.name().to_owned(),
         routes: service.spec.http.clone(),
-        canary_iteration: if service.is_on_trial() {
+        canary_iteration: if let RolloutPhase::Trial(_) = service.rollout_phase() {
             service.update_iteration
         } else {
             NO_CANARIES
@@ -60,7 +60,7 @@ pub fn serving_tasks(view: &View, service: &Service) -> BTreeMap<String, HttpTas
             address,
             targets: task.spec.http_targets.clone(),
             earlier_targets: earlier_targets(service, task),
-            is_canary: is_canary(service, task),
+            is_canary: service.role_of(task) == TaskRole::Canary,
         };
         tasks.insert(task.id.to_string(), entry);
     }
@@ -108,7 +108,7 @@ fn earlier_targets(service: &Service, task: &Task) -> BTreeMap<String, u32> {
 fn specs_newest_first(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
     let previous = service.previous_spec.as_deref();
     let history = service.history.iter().map(|revision| &*revision.spec);
-    let stable = service.stable.iter().flat_map(|stable| &stable.spec);
+    let stable = service.stable_spec_copy();
 
     iter::once(&*service.spec).chain(previous).chain(history).chain(stable)
 }
