@@ -45,14 +45,14 @@ pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
 fn of_workload(spec: &ServiceSpec) -> impl Iterator<Item = String> {
     let mut warnings = Vec::new();
 
-    if !spec.schedule.is_empty() && can_restart_forever(spec) {
+    if spec.has_schedule() && can_restart_forever(spec) {
         warnings.push(
             "a run that fails is restarted without end, and holds up later ones: limit its \
              restarts, or give the schedule a timeout",
         );
     }
 
-    if !spec.canary.is_empty() && writable_volumes(spec).next().is_some() {
+    if spec.uses_canaries() && writable_volumes(spec).next().is_some() {
         warnings.push(
             "a canary has the volumes of its slot open beside the old task: do not use canaries \
              for a database",

@@ -40,7 +40,7 @@ pub(crate) fn decisions(service: &Service) -> Page {
     let Some(workload) = &service.workload else { return page };
 
     for decision in &workload.decisions {
-        if !decision.event.starts_with("run-") {
+        if !decision.is_about_run() {
             let time = protocol::workload::utc(decision.time);
             page.field("Decision", format!("{time} {}: {}", decision.event, decision.detail));
         }

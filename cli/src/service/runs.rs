@@ -171,7 +171,7 @@ async fn follow(client: &mut Client, started: &StartedRun) -> Result<i32, Error>
             continue;
         }
 
-        let has_ended = run.ended_at != 0;
+        let has_ended = run.has_ended();
         if has_ended {
             return exit_code_of_run(&run, &tasks);
         }

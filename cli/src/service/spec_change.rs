@@ -65,7 +65,7 @@ impl SpecChange<'_> {
         match self {
             Self::Flags(changes, _) => {
                 changes.apply(&mut spec)?;
-                if changes.has("replicas") && !spec.autoscale.is_empty() {
+                if changes.has("replicas") && spec.is_autoscaled() {
                     return Err(Error::usage(AUTOSCALED));
                 }
             }
@@ -107,7 +107,7 @@ impl SpecChange<'_> {
             Self::Scale(_) | Self::Previous | Self::Earlier(_) => Vec::new(),
         };
 
-        let is_scheduled = !before.schedule.is_empty() || !after.schedule.is_empty();
+        let is_scheduled = before.has_schedule() || after.has_schedule();
         if is_job(service) && !is_scheduled && before != *after {
             found.push("all tasks of the job run again, because it is updated".to_owned());
         }

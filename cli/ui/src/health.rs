@@ -45,7 +45,7 @@ impl Health {
         let ServiceSummary { desired, running, waiting, completed, .. } = *service;
         let is_starting = running + waiting >= desired && service.error.is_empty();
         match Self::of_update(service) {
-            _ if desired == 0 && !service.autoscale.is_empty() => Self(Severity::Good, "asleep"),
+            _ if desired == 0 && service.is_autoscaled() => Self(Severity::Good, "asleep"),
             _ if desired == 0 && service.is_global => Self(Severity::Warning, "no suitable node"),
             _ if service.is_job && completed >= desired => Self(Severity::Good, "completed"),
             _ if service.is_job && running == 0 && !service.error.is_empty() => {
@@ -67,7 +67,7 @@ impl Health {
     /// failure stays visible while the next run is active.
     fn of_runs(runs: &JobRuns) -> Self {
         let last = runs.results.first();
-        let has_next_run = runs.next_at != 0;
+        let has_next_run = runs.next_due().is_some();
 
         if let Some(last) = last
             && matches!(last.outcome(), Outcome::Failed | Outcome::Missed)

@@ -3,7 +3,10 @@
 use std::{ops::RangeInclusive, time::Duration};
 
 use super::options::{OptionGroup, SettingOption, parse_period, read};
-use crate::wire::{ServiceSpec, service_spec::Mode};
+use crate::{
+    swarm::ServiceSummary,
+    wire::{ServiceSpec, service_spec::Mode},
+};
 
 const REPLICAS_MAX: u64 = 100_000;
 const MEMORY_BYTES_MIN: f64 = 1024.0 * 1024.0;
@@ -71,6 +74,13 @@ pub struct Autoscale {
     pub requests: Option<f64>,
     /// How long a higher load prevents shrinking.
     pub cooldown: Duration,
+}
+
+impl ServiceSummary {
+    /// Whether the replicas of the service follow its load.
+    pub fn is_autoscaled(&self) -> bool {
+        !self.autoscale.is_empty()
+    }
 }
 
 impl ServiceSpec {

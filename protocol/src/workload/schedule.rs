@@ -12,7 +12,10 @@ use jiff::{
 };
 
 use super::options::{OptionGroup, SettingOption, parse_period, read};
-use crate::wire::{ReplicatedJob, ServiceSpec, service_spec::Mode};
+use crate::{
+    swarm::ServiceSummary,
+    wire::{ReplicatedJob, ServiceSpec, service_spec::Mode},
+};
 
 /// The variable with the due time of a run.
 pub const SCHEDULED_AT: &str = "SWARM_SCHEDULED_AT";
@@ -154,6 +157,13 @@ impl DueTimes {
             }
         }
         found
+    }
+}
+
+impl ServiceSummary {
+    /// Whether the service has a schedule, paused or not.
+    pub fn has_schedule(&self) -> bool {
+        !self.schedule.is_empty()
     }
 }
 

@@ -116,13 +116,13 @@ async fn may_write(client: &mut Client, tasks: &[Task]) -> Result<bool, Error> {
 
 /// Whether a service keeps getting tasks: it is no job, or a job whose schedule has a next run.
 fn runs_indefinitely(service: &Service) -> bool {
-    !is_job(service) || service.runs().is_some_and(|runs| runs.next_at != 0)
+    !is_job(service) || service.runs().is_some_and(|runs| runs.next_due().is_some())
 }
 
 /// Whether a job has a task to run, or has yet to get one, in its current iteration.
 fn has_open_work(job: &Service, tasks: &[Task]) -> bool {
     if let Some(runs) = job.runs() {
-        return runs.all().any(|run| run.ended_at == 0);
+        return runs.all().any(|run| !run.has_ended());
     }
 
     let iteration = job.job_status.and_then(|status| status.job_iteration).unwrap_or_default();

@@ -79,7 +79,7 @@ fn check_fixed_address(service: &Node, spec: &ServiceSpec) -> Result<()> {
 /// Whether an update or a rollback runs the new task of a slot beside the old one.
 fn has_overlapping_tasks(spec: &ServiceSpec) -> bool {
     let mut configs = spec.update.iter().chain(&spec.rollback);
-    !spec.canary.is_empty() || configs.any(|config| config.order() == UpdateOrder::StartFirst)
+    spec.uses_canaries() || configs.any(|config| config.order() == UpdateOrder::StartFirst)
 }
 
 /// Whether a task has local volumes, and the files do not say with `sticky` whether it stays with them.
@@ -91,7 +91,7 @@ fn has_volumes_without_policy(task: &TaskSpec) -> bool {
 /// stopped. A scheduled job is not restarted at all, because a failing run would hold up later ones.
 fn set_default_restart(spec: &mut ServiceSpec) {
     let condition =
-        if spec.schedule.is_empty() { RestartCondition::OnFailure } else { RestartCondition::None };
+        if spec.has_schedule() { RestartCondition::None } else { RestartCondition::OnFailure };
 
     let task = spec.task.get_or_insert_default();
     task.restart.get_or_insert(RestartPolicy { condition: condition.into(), ..Default::default() });

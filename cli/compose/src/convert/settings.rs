@@ -34,7 +34,7 @@ pub(super) fn add(
     // This applies the labels. The level of the client matters only beside a stored spec.
     settings::resolve(None, spec, 0).map_err(|why| service.error(why))?;
 
-    if !spec.schedule.is_empty()
+    if spec.has_schedule()
         && let Some(mode) = deploy_key("mode")
         && matches!(mode.as_text(), Some("replicated" | "global"))
     {

@@ -154,7 +154,7 @@ impl ServiceChanges {
         }
 
         let labels_applied = protocol::settings::resolve(None, &mut spec, 0);
-        labels_applied.is_ok() && !spec.schedule.is_empty()
+        labels_applied.is_ok() && spec.has_schedule()
     }
 
     /// Whether there is nothing to change.

@@ -6,6 +6,7 @@ use std::{
 };
 
 use maud::{Markup, html};
+use protocol::workload::DecisionEvent;
 use swarm_client::{Error, events::ClusterEvent};
 
 use crate::{
@@ -102,16 +103,33 @@ fn merge_repetitions(rows: Vec<EventRow<'_>>) -> Vec<EventRow<'_>> {
 
 /// Returns how good or bad an event is, which selects its colour.
 fn severity(event: &ClusterEvent) -> Severity {
+    if let Some(decision) = DecisionEvent::from_name(&event.event) {
+        return decision_severity(decision);
+    }
+
     match &*event.event {
-        "failed" | "rejected" | "orphaned" | "down" | "run-failed" | "run-missed"
-        | "canary-failed" => Severity::Bad,
-        "paused" | "rollback-started" | "rollback-paused" | "rolled-back" | "unknown"
-        | "run-skipped" | "autoscale-limited" | "schedule-reset" => Severity::Warning,
-        "running" | "completed" | "complete" | "elected" | "run-succeeded" | "canary-promoted" => {
-            Severity::Good
+        "failed" | "rejected" | "orphaned" | "down" => Severity::Bad,
+        "paused" | "rollback-started" | "rollback-paused" | "rolled-back" | "unknown" => {
+            Severity::Warning
         }
+        "running" | "completed" | "complete" | "elected" => Severity::Good,
         "ready" if event.kind == "node" => Severity::Good,
         "removed" | "shutdown" => Severity::Off,
+        _ => Severity::Busy,
+    }
+}
+
+/// Returns how good or bad a decision about runs, canaries or replicas is.
+#[expect(clippy::wildcard_enum_match_arm, reason = "all other decisions report progress")]
+fn decision_severity(decision: DecisionEvent) -> Severity {
+    match decision {
+        DecisionEvent::RunFailed | DecisionEvent::RunMissed | DecisionEvent::CanaryFailed => {
+            Severity::Bad
+        }
+        DecisionEvent::RunSkipped
+        | DecisionEvent::AutoscaleLimited
+        | DecisionEvent::ScheduleReset => Severity::Warning,
+        DecisionEvent::RunSucceeded | DecisionEvent::CanaryPromoted => Severity::Good,
         _ => Severity::Busy,
     }
 }

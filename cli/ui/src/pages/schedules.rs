@@ -23,7 +23,7 @@ pub(crate) async fn render(visit: Visit) -> Result<Content, Error> {
         visit.query.matches(&[&job.name, state])
     };
     let services = visit.cluster.summary.services.iter();
-    let jobs = services.filter(|service| !service.schedule.is_empty() && matches_search(service));
+    let jobs = services.filter(|service| service.has_schedule() && matches_search(service));
     let with_runs = jobs.filter_map(|job| Some((job, job.runs.as_ref()?)));
 
     let list = paged_table(&visit, HEADINGS, with_runs, |(job, runs)| cells(job, runs));
@@ -32,7 +32,7 @@ pub(crate) async fn render(visit: Visit) -> Result<Content, Error> {
 
 /// Renders a job as the cells under [`HEADINGS`].
 fn cells(job: &ServiceSummary, runs: &JobRuns) -> Markup {
-    let has_next_run = runs.next_at != 0;
+    let has_next_run = runs.next_due().is_some();
     let has_succeeded = runs.last_success_at != 0;
 
     html! {

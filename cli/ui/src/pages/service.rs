@@ -83,7 +83,7 @@ fn facts(service: &ServiceSummary) -> Markup {
             strong { (task_counts(service)) }
             span { (counted(service.restarts, "restart")) }
             @if !service.stack.is_empty() { span { "stack " (link("stacks", &service.stack)) } }
-            @if !service.autoscale.is_empty() { span { "autoscale " (service.autoscale) } }
+            @if service.is_autoscaled() { span { "autoscale " (service.autoscale) } }
             span { "image " code { (service.image) } }
             @for published in service.ports.iter().take(ITEMS_MAX) {
                 span.tag { (port(published)) }
@@ -99,7 +99,7 @@ fn actions(service: &ServiceSummary, details: Option<&ServiceDetails>) -> Markup
     let is_updating = matches!(state, UpdateState::Updating | UpdateState::RollbackStarted);
     let is_paused = matches!(state, UpdateState::Paused | UpdateState::RollbackPaused);
     let has_previous_spec = details.is_some_and(|details| details.service.previous_spec.is_some());
-    let is_scaled_by_hand = !service.is_global && service.autoscale.is_empty();
+    let is_scaled_by_hand = !service.is_global && !service.is_autoscaled();
 
     let page = path("services", &service.name);
     let button = |action: &str, label: &str| {

@@ -43,7 +43,7 @@ fn runs_card(spec: &ServiceSpec, runs: &JobRuns) -> Markup {
 
 /// Renders one run, or the due times that had none, in the time zone of the schedule.
 fn run_row(spec: &ServiceSpec, run: &JobRun) -> Markup {
-    let has_started = run.number != 0;
+    let has_started = run.has_started();
     let has_ended = has_started && run.ended_at >= run.started_at;
     let has_several_due_times = run.due_until > run.due_at;
 
@@ -64,8 +64,7 @@ fn run_row(spec: &ServiceSpec, run: &JobRun) -> Markup {
 /// Renders the leader's decisions under the current measurements. Decisions about runs are left
 /// out, because runs have a card of their own.
 fn decisions_card(decisions: &[Decision], measurements: &[String]) -> Markup {
-    let shown =
-        Vec::from_iter(decisions.iter().filter(|decision| !decision.event.starts_with("run-")));
+    let shown = Vec::from_iter(decisions.iter().filter(|decision| !decision.is_about_run()));
     if shown.is_empty() {
         return html! {};
     }

@@ -82,7 +82,7 @@ fn desired_tasks(service: &ServiceSummary) -> u64 {
 /// Returns the runs of a job with an active schedule. `next_at` is 0 without a schedule, and while
 /// the schedule is paused.
 fn scheduled_runs(service: &ServiceSummary) -> Option<&JobRuns> {
-    service.runs.as_ref().filter(|runs| runs.next_at != 0)
+    service.runs.as_ref().filter(|runs| runs.next_due().is_some())
 }
 
 /// Adds the times from which an alert can tell that a schedule is failing.

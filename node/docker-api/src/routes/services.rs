@@ -108,7 +108,7 @@ async fn warnings(control: &ControlApi, before: &ServiceSpec, after: &ServiceSpe
 
     // A new number of replicas is ignored for an autoscaled service. That is only a warning, because
     // `docker service scale` sends the same request as `docker stack deploy`, which must not fail.
-    let scales_autoscaled_service = !after.autoscale.is_empty() && before.mode != after.mode;
+    let scales_autoscaled_service = after.is_autoscaled() && before.mode != after.mode;
     if scales_autoscaled_service && let Some(kept) = before.replicas() {
         warnings.push(format!(
             "the number in the request does not replace the present {kept}, because {AUTOSCALED}"

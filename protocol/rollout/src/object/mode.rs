@@ -75,12 +75,12 @@ pub fn replicas(service: &Service, status: &ServiceStatus) -> String {
 /// Describes a job that has no active run, and so no tasks to count: its schedule and its last run.
 fn state_between_runs(service: &Service, runs: &JobRuns) -> String {
     let last_run = runs.all().next().map(|run| run.state());
-    let has_schedule = service.spec.as_ref().is_some_and(|spec| !spec.schedule.is_empty());
+    let has_schedule = service.spec.as_ref().is_some_and(|spec| spec.has_schedule());
     if !has_schedule {
         return last_run.unwrap_or("idle").to_owned();
     }
 
-    let has_next_run = runs.next_at != 0;
+    let has_next_run = runs.next_due().is_some();
     let schedule = if has_next_run { "scheduled" } else { "paused" };
     match last_run {
         Some(last) => format!("{schedule}, last {last}"),
@@ -93,7 +93,7 @@ fn state_between_runs(service: &Service, runs: &JobRuns) -> String {
 fn remarks_on_replicas(service: &Service) -> String {
     let canaries = if service.trial().is_some() { " with canaries" } else { "" };
 
-    match service.spec.as_ref().and_then(|spec| spec.autoscale.get("replicas")) {
+    match service.spec.as_ref().and_then(ServiceSpec::autoscale_range_text) {
         Some(range) => format!("{canaries} (auto {range})"),
         None => canaries.to_owned(),
     }
@@ -105,7 +105,7 @@ pub const AUTOSCALED: &str = "the replicas of this service follow its load: chan
 
 /// Sets the number of replicas, for a job that of completions.
 pub fn scale_spec(spec: &mut ServiceSpec, replicas: u64) -> Result<(), &'static str> {
-    if !spec.autoscale.is_empty() {
+    if spec.is_autoscaled() {
         return Err(AUTOSCALED);
     }
 
