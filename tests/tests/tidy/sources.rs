@@ -233,3 +233,29 @@ fn modules_with_a_folder_are_in_its_mod_file() {
     let beside = sources().into_iter().filter(has_folder).map(|source| source.path);
     assert_none("files that belong in their folder, as mod.rs", &Vec::from_iter(beside));
 }
+
+/// Whether a line uses a field named `stable`, as opposed to a method such as `stable_version`.
+fn uses_stable_field(line: &str) -> bool {
+    let continues_name = |next: char| next.is_alphanumeric() || next == '_';
+    line.split(".stable").skip(1).any(|rest| !rest.starts_with(continues_name))
+}
+
+/// `Service.stable` also carries the runs and canaries, which a direct assignment would drop.
+#[test]
+fn only_one_module_uses_the_stable_field_of_services() {
+    const OWNER: &str = "protocol/src/objects/stable.rs";
+
+    let uses = complaints(&sources(), |source| {
+        let is_shipped = source.path.contains("/src/") && !source.path.contains("tests");
+        if !is_shipped || source.path == OWNER {
+            return Vec::new();
+        }
+
+        source
+            .code()
+            .filter(|(_, line)| uses_stable_field(line))
+            .map(|(number, _)| format!("{}:{number}: use the methods in {OWNER}", source.path))
+            .collect()
+    });
+    assert_none("direct uses of `Service.stable`", &uses);
+}
