@@ -21,8 +21,8 @@ const HOST_LIFETIME: Duration = Duration::days(90);
 /// The limit of X.509 for a common name.
 const COMMON_NAME_CHARS_MAX: usize = 64;
 
-/// Returns the names and validity of a new certificate. It is dated back for clients with a slow
-/// clock.
+/// Returns the names and validity of a new certificate. The validity begins an hour before `now`,
+/// so that clients with a slow clock accept the certificate.
 fn certificate_params(
     hosts: Vec<String>,
     common_name: String,
@@ -74,7 +74,8 @@ pub(crate) fn sign(
     })
 }
 
-/// Returns the signing request for a host and its private key, in DER.
+/// Returns the request for a certificate of `host`, in DER. `key` is the host's private key in PEM,
+/// which signs the request.
 pub(crate) fn signing_request(host: &str, key: &str) -> Result<Vec<u8>, rcgen::Error> {
     let mut params = CertificateParams::new([host.to_owned()])?;
     // The library's default subject has a common name that is not part of the order.
@@ -84,8 +85,9 @@ pub(crate) fn signing_request(host: &str, key: &str) -> Result<Vec<u8>, rcgen::E
     Ok(request.der().to_vec())
 }
 
-/// Joins the chain of an authority with its private key. A chain that proxies could not use is
-/// refused, so that it does not replace a working certificate.
+/// Joins the host's private `key` and the `chain` that an authority has issued for the host into
+/// one PEM text. A chain that proxies could not use is refused, so that a working certificate is
+/// not replaced with it.
 pub(crate) fn accept_chain(
     chain: &str,
     host: &str,
@@ -100,7 +102,8 @@ pub(crate) fn accept_chain(
     }
 }
 
-/// Returns the validity of the first certificate of a chain, if it is for this host and key.
+/// Returns the validity of the first certificate of a chain, if that certificate is for this host
+/// and key.
 fn validity_for(chain: &str, host: &str, key: &str) -> Option<RangeInclusive<i64>> {
     let der = CertificateDer::from_pem_slice(chain.as_bytes()).ok()?;
     let (_, certificate) = parse_x509_certificate(&der).ok()?;
@@ -128,7 +131,8 @@ mod tests {
         key: String,
     }
 
-    /// Has a new local authority sign for a host, and separates the chain from its key.
+    /// Has a new local authority sign for a host, and separates the chain from the host's private
+    /// key.
     fn signed(host: &str) -> SignedHost {
         let authority = create_root(NOW).unwrap();
         let pem = sign(&authority, host, NOW).unwrap().pem;

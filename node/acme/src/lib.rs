@@ -33,6 +33,7 @@ impl HostAuthorities for AcmeClient {
         keys::sign(root, host, now).map_err(AcmeError::new)
     }
 
+    /// Creates an account at the ACME authority, and returns the account's credentials as JSON.
     fn register<'a>(&'a self, account: &'a AcmeAccount) -> AcmeFuture<'a, String> {
         Box::pin(async {
             let mailto = format!("mailto:{}", account.email);
@@ -48,6 +49,9 @@ impl HostAuthorities for AcmeClient {
         })
     }
 
+    /// Creates a private key and an order for `host`, and reads the order's challenge. The
+    /// challenge is submitted later, because the proxies must learn its answer first. `replaces` is
+    /// the PEM of the certificate to renew, and `is_alpn` selects TLS-ALPN-01 instead of HTTP-01.
     fn order<'a>(
         &'a self,
         account: &'a AcmeAccount,
@@ -74,6 +78,7 @@ impl HostAuthorities for AcmeClient {
         })
     }
 
+    /// Continues a stored order until the authority has issued the certificate or has refused.
     fn complete<'a>(
         &'a self,
         account: &'a AcmeAccount,
@@ -86,6 +91,9 @@ impl HostAuthorities for AcmeClient {
         })
     }
 
+    /// Asks the authority when the certificate in `pem` should be renewed (RFC 9773). Returns
+    /// `None` if the certificate has no identifier to ask with, or the authority gives no such
+    /// advice.
     fn renewal_window<'a>(
         &'a self,
         account: &'a AcmeAccount,

@@ -27,7 +27,8 @@ pub(crate) enum ChallengeAction {
     Submit,
 }
 
-/// Creates an order that replaces a certificate, or a plain order if the authority refuses that.
+/// Creates an order for `host`. A renewal names the old certificate in `replaces`. If the authority
+/// refuses such an order, a second order names no certificate.
 pub(crate) async fn create(
     account: &Account,
     host: &str,
@@ -48,6 +49,8 @@ pub(crate) async fn create(
 /// Whether an order may succeed without naming the old certificate. That certificate may belong to
 /// another account, or an order whose answer was lost may have replaced it already.
 fn is_replacement_refused(error: &Error) -> bool {
+    // `Unsupported`: the authority knows no replacements. `Api`: the authority has refused the
+    // order. The text is the library's error for an answer that does not name the old certificate.
     matches!(error, Error::Unsupported(_) | Error::Api(_))
         || error.to_string().starts_with("replaces field mismatch")
 }
@@ -66,12 +69,15 @@ pub(crate) async fn complete(
         match order.state().status {
             OrderStatus::Pending => {
                 fetch_challenge(&mut order, stored.is_alpn, action).await?;
+                // The challenge is submitted once. Later polls only look for a failed validation.
                 action = ChallengeAction::Read;
             }
+            // The challenge is passed, and the authority awaits the signing request.
             OrderStatus::Ready => {
                 let request = keys::signing_request(host, &stored.key).map_err(AcmeError::new)?;
                 order.finalize_csr(&request).await.map_err(to_acme_error)?;
             }
+            // The authority is still issuing the certificate.
             OrderStatus::Processing => {}
             OrderStatus::Valid => {
                 let chain = order.certificate().await.map_err(to_acme_error)?.unwrap_or_default();
@@ -85,7 +91,8 @@ pub(crate) async fn complete(
     }
 }
 
-/// Returns why an order is invalid. The error of its challenge comes first, because it says more.
+/// Returns why an order is invalid. The challenge's error is preferred, because it says more than
+/// the order's own error.
 async fn failure_reason(order: &mut Order, is_alpn: bool) -> AcmeError {
     if let Err(error) = fetch_challenge(order, is_alpn, ChallengeAction::Read).await {
         return error;
@@ -110,6 +117,7 @@ pub(crate) async fn fetch_challenge(
     if authorization.status == AuthorizationStatus::Valid {
         return Ok(None);
     }
+    // The authorization has failed, has expired or was withdrawn. Only a failure has an error.
     if authorization.status != AuthorizationStatus::Pending {
         return match authorization.challenges.iter().find_map(|challenge| challenge.error.clone()) {
             Some(problem) => Err(to_acme_error(problem.into())),

@@ -1,5 +1,5 @@
-//! The HTTP client for an authority. Its errors keep `Retry-After`, which those of the library
-//! omit.
+//! The HTTP client for an authority. The errors of this client keep the header `Retry-After`, which
+//! the errors of the ACME library `instant_acme` omit.
 
 use std::{
     error, fmt,
@@ -66,7 +66,7 @@ impl HttpClient for AuthorityClient {
 }
 
 /// Sends a request of the ACME library. The answer of a busy authority becomes an error here,
-/// because the library would drop its `Retry-After`.
+/// because the library would drop the answer's `Retry-After`.
 async fn call(
     client: reqwest::Client,
     request: Request<BodyWrapper<Bytes>>,
@@ -84,7 +84,7 @@ async fn call(
     Ok(BytesResponse { parts: head, body: Box::new(body) })
 }
 
-/// Returns the seconds to wait. The header has either that number or a date.
+/// Returns the seconds to wait according to a `Retry-After` header, which has seconds or a date.
 fn parse_retry_after(text: &str, now: i64) -> Option<i64> {
     if let Ok(seconds) = text.parse() {
         return Some(seconds);
@@ -146,6 +146,7 @@ pub(crate) fn to_acme_error(error: Error) -> AcmeError {
         };
     }
 
+    // The library passes on the errors of our HTTP client as `Other`.
     if let Error::Other(other) = &error
         && let Some(AuthorityBusy(busy)) = other.downcast_ref()
     {
