@@ -114,7 +114,7 @@ impl Ingress {
     }
 
     /// Returns the address of the relay for HTTP routes. The first call opens it, preferably on the
-    /// port after that of [`Self::relay`].
+    /// port that follows the configured port of [`Self::relay`].
     pub fn http_relay(&self) -> io::Result<SocketAddr> {
         let preferred_port = match self.state.config.relay_port {
             ANY_PORT => ANY_PORT,
@@ -183,7 +183,8 @@ impl Ingress {
 
     /// Records where a task listens for the port whose [`TaskPort::key`] is `key`.
     pub fn set_listener(&self, task: &TaskId, key: u32, listener: TaskListener) {
-        // The key of an HTTP target is above all port numbers.
+        // Usage is recorded only for published ports, whose key is their number. The key of an HTTP
+        // target does not fit into 16 bits.
         if let Ok(published) = u16::try_from(key) {
             self.state.usage.send_modify(|usage| usage.record_listener(published, listener));
         }
@@ -197,8 +198,8 @@ impl Ingress {
     }
 
     /// Admits no more connections to a task, and waits for the end of the open ones, at most for
-    /// `limit` from the first call. The last task of a port does not wait: that would
-    /// lengthen an outage.
+    /// `limit` from the first call. The last task of a port does not wait, because the port serves
+    /// no new client until the task is replaced.
     pub async fn drain(&self, task: &TaskId, limit: Duration) {
         let Some(drain) = self.begin_drain(task, limit) else { return };
 
@@ -217,7 +218,8 @@ impl Ingress {
         }
     }
 
-    /// Marks a known task as draining. A repeated call keeps the deadline of the first one.
+    /// Marks a known task as draining. A repeated call keeps the deadline of the first call.
+    /// Returns what the drain waits for, or `None` for an unknown task.
     fn begin_drain(&self, task: &TaskId, limit: Duration) -> Option<TaskDrain> {
         let mut drain = None;
         self.state.tasks.send_modify(|tasks| {

@@ -57,8 +57,9 @@ struct LocalAdmission {
     open: watch::Receiver<()>,
 }
 
-/// Counts a connection to a task, unless the task is being drained. A drain begins under the same
-/// lock, so it misses no connection.
+/// Counts a new connection to a task, and returns where the task listens for a published port.
+/// Returns `None` if the task is unknown, draining or without that port. A drain begins under the
+/// lock of `state.tasks`, which is held here, so the drain misses no connection.
 fn admit_to_task(state: &IngressState, task: &TaskId, published: u16) -> Option<LocalAdmission> {
     let tasks = state.tasks.borrow();
     let task = tasks.get(task)?;

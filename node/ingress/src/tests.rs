@@ -329,7 +329,9 @@ fn relay_closes_invalid_requests() {
 
 #[test]
 fn drain_ends_when_no_other_task_serves_the_port() {
-    run(19, 1024, async |rig| {
+    let test_number = 19;
+    let open_files_max = 1024;
+    run(test_number, open_files_max, async |rig| {
         let old = rig.task_on(&rig.entry, "old").await.listen(8).unwrap();
         let _open_connection = rig.connection(&old).await;
         let _other_task = rig.task("other").await;

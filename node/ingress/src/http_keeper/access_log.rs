@@ -1,4 +1,5 @@
-//! The file of the HTTP access log. The daemon writes it, because the proxy has no rights to.
+//! The file of the HTTP access log. The daemon writes it, because the proxy runs without the right
+//! to write the file.
 
 use std::{
     fs::{self, File},
@@ -12,8 +13,8 @@ use node_os::atomic_file::MODE_PRIVATE;
 /// The size at which the access log replaces its one predecessor, `.1`.
 const LOG_BYTES_MAX: u64 = 32 << 20;
 
-/// Appends lines to the log, which is rotated first if they do not fit. Without lines, it creates
-/// no file.
+/// Appends lines to the log. If the lines do not fit, the log is first renamed from `NAME` to
+/// `NAME.1`. Without lines, no file is created.
 pub(super) fn append(path: &Path, lines: &[u8]) -> io::Result<()> {
     if lines.is_empty() {
         return Ok(());

@@ -1,4 +1,8 @@
 //! Carries out the rounds of the keeper: opens sockets and calls the proxy. All of it blocks.
+//!
+//! The keeper is the actor that keeps the HTTP proxy running. In a round, it sends the proxy the
+//! leader's table of routes and the local tasks, and reads the proxy's status. A hold on a task
+//! counts as an open connection, and so delays the stop of the task.
 
 use std::{collections::BTreeMap, io, os::unix::net::UnixStream, sync::Arc, time::Duration};
 
@@ -39,9 +43,10 @@ pub(super) struct ProxyDriver {
 }
 
 impl ProxyDriver {
-    /// Creates a driver with the sockets of a proxy that already runs, if one does. Their ports
-    /// could not be opened a second time.
+    /// Creates a driver with the sockets of a proxy that already runs, if there is such a proxy.
+    /// While that proxy listens, the daemon cannot open the same ports itself.
     pub(super) fn adopt(state: Arc<IngressState>, config: HttpProxyConfig) -> Self {
+        // An empty command only fetches the reply, which has the sockets and the waiting log lines.
         let answer = ProxyControl::open(&config.folder)
             .and_then(|control| control.ask(&ProxyCommand::default(), &ProxySockets::new()));
         let WithSockets { message: reply, mut sockets } = answer.unwrap_or_default();
@@ -86,7 +91,7 @@ impl ProxyDriver {
         }
     }
 
-    /// Tells the proxy to end, and frees its ports and its tasks.
+    /// Tells the proxy to end, and releases the daemon's listening sockets and all holds on tasks.
     fn stop(&mut self) -> RoundOutcome {
         if let Ok(control) = self.control() {
             control.stop();
@@ -97,14 +102,16 @@ impl ProxyDriver {
         RoundOutcome { status: ProxyStatus::default(), has_answered: false, poll_interval: None }
     }
 
-    /// Updates only the relay of a running proxy, because the routes are not known yet.
+    /// Sends a running proxy only the local tasks and the callers of its relay. The proxy keeps its
+    /// routes, because no leader has sent this daemon a table yet.
     fn keep(&mut self) -> RoundOutcome {
         let command = self.prepare_command();
 
         match self.ask(&command) {
             Ok(reply) => self.conclude(&command, reply, RoundProblems::default()),
             Err(_) => {
-                // No proxy can start without routes, so clients should try another node.
+                // No proxy can start without routes, so the ports are closed: clients then try
+                // another node instead of waiting here.
                 self.sockets.clear();
                 self.conclude_without_reply(RoundProblems::default())
             }
@@ -146,6 +153,8 @@ impl ProxyDriver {
                 continue;
             }
 
+            // An address other than `own_ip` is its IPv6 counterpart, such as `::` for `0.0.0.0`.
+            // That socket must leave the IPv4 port to the socket of `own_ip`.
             let is_only_v6 = address.ip() != own_ip;
             match sockets::listen_with(address, is_only_v6).and_then(TcpListener::into_std) {
                 Ok(socket) => {
@@ -161,11 +170,12 @@ impl ProxyDriver {
     }
 
     /// Returns a command with the local tasks and the callers of the relay. It takes a hold on each
-    /// serving task, so that the task cannot stop before the proxy has learnt of its drain.
+    /// serving task, so that the task cannot stop before the proxy has learnt that the task drains.
     fn prepare_command(&mut self) -> ProxyCommand {
         let mut tasks = BTreeMap::new();
         for (id, task) in self.state.tasks.borrow().iter() {
             let addresses = logic::relayed_addresses(&task.ports);
+            // No HTTP route leads to this task.
             if addresses.is_empty() {
                 continue;
             }
@@ -190,10 +200,12 @@ impl ProxyDriver {
         Ok(self.control()?.ask(command, &self.sockets)?.message)
     }
 
-    /// Sends a command to the running proxy, or to a new one if none of this program answers.
+    /// Sends a command to the running proxy. If no proxy answers, or the proxy runs another program
+    /// than the daemon, as after an upgrade, a new proxy is started and gets the command.
     fn ask_or_replace(&mut self, command: &mut ProxyCommand) -> io::Result<ProxyReply> {
         let reason = match self.ask(command) {
             Ok(reply) if logic::needs_replacement(&reply, &program_identity(OWN_PROGRAM)) => {
+                // The old proxy finishes its connections, so the drains of these tasks must wait.
                 self.connected_to_replaced = reply.connected_tasks;
                 ReplacementReason::OtherProgram
             }
@@ -204,14 +216,15 @@ impl ProxyDriver {
             }
         };
 
-        // A new proxy needs the table even if that has not changed.
+        // A new proxy needs the table even if the table has not changed.
         command.table = self.table.borrow().clone();
         let reply = self.control()?.replace(reason, command, &self.sockets)?;
         tracing::info!("HTTP proxy started");
         Ok(reply)
     }
 
-    /// Ends a round with a reply: saves its log lines, and lets tasks without connections stop.
+    /// Ends a round in which the proxy has answered: saves the reply's access log lines, and lets
+    /// tasks without connections stop.
     fn conclude(
         &mut self,
         command: &ProxyCommand,

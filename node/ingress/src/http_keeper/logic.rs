@@ -1,5 +1,9 @@
 //! The decisions of the keeper: when a round runs, what the proxy should have, when it is
 //! replaced, and when a drained task may stop.
+//!
+//! The keeper is the actor that keeps the HTTP proxy running. In a round, it sends the proxy the
+//! leader's table of routes and the local tasks, and reads the proxy's status. A draining task is
+//! held, which delays its stop, while a proxy has connections to the task.
 
 use std::{
     collections::BTreeMap,
@@ -54,7 +58,8 @@ impl RoundSchedule {
     /// A keeper begins with a round.
     pub(super) const FIRST_ROUND: Self = Self::Running { is_outdated: false };
 
-    /// Records a request, and returns whether a round starts for it now.
+    /// Records a request for a round, and returns whether that round starts now. A request during a
+    /// round is served afterwards. A cluster without routes needs a round only for a new table.
     pub(super) fn request(&mut self, reason: UpdateReason) -> NextRound {
         match self {
             Self::Running { is_outdated } => {
@@ -66,8 +71,9 @@ impl RoundSchedule {
         }
     }
 
-    /// Records the end of a round, and returns when the next one starts. An outdated round is
-    /// repeated at once, because it may have read the state before the change.
+    /// Records the end of a round, and returns when the next one starts. If a request has arrived
+    /// during the round, the next round starts at once, because the ended round may have missed the
+    /// change. `poll_interval` is `None` if the cluster has no routes.
     pub(super) fn finish(&mut self, poll_interval: Option<Duration>) -> NextRound {
         if matches!(self, Self::Running { is_outdated: true }) {
             return self.begin();
@@ -120,6 +126,7 @@ pub(super) fn goal(table: Option<&HttpTable>, own_ip: IpAddr) -> ProxyGoal {
         for ip in [own_ip].into_iter().chain(ipv6) {
             for (name_prefix, port) in [(PLAIN, plain_port), (TLS, tls_port)] {
                 let address = SocketAddr::new(ip, port);
+                // The name of a socket looks like `https 0.0.0.0:443`.
                 addresses.insert(format!("{name_prefix}{address}"), address);
             }
         }
@@ -153,7 +160,8 @@ pub(super) fn needs_replacement(reply: &ProxyReply, own_program: &str) -> bool {
     reply.program != own_program
 }
 
-/// Encodes for the relay where a process may listen for each target of its routes.
+/// Returns where a process may listen for each target port of its HTTP routes, in the form that the
+/// proxy's relay reads: port 80 maps to `127.0.0.1:61000 [::1]:61000`, for example.
 pub(super) fn relayed_addresses(ports: &[TaskPort]) -> BTreeMap<u32, String> {
     let mut by_target = BTreeMap::new();
     for port in ports.iter().filter(|port| port.is_http()) {
@@ -163,7 +171,8 @@ pub(super) fn relayed_addresses(ports: &[TaskPort]) -> BTreeMap<u32, String> {
     by_target
 }
 
-/// Encodes for the relay which addresses may call it.
+/// Lists the IPs that may call the proxy's relay. A relay that is open to any address also gets the
+/// entry `ALL_CALLERS`.
 pub(super) fn relay_callers(callers: &RelayCallers) -> Vec<String> {
     let mut list = Vec::from_iter(callers.addresses.iter().map(ToString::to_string));
     if callers.is_open {
@@ -179,12 +188,13 @@ pub(super) struct DrainFacts<'a> {
     /// The tasks to which the proxy had connections afterwards.
     pub(super) connected: &'a [String],
     /// The tasks to which a replaced proxy had connections. That proxy cannot be asked again, so
-    /// their drains take the whole time.
+    /// the drains of these tasks last until their timeout.
     pub(super) connected_to_replaced: &'a [String],
 }
 
 impl DrainFacts<'_> {
-    /// Returns whether a proxy has a connection to a task, or may still open one.
+    /// Returns whether a proxy has a connection to a task, or may still open one because the task
+    /// is not draining. A task that the command does not list has ended.
     pub(super) fn needs_hold(&self, task_id: &str) -> bool {
         let Some(task) = self.command.tasks.get(task_id) else { return false };
         let mut connected = self.connected.iter().chain(self.connected_to_replaced);

@@ -1,5 +1,8 @@
 //! The actor that keeps the process of the HTTP proxy running while the cluster has routes, and
 //! gives it sockets, routes and local tasks (`docs/internals/design/http.md`).
+//!
+//! In a round, this keeper brings the proxy up to date and reads the proxy's status. Demand means
+//! that a request waits for a sleeping service, which is a service that is scaled to zero tasks.
 
 mod access_log;
 mod driver;
@@ -69,7 +72,8 @@ struct FinishedRound {
 impl Actor for HttpKeeper {
     type Context = Context<Self>;
 
-    /// Subscribes before the first round reads the state, so that no change is missed.
+    /// Subscribes to the table, the tasks and the relay's callers, and then starts the first round.
+    /// In this order, no change is missed.
     fn started(&mut self, ctx: &mut Self::Context) {
         self.follow(&self.channels.table, UpdateReason::TableChanged, ctx);
         self.follow(&self.state.tasks, UpdateReason::TasksChanged, ctx);
@@ -89,12 +93,14 @@ impl Handler<UpdateProxy> for HttpKeeper {
 }
 
 impl HttpKeeper {
-    /// Starts the keeper in `tree`. It adopts a running proxy before it returns, because the first
-    /// task would otherwise open a second relay. That blocks.
+    /// Starts the keeper in `tree`. First it takes over the sockets of a proxy that already runs,
+    /// because the first task would otherwise open a second relay beside the relay of that proxy.
+    /// The calling thread blocks until the proxy has answered or timed out.
     pub(super) fn start_in(tree: &Tree, state: Arc<IngressState>, config: HttpProxyConfig) {
         let mut first_driver = Some(ProxyDriver::adopt(state.clone(), config.clone()));
 
         tree.child_with_address("http-keeper", move |_, address| {
+            // A keeper that restarts after a failure has lost the first driver.
             let adopt_again = || ProxyDriver::adopt(state.clone(), config.clone());
             Self {
                 state: state.clone(),

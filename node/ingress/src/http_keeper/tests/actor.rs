@@ -1,4 +1,7 @@
 //! The keeper in a supervision tree. Each test plays the proxy, on its Unix socket.
+//!
+//! The keeper is the actor that keeps the HTTP proxy running. In each round, it calls the proxy
+//! once. It also subscribes to demand: the proxy's notices of requests for a service without tasks.
 
 use std::{fs, net::Ipv4Addr, path::PathBuf, time::Duration};
 
@@ -40,6 +43,7 @@ impl KeeperCall {
             ..Default::default()
         };
 
+        // Each message begins with one byte, to which the kernel attaches any passed sockets.
         let carrier_of_sockets = 0;
         self.stream.write_u8(carrier_of_sockets).await.unwrap();
         self.stream.write_all(&reply.encode_length_delimited_to_vec()).await.unwrap();
@@ -51,6 +55,7 @@ impl FakeProxy {
     /// Accepts the next call of the keeper, and reads its command.
     async fn next_call(&self) -> KeeperCall {
         let (mut stream, _) = self.listener.accept().await.unwrap();
+        // The first byte exists only so that the kernel can attach sockets to it.
         let _carrier_of_sockets = stream.read_u8().await.unwrap();
 
         let mut bytes = Vec::new();
@@ -74,7 +79,8 @@ impl FakeProxy {
 async fn run(test: impl AsyncFnOnce(&FakeProxy)) {
     let temporary = tempfile::tempdir().unwrap();
     let folder = temporary.path().to_owned();
-    // With this path taken, the keeper cannot start the test program as a proxy.
+    // A new proxy gets its socket at `proxy.new`. With this path taken, the keeper cannot start the
+    // test program as a proxy.
     fs::create_dir(folder.join("proxy.new")).unwrap();
 
     let channels = ProxyChannels::default();
@@ -91,7 +97,8 @@ async fn run(test: impl AsyncFnOnce(&FakeProxy)) {
         let config = Config { ip: Ipv4Addr::LOCALHOST.into(), relay_port: 0, open_files_max: 1024 };
         Ingress::start(&tree, config).keep_http_proxy(&tree, http);
 
-        // The socket appears after the adoption, which blocks, and before the first round.
+        // The start of the keeper makes a blocking call to any running proxy, which this thread
+        // could not answer. So the socket is bound only now, still before the first round.
         let listener = UnixListener::bind(folder.join("proxy.sock")).unwrap();
         let proxy = FakeProxy { listener, folder, channels };
         timeout(TEST_TIMEOUT, test(&proxy)).await.expect("the test ends");
@@ -119,6 +126,7 @@ async fn demand_for_a_sleeping_service_reaches_the_agent() {
         let mut subscription = proxy.answer_first_round().await;
         let demanding = ProxyStatus { demanded: vec!["web".into()], ..Default::default() };
 
+        // Any byte announces demand, and makes the keeper ask for the status.
         subscription.write_u8(0).await.unwrap();
         proxy.next_call().await.reply(demanding.clone()).await;
 
@@ -133,6 +141,7 @@ async fn closed_subscription_to_demand_is_renewed() {
         drop(proxy.answer_first_round().await);
 
         let mut call = proxy.next_call().await;
+        // The test passes when a call subscribes again, and times out otherwise.
         while !call.command.awaits_demand {
             call.reply(ProxyStatus::default()).await;
             call = proxy.next_call().await;
@@ -150,6 +159,7 @@ async fn proxy_is_stopped_if_the_last_route_goes_during_a_round() {
         proxy.channels.table.send_replace(Some(HttpTable::default()));
         open_call.reply(ProxyStatus::default()).await;
 
+        // The keeper stops a proxy by deleting the proxy's socket.
         while fs::exists(proxy.folder.join("proxy.sock")).unwrap() {
             statuses.changed().await.unwrap();
         }

@@ -1,4 +1,8 @@
 //! Tables of the keeper's decisions.
+//!
+//! The keeper is the actor that keeps the HTTP proxy running. In each round, it calls the proxy
+//! once. A round that finishes with `None` as its poll interval has found no routes. A task is
+//! held, which delays its stop, while a proxy may have connections to the task.
 
 use std::{
     io::{self, ErrorKind},
@@ -69,7 +73,8 @@ fn node_without_settings_serves_only_its_relay() {
     );
 }
 
-/// The names pass between the daemons and proxies of different releases.
+/// The names of the sockets must not change, because daemons and proxies of different releases
+/// exchange them. 80 and 443 are the ports of the default settings.
 #[test]
 fn both_ports_are_opened_on_the_own_ip_and_its_ipv6_counterpart() {
     let table = HttpTable { settings: Some(HttpSettings::default()), ..table_with_a_service() };
@@ -108,6 +113,7 @@ fn only_a_proxy_of_another_program_is_replaced() {
 
 #[test]
 fn relay_gets_the_targets_of_routes_but_no_published_ports() {
+    // The published port 0 marks the target of an HTTP route.
     let routed = TaskPort {
         published: 0,
         target: 80,
