@@ -1,4 +1,6 @@
 //! Accepts connections, closes those beyond the limits, and passes the others to serving threads.
+//!
+//! Clients are limited by source: an IPv4 address, or an IPv6 /64 subnet.
 
 use std::{
     cell::RefCell,
@@ -59,7 +61,8 @@ impl ConnectionAcceptor {
     /// Passes the connections of one listener to the serving threads in turn.
     pub(crate) async fn accept(self: Rc<Self>, socket_name: String, listener: TcpListener) {
         for queue in self.queues.iter().cycle() {
-            // The slot comes first, so that cancelling this future drops no accepted connection.
+            // Room in the queue is reserved before the accept, so that cancelling this future drops
+            // no accepted connection.
             let slot = queue.reserve().await;
             let accepted = listener.accept().await;
             let (Ok(slot), Ok((socket, address))) = (slot, accepted) else {
@@ -84,7 +87,7 @@ impl ConnectionAcceptor {
         }
     }
 
-    /// Admits a caller of the relay if it is a node of the cluster and the relay has room.
+    /// Admits a caller of the relay if the caller is a node of the cluster and the relay has room.
     fn admit_node(&self, ip: IpAddr, socket: &TcpStream) -> Option<AcceptedPeer> {
         let relay = &self.state.relay;
         let is_node = socket.local_addr().is_ok_and(|local| relay.admits(ip, local.ip()));
@@ -93,8 +96,9 @@ impl ConnectionAcceptor {
         (is_node && has_room).then(|| AcceptedPeer::Node(relay.connections.add()))
     }
 
-    /// Admits a client if its source has room. The connections of the source count twice, so it
-    /// gets at most half of what the other sources leave.
+    /// Admits a client if its source has room. The source's connections count twice, alone and
+    /// within `all_connections`, so a source gets at most half of what the other sources leave of
+    /// the limit.
     fn admit_client(&self, ip: IpAddr, scheme: ClientScheme) -> Option<AcceptedPeer> {
         self.forget_unused_sources();
 
@@ -106,8 +110,9 @@ impl ConnectionAcceptor {
         Some(AcceptedPeer::Client(HttpClient::new(ip, scheme, source, all_connections)))
     }
 
-    /// Returns what the source of a client has in use. A trusted proxy stands for many clients, so
-    /// each of its connections is a source of its own.
+    /// Returns what the source of a client has in use. A trusted proxy, such as a load balancer in
+    /// front of this node, stands for many clients, so each of its connections is a source of its
+    /// own.
     fn source_usage(&self, ip: IpAddr) -> SourceUsage {
         if self.state.routing.load().trusts(ip) {
             return SourceUsage::default();
@@ -115,7 +120,8 @@ impl ConnectionAcceptor {
         self.sources.borrow_mut().entry(source_of(ip)).or_default().clone()
     }
 
-    /// Removes the sources without connections once they are the majority, so that scans are rare.
+    /// Removes the sources without connections once they are the majority, so that scans of the map
+    /// are rare. The margin of `QUEUE_MAX` spares a small map any scan.
     fn forget_unused_sources(&self) {
         let mut sources = self.sources.borrow_mut();
         if sources.len() > 2 * self.state.connections.get() + QUEUE_MAX {

@@ -22,7 +22,8 @@ impl Body for AnswerBody {
     type Data = Bytes;
     type Error = hyper::Error;
 
-    /// Passes on the next frame, and records it in the exchange.
+    /// Passes on the next frame, and records a task's frame in the exchange, which has the counters
+    /// of the request.
     fn poll_frame(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -32,7 +33,8 @@ impl Body for AnswerBody {
             Self::OfTask(body, exchange) => (body, exchange),
         };
 
-        // A wait for the task must not make the client look slow.
+        // The body counts as waiting for the client only from one frame to the next poll, so that a
+        // slow task does not make the client look slow.
         exchange.waiting_for_client = None;
         let frame = ready!(Pin::new(body).poll_frame(cx));
         exchange.waiting_for_client = Some(exchange.client.waiting_bodies.add());

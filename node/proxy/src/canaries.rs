@@ -25,7 +25,8 @@ pub(crate) struct CanaryCounters {
 }
 
 impl CanaryCounters {
-    /// Continues the `earlier` counters within an iteration. New canaries start from zero.
+    /// Returns the counters for the canaries of the update with the number `iteration`: the
+    /// `earlier` counters if they belong to the same update, or else new counters at zero.
     pub(crate) fn for_iteration(iteration: u32, earlier: Option<Arc<Self>>) -> Arc<Self> {
         match earlier {
             Some(counters) if counters.iteration == iteration => counters,
@@ -63,7 +64,8 @@ impl CanaryCounters {
         self.record_error(group);
     }
 
-    /// Returns the counts. The errors are read first, so that their requests are included.
+    /// Returns the counts. Errors are read before requests, so that the result has no error without
+    /// its request while other threads go on counting.
     pub(crate) fn read(&self) -> ServiceLoad {
         ServiceLoad {
             canary_iteration: self.iteration,

@@ -110,11 +110,12 @@ pub(crate) struct ClientStream {
 }
 
 impl ClientStream {
-    /// Discards the rest of an upload. Unread bytes would cause a reset, and a client that writes
-    /// before it reads would miss its response.
+    /// Reads and discards the rest of an upload. Closing a socket with unread bytes resets the
+    /// connection, and a client that reads only after its upload would then miss the response.
     fn poll_discard_upload(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.client.may_be_uploading.load(Relaxed) {
-            // The wait counts as one for the headers of a request, and has that timeout.
+            // With `has_read`, the connection looks like one with incomplete request headers, so
+            // the timeout for headers ends an endless upload.
             self.client.has_read.store(true, Relaxed);
 
             let mut space = [0; DISCARD_BUFFER_BYTES];
@@ -160,6 +161,7 @@ impl AsyncWrite for ClientStream {
         Poll::Ready(Ok(written))
     }
 
+    /// Writes several buffers, and records the progress. A single buffer needs only a plain write.
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -178,10 +180,13 @@ impl AsyncWrite for ClientStream {
         true
     }
 
+    /// Does nothing, because a TCP socket has no buffer in this process.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
 
+    /// Ends the direction to the client, and then discards any unread upload, which would turn the
+    /// close into a reset.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(Pin::new(&mut self.socket).poll_shutdown(cx))?;
         self.poll_discard_upload(cx)

@@ -41,8 +41,8 @@ const CONNECTION_BYTES_MAX: u32 = 8 * STREAM_BYTES_MAX;
 /// The first bytes of a client that speaks HTTP/2 without TLS, as clients of gRPC do.
 const HTTP2_PREFACE_START: [u8; 4] = *b"PRI ";
 
-/// Finds out which protocol a client speaks, and serves it. The futures are boxed, so that a
-/// connection needs only the memory of its own protocol.
+/// Finds out which protocol a client speaks, and serves the connection. The futures are boxed, so
+/// that a connection needs only the memory of its own protocol.
 pub(crate) async fn serve(
     pool: Rc<ConnectionPool>,
     tls: TlsAcceptor,
@@ -56,7 +56,8 @@ pub(crate) async fn serve(
 
             let (_, session) = stream.get_ref();
             match session.alpn_protocol() {
-                // The handshake is the whole answer to the challenge.
+                // The client is a certificate authority that checks a TLS-ALPN-01 challenge. The
+                // handshake has answered the challenge, and no request follows.
                 Some(ACME_PROTOCOL) => {}
                 Some(b"h2") => Box::pin(serve_http2(pool, client, stream)).await,
                 _ => Box::pin(serve_http1(pool, client, stream)).await,
@@ -75,7 +76,8 @@ pub(crate) async fn serve(
     Ok(())
 }
 
-/// Answers the requests of a connection one after the other, until it ends or is upgraded.
+/// Answers the requests of a connection one after the other, until the connection ends or switches
+/// to another protocol.
 async fn serve_http1(
     pool: Rc<ConnectionPool>,
     client: Arc<HttpClient>,
@@ -94,7 +96,8 @@ async fn serve_http1(
     drive(pool.state, &client, ClientProtocol::Http1, pin!(connection), finish).await;
 }
 
-/// Answers the requests of a connection concurrently, with limits on what the client can buffer.
+/// Answers the requests of a connection concurrently, with limits on how much the client can make
+/// the proxy buffer.
 async fn serve_http2(
     pool: Rc<ConnectionPool>,
     client: Arc<HttpClient>,
@@ -118,7 +121,8 @@ async fn serve_http2(
     drive(pool.state, &client, ClientProtocol::Http2, pin!(connection), finish).await;
 }
 
-/// Polls a connection until it ends or times out. `finish` lets it end after its open requests.
+/// Polls a connection until it ends or times out. `finish` is the protocol's graceful shutdown,
+/// which ends the connection after its open requests.
 async fn drive<C: Future>(
     state: &ProxyState,
     client: &HttpClient,

@@ -66,7 +66,8 @@ impl ProxyControl {
         self.companion.probe(|proxy| call(&proxy, command, sockets))
     }
 
-    /// Starts a proxy, which replaces the present one once it has applied the command.
+    /// Starts a proxy, and returns its reply to the command. Only after that reply does the new
+    /// proxy replace the present proxy.
     pub fn replace(
         &self,
         reason: ReplacementReason,
@@ -79,8 +80,8 @@ impl ProxyControl {
         Ok(reply.message)
     }
 
-    /// Returns a non-blocking connection that gets a byte when a request waits for a sleeping
-    /// service, so that the service wakes before the daemon's next poll.
+    /// Returns a non-blocking connection that gets a byte when a request waits for a service that
+    /// is scaled to zero, so that the service wakes before the daemon's next poll.
     pub fn subscribe_to_demand(&self) -> io::Result<UnixStream> {
         let command = ProxyCommand { awaits_demand: true, ..Default::default() };
         self.companion.probe(|proxy| {
@@ -114,7 +115,7 @@ pub(crate) fn send(
 ) -> io::Result<()> {
     send_sockets(stream, sockets)?;
 
-    // With its length, a part of a message cannot pass for all of it.
+    // The length comes first, so that the receiver notices a message that was cut off.
     stream.write_all(&message.encode_length_delimited_to_vec())?;
     stream.shutdown(Shutdown::Write)
 }

@@ -1,4 +1,7 @@
 //! A routed request until the end of its response: what it has in use, and what is recorded.
+//!
+//! That span is called an exchange. During a canary update, its outcome counts for a group of
+//! tasks: the canaries, or the old tasks.
 
 use std::{
     rc::Rc,
@@ -90,7 +93,8 @@ impl HttpExchange {
         self.route.measured.as_ref()?.canaries.as_deref()
     }
 
-    /// Returns whether the request is within the limits, and the proxy still takes requests.
+    /// Returns whether the request is within the limits, and the proxy still takes requests. A
+    /// proxy that was replaced a while ago takes none, because its routes are outdated.
     pub(crate) fn has_room(&self) -> bool {
         let state = self.pool.state;
         let counts = RequestCounts {
@@ -107,6 +111,7 @@ impl HttpExchange {
         self.log_line = Some(json!({
             "time": OffsetDateTime::now_utc().format(&Rfc3339).ok(),
             "client": self.client.ip,
+            // The precision cuts a text to that many characters.
             "method": format!("{:.LOGGED_METHOD_MAX$}", request.method.as_str()),
             "host": host,
             "path": format!("{:.LOGGED_PATH_MAX$}", request.uri.path()),
@@ -114,7 +119,8 @@ impl HttpExchange {
         }));
     }
 
-    /// Records the status and the latency of a response, and returns the response unchanged.
+    /// Records the status and the latency of a response, and whether the response reports a failure
+    /// of the server. Returns the response unchanged.
     pub(crate) fn record_response<B>(&mut self, response: Response<B>) -> Response<B> {
         let status = response.status();
         self.route.counters.record(status, self.start.elapsed());
@@ -143,7 +149,8 @@ impl HttpExchange {
         self.client.is_cut.store(self.client_version < Version::HTTP_2, Relaxed);
     }
 
-    /// Counts a failure against the group of the task that had the request last.
+    /// If the request has failed during a canary update, counts the failure against the group of
+    /// the task that had the request last.
     fn record_canary_outcome(&self) {
         let Some(counters) = self.canaries() else { return };
         let Some(group) = self.sent_to else { return };
@@ -152,6 +159,7 @@ impl HttpExchange {
             // Clients give up on a task that hangs, so a request without a response has failed.
             counters.record_failed_request(group);
         } else if self.has_failed {
+            // The request itself was counted when the response began.
             counters.record_error(group);
         }
     }

@@ -1,4 +1,6 @@
 //! Sends a request to tasks until one of them returns the headers of a response.
+//!
+//! A backend is a port of a task. The exchange holds the route and the counters of the request.
 
 use std::{future::pending, sync::Arc};
 
@@ -52,6 +54,8 @@ pub(crate) async fn forward(
         };
 
         match result {
+            // The client could not decode a transfer coding such as gzip, because the proxy removes
+            // `Transfer-Encoding`.
             Ok(response) if has_other_coding(response.headers()) => return Err(BROKEN),
             Ok(response) => {
                 delivery.record_success(RespondingTask { connection, _load: load });
@@ -63,7 +67,7 @@ pub(crate) async fn forward(
 }
 
 /// What the attempts to deliver one request share. The futures of rare steps are boxed, so that
-/// they do not enlarge that of every request.
+/// they do not enlarge the future of every request.
 struct Delivery<'a> {
     exchange: &'a mut HttpExchange,
     /// Resolves at the end of the upload, if the request has a body.
@@ -100,6 +104,8 @@ impl<'a> Delivery<'a> {
 
         if head.method.is_idempotent() {
             self.spare_head = Some(head.clone());
+            // With a copy, the request can risk a long idle connection that the task may be
+            // closing.
             self.reuse = ConnectionReuse::Any;
         }
         Request::from_parts(head, UploadBody::EMPTY)
@@ -120,7 +126,8 @@ impl<'a> Delivery<'a> {
         }
     }
 
-    /// Counts an attempt, and returns a pooled or a new connection, unless the task refuses it.
+    /// Returns a pooled or a new connection to a task, or `None` if none can be opened. An attempt
+    /// to reach a canary is counted either way.
     async fn connect(&mut self, backend: &Arc<TaskBackend>) -> Option<BackendConnection> {
         if let Some(counters) = self.exchange.canaries() {
             counters.record_attempt(backend.key.group);
@@ -138,8 +145,9 @@ impl<'a> Delivery<'a> {
         connection
     }
 
-    /// Records that a task took no connection. Another task gets the request, but a canary that
-    /// has had time to start gets an error: one that never listens must not be promoted.
+    /// Records that a task has accepted no connection, so that another task gets the request. If
+    /// the task is a canary that has had time to start, the refusal counts as a failed request,
+    /// because a canary that never listens must not be promoted.
     fn record_refusal(&mut self, backend: &Arc<TaskBackend>) {
         self.tried.push(backend.clone());
         self.now = Instant::now();
@@ -153,8 +161,9 @@ impl<'a> Delivery<'a> {
         }
     }
 
-    /// Resolves when the timeout of the route has passed, if it has one. The time counts from the
-    /// end of the upload, so that a slow client does not use it up.
+    /// Resolves when the timeout of the route has passed, and never for a route without a timeout.
+    /// The time counts from the end of the upload, so that a slow client does not use up the task's
+    /// time.
     async fn route_timeout(&mut self) {
         if let Some(upload_end) = &mut self.upload_end
             && !upload_end.is_terminated()
@@ -168,7 +177,8 @@ impl<'a> Delivery<'a> {
         }
     }
 
-    /// Records that a task has answered. The exchange keeps its connection for the body.
+    /// Records that a task has answered. The exchange keeps the connection to the task, on which
+    /// the body of the response follows.
     fn record_success(&mut self, task: RespondingTask) {
         let backend = &task.connection.backend;
         backend.record_success();
@@ -179,7 +189,8 @@ impl<'a> Delivery<'a> {
         self.exchange.responder = Some(task);
     }
 
-    /// Records a failed attempt, and returns the request for the next one if that is safe.
+    /// Records a failed attempt, and returns the request for another attempt on a new connection. A
+    /// retry is safe if nothing was sent, or if the request has a spare copy and got no answer.
     fn prepare_retry(
         &mut self,
         connection: &BackendConnection,
@@ -190,12 +201,15 @@ impl<'a> Delivery<'a> {
         let unsent_request = failure.take_message();
         let error = failure.into_error();
 
+        // hyper reports a failure of the body that it was given, the client's upload, as a user
+        // error.
         let is_fault_of_client = error.is_user() && self.upload_end.is_some();
         if is_fault_of_client {
             return Err(BAD_BODY);
         }
 
-        // Tasks close idle connections at any time. That counts only if it loses the request.
+        // A task may close an idle connection at any time. So the failure of a pooled connection
+        // counts against the task only if the request cannot be sent again.
         let backend = &connection.backend;
         let is_request_lost = unsent_request.is_none() && self.spare_head.is_none();
         let is_fault_of_task = connection.is_new || is_request_lost;
@@ -210,6 +224,7 @@ impl<'a> Delivery<'a> {
         if let Some(request) = unsent_request {
             return Ok(request);
         }
+        // A parse error means that the task has sent something, though not valid HTTP.
         let has_task_answered = error.is_parse();
         match self.spare_head.take() {
             Some(head) if !has_task_answered => Ok(Request::from_parts(head, UploadBody::EMPTY)),

@@ -30,7 +30,8 @@ pub struct RelayRequest {
 }
 
 impl RelayProtocol {
-    /// Returns the first bytes of a request, by which a relay refuses the callers of the other one.
+    /// Returns the first bytes of a request, by which a relay refuses the callers of the other kind
+    /// of relay.
     fn magic(self) -> [u8; 4] {
         match self {
             Self::PublishedPorts => *b"SWI1",
@@ -38,7 +39,8 @@ impl RelayProtocol {
         }
     }
 
-    /// Returns the bytes that ask for a port of a task, or `None` if the ID is too long for them.
+    /// Returns the bytes that ask for a port of a task, or `None` if the ID is longer than 255
+    /// bytes.
     pub fn encode_request(self, task_id: &str, port: u16) -> Option<Vec<u8>> {
         let id_length = u8::try_from(task_id.len()).ok()?;
         Some([&self.magic()[..], &port.to_be_bytes(), &[id_length], task_id.as_bytes()].concat())

@@ -56,6 +56,7 @@ impl ProxyListeners {
 
     /// Listens on these sockets only. Open connections continue.
     pub(crate) fn replace(&mut self, sockets: ProxySockets) -> io::Result<()> {
+        // The names contain the addresses for clients, so equal names mean that nothing changes.
         if sockets.keys().eq(self.sockets.keys()) {
             return Ok(());
         }
@@ -71,8 +72,8 @@ impl ProxyListeners {
     }
 }
 
-/// Starts a thread for each processor, and returns their queues. Each thread has its own pool, so
-/// a request takes no lock.
+/// Starts a thread for each processor, and returns their queues. Each thread has its own pool of
+/// connections to tasks, so a request takes no lock.
 fn start_serving_threads(
     state: &'static ProxyState,
 ) -> io::Result<Vec<mpsc::Sender<AcceptedConnection>>> {
@@ -93,14 +94,15 @@ fn start_serving_threads(
     Ok(queues)
 }
 
-/// Runs a future on a thread with its own runtime. If it fails or panics, the whole process ends,
-/// so that the daemon starts a complete proxy.
+/// Runs a future on a thread with its own runtime. If the future fails or panics, the whole process
+/// ends, so that the daemon starts a new proxy instead of keeping a proxy that lacks a thread.
 fn start_thread(run: impl AsyncFnOnce() -> io::Result<()> + Send + 'static) -> io::Result<()> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let run_to_end = move || LocalSet::new().block_on(&runtime, run());
 
     thread::Builder::new().spawn(|| match catch_unwind(AssertUnwindSafe(run_to_end)) {
-        // The thread that feeds this one has closed its channel, and ends the process.
+        // `run` succeeds only when its channel is closed. The thread that had the sender is then
+        // already ending the process.
         Ok(Ok(())) => {}
         Ok(Err(error)) => companion::process::fail(&error),
         Err(_panic) => companion::process::fail(&io::Error::other("a thread has panicked")),
@@ -123,7 +125,7 @@ async fn accept_on_newest_sockets(
     Ok(())
 }
 
-/// Serves each connection that the accepting thread passes to this one.
+/// Serves each connection that the accepting thread passes to this thread.
 async fn serve(
     pool: Rc<ConnectionPool>,
     tls: TlsAcceptor,

@@ -1,4 +1,8 @@
 //! Measures the concurrent requests of autoscaled services.
+//!
+//! Each service has one atomic word. Its low bits count the open requests, and its high bits sum up
+//! the end times minus the start times of all requests. A shifted time is a number of microseconds
+//! that has been moved into those high bits.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -126,7 +130,8 @@ pub(crate) struct RecentLoads {
 }
 
 impl RecentLoads {
-    /// Adds the average and the idle time of these services to `loads`, and forgets the others.
+    /// Adds the average number of open requests and the idle time of these services to `loads`, and
+    /// forgets the history of all other services.
     pub(crate) fn record<'s>(
         &mut self,
         services: impl Iterator<Item = (&'s String, &'s BusyTime)>,
@@ -164,7 +169,7 @@ mod tests {
 
     impl SampledService {
         /// Returns a service that has had one long request, and four short ones per second, for
-        /// more than a window, with its load at that time. All of them have just ended.
+        /// more than a window, with its load at that time. All requests have just ended.
         async fn after_busy_window() -> (Self, ServiceLoad) {
             let mut service = Self { short_requests: 4, ..Self::default() };
             let _long_request = service.busy.begin();
@@ -202,6 +207,7 @@ mod tests {
     async fn load_of_an_idle_service_falls_to_zero_within_the_window() {
         let (mut service, _) = SampledService::after_busy_window().await;
 
+        // The busy service had a load of 3. After 10 of the window's 30 seconds, two thirds remain.
         let after_a_third = service.load_after_seconds(10).await;
         assert_eq!(after_a_third.concurrent, 2.0);
         assert_eq!(after_a_third.idle_seconds, 10.0);

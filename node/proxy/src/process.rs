@@ -63,18 +63,20 @@ pub fn main() -> ! {
 fn drop_privileges() -> nix::Result<()> {
     if geteuid().is_root() {
         match become_nobody() {
-            // A user namespace may have no other user.
+            // In a user namespace, `nobody` may not exist (`EINVAL`), or changing groups may be
+            // forbidden (`EPERM`). The proxy then keeps its user.
             Ok(()) | Err(Errno::EINVAL | Errno::EPERM) => {}
             Err(error) => return Err(error),
         }
     }
 
     prctl::set_no_new_privs()?;
-    // Other processes of the same user must not read the keys.
+    // Other processes of the same user must not read the TLS keys from the proxy's memory.
     prctl::set_dumpable(false)
 }
 
-/// Changes the groups before the user, because only root may change them.
+/// Switches the process to the user and the group `nobody`. The user comes last, because only root
+/// may change groups.
 fn become_nobody() -> nix::Result<()> {
     setgroups(&[])?;
     setgid(NOBODY.into())?;
@@ -112,8 +114,9 @@ impl ProxyProcess {
         })
     }
 
-    /// Answers one call after the other. A failed call is ignored, because a daemon that dies
-    /// during a call must not take the proxy with it.
+    /// Answers the daemon's calls one after the other, until this proxy is replaced or stopped. A
+    /// failed call is ignored, because a daemon that dies during a call must not take the proxy
+    /// with it.
     fn answer_until_replaced(&mut self, socket: &UnixListener) -> io::Result<()> {
         SockRef::from(socket).set_read_timeout(Some(WATCH_INTERVAL))?;
 
@@ -122,14 +125,18 @@ impl ProxyProcess {
                 Ok((daemon, _)) => {
                     self.answer(daemon).ok();
                 }
+                // No call has arrived within the timeout.
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                // A lasting error, such as a lack of descriptors, must not cause a busy loop.
                 Err(_) => thread::sleep(WATCH_INTERVAL),
             }
         }
         Ok(())
     }
 
-    /// Reads one command and replies to it. A subscription to demand is kept open instead.
+    /// Reads one command and replies to it. A command with `awaits_demand` gets no reply: its
+    /// connection is kept, to tell the daemon when a request waits for a service that is scaled to
+    /// zero.
     fn answer(&mut self, daemon: UnixStream) -> io::Result<()> {
         companion::limit_silence(&daemon)?;
         let WithSockets { message: command, sockets } =
@@ -178,7 +185,8 @@ impl ProxyProcess {
         }
     }
 
-    /// Returns the waiting lines of the access log, and a line that counts any that found no room.
+    /// Returns the waiting lines of the access log, and a line that counts the lines that the full
+    /// queue has dropped.
     fn take_access_log(&self) -> String {
         let dropped = self.state.dropped_lines.swap(0, Relaxed);
         let mut lines = String::from_iter(self.log_lines.try_iter().take(LOG_LINES_MAX));
@@ -197,6 +205,7 @@ impl ProxyProcess {
 
         let mut waited = Duration::ZERO;
         while waited < RETIREMENT_TIMEOUT {
+            // This proxy gets no more routes, so after a while it refuses new requests.
             state.is_outdated.store(waited > OUTDATED_AFTER, Relaxed);
             thread::sleep(WATCH_INTERVAL);
             waited += WATCH_INTERVAL;

@@ -1,4 +1,6 @@
-//! Connects proxies to the processes of this node, and counts the connections of each.
+//! Connects proxies to the processes of this node, and counts the connections to each process. A
+//! process that is about to stop is drained: it gets no new connections, and its stop waits for the
+//! open ones.
 //!
 //! A caller names a task as `handshake.rs` describes. The relay answers with one byte. Only
 //! `CONNECTED` is followed by the data of the task.
@@ -106,7 +108,8 @@ impl TaskRelay {
         is_this_machine || callers.contains(ALL_CALLERS) || callers.contains(&peer.to_string())
     }
 
-    /// Connects to a process on any node. `ConnectionRefused` means that it does not listen.
+    /// Connects to a process on any node. `ConnectionRefused` means that the process does not
+    /// listen.
     pub(crate) async fn connect(
         &self,
         relay: SocketAddr,
@@ -157,12 +160,14 @@ impl TaskRelay {
         caller.write_u8(CONNECTED).await?;
 
         if tunnel(&mut caller, &mut task.socket).await.is_err() {
+            // After an orderly close, the caller could take a broken response for a complete one.
             reset_on_close(&caller)?;
         }
         Ok(())
     }
 
-    /// Reads which task a caller wants, and connects to it if it has room.
+    /// Reads which task a caller wants, and connects to that task unless the task already has its
+    /// share of `limit`.
     async fn connect_requested_task(
         &self,
         caller: &mut TcpStream,
@@ -175,8 +180,9 @@ impl TaskRelay {
         self.connect_local(&request.task_id, request.port).await
     }
 
-    /// Returns whether a task may get another connection. Its own connections count twice, so it
-    /// gets at most half of what the other tasks leave of `limit`.
+    /// Returns whether a task may get another connection. The task's relayed connections count
+    /// twice, alone and within the relay's total, so the task gets at most half of what the other
+    /// tasks leave of `limit`.
     fn has_room_for(&self, task_id: &str, limit: usize) -> bool {
         let processes = self.processes.load();
         let Some(process) = processes.get(task_id) else { return false };
@@ -187,7 +193,8 @@ impl TaskRelay {
 /// Connects to a process through the relay of its node.
 async fn connect_remote(relay: SocketAddr, task_id: &str, port: u16) -> io::Result<TaskStream> {
     let request = PROTOCOL.encode_request(task_id, port).ok_or_else(not_serving)?;
-    // A refusal by the relay's machine must not look like one by the process.
+    // The kind of this error is hidden, because callers read `ConnectionRefused` as "the process
+    // does not listen", while here the relay itself is unreachable.
     let mut socket = TcpStream::connect(relay).await.map_err(io::Error::other)?;
     socket.write_all(&request).await?;
 
@@ -226,6 +233,8 @@ mod tests {
             RelayedTask { addresses: [(0x50, "no address".into())].into(), ..Default::default() };
         relay.update_tasks([("t".into(), task)].into(), |_| true);
 
+        // A call is `SWH1`, the port in two bytes, the length of the task's ID in one byte, and the
+        // ID.
         for (case, call, expected) in [
             ("known port", &b"SWH1\0\x50\x01t"[..], NOT_LISTENING),
             ("other port", b"SWH1\0\x51\x01t", NOT_SERVING),

@@ -73,6 +73,7 @@ pub(crate) async fn answer(
     let upgrade = ClientUpgrade::take(&mut head);
     let presence = if body.is_end_stream() { BodyPresence::Absent } else { BodyPresence::Present };
 
+    // The unread rest of such an upload is discarded before the close, to avoid a reset.
     let is_http1_upload = is_http1 && upgrade.is_none() && presence == BodyPresence::Present;
     client.record_served();
     client.may_be_uploading.store(is_http1_upload, Relaxed);
@@ -99,7 +100,8 @@ pub(crate) async fn answer(
     response
 }
 
-/// Decides whether the proxy or a task answers a request. For a task, it also rewrites `head`.
+/// Decides whether the proxy or a task answers a request. If a task answers, `head` is rewritten
+/// into the request that the task gets.
 fn plan(
     pool: &Rc<ConnectionPool>,
     client: &Arc<HttpClient>,
@@ -167,8 +169,9 @@ fn answer_before_routing(
     Some(response::text(StatusCode::OK, authorization))
 }
 
-/// Returns the answer to the HTTP-01 challenge of the host's open order, if `path` asks for it.
-/// Other tokens belong to the service, which may order certificates too.
+/// Returns the answer to the HTTP-01 challenge of the host's open order, if `path` asks for it. A
+/// request for another token gets `None` and so goes to the service, which may order certificates
+/// itself.
 fn key_authorization(routing: &Routing, host: &str, path: &str) -> Option<String> {
     let requested_token = path.strip_prefix(CHALLENGE_PATH)?;
     let authorization = &routing.keys(host)?.source.challenge;

@@ -46,19 +46,22 @@ pub(crate) fn redirect(location: String) -> Result<Response<AnswerBody>, ProxyAn
     Ok(response)
 }
 
-/// Turns the response of a task into that for the client. Its body keeps the exchange open.
+/// Turns the response of a task into the response for the client. The body owns `exchange`, so the
+/// request counts as open until the body has been sent.
 pub(crate) fn from_task(
     mut exchange: Box<HttpExchange>,
     mut response: Response<Incoming>,
     client_upgrade: Option<OnUpgrade>,
 ) -> Response<AnswerBody> {
+    // The version that the task speaks must not decide the version that the client gets.
     *response.version_mut() = Version::HTTP_11;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         return switch_protocols(exchange, response, client_upgrade);
     }
 
     headers::remove_hop_by_hop(response.headers_mut());
-    // A task may repeat the length, which hyper does not send. Inserting leaves a single value.
+    // A task may send `Content-Length` twice, and hyper does not pass such a response on. Inserting
+    // the first value removes the others.
     if let Some(length) = response.headers().get(CONTENT_LENGTH).cloned() {
         response.headers_mut().insert(CONTENT_LENGTH, length);
     }

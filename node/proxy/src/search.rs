@@ -1,4 +1,7 @@
 //! Finds a task for a request, or waits for one.
+//!
+//! The exchange holds the route and the counters of the request. A service sleeps while autoscaling
+//! has left it without tasks.
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
@@ -25,6 +28,7 @@ pub(crate) fn select_backend(
     let random = || exchange.pool.random();
     let wanted_group = match &exchange.route.measured {
         Some(service) => TaskGroup::draw(service.canary_share, random()),
+        // Without canaries, all tasks count as old.
         None => TaskGroup::Old,
     };
 
@@ -49,6 +53,7 @@ pub(crate) async fn wait_for_tasks(exchange: &mut HttpExchange) -> Result<(), Pr
     if let Some(service) = &route.measured
         && service.is_asleep
     {
+        // Only the first waiting request tells the daemon.
         let was_demanded = service.is_demanded.swap(true, Relaxed);
         if !was_demanded {
             state.announce_demand();

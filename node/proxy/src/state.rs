@@ -62,13 +62,16 @@ impl ProxyState {
         let quarter_of_limit = self.limit / 4;
         ProxyPressure {
             has_many_connections: self.connections.get() > 3 * quarter_of_limit,
+            // This threshold is lower, because one source is already refused at a third of the
+            // limit.
             has_many_requests: self.requests.get() > quarter_of_limit,
             is_retiring: self.is_retiring.load(Relaxed),
         }
     }
 
-    /// Tells the daemon that a request waits for a sleeping service. A failed write only delays
-    /// the service, because the daemon also asks every second.
+    /// Tells the daemon that a request waits for a service that is scaled to zero, by sending a
+    /// byte of any value. A failed write only delays the start of the service, because the daemon
+    /// also polls every second.
     pub(crate) fn announce_demand(&self) {
         if let Some(mut daemon) = self.demand.load().as_deref() {
             daemon.write_all(&[0]).ok();

@@ -42,8 +42,8 @@ pub(crate) struct HostKeys {
 }
 
 impl HostKeys {
-    /// Reads the keys of a host, unless they are unchanged. If the new certificate is unusable,
-    /// the one from `before` stays, so that a mistake does not take the host offline.
+    /// Reads the keys of a host, unless they are unchanged. If the new certificate is unusable, the
+    /// certificate from `before` stays, so that a mistake does not take the host offline.
     pub(crate) fn new(host: &str, source: HttpHost, before: Option<&Arc<Self>>) -> Arc<Self> {
         if let Some(before) = before
             && before.source == source
@@ -84,7 +84,8 @@ fn read_certificate(host: &str, pem: &[u8]) -> Result<ServedCertificate, &'stati
     Ok(ServedCertificate { key: Arc::new(key), expires_at })
 }
 
-/// Checks the names of a certificate as a client would. A wildcard is tried with a sample label.
+/// Checks the names of a certificate as a client would. The wildcard host `*.example.com` is
+/// checked as `any.example.com`.
 fn check_host(leaf: &CertificateDer<'_>, host: &str) -> Result<(), &'static str> {
     let name = ServerName::try_from(host.replace('*', "any")).or(Err(MALFORMED))?;
     let certificate = ParsedCertificate::try_from(leaf).or(Err(WRONG_HOST))?;
@@ -115,7 +116,8 @@ impl<F> fmt::Debug for KeyResolver<F> {
 }
 
 impl<F: Fn(&str) -> Option<Arc<HostKeys>> + Send + Sync> ResolvesServerCert for KeyResolver<F> {
-    /// Selects the certificate for a handshake. An authority gets the one for its challenge.
+    /// Selects the certificate for a handshake. A certificate authority, which offers only the ACME
+    /// protocol, gets the certificate that answers its TLS-ALPN-01 challenge.
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let host = hello.server_name()?.trim_end_matches('.');
         let keys = (self.keys_of_host)(host)?;

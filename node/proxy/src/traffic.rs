@@ -139,6 +139,7 @@ impl RecentTraffic {
         self.sample_if_due(now, &services);
 
         let oldest = &self.samples[0];
+        // The first sample has the age zero, and the rate must not be divided by zero.
         let seconds = (now - oldest.time).as_secs_f64().max(1.0);
         for (id, traffic) in &mut services {
             if let Some(earlier) = oldest.totals.get(id) {
@@ -149,7 +150,8 @@ impl RecentTraffic {
         services
     }
 
-    /// Keeps one sample per interval, so that the window does not shrink if the daemon asks often.
+    /// Stores `totals` as a sample, at most once per interval, so that the few kept samples cover
+    /// the same time even if the daemon asks often.
     fn sample_if_due(&mut self, now: Instant, totals: &ServiceTraffic) {
         let is_due = self.samples.back().is_none_or(|newest| now - newest.time >= SAMPLE_INTERVAL);
         if !is_due {

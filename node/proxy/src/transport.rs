@@ -16,13 +16,15 @@ pub(crate) const STREAM_BYTES_MAX: u32 = 512 << 10;
 /// How many keepalive intervals pass before a silent peer counts as gone.
 const KEEPALIVE_INTERVALS: u32 = 4;
 
-/// Runs a future that belongs to a connection on this thread.
+/// Runs a future in the background on this thread. No handle is kept, because the future ends with
+/// its connection or with the process.
 #[expect(clippy::disallowed_methods, reason = "the proxy is a process without actors")]
 pub(crate) fn detach(future: impl Future + 'static) {
     tokio::task::spawn_local(future);
 }
 
-/// Keeps the streams of HTTP/2 on the thread of their connection, whose pool they use.
+/// Keeps the streams of HTTP/2 on the thread of their connection, because they use that thread's
+/// pool of connections to tasks.
 #[derive(Clone, Copy)]
 pub(crate) struct ThreadExecutor;
 

@@ -52,7 +52,8 @@ impl Body for UploadBody {
             if let Some(data) = frame.data_ref() {
                 upload.client.body_bytes.fetch_add(data.len(), Relaxed);
             }
-            // Some servers treat trailers as headers.
+            // Some servers treat trailers as headers, so a client could forge `X-Forwarded-For`
+            // here.
             if let Some(trailers) = frame.trailers_mut() {
                 remove_forwarding(trailers);
             }

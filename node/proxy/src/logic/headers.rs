@@ -45,7 +45,8 @@ pub(crate) struct RequestOrigin<'a> {
 }
 
 impl RequestOrigin<'_> {
-    /// Returns whether the client uses HTTPS, to this proxy or to a trusted one in front of it.
+    /// Returns whether the client uses HTTPS, to this proxy or to a trusted proxy in front, which
+    /// reports the scheme in `X-Forwarded-Proto`.
     pub(crate) fn is_secure(&self, headers: &HeaderMap) -> bool {
         if self.scheme == ClientScheme::Https {
             return true;
@@ -77,14 +78,15 @@ fn is_repeated(headers: &HeaderMap, name: &HeaderName) -> bool {
 }
 
 /// Returns whether a body has a transfer coding other than a single `chunked`. The proxy removes
-/// the header, so the next hop would not learn of that coding.
+/// `Transfer-Encoding`, so the next hop would not learn of that coding.
 pub(crate) fn has_other_coding(headers: &HeaderMap) -> bool {
     let mut codings = tokens(headers, TRANSFER_ENCODING);
     let Some(first) = codings.next() else { return false };
     !first.eq_ignore_ascii_case(b"chunked") || codings.next().is_some()
 }
 
-/// Refuses a request that would bypass the routes, or whose body a task could read differently.
+/// Refuses `CONNECT`, whose tunnel would bypass the routes, and a request whose coding or lengths
+/// could make a task and the proxy disagree about the body.
 pub(crate) fn check_supported(request: &Parts) -> Result<(), ProxyAnswer> {
     if request.method == Method::CONNECT {
         return Err(UNSUPPORTED_CONNECT);
@@ -123,7 +125,8 @@ pub(crate) fn upgrade(request: &Parts) -> Option<HeaderValue> {
     (is_well_formed && is_allowed).then(|| protocol.clone())
 }
 
-/// Returns whether HTTP requests can follow a switch to a protocol. They would bypass the routes.
+/// Returns whether HTTP requests can follow a switch to a protocol. The proxy only copies bytes
+/// after a switch, so such requests would bypass the routes.
 fn can_carry_requests(protocol: &[u8]) -> bool {
     let protocol = protocol.to_ascii_lowercase();
     protocol.starts_with(b"h2") || protocol.starts_with(b"http/") || protocol.starts_with(b"tls/")
@@ -161,16 +164,18 @@ fn remove_where(headers: &mut HeaderMap, is_removed: impl Fn(&str) -> bool) {
     }
 }
 
-/// Removes the headers with which a client could pose as another one.
+/// Removes the headers with which a client could pose as another client.
 pub(crate) fn remove_forwarding(headers: &mut HeaderMap) {
     remove_where(headers, is_forwarding);
 }
 
 /// Removes the headers that concern one connection, and so must not reach the next hop.
 pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
+    // `Transfer-Encoding` overrides `Content-Length`, so a length beside it may be wrong.
     let is_length_overridden = headers.contains_key(TRANSFER_ENCODING);
 
-    // The common `keep-alive` is removed below, so most messages allocate no list here.
+    // `Connection` names further headers to remove. The common `keep-alive` is skipped, so that
+    // most messages allocate no list; the last step removes that header anyway.
     let named_by_connection: Vec<HeaderName> = tokens(headers, CONNECTION)
         .filter(|token| !token.eq_ignore_ascii_case(b"keep-alive"))
         .flat_map(HeaderName::from_bytes)
@@ -219,7 +224,8 @@ pub(crate) fn forward(headers: &mut HeaderMap, authority: HeaderValue, origin: &
     headers.insert(HOST, authority);
 }
 
-/// Sets the headers that tell a task about the client. Only those of a trusted proxy are kept.
+/// Sets the headers that tell a task about the client. If the request already has such headers,
+/// they are kept only if it comes from a trusted proxy.
 fn describe_origin(headers: &mut HeaderMap, authority: &HeaderValue, origin: &RequestOrigin<'_>) {
     if !origin.is_trusted {
         remove_forwarding(headers);

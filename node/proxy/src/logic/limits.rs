@@ -1,4 +1,6 @@
 //! Divides the capacity of the proxy, so that no source or service can take all of it.
+//!
+//! A source is the IPv4 address or the IPv6 /64 subnet of a client.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -25,8 +27,10 @@ pub(crate) struct RequestCounts {
 }
 
 impl RequestCounts {
-    /// Returns whether the request may go on. The three counts overlap on purpose: a service gets
-    /// at most half of what the others leave of `limit`, and one source two thirds of that.
+    /// Returns whether the request may go on. A request counts in all three numbers on purpose. In
+    /// their sum, a service's requests count twice, so the service gets at most half of what other
+    /// services leave of `limit`. Requests from one source to one service count three times, and
+    /// get a third.
     pub(crate) fn is_within(&self, limit: usize) -> bool {
         let weighted = self.of_source + self.of_service + self.total;
         weighted <= limit && self.of_source <= SOURCE_REQUESTS_MAX

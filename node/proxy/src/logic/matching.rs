@@ -23,7 +23,7 @@ pub(crate) fn host_name(authority: &str) -> Option<Cow<'_, str>> {
     }
 }
 
-/// Returns the host of an authority, or `None` if anything but a port follows it.
+/// Returns the host of an authority, or `None` if anything but a port follows the host.
 fn strip_port(authority: &str) -> Option<&str> {
     let is_ipv6 = authority.starts_with('[');
     let host_end = if is_ipv6 {
@@ -84,7 +84,7 @@ impl<T> PathNode<T> {
     const EMPTY: Self = Self { route: None, children: BTreeMap::new() };
 
     /// Returns the route with the longest prefix of `path`. Segments are compared as servers read
-    /// them: decoded, and without empty ones.
+    /// them: decoded, and skipping empty segments.
     fn find<'a>(&'a self, path: &'a str) -> Option<RouteMatch<'a, T>> {
         let mut node = self;
         let mut rest = path;

@@ -1,4 +1,6 @@
 //! Rewrites the target and the framing of a request for its task, or for a redirect.
+//!
+//! The target is the path with the query. The framing is the header that says where the body ends.
 
 use http::{
     HeaderValue, Method, Uri, Version,

@@ -31,8 +31,8 @@ pub(crate) enum Suitability {
     Excluded,
 }
 
-/// Returns the less busy of two random tasks, which balances the load without reading all tasks.
-/// If neither is preferred, it returns the best of all tasks, unless that is excluded.
+/// Returns the less busy of two random tasks, which balances the load without reading all tasks. If
+/// neither task is `Preferred`, all tasks are compared. Returns `None` if every task is `Excluded`.
 pub(crate) fn select<T>(
     tasks: &[T],
     mut random: impl FnMut() -> usize,
@@ -46,6 +46,7 @@ pub(crate) fn select<T>(
 
     let first = random() % tasks.len();
     let other_count = (tasks.len() - 1).max(1);
+    // The offset from `first` is never a full turn, so the tasks differ unless there is only one.
     let second = (first + 1 + random() % other_count) % tasks.len();
     let better = std::cmp::min_by_key(&tasks[first], &tasks[second], rank);
     if suitability(better) == Suitability::Preferred {

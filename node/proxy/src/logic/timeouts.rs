@@ -1,4 +1,6 @@
 //! Decides when the connection of a client has been idle or slow for too long.
+//!
+//! A retiring proxy has been replaced or stopped, and exits after its last connection.
 
 use std::time::Duration;
 
@@ -109,6 +111,7 @@ impl ConnectionTimers {
         let needs_room = pressure.has_many_connections || pressure.has_many_requests;
         let is_body_late = needs_room && self.slow_body >= HEAD_TIMEOUT;
         let is_head_late = self.incomplete_head >= HEAD_TIMEOUT;
+        // Among many connections, an idle one gets only the short time that headers get.
         let idle_max =
             if pressure.has_many_connections { HEAD_TIMEOUT } else { IDLE_CLOSE_TIMEOUT };
 
@@ -119,7 +122,8 @@ impl ConnectionTimers {
     fn needs_finish(&self, pressure: ProxyPressure) -> bool {
         let is_busy = self.idle.is_zero();
         if is_busy {
-            // Over HTTP/1, the next response announces the end, so that it crosses no request.
+            // A busy connection of HTTP/1 is left alone: its next response has `Connection: close`.
+            // An unannounced end could lose a request that the client is just sending.
             return pressure.is_retiring && self.protocol == ClientProtocol::Http2;
         }
         pressure.is_retiring || pressure.has_many_connections || self.idle >= IDLE_TIMEOUT

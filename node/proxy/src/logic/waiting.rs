@@ -28,7 +28,8 @@ pub(crate) fn retry_delay(newest_task_age: Option<Duration>) -> Duration {
     }
 }
 
-/// Fails with the answer for the client if further waiting is in vain.
+/// Fails with the answer for the client if further waiting is in vain. `newest_task_age` is `None`
+/// if the route has no task.
 pub(crate) fn check_wait(
     waited: Duration,
     search_timeout: Duration,
@@ -38,6 +39,7 @@ pub(crate) fn check_wait(
         None => (search_timeout, NO_TASK),
         // The task may still be starting.
         Some(age) if age < search_timeout => (search_timeout, BROKEN),
+        // All tasks have had time to start. The short wait lets the leader withdraw an ended task.
         Some(_) => (REFUSAL_TIMEOUT, BROKEN),
     };
 

@@ -134,7 +134,9 @@ impl BackendConnection {
         !is_closed && !self.backend.has_left.load(Relaxed)
     }
 
-    /// Returns whether this pooled connection is free for a request that allows `reuse`.
+    /// Returns whether this pooled connection can take a request now. A task may be closing a long
+    /// idle connection of HTTP/1, so only a repeatable request (`ConnectionReuse::Any`) gets such a
+    /// connection.
     pub(super) fn can_take_request(&self, reuse: ConnectionReuse, now: Instant) -> bool {
         if reuse == ConnectionReuse::Never {
             return false;
@@ -147,7 +149,8 @@ impl BackendConnection {
                 sender.is_ready() && is_fresh_enough
             }
             RequestSender::Http2(sender) => {
-                // One reference belongs to the pool.
+                // Each handle on the connection has a reference to `drain_hold`: the pool's own
+                // handle, and one handle for each open request.
                 let open_streams = Rc::strong_count(&self.drain_hold) - 1;
                 sender.is_ready() && open_streams < TASK_STREAMS_MAX as usize
             }

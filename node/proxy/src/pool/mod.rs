@@ -48,7 +48,7 @@ impl ConnectionPool {
     }
 
     /// Sweeps the pool regularly, and at once after a change of the routing, because a task that
-    /// has left waits for the end of its connections before it stops.
+    /// has left its route waits for the end of its connections before it stops.
     pub(crate) async fn close_unused(self: Rc<Self>) {
         let mut routing_changes = self.state.changes.subscribe();
         loop {
@@ -57,8 +57,8 @@ impl ConnectionPool {
         }
     }
 
-    /// Drops the connections that are unusable or long idle. A retiring proxy drops all, because
-    /// it no longer learns which tasks leave.
+    /// Drops the connections that are unusable or long idle. A proxy that has been replaced or
+    /// stopped drops all connections, because it no longer learns which tasks leave their routes.
     fn sweep(&self, now: Instant) {
         let mut available = self.available.borrow_mut();
         if self.state.is_retiring.load(Relaxed) {
@@ -95,8 +95,9 @@ impl ConnectionPool {
         Some(connections.remove(position))
     }
 
-    /// Takes a connection of HTTP/1 back after its response. It becomes ready only if both messages
-    /// were complete. A connection of HTTP/2 has never left the pool.
+    /// Takes a connection of HTTP/1 back after its response. That is safe after a broken transfer
+    /// too: hyper reports the connection as ready only if the request and the response were
+    /// complete. A connection of HTTP/2 has never left the pool.
     pub(crate) fn put(&self, mut connection: BackendConnection) {
         if !connection.backend.key.is_h2c {
             connection.used_at = Instant::now();
@@ -116,8 +117,8 @@ impl ConnectionPool {
         self.count.update(|count| count + 1);
     }
 
-    /// Opens a connection, or records in `backend` why that fails. Other requests can use a
-    /// connection of HTTP/2 at once.
+    /// Opens a connection, or records in `backend` why that fails. A connection of HTTP/2 also
+    /// enters the pool at once, so that other requests can share it.
     pub(crate) async fn connect(&self, backend: &Arc<TaskBackend>) -> Option<BackendConnection> {
         let opening = timeout(CONNECT_TIMEOUT, BackendConnection::open(&self.state.relay, backend));
         let mut connection = match opening.await.unwrap_or_else(|elapsed| Err(elapsed.into())) {

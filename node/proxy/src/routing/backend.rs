@@ -89,7 +89,7 @@ impl TaskBackend {
     }
 
     /// Records a failure, so that requests avoid the task and operators see the reason. `why`
-    /// continues a sentence that begins with the task.
+    /// follows the words `task ID`, as in `task ID cannot be reached`.
     pub(crate) fn record_failure(&self, why: &str) {
         let text = format!("task {} {why}", self.key.task);
         self.failure.store(Some(Arc::new(BackendFailure { time: Instant::now(), text })));
@@ -127,7 +127,8 @@ impl TaskBackend {
         ));
     }
 
-    /// Forgets the last failure. It reads first, because a write for every request would be slow.
+    /// Forgets the last failure. The shared value is written only if it has a failure, because a
+    /// write for every request would be slow.
     pub(crate) fn record_success(&self) {
         if self.failure.load().is_some() {
             self.failure.store(None);

@@ -1,5 +1,8 @@
 //! The table of the daemon in the form that requests use. Counters and keys pass from each version
 //! to the next.
+//!
+//! The table lists the routes, tasks and TLS keys, and `before` is always its previous version. A
+//! backend is a port of a task.
 
 mod backend;
 mod route;
@@ -94,7 +97,8 @@ impl Routing {
         self.services.insert(id.to_owned(), routed);
     }
 
-    /// Adds the routes of a service that has been added. A known route keeps its counters.
+    /// Adds the routes of a service, after `add_service` has added the service itself. A known
+    /// route keeps its counters.
     fn add_routes(
         &mut self,
         service_id: &str,
@@ -102,6 +106,8 @@ impl Routing {
         tasks: &BTreeMap<String, HttpTask>,
         before: &Self,
     ) {
+        // Routes with the same target port and protocol share one list of backends. While targets
+        // change, the port of an old task depends on the route, so each route gets its own list.
         let are_targets_changing = tasks.values().any(|task| !task.earlier_targets.is_empty());
         let mut backend_lists = BTreeMap::new();
 
@@ -160,7 +166,7 @@ impl Routing {
         self.trusted.iter().any(|subnet| subnet.contains(&client))
     }
 
-    /// Returns the keys of a host, or else those of its wildcard.
+    /// Returns the keys of a host, or else the keys of its wildcard, such as `*.example.com`.
     pub(crate) fn keys(&self, host: &str) -> Option<&Arc<HostKeys>> {
         self.hosts.get(host).or_else(|| self.hosts.get(&wildcard(host)?))
     }

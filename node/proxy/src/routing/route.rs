@@ -1,4 +1,6 @@
 //! A route, and what it shares with the other routes of its service.
+//!
+//! A service sleeps while autoscaling has left it without tasks. A request wakes the service.
 
 use std::{
     sync::{Arc, atomic::AtomicBool},
@@ -39,8 +41,9 @@ pub(crate) struct MeasuredService {
 }
 
 impl MeasuredService {
-    /// Continues the measurements of `before`. Returns `None` for a service without canaries and
-    /// autoscaling, whose requests should not pay for them.
+    /// Creates the measurements of a service for a new table, with the counters of the previous
+    /// table from `before`. Returns `None` for a service with neither canaries nor autoscaling, so
+    /// that its requests avoid the cost of measuring.
     pub(super) fn new(service: &HttpService, before: Option<&Arc<Self>>) -> Option<Arc<Self>> {
         let has_canaries = service.canary_iteration != 0;
         if !has_canaries && !service.is_autoscaled {

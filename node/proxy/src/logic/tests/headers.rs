@@ -1,4 +1,7 @@
 //! Which requests are refused, and which headers a task gets.
+//!
+//! Headers are written as `name: value|name: value`. In `forwarded`, the client has the address
+//! `::1` and asks for the host `h`.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Version};
 use proptest::{collection::vec, prelude::*};

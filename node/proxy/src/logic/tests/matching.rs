@@ -82,6 +82,7 @@ fn hosts_lose_port_case_and_final_dot() {
 
 #[test]
 fn malformed_authority_has_no_host() {
+    // DNS allows 253 bytes.
     let too_long = "a".repeat(254);
 
     for authority in ["", "a@b", "a:1@b", "*.b", "a/b.c", "[::1]x", &too_long] {

@@ -1,4 +1,7 @@
 //! Which target and framing a request gets.
+//!
+//! The target is the path with the query, and `target()` returns `/x?y`. The framing is the header
+//! that says where the body ends.
 
 use http::{Version, uri::PathAndQuery};
 

@@ -4,7 +4,8 @@ use proptest::{collection::vec, prelude::*, sample};
 
 use crate::logic::selection::{Suitability::*, *};
 
-/// Selects among tasks whose load is their position, and returns the position.
+/// Selects among tasks whose load is their position, and returns the selected position. `draws` are
+/// the two random numbers that the selection uses.
 fn select_position(tasks: &[Suitability], draws: [usize; 2]) -> Option<usize> {
     let positions = Vec::from_iter(0..tasks.len());
     let mut draws = draws.into_iter();
@@ -30,6 +31,7 @@ fn working_task_of_the_other_group_beats_a_failed_task() {
 
 #[test]
 fn canaries_get_their_share_of_all_draws() {
+    // As many as `SHARE_STEPS`, so that each possible draw occurs once.
     const DRAWS: usize = 1 << 16;
 
     for (share, expected) in [(0.0, 0), (0.25, DRAWS / 4), (1.0, DRAWS)] {

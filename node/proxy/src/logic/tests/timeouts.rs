@@ -1,4 +1,9 @@
 //! When the connection of a client ends.
+//!
+//! The expected seconds are the constants of `logic/timeouts.rs`: 2 is `CHECK_INTERVAL` and so the
+//! first check, 10 is `HEAD_TIMEOUT`, 120 is `IDLE_TIMEOUT`, and 240 is `IDLE_CLOSE_TIMEOUT`.
+//! `Finish` ends a connection after its open requests, and `Close` at once. A retiring proxy has
+//! been replaced or stopped.
 
 use crate::logic::timeouts::{ClientProtocol::*, ConnectionVerdict::*, *};
 
@@ -11,6 +16,7 @@ const IDLE: ClientActivity = ClientActivity {
 };
 const BUSY: ClientActivity = ClientActivity { is_idle: false, ..IDLE };
 const SENDING_HEAD: ClientActivity = ClientActivity { has_read: true, ..IDLE };
+/// A client that moves one byte less than `BODY_BYTES_MIN` between two checks.
 const SLOW_BODY: ClientActivity =
     ClientActivity { has_waiting_body: true, body_bytes: 1023, ..BUSY };
 
@@ -69,6 +75,7 @@ fn slow_body_is_cut_only_if_others_need_the_room() {
 
 #[test]
 fn client_that_keeps_up_or_waits_for_its_task_is_never_cut() {
+    // 1024 is `BODY_BYTES_MIN`, the least that a client must move between two checks.
     let keeping_up = ClientActivity { body_bytes: 1024, ..SLOW_BODY };
 
     for activity in [keeping_up, BUSY] {

@@ -11,6 +11,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
 fn young_tasks_are_tried_more_often() {
+    // The delay is a twentieth of the newest task's age, from 4 to 100 ms. `None` means no task.
     for (age_ms, expected_ms) in [(Some(0), 4), (Some(1000), 50), (Some(60_000), 100), (None, 100)]
     {
         assert_eq!(retry_delay(age_ms.map(Duration::from_millis)).as_millis(), expected_ms);
