@@ -62,7 +62,8 @@ pub(crate) fn select(sources: &AddressSources) -> (Ipv4Addr, u32) {
         return (address, own_mtu);
     }
 
-    // Behind NAT, no link has the address, and the internet has no jumbo frames.
+    // Behind NAT, no link has the address, so the MTU is that of the uplink. It is capped, because
+    // the tunnels may cross the internet, which has no jumbo frames.
     let uplink_mtu = uplink.and_then(|(_, name)| mtu(name)).unwrap_or(USUAL_MTU);
     (address, uplink_mtu.min(USUAL_MTU))
 }
@@ -70,6 +71,7 @@ pub(crate) fn select(sources: &AddressSources) -> (Ipv4Addr, u32) {
 /// Returns the source address that the kernel selects for a destination. No packet is sent.
 pub(crate) fn source_for(destination: IpAddr) -> Option<IpAddr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
+    // Connecting a UDP socket only selects the route, so any port will do.
     socket.connect((destination, 9)).ok()?;
     Some(socket.local_addr().ok()?.ip())
 }

@@ -116,7 +116,8 @@ impl NodeNetwork {
     }
 
     /// Returns the engine labels of this node: its data path, its WireGuard key and the subnets of
-    /// its machine. `of_engine` is the reason why its engine cannot use routers, if there is one.
+    /// its machine. `of_engine` is the reason why the node's Docker engine cannot use routers, if
+    /// there is such a reason.
     pub async fn labels(&self, of_engine: Option<String>) -> BTreeMap<String, String> {
         let path = self.describe(of_engine).await;
         let mut labels = path.labels();
@@ -125,9 +126,12 @@ impl NodeNetwork {
         let is_behind_nat = !is_local(path.address);
         let is_first_call = self.first_subnets.get().is_none();
         if is_behind_nat {
+            // Without the configured addresses, the selection finds an address of the machine
+            // itself.
             let own = AddressSources { fixed: None, advertised: None, ..sources }.address();
             labels.insert(PRIVATE_ADDRESS_LABEL.to_owned(), own.to_string());
         } else if is_first_call && sources.address() != path.address {
+            // `describe` ignores the advertised address of a node that had routers before 0.3.0.
             tracing::warn!(
                 addr = %path.address,
                 "overlay networks keep their private address, see --data-path-addr"
@@ -140,7 +144,8 @@ impl NodeNetwork {
         labels
     }
 
-    /// Returns the value of [`SUBNETS_LABEL`], and remembers the subnets of the first call.
+    /// Returns the value of [`SUBNETS_LABEL`], such as `10.1.0.0/16,172.17.0.0/16`. The subnets of
+    /// the first call are remembered, so that later bridges of the engine do not change the label.
     fn subnet_list(&self) -> String {
         let subnets = described_subnets(self.first_subnets.get());
         let list = Vec::from_iter(subnets.iter().map(Ipv4Net::to_string)).join(",");
@@ -148,11 +153,14 @@ impl NodeNetwork {
         list
     }
 
-    /// Returns the cluster's setting `task_docker_api`, or `None` until a leader has sent it.
+    /// Returns whether a task that mounts the engine's socket gets the Docker API of its node
+    /// instead. That is the cluster's setting `task_docker_api`, and `None` until a leader has sent
+    /// the setting.
     pub fn substitutes_engine_socket(&self) -> Option<bool> {
         match &*self.shared.wanted.borrow() {
             WantedNetworks::Unknown => None,
-            // A leader without our overlay networks does not have the setting either.
+            // A leader without our overlay networks does not have the setting either, so the
+            // default applies.
             WantedNetworks::Unsupported => Some(true),
             WantedNetworks::Known(known) => Some(known.settings.as_ref()?.task_docker_api),
         }
@@ -167,8 +175,9 @@ impl NodeNetwork {
                 machine.load().and_then(|state| machine.foreign_use(&state, &config.cluster_id));
 
             let mut sources = (config.address_sources)();
-            // A node that has routed before 0.3.0 has an empty marker. It keeps its private
-            // address, at which its peers may reach it.
+            // The marker file names the release with which the node first had routers, and is empty
+            // for releases before 0.3.0. Such a node keeps its private address instead of the
+            // advertised address, because its peers may depend on the private one.
             let has_empty_marker =
                 || fs::metadata(&shared.node.marker).is_ok_and(|file| file.len() == 0);
             if sources.advertised.is_some() && has_empty_marker() {
@@ -309,9 +318,9 @@ impl NodeNetwork {
         self.drain(task_id, Duration::ZERO).await;
     }
 
-    /// Waits until no machine gives a task new connections, and then for the end of its open ones, for
-    /// `limit` at most. It waits for these only while another task serves, because waiting would
-    /// otherwise lengthen an outage.
+    /// Waits until no machine gives a task new connections, and then for the end of its open ones,
+    /// for `limit` at most. It waits for open connections only while another task serves, because
+    /// waiting would otherwise lengthen an outage.
     pub async fn drain(&self, task_id: &str, limit: Duration) {
         let mut applied = self.shared.applied.subscribe();
         let is_drained = |applied: &AppliedNetworks| {

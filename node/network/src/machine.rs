@@ -88,12 +88,12 @@ fn replace(path: &Path, content: &impl Message) -> io::Result<()> {
     saved.describe(format_args!("cannot write {}", path.display()))
 }
 
-/// Reads the key in a file of [`KEYS`], and first writes a random one if the file is new.
+/// Reads the key in a file of [`KEYS`], and first writes a random key if the file is new.
 fn read_or_create_key(path: &Path) -> io::Result<TunnelKey> {
     DirBuilder::new().recursive(true).mode(0o700).create(KEYS)?;
     let mut file = File::options().read(true).append(true).create(true).mode(0o600).open(path)?;
 
-    // This needs no lock: if several nodes append a key, all read the first one.
+    // This needs no lock: if several nodes append a key, all read the first key.
     if file.metadata()?.len() == 0 {
         file.write_all(&OsRng.r#gen::<TunnelKey>())?;
     }
@@ -103,7 +103,9 @@ fn read_or_create_key(path: &Path) -> io::Result<TunnelKey> {
     Ok(key)
 }
 
-/// Creates the marker of a node. An existing one stays, so that it keeps its release.
+/// Creates the file that marks a node as a user of the machine's routers, with the present release
+/// as its content. An existing marker stays, so that it names the release with which the node
+/// began.
 fn create_marker(marker: &Path) -> io::Result<()> {
     if let Some(folder) = marker.parent() {
         fs::create_dir_all(folder)?;
@@ -189,13 +191,13 @@ impl Machine {
         replace(&self.state_file(), state)
     }
 
-    /// Reads the name sources that a node has saved for the container with this address.
+    /// Reads the DNS settings that a node has saved for the container with this address.
     pub(crate) fn name_sources(&self, client: Ipv4Addr) -> Option<NameSources> {
         let bytes = fs::read(self.folder().join(CLIENTS).join(client.to_string())).ok()?;
         NameSources::decode(bytes.as_slice()).ok()
     }
 
-    /// Saves the name sources of a container for the resolver. Does nothing on a machine without
+    /// Saves the DNS settings of a container for the resolver. Does nothing on a machine without
     /// routers, whose folder does not exist.
     pub(crate) fn set_name_sources(
         &self,
@@ -207,7 +209,7 @@ impl Machine {
         ignore_absent(replace(&folder.join(client.to_string()), sources))
     }
 
-    /// Deletes the name sources of the containers that are no longer on the machine.
+    /// Deletes the saved DNS settings of the containers that are no longer on the machine.
     pub(crate) fn retain_name_sources(&self, is_local: impl Fn(Ipv4Addr) -> bool) {
         let Ok(files) = fs::read_dir(self.folder().join(CLIENTS)) else { return };
 

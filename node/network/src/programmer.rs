@@ -134,7 +134,8 @@ impl SharedNetwork {
         Ok(())
     }
 
-    /// Returns the public key of the machine, if it can encrypt.
+    /// Returns the machine's public key for WireGuard. Fails if the machine cannot run routers or
+    /// WireGuard.
     pub(crate) async fn public_key(&self) -> io::Result<TunnelKey> {
         self.probe().await?;
         self.can_encrypt.get_or_try_init(|| blocking(probe_encryption)).await?;
@@ -142,7 +143,8 @@ impl SharedNetwork {
     }
 
     /// Inspects the firewall again if nftables has changed, and reports the result to the leader.
-    /// Only a new obstacle is logged.
+    /// An obstacle, which is a chain that drops the traffic of containers, is logged only when it
+    /// is new.
     async fn inspect_firewall(&self) {
         let generation = self.applied.borrow().host_generation;
         if generation == self.firewall.borrow().generation {

@@ -94,8 +94,9 @@ fn foreign_routes() -> impl Iterator<Item = HostRoute> {
         .filter(|route| route.subnet.prefix_len() >= NETWORK_PREFIX_MIN)
 }
 
-/// Returns the subnets for the description of a node. Each change of the description costs a new
-/// session, so the engine's bridges, which come and go, count as they were in the `first` result.
+/// Returns the subnets that the machine reaches, for the description of its node. `first` is the
+/// result of the first call. Later calls take the engine's bridges from `first`, because bridges
+/// come and go, and each change of the description makes the agent open a new session.
 pub(crate) fn described_subnets(first: Option<&BTreeSet<Ipv4Net>>) -> BTreeSet<Ipv4Net> {
     let subnets: BTreeSet<_> = match first {
         None => foreign_routes().map(|route| route.subnet).collect(),
@@ -110,7 +111,7 @@ pub(crate) fn described_subnets(first: Option<&BTreeSet<Ipv4Net>>) -> BTreeSet<I
 }
 
 /// Returns the first candidate that overlaps neither one of `taken` nor a network that this machine
-/// has a route to. A route to a whole range of networks does not count.
+/// has a route to. A route to a whole range of networks, such as `10.0.0.0/8`, does not count.
 pub fn free_subnet(
     candidates: impl IntoIterator<Item = Ipv4Net>,
     taken: &[Ipv4Net],
@@ -124,9 +125,9 @@ pub fn free_subnet(
     candidates.into_iter().find(|candidate| !taken.iter().any(|subnet| overlaps(candidate, subnet)))
 }
 
-/// Returns a free subnet for the ingress network of a new cluster if this machine already uses the
-/// first subnet of the pools, which the network would get otherwise. No pools and the prefix 0
-/// stand for the defaults.
+/// Selects the subnet for the ingress network of a new cluster. That network normally gets the
+/// first subnet of the pools. If this machine already uses the first subnet, the next free subnet
+/// is returned, and otherwise `None`. Empty `pools` and the `prefix` 0 stand for the defaults.
 pub fn ingress_subnet(pools: &[String], prefix: u32) -> Option<String> {
     let prefix = match u8::try_from(prefix) {
         Ok(0) | Err(_) => defaults::SUBNET_SIZE,
@@ -143,14 +144,15 @@ pub fn ingress_subnet(pools: &[String], prefix: u32) -> Option<String> {
     if free == first { None } else { Some(free.to_string()) }
 }
 
-/// Says which chain of the firewall drops the traffic of containers, and what to add to it.
+/// Says which chain of the firewall drops the traffic of containers, and which rules to add to that
+/// chain.
 pub fn firewall_obstacle() -> Option<String> {
     let default_route = routes().min_by_key(|route| route.subnet.prefix_len());
     let uplink = default_route.map(|route| route.link).unwrap_or_default();
 
     let gateway_route = routes().find(|route| route.link == GATEWAY);
     let gateway_subnet = gateway_route.map_or(GATEWAY_SUBNETS[0], |route| route.subnet);
-    // The bridge itself has the first address.
+    // The second address stands for any container, because the bridge itself has the first.
     let container = gateway_subnet.hosts().nth(1)?;
 
     firewall::obstacle(&nft::ruleset()?, &uplink, container)

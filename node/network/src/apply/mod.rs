@@ -72,8 +72,8 @@ fn router_plans(state: &MachineState) -> RouterPlans {
     networks.iter().filter_map(plan).collect()
 }
 
-/// Clones a state without its networks, which are large and usually replaced. `state` is unchanged
-/// afterwards.
+/// Clones a state without its networks, which are large and usually replaced. `state` is mutable
+/// only to take the networks out during the clone.
 fn clone_without_networks(state: &mut MachineState) -> MachineState {
     let networks = std::mem::take(&mut state.networks);
     let copy = state.clone();
@@ -81,7 +81,8 @@ fn clone_without_networks(state: &mut MachineState) -> MachineState {
     copy
 }
 
-/// Forgets in which generations of nftables our rules were complete, so that all are written again.
+/// Makes the next programming write all rules again. Rules count as intact while the recorded
+/// generation equals the kernel's counter of changes to nftables, so the records are reset to 0.
 fn forget_generations(state: &mut MachineState) {
     state.host_generation = 0;
     for router in state.routers.values_mut() {
@@ -160,9 +161,10 @@ impl MachineNode {
     }
 
     /// Remembers in a file that the cluster encrypts all networks, and refuses an update that lacks
-    /// the setting. A leader can lose it by a downgrade or with an earlier backup, and that must
-    /// not end the encryption.
+    /// the setting. A leader can lose the setting by a downgrade or with an earlier backup, and
+    /// such a loss must not end the encryption.
     fn check_encryption(&self, wanted: &NetworkUpdate) -> io::Result<()> {
+        // The file is `node-ID.encrypted`, in the state directory of the node.
         let path = self.marker.with_added_extension("encrypted");
         match wanted.settings.as_ref().and_then(|settings| settings.encrypt_networks) {
             Some(true) if !path.exists() => fs::write(path, ""),

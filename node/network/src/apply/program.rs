@@ -1,4 +1,7 @@
 //! Programs the kernel for a new state of the machine: WireGuard, the routers, and then the host.
+//!
+//! A router is the network namespace that serves one overlay network on this machine. A repair
+//! compares the plans with the kernel, while an ordinary change compares them with the last plans.
 
 use std::{collections::BTreeSet, fs::File, io, net::Ipv4Addr};
 
@@ -52,7 +55,7 @@ impl MachineNode {
     }
 
     /// Removes the routers of the networks that have left the machine. A repair also removes the
-    /// namespaces and the name sources that no plan accounts for.
+    /// namespaces, and the saved DNS settings of containers, that no plan accounts for.
     fn remove_unwanted(&self, change: &RouterChange<'_>) -> io::Result<()> {
         let RouterChange { old, new, .. } = change;
         let gone = old.iter().filter(|(id, _)| !new.contains_key(*id));
@@ -71,7 +74,8 @@ impl MachineNode {
         gone.into_iter().try_for_each(|vxlan_id| self.remove_router(vxlan_id))
     }
 
-    /// Creates, changes or removes the WireGuard link. Returns its namespace if a router needs it.
+    /// Creates, changes or removes the WireGuard link. Returns the link's namespace, or `None` if
+    /// no network is encrypted.
     fn program_wireguard(
         &self,
         change: &RouterChange<'_>,
@@ -80,7 +84,8 @@ impl MachineNode {
         let RouterChange { before, old, new, .. } = change;
         let old_plan = WireguardPlan::new(old.values(), before.networks.settings.as_ref());
         let new_plan = WireguardPlan::new(new.values(), state.networks.settings.as_ref());
-        // A failure of the link is recorded only as a failure of the routers that need it.
+        // The state does not record a failure of the link itself. The only sign is that a planned
+        // router is missing from the routers that worked.
         let may_have_failed = before.routers.len() < old.len();
         let needs_programming = change.is_repair || may_have_failed || old_plan != new_plan;
 
@@ -98,8 +103,9 @@ impl MachineNode {
         Ok(Some(namespace))
     }
 
-    /// Programs the routers that need it. Records those that work in `state`, and returns the
-    /// problems of the others. A failure of `wireguard` affects only the encrypted networks.
+    /// Programs the routers that are new, have changed or have failed, and all routers in a repair.
+    /// Records the working routers in `state`, and returns the problems of the failed routers. A
+    /// failure of `wireguard` affects only the encrypted networks.
     fn program_routers(
         &self,
         change: &RouterChange<'_>,
@@ -111,7 +117,8 @@ impl MachineNode {
         let wireguard_error = |plan: &RouterPlan| {
             if plan.settings.is_encrypted { wireguard.as_ref().err() } else { None }
         };
-        // The comparison deletes the tunnel of a router that has lost WireGuard.
+        // An encrypted router without WireGuard is compared with the kernel too. That comparison
+        // deletes the router's tunnel, which might otherwise send plain text.
         let needs_comparison =
             |plan: &RouterPlan| change.is_repair || wireguard_error(plan).is_some();
         let last_applied = |id: &String| old.get(id).zip(before.routers.get(id).copied());
@@ -148,11 +155,12 @@ impl MachineNode {
 }
 
 /// Programs the host's rules, which guard the tunnels and publish the ports. Returns the problems
-/// of ports, and one for every network if the rules fail.
+/// of ports, and a problem for every network if the rules fail.
 fn program_host(change: &RouterChange<'_>, state: &mut MachineState) -> Vec<NetworkProblem> {
     let RouterChange { before, old, new, .. } = change;
 
-    // Until a router has had its tunnel, its VXLAN ID may be that of another program.
+    // `guarded` lists the networks that get rules: those whose router works, or has worked before.
+    // The VXLAN ID of any other network may belong to another program, whose packets must pass.
     state.guarded.retain(|id| new.contains_key(id) && !state.routers.contains_key(id));
     state.guarded.extend(state.routers.keys().cloned());
     state.guarded.sort();
@@ -165,6 +173,7 @@ fn program_host(change: &RouterChange<'_>, state: &mut MachineState) -> Vec<Netw
     // Unlike `wanted`, this plan lacks the ports that the check has found taken.
     let plan = host_plan(state, new);
     let applied = host::apply(&published, before.host_generation, &plan, change.is_repair);
+    // The generation 0 means that the rules are not in place, so the next call writes them again.
     state.host_generation = applied.unwrap_or_else(|error| {
         problems.extend(new.keys().map(|id| problem(id, &error)));
         0
@@ -172,12 +181,15 @@ fn program_host(change: &RouterChange<'_>, state: &mut MachineState) -> Vec<Netw
     problems
 }
 
-/// Returns the host's plan for the guarded routers, without the ports that other programs hold.
+/// Returns the host's plan for the routers that have worked at least once (`state.guarded`),
+/// without the ports that other programs hold.
 fn host_plan(state: &MachineState, routers: &RouterPlans) -> HostPlan {
+    // 0 means that ports are published on all addresses.
     let address = (state.publish_address != 0).then(|| state.publish_address.into());
     let mut plan = HostPlan::new(state.guarded.iter().filter_map(|id| routers.get(id)), address);
 
     if let Some(settings) = &state.networks.settings {
+        // With machines behind NAT, tunnel packets also come from addresses that no router lists.
         plan.peers.extend(settings.other_sources.iter().copied().map(Ipv4Addr::from));
     }
     for port in state.taken_ports.iter().filter_map(PublishedPort::of) {

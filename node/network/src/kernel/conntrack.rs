@@ -121,7 +121,8 @@ pub(crate) fn find(is_wanted: impl Fn(&Flow) -> bool) -> io::Result<Vec<Flow>> {
     result.describe("cannot list tracked connections").map(|()| flows)
 }
 
-/// Deletes and returns flows, so that their next packet is translated like a first one.
+/// Deletes the flows that `is_wanted` selects, and returns them. The kernel then treats the next
+/// packet of such a flow as a new flow, and translates its address by the present rules.
 pub(crate) fn delete(is_wanted: impl Fn(&Flow) -> bool) -> io::Result<Vec<Flow>> {
     let netlink = Netlink::netfilter()?;
     let flows = find(is_wanted)?;

@@ -99,7 +99,8 @@ pub(crate) fn complete(pid: i32, setup: &ContainerSetup) -> io::Result<()> {
         if let Some(rules) = setup.udp_rules() {
             let is_outgoing = vec![RuleAttribute::FwMark(OUTGOING_MARK)];
             requests.push(NewRule(rule(OUTGOING_PRIORITY, MAIN_TABLE, is_outgoing)));
-            // The answers arrive on another link than that of their address.
+            // These flows leave by the main table, so their answers do not arrive on the ingress
+            // link. A strict filter of reverse paths would drop those answers.
             sysctl("ipv4/conf/all/rp_filter", LOOSE_FILTER)?;
             nft::run(&rules)?;
         }
@@ -120,7 +121,9 @@ pub(crate) fn complete(pid: i32, setup: &ContainerSetup) -> io::Result<()> {
 fn redirect_queries(setup: &ContainerSetup) -> io::Result<()> {
     let Some(rules) = setup.name_rules() else { return Ok(()) };
 
-    // Only the link to the name server may carry packets from 127.0.0.1, but engines name it differently.
+    // Redirected queries come from 127.0.0.1, and leave only on a link with `route_localnet`. Only
+    // the link to our resolver gets that setting. It is found by its address, because engines name
+    // links differently.
     for link in nix::ifaddrs::getifaddrs()? {
         let address = link.address.and_then(|address| Some(address.as_sockaddr_in()?.ip()));
         if address == Some(setup.overlays[0].address) {
@@ -130,7 +133,8 @@ fn redirect_queries(setup: &ContainerSetup) -> io::Result<()> {
     nft::run(&rules)
 }
 
-/// Removes the rules of a container that has left these networks.
+/// Removes the rules that redirect DNS queries from a container that has left the networks in
+/// `setup`. A container that has ended needs nothing.
 pub(crate) fn detach(pid: i32, setup: &ContainerSetup) -> io::Result<()> {
     let Some(namespace) = open(pid) else { return Ok(()) };
     let Some(rules) = setup.name_rules_deletion() else { return Ok(()) };

@@ -94,7 +94,7 @@ impl Netlink {
         self.execute(NewLink(message(name, attributes)), CREATE).describe(what)
     }
 
-    /// Gives a link a second name, unless it has it.
+    /// Gives a link a second name, unless the link already has that name.
     pub(super) fn add_alias(&self, name: &str, alias: &str) -> io::Result<()> {
         let names = LinkAttribute::PropList(vec![Prop::AltIfName(alias.to_owned())]);
         self.add(NewLinkProp(message(name, [names])))

@@ -59,7 +59,7 @@ pub(crate) fn generation() -> io::Result<u32> {
     result.describe("cannot read the state of nftables").map(|()| generation)
 }
 
-/// Returns all tables, without the elements of their sets.
+/// Returns all tables as JSON, without the elements of their sets, or `None` if `nft` fails.
 pub(crate) fn ruleset() -> Option<serde_json::Value> {
     let output = Command::new("nft")
         .args(["--json", "--terse", "list", "ruleset"])

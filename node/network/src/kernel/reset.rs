@@ -20,7 +20,8 @@ const TIME_TO_LIVE: u8 = 64;
 const TCP_HEADER_BYTES: u8 = 20;
 const SYN_AND_ACK: u8 = 0x12;
 
-/// Sends a probe to the client of each flow, in the name of the address that it has called.
+/// Sends a probe to the client of each flow, with the address that the client has called as the
+/// sender.
 pub(super) fn reset<'f>(flows: impl Iterator<Item = &'f Flow>) -> io::Result<()> {
     let socket =
         Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::from(nix::libc::IPPROTO_RAW)))?;
@@ -68,5 +69,6 @@ fn tcp_header(addresses: &[u8], from_port: u16, to_port: u16) -> [u8; TCP_HEADER
 fn internet_checksum(bytes: &[u8]) -> u16 {
     let (words, _) = bytes.as_chunks();
     let sum: u32 = words.iter().map(|word| u32::from(u16::from_be_bytes(*word))).sum();
+    // The remainder adds the carries back into the low 16 bits.
     !((sum % 0xffff) as u16)
 }

@@ -77,9 +77,10 @@ pub(crate) fn boot_id() -> String {
     std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned()
 }
 
-/// Returns a name that no earlier link has had, from the boot and the index of the link, within the
-/// kernel's 15 bytes. An engine that starts before a link exists keeps a record of its network for
-/// good, and after its next restart refuses any other network on a link of that name.
+/// Returns a second name for a link that no earlier link has had, within the kernel's 15 bytes:
+/// `sw-3fa85f1c` for the boot ID `3fa85f…` and the index `0x1c`. Names must not repeat because of
+/// the Docker engine. If it starts while a network's link is missing, it keeps a record of that
+/// network for good, and after its next restart refuses any other network on a link of that name.
 pub(crate) fn link_alias(index: u32) -> String {
     format!("sw-{:.6}{:x}", boot_id(), index & 0xff_ffff)
 }
@@ -143,6 +144,7 @@ pub(crate) fn apply(
 /// Deletes the tracked flows that must find another task, and resets the open connections among
 /// them whose clients are on this machine.
 fn end_flows(before: &RouterPlan, plan: &RouterPlan) -> io::Result<()> {
+    // A departed task gets no new flows, but may still answer. A dead task no longer runs.
     let departed = plan.departed_since(before);
     let dead = BTreeSet::from_iter(before.running.difference(&plan.running));
     if departed.is_empty() && dead.is_empty() {
@@ -151,6 +153,8 @@ fn end_flows(before: &RouterPlan, plan: &RouterPlan) -> io::Result<()> {
 
     let has_local_client = |flow: &conntrack::Flow| plan.local.contains(flow.client.ip());
     let ended = conntrack::delete(|flow| {
+        // A translated flow was balanced by this router. A local client may also have called the
+        // task's own address.
         if flow.is_open && dead.contains(&flow.server) {
             return flow.is_translated || has_local_client(flow);
         }
@@ -162,11 +166,12 @@ fn end_flows(before: &RouterPlan, plan: &RouterPlan) -> io::Result<()> {
     reset(ended.iter().filter(|flow| flow.is_open && has_local_client(flow)))
 }
 
-/// Whether a balanced flow is taken from a task that has left its pool. An established TCP
-/// connection stays, because no other task could continue it.
+/// Whether a load-balanced flow must move to another task, now that its task gets no new flows. UDP
+/// flows and unanswered attempts to connect can move. An established TCP connection stays, because
+/// no other task could continue it.
 fn must_leave_departed_task(flow: &conntrack::Flow, task_still_answers: bool) -> bool {
     if task_still_answers {
-        // The task gets to send the replies that its clients wait for.
+        // An unanswered flow stays, so that the task can send the reply that the client waits for.
         flow.protocol == UDP && flow.is_answered
     } else {
         flow.protocol == UDP || !flow.is_answered
@@ -228,8 +233,9 @@ fn provide_veth(
 }
 
 /// Creates or corrects the VXLAN device of a router. The device keeps its UDP socket in the
-/// namespace from which it is created: the host's, or WireGuard's for an encrypted network.
-/// Encryption also changes the port, so a device in the wrong namespace is replaced.
+/// namespace from which it is created: the host's, or WireGuard's for an encrypted network. A
+/// device in the wrong namespace is recognized by its port, which differs with encryption, and is
+/// replaced.
 fn provide_tunnel(
     router: &Netlink,
     namespace: &File,
@@ -251,7 +257,8 @@ fn provide_tunnel(
         InfoVxlan::Port(settings.port),
         InfoVxlan::Learning(false),
     ];
-    // Behind NAT, the machine does not have its address.
+    // The tunnel gets a fixed source address only if the machine has that address. Behind NAT,
+    // `settings.host` belongs to the NAT, so the kernel selects the source.
     let is_own = outside.addresses()?.iter().any(|(_, address)| address.addr() == settings.host);
     if is_own {
         data.push(InfoVxlan::Local(settings.host));

@@ -35,8 +35,8 @@ use crate::logic::{encryption::WireguardPlan, router::MAIN_TABLE};
 
 pub(super) const LINK: &str = "wg";
 
-/// The keep-alive interval. With one, WireGuard also begins the handshake with a new peer before
-/// the first packet.
+/// The keep-alive interval. With keep-alives, WireGuard also begins the handshake with a new peer
+/// before the first packet.
 const KEEPALIVE_SECONDS: u16 = 25;
 
 /// Peers are sent in batches, because an attribute of netlink has at most 64 KiB.
@@ -69,6 +69,8 @@ pub(crate) fn apply(
     let context = format!("cannot run WireGuard on UDP port {}", plan.port);
     configure(&generic, plan, private_key).describe(&context)?;
 
+    // The link has the machine's address. A machine without a network has only a loopback address,
+    // which the link does not get.
     let addresses: &[Ipv4Net] = if plan.host.is_loopback() { &[] } else { &[plan.host.into()] };
     let link = inner.configure(LINK, plan.mtu, addresses).describe(&context)?;
     let default_route = link_route(MAIN_TABLE, Ipv4Net::default(), link);
@@ -97,6 +99,7 @@ struct WireguardDevice<'a> {
 }
 
 impl WireguardDevice<'_> {
+    /// Builds a netlink message with a command for our WireGuard link.
     fn request(
         &self,
         cmd: WireguardCmd,

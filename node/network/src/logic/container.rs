@@ -91,8 +91,10 @@ impl ContainerSetup {
         runs.map(|run| (run[0], run[run.len() - 1])).collect()
     }
 
-    /// Returns the rules for flows that the container itself begins from a published UDP port.
-    /// They mark these flows, which would otherwise be routed like replies to the ingress network.
+    /// Returns the nftables rules for flows that the container itself begins from a published UDP
+    /// port, or `None` without such ports. These flows would be routed to the ingress network like
+    /// replies. The rules mark them for the main routing table, and give them the address of the
+    /// link on which they leave. The first two lines delete any earlier table.
     pub(crate) fn udp_rules(&self) -> Option<String> {
         let address = self.ingress.as_ref()?.address;
         if self.udp_ports.is_empty() {
@@ -115,8 +117,9 @@ table ip swarm_udp {{
         ))
     }
 
-    /// Returns the commands that delete the table of [`Self::name_rules`]. They declare it first,
-    /// so that they also succeed if it is missing.
+    /// Returns the commands that delete the table of [`Self::name_rules`]. Its name looks like
+    /// `swarm_10.0.1.3`. The first command creates the table if it is missing, so that the deletion
+    /// cannot fail.
     pub(crate) fn name_rules_deletion(&self) -> Option<String> {
         let address = self.overlays.first()?.address;
         Some(format!("table ip swarm_{address}\ndelete table ip swarm_{address}\n"))

@@ -24,8 +24,8 @@ pub(crate) struct WireguardPlan {
 }
 
 impl WireguardPlan {
-    /// Plans a link that fits the packets of every encrypted router. Machines without a public key
-    /// are left out. Returns `None` if no router needs the link.
+    /// Plans a link whose MTU fits the tunnel packets of every encrypted network. Machines without
+    /// a public key are left out. Returns `None` if no router needs the link.
     pub(crate) fn new<'p>(
         routers: impl Iterator<Item = &'p RouterPlan>,
         settings: Option<&MachineSettings>,
@@ -44,7 +44,7 @@ impl WireguardPlan {
     }
 }
 
-/// Returns the key that the leader has sent for a machine, if it has the right length.
+/// Returns the key that the leader has sent for a machine, if the key has the right length.
 fn public_key(settings: &MachineSettings, host: Ipv4Addr) -> Option<TunnelKey> {
     let bytes = settings.public_keys.get(&host.to_bits())?;
     bytes[..].try_into().ok()

@@ -48,7 +48,8 @@ fn has_own_rules_in_place(rules: &[&str]) -> bool {
     FORWARD_RULES.iter().all(|rule| always_reached.contains(&rule))
 }
 
-/// Counts the rules up to the last jump that every packet makes to a chain of the engine.
+/// Returns the index after the last unconditional jump to a chain of the engine, such as
+/// `-j DOCKER-USER`, or 0 without such a jump. Our rules belong at that index.
 fn after_engine(rules: &[&str]) -> usize {
     rules.iter().rposition(|rule| rule.starts_with("-j DOCKER-")).map_or(0, |last| last + 1)
 }
@@ -56,7 +57,9 @@ fn after_engine(rules: &[&str]) -> usize {
 /// Whether a rule refuses none of our packets. The engine inserts such rules for each bridge.
 fn is_harmless(rule: &str) -> bool {
     match Vec::from_iter(rule.split(' '))[..] {
+        // A drop within one bridge does not affect our packets, which pass between two links.
         ["-i", from, "-o", to, "-j", "DROP"] => from == to,
+        // The chain `DOCKER` has the engine's rules for the ports of its own containers.
         [.., "-j", "ACCEPT" | "DOCKER"] => true,
         _ => false,
     }

@@ -76,7 +76,8 @@ chain gateway_out {{ type nat hook postrouting priority 101; \
     /// Returns the rules that keep strangers and forwarded packets out of the tunnels, because
     /// VXLAN has no authentication. The packets of peers bypass connection tracking.
     fn tunnel_rules(&self) -> String {
-        // The tunnels of other programs may use the same port.
+        // The tunnels of other programs may use the same port, so the rules also test the VXLAN ID:
+        // `@th,96,24` is the 24 bits from bit 96 of the UDP packet on.
         let tunnel =
             format!("udp dport {} @th,96,24 {{ {} }}", self.tunnel_port, list(&self.vxlan_ids));
         let peers = elements(&list(&self.peers));

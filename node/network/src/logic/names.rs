@@ -79,8 +79,9 @@ impl LocalTask {
         self.names.iter().any(|name| name.eq_ignore_ascii_case(asked))
     }
 
-    /// Returns the task's other name servers, without those that lead back to this resolver: the
-    /// routers of its networks, and the engine's resolver.
+    /// Returns where the task's queries go if the cluster lacks a name: to the name servers in the
+    /// task's spec. Servers that lead back to this resolver are left out: the routers of its
+    /// networks, and the engine's resolver.
     fn forwarding<'n>(
         &self,
         mut networks: impl Iterator<Item = &'n NetworkNames> + Clone,
@@ -113,8 +114,9 @@ struct NetworkNames {
     names: BTreeMap<Ipv4Addr, String>,
 }
 
-/// Returns the stack of a service that is called `STACK_KEY` and has the alias `KEY`. The stack is
-/// derived from these names, because leaders of every release send them.
+/// Returns the stack of a service: `shop` for the service `shop_web` with the alias `web`. If
+/// several aliases fit, the shortest stack name wins. The stack is derived from these names,
+/// because leaders of every release send them.
 fn stack_of(service: &OverlayService) -> Option<String> {
     let (name, aliases) = service.names.split_first()?;
     let candidates = aliases.iter().filter_map(|alias| name.strip_suffix(alias)?.strip_suffix('_'));
@@ -172,7 +174,9 @@ impl NetworkNames {
         Some(names)
     }
 
-    /// Adds the names of the tasks, and returns the tasks that serve.
+    /// Adds the names of the tasks, and returns the addresses of the serving tasks by service. A
+    /// name that several tasks share leads to the serving tasks, or else the starting, or else the
+    /// stopping ones.
     fn add_tasks<'a>(&mut self, network: &'a Overlay) -> ServingTasks<'a> {
         let mut endpoints = Vec::from_iter(network.endpoints.values());
         endpoints.sort_by_key(|endpoint| TaskRank::of(endpoint));
@@ -236,6 +240,7 @@ impl NetworkNames {
 
         match question {
             Question::Name(name) => {
+                // A name may end with the name of the network, as `web.backend` does.
                 let short = || name.strip_suffix(&self.name)?.strip_suffix('.');
                 let found = table.get(name).or_else(|| table.get(short()?))?;
                 let mut addresses = found.clone();
@@ -276,8 +281,9 @@ impl Names {
         all
     }
 
-    /// Answers the client with an address in a network. The services of its own stack come first,
-    /// and the network of the query precedes its other networks.
+    /// Answers a question of the task that has the address `client` in the network `vxlan_id`. The
+    /// services of the task's own stack come first, and the network of the query precedes the
+    /// task's other networks.
     pub(crate) fn answer(&self, vxlan_id: u32, client: Ipv4Addr, question: Question<'_>) -> Answer {
         let Some(task) = self.clients.get(&(vxlan_id, client)).map(|id| &self.tasks[id]) else {
             return Answer::Refused;

@@ -199,8 +199,9 @@ impl RouterPlan {
         Some(plan)
     }
 
-    /// Opens the ports of a task that only HTTP routes use, which have no published number. Other
-    /// machines may reach a local task there, and this machine's proxy any task that does not drain.
+    /// Opens the ports of a task that only HTTP routes use, which have no published number. If the
+    /// task is local, other machines may reach these ports. Unless the task drains, this machine's
+    /// HTTP proxy may reach them, wherever the task runs.
     fn add_http_targets(&mut self, address: Ipv4Addr, ports: &[OverlayPort]) {
         for port in ports.iter().filter(|port| port.published == 0) {
             let Ok(target) = port.target.try_into() else { continue };

@@ -1,4 +1,8 @@
 //! Tests of the mapping from networks to rules, routes and names.
+//!
+//! In `network(N, tasks)`, the task `(3, HERE, state)` has the ID `t3`, the address `ip(N, 3)` and
+//! the host name `web`, and belongs to the service with the ID `s`. A `Routed` task is still
+//! starting.
 
 use std::net::Ipv4Addr;
 
@@ -149,6 +153,8 @@ fn task_gets_the_names_of_its_networks_only() {
     let networks = [("front".into(), front), ("back".into(), back)].into();
     let names = Names::new(&NetworkUpdate { host: HERE, networks, ..Default::default() });
     let found = |addresses: &[Ipv4Addr]| Answer::Addresses(addresses.to_vec());
+    // Of the name servers that `network` gives each task, only this one is valid and not the
+    // engine's.
     let forwarded = |is_internal| {
         Answer::Forward(Forwarding { servers: vec![[192, 0, 2, 53].into()], is_internal })
     };
@@ -206,7 +212,7 @@ proptest! {
     }
 }
 
-/// Adds the service `STACK_KEY` with the alias `KEY`.
+/// Adds a service of a stack: the `name` `a_web` means the stack `a`, and gives the alias `web`.
 fn add_stack_service(network: &mut Overlay, id: &str, name: &str, virtual_ip: Option<Ipv4Addr>) {
     let (_stack, key) = name.split_once('_').unwrap();
     let service = OverlayService {
@@ -237,23 +243,27 @@ fn ask_from_stack_a(name: &str) -> Answer {
 
 #[test]
 fn name_of_the_own_stack_hides_that_of_another_one() {
+    // These are the addresses of `a_api` and `a_db`. `b_api` and `b_db` have the same aliases.
     assert_eq!(ask_from_stack_a("api"), Answer::Addresses(vec![ip(1, 3)]));
     assert_eq!(ask_from_stack_a("db"), Answer::Addresses(vec![ip(2, 3)]));
 }
 
 #[test]
 fn service_of_the_own_stack_hides_another_one_even_without_an_address() {
+    // `a_cache` has no address, while `b_cache` has one.
     assert_eq!(ask_from_stack_a("cache"), Answer::NotFound);
 }
 
 #[test]
 fn name_that_the_own_stack_lacks_leads_to_another_stack() {
+    // These are the addresses of `b_api` and `b_proxy`. The stack `a` has no `proxy`.
     assert_eq!(ask_from_stack_a("b_api"), Answer::Addresses(vec![ip(1, 4)]));
     assert_eq!(ask_from_stack_a("proxy"), Answer::Addresses(vec![ip(1, 7)]));
 }
 
 #[test]
 fn task_with_the_name_of_its_service_finds_itself_before_it_serves() {
+    // This is the address of the asking task. Its service `a_web` has no address yet.
     assert_eq!(ask_from_stack_a("web"), Answer::Addresses(vec![ip(1, 9)]));
 }
 
@@ -314,6 +324,7 @@ proptest! {
         let mut settings = MachineSettings::default();
         let mut expected = Vec::new();
         for (index, number) in (1..=4_u8).enumerate() {
+            // Router `number` has one peer, the machine `0.0.0.number`.
             let key = [number; 32];
             if has_key[index] {
                 settings.public_keys.insert(number.into(), key.to_vec().into());
@@ -335,6 +346,7 @@ proptest! {
         let rules = HostPlan::new(routers_with_one_peer(is_encrypted).iter(), None).rules();
 
         prop_assert!(rules.contains("masquerade"));
+        // Only the rules that guard tunnels use the set `@peers`.
         prop_assert_eq!(rules.contains("@peers"), is_encrypted.contains(&false));
     }
 }

@@ -61,7 +61,8 @@ pub(super) struct LoadedState {
 }
 
 impl LoadedState {
-    /// Decodes only what the daemon waits for, and keeps the bytes for [`Self::names`].
+    /// Decodes only the settings of the networks and the IPv6 ports, for which the daemon waits,
+    /// and keeps the bytes for [`Self::names`].
     pub(super) fn new(version: Option<FileVersion>, bytes: Vec<u8>) -> Option<Self> {
         let StateOutline { update, ipv6_ports } = Message::decode(&*bytes).ok()?;
         let settings =
@@ -82,6 +83,8 @@ impl LoadedState {
 mod tests {
     use super::*;
 
+    /// `LoadedState` decodes a `MachineState` as a `StateOutline`, which repeats some of its
+    /// protobuf tags.
     #[test]
     fn outline_has_the_field_numbers_of_the_state() {
         let mut state =

@@ -92,7 +92,7 @@ impl NameServer {
     }
 
     /// Returns the settings of all networks. With encryption, WireGuard counts as a network without
-    /// subnets, so that the resolver holds its namespace open too.
+    /// subnets, so that the resolver holds WireGuard's namespace open too.
     pub(super) fn settings(&self) -> Vec<OverlaySettings> {
         let mut settings = self.state().settings.clone();
         if settings.iter().any(|network| network.encrypted) {
@@ -142,7 +142,7 @@ impl NameServer {
         query.react(|question| self.state().names().answer(vxlan_id, address, question), &mut OsRng)
     }
 
-    /// Answers the datagrams of one router. A forwarded query gets a task of its own, so that a
+    /// Answers the datagrams of one router. A forwarded query runs in the background, so that a
     /// slow server delays no other query.
     async fn serve_udp(self: Rc<Self>, socket: UdpSocket, vxlan_id: u32) {
         let socket = Rc::new(socket);
@@ -171,6 +171,7 @@ impl NameServer {
             let server = self.clone();
             let socket = socket.clone();
             let bytes = buffer[..length].to_vec();
+            // The set keeps finished queries until they are joined.
             while forwarded.try_join_next().is_some() {}
             forwarded.spawn_local(async move {
                 let response = server
@@ -184,7 +185,8 @@ impl NameServer {
         }
     }
 
-    /// Serves the connections of one router. A task that has used up its share is disconnected.
+    /// Serves the connections of one router. A task that has used up its share of open queries and
+    /// connections is disconnected.
     async fn serve_tcp(self: Rc<Self>, listener: TcpListener, vxlan_id: u32) {
         let mut connections = JoinSet::new();
         loop {

@@ -31,7 +31,8 @@ impl<K> Default for Shares<K> {
 }
 
 impl<K: Ord + Copy> Shares<K> {
-    /// Returns a permit, unless the user has `own_max` or its share of what is left of `total_max`.
+    /// Returns a permit, unless the user already has `own_max` permits, or a quarter as many as are
+    /// still free of `total_max`.
     pub(super) fn take(&self, user: K, own_max: usize, total_max: usize) -> Option<SharePermit<K>> {
         let mut counts = self.counts.borrow_mut();
         let own = counts.by_user.get(&user).copied().unwrap_or(0);
@@ -52,7 +53,7 @@ impl<K: Ord + Copy> Shares<K> {
 }
 
 impl<K: Ord + Copy> Drop for SharePermit<K> {
-    /// Returns the permit. A user without permits is forgotten, so that the map stays bounded.
+    /// Frees the permit. A user without permits is forgotten, so that the map stays bounded.
     fn drop(&mut self) {
         let mut counts = self.shares.counts.borrow_mut();
         counts.total -= 1;
@@ -83,6 +84,8 @@ mod tests {
 
         let permits = ['a', 'b', 'c'].map(|user| take_all(&shares, user));
 
+        // A user stops at a quarter of the free permits, rounded up. Of 100, `a` takes its maximum
+        // of 18, `b` stops at 17 with 65 free, and `c` at 13 with 52 free.
         assert_eq!(permits.each_ref().map(Vec::len), [OWN_MAX, 17, 13]);
     }
 

@@ -70,7 +70,8 @@ pub(super) enum DnsTransport {
 }
 
 impl DnsTransport {
-    /// Decodes a query that has arrived in this way, which limits the size of its response.
+    /// Decodes a query that has arrived over this transport. The transport limits the size of the
+    /// response.
     pub(super) fn decode_query(self, bytes: &[u8]) -> Option<ClientQuery> {
         ClientQuery::decode(bytes, self == Self::Tcp)
     }
@@ -93,6 +94,7 @@ pub(super) struct Forwarder {
 /// Returns the ID and the name of a query, which stay the same when the engine passes it on.
 fn identity(query: &[u8]) -> Vec<u8> {
     let id = query.iter().take(ID_BYTES);
+    // The name follows the header, and ends with a zero byte.
     let name = query.iter().skip(HEADER_BYTES).take_while(|byte| **byte != 0);
     id.chain(name).copied().collect()
 }
@@ -115,7 +117,8 @@ impl Forwarder {
         forwarding: Forwarding,
         transport: DnsTransport,
     ) -> Result<Vec<u8>, ResponseCode> {
-        // Forwarding such a query again would send it in a circle.
+        // The engine's resolver passes a query that it cannot answer back to this resolver.
+        // Forwarding that query again would send it in a circle.
         let is_back_from_engine = self.at_engine.borrow().contains_key(&identity(query));
         if is_back_from_engine {
             return Err(ResponseCode::NXDomain);
@@ -150,16 +153,18 @@ impl Forwarder {
         ask_in_turn(QuerySource::Host, query, &servers, transport).await
     }
 
-    /// Returns the network namespace of a client. A container can send a query before its node has
-    /// recorded its process, so this waits for a moment.
+    /// Returns the network namespace of a client. A container can send a query before the daemon
+    /// has recorded the container's process ID, so this waits for a moment. The wait is shorter
+    /// after a restart of the container, when no daemon may be running.
     async fn find_namespace(&self, client: Ipv4Addr, sources: &NameSources) -> Option<File> {
         let is_first_start = sources.pid == 0;
         let limit = if is_first_start { START_TIMEOUT } else { RESTART_TIMEOUT };
         timeout(limit, self.poll_namespace(client)).await.ok().flatten()
     }
 
-    /// Waits until the recorded process has the address of the client, and returns its namespace.
-    /// Until then, the record may name a process from before a restart.
+    /// Waits until the process ID that the daemon has recorded for `client` leads to a network
+    /// namespace with that address, and returns the namespace. Until then, the record may name a
+    /// process from before a restart of the container.
     async fn poll_namespace(&self, client: Ipv4Addr) -> Option<File> {
         let has_client =
             |namespace: &File| within(namespace, || Ok(is_local(client))).unwrap_or(false);
@@ -174,8 +179,10 @@ impl Forwarder {
         }
     }
 
-    /// Returns the response of the engine's resolver if that knows the name. It asks under another
-    /// ID, so that a client that repeats its query is not taken for the engine.
+    /// Asks the engine's resolver, and returns the response if the engine knows the name. The
+    /// engine passes other queries back to this resolver, which recognizes them by ID and name in
+    /// `at_engine`. So the query gets a new ID: otherwise a client's retry would look like a query
+    /// that has come back.
     async fn ask_engine(
         &self,
         container: QuerySource<'_>,
@@ -208,7 +215,8 @@ fn has_default_route(namespace: File) -> bool {
 }
 
 /// Returns the servers that the host asks for a container: those of the spec, or else those of the
-/// engine, or else its own. A loopback address in a spec means the container, and is left out.
+/// engine, or else the host's own. A loopback address in a spec means the container, and is left
+/// out.
 fn servers_for_host(mut of_spec: Vec<IpAddr>, sources: &NameSources) -> Vec<IpAddr> {
     of_spec.retain(|server| !server.is_loopback());
     if !of_spec.is_empty() {
@@ -222,6 +230,7 @@ fn servers_for_host(mut of_spec: Vec<IpAddr>, sources: &NameSources) -> Vec<IpAd
 
     let resolv_conf = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
     let of_host = Vec::from_iter(settings(&resolv_conf, "nameserver").flat_map(str::parse));
+    // Without any server in the file, the C library asks the local machine too.
     if of_host.is_empty() { vec![Ipv4Addr::LOCALHOST.into()] } else { of_host }
 }
 
@@ -278,7 +287,7 @@ fn open_socket(source: QuerySource<'_>, server: SocketAddr, kind: Type) -> io::R
         QuerySource::Container(namespace) => within(namespace, open)?,
     };
 
-    // Without the mark, packets for the engine's resolver are redirected to this one.
+    // Without the mark, packets for the engine's resolver are redirected to our own resolver.
     if server.ip() == ENGINE_RESOLVER {
         socket.set_mark(ENGINE_MARK)?;
     }

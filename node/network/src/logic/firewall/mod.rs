@@ -21,8 +21,8 @@ use self::{
 use super::host::GATEWAY;
 
 /// Names the first chain in the output of `nft --json list ruleset` that drops the traffic of
-/// containers, and the rules that it needs. `uplink` is the link to the outside, and `container`
-/// the address of a container on the gateway bridge.
+/// containers, and the rules that the operator should add to that chain. `uplink` is the link to
+/// the outside, and `container` the address of a container on the gateway bridge.
 pub(crate) fn obstacle(ruleset: &Value, uplink: &str, container: Ipv4Addr) -> Option<String> {
     objects(ruleset, "chain")
         .filter_map(|chain| ForwardChain::read(ruleset, chain))
@@ -39,15 +39,17 @@ struct ForwardChain<'r> {
 }
 
 impl<'r> ForwardChain<'r> {
-    /// Reads a chain with the rules of its table. Returns `None` for any other kind of chain.
+    /// Reads a chain with the rules of its table. Returns `None` unless the chain filters forwarded
+    /// IPv4 packets and is the administrator's own.
     fn read(ruleset: &'r Value, chain: &'r Value) -> Option<Self> {
         let family = chain["family"].as_str()?;
         let table = chain["table"].as_str()?;
         let name = chain["name"].as_str()?;
 
         let forwards_ipv4 = chain["hook"] == "forward" && ["ip", "inet"].contains(&family);
-        // This daemon adds rules to the chain of iptables, and the engine adds its bridges to a
-        // zone of firewalld.
+        // Three kinds of chains need nothing from the operator: this daemon adds its rules to the
+        // chain of iptables, the engine adds its bridges to a zone of firewalld, and the table
+        // `swarm` is ours.
         let is_of_iptables = family == "ip" && table == "filter" && name == "FORWARD";
         let is_managed = is_of_iptables || ["firewalld", "swarm"].contains(&table);
         if !forwards_ipv4 || is_managed {

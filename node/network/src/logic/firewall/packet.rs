@@ -22,7 +22,9 @@ pub(super) struct ForwardedPacket<'a> {
 }
 
 impl ForwardedPacket<'_> {
-    /// Whether a condition holds. Returns `None` if that depends on more than is known.
+    /// Whether the packet meets a condition, which nft lists as
+    /// `{"left": PROPERTY, "op": "==", "right": VALUE}`. Returns `None` if the condition tests
+    /// something unknown, such as a port.
     pub(super) fn matches(&self, condition: &Value) -> Option<bool> {
         // A condition on the header of another protocol fails even if it is negated.
         let protocol = condition["left"]["payload"]["protocol"].as_str();
@@ -42,6 +44,7 @@ impl ForwardedPacket<'_> {
         match property["payload"]["field"].as_str().or(meta_key) {
             Some("saddr") => return self.has_address(self.from, wanted),
             Some("daddr") => return self.has_address(self.to, wanted),
+            // The packet is TCP or UDP, so only a test for ICMP has a certain result.
             Some("protocol" | "l4proto") if wants_icmp => return Some(false),
             Some(_) | None => {}
         }
@@ -57,7 +60,8 @@ impl ForwardedPacket<'_> {
         }
     }
 
-    /// Whether the packet's address behind `link` is in a subnet or a set of them, if that is known.
+    /// Whether the packet's address on the side of `link` is in `wanted`, which is a subnet or a
+    /// set of subnets. Returns `None` if the answer is unknown.
     fn has_address(&self, link: &str, wanted: &Value) -> Option<bool> {
         if wanted["set"].is_null() {
             return self.is_in_subnet(link, parse_subnet(wanted)?);
@@ -70,8 +74,9 @@ impl ForwardedPacket<'_> {
         Some(is_in_any)
     }
 
-    /// Whether the packet's address behind `link` is in a subnet. Of the address outside, it is
-    /// only known that it is public.
+    /// Whether the packet's address on the side of `link` is in a subnet. The gateway bridge leads
+    /// to the container, and the ingress link to the ingress router. Any other link leads to an
+    /// unknown public address, so the answer is `None` unless the subnet is private.
     fn is_in_subnet(&self, link: &str, subnet: Ipv4Net) -> Option<bool> {
         match link {
             GATEWAY => Some(subnet.contains(&self.container)),
@@ -89,8 +94,8 @@ fn parse_subnet(value: &Value) -> Option<Ipv4Net> {
     Ipv4Net::new(address.parse().ok()?, length as u8).ok()
 }
 
-/// Whether a name matches a pattern, or one in a set or a list. A pattern may end with `*`. Returns
-/// `None` for a named set such as `@links`, whose elements are not listed.
+/// Whether a name matches a pattern, or any pattern in a set or a list. A pattern may end with `*`.
+/// Returns `None` for a named set such as `@links`, whose elements are not listed.
 fn is_among(name: &str, wanted: &Value) -> Option<bool> {
     let values = items(&wanted["set"]).chain(items(wanted)).chain([wanted]);
     let mut patterns = values.filter_map(Value::as_str).peekable();

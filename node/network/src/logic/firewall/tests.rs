@@ -1,4 +1,8 @@
 //! Which traffic of containers a forward chain is reported to drop.
+//!
+//! `dropped_traffic` takes the policy and the rules of the chain. Its machine has the uplink
+//! `eth0`, a container at 172.16.240.2, and links of ours whose names begin with `swarm`.
+//! `accept_from` accepts a /12 subnet.
 
 use serde_json::{Value, json};
 
@@ -38,8 +42,9 @@ fn listed_rule(chain: &str, statements: &Value) -> Value {
     json!({ "rule": { "family": "inet", "table": "t", "chain": chain, "expr": statements } })
 }
 
-/// Returns the traffic that the message about a forward chain names, if there is a message. The
-/// rules can jump to the chain `refuse`, which rejects everything.
+/// Builds a forward chain, and returns which traffic the message for the operator calls dropped,
+/// such as `published ports`. Returns `None` without a message. The rules can jump to the chain
+/// `refuse`, which rejects everything.
 fn dropped_traffic(policy: &str, rules: &[Value]) -> Option<String> {
     let mut objects = Vec::from_iter(rules.iter().map(|rule| listed_rule("c", rule)));
     objects.push(listed_rule("refuse", &json!([{ "reject": null }])));

@@ -1,4 +1,6 @@
 //! Follows a packet through the chains of one table of nftables.
+//!
+//! Only a certain drop is reported to the operator, so any doubt counts as `Accept`.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +59,8 @@ impl<'r> PacketTrace<'r> {
     }
 
     /// Runs the statements of a rule. After an unknown condition or statement, it is not certain
-    /// that the packet gets further in the rule, so the rest can only accept it.
+    /// that the packet gets further in the rule, so a later drop in the rule is ignored, while a
+    /// later accept counts.
     fn run_rule(&mut self, rule: &Value) -> RuleOutcome {
         use RuleOutcome::{Decided, LeaveChain, NextRule};
 
@@ -74,16 +77,19 @@ impl<'r> PacketTrace<'r> {
                 },
                 "drop" | "reject" if is_certain => return Decided(Verdict::Drop),
                 "return" if is_certain => return LeaveChain,
+                // An uncertain `return`, an unresolved map and a queue to a program may all accept.
                 "accept" | "return" | "vmap" | "queue" => return Decided(Verdict::Accept),
                 "jump" | "goto" => {
                     let Some(target) = content["target"].as_str() else { return LeaveChain };
                     match self.run_chain(target) {
                         Some(Verdict::Accept) => return Decided(Verdict::Accept),
                         Some(Verdict::Drop) if is_certain => return Decided(Verdict::Drop),
+                        // Unlike `jump`, `goto` does not come back to this chain.
                         None if is_certain && kind == "goto" => return LeaveChain,
                         Some(Verdict::Drop) | None => {}
                     }
                 }
+                // These statements do not affect the way of the packet.
                 "counter" | "log" => {}
                 _ => is_certain = false,
             }
@@ -91,8 +97,10 @@ impl<'r> PacketTrace<'r> {
         NextRule
     }
 
-    /// Replaces a map of verdicts with its verdict for the packet, or with `None` if it has none.
-    /// Other statements stay, and so does a map with a key that cannot be tested.
+    /// Returns the statement to run in place of `statement`. For a map such as
+    /// `ct state vmap { established: accept }`, that is the verdict of the entry that matches the
+    /// packet, or `None` if no entry matches. Other statements, and maps that cannot be tested, are
+    /// returned unchanged.
     fn resolve_map<'s>(&self, statement: &'s Value) -> Option<&'s Value> {
         let map = &statement["vmap"];
         let Some(entries) = map["data"]["set"].as_array() else { return Some(statement) };

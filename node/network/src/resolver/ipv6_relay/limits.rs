@@ -34,6 +34,7 @@ impl FlowLimits {
     pub(super) fn admit(&self, port: u16, client: &SocketAddrV6) -> Option<FlowPermit> {
         Some(FlowPermit {
             _of_subnet: self.subnets.take(subnet_of(client), SUBNET_FLOWS_MAX, FLOWS_MAX)?,
+            // A port has no maximum of its own. Only its share of the free flows limits it.
             _of_port: self.ports.take(port, FLOWS_MAX, FLOWS_MAX)?,
         })
     }

@@ -29,7 +29,8 @@ const BACKLOG: i32 = 1024;
 
 #[derive(Default)]
 pub(super) struct Ipv6Relay {
-    /// The task that serves each port, alone in a set, which aborts it when it is dropped.
+    /// The tokio task that serves each port. Each is alone in a set, because dropping a set aborts
+    /// its tasks.
     listeners: BTreeMap<PublishedPort, JoinSet<()>>,
     limits: FlowLimits,
     /// The TCP connections of all ports. They outlast their listener.
@@ -43,6 +44,7 @@ impl Ipv6Relay {
             ports.iter().filter_map(|port| Some((PublishedPort::of(port)?, *port))).collect();
 
         self.listeners.retain(|port, listener| {
+            // A listener ends only by a panic. Its port is then opened again below.
             let has_panicked = listener.try_join_next().is_some();
             wanted.contains_key(port) && !has_panicked
         });

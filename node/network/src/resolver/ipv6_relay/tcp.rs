@@ -42,7 +42,7 @@ pub(super) async fn accept(
 }
 
 /// Copies both ways between a client and the ingress router. Both sockets are reset unless the copy
-/// succeeds, so each side reads a clean end only if the other one has sent it.
+/// succeeds, so each side reads a clean end only if the other side has closed cleanly.
 async fn relay(mut client: TcpStream, port: u16) -> io::Result<()> {
     configure(&client)?;
     let mut server = TcpStream::connect((ROUTER_SIDE, port)).await?;
@@ -50,6 +50,7 @@ async fn relay(mut client: TcpStream, port: u16) -> io::Result<()> {
 
     copy_bidirectional(&mut client, &mut server).await?;
 
+    // This undoes the close with a reset that `configure` has set.
     SockRef::from(&client).set_linger(None)?;
     SockRef::from(&server).set_linger(None)
 }

@@ -115,7 +115,8 @@ impl UdpRelay {
         Ok(())
     }
 
-    /// Admits a flow, if necessary in place of an idle one: UDP does not say when a flow is over.
+    /// Admits a new flow. At the limit, an idle flow is ended to make room: UDP does not say when a
+    /// flow is over, so an idle flow may be long unused.
     fn admit(&self, client: SocketAddrV6) -> Option<FlowPermit> {
         if let Some(permit) = self.limits.admit(self.port, &client) {
             return Some(permit);
@@ -125,8 +126,9 @@ impl UdpRelay {
         self.limits.admit(self.port, &client)
     }
 
-    /// Ends the longest idle flow among the neighbours of a client's address. Flows of the client's
-    /// own subnet go first, so that a busy subnet does not displace the others.
+    /// Ends the longest idle flow among the flows that sort next to a client's address, which
+    /// avoids a scan of all flows. Flows of the client's own subnet go first, so that a busy subnet
+    /// does not displace the others.
     fn evict_flow_near(&self, client: SocketAddrV6) {
         let mut flows = self.flows.borrow_mut();
         let position = UdpFlowKey { client, destination: Ipv6Addr::UNSPECIFIED };
@@ -145,7 +147,7 @@ impl UdpRelay {
     }
 
     /// Adds the flow that a datagram begins, with a task that relays its replies and removes the
-    /// flow after the last one.
+    /// flow when no more replies arrive.
     fn open_flow(&mut self, first: ClientDatagram, permit: FlowPermit) -> io::Result<()> {
         // The set keeps finished tasks until they are joined.
         while self.reply_tasks.try_join_next().is_some() {}
