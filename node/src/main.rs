@@ -100,7 +100,7 @@ fn wrong_usage(error: &clap::Error) -> String {
     }
 }
 
-/// Sets up the log and the runtime, and runs the subcommand, or the node if there is none.
+/// Sets up the log and the runtime, and runs the subcommand. Without a subcommand, it runs the node.
 fn run(Arguments { configuration, command }: Arguments) -> Result<()> {
     if configuration.version {
         writeln!(io::stdout(), "swarmd {}", env!("SWARM_VERSION")).ok();

@@ -35,7 +35,8 @@ pub fn check(folder: &Path) -> io::Result<()> {
     allocated.or_else(|error| if kinds.contains(&error.kind()) { Err(error) } else { Ok(()) })
 }
 
-/// Returns the bytes that every user can still write to the file system of `folder`, and its size.
+/// Returns two numbers of bytes for the file system of `folder`: the space that is available
+/// without privileges, and the total size.
 pub fn available_and_size(folder: &Path) -> Option<[u64; 2]> {
     let file_system = statvfs(folder).ok()?;
     // The widths of these numbers differ between platforms.

@@ -97,7 +97,7 @@ mod tests {
 
     use super::*;
 
-    /// Starts an actor thread. With `blocked`, it hangs until that channel gets a message.
+    /// Starts an actor thread. With `blocked`, the thread hangs until that channel gets a message.
     async fn thread(blocked: Option<mpsc::Receiver<()>>) -> ActorThread {
         let budget = RestartBudget { restarts: 0, window: Duration::from_secs(1) };
         let (begun, has_begun) = oneshot::channel();
@@ -114,7 +114,8 @@ mod tests {
         });
         let (thread, ()) = started.await.expect("it starts");
 
-        // A thread that is stopped before its task has begun never blocks.
+        // Waits for the blocking task, because a thread that is stopped earlier would never block.
+        // Without `blocked`, the sender is dropped, which ends the wait.
         has_begun.await.ok();
         thread
     }

@@ -78,11 +78,12 @@ impl AuditWriter {
         self.last_user.get_or_insert_with(look_up).1.clone()
     }
 
-    /// Writes the waiting entries. The first one says how many lines were lost before it, so that a
-    /// reader of the file sees the gap.
+    /// Writes the waiting entries. The first entry says how many lines were lost before it, so that
+    /// a reader of the file sees the gap.
     fn write(&mut self) {
         let mut entries = std::mem::take(&mut self.waiting);
         let call_count = entries.len() as u64;
+        // A retry without new calls needs an entry of its own to carry the number of lost lines.
         if entries.is_empty() && self.has_failed {
             entries.push(resume_entry());
         }
@@ -140,12 +141,14 @@ impl AuditWriter {
         written
     }
 
-    /// Opens the file. That happens for each write, so other programs can move the file away.
+    /// Opens the file for appending. Each write opens it again, so that other programs can move it
+    /// away.
     fn open(&self) -> io::Result<fs::File> {
         OpenOptions::new().read(true).append(true).create(true).mode(MODE_PRIVATE).open(&self.path)
     }
 
-    /// Keeps one retry scheduled while writes fail, so that the loss is recorded without a call.
+    /// Keeps one retry scheduled while writes fail, so that the number of lost lines reaches the
+    /// file even if no further API call is audited.
     fn schedule_retry(&mut self, ctx: &mut Context<Self>) {
         if let Some(earlier) = self.retry.take() {
             ctx.cancel_future(earlier);
@@ -202,7 +205,8 @@ impl Handler<WriteEntry> for AuditWriter {
 impl Handler<FlushAudit> for AuditWriter {
     type Result = ();
 
-    /// Writes what is due, and then pauses, so that the next lines share one write.
+    /// Writes the waiting entries, or the number of lost lines after a failure, and then pauses, so
+    /// that the next lines share one write.
     fn handle(&mut self, _: FlushAudit, ctx: &mut Self::Context) {
         if !self.waiting.is_empty() || self.has_failed {
             self.write();

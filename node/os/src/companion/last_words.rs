@@ -1,5 +1,6 @@
 //! The standard error of a companion. It is a file, because a pipe would need a running daemon to
-//! read it.
+//! read the pipe. The end of the file is called the companion's last words: the daemon logs that
+//! text when the companion ends or fails to answer.
 
 use std::{
     fmt,
@@ -21,7 +22,7 @@ pub(super) const LAST_WORDS_BYTES_MAX: usize = 1024;
 pub(super) const KEPT_BYTES_MAX: usize = 16 << 10;
 
 /// Appends a line to the standard error of this process. A full file is emptied first, because a
-/// companion can survive any number of panics, and the newest one matters most.
+/// companion can survive any number of panics, and the newest panic matters most.
 pub(super) fn write_line(text: &str) {
     let end = text.floor_char_boundary(LAST_WORDS_BYTES_MAX - "\n".len());
     let line = format!("{}\n", &text[..end]);
@@ -34,7 +35,7 @@ pub(super) fn write_line(text: &str) {
     stderr.write_all(line.as_bytes()).ok();
 }
 
-/// The daemon's handle on the standard error of a companion, if that has a file.
+/// The daemon's handle on the standard error of a companion, or `None` if there is no file.
 pub(super) struct StderrFile(Option<File>);
 
 impl StderrFile {
@@ -65,6 +66,7 @@ impl StderrFile {
     }
 }
 
+/// Reads the end of a file, at most `LAST_WORDS_BYTES_MAX` bytes.
 fn read_tail(file: &File) -> io::Result<Vec<u8>> {
     let start = file.metadata()?.len().saturating_sub(LAST_WORDS_BYTES_MAX as u64);
 
@@ -84,7 +86,8 @@ impl LastWords {
 }
 
 impl fmt::Display for LastWords {
-    /// Quotes and escapes the text. A panic may cite a client, which must not forge log lines.
+    /// Quotes and escapes the text. A panic message may contain a client's input, and a line break
+    /// in that input could otherwise forge a line of the daemon's log.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", self.0)
     }

@@ -1,5 +1,8 @@
 //! Starts, probes and replaces companions: processes of the daemon's program that outlive the
 //! daemon (`docs/internals/design/companions.md`).
+//!
+//! A candidate is a new companion that has not answered its first call yet. The last words of a
+//! companion are the end of the file that has its standard error.
 
 mod last_words;
 pub mod process;
@@ -133,7 +136,10 @@ impl Companion {
         }
     }
 
-    /// Starts a process on a socket beside the current one. [`process`] describes its streams.
+    /// Starts `program` as a candidate, with its own socket beside the socket of the current
+    /// companion. The candidate gets the listener as its standard input. Its standard output refers
+    /// to the socket's file, so that the candidate can notice when that file is deleted or
+    /// replaced.
     fn start_candidate(&self, mut program: Command) -> io::Result<StartedCompanion> {
         let paths = self.candidate_paths();
         paths.remove();
@@ -163,28 +169,31 @@ impl Companion {
         let current = self.current_paths();
         fs::rename(&candidate.socket, &current.socket)?;
         if fs::rename(&candidate.stderr, &current.stderr).is_err() {
-            // The words of the old companion must not pass for those of the new one.
+            // The new companion has no file for its standard error. The old file is deleted, so
+            // that its content is not logged as the last words of the new companion.
             fs::remove_file(&current.stderr).ok();
         }
         Ok(answer)
     }
 
-    /// Returns the paths of the companion in service. They lead through the open folder, because
-    /// its real path may be too long for the address of a socket.
+    /// Returns the paths of the companion in service, such as `/proc/self/fd/7/proxy.sock` and
+    /// `proxy.stderr` beside it. The paths use the descriptor of the folder, because the folder's
+    /// real path may be too long for the address of a socket.
     fn current_paths(&self) -> CompanionPaths {
         let folder = PathBuf::from(format!("/proc/self/fd/{}", self.folder.as_raw_fd()));
         let socket = folder.join(self.names.socket);
         CompanionPaths { stderr: socket.with_extension("stderr"), socket }
     }
 
-    /// Returns the paths of a companion that has not answered yet.
+    /// Returns the paths of a candidate, such as `proxy.new` and `proxy.new.stderr` in the folder.
     fn candidate_paths(&self) -> CompanionPaths {
         let socket = self.current_paths().socket.with_extension("new");
         CompanionPaths { stderr: socket.with_added_extension("stderr"), socket }
     }
 }
 
-/// Returns a text that changes when the file of a program is replaced, as by an upgrade.
+/// Returns a text that changes when the file of a program is replaced, as by an upgrade:
+/// `DEVICE/INODE/MTIME`, or an empty text if the file is missing.
 pub fn program_identity(program: impl AsRef<Path>) -> String {
     let identity = |file: fs::Metadata| format!("{}/{}/{}", file.dev(), file.ino(), file.mtime());
     fs::metadata(program).map(identity).unwrap_or_default()
@@ -208,6 +217,7 @@ fn describe_probe_error(error: &io::Error) -> String {
     if error.kind() == ErrorKind::WouldBlock {
         "it did not answer in time".to_owned()
     } else if error.kind() == ErrorKind::ConnectionRefused {
+        // The socket's file exists, but no process listens on it.
         "it has exited".to_owned()
     } else {
         error.to_string()

@@ -1,7 +1,8 @@
 //! What a companion calls in its own process.
 //!
 //! Its standard input is the listening Unix socket, its standard output refers to the file of that
-//! socket, and its standard error is the file for its last words.
+//! socket, and its standard error is the file for its last words: the text that the daemon logs
+//! when the companion has ended.
 
 use std::{
     env, fs, io,
@@ -33,7 +34,7 @@ pub fn is_requested(names: CompanionNames) -> bool {
 pub fn run(names: CompanionNames, serve: impl FnOnce(UnixListener) -> io::Result<()>) -> ! {
     // Signals for the daemon's terminal must not reach the companion.
     setsid().ok();
-    // Lists of processes would show `exe`.
+    // Lists of processes would show the name `exe`, because the daemon starts `/proc/self/exe`.
     fs::write("/proc/self/comm", names.process).ok();
 
     setrlimit(Resource::RLIMIT_FSIZE, FILE_BYTES_MAX, FILE_BYTES_MAX).ok();
@@ -52,8 +53,9 @@ pub fn fail(error: &io::Error) -> ! {
     std::process::exit(1)
 }
 
-/// Returns whether the socket of this companion still has a path. It loses the path when a daemon
-/// replaces or stops the companion, or deletes the folder.
+/// Returns whether the socket of this companion still has a path, which means that the companion is
+/// in service. The socket loses the path when a daemon replaces or stops the companion, or deletes
+/// the folder.
 pub fn is_current() -> io::Result<bool> {
     Ok(fstat(io::stdout())?.st_nlink > 0)
 }

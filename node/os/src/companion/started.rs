@@ -1,4 +1,5 @@
-//! Finds out how a companion ends that this daemon has started.
+//! Reports the end of a companion that this daemon has started: the exit status, and the last
+//! words, which are the end of the companion's standard error.
 
 use std::{
     io,
@@ -27,8 +28,8 @@ impl StartedCompanion {
         Ok(())
     }
 
-    /// Waits for the end of the companion, and logs it. An orderly end is a warning too if the
-    /// companion has survived a panic before.
+    /// Waits for the end of the companion, and logs that end. A successful exit with last words is
+    /// a warning too, because the words come from a panic that the companion has survived.
     fn log_end(mut self, process: &str) {
         let pid = self.child.id();
         let Ok(status) = self.child.wait() else { return };
@@ -60,8 +61,8 @@ impl StartedCompanion {
         io::Error::other(format!("{reason}: {last_words}"))
     }
 
-    /// Returns the exit status if the companion ends soon. A failing companion may close its
-    /// connection before it has written its last words.
+    /// Returns the exit status if the companion ends soon. The wait is needed because a failing
+    /// companion may close its connection before it has written its last words.
     fn wait_briefly(&mut self) -> Option<ExitStatus> {
         for _ in 0..EXIT_POLLS_MAX {
             if let Ok(Some(status)) = self.child.try_wait() {

@@ -1,4 +1,7 @@
 //! Runs the test program itself as a companion that answers, fails, panics or hangs on command.
+//!
+//! Such a companion is called a fake. Its last words are the end of its standard error, which the
+//! daemon logs when the fake has ended or does not answer.
 
 use std::{
     env,
@@ -31,6 +34,16 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The start of the process name of every fake companion.
 const FAKE_PREFIX: &str = "fake-";
 
+/// The error with which a fake exits on the command `fail`.
+const FAILURE_TEXT: &str = "no more files";
+
+/// The two lines of the message with which a fake panics on the command `panic`.
+const PANIC_FIRST_LINE: &str = "first line";
+const PANIC_SECOND_LINE: &str = "second line";
+
+/// How many numbered panics a fake catches on the command `survive panics`.
+const SURVIVED_PANICS: u32 = 1000;
+
 /// The log of all tests. It is global, because the end of a companion is logged on another thread.
 static LOG: LazyLock<Arc<File>> = LazyLock::new(|| {
     let file = Arc::new(tempfile::tempfile().unwrap());
@@ -51,6 +64,7 @@ fn fake_names(process: &'static str) -> CompanionNames {
     CompanionNames { process, socket: "fake.sock" }
 }
 
+/// Returns the command that runs this test program as a fake, by selecting only the entry point.
 fn fake_program() -> Command {
     let mut program = Command::new(OWN_PROGRAM);
     program.args(["--exact", "companion::tests::fake_companion_main"]);
@@ -75,16 +89,18 @@ fn serve_commands(socket: UnixListener) -> io::Result<()> {
 fn obey(command: &str) -> io::Result<()> {
     match command {
         "answer" => {}
-        "fail" => return Err(io::Error::other("no more files")),
-        "panic" => panic!("first line\nsecond line"),
+        "fail" => return Err(io::Error::other(FAILURE_TEXT)),
+        "panic" => panic!("{PANIC_FIRST_LINE}\n{PANIC_SECOND_LINE}"),
         "hang" => raise(Signal::SIGSTOP)?,
         "survive panics" => {
-            for number in 1..=1000 {
+            for number in 1..=SURVIVED_PANICS {
+                // The message is too long for a line, and must be cut between two-byte characters.
                 catch_unwind(|| panic!("panic {number} {}", "é".repeat(5000))).ok();
             }
         }
         "flood" => {
-            // The signal at the file's limit would leave a core dump.
+            // The kernel kills the fake at the size limit of the file, which must not leave a core
+            // dump.
             prctl::set_dumpable(false)?;
             loop {
                 io::stderr().write_all(&[b'x'; 4096])?;
@@ -102,6 +118,8 @@ fn read_line(stream: &UnixStream) -> io::Result<String> {
 /// Returns a call that sends `command` to a fake companion, and reads its process ID.
 fn call(command: &str) -> impl FnOnce(UnixStream) -> io::Result<Pid> {
     move |mut stream| {
+        // For `hang`, the daemon's own short timeout stays, because the test waits for it to
+        // expire.
         if command != "hang" {
             stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
         }
@@ -118,6 +136,7 @@ fn await_refusal(socket: &Path) {
     for _ in 0..POLLS_MAX {
         match connect(socket).and_then(call("answer")) {
             Err(error) if error.kind() == ErrorKind::ConnectionRefused => return,
+            // A timeout means that a hanging companion still has the socket.
             Err(error) if error.kind() == ErrorKind::WouldBlock => break,
             Ok(_) | Err(_) => thread::sleep(POLL_INTERVAL),
         }
@@ -140,7 +159,8 @@ impl TestDaemon {
         Self { companion: Companion::open(names, folder.path()).unwrap(), _folder: folder }
     }
 
-    /// Probes the companion, and replaces it with one whose first command is `command`.
+    /// Probes the companion, and replaces it with a new fake whose first command is `command`. A
+    /// companion that answers is replaced as after an upgrade.
     fn replace(&self, command: &str) -> io::Result<Pid> {
         let reason = match self.ask("answer") {
             Ok(_) => ReplacementReason::OtherProgram,
@@ -178,6 +198,8 @@ impl TestDaemon {
         lines.map(str::to_owned).collect()
     }
 
+    /// Waits for a log line about this daemon's companions that contains `text`, and returns the
+    /// line.
     #[track_caller]
     fn await_log_line(&self, text: &str) -> String {
         for _ in 0..POLLS_MAX {
@@ -259,7 +281,7 @@ fn panic_is_logged_in_one_line_with_its_place() {
 
     daemon.ask("panic").unwrap_err();
 
-    let line = daemon.await_log_line(r"first line\nsecond line");
+    let line = daemon.await_log_line(&format!(r"{PANIC_FIRST_LINE}\n{PANIC_SECOND_LINE}"));
     assert!(line.contains(file!()), "{line}");
 }
 
@@ -270,7 +292,7 @@ fn failed_start_returns_the_last_words_and_keeps_the_old_companion() {
 
     let error = daemon.replace("fail").unwrap_err();
 
-    assert_eq!(error.to_string(), r#"it has exited (exit status: 1): "no more files""#);
+    assert_eq!(error.to_string(), format!("it has exited (exit status: 1): {FAILURE_TEXT:?}"));
     assert_eq!(daemon.ask("answer").unwrap(), old);
 }
 
@@ -284,6 +306,8 @@ fn companion_that_hangs_at_its_start_is_killed() {
     await_refusal(&daemon.companion.candidate_paths().socket);
 }
 
+/// The failed start and the next start both probe the crashed companion. Only the first probe may
+/// log its panic.
 #[test]
 fn next_daemon_logs_the_last_words_once_although_a_start_fails() {
     let daemon = TestDaemon::new("adopted");
@@ -292,10 +316,10 @@ fn next_daemon_logs_the_last_words_once_although_a_start_fails() {
     daemon.replace("fail").unwrap_err();
     daemon.start();
 
-    assert_eq!(daemon.log_lines("second line").len(), 1);
+    assert_eq!(daemon.log_lines(PANIC_SECOND_LINE).len(), 1);
 }
 
-/// The companions of release 0.3 have no such file.
+/// The companions of release 0.3 have no file for their standard error.
 #[test]
 fn companion_without_a_stderr_file_is_replaced() {
     let daemon = TestDaemon::new("released");
@@ -316,7 +340,7 @@ fn unread_panics_neither_block_nor_pile_up_and_the_newest_is_kept() {
 
     assert!(daemon.stderr_bytes() <= KEPT_BYTES_MAX as u64);
     daemon.companion.stop();
-    daemon.await_log_line("panic 1000 ");
+    daemon.await_log_line(&format!("panic {SURVIVED_PANICS} "));
 }
 
 #[test]
