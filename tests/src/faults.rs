@@ -166,8 +166,9 @@ pub async fn inject(cluster: Cluster, oracle: Oracle, plan: Vec<Fault>, end: Ins
     }
 }
 
-/// Lets the disks that still hang work again at `end`. A run waits for its clients before it ends
-/// the faults, and a client may wait for such a disk.
+/// Lets the disks that still hang work again at `end`. Otherwise the run could deadlock: it ends
+/// the remaining faults only after its clients have finished, and a client may wait for a hung
+/// disk.
 async fn release_hung_disks(cluster: &Cluster, active: &mut Active, end: Instant) {
     if !active.kinds().any(is_hung_disk) {
         return;

@@ -221,7 +221,7 @@ impl Network {
         self.0.borrow_mut().held.entry((from, to)).or_default();
     }
 
-    /// Sends the held messages, and holds no more. Returns their number.
+    /// Sends all held messages, and stops holding messages back. Returns how many were held.
     pub fn release(&self) -> usize {
         let held = std::mem::take(&mut self.0.borrow_mut().held);
         let count = held.values().map(Vec::len).sum();

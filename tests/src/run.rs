@@ -281,8 +281,9 @@ async fn inject_and_heal(cluster: &Cluster, plan: &RunPlan) {
     }
 }
 
-/// Injects the faults whose effect can be judged only on a cluster that has converged, and lets it
-/// converge again.
+/// Injects the faults whose effect can be judged only on a converged cluster: agents that fall
+/// silent together, or a fault during which a majority must still write. Only some plans get such a
+/// fault, and the cluster converges again afterwards.
 async fn inject_single_faults(
     cluster: &Cluster,
     plan: &RunPlan,

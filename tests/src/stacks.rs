@@ -21,7 +21,8 @@ use protocol::{
 };
 use rand::{SeedableRng, rngs::StdRng};
 
-/// Reads the text of a compose file as the stack `name`. All files that it refers to are empty.
+/// Reads the text of a compose file as the stack `name`. Any other file that the text names, such
+/// as an `env_file`, is read as empty.
 pub(crate) fn parse(name: &str, text: &str) -> Result<Stack, Diagnostic> {
     let options = Options { files: vec!["compose.yml".into()], ..Options::default() };
     let read =
@@ -74,9 +75,11 @@ impl Deployment {
         let random = &mut StdRng::seed_from_u64(tx.index());
         self.resolve_networks(tx, random)?;
 
+        // A real client fetches a ticket first. Tickets order deployments by their start.
         self.request.ticket = Some(ticket(tx, now, random));
+        let author = Default::default();
         let submission =
-            Submission::deployment(tx, self.request, Default::default(), own_level(), now, random)?;
+            Submission::deployment(tx, self.request, author, own_level(), now, random)?;
         store_revision(submission, tx, random)
     }
 
@@ -106,6 +109,7 @@ impl Deployment {
 fn simplified(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = spec.clone();
     if let Some(container) = spec.container_mut() {
+        // `binds` selects the volumes that bind a task to a node, not bind mounts.
         container.mounts.retain(|mount| mount.binds());
         container.secrets.clear();
         container.configs.clear();
@@ -114,8 +118,8 @@ fn simplified(spec: &ServiceSpec) -> ServiceSpec {
     spec
 }
 
-/// Returns the spec of a plain overlay network, with the subnets that the compose file declares for
-/// it.
+/// Returns the spec of the plain overlay network `name`, with any subnets that the compose file
+/// declares for that network.
 fn overlay_spec(name: &str, declared: &[DeclaredNetwork]) -> Result<ValidNetwork, Error> {
     let declared = declared.iter().find(|network| network.name == name);
     let spec = NetworkSpec {
@@ -132,7 +136,8 @@ pub(crate) fn roll_back(tx: &mut Transaction, name: String, now: Timestamp) -> R
     let request =
         RollbackStackRequest { name, ticket: Some(ticket(tx, now, random)), ..Default::default() };
 
-    let submission = Submission::rollback(tx, request, Default::default(), now)?;
+    let author = Default::default();
+    let submission = Submission::rollback(tx, request, author, now)?;
     store_revision(submission, tx, random)
 }
 
@@ -143,11 +148,13 @@ fn store_revision(
     tx: &mut Transaction,
     random: &mut StdRng,
 ) -> Result<(), Error> {
+    // The check also requires that the networks and TLS secrets of the services exist.
     let needs_objects = true;
     if let Err(ServiceRefusal { name, error, .. }) = submission.check(tx, needs_objects, random) {
         return Err(Error::FailedPrecondition(format!("service {name}: {error}")));
     }
 
+    // The specs of the revision are stored apart from the stack, in one or more parts.
     for (key, part) in &submission.uploads {
         tx.put_state(key, part)?;
     }

@@ -71,8 +71,8 @@ impl Worker {
         Self::with_parts(cluster, WORKER, machine, Rc::default(), NodeFacilities::default())
     }
 
-    /// Starts an agent on parts that the caller can keep, to start another agent on them as after
-    /// the restart of a daemon.
+    /// Starts an agent with the given executor, task database and facilities. To simulate the
+    /// restart of a daemon, a caller keeps clones of these parts and passes them in again.
     pub(crate) fn with_parts(
         cluster: &Cluster,
         id: &str,

@@ -320,7 +320,8 @@ impl World {
         self.cluster.network.release()
     }
 
-    /// Lets an actor of a member panic at its next message: `core/raft`, `leader/scheduler`.
+    /// Lets an actor of a member panic at its next message. `actor` is a path such as `core/raft`
+    /// or `leader/scheduler`.
     ///
     /// # Panics
     ///
@@ -331,14 +332,15 @@ impl World {
         let known = machine.actors();
         assert!(known.contains(&path), "there is no actor {path}, only {known:?}");
 
+        // Keeps the injected panic out of the test's output.
         hush_wanted_deaths();
         schedule_panic(&path, PanicPoint::BeforeHandling);
     }
 
-    /// Adds a checker, which gets the store after every later transaction, and panics if it is
-    /// wrong.
+    /// Adds a checker. `check` gets the state after every transaction from now on, and should panic
+    /// if that state is wrong.
     pub fn add_checker(&self, mut check: impl FnMut(&View) + 'static) {
-        // The checkers may not have reached the newest transaction yet.
+        // The checkers lag behind the store, so they may still replay states from before this call.
         let added_at = self.view().index();
         let check_if_later = move |view: &View| {
             if view.index() >= added_at {

@@ -11,8 +11,8 @@ use crate::{cluster::Cluster, worker::spawn};
 /// How long a node waits before it looks for a leader again.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Answers each leader on behalf of a node. Without these answers, a task that requires its volume
-/// would wait, because the volume might exist on this node.
+/// Starts a loop that tells each new leader that a node has no volumes. Without this answer, a task
+/// with `sticky: require` would not be placed, because its volume might exist on this node.
 pub(super) fn start(cluster: Cluster, node: NodeId) -> JoinHandle<()> {
     spawn(async move {
         loop {
@@ -22,8 +22,8 @@ pub(super) fn start(cluster: Cluster, node: NodeId) -> JoinHandle<()> {
     })
 }
 
-/// Ends each session that the leader offers successfully and without output, which is an empty list
-/// of volumes. Returns when the leader is gone.
+/// Answers the current leader until that leader is gone. A leader asks for a node's volumes by
+/// offering an exec session, and reads a session that succeeds without output as an empty list.
 async fn answer_leader(cluster: &Cluster, node: &NodeId) {
     let Some(broker) = cluster
         .leading()

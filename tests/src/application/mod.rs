@@ -63,6 +63,7 @@ impl World {
     pub async fn with_nodes(nodes: &[NodeProfile], seed: u64) -> Self {
         let managers = nodes.iter().filter(|node| node.is_manager).count();
         let mut world = Self::led_with_loops(managers as u64, seed).await;
+        // Simulated agents let some tasks fail at random until the fleet is healed.
         world.cluster.fleet().heal();
         world
             .until_view("the cluster is not created", |view| view.default_cluster().is_some())
@@ -88,8 +89,8 @@ impl World {
         cluster.add_background([disk, agent]);
     }
 
-    /// Stores a node, so that its agent may register. If the node is already stored, only its spec
-    /// is replaced.
+    /// Stores a node, so that the node's agent may register. If the node is already stored, only
+    /// the spec is replaced.
     async fn admit(&mut self, node: Node) {
         let admit = move |tx: &mut Transaction| match tx.node(&node.id) {
             Some(stored) => tx.update(Node { spec: node.spec.clone(), ..Node::clone(stored) }),
@@ -117,6 +118,7 @@ impl World {
             let now = now(&self.cluster);
 
             match self.store(leader).transact(move |tx| change(tx, now)).await {
+                // These errors come from raft, as during a change of leader, and are no refusal.
                 Err(TransactError::NotWritten(_) | TransactError::OutcomeUnknown) => {
                     self.watch(POLL_INTERVAL).await
                 }
@@ -155,7 +157,8 @@ impl World {
         self.view().state::<Stack>(stack).unwrap_or_default().revisions
     }
 
-    /// Waits until the newest revision of a stack has completed, or returns why it has not.
+    /// Waits until the newest revision of a stack has completed. The error says why the revision
+    /// has not completed.
     pub async fn rolled_out(&mut self, stack: &str) -> Result<(), String> {
         let end = Instant::now() + ROLLOUT_TIMEOUT;
         while Instant::now() < end {
@@ -233,14 +236,15 @@ impl World {
             let version = stored.meta.version;
             let mut spec = (*stored.spec).clone();
             set_availability(&mut spec, availability);
-            node::update(tx, id.as_str(), version, spec, &Default::default())
+            let no_manager_statuses = Default::default();
+            node::update(tx, id.as_str(), version, spec, &no_manager_statuses)
         };
 
         self.request(update).await.expect("the node exists");
     }
 
-    /// Cuts each of these nodes off from all others, and ends every other partition. Their tasks
-    /// keep running. Returns the raft members among them.
+    /// Cuts each of these nodes off from all other nodes, and ends every earlier partition. The
+    /// nodes' tasks keep running. Returns the member numbers of the isolated managers.
     pub fn isolate_nodes(&self, hostnames: &[&str]) -> BTreeSet<u64> {
         let ids = BTreeSet::from_iter(hostnames.iter().map(|name| self.node(name)));
         self.cluster.fleet().silence(&ids);
@@ -273,6 +277,7 @@ impl World {
 
     /// Brings back all nodes that are lost or cut off.
     pub async fn restore_nodes(&self) {
+        // Isolating no node ends the earlier partition.
         self.isolate_nodes(&[]);
         self.start(self.members()).await;
     }

@@ -12,7 +12,8 @@ use crate::cluster::MACHINES;
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
 impl NodeProfile {
-    /// Reads the output of `swarmctl node ls --format json`. Nodes that are down count as ready.
+    /// Reads the output of `swarmctl node ls --format json`. The states of the nodes are ignored,
+    /// so a node that is down in the real cluster is ready in the simulation.
     pub fn from_json(text: &str) -> Result<Vec<Self>> {
         let listed: Vec<Value> = serde_json::from_str(text.trim_start_matches(BYTE_ORDER_MARK))?;
 
@@ -33,7 +34,8 @@ impl NodeProfile {
     }
 }
 
-/// Reads one entry of the list. Only the hostname is required, because trials name nodes by it.
+/// Reads one entry of the list. Only the hostname is required, because `sim --trial` and the report
+/// identify nodes by their hostnames.
 fn read_node(node: &Value) -> Result<NodeProfile> {
     let spec = &node["spec"];
     let description = &node["description"];

@@ -31,9 +31,9 @@ const PLUGINS: [(&str, &str); 5] = [
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct NodeProfile {
-    /// The name by which scenarios call it.
+    /// The name by which scenarios refer to the node.
     pub hostname: String,
-    /// A cluster has one to seven managers.
+    /// Whether the node is a manager. A cluster has one to seven managers.
     pub is_manager: bool,
     /// For constraints on `node.labels`.
     pub labels: BTreeMap<String, String>,
@@ -51,7 +51,7 @@ pub struct NodeProfile {
 
 impl NodeProfile {
     /// Returns `node-1`, `node-2` and so on, each with 4 processors and 8 GiB. The first three are
-    /// managers; of fewer than three nodes, only the first is.
+    /// managers; a cluster of one or two nodes has only one manager.
     ///
     /// ```
     /// let mut nodes = tests::application::NodeProfile::numbered(5);
@@ -107,6 +107,7 @@ impl NodeProfile {
     }
 
     /// Describes an engine that runs processes and containers, and has working overlay networks.
+    /// `number` gives the node an address of its own.
     fn engine(&self, number: u32) -> wire::EngineDescription {
         let address = Ipv4Addr::from_bits(BASE_ADDRESS.to_bits() + number);
         let mut labels = DataPath { address, mtu: 1_500, obstacle: None }.labels();
@@ -122,8 +123,9 @@ impl NodeProfile {
     }
 }
 
-/// Returns the IDs that nodes have in the simulation. Managers are counted separately, because each
-/// needs the node ID of its raft member.
+/// Returns the IDs that nodes have in the simulation, in the order of `nodes`. A worker's ID comes
+/// from its position in the list. Managers are counted separately, because the n-th manager must
+/// have the node ID of raft member n.
 pub(crate) fn node_ids(nodes: &[NodeProfile]) -> impl Iterator<Item = NodeId> {
     let mut member = 0;
     nodes.iter().zip(1..).map(move |(node, number)| {

@@ -19,7 +19,8 @@ pub(super) struct Application {
 }
 
 impl Application {
-    /// Selects the settings so that twelve consecutive seeds cover all their combinations.
+    /// Returns the services for a seed. The seed selects the job's overlap policy, the job's mode
+    /// and the update order, so that twelve consecutive seeds cover all combinations.
     pub(super) fn of_seed(seed: u64) -> Self {
         let overlap = ["skip", "queue", "replace"][(seed % 3) as usize];
         let mode = ["replicated-job", "global-job"][(seed / 3 % 2) as usize];

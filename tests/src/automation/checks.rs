@@ -19,7 +19,7 @@ pub(super) struct Observations {
     /// The index of the last view that was checked.
     checked_index: u64,
     jobs: BTreeMap<ServiceId, JobObservations>,
-    /// The instances of jobs that have started, each with its due time or request.
+    /// The tasks of jobs that have started, as `describe_start` names them.
     starts: BTreeSet<String>,
     /// The tasks whose node has been down.
     lost_tasks: BTreeSet<TaskId>,
@@ -30,18 +30,20 @@ pub(super) struct Observations {
 struct JobObservations {
     /// The number of the run that each request has started, by the ID of the request.
     requested_runs: BTreeMap<String, u64>,
-    /// The periods whose due times have a run or a reason for none: the last due time, by the
-    /// first.
+    /// The periods whose due times have had a run, or a recorded reason for having none. The key is
+    /// the first due time of a period, and the value is the last.
     explained_periods: BTreeMap<i64, i64>,
 }
 
 impl JobObservations {
-    /// Records a run, and checks that its request has not started another run before (RUN-1).
+    /// Records the due times that a scheduled run covers, or which run a request has started.
+    /// Checks that no request starts two runs (RUN-1).
     fn record(&mut self, run: &JobRun) {
         let is_scheduled = run.request_id.is_empty();
         let has_started = run.has_started();
 
         if is_scheduled {
+            // `due_until` is set only if the record stands for several due times.
             self.explained_periods.insert(run.due_at, run.due_until.max(run.due_at));
         } else if has_started {
             let first = self.requested_runs.entry(run.request_id.clone()).or_insert(run.number);
@@ -57,8 +59,8 @@ impl JobObservations {
 }
 
 impl Observations {
-    /// Records the runs and the lost tasks of a view, and checks its services, unless a view at
-    /// least as new was checked before.
+    /// Records the runs of jobs and the tasks on down nodes, and checks the replicas and canaries
+    /// of all services. Skips a view that is no newer than the last checked view.
     pub(super) fn check_view(&mut self, view: &View) {
         if view.index() <= self.checked_index {
             return;
@@ -81,8 +83,9 @@ impl Observations {
         }
     }
 
-    /// Checks a task whose process has just started, if it belongs to a job. `running` has the
-    /// tasks of all processes.
+    /// Checks a job's task whose process has just started: the task must not repeat earlier work,
+    /// unless its restart policy allows that, and must not overlap another run. Ignores tasks that
+    /// belong to no job. `running` has the tasks of all processes.
     pub(super) fn check_start<'t>(&mut self, task: &Task, running: impl Iterator<Item = &'t Task>) {
         let Some(&run) = task.job_iteration.as_deref() else { return };
         let request = self.jobs.get(&task.service_id).and_then(|job| job.request_of(run));
@@ -98,8 +101,8 @@ impl Observations {
         assert!(other.is_none(), "CRON-3: {start} runs beside {other:?}");
     }
 
-    /// Returns a running task of another run of the same job. Lost tasks may overlap, because the
-    /// leader cannot stop them.
+    /// Returns a running task that belongs to the same job as `task`, but to another run. Lost
+    /// tasks, whose node has been down, are exempt, because the leader cannot stop them.
     fn find_overlap<'t>(
         &self,
         task: &Task,
@@ -122,8 +125,9 @@ impl Observations {
     }
 }
 
-/// Names the instance of a job and the request or due time for which it starts. Two tasks with the
-/// same text do the same work twice.
+/// Names the work that a job's task does: its slot or node, and its request or else its due time,
+/// as in `a_cron.1. Some("00000002")`. The task's ID is left out, so that two tasks which do the
+/// same work get the same text.
 fn describe_start(task: &Task, request: Option<&String>) -> String {
     let instance = task.name().replace(task.id.as_str(), "");
     // The leader appends the due time to the variables of a scheduled task.
@@ -140,8 +144,8 @@ fn check_replica_range(service: &Service) {
     assert!(is_in_range, "SCALE-1: {} has {replicas} replicas", service.name());
 }
 
-/// Checks before a promotion that only canaries have the new spec, and that no old task has stopped
-/// for them (CANARY-1).
+/// Checks a service whose canaries await their promotion: only canaries have the new spec, and the
+/// slot of each canary still has its old task (CANARY-1).
 fn check_canaries(view: &View, service: &Service) {
     let is_new = |task: &Task| service.task_spec().map(version) == Some(version(&task.spec));
 

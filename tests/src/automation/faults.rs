@@ -1,5 +1,9 @@
 //! A seeded run in which schedules, one-off runs, canaries and autoscaling meet each other, drains,
 //! rollbacks, lost nodes and leaders, and steps of clocks.
+//!
+//! The run has four services: the scheduled job `cron`, the autoscaled `web`, `blue` with three
+//! replicas and blue/green updates, and `zero`, which sleeps (has no task) without requests. All
+//! but `cron` try each new version on canaries.
 
 use std::time::Duration;
 
@@ -27,14 +31,16 @@ const CLOCK_STEP_SECONDS: [i64; 4] = [-100, -15, 15, 100];
 /// How far all clocks are moved in the end: past all times that any clock has shown.
 const FINAL_CLOCK_STEP_SECONDS: i64 = 3 * 3600;
 
-/// The concurrent requests for `web` after the faults, and the replicas that they need.
+/// The concurrent requests for `web` after the faults, and the replicas that `web` then needs at
+/// its target of two requests per task.
 const FINAL_WEB_LOAD: f64 = 7.5;
 const FINAL_WEB_REPLICAS: usize = 4;
 
 /// How many of the last runs must have succeeded after the faults.
 const FINAL_RUNS: usize = 5;
 
-/// Runs a seed. Panics with the name of an invariant that does not hold.
+/// Deploys the services, takes the random steps of a seed, ends all faults, and checks that each
+/// service recovers. Panics with the name of an invariant that does not hold.
 pub fn run(seed: u64) {
     simulate(async || {
         let mut world = AutomationWorld::new(seed).await;
@@ -74,8 +80,8 @@ impl AutomationWorld {
     }
 
     /// Takes one random step: a fault, a request of an operator, a change of load, or the end of
-    /// all faults. The width of a range is the weight of its step. Requests may fail, because
-    /// faults are active.
+    /// all faults. The more numbers a match arm covers, the likelier its step is. The results of
+    /// requests are ignored, because an active fault may let any request fail.
     async fn disturb(&mut self, application: &Application, step: u32) {
         let node = self.pick(&NODES);
         let service = self.pick(&application.services());
@@ -96,17 +102,21 @@ impl AutomationWorld {
             (6..=11, _) => _ = self.deploy(service.name, &version, &service.keys).await,
             (12, _) => _ = self.roll_back(service.name).await,
             (13, _) => _ = self.loads.insert("web", amount.into()),
+            // A load of 0 lets `zero` fall asleep, and a load of 1 wakes it.
             (14, _) => _ = self.loads.insert("zero", (amount % 2).into()),
             (15, _) => self.job_time = Duration::from_secs(amount.into()),
+            // An extra run of the job, and a one-off run of `web` with the command `once`.
             (16, _) => _ = self.request("cron", request_number, None).await,
             (17, _) => _ = self.request("web", request_number, Some("once")).await,
             _ => self.world.heal().await,
         }
     }
 
-    /// Draws the next version of a service. Up to half of all versions have a defect.
+    /// Draws the next version of a service, such as `v7`, or with a defect `v7crash` or `v7bad`. Up
+    /// to half of all versions have a defect.
     fn draw_version(&mut self, service: &ServiceTemplate, step: u32) -> String {
-        // `zero` may get no requests, and then a bad version is rightly promoted.
+        // A bad version shows only in failed requests. `zero` may get no requests, so the leader
+        // would rightly promote a bad version, and the final check would fail.
         let bad = if service.name == "zero" { None } else { Some(BAD) };
 
         match self.pick(&[None, None, Some(CRASH), bad]) {
@@ -122,19 +132,21 @@ impl AutomationWorld {
 
         // The job has no canaries, so nothing else replaces a version that crashes.
         self.deploy(job.name, "last", &job.keys).await.expect("the faults have ended");
-        // Activating the workers needs a leader, which the first attempt may not have had.
+        // `heal` ends drains only if a manager leads, and the first call may have found no leader.
         self.world.heal().await;
         self.job_time = JOB_TIME;
         self.loads.extend([("web", FINAL_WEB_LOAD), ("zero", 0.0)]);
         self.watch(60).await;
 
+        // A leader whose clock was ahead has already handled future due times. Moving all clocks
+        // past those times lets the job run again.
         let cluster = &self.world.cluster;
         cluster.set_clocks(&cluster.numbers(), FINAL_CLOCK_STEP_SECONDS);
         self.watch(120).await;
     }
 
-    /// Checks that each due time since the deployment has a run or a reason, and that runs succeed
-    /// again after the faults (CRON-2).
+    /// Checks that, for each due time of `cron` since the deployment, the leader has recorded a run
+    /// or a reason for skipping it, and that the newest runs have succeeded (CRON-2).
     fn check_runs(&self, deployed_at: i64) {
         let job = self.service("cron");
         let now = self.world.now().seconds;
@@ -150,8 +162,8 @@ impl AutomationWorld {
         assert!(has_recovered, "CRON-2: without faults, it has {results:?}");
     }
 
-    /// Checks that the canaries of a service have left it with a working version (CANARY-2), of
-    /// which `replicas` processes run (SCALE-1).
+    /// Checks that a service ends without canaries and with a version that has no defect
+    /// (CANARY-2), and that exactly `replicas` processes run, all of that version (SCALE-1).
     fn check_converged(&self, name: &str, replicas: usize) {
         let service = self.service(name);
         let current = service.task_spec().map_or("", version);
@@ -175,7 +187,8 @@ impl AutomationWorld {
         assert!(is_served, "SCALE-2: a request waits for {:?}", self.service("zero").workload());
     }
 
-    /// Checks that steady load causes no write to `web` for more than two cooldowns (SCALE-1).
+    /// Checks that the autoscaler leaves `web` alone under steady load (SCALE-1): after more than
+    /// two cooldowns of 20 seconds, the service must still have `stored_version` in the store.
     async fn check_web_stays_at(&mut self, stored_version: u64) {
         self.watch(45).await;
 

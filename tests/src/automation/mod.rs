@@ -1,6 +1,6 @@
 //! Schedules, runs, canaries and autoscaling over production agents and simulated proxies. The
-//! command of a task is its version: one with `bad` answers requests with errors, and one with
-//! `crash` exits.
+//! command of a task serves as its version, such as `v1`. A task whose version contains `bad`
+//! answers requests with errors, and a task whose version contains `crash` exits.
 
 mod application;
 mod checks;
@@ -75,7 +75,7 @@ fn version(spec: &TaskSpec) -> &str {
     spec.container().and_then(|container| container.args.first()).map_or("", String::as_str)
 }
 
-/// Returns the name by which scenarios call a stored service.
+/// Removes the prefix of the stack from the name of a service: scenarios call `a_web` just `web`.
 fn short_name(stored_name: &str) -> &str {
     &stored_name[STACK_PREFIX.len()..]
 }
@@ -85,7 +85,8 @@ impl AutomationWorld {
     pub async fn new(seed: u64) -> Self {
         let world = DataWorld::new(seed).await;
 
-        // A process needs the address of a relay to appear in the tables of the proxies.
+        // Proxies route to a process only if its node reports a relay for it. Any address will do,
+        // because the simulated proxies open no connections.
         for node in world.nodes.values() {
             let ports = PortStatus { http_relay: "192.0.2.1:1".into(), ..Default::default() };
             node.machine.report_ports(ports);
@@ -101,7 +102,8 @@ impl AutomationWorld {
         }
     }
 
-    /// Creates or updates a service with a version, and further keys of a compose file.
+    /// Creates or updates a service whose tasks run `version`. `keys` holds further compose keys of
+    /// the service, such as `deploy: {replicas: 2}`.
     pub async fn deploy(&mut self, name: &str, version: &str, keys: &str) -> Result<(), String> {
         let file = format!("services: {{{name}: {{image: host, command: [{version}], {keys}}}}}");
         self.world.apply(&file).await
@@ -128,8 +130,9 @@ impl AutomationWorld {
         self.versions(name, ids.map(|id| id.as_str().into()))
     }
 
-    /// Joins the sorted versions of those tasks that belong to a service or to its one-off jobs,
-    /// whose names begin with that of the service.
+    /// Returns the sorted versions, such as `v0 v1`, of the tasks among `ids` that belong to the
+    /// service `name`. Names are compared by prefix, so that `web` includes its one-off jobs, such
+    /// as `web-run-00000001`.
     fn versions(&self, name: &str, ids: impl Iterator<Item = TaskId>) -> String {
         let tasks = ids
             .filter_map(|id| self.tasks.get(&id))
@@ -140,8 +143,8 @@ impl AutomationWorld {
         versions.join(" ")
     }
 
-    /// Requests a run of a job, or with a `command` a one-off run of a service. A request with the
-    /// same `number` is a repetition.
+    /// Requests a run of a job, or with a `command` a one-off run of a service. `number` becomes
+    /// the ID of the request, so the leader takes a second request with that number for a retry.
     pub async fn request(
         &mut self,
         name: &str,
@@ -179,7 +182,8 @@ impl AutomationWorld {
         .await
     }
 
-    /// Rolls a service back if it has canaries.
+    /// Rolls a service back if it is on trial, which means that its canaries await their promotion.
+    /// Otherwise does nothing.
     pub async fn roll_back(&self, name: &str) -> Result<(), String> {
         let now = self.world.now();
         self.change(name, move |tx, stored| {
@@ -200,8 +204,8 @@ impl AutomationWorld {
         .await
     }
 
-    /// Tries one transaction about a service. The service is read within the transaction, so its
-    /// version is current.
+    /// Runs `change` on the service `name` in one transaction, without retrying. The service is
+    /// read within the transaction, so `change` never gets an outdated `meta.version`.
     async fn change(
         &self,
         name: &str,
@@ -247,8 +251,8 @@ impl AutomationWorld {
         }
     }
 
-    /// Lets the processes of crashing versions fail, and those of jobs succeed when their time is
-    /// over.
+    /// Ends the processes that are due to exit: a crashing version fails at once, and the process
+    /// of a job succeeds after `job_time`.
     fn end_processes(&self) {
         for node in self.world.nodes.values() {
             for id in node.machine.running() {

@@ -1,4 +1,7 @@
-//! Proxies that count the requests which their tables would get.
+//! Simulated HTTP proxies. They carry no traffic, but report the load that a scenario has set.
+//!
+//! Each proxy gets a routing table from its agent. The pool of a service is the set of tasks that
+//! this table lists for the service.
 
 use std::collections::BTreeSet;
 
@@ -50,7 +53,7 @@ impl AutomationWorld {
     /// Advances the figures of one proxy for a service by a tick. All proxies share the load
     /// equally, and under load each task of the pool gets one request.
     fn next_load(&self, service: &HttpService, before: &ServiceLoad) -> ServiceLoad {
-        // The sum keeps the counts of requests only if they belong to the current canaries.
+        // Summing a single load copies it, but resets counts that belong to earlier canaries.
         let mut load = ServiceLoad::sum([before], service.canary_iteration);
         let total = self.loads.get(short_name(&service.name)).copied().unwrap_or_default();
         load.concurrent = total / self.world.nodes.len() as f64;
@@ -84,8 +87,8 @@ impl AutomationWorld {
     }
 }
 
-/// Counts a request to a task, which fails if its version is bad. Canaries are counted apart,
-/// because the leader compares them with the old tasks.
+/// Counts one request to a task, and also an error if the task's version is bad. Canaries have
+/// their own counters, because the leader compares their errors with the old tasks' errors.
 fn count_request(load: &mut ServiceLoad, task: &PoolTask<'_>) {
     let errors = u64::from(task.version.contains(BAD));
     if task.is_canary {

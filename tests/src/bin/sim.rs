@@ -104,6 +104,8 @@ fn main() -> ExitCode {
     }
 }
 
+/// Does what the flags ask for: a report on a compose file, a timed hunt for failing seeds, a story
+/// (a run that draws its faults as it goes), or runs with plans of faults.
 #[expect(clippy::print_stdout, reason = "this is a tool")]
 fn answer(options: &Options) -> Result<()> {
     if options.survival.is_requested() {
@@ -161,7 +163,8 @@ impl Options {
         }
     }
 
-    /// The flags that a run of the same plan needs, each with a leading space.
+    /// Returns the flags with which a user can repeat a seed with the same plan of faults. Each has
+    /// a leading space, as in `" --loops --minutes 2"`.
     fn flags(&self, family: ClusterSetup) -> String {
         let mut flags = family.flag().to_owned();
         if self.minutes != 1 {
@@ -173,7 +176,8 @@ impl Options {
         flags
     }
 
-    /// The stories that a hunt includes: all of them, unless a flag asks for certain plans of faults.
+    /// Returns the stories (runs without a plan of faults) that `--hunt` includes: all stories, or
+    /// none if a flag such as `--loops` or `--faults` narrows the hunt to certain plans.
     fn stories(&self) -> &'static [Story] {
         let selects_plans = !self.flags(self.family()).is_empty();
         if selects_plans { &[] } else { Story::value_variants() }
@@ -270,7 +274,8 @@ fn hunt(options: &Options, minutes: u64) -> Result<()> {
     story_results.into_iter().collect()
 }
 
-/// Runs seeds of a story, and prints one line for each that fails.
+/// Runs a story (a run without a plan of faults) for up to `seeds` seeds, beginning with `from`,
+/// until `time` is over. Prints one line for each seed that fails.
 #[expect(clippy::print_stdout, reason = "this is a tool")]
 fn run_story(story: Story, from: u64, seeds: u64, time: Duration) -> Result<()> {
     let runs = story.hunt(from, seeds, time);

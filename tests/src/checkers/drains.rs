@@ -87,12 +87,13 @@ pub(crate) struct Drains {
 }
 
 impl Drains {
-    /// Records the nodes that were DOWN before a transaction, and the tasks that it asks to stop.
-    /// The next check may come too late to see either.
+    /// Records the nodes that were DOWN before a transaction, and the tasks that the transaction
+    /// asks to stop. By the next periodic check, such a node may be up and such a task deleted.
     pub(crate) fn follow(&mut self, Transition { changes, .. }: &Transition) {
         self.record_down(changes.nodes.values().filter_map(|change| change.before.as_deref()));
 
-        // A check waits for machines that start on slow disks, and a task can be deleted meanwhile.
+        // A request to stop is dated to the last periodic check. The next check can be much later,
+        // because it waits for machines that start on slow disks.
         let Some(looked) = self.looked else { return };
         let written = changes.tasks.values().filter_map(|change| change.after.as_deref());
         for task in written.filter(|task| !is_wanted(task)) {

@@ -26,6 +26,7 @@ impl Logs {
 
             let from = self.compared.get(&(id, start)).copied().unwrap_or_default() + 1;
             let answer = timeout(ANSWER_TIMEOUT, peer.send(ReadCommitted { from })).await;
+            // A member that hangs or has just crashed is compared in a later check.
             let Ok(Ok(page)) = answer else { continue };
 
             for entry in page.entries {

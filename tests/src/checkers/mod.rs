@@ -75,7 +75,8 @@ pub struct Checkers {
     rollbacks: rollbacks::Rollbacks,
     drains: drains::Drains,
     networks: networks::Networks,
-    /// Whether all checks are skipped. The checkers know only a part of what specs can ask for.
+    /// Whether all checks are skipped. Users' compose files need that, because settings that the
+    /// checkers do not understand could look like violations.
     pub(crate) is_off: bool,
 }
 

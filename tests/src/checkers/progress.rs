@@ -36,8 +36,9 @@ struct TolerableFault {
     write_timeout: Duration,
 }
 
-/// Checks that a write succeeds during one fault, on a cluster that has converged. Random faults
-/// overlap too much to tell whether a majority works.
+/// Injects a single fault that leaves a working majority, and checks that a write succeeds during
+/// the fault. The cluster must have converged. This cannot be checked during the random faults of a
+/// run, because they overlap and may leave no working majority.
 pub(crate) async fn check(cluster: &Cluster, oracle: &Oracle, checkers: &mut Checkers, seed: u64) {
     let Some(leader) = cluster.leading().map(|leader| leader.borrow().id) else { return };
     let followers = Vec::from_iter(cluster.numbers().into_iter().filter(|id| *id != leader));
@@ -66,20 +67,21 @@ pub(crate) async fn check(cluster: &Cluster, oracle: &Oracle, checkers: &mut Che
             writes.push(async move { workload::create(cluster, oracle, &store, name).await });
         }
 
-        // The writes are polled but not awaited, because those to a faulty leader may hang.
+        // Polls all pending writes once, without waiting: a write to a faulty leader may hang.
         (&mut writes).count().now_or_never();
         sleep(WRITE_INTERVAL).await;
         checkers.look(cluster, oracle).await;
     }
     cluster.counts.count("check: a majority writes during a fault");
 
-    // The oracle expects an answer to every write.
+    // The oracle, which records the results of clients, expects an answer to every write. Ending
+    // the fault lets the pending writes finish.
     faults::heal(cluster).await;
     writes.count().await;
 }
 
-/// Whether the store has a write of this check. The answers to clients do not tell: on slow disks a
-/// write can take longer than its client waits.
+/// Whether the store has a service that this check has created. The store is asked instead of the
+/// clients, because on slow disks a write can commit after its client has given up.
 fn has_committed_write(store: &Store) -> bool {
     store.view().services().any(|service| service.id.as_str().starts_with(SERVICE_PREFIX))
 }
@@ -100,7 +102,8 @@ fn begin_fault(cluster: &Cluster, leader: u64, followers: &[u64], seed: u64) -> 
             cluster.network.set_cut(cut);
             "the leader receives nothing"
         }
-        // One follower keeps its fast disk: as a candidate, it must wait for slow voters, too.
+        // One follower keeps its fast disk. This tests that a candidate whose own disk is fast
+        // still waits long enough for the votes of slow members.
         3 => return force_slow_election(cluster, leader, &followers[1..]),
         _ => return force_slow_election(cluster, leader, followers),
     };
@@ -108,8 +111,8 @@ fn begin_fault(cluster: &Cluster, leader: u64, followers: &[u64], seed: u64) -> 
     TolerableFault { description, write_timeout: WRITE_TIMEOUT }
 }
 
-/// Slows the disks of some followers down and crashes the leader, so that each of their votes waits
-/// for a slow sync.
+/// Slows the disks of some followers and crashes the leader. The election that follows is slow,
+/// because a member syncs its vote to disk before it answers.
 fn force_slow_election(cluster: &Cluster, leader: u64, slow_followers: &[u64]) -> TolerableFault {
     set_sync_time(cluster, slow_followers, SLOW_SYNC_TIME);
     cluster.member(leader).borrow_mut().crash(Crash::Process);

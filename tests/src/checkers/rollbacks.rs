@@ -59,8 +59,9 @@ fn has_completed_update(service: &Service) -> bool {
     matches!(update_state(service), UpdateState::Completed | UpdateState::RollbackCompleted)
 }
 
-/// Whether the spec of a completed update is the only one that a rollback may restore. If no task
-/// of the update runs, the spec is stable only if such a task has worked before or does later,
+/// Whether a completed update has certainly made the spec of `new` the stable spec, which a later
+/// rollback must restore. That is so if a task of the update runs, or if the update completes just
+/// now without any tasks. Otherwise it depends on whether an updated task runs at some other time,
 /// which this checker cannot tell.
 fn is_certainly_stable(view: &View, old: &Service, new: &Service) -> bool {
     let has_tasks = view.tasks_of_service(&new.id).next().is_some();
@@ -72,8 +73,10 @@ fn is_certainly_stable(view: &View, old: &Service, new: &Service) -> bool {
     completes_without_tasks || runs_updated_task
 }
 
-/// Updates the specs that may be stable after a change of the spec. A change that replaces no task
-/// of a stable spec needs no update to become stable itself.
+/// Updates `stable`, the candidates for the spec that a rollback restores, after a change of the
+/// spec. A change that keeps the tasks of the stable spec, such as scaling, is stable at once. So
+/// the new spec replaces the candidates if it keeps the tasks of every candidate, and joins the
+/// candidates if it keeps the tasks of only some.
 fn follow_spec_change(
     stable: &mut Vec<Arc<ServiceSpec>>,
     view: &View,

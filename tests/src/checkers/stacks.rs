@@ -1,5 +1,6 @@
-//! A rollout writes only the specs of the newest revision, and only after the jobs that they wait
-//! for. It creates no service again that was removed, and a rollback runs no job.
+//! Checks the rollouts of stacks. A rollout writes only the specs of the newest revision, writes a
+//! service only after the jobs on which the service depends, and never recreates a removed service.
+//! A rollback runs no job.
 
 use actors::{stacks::logic::content, store::View};
 use protocol::{
@@ -20,7 +21,8 @@ use crate::{
 
 /// Checks each service that a rollout has created or given a new task spec in a transaction.
 pub(super) fn check(Transition { before, changes, .. }: &Transition, counts: &Counts) {
-    // Only a rollout writes services together with a stack, which is stored as a resource.
+    // A rollout writes services and their stack in one transaction, and a stack is stored as a
+    // resource. So a transaction that changes no resource is not from a rollout.
     if changes.resources.is_empty() {
         return;
     }
@@ -43,12 +45,13 @@ pub(super) fn check(Transition { before, changes, .. }: &Transition, counts: &Co
     }
 }
 
-/// Returns the revision that a rollout may write. Every stored stack has one.
+/// Returns the newest revision, the only revision that a rollout may write. A stored stack has at
+/// least one revision.
 fn newest(stack: &Stack) -> &StackRevision {
     &stack.revisions[0]
 }
 
-/// Whether a revision restores the specs of an earlier one.
+/// Whether a revision is a rollback. `restores` is the number of the restored revision, or else 0.
 fn is_rollback(revision: &StackRevision) -> bool {
     revision.restores != 0
 }
@@ -63,6 +66,7 @@ fn check_write_is_allowed(before: &View, stack: &Stack, service: &Service) {
         assert!(!is_job(service), "stacks: a rollback runs the job {name}");
     }
 
+    // The rollout has a step for each service, with the service's ID once the service exists.
     let step = stack.steps.iter().find(|step| step.name == name).expect("stacks: it has a step");
     let has_existed = !step.service_id.is_empty();
     if has_existed {
@@ -70,7 +74,8 @@ fn check_write_is_allowed(before: &View, stack: &Stack, service: &Service) {
     }
 }
 
-/// Returns what the newest revision declares for a service: nothing, if it has no such service.
+/// Returns what the newest revision declares for the service `name`, or an empty declaration if the
+/// revision lacks that service.
 fn declared_service(view: &View, stack: &Stack, name: &str) -> StackService {
     let content =
         content::load(view, &stack.name, newest(stack)).expect("stacks: a revision has its specs");
@@ -79,8 +84,8 @@ fn declared_service(view: &View, stack: &Stack, name: &str) -> StackService {
     content.services.into_iter().find(has_name).unwrap_or_default()
 }
 
-/// Checks that a service gets its declared spec. The variables tell, because the simulated operator
-/// puts the number of the revision there.
+/// Checks that a service gets its declared spec. Comparing the environment variables is enough,
+/// because the simulated operator gives each revision its own value, such as `REVISION=3`.
 fn check_spec(service: &Service, declared: &StackService) {
     let expected = declared.spec.as_ref().and_then(variables);
     let written = variables(&service.spec);
@@ -124,8 +129,8 @@ fn has_completed(view: &View, name: &str) -> bool {
         .any(|task| is_current(job, task) && task.status.state == TaskState::COMPLETE)
 }
 
-/// Counts a check and its situation, which shows whether the seeds reach rollbacks and superseded
-/// rollouts.
+/// Adds a check to the statistics of the run, and notes whether it saw a rollback or a superseded
+/// rollout. The statistics show whether the seeds reach these cases at all.
 fn count_check(stack: &Stack, counts: &Counts) {
     let previous = stack.revisions.get(1);
     let has_superseded = previous.is_some_and(|revision| revision.state() == State::Superseded);
@@ -135,10 +140,11 @@ fn count_check(stack: &Stack, counts: &Counts) {
     counts.add("seen: rollout superseded", u64::from(has_superseded));
 }
 
-/// Names a stack that keeps the cluster from having converged, because its rollout may still write
-/// services.
+/// Returns why the stacks have not converged: the rollout of some stack may still write services.
+/// Returns `None` if no rollout can.
 pub(super) fn unfit(view: &View) -> Option<String> {
-    for (name, _) in view.states::<Stack>("") {
+    let any_prefix = "";
+    for (name, _) in view.states::<Stack>(any_prefix) {
         if let Some(stack) = view.state::<Stack>(name)
             && can_write_services(newest(&stack))
         {

@@ -53,8 +53,9 @@ impl Views {
         self.check_answers(oracle);
     }
 
-    /// Records the services that a member is the first to show, to compare them with the answers
-    /// that their clients get. The last view of that member had all services up to `last_index`.
+    /// Records the services that appear for the first time in any member's view. `check_answers`
+    /// later checks that no client is told that such a service was not written. Services up to the
+    /// version `last_index` were recorded from this member's previous view.
     fn record_new_services(
         &mut self,
         cluster: &Cluster,
@@ -64,7 +65,8 @@ impl Views {
     ) {
         for service in view.services().filter(|service| service.meta.version > last_index) {
             let name = service.id.as_str();
-            // Rollouts remove services without a client that the oracle knows.
+            // Two kinds of services have no single client's answer to compare with: rollouts create
+            // and remove the services of stacks, and all clients write the service `COUNTER`.
             let is_of_stack = service.spec.label(rollout::NAMESPACE_LABEL).is_some();
             if is_of_stack || name == COUNTER {
                 continue;

@@ -51,15 +51,15 @@ fn unfit_volume(cluster: &Cluster, view: &View, volume: &str) -> Option<String> 
     Some(format!("{volume} is attached to {attached:?} and meant for {planned:?}, not {needed:?}"))
 }
 
-/// Whether a task is asked to stop, on a node that can hear of it.
+/// Whether a task is asked to stop, and its node is not down and so can receive that request.
 fn is_about_to_stop(view: &View, task: &Task) -> bool {
     let is_reachable =
         view.node(&task.node_id).is_some_and(|node| node.status.state() != State::Down);
     task.desired_state >= TaskState::SHUTDOWN && is_reachable
 }
 
-/// Returns the nodes that the store has for a volume. They may still get it: a call that has failed
-/// is repeated, also for a task that is gone.
+/// Returns the nodes in the stored publish status of a volume. The volume may yet be attached to
+/// any of these nodes, because the leader retries a failed attachment even if the task is gone.
 fn planned_nodes(view: &View, volume: &str) -> BTreeSet<String> {
     let Some(volume) = view.volume(&volume.into()) else { return BTreeSet::new() };
     volume.body.publish_status.iter().map(|status| status.node_id.clone()).collect()

@@ -1,4 +1,7 @@
 //! Lets the running tasks write rows, and checks DATA-1 to DATA-4 on the machines.
+//!
+//! A row is one random byte that stands for a write to a database. A tracked volume is a volume
+//! whose rows are also recorded outside the disks, so that a lost row is noticed.
 
 use std::collections::BTreeSet;
 
@@ -52,7 +55,8 @@ impl DataWorld {
         self.check_slots();
         self.write_row();
 
-        // After crashes, the newest view can be older than the last move.
+        // After managers have crashed, the newest remaining view can be older than the last move of
+        // a volume. Its outdated binding would look like a loss of rows.
         if view.index() >= self.checked_index {
             self.checked_index = view.index();
             self.check_bindings(&view);
@@ -91,11 +95,12 @@ impl DataWorld {
         }
     }
 
-    /// Checks that each tracked volume is bound to a worker that has all its rows. Rows that are
-    /// missing on the target of a move mean an incomplete copy (DATA-2); elsewhere, a task has left
-    /// its data (DATA-1).
+    /// Checks that each tracked volume is bound to a worker that has all rows of the volume. If
+    /// rows are missing on the target of the last move, the move has made an incomplete copy
+    /// (DATA-2). On any other worker, a task was placed away from its data (DATA-1).
     fn check_bindings(&self, view: &View) {
         for (volume, expected) in self.rows.iter().filter(|(_, rows)| !rows.is_empty()) {
+            // The `MAIN` binding names the node to which new users of the volume go.
             let node =
                 binding(view, volume, MAIN).expect("DATA-1: a volume with rows is bound").node_id;
             let on_disk = self.disk(&node).volumes.borrow();

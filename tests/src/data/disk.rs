@@ -35,14 +35,14 @@ const PARTS_MAX: usize = 3;
 const VOLUME_BYTES: u64 = 1;
 const FREE_BYTES: u64 = u64::MAX;
 
-/// The local volumes of one node. Clones share them. Unlike a real node, the disk does not refuse a
-/// volume that is in use, so the leader alone must be right.
+/// The local volumes of one node. Clones share the volumes. A real node refuses to hand over a
+/// volume that is in use. This disk does not, so that a mistake of the leader shows as lost data.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct VolumeDisk {
     /// The content of each volume.
     pub volumes: Rc<RefCell<BTreeMap<String, Vec<u8>>>>,
-    /// Whether it fills up while it receives a volume.
+    /// Whether the disk fills up while it receives a volume.
     pub is_full: Rc<Cell<bool>>,
     /// Whether a container outside the cluster uses the volumes.
     pub has_outside_user: Rc<Cell<bool>>,
@@ -86,7 +86,8 @@ impl VolumeDisk {
 
             let is_complete = checksum.verify(&part).expect("the leader passes on all parts");
             if is_complete {
-                // A fault can happen before the copy is stored, and before the leader hears of it.
+                // The two pauses leave time for a fault before the copy is stored, and for a fault
+                // between the storing and the answer to the leader.
                 sleep(DISK_TIME).await;
                 self.volumes.borrow_mut().insert(name, content);
                 sleep(DISK_TIME).await;
@@ -94,11 +95,13 @@ impl VolumeDisk {
             }
         }
 
+        // For simplicity, an archive that breaks off gets the same error as a full disk.
         Err(StorageError("no space left on device".to_owned()))
     }
 }
 
 impl NodeStorage for VolumeDisk {
+    /// Returns no published cluster volumes, because this disk has only local volumes.
     fn recorded(&self) -> Result<Vec<VolumeAssignment>, StorageError> {
         Ok(Vec::new())
     }
@@ -119,6 +122,8 @@ impl NodeStorage for VolumeDisk {
         unreachable!("it has no cluster volumes")
     }
 
+    /// Lists all volumes, whatever the request asks for. While `has_outside_user` is set, each is
+    /// reported as used by `outsider`, a container that the cluster does not manage.
     fn list_local(
         &self,
         _: ListLocalVolumesRequest,
@@ -142,6 +147,7 @@ impl NodeStorage for VolumeDisk {
         Box::pin(ready(Ok(())))
     }
 
+    /// Does this node's part in the move of a volume: sends it, receives it, or reports a size.
     fn transfer(
         &self,
         request: VolumeTransfer,

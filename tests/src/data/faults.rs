@@ -1,4 +1,7 @@
 //! A seeded run in which updates, drains and moves meet faults of workers and managers.
+//!
+//! The stack is called `a`, so the store has the service `db` as `a_db`, its first slot as
+//! `a_db.1`, and the volume `data` as `a_data`.
 
 use std::collections::BTreeSet;
 
@@ -21,8 +24,8 @@ const STEPS: u32 = 40;
 /// down.
 const PAUSE_SECONDS: [u64; 6] = [0, 1, 2, 4, 8, 40];
 
-/// Returns a compose file with a database, a second user of one of its volumes, a singleton, and a
-/// pinned service.
+/// Returns a compose file with four services: the database `db` with two volumes, `cron`, which
+/// shares the volume `log`, the singleton `one`, and `pinned`, which may run only on `w1`.
 fn application(image: &str, version: u32) -> String {
     let common = format!("image: {image}, command: [v{version}]");
     format!(
@@ -34,10 +37,12 @@ fn application(image: &str, version: u32) -> String {
     )
 }
 
-/// Runs a seed. Returns on how many nodes the database has had its data.
+/// Takes the random steps of a seed, and panics if the database loses data or a service does not
+/// recover. Returns on how many nodes the database has run, which shows whether it has moved.
 pub fn run(seed: u64) -> usize {
     simulate(async || {
-        // Processes and containers start differently, because containers pull an image first.
+        // The image `host` runs as a process, any other as a container. Seeds alternate between the
+        // two, because a container starts differently: it pulls its image first.
         let image = if seed.is_multiple_of(2) { "host" } else { "db" };
         let mut world = DataWorld::new(seed).await;
         world.track_rows("a_data");
@@ -64,9 +69,10 @@ pub fn run(seed: u64) -> usize {
 }
 
 impl DataWorld {
-    /// Takes one random step: a fault, a request of an operator, or the end of all faults. The
-    /// width of a range is the weight of its step. Requests may fail, because faults are active.
-    async fn disturb(&mut self, next_version: &str) {
+    /// Takes one random step: a fault, a request of an operator, or the end of all faults. The more
+    /// numbers a match arm covers, the likelier its step is. The results of requests are ignored,
+    /// because an active fault may let any request fail.
+    async fn disturb(&mut self, next_compose_file: &str) {
         let node = NODES[self.random.gen_range(0..NODES.len())];
         let leader = self.leader();
 
@@ -74,15 +80,15 @@ impl DataWorld {
             (0..=1, _) => self.kill(node),
             (2, _) => self.crash_tasks(node),
             (3, _) => self.disk(node).is_full.set(true),
-            (4, _) => _ = self.apply(next_version).await,
+            (4, _) => _ = self.apply(next_compose_file).await,
             (5, _) => {
                 _ = self.remove_all().await;
-                _ = self.apply(next_version).await;
+                _ = self.apply(next_compose_file).await;
             }
             (6, _) => _ = self.set_availability(node, Availability::Drain).await,
             (7, Some(leader)) => self.cut_power(leader),
             (8, Some(leader)) => self.cut_off(leader),
-            // The clients of all moves are killed.
+            // Moves run in the background, so this interrupts them as if their clients were killed.
             (9, _) => self.cluster.abort_background(),
             (10..=13, Some(_)) => self.begin_move(node),
             _ => self.heal().await,
@@ -109,7 +115,8 @@ impl DataWorld {
     /// move.
     fn begin_move(&mut self, target: &'static str) {
         let Some(calls) = self.calls() else { return };
-        // Without the service, nothing says that its volumes belong together.
+        // The leader moves `a_log` along with `a_data` only because `a_db` mounts both. While that
+        // service is removed, a move would separate the two volumes.
         if calls.store.view().service_named("a_db").is_none() {
             return;
         }
@@ -126,13 +133,13 @@ impl DataWorld {
     }
 
     /// Ends all faults, deploys a last version, and gives its tasks time to start.
-    async fn settle(&mut self, last_version: &str) {
+    async fn settle(&mut self, last_compose_file: &str) {
         self.heal().await;
         self.watch(30).await;
-        // Activating the workers needs a leader, which the first attempt may not have had.
+        // `heal` ends drains only if a manager leads, and the first call may have found no leader.
         self.heal().await;
 
-        self.apply(last_version).await.expect("the faults have ended");
+        self.apply(last_compose_file).await.expect("the faults have ended");
         self.watch(90).await;
     }
 
@@ -146,6 +153,7 @@ impl DataWorld {
 
         for slot in ["a_db.1", "a_cron.1", "a_one.1", "a_pinned.1"] {
             let hosts = self.hosts(slot);
+            // `hosts` is a text such as `w1 w2`, so it equals a worker's ID only for a single host.
             let has_one_host = NODES.contains(&hosts.as_str());
             assert!(has_one_host, "convergence: {slot} runs on {hosts:?}; {tasks:#?}");
         }

@@ -51,7 +51,8 @@ const TICK: Duration = Duration::from_millis(100);
 /// violates DATA-4.
 const STOP_TIME: Duration = Duration::from_secs(3);
 
-/// A worker. All its other parts outlive the agent, as they outlive a real daemon.
+/// A worker. Killing its daemon ends only `agent`: the processes, the task database, the disk and
+/// the proxy stay, as on a real node.
 pub(crate) struct DataNode {
     pub(crate) proxy: ProxyChannels,
     pub(crate) machine: SimulatedExecutor,
@@ -162,7 +163,8 @@ impl DataWorld {
         self.cluster.newest_view().unwrap_or_default()
     }
 
-    /// The workers on which a process of a slot runs, such as `a_db.1`, separated by spaces.
+    /// Returns the workers that run a process of a slot such as `a_db.1`. The result is `w1` for
+    /// one worker, `w1 w2` for two, and empty for none.
     pub fn hosts(&self, slot: &str) -> String {
         let runs_slot = |node| self.processes_on(node).any(|process| process.slot == slot);
         let hosts = self.nodes.iter().filter(|(_, node)| runs_slot(node));
@@ -263,8 +265,8 @@ impl Drop for DataWorld {
     }
 }
 
-/// Updates the service that a spec names, or creates it with `new_id`. Its networks are left out,
-/// because these workers have none.
+/// Updates the service that a spec names, or creates the service with `new_id`. The spec's networks
+/// are dropped, because the simulated workers do not support networks.
 fn create_or_update(
     tx: &mut Transaction,
     new_id: ServiceId,

@@ -13,7 +13,7 @@ use super::{
 /// One of this many slow disks hangs altogether.
 const HUNG_DISK_INTERVAL: u64 = 8;
 
-/// How many times longer than a slow disk a hung disk lasts.
+/// How many times longer a fault lasts if the disk hangs than if the disk is only slow.
 const HUNG_DISK_TIME_FACTOR: u64 = 3;
 
 /// The members that exist if every drawn change succeeds.
@@ -55,6 +55,7 @@ fn slow_or_hung_disk(random: &mut StdRng, at: FaultStart, member: u64) -> Fault 
     let sync_millis = random.gen_range(10..200)..random.gen_range(300..1_500);
     let fault_millis: u64 = random.gen_range(500..6_000);
 
+    // The random duration also serves as the draw for whether the disk hangs.
     if fault_millis.is_multiple_of(HUNG_DISK_INTERVAL) {
         at.lasting(HUNG_DISK_TIME_FACTOR * fault_millis).hung_disk(member)
     } else {

@@ -111,7 +111,7 @@ impl Fleet {
         (0..count).map(start_agent).collect()
     }
 
-    /// Starts an agent. Without a description, its node has room for few tasks.
+    /// Starts an agent that reports `description`, or by default a node with room for few tasks.
     pub(crate) fn start_one(
         &self,
         cluster: &Cluster,
@@ -121,6 +121,7 @@ impl Fleet {
     ) -> JoinHandle<()> {
         self.agents.borrow_mut().insert(id.clone(), Agent::default());
 
+        // The arbitrary constant gives the agent other random numbers than the seed's other users.
         let random = StdRng::seed_from_u64(seed ^ 0xa6e7);
         let runner =
             AgentRunner { fleet: self.clone(), cluster: cluster.clone(), id, description, random };

@@ -1,4 +1,6 @@
 //! The invariants of images. A violation is a panic whose text begins with the name of the invariant.
+//!
+//! An image is acknowledged once its client has been told that the push has succeeded.
 
 use std::time::Duration;
 
@@ -11,7 +13,7 @@ use super::ImageWorld;
 const TICK: Duration = Duration::from_millis(100);
 
 impl ImageWorld {
-    /// Lets time pass, and checks IMAGE-1 meanwhile.
+    /// Lets time pass, and checks at every tick that a majority holds each acknowledged image.
     pub(super) async fn watch(&self, time: Duration) {
         let end = Instant::now() + time;
         while Instant::now() < end {

@@ -6,8 +6,11 @@ use protocol::swarm::{Blob, StoredImage};
 use super::ImageWorld;
 use crate::worker::spawn;
 
-/// Returns an image with a configuration of its own, and a layer that other images may have too.
+/// Returns the image `app{number}` with two blobs: a configuration that no other image has, and a
+/// layer that all images with the same `layer` share.
 fn image(number: u32, layer: u32) -> StoredImage {
+    // The digests are the numbers, padded to 64 hex digits. The leading `c` keeps the digest of a
+    // configuration from equalling the digest of a layer.
     let configuration = Blob { digest: format!("sha256:c{number:063x}"), bytes: 1 };
     let layer = Blob { digest: format!("sha256:{layer:064x}"), bytes: 1 };
 
@@ -21,7 +24,8 @@ fn image(number: u32, layer: u32) -> StoredImage {
 }
 
 impl ImageWorld {
-    /// Uploads a new image with this layer to the leader, and begins to commit it.
+    /// Puts the blobs of a new image with this layer on the leader's disk, and commits the push in
+    /// the background. If the commit succeeds, the checks expect the image to survive from then on.
     pub(super) fn push(&mut self, layer: u32) {
         let Some(leader) = self.leader() else { return };
         let replication = self.replication_of(leader);
@@ -39,7 +43,8 @@ impl ImageWorld {
         });
     }
 
-    /// Begins to remove the newest image. The checks forget it at once, since even a failed call may remove it.
+    /// Begins to remove the newest image. The checks stop expecting the image at once, because even
+    /// a call that fails may have removed the image.
     pub(super) fn remove_newest(&mut self) {
         let Some(leader) = self.leader() else { return };
         let Some(image) = self.acknowledged.borrow_mut().pop() else { return };

@@ -25,7 +25,8 @@ const LATENCY: Duration = Duration::from_millis(20);
 /// How long the copy of a blob takes: long enough for faults to meet it.
 const COPY_TIME: Duration = Duration::from_millis(700);
 
-/// How long a copy takes on a slow disk. Two of them outlast the patience of a push.
+/// How long the copy of a blob takes on a slow disk. The two blobs of an image then take longer
+/// than the 45 seconds for which a push waits.
 const SLOW_COPY_TIME: Duration = Duration::from_secs(25);
 
 /// The gRPC code of all simulated failures.
@@ -81,7 +82,7 @@ impl HostAccess {
         self.own.borrow().is_reachable() && other.borrow().is_reachable()
     }
 
-    /// Returns the daemon of another manager, if a message can pass between the two now.
+    /// Returns the daemon of another manager. Fails if either manager is down or cut off.
     fn connect(&self, raft_id: u64) -> Result<ImageReplication, BlobError> {
         let other = &self.hosts[&raft_id];
         if !self.can_reach(other) {
@@ -90,6 +91,7 @@ impl HostAccess {
         Ok(other.borrow().daemon.clone().expect("a reachable host runs"))
     }
 
+    /// Whether this manager can reach any manager that has the blob.
     fn has_source_of(&self, digest: &str) -> bool {
         let mut reachable = self.hosts.values().filter(|host| self.can_reach(host));
         reachable.any(|host| host.borrow().blobs.contains_key(digest))
@@ -106,6 +108,7 @@ impl LocalBlobs for HostAccess {
         Box::pin(async { Ok(blobs) })
     }
 
+    /// Marks the blobs on this disk as used at `now`, and returns the blobs that the disk lacks.
     fn lease(&self, blobs: Vec<Blob>, now: SystemTime) -> BlobFuture<'_, Vec<Blob>> {
         self.own.send_modify(|host| {
             for blob in &blobs {
@@ -118,6 +121,8 @@ impl LocalBlobs for HostAccess {
         self.missing(blobs)
     }
 
+    /// Simulates copying a blob from another manager. The source is looked for after the copy time,
+    /// so that a fault during the copy lets the copy fail.
     fn fetch(&self, blob: Blob) -> BlobFuture<'_, ()> {
         let disk = self.own.borrow().disk;
 
@@ -139,6 +144,8 @@ impl LocalBlobs for HostAccess {
         })
     }
 
+    /// Deletes the blobs that the sweep does not keep. The delay lets a push come in between the
+    /// planning of the sweep and the deletion, as on a real manager.
     fn sweep(&self, sweep: Sweep) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             sleep(LATENCY).await;
@@ -150,12 +157,13 @@ impl LocalBlobs for HostAccess {
 }
 
 impl ImagePeers for HostAccess {
+    /// Asks another manager to hold blobs, over a network that delays the request and the answer.
     fn hold(&self, raft_id: u64, request: HoldBlobsRequest) -> BlobFuture<'_, Vec<Blob>> {
         Box::pin(async move {
             sleep(LATENCY).await;
             let answer = self.connect(raft_id)?.hold(request).await;
 
-            // The answer can be lost too.
+            // The answer is lost if either manager has crashed or been cut off meanwhile.
             sleep(LATENCY).await;
             self.connect(raft_id)?;
             answer

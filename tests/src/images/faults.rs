@@ -43,7 +43,8 @@ const WEIGHTS: [(ImageStep, u32); 8] = [
     (ImageStep::Heal, 4),
 ];
 
-/// Runs a seed. Returns how many acknowledged images have survived the loss of the disk.
+/// Takes the random steps of a seed, wipes the blobs of one manager, and checks that all managers
+/// get every pushed image back. Returns the number of those images.
 pub(crate) fn run(seed: u64) -> usize {
     simulate(async || {
         let mut random = StdRng::seed_from_u64(seed);
@@ -59,7 +60,9 @@ pub(crate) fn run(seed: u64) -> usize {
         world.crash(lost);
         world.lose_blobs(lost);
 
-        // IMAGE-1 is not checked during the recovery: the loss that it prepares for has happened.
+        // This sleeps instead of calling `watch`, which demands that a majority holds each image
+        // (IMAGE-1). After the loss of a disk, that is rightly untrue until the blobs are copied
+        // again.
         world.heal().await;
         sleep(RECOVERY_TIME).await;
         world.check_full_replication();

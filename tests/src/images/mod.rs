@@ -112,6 +112,8 @@ impl ImageWorld {
             clock: Arc::new(machine.clock().clone()),
             blobs: access.clone(),
             peers: access,
+            // A real manager searches for unused images on another thread. The simulation has only
+            // one thread, so the search runs in place.
             run_search: |search| Box::pin(async { search() }),
         }
     }
@@ -126,13 +128,15 @@ impl ImageWorld {
         self.cluster.member(manager).borrow_mut().crash(Crash::Power);
     }
 
-    /// Separates a manager from the others, in place of any earlier partition.
+    /// Cuts a manager off from the other managers, for both raft and blobs. Ends any earlier
+    /// partition.
     fn cut_off(&self, manager: u64) {
         self.cut_off_from_raft(manager);
         self.hosts[&manager].send_modify(|host| host.is_cut_off = true);
     }
 
-    /// Lets the store of a manager fall behind while it still copies blobs, in place of any earlier partition.
+    /// Cuts only the raft connections of a manager, so that its store falls behind while blobs can
+    /// still be copied. Ends any earlier partition.
     fn cut_off_from_raft(&self, manager: u64) {
         let cut = ways(&[manager].into(), &self.cluster.numbers(), CutDirection::Both);
         self.cluster.network.set_cut(cut);
@@ -152,7 +156,8 @@ impl ImageWorld {
 }
 
 impl Drop for ImageWorld {
-    /// Hosts and daemons refer to each other, which would leak the memory of every seed.
+    /// Breaks the reference cycle between hosts and daemons, which would leak the memory of every
+    /// seed.
     fn drop(&mut self) {
         for host in self.hosts.values() {
             host.send_modify(|host| host.daemon = None);

@@ -1,4 +1,8 @@
 //! Named situations of the image keeper.
+//!
+//! The keeper of each manager fetches missing blobs and deletes unused blobs. It does so after a
+//! change in the store, and in a regular pass every 60 seconds. An image is acknowledged once its
+//! push has succeeded.
 
 use std::time::Duration;
 
@@ -35,6 +39,7 @@ fn push_fails_while_a_majority_has_full_disks() {
         }
 
         world.push(LAYER);
+        // This outlasts the 45 seconds for which a push waits for copies.
         world.watch_seconds(60).await;
 
         assert!(world.acknowledged.borrow().is_empty());
@@ -63,6 +68,7 @@ fn blobs_that_vanish_without_an_event_are_replaced() {
         let world = world_with_image().await;
 
         world.lose_blobs(followers(&world)[0]);
+        // Only the next regular pass can notice the loss.
         sleep(Duration::from_secs(90)).await;
 
         world.check_full_replication();
@@ -81,6 +87,8 @@ fn removal_frees_all_disks_without_waiting_for_a_regular_pass() {
     });
 }
 
+/// Each run checks the invariants itself. They hold trivially without images, so the runs must also
+/// end with one image each on average.
 #[test]
 fn invariants_hold_for_the_fixed_seeds() {
     let surviving_images: usize = (1..=12).map(super::run).sum();

@@ -80,7 +80,8 @@ pub async fn operate(cluster: Cluster, oracle: Oracle, seed: u64, end: Instant) 
 /// Admits the workers, and then makes random requests about services and nodes until `end`.
 async fn operate_services(cluster: Cluster, oracle: Oracle, seed: u64, end: Instant) {
     let random = StdRng::seed_from_u64(seed ^ 0x0b5e);
-    // Few runs create a service of every shape.
+    // `created` selects the shape of the next service. Few runs create enough services to reach
+    // every shape, so each seed begins with another shape.
     let created = seed as usize % ServiceShape::ALL.len();
     let has_volumes = seed % 3 == 1 && !cluster.routers.are_described();
     let history_limit = HISTORY_LIMITS[seed as usize % HISTORY_LIMITS.len()];

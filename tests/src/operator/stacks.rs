@@ -1,5 +1,5 @@
-//! Another operator, who deploys one stack again and again, rolls it back, and removes it as Docker
-//! does.
+//! A simulated operator who deploys one stack again and again, rolls the stack back, and removes
+//! it as Docker does. It works beside the operator of services in the parent module.
 
 use std::{ops::Range, time::Duration};
 
@@ -28,12 +28,14 @@ const REQUEST_DELAY: Range<u64> = 100..8_000;
 
 const STACK: &str = "app";
 
-/// Makes random requests about the stack until `end`, if the seed has this operator.
+/// Makes random requests about the stack until `end`. Does nothing for most seeds: only one in
+/// `SEED_INTERVAL` has a stack.
 pub(super) async fn operate(cluster: Cluster, oracle: Oracle, seed: u64, end: Instant) {
     if !seed.is_multiple_of(SEED_INTERVAL) {
         return;
     }
 
+    // The arbitrary constant gives this operator other random numbers than the seed's other users.
     let mut random = StdRng::seed_from_u64(seed ^ 0x57ac);
     for revision in 1.. {
         let pause = Duration::from_millis(random.gen_range(REQUEST_DELAY));
@@ -43,6 +45,8 @@ pub(super) async fn operate(cluster: Cluster, oracle: Oracle, seed: u64, end: In
         sleep(pause).await;
 
         let Some((store, _)) = cluster.leader() else { continue };
+        // The operator of services admits the worker. Until then, the cluster is still being set
+        // up.
         let is_worker_admitted = store.view().node(&WORKER.into()).is_some();
         if is_worker_admitted {
             make_request(&cluster, &oracle, &store, &mut random, revision).await;
@@ -50,8 +54,8 @@ pub(super) async fn operate(cluster: Cluster, oracle: Oracle, seed: u64, end: In
     }
 }
 
-/// Makes one random request. Of ten, one removes the stack, three roll it back if it exists, and
-/// the others deploy it.
+/// Makes one random request: a removal of the stack (10 %), a rollback (30 %) or a deployment. If
+/// there is no stack to roll back, a deployment takes the place of the rollback.
 async fn make_request(
     cluster: &Cluster,
     oracle: &Oracle,
@@ -76,7 +80,8 @@ async fn make_request(
     }
 }
 
-/// Removes only the services of the stack, as Docker does, which knows nothing of revisions.
+/// Removes the services of the stack and leaves its revisions, like `docker stack rm`, which knows
+/// nothing of revisions.
 fn remove_services(tx: &mut Transaction) -> Result<(), Error> {
     let services = tx.services().filter(|service| service.name().starts_with(STACK));
     let ids = Vec::from_iter(services.map(|service| service.id.to_string()));
@@ -100,6 +105,7 @@ fn draw_deployment(random: &mut StdRng, revision: u64) -> Deployment {
 fn draw_file(random: &mut StdRng, revision: u64) -> String {
     const PORT: &str = "'9000:80'";
 
+    // A variable such as `REVISION=3` makes the specs of each revision differ.
     let keys = format!("image: host, command: x, environment: [{}]", variable(revision));
     let (ports_of_a, ports_of_b) = if random.gen_bool(0.5) { (PORT, "") } else { ("", PORT) };
 

@@ -40,7 +40,8 @@ impl Impact {
         Self { running_before: running, fewest_running: running, ..Self::default() }
     }
 
-    /// Records how many tasks run at a time. An outage counts until the sample that ends it.
+    /// Records a sample: `running` tasks run at the time `at` since the fault began. An outage is
+    /// measured up to the first sample that has a running task again.
     fn record(&mut self, at: Duration, running: usize) {
         self.fewest_running = self.fewest_running.min(running);
 
@@ -125,12 +126,14 @@ fn count_reachable_tasks(world: &World, view: &View, service: &Service) -> usize
     let reachable = view.tasks_of_service(&service.id).filter(|task| {
         let Some(agent) = agents.get(&task.node_id) else { return false };
         let Some(on_agent) = agent.tasks.get(&task.id) else { return false };
-        agent.silent.is_none() && on_agent.state == TaskState::RUNNING
+        let is_reachable = agent.silent.is_none();
+        is_reachable && on_agent.state == TaskState::RUNNING
     });
     reachable.count()
 }
 
-/// Returns the most specific reason why a service lacks tasks.
+/// Returns why a service lacks tasks, for the report. The error of a task is the most specific
+/// reason, then a lost quorum, then the service's own settings. `None` if none of these applies.
 fn find_obstacle(world: &World, view: &View, service: &Service, impact: &Impact) -> Option<String> {
     let mut wanted = view.tasks_of_service(&service.id).filter(|task| is_wanted(task));
 

@@ -1,4 +1,7 @@
 //! `sim -c FILE`: what a stack survives.
+//!
+//! A trial deploys the stack on a new simulated cluster, and measures its services during one fault
+//! or update.
 
 mod impact;
 mod report;
@@ -41,7 +44,7 @@ pub struct Survival {
 }
 
 impl Survival {
-    /// Whether the flags name a file.
+    /// Whether the user has passed a compose file, and so wants this report instead of random runs.
     pub fn is_requested(&self) -> bool {
         !self.compose_file.is_empty()
     }
@@ -66,10 +69,11 @@ impl Survival {
         Ok(SurvivalReport { flags: self, nodes: &nodes, seed, results }.to_string())
     }
 
-    /// Returns the nodes that `--nodes` asks for, by their number or in a file.
+    /// Returns the nodes that `--nodes` asks for. Its value is a count or the path of a node list.
     fn nodes(&self) -> Result<Vec<NodeProfile>> {
         let nodes = match self.nodes.parse::<usize>() {
-            // A huge number must reach the check below without exhausting the memory.
+            // The cap keeps a huge count from exhausting the memory, and still fails the check
+            // below.
             Ok(count) => NodeProfile::numbered(count.min(NODES_MAX + 1)),
             Err(_) => read_nodes(&self.nodes)?,
         };
@@ -78,8 +82,8 @@ impl Survival {
         Ok(nodes)
     }
 
-    /// Reads the compose files with the variables of this process, as a deployment for the
-    /// simulated nodes.
+    /// Reads the compose files, with the environment variables of this process, and returns their
+    /// deployment for the simulated nodes.
     fn deployment(&self, nodes: &[NodeProfile]) -> Result<Deployment> {
         let unicode_variables = env::vars_os().filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))

@@ -1,4 +1,7 @@
 //! The text that tells a user the worst trial for each service.
+//!
+//! A trial is one simulated fault or update. An outage is a time in which a service has no running
+//! task, and an obstacle is the reason why a missing task was not replaced.
 
 use std::{cmp::Reverse, fmt};
 
@@ -89,6 +92,7 @@ impl SurvivalReport<'_> {
         findings.sort_by_key(|Finding { impact, .. }| {
             (
                 Reverse(impact.is_down_at_end),
+                // All outages that last as long as the fault count as equally harmful.
                 Reverse(impact.longest_outage.min(FAULT_TIME)),
                 impact.fewest_running,
                 Reverse(impact.obstacle.is_some()),
@@ -107,7 +111,7 @@ impl SurvivalReport<'_> {
     }
 }
 
-/// Names the trial that has harmed a service, and why its tasks were not replaced.
+/// Writes which trial has harmed a service and, if known, why the lost tasks were not replaced.
 fn write_cause(out: &mut fmt::Formatter<'_>, finding: &Finding<'_>) -> fmt::Result {
     match &finding.impact.obstacle {
         Some(obstacle) => writeln!(out, "  cause: {}; {obstacle}", finding.trial),
@@ -115,8 +119,9 @@ fn write_cause(out: &mut fmt::Formatter<'_>, finding: &Finding<'_>) -> fmt::Resu
     }
 }
 
-/// Names the first drain and the update that interrupt a service, unless their kind is already
-/// `reported`. A worse fault would otherwise hide that routine work causes an outage.
+/// Writes one line for the worst drain and one for the update, if they cause an outage of the
+/// service. The report otherwise shows only the worst trial, which would hide that routine work
+/// causes outages too. `reported` is the kind of that worst trial, and is not repeated.
 fn write_planned_outages(
     out: &mut fmt::Formatter<'_>,
     findings: &[Finding<'_>],

@@ -66,7 +66,8 @@ impl Trial {
     ) -> Result<Impacts> {
         let stack = deployment.request.name.clone();
         let mut world = World::with_nodes(nodes, seed).await;
-        // The checkers know only a part of what the specs of users can ask for.
+        // The invariant checkers understand only some settings of a spec, so a user's compose file
+        // could make them report false violations.
         world.checkers.is_off = true;
         submit(&mut world, deployment.clone()).await?;
         wait_for_first_rollout(&mut world, &stack).await?;
@@ -123,7 +124,8 @@ impl Trial {
     }
 }
 
-/// Stores a revision. A refusal is an error and no panic, because the file comes from the user.
+/// Submits a deployment to the leader. A refusal is returned as an error instead of a panic,
+/// because the compose file comes from the user.
 async fn submit(world: &mut World, deployment: Deployment) -> Result<()> {
     world.request(|tx, now| deployment.submit(tx, now)).await.map_err(Error::msg)
 }
@@ -132,7 +134,7 @@ async fn submit(world: &mut World, deployment: Deployment) -> Result<()> {
 async fn wait_for_first_rollout(world: &mut World, stack: &str) -> Result<()> {
     let Err(message) = world.rolled_out(stack).await else { return Ok(()) };
 
-    // The message may suggest a command, which cannot reach a simulated cluster.
+    // Cuts off a trailing hint to run `swarmctl`, which cannot reach a simulated cluster.
     let reason = message.split("; `swarmctl").next().unwrap_or_default();
     bail!(
         "the stack does not run even without a fault: {reason}; \
