@@ -272,7 +272,8 @@ fn follower_with_a_hung_disk_takes_no_more_entries_and_catches_up_later() {
         let mut world = World::new(44).await;
         let hung = world.followers().await[0];
 
-        // The first write begins a sync that hangs, and the other writes come long after it.
+        // The first write begins a sync that hangs. The other five writes come after raft's
+        // `HANG_TIMEOUT` of 30 s, from which on the follower takes no more entries.
         world.slow_disk(hung, 1_000 * SECOND);
         world.write(1).await;
         world.watch(35 * SECOND).await;

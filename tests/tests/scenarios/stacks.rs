@@ -1,4 +1,8 @@
 //! Rollouts of stacks while leaders, actors and other clients interfere.
+//!
+//! Most tests deploy `app(N)`: a job with the image `job:N`, and a service with the image `web:N`
+//! that waits for the job. The store has them as `a_job` and `a_web`. Revisions are listed newest
+//! first. The last argument of `with_stack` is an arbitrary seed.
 
 use actors::store::Transaction;
 use protocol::{
@@ -43,8 +47,8 @@ async fn with_stack(file: &str, seed: u64) -> World {
     world
 }
 
-/// Waits until the newest revision has completed. After an automatic rollback, that is the revision
-/// of the rollback.
+/// Waits until the newest revision has completed. An automatic rollback adds a revision, so this
+/// also succeeds if a deployment fails and its rollback completes.
 async fn complete_rollout(world: &mut World) {
     assert_eq!(world.rolled_out(STACK).await, Ok(()));
 }
@@ -73,7 +77,8 @@ fn later_of_two_deployments_wins_although_the_leader_crashes() {
             world.watch(SECOND / 2).await;
             world.deploy(STACK, &app(3)).await;
 
-            // Each seed crashes the leader, or only its rollouts, at another moment.
+            // Each seed crashes the leader, or only the actor that runs rollouts, at another
+            // moment.
             world.watch(SECOND * seed as u32 / 5).await;
             let leader = world.leader().await;
             if seed % 2 == 0 {
@@ -99,6 +104,7 @@ fn failure_restores_pruned_services_removes_added_ones_and_runs_no_job() {
         world.deploy_with(STACK, &with_failing_new, ROLLS_BACK).await;
         complete_rollout(&mut world).await;
 
+        // The job stays at version 2, because restoring its spec would run the job again.
         assert_eq!(images(&world), "job:2 old:1 web:1");
         assert_eq!(states(&world), [State::Completed, State::Failed, State::Completed]);
         world.end().await;
@@ -116,6 +122,7 @@ fn failing_deployment_is_rolled_back_if_its_repetition_asks_for_that() {
         world.deploy_with(STACK, &broken, ROLLS_BACK).await;
         complete_rollout(&mut world).await;
 
+        // The deployment has pruned the job, and a rollback restores no job.
         assert_eq!(images(&world), "web:1");
     });
 }
@@ -132,6 +139,7 @@ fn failed_repetition_of_a_good_revision_is_not_rolled_back_past_it() {
         let options = RolloutOptions { timeout_seconds: 1, ..ROLLS_BACK };
         world.deploy_with(STACK, &app(3), options).await;
 
+        // The last good revision is `app(3)` too, so the leader declines to roll back.
         let failure = world.rolled_out(STACK).await.unwrap_err();
         assert!(failure.ends_with("has the same specs"), "{failure}");
     });
@@ -142,18 +150,20 @@ fn rollout_that_times_out_is_rolled_back() {
     simulate(async || {
         let mut world = with_stack(&app(1), 1).await;
 
+        // The rollout needs longer: after the job, `web` must run for 5 s to count as stable.
         let options = RolloutOptions { timeout_seconds: 5, ..ROLLS_BACK };
         world.deploy_with(STACK, &app(2), options).await;
         complete_rollout(&mut world).await;
 
+        // The job stays at version 2, because restoring its spec would run the job again.
         assert_eq!(images(&world), "job:2 web:1");
         let failed = &world.revisions(STACK)[1];
         assert!(failed.message.starts_with("timed out after 5 s"), "{failed:?}");
     });
 }
 
-/// Removes a service as another client would, and gives a rollout time to create it again by
-/// mistake.
+/// Removes a service as another client would. Then waits, so that a faulty rollout would have time
+/// to recreate the service.
 async fn remove_service(world: &mut World, name: &str) {
     let id = world.view().service_named(name).expect("it was deployed").id.clone();
     world.transact(move |tx: &mut Transaction| tx.remove(Kind::Service, id.as_id())).await;
@@ -200,6 +210,7 @@ fn update_by_another_client_ends_a_rollout_and_is_kept() {
         let failure = world.rolled_out(STACK).await.unwrap_err();
         assert!(failure.starts_with("another client"), "{failure}");
 
+        // The other client's changes must also outlast the control loop's resync after 300 s.
         world.watch(400 * SECOND).await;
         assert_eq!(images(&world), "job:3 web:4");
         assert_eq!(running(&world.view(), "a_web"), 3);
@@ -264,13 +275,15 @@ fn history_is_bounded_but_keeps_the_last_good_revision() {
         complete_rollout(&mut world).await;
 
         let numbers = Vec::from_iter(world.revisions(STACK).iter().map(|revision| revision.number));
+        // A stack keeps ten revisions.
         assert_eq!(numbers, [15, 14, 13, 12, 11, 10, 9, 8, 7, 1]);
         // The stack is one resource, and so are the specs of each revision that is kept.
         assert_eq!(world.view().resources().count(), 1 + numbers.len());
     });
 }
 
-/// The update stops the only task of `web` before it starts the next one.
+/// Shows that `add_checker` can fail a test. The outage comes from the update, which stops the only
+/// task of `web` before it starts the new task.
 #[test]
 #[should_panic(expected = "an outage")]
 fn added_checker_finds_an_outage() {
@@ -294,7 +307,8 @@ fn job_before_pinned_service(hostname: &str) -> String {
     )
 }
 
-/// Every node has its turn, so that the job cannot be on the right node by chance.
+/// The job runs first and so decides where the shared volume is, but must choose the node to which
+/// `web` is pinned. The test tries every node, so that the job cannot be right by chance.
 #[test]
 fn first_user_of_a_volume_goes_where_a_later_one_may_run() {
     for node in NodeProfile::numbered(4) {

@@ -38,36 +38,39 @@ fn assert_reports(compose: &str, flags: &str, expected: &str) {
     assert!(report.contains(expected), "{report}");
 }
 
-/// The checks share one report, because it takes a dozen trials.
+/// Checks the report on the example stack. One test makes all checks, because the report takes a
+/// dozen simulations.
 #[test]
 fn report_is_that_of_the_guide_and_its_commands_replay_it() {
     let report = sim("-c docs/examples/shop.yml --nodes 5");
     let blocks = Vec::from_iter(report.split("\n\n"));
-    let [summary, documented, replaced, redundant, caveats, ..] = blocks[..] else {
+    // `shop.yml` has three services: `db` is pinned to a node, `queue` has one task that can be
+    // replaced elsewhere, and `web` has three replicas. The guide shows the block of `db`.
+    let [summary, db, queue, web, caveats, ..] = blocks[..] else {
         panic!("three services are expected: {report}")
     };
 
-    assert_guide_shows(&format!("{summary}\n\n{documented}"));
-    assert!(replaced.contains("0 of 1"), "{report}");
-    assert!(!replaced.contains("as long as"), "{report}");
-    assert!(redundant.contains("longest outage: none"), "{report}");
+    assert_guide_shows(&format!("{summary}\n\n{db}"));
+    assert!(queue.contains("0 of 1"), "{report}");
+    assert!(!queue.contains("as long as"), "{report}");
+    assert!(web.contains("longest outage: none"), "{report}");
     assert!(caveats.starts_with("Not modelled"), "{report}");
 
-    for service in [documented, replaced, redundant] {
+    for service in [db, queue, web] {
         assert_command_replays(service);
     }
 }
 
-/// Checks that the guide has a part of a report. Digits are ignored, because times and placements
-/// change with the order of events.
+/// Checks that the simulator's guide contains an excerpt of a report. Digits are ignored, because
+/// times and placements change with the order of events.
 fn assert_guide_shows(excerpt: &str) {
     let without_digits =
         |text: &str| text.replace(|character: char| character.is_ascii_digit(), "");
     assert!(without_digits(GUIDE).contains(&without_digits(excerpt)), "{excerpt}");
 }
 
-/// Runs the command that a report gives for a service, and checks that it leads to the same
-/// findings.
+/// Runs the `replay:` command in a service's block of a report, and checks that the command prints
+/// the same findings as the block.
 fn assert_command_replays(block: &str) {
     let (findings, rest) = block.split_once("replay: just sim ").expect("it has a command");
     let arguments = rest.lines().next().expect("the command has arguments");
@@ -85,6 +88,7 @@ fn listed_node(hostname: &str, role: &str, memory_bytes: u64) -> Value {
 
 #[test]
 fn labels_and_sizes_come_from_a_list_of_nodes() {
+    // `DEMANDING` needs 2 GiB and the label `disk=ssd`. Both nodes have the label.
     let small = listed_node("small", "MANAGER", GIB);
     let large = listed_node("large", "WORKER", 4 * GIB);
     let nodes = temporary_file(&format!("[{small},{large}]"));
@@ -95,6 +99,7 @@ fn labels_and_sizes_come_from_a_list_of_nodes() {
 
 #[test]
 fn stack_that_fits_no_default_node_gets_no_trial() {
+    // The default nodes lack the label `disk=ssd`, which `DEMANDING` needs.
     assert_reports(DEMANDING, "--nodes 3", "does not run even without a fault");
 }
 

@@ -22,8 +22,8 @@ const REPLICAS: usize = 4;
 /// The pause of an update after each replica.
 const DELAY_SECONDS: i64 = 4;
 
-/// Starts six nodes that run the service `a_web`, whose replicas are replaced one by one in this
-/// order.
+/// Starts three managers and six workers, and deploys the service `a_web`. Its updates replace one
+/// replica at a time, with the `order` `stop-first` or `start-first`.
 async fn with_web(order: &str, seed: u64) -> World {
     let mut world = World::with_agents(3, 6, seed).await;
     // All agents register first, so that the replicas are spread.

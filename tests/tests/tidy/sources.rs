@@ -105,8 +105,8 @@ fn files_say_what_they_are_for() {
     assert_none("files without a purpose", &silent);
 }
 
-/// Whether a line is an attribute that ignores a test, for another reason than a known
-/// prerequisite.
+/// Whether a line is a `cfg_attr` that ignores a test for a reason that is not allowed. A test may
+/// be ignored only because it needs root or one of the `PREREQUISITES`.
 fn ignores_test_without_known_reason(line: &str) -> bool {
     let attribute = line.trim_start();
     let ignores_test = attribute.starts_with("#[cfg_attr(") && attribute.contains(" ignore");
@@ -120,6 +120,7 @@ fn ignores_test_without_known_reason(line: &str) -> bool {
 
 #[test]
 fn sources_contain_no_open_work() {
+    // The words are split, so that this file does not contain them.
     let words = [["TO", "DO"].concat(), ["FIX", "ME"].concat(), ["#[ign", "ore"].concat()];
     let is_open_work = |line: &str| {
         words.iter().any(|word| line.contains(word)) || ignores_test_without_known_reason(line)
@@ -141,8 +142,8 @@ fn test_functions(source: &Source) -> impl Iterator<Item = &str> {
     after_each_attribute.filter_map(|rest| rest.split("\n}\n").next())
 }
 
-/// CI has an engine and passes without [`NEEDS_ENGINE`], so only a user would notice that it is
-/// missing.
+/// Checks that each end-to-end test that starts a Docker Engine has the attribute [`NEEDS_ENGINE`].
+/// CI has an engine, so a test without the attribute would fail only for users who have none.
 #[test]
 fn tests_that_start_an_engine_say_so() {
     let starting_calls = ["Engine::isolated(", "Engine::start(", "Engine::on(", "Hosts::start("];

@@ -7,8 +7,9 @@ use crate::{
     sources::{Source, sources},
 };
 
-/// Returns the folder of the subsystem that a file defines: with a control loop in any file, or
-/// with an actor in `mod.rs`. Actors in other files are parts of raft, the store or the reconciler.
+/// Returns the folder of a file if the file makes that folder a subsystem: it implements a control
+/// loop (`Reconciler`), or it is a `mod.rs` that implements `Actor`. An actor in another file does
+/// not count, because it is only a part of raft, the store or the reconciler.
 fn subsystem_of(source: &Source) -> Option<&str> {
     let (folder, file) = source.path.rsplit_once('/')?;
     let is_for_tests =
@@ -38,7 +39,8 @@ fn has_module(folder: &str, module: &str) -> bool {
     path.exists() || path.with_extension("rs").exists()
 }
 
-/// Whether a design page is named after a subsystem, or after a module that contains it.
+/// Whether a design page is named after a subsystem's module or one of its parent modules. For
+/// `actors/manager/src/local_volumes`, the page is `local-volumes.md`.
 fn has_design_page(folder: &str) -> bool {
     let Some((_crate, modules)) = folder.split_once("/src/") else { return false };
 

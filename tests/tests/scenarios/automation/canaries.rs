@@ -1,4 +1,8 @@
 //! Updates that begin with canaries, and blue/green updates.
+//!
+//! Each test begins with version `v0` of a service on the workers `w1` to `w3`. The version `crash`
+//! exits, and the version `bad` answers with errors. A text such as `v0 v0 v1` has the version of
+//! each task that runs (`running`) or gets requests (`serving`). Keys are compose keys.
 
 use actors::orchestrator::task::is_wanted;
 use protocol::wire::node_spec::Availability;
@@ -16,19 +20,20 @@ const BLUE_GREEN: &str = "deploy: {replicas: 2}, \
     x-swarm: {http: blue, canary: {tasks: 100%, traffic: 0, promote: manual}}";
 
 /// Returns the keys of a service with one canary, which waits for an operator.
-fn manual(replicas: u64) -> String {
+fn manual_canary(replicas: u64) -> String {
     format!(
         "deploy: {{replicas: {replicas}, update_config: {{order: start-first}}}}, \
          x-swarm: {{canary: {{tasks: 1, promote: manual}}}}"
     )
 }
 
-/// Each step begins in the state that the step before has left.
+/// The stable spec is `v0`, because neither `v1` nor `v2` is promoted. Each of the three steps
+/// begins in the state that the step before has left.
 #[test]
 fn stable_spec_is_kept_until_the_promotion() {
-    with_service("web", &manual(2), async |sim| {
-        deploy(sim, "web", "v1", &manual(2)).await;
-        deploy(sim, "web", "v2", &manual(2)).await;
+    with_service("web", &manual_canary(2), async |sim| {
+        deploy(sim, "web", "v1", &manual_canary(2)).await;
+        deploy(sim, "web", "v2", &manual_canary(2)).await;
 
         scaling_and_drains_start_tasks_of_the_stable_version(sim).await;
         rollback_skips_all_unpromoted_versions(sim).await;
@@ -38,7 +43,7 @@ fn stable_spec_is_kept_until_the_promotion() {
 
 /// Adds a third replica and moves all tasks to `w1`, while a canary of `v2` runs beside `v0`.
 async fn scaling_and_drains_start_tasks_of_the_stable_version(sim: &mut AutomationWorld) {
-    deploy(sim, "web", "v2", &manual(3)).await;
+    deploy(sim, "web", "v2", &manual_canary(3)).await;
     for node in ["w2", "w3"] {
         sim.world.set_availability(node, Availability::Drain).await.expect("a manager leads");
     }
@@ -59,8 +64,9 @@ async fn rollback_skips_all_unpromoted_versions(sim: &mut AutomationWorld) {
     assert_eq!(sim.service("web").previous_spec, None);
 }
 
+/// Checks that a promotion is refused right after a deployment, and succeeds once the canary runs.
 async fn promotion_needs_a_running_canary_and_replaces_all_tasks(sim: &mut AutomationWorld) {
-    sim.deploy("web", "v3", &manual(3)).await.expect("it is valid");
+    sim.deploy("web", "v3", &manual_canary(3)).await.expect("it is valid");
     assert_refused(sim.promote("web").await, "do not run");
 
     sim.watch(SETTLE_SECONDS).await;
@@ -69,8 +75,8 @@ async fn promotion_needs_a_running_canary_and_replaces_all_tasks(sim: &mut Autom
     assert_eq!(sim.running("web"), "v3 v3 v3");
 }
 
-/// Deploys a version of `web`, and checks that the leader rolls it back for a reason, without
-/// touching the task of `v0`.
+/// Deploys a version of `web`, and checks that the leader rolls the version back without touching
+/// the task of `v0`. The leader's recorded decision must contain `reason`.
 async fn assert_rolled_back(sim: &mut AutomationWorld, version: &str, keys: &str, reason: &str) {
     let old_task = sim.world.view().tasks().find(|task| is_wanted(task)).expect("v0 runs").clone();
 
@@ -112,6 +118,7 @@ fn canary_that_follows_a_failed_one_is_rolled_back_for_its_own_reason() {
 #[test]
 fn canary_that_finds_no_node_is_rolled_back() {
     with_service("web", AUTOMATIC, async |sim| {
+        // No node is called `missing`, and 4s is the `progress_deadline` in `AUTOMATIC`.
         let reason = "did not run within 4s: no suitable node";
         assert_rolled_back(sim, "v1", &automatic_on("missing"), reason).await;
     });
@@ -120,6 +127,7 @@ fn canary_that_finds_no_node_is_rolled_back() {
 #[test]
 fn canary_is_rolled_back_if_a_proxy_sends_no_measurements() {
     with_service("web", AUTOMATIC, async |sim| {
+        // Every worker has a proxy. The canary runs on `w2`, so only the reports of `w3` are lost.
         sim.world.kill("w3");
 
         let reason = "missing measurements from node w3";
@@ -127,8 +135,9 @@ fn canary_is_rolled_back_if_a_proxy_sends_no_measurements() {
     });
 }
 
-/// Deploys and promotes a version of `blue`. Checks that `both_sets` run side by side, while
-/// requests go first only to `v0` and then only to the `winners`, which alone remain.
+/// Deploys and promotes a version of `blue`, which has two tasks of `v0`. `both_sets` lists the
+/// versions of the old and new tasks, which run side by side around the promotion. `winners` lists
+/// the versions that get the requests after the promotion, and alone run in the end.
 async fn assert_switch(sim: &mut AutomationWorld, version: &str, both_sets: &str, winners: &str) {
     deploy(sim, "blue", version, BLUE_GREEN).await;
     assert_eq!(sim.running("blue"), both_sets);
@@ -165,6 +174,7 @@ fn long_standby_on(node: &str) -> String {
 #[test]
 fn deployment_is_refused_while_old_tasks_stand_by() {
     with_service("blue", &long_standby_on("w1"), async |sim| {
+        // `v1` is promoted after a second. The task of `v0` then stands by for an hour.
         deploy(sim, "blue", "v1", &long_standby_on("w2")).await;
 
         assert_refused(sim.deploy("blue", "v2", &long_standby_on("w2")).await, "still stand by");
@@ -175,6 +185,7 @@ fn deployment_is_refused_while_old_tasks_stand_by() {
 #[test]
 fn tasks_that_stand_by_take_over_from_drained_ones() {
     with_service("blue", &long_standby_on("w1"), async |sim| {
+        // `v1` on `w2` is promoted after a second. `v0` then stands by on `w1` for an hour.
         deploy(sim, "blue", "v1", &long_standby_on("w2")).await;
         assert_eq!(sim.serving("blue"), "v1");
 

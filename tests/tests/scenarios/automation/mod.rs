@@ -12,7 +12,8 @@ use tests::{
 /// Long enough for tasks to start or to stop.
 const SETTLE_SECONDS: u64 = 8;
 
-/// Runs a scenario that begins with the version `v0` of a service, under a load of one request.
+/// Runs a scenario that begins with the version `v0` of a service, under a load of one concurrent
+/// request. `keys` holds further compose keys of the service.
 fn with_service(name: &'static str, keys: &str, scenario: impl AsyncFnOnce(&mut AutomationWorld)) {
     simulate(async || {
         let mut sim = AutomationWorld::new(1).await;
@@ -37,8 +38,8 @@ fn assert_decided(sim: &AutomationWorld, name: &str, expected: &str) {
     assert!(newest.contains(expected), "{newest}");
 }
 
-/// Twelve seeds cover all combinations of the overlap policy, the mode of the job and the update
-/// order.
+/// Runs random faults against all four features. Twelve seeds cover all combinations of the overlap
+/// policy, the mode of the job and the update order.
 #[test]
 fn invariants_hold_under_faults() {
     (0..12).for_each(automation::run);

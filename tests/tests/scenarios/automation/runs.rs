@@ -1,4 +1,7 @@
 //! Requested runs of scheduled jobs, and one-off runs of services.
+//!
+//! Each test begins with version `v0` of a service. `running` lists the version of each process, as
+//! in `v2 v2`. Requests for runs are numbered, and the number serves as the request's ID.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,7 +15,7 @@ use crate::assert_refused;
 /// How long a run takes: long enough for two deployments meanwhile.
 const RUN_SECONDS: u64 = 30;
 
-/// The job that the first request for a one-off run of `web` creates.
+/// The job that request 1 for a one-off run of `web` creates. The name ends with the request's ID.
 const ONE_OFF_JOB: &str = "web-run-00000001";
 
 /// Returns the keys of a job that is never due during a scenario.
@@ -89,7 +92,7 @@ async fn start_endless_one_off_run(sim: &mut AutomationWorld) -> Arc<Task> {
     sim.world.view().tasks_of_service(&job.id).next().expect("it has started").clone()
 }
 
-/// While time passes, the check of RUN-1 would notice a second start.
+/// No assertion here counts the starts, because `watch` panics if a request runs twice (RUN-1).
 #[test]
 fn one_off_run_is_not_repeated_when_its_task_is_removed() {
     with_service("web", "", async |sim| {
@@ -102,7 +105,7 @@ fn one_off_run_is_not_repeated_when_its_task_is_removed() {
     });
 }
 
-/// While time passes, the check of RUN-1 would notice a second start.
+/// No assertion here counts the starts, because `watch` panics if a request runs twice (RUN-1).
 #[test]
 fn one_off_run_is_not_repeated_when_its_node_is_lost() {
     with_service("web", "", async |sim| {

@@ -1,4 +1,7 @@
 //! A certificate authority that records its orders, loses calls and answers, and is down for a day.
+//!
+//! An order's URL is its index in the list of orders. The PEM text of an ordered certificate is
+//! just the time at which the certificate was issued.
 
 use std::{mem, ops::Range, sync::Arc, time::Duration};
 
@@ -47,8 +50,7 @@ pub(super) struct FakeOrder {
     pub(super) validated_at: Option<i64>,
 }
 
-/// The URL of an order is its index, and the text of a certificate is the time at which it was
-/// issued.
+/// Stands in for both an ACME authority and the cluster's own local authority.
 pub(super) struct FakeAuthority {
     pub(super) clock: Arc<dyn Clock>,
     pub(super) random: Mutex<StdRng>,
@@ -58,8 +60,8 @@ pub(super) struct FakeAuthority {
     suggests_windows: bool,
 }
 
-/// Whether the authority of a seed suggests when to renew certificates. Not all real authorities
-/// do.
+/// Whether the authority suggests when to renew certificates in the run of a seed. Only every
+/// second seed has suggestions, because some real authorities make none.
 pub(super) fn suggests_windows(seed: u64) -> bool {
     seed % 2 == 1
 }
@@ -85,7 +87,8 @@ impl FakeAuthority {
         mem::take(&mut *self.orders.lock().await)
     }
 
-    /// Simulates the way of a call or of its answer, which takes time and can fail.
+    /// Simulates one trip over the network, of a call or of an answer. The trip takes time, and
+    /// fails at random or while the authority is down.
     async fn travel(&self) -> Result<(), AcmeError> {
         self.was_called.notify_waiters();
         sleep(TRAVEL_TIME).await;
@@ -113,10 +116,12 @@ impl FakeAuthority {
 }
 
 impl HostAuthorities for FakeAuthority {
+    /// Returns a placeholder for the root of the cluster's local authority.
     fn create_root(&self, _: i64) -> Result<HttpIssuer, AcmeError> {
         Ok(HttpIssuer { root: "root".into(), ..Default::default() })
     }
 
+    /// Signs as the cluster's local authority, which needs no network and so never fails.
     fn sign(&self, _: &HttpIssuer, _: &str, now: i64) -> Result<IssuedCertificate, AcmeError> {
         Ok(IssuedCertificate { pem: "local".into(), validity: now..=now + LIFETIME })
     }
@@ -128,8 +133,8 @@ impl HostAuthorities for FakeAuthority {
         })
     }
 
-    /// Creates an order. If the answer gets lost, the order counts although the leader does not
-    /// know it.
+    /// Creates an order. The order is recorded before the answer travels back, so it counts towards
+    /// the rate limits even if the leader never gets the answer.
     fn order<'a>(
         &'a self,
         _: &'a AcmeAccount,
@@ -173,8 +178,8 @@ impl HostAuthorities for FakeAuthority {
         })
     }
 
-    /// Suggests the sixth day of a certificate. That is long before the leader would renew it by
-    /// itself, so a test can tell the two apart.
+    /// Suggests renewing a certificate on its sixth day. Without a suggestion the leader renews
+    /// after ten days, so a test can tell whether the leader has followed the suggestion.
     fn renewal_window<'a>(
         &'a self,
         _: &'a AcmeAccount,

@@ -1,5 +1,6 @@
 //! The certificate loop in virtual time, against an authority with the limits of Let's Encrypt.
-//! Answers get lost, and leaders change at any step. It checks HTTP-5 and HTTP-6.
+//! Answers get lost, and leaders change at any step. The tests check that no change of leader
+//! exceeds a rate limit (HTTP-5), and that no certificate expires (HTTP-6).
 
 mod authority;
 
@@ -61,11 +62,13 @@ fn view_with_routes(hosts: &[impl AsRef<str>]) -> View {
     let service = wire::Service { id: "s".into(), spec, ..Default::default() };
     tx.create(Service::from(service)).expect("it is new");
 
-    tx.seal(1, Default::default()).view
+    let log_index = 1;
+    let now = Default::default();
+    tx.seal(log_index, now).view
 }
 
-/// Runs one leader after another for `seconds`, and calls `check` with the state and the time after
-/// each. Returns all orders.
+/// Starts and stops one leader after another until `seconds` have passed. After each leader, calls
+/// `check` with the state and the time. Returns all orders that have reached the authority.
 fn run_leaders(seed: u64, view: View, seconds: i64, check: impl Fn(&View, i64)) -> Vec<FakeOrder> {
     simulate(async || {
         let tree =
@@ -92,13 +95,14 @@ fn start_leader(tree: &Tree, store: Store, authority: Arc<FakeAuthority>) -> Tre
     let leader = tree.subtree("leader", NO_RESTARTS);
     leader.child_with_address("certificates", move |_, address| {
         let clock = authority.clock.clone();
-        CertificateKeeper::new(store.clone(), clock, authority.clone(), Default::default(), address)
+        let exec_broker = Default::default();
+        CertificateKeeper::new(store.clone(), clock, authority.clone(), exec_broker, address)
     });
     leader
 }
 
-/// Waits until a random time shortly after the next call to the authority, so that leaders end at
-/// every step of an order. Without a call, it waits for an hour.
+/// Waits until a random time shortly after the next call to the authority, or after an hour without
+/// calls. The caller then stops the leader, so orders get interrupted at every step.
 async fn wait_for_random_step(authority: &FakeAuthority) {
     timeout(Duration::from_secs(HOUR as u64), authority.was_called.notified()).await.ok();
 
@@ -106,8 +110,8 @@ async fn wait_for_random_step(authority: &FakeAuthority) {
     sleep(Duration::from_millis(millis)).await;
 }
 
-/// Returns the seconds from each validation of a host to the one that comes `distance` validations
-/// later.
+/// Returns the seconds from each validation of a host to the validation `distance` places later.
+/// For validations at 0, 10 and 30, a distance of 1 gives 10 and 20, and a distance of 2 gives 30.
 fn validation_gaps(orders: &[FakeOrder], host: &str, distance: usize) -> Vec<i64> {
     let of_host = orders.iter().filter(|order| order.host == host);
     let times = Vec::from_iter(of_host.filter_map(|order| order.validated_at));
@@ -115,7 +119,7 @@ fn validation_gaps(orders: &[FakeOrder], host: &str, distance: usize) -> Vec<i64
     times.iter().zip(times.iter().skip(distance)).map(|(earlier, later)| later - earlier).collect()
 }
 
-/// The checks share their runs, because each run simulates five weeks.
+/// One test checks expiry, renewals and rate limits, because each run simulates five weeks.
 #[test]
 fn no_certificate_expires_and_no_leader_exceeds_a_limit() {
     let hosts = [WORKING_HOSTS, FAILING_HOSTS].concat();
@@ -129,8 +133,9 @@ fn no_certificate_expires_and_no_leader_exceeds_a_limit() {
     }
 }
 
-/// Checks from the second day on that each host has a certificate for at least another day. Those
-/// of the failing hosts are signed by the cluster itself.
+/// Checks that each host has a certificate that is valid for at least another day. A host whose
+/// orders fail must have a certificate from the cluster's local authority. The first day is exempt,
+/// to leave time for the first orders.
 fn assert_no_certificate_expires(view: &View, now: i64) {
     if now <= BEGINNING + DAY {
         return;
@@ -145,8 +150,8 @@ fn assert_no_certificate_expires(view: &View, now: i64) {
     }
 }
 
-/// Checks that certificates are renewed in the window of the authority, or else after two thirds of
-/// their lifetime. Faults may delay that by some days.
+/// Checks the age at which certificates are renewed: 5 days if the fake authority suggests a
+/// window, and otherwise 10 days, two thirds of their lifetime. Faults may add up to four days.
 fn assert_renewals_are_on_time(orders: &[FakeOrder], seed: u64) {
     let expected_age = if suggests_windows(seed) { 5 * DAY..9 * DAY } else { 10 * DAY..14 * DAY };
     let renewals_min = (RUN_TIME / expected_age.end) as usize;
@@ -165,6 +170,7 @@ fn assert_failing_hosts_are_retried_slowly(orders: &[FakeOrder]) {
         validation_gaps(orders, host, distance).into_iter().min().expect("the host is retried")
     };
 
+    // The first failure and the failure that would exceed the limit are over an hour apart.
     assert!(shortest_gap(DEAD_HOST, FAILURES_MAX) > HOUR);
     assert!(shortest_gap(LIMITED_HOST, 1) >= RETRY_AFTER);
 }
@@ -175,6 +181,7 @@ fn many_hosts_stay_within_the_limit_of_an_account() {
 
     let orders = run_leaders(0, view_with_routes(&hosts), 12 * HOUR, |_, _| {});
 
+    // No period of three hours has more than `ORDERS_MAX` orders.
     for (earlier, later) in orders.iter().zip(orders.iter().skip(ORDERS_MAX)) {
         assert!(later.created_at - earlier.created_at >= 3 * HOUR);
     }

@@ -1,4 +1,7 @@
 //! Volumes that exist before the cluster has a binding for them.
+//!
+//! The workers are `w1` to `w3`, and the service `db` mounts the volume `a_v`. `deploy` and
+//! `settled_host` return the worker on which `db` runs in the end.
 
 use actors::store::Transaction;
 use protocol::objects::Kind;
@@ -6,7 +9,7 @@ use tests::data::{DataWorld, NODES};
 
 use super::{
     NOWHERE, REQUIRE, VOLUME, assert_complains, assert_no_complaints, bind_to, crash_leader,
-    deploy, node_id, settle, settled_host, volume_calls, with_world,
+    deploy, node_constraint, settle, settled_host, volume_calls, with_world,
 };
 
 /// Creates the volume on a node without the knowledge of the managers.
@@ -14,12 +17,13 @@ fn create_copy(world: &DataWorld, node: &str) {
     world.disk(node).volumes.borrow_mut().insert(VOLUME.into(), vec![1]);
 }
 
-/// Every node has its turn, so that the scheduler cannot find the volume by chance.
+/// The test is repeated with the volume on each node, so that the scheduler cannot pass by chance.
 #[test]
 fn existing_volume_is_adopted_once_no_other_container_uses_it() {
     for node in NODES {
         with_world(5, async |world| {
             create_copy(world, node);
+            // The disk now reports that a container called `outsider` uses the volume.
             world.disk(node).has_outside_user.set(true);
             assert_eq!(deploy(world, &[("db", REQUIRE)]).await, NOWHERE);
             assert_complains(world, &format!("container outsider on {node} uses it"));
@@ -74,7 +78,7 @@ async fn imitate_upgrade(world: &mut DataWorld) {
 #[test]
 fn task_from_before_the_upgrade_binds_where_it_runs() {
     with_world(7, async |world| {
-        deploy(world, &[("db", &node_id("== w3"))]).await;
+        deploy(world, &[("db", &node_constraint("== w3"))]).await;
         // With a copy on every node, only a binding can lead a later task back to `w3`.
         for node in NODES {
             create_copy(world, node);

@@ -1,5 +1,8 @@
 //! Tasks that must not be replaced when their node is lost: singletons, and those that require
 //! their volumes.
+//!
+//! The service `db` mounts the volume `a_v`. `deploy` and `settled_host` return the worker on which
+//! `db` runs in the end. `kill` ends only the daemon of a worker, not the worker's tasks.
 
 use std::sync::Arc;
 
@@ -92,7 +95,7 @@ fn singleton_stays_on_a_node_that_returns() {
         settle(world).await;
         world.start(&home);
 
-        assert_eq!(settled_host(world).await, home, "it has waited for that node anyway");
+        assert_eq!(settled_host(world).await, home, "the singleton has waited for its node");
     });
 }
 
@@ -108,7 +111,8 @@ async fn remove_node(world: &DataWorld, id: &str, removal: Removal) -> Result<()
     let id = id.to_owned();
     let force = removal == Removal::Forced;
     let managers = node::ManagerStatuses::default();
-    world.write(move |tx| node::remove(tx, &id, force, &managers, Default::default())).await
+    let now = Default::default();
+    world.write(move |tx| node::remove(tx, &id, force, &managers, now)).await
 }
 
 #[test]

@@ -1,4 +1,7 @@
 //! Tasks and their local volumes.
+//!
+//! All services belong to the stack `a`, so `a_db.1` is the first slot of the service `db`. The
+//! keys of a service are its settings in a compose file.
 
 mod adoption;
 mod lost_nodes;
@@ -32,8 +35,8 @@ fn with_world(seed: u64, scenario: impl AsyncFnOnce(&mut DataWorld)) {
     simulate(async || scenario(&mut DataWorld::new(seed).await).await);
 }
 
-/// Returns a compose file whose services all mount [`VOLUME`]. Each is given by its name and its
-/// further keys.
+/// Returns a compose file whose services all mount [`VOLUME`]. Each pair has the name of a service
+/// and its further keys.
 fn file(services: &[(&str, &str)]) -> String {
     let mut text = "volumes: {v: }\nservices:\n".to_owned();
     for (name, keys) in services {
@@ -43,7 +46,7 @@ fn file(services: &[(&str, &str)]) -> String {
 }
 
 /// Returns the keys that constrain the node of a service by a comparison, such as `== w1`.
-fn node_id(comparison: &str) -> String {
+fn node_constraint(comparison: &str) -> String {
     format!("deploy: {{placement: {{constraints: [node.id {comparison}]}}}}")
 }
 
@@ -99,15 +102,16 @@ fn crash_leader(world: &DataWorld) {
     world.cluster.leading().expect("a manager leads").borrow_mut().crash(Crash::Power);
 }
 
-/// Returns the seeds of the runs with random faults. `SIM_DATA_SEEDS=500-999` selects others.
+/// Returns the seeds of the runs with random faults: 1 to 6, or a range from the environment, such
+/// as `SIM_DATA_SEEDS=500-999`.
 fn seeds() -> RangeInclusive<u64> {
     let Ok(range) = env::var("SIM_DATA_SEEDS") else { return 1..=6 };
     let (first, last) = range.split_once('-').expect("FIRST-LAST");
     first.parse().expect("a seed")..=last.parse().expect("a seed")
 }
 
-/// Each run checks the rows itself. The runs prove little unless the database has moved in one of
-/// them.
+/// `data::run` panics if its simulated database loses a row. Moves of the volumes are the main
+/// risk, so the database must also have changed its node in at least one run.
 #[test]
 fn no_row_is_lost_under_random_faults() {
     let mut has_moved = false;

@@ -1,4 +1,8 @@
 //! Tasks stay with their volumes, and return to them, without any setting.
+//!
+//! The service `db` is stored as `a_db`, has slots such as `a_db.1`, and mounts the volume `a_v`.
+//! `deploy` and `settled_host` return the worker on which the first slot runs in the end. `home` is
+//! the worker that has the data.
 
 use actors::orchestrator::rebalancer::logic::obstacle;
 use protocol::objects::{Task, TaskState};
@@ -6,7 +10,7 @@ use tests::data::{DataWorld, NODES};
 use tokio::sync::mpsc;
 
 use super::{
-    DEFAULTS, assert_no_complaints, bind_to, crash_leader, deploy, file, node_id, settle,
+    DEFAULTS, assert_no_complaints, bind_to, crash_leader, deploy, file, node_constraint, settle,
     settled_host, volume_calls, with_world,
 };
 use crate::assert_refused;
@@ -34,8 +38,8 @@ fn task_stays_without_any_setting_although_its_node_has_room_for_only_one() {
     });
 }
 
-/// Both updates must complete on `home`, although a start-first update finds no room there for a
-/// second task.
+/// Updates `db` stop-first and then start-first. Both updates must complete on `home`, although
+/// that node has no room for the second task that start-first asks for.
 async fn stays_in_updates_of_both_orders(world: &mut DataWorld, home: &str) {
     for (version, order) in [("v2", "stop-first"), ("v3", "start-first")] {
         assert_eq!(deploy_large(world, version, order).await, home);
@@ -47,8 +51,9 @@ async fn stays_in_updates_of_both_orders(world: &mut DataWorld, home: &str) {
     }
 }
 
-/// Lets the task crash again and again while a rival waits for its room. A service that is then
-/// removed and created again must still find its data on `home`.
+/// Lets the task of `db` crash again and again, while a rival service waits for the processors that
+/// `db` reserves on `home`. Then removes both services, and checks that a new `db` returns to
+/// `home`.
 async fn returns_after_crashes_and_its_removal(world: &mut DataWorld, home: &str) {
     let placement = format!("placement: {{constraints: [node.id == {home}]}}");
     let rival = format!("services: {{rival: {{image: x, deploy: {{{LARGE}, {placement}}}}}}}");
@@ -63,7 +68,8 @@ async fn returns_after_crashes_and_its_removal(world: &mut DataWorld, home: &str
     assert_eq!(deploy_large(world, "v4", "stop-first").await, home);
 }
 
-/// The new leader has not heard from `home` when the update begins, and must wait for that node.
+/// Updates `db` under a new leader that has not heard from `home` yet. The leader must wait for
+/// `home` instead of placing the new task away from its data.
 async fn stays_in_an_update_under_a_new_leader(world: &mut DataWorld, home: &str) {
     world.kill(home);
     crash_leader(world);
@@ -141,11 +147,11 @@ fn slots_keep_their_nodes_through_scaling_down_and_removal() {
     });
 }
 
-/// Sends `db` to a node, and lets that node reject the task. Its agent is stopped meanwhile,
-/// because it would start the task.
+/// Pins `db` to a node, and marks the new task as rejected, as the node's agent would. The real
+/// agent is stopped meanwhile, because it would start the task instead.
 async fn reject_task_on(world: &mut DataWorld, node: &str) {
     world.kill(node);
-    let pinned = node_id(&format!("== {node}"));
+    let pinned = node_constraint(&format!("== {node}"));
     world.apply(&file(&[("db", &pinned)])).await.expect("it is valid");
     world.watch(1).await;
 
@@ -161,7 +167,7 @@ async fn reject_task_on(world: &mut DataWorld, node: &str) {
 #[test]
 fn node_that_rejects_a_task_does_not_get_its_binding() {
     with_world(9, async |world| {
-        deploy(world, &[("db", &node_id("== w1"))]).await;
+        deploy(world, &[("db", &node_constraint("== w1"))]).await;
         reject_task_on(world, "w2").await;
 
         // A new service without constraints goes where the volume is bound.

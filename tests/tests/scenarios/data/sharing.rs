@@ -1,17 +1,21 @@
 //! Services that share volumes run on one node.
+//!
+//! The stack is `a`, so `a_web.1` is the first slot of `web`. All services that `deploy` creates
+//! are users of the volume `a_v`. `deploy` and `settled_host` return the worker on which `db` runs
+//! in the end. `home` is the worker on which the users have first written their data.
 
 use protocol::wire::node_spec::Availability;
 use tests::data::DataWorld;
 
 use super::{
     DEFAULTS, NOWHERE, REQUIRE, assert_complains, assert_no_complaints, bind_to, complaints,
-    deploy, node_id, settled_host, volume_calls, with_world,
+    deploy, node_constraint, settled_host, volume_calls, with_world,
 };
 
 #[test]
 fn users_of_one_volume_start_leave_and_return_together() {
     with_world(2, async |world| {
-        let users = [("db", DEFAULTS), ("web", DEFAULTS), ("cron", &node_id("!= w1"))];
+        let users = [("db", DEFAULTS), ("web", DEFAULTS), ("cron", &node_constraint("!= w1"))];
         let home = deploy(world, &users).await;
         assert_other_users_run_on(world, &home);
 
@@ -38,7 +42,8 @@ async fn drain_moves_all_users_and_warns_of_their_data(world: &mut DataWorld, ho
     assert_complains(world, &warning);
 }
 
-/// The copy on `home` can be selected only after the drain of that node has ended.
+/// Selects the copy of the volume that has stayed on the drained `home`, and checks that `db`
+/// returns there. The selection is refused until the drain has ended.
 async fn selecting_the_old_copy_brings_the_users_back(world: &mut DataWorld, home: &str) {
     assert!(volume_calls(world).use_copy(bind_to(home)).await.is_err(), "it is drained");
 
@@ -49,9 +54,10 @@ async fn selecting_the_old_copy_brings_the_users_back(world: &mut DataWorld, hom
     assert_no_complaints(world);
 }
 
-/// `home` is never `w1`, because the constraint of `cron` excludes that node.
+/// Adds a user of the volume that is pinned to `w1`, and checks that it runs there alone, with a
+/// warning. `home` is never `w1`, because the calling test keeps the user `cron` off that node.
 async fn user_that_is_pinned_elsewhere_gets_separate_data(world: &mut DataWorld, home: &str) {
-    let keys = format!("{REQUIRE}, {}", node_id("== w1"));
+    let keys = format!("{REQUIRE}, {}", node_constraint("== w1"));
     deploy(world, &[("apart", &keys)]).await;
 
     assert_other_users_run_on(world, home);
@@ -62,6 +68,8 @@ async fn user_that_is_pinned_elsewhere_gets_separate_data(world: &mut DataWorld,
 #[test]
 fn new_volumes_of_a_compose_project_begin_on_one_node_with_all_their_replicas() {
     with_world(1, async |world| {
+        // `swarmctl up` marks the services of a project with this option. `db` and `web` mount
+        // different volumes, so only the option brings them together.
         let of_project = "image: db, x-swarm: {container_options: share-volumes=a}";
         let db = format!("{{{of_project}, scale: 1, volumes: ['v:/v']}}");
         let web = format!("{{{of_project}, scale: 2, volumes: ['w:/v']}}");
