@@ -90,8 +90,8 @@ fn milliseconds(time: &str) -> f64 {
     }
 }
 
-/// Opens idle connections until there are [`IDLE_CONNECTIONS_MAX`] or one fails. The limit on open
-/// files is raised for them.
+/// Opens idle connections until there are [`IDLE_CONNECTIONS_MAX`] or a connection fails. First
+/// raises this process's limit on open files, because each connection needs a descriptor.
 pub(crate) fn idle_connections(port: u16, root: CertificateDer<'_>) -> Vec<TcpStream> {
     let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE).expect("a limit");
     setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit).expect("it is the hard limit");
@@ -104,8 +104,8 @@ pub(crate) fn idle_connections(port: u16, root: CertificateDer<'_>) -> Vec<TcpSt
     (0..IDLE_CONNECTIONS_MAX).map_while(|_| open_and_use(port, config.clone()).ok()).collect()
 }
 
-/// Opens a connection and makes one request, so that the proxy holds for it what it holds for a
-/// real client.
+/// Opens a TLS connection and makes one request, so that the proxy allocates as much memory for the
+/// connection as for a real client. Returns the socket, which keeps the connection open.
 fn open_and_use(port: u16, config: Arc<ClientConfig>) -> anyhow::Result<TcpStream> {
     let tls = ClientConnection::new(config, "localhost".try_into()?)?;
     let socket = TcpStream::connect(("127.0.0.1", port))?;

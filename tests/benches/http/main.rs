@@ -69,6 +69,7 @@ fn measure_idle_memory(folder: &Path, daemon: &Server, certificate: CertificateD
 
 /// Measures our proxy again with 1,000 routes, which shows whether finding a route gets slower.
 fn measure_many_routes(folder: &Path) {
+    // `web` has one route already. All routes lead to nginx, which listens on port 18000.
     let flags = (1..1000).map(|number| format!(" --http-add h{number}.localhost:18000"));
     run(folder, &format!("swarmctl service update web{}", String::from_iter(flags)));
     // The routes have to reach the proxy.

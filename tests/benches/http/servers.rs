@@ -126,9 +126,10 @@ pub(crate) fn write_files(folder: &Path) -> CertificateDer<'static> {
 }
 
 /// Waits for the daemon, and starts nginx as the service `web`, because our proxy routes only to
-/// tasks. The other proxies use the same process.
+/// tasks. The other proxies forward to the same nginx.
 pub(crate) fn deploy_backend(folder: &Path) {
     run(folder, "timeout 60 sh -c 'until swarmctl cluster inspect default; do sleep 1; done'");
+    // 18080 is the port for plain HTTP, which the benchmark does not use.
     run(folder, &format!("swarmctl cluster update default --http-ports 18080,{}", SWARM.port));
     run(folder, "swarmctl secret create pem <pem");
 
@@ -144,8 +145,9 @@ pub(crate) fn run(folder: &Path, line: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into()
 }
 
-/// Prepares a command line that finds our binaries and the daemon in `folder`. The program replaces
-/// the shell, so that killing the child ends the program.
+/// Prepares a shell command that runs in `folder`, with our binaries on its `PATH` and with
+/// `swarmctl` pointed at the daemon there. `exec` replaces the shell with the program, so that
+/// killing the child ends the program.
 fn shell(folder: &Path, line: &str) -> Command {
     let binaries = binary().with_file_name("");
     let path = format!("{}:{}", binaries.display(), env::var("PATH").unwrap_or_default());

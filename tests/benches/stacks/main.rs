@@ -65,7 +65,7 @@ fn time_deployment(daemon: &Swarmd, file: &str) -> f64 {
 /// Creates and then updates a stack on a new manager.
 fn measure_once(services: u32) -> DeployTimes {
     let daemon = Swarmd::start();
-    // An earlier write keeps the start of the manager out of the measurement.
+    // Waits until the manager accepts some write, so that its start is not part of the measurement.
     let accepts_writes =
         (0..ATTEMPTS_MAX).any(|_| swarmctl(&daemon, "network create --name first"));
     assert!(accepts_writes, "the manager leads");
@@ -89,8 +89,8 @@ fn median(mut values: Vec<f64>) -> f64 {
     values[values.len() / 2]
 }
 
-/// Prints the seconds for both stacks. Their ratio shows whether the time grows faster than the
-/// stack.
+/// Prints the seconds for the small and the large stack. The ratio of the two times shows whether
+/// the time grows faster than the number of services.
 #[expect(clippy::print_stdout, reason = "it prints what it measured")]
 fn print_comparison(what: &str, small: f64, large: f64) {
     let ratio = large / small;

@@ -39,8 +39,8 @@ const FILE: &str = "name: app\n\
 /// A command that builds and starts the project.
 struct Tool {
     command: &'static str,
-    /// The host whose engine builds the image. It is no node, and no tool profits from the cache of
-    /// the other.
+    /// The host whose engine builds the image. Each tool has its own host outside the cluster, so
+    /// that neither tool profits from the other's build cache.
     builder: usize,
 }
 
@@ -70,8 +70,8 @@ fn daemon_file(hosts: &Hosts, host: usize, name: &str) -> PathBuf {
     daemon_socket.with_file_name(name)
 }
 
-/// Runs a script in the project folder, with our binaries, the manager, and the engine of
-/// `builder`.
+/// Runs a script in the project folder, and panics if it fails. In the script, `swarmctl` talks to
+/// the manager, and Docker clients talk to the engine on the host `builder`.
 fn run(hosts: &Hosts, builder: usize, folder: &Path, script: &str) {
     let binaries = binary().with_file_name("");
     let path = format!("{}:{}", binaries.display(), env::var("PATH").unwrap_or_default());
@@ -97,8 +97,9 @@ fn create_project(hosts: &Hosts, folder: &Path) {
     run(hosts, SWARMCTL.builder, folder, "head -c 50M /dev/urandom >base");
 }
 
-/// Returns the seconds from an edit until the last container of the new version has started. The
-/// engines tell that time, however long a tool waits afterwards.
+/// Edits the project's file `line`, deploys with a tool, and returns the seconds until the last new
+/// container has started. The start times come from the engines' events, so the time that a tool
+/// waits after the start does not count.
 fn time_edit(hosts: &Hosts, folder: &Path, tool: &Tool) -> f64 {
     let edited_at = unix_time();
     run(hosts, tool.builder, folder, &format!("echo {edited_at} >line; {}", tool.command));
@@ -106,6 +107,7 @@ fn time_edit(hosts: &Hosts, folder: &Path, tool: &Tool) -> f64 {
     let period = format!("--since {edited_at} --until {}", unix_time());
     let list_starts = format!("events {period} --filter event=start --format {{{{.TimeNano}}}}");
     let last_start_on = |host| hosts.docker(host, &list_starts).lines().last()?.parse().ok();
+    // The range covers the nodes, which come first, and the builder, where Compose runs containers.
     let last_start = (0..=tool.builder).filter_map(last_start_on).max();
 
     Duration::from_nanos(last_start.expect("a container has started")).as_secs_f64() - edited_at
@@ -133,6 +135,7 @@ fn compare_edits(hosts: &Hosts, folder: &Path) {
 
 /// Returns the most memory that the `swarmd` on a host has had, as the kernel prints it.
 fn peak_memory(hosts: &Hosts, host: usize) -> Option<String> {
+    // The daemon's lock file contains its process ID.
     let pid = fs::read_to_string(daemon_file(hosts, host, "state/swarmd.lock")).ok()?;
     let status = fs::read_to_string(format!("/proc/{}/status", pid.trim())).ok()?;
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
@@ -152,7 +155,7 @@ fn measure_large_image(hosts: &Hosts, folder: &Path) {
     let seconds = time_edit(hosts, folder, &SWARMCTL);
 
     let peaks_after = peaks();
-    // A node that was down meanwhile has another version.
+    // The list has each node's version in the store, which changes if the node is ever marked down.
     let stayed_ready = list_nodes() == nodes_before;
     println!(
         "2 GiB: {seconds:.0} s; peak memory {peaks_before:?} before, {peaks_after:?} after; \
@@ -165,7 +168,8 @@ fn main() {
     let folder = tempfile::tempdir().expect("a folder");
     create_project(&hosts, folder.path());
 
-    // From its next heartbeat on, a node that stalls for 3 s is down.
+    // With this period, a node that stalls for 3 s is marked down. Nodes learn the period at their
+    // next heartbeat, so the pause outlasts the default period of 5 s.
     hosts.swarmctl("cluster update default --heartbeatperiod 1s");
     sleep(Duration::from_secs(6));
 

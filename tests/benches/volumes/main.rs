@@ -63,13 +63,13 @@ fn seconds<T>(work: impl FnOnce() -> T) -> f64 {
     (now() - began).as_secs_f64()
 }
 
-/// Starts a worker with the token and the address that the manager prints, and waits until it is
-/// ready.
+/// Starts a worker that joins the manager's cluster, and waits until the worker is ready.
 fn join_worker(manager: &Swarmd, hostname: &str) -> Swarmd {
     let invitation = swarmctl_until(manager, "cluster join-token worker", "SWMTKN");
     let word_with = |prefix| {
         invitation.split_whitespace().find(|word| word.starts_with(prefix)).expect("it is printed")
     };
+    // In the printed join command, the token begins with `SWMTKN`, and the address is on loopback.
     let flags = ["--join-token", word_with("SWMTKN"), "--join-addr", word_with("127.")];
 
     let worker = Swarmd::named(hostname, &flags);
@@ -77,8 +77,8 @@ fn join_worker(manager: &Swarmd, hostname: &str) -> Swarmd {
     worker
 }
 
-/// Fills a volume with a script, and prints how long its move takes. A local copy with `tar` shows
-/// what the disk allows.
+/// Fills a volume on the source worker `a` with the script `fill`, and prints how long the volume's
+/// move to the worker `b` takes. A local copy with `tar` shows what speed the disk allows.
 fn compare_with_tar(daemons: &Daemons, name: &str, fill: &str) {
     let Daemons { manager, source, target } = daemons;
     let folder = source.folder().join("state/volumes").join(name);
@@ -102,7 +102,8 @@ fn main() {
     let target = join_worker(&manager, "b");
     let daemons = Daemons { source, target, manager };
 
-    // From its next heartbeat on, a node that stalls for 3 s is down, which changes its version.
+    // With this period, a node that stalls for 3 s is marked down, which changes its version in the
+    // node list. Nodes learn the period at their next heartbeat, about 5 s later at most.
     swarmctl(&daemons.manager, "cluster update default --heartbeatperiod 1s");
     sleep(Duration::from_secs(6));
     let list_nodes = || swarmctl_until(&daemons.manager, "node ls --format json", "READY");

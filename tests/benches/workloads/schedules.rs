@@ -21,8 +21,8 @@ const LEAD_SECONDS: u64 = 10;
 /// The positions of a process's user time and system time in `/proc/PID/stat`.
 const PROCESSOR_TIME_FIELDS: [usize; 2] = [13, 14];
 
-/// Prints both measurements. The only node is paused, so that no task runs and only the leader
-/// works.
+/// Prints what waiting schedules cost, and how late jobs start that are due together. The only node
+/// is paused, so that no task runs and only the leader's work is measured.
 pub(crate) async fn measure() {
     let daemon = Swarmd::named("m", &[]);
     swarmctl(&daemon, "node pause m");
@@ -70,6 +70,7 @@ async fn leader_time(daemon: &Swarmd) -> i64 {
 async fn create_jobs(daemon: &Swarmd, count: u32, cron: &str) {
     let client = daemon.client().await;
     let create = async |number| {
+        // `count` is part of the name, so that the batches of the two measurements do not collide.
         let mut request = service(format!("s{count}-{number}"));
         let spec = request.spec.get_or_insert_default();
         spec.mode = Some(Mode::Replicated(ReplicatedService { replicas: 1 }));

@@ -21,8 +21,8 @@ const ROUNDS: usize = 11;
 /// The arguments with which `swarmd` runs a small HTTP server.
 const SERVER_ARGUMENTS: &str = "sample-http --slot 1 --host a";
 
-/// Prints the median times of the first response. The two kinds take turns, so that other work on
-/// the machine slows both.
+/// Prints the median time to the first response, for a service that is scaled to zero and for its
+/// program alone. The two measurements take turns, so that other work on the machine slows both.
 pub(crate) async fn measure() {
     let daemon = Swarmd::start();
     let http_port = free_port();
@@ -78,8 +78,8 @@ fn time_program_alone(host: &str) -> Duration {
     elapsed
 }
 
-/// Sends a request as soon as a port is open, and waits for the status 200. It retries without a
-/// pause, which would count as waiting time.
+/// Sends a request as soon as a port is open, and waits for the status 200. Connecting is retried
+/// without a pause, because a pause would add to the measured time.
 fn get(port: u16, host: &str) {
     let mut stream = loop {
         if let Ok(stream) = TcpStream::connect(("127.0.0.1", port)) {
