@@ -78,8 +78,8 @@ pub fn update(
     Ok(transaction.update(cluster)?)
 }
 
-/// Copies the settings that a new spec omits, so that a client which does not know them does not
-/// change them.
+/// Copies each setting that the new spec omits from the stored spec, so that an older client does not reset the
+/// settings that it does not know.
 fn keep_omitted_settings(stored: &ClusterSpec, spec: &mut ClusterSpec) {
     spec.exec = spec.exec.or(stored.exec);
     spec.task_docker_api = spec.task_docker_api.or(stored.task_docker_api);
@@ -91,7 +91,8 @@ fn keep_omitted_settings(stored: &ClusterSpec, spec: &mut ClusterSpec) {
     }
 }
 
-/// Refuses to encrypt all networks while a container would lose a network, or keep it in plain
+/// Refuses to turn on the encryption of all networks while a node with containers in unencrypted overlay networks
+/// cannot follow. A node that cannot encrypt would lose these networks, and a node that is down may keep sending plain
 /// text.
 fn check_encryption(view: &View) -> Result<(), Error> {
     for node in view.nodes() {

@@ -1,4 +1,7 @@
-//! Keeps a setting and a manager that would lose it out of one cluster.
+//! Refuses a setting while a manager is too old for it, and refuses a new manager that is too old for a setting in use.
+//!
+//! A manager drops the fields of a spec that its release does not know. Each node therefore reports its *features*: the
+//! names of what it supports. A *gated* setting needs the feature with the same name.
 
 use actors_state::store::View;
 use protocol::{
@@ -30,7 +33,7 @@ pub(crate) fn manager_without<'v>(view: &'v View, feature: &str) -> Option<&'v N
     })
 }
 
-/// Refuses to add a setting to a spec while a manager lacks its feature, and would lose it.
+/// Refuses to add a setting to a spec while a manager lacks the feature for that setting, and would drop the setting.
 pub(super) fn check_settings<S>(
     view: &View,
     table: &[Setting<S>],

@@ -32,6 +32,7 @@ pub(super) fn check_service(
 
     let others = || all_specs(view).filter(|other| other.name() != spec.name());
     let proxy_ports = settings(view).port_numbers();
+    // The HTTP proxy needs its ports only while some service has a route. That service may be this one.
     if let Some(port) = published_proxy_port(spec, &proxy_ports)
         && let Some(routed) = others().chain([spec]).find(|candidate| !candidate.http.is_empty())
     {
@@ -182,8 +183,9 @@ impl<'s> RouteClaims<'s> {
         self.by_host_and_path.insert((&route.host, &route.path), RouteClaim { service, route })
     }
 
-    /// Returns the claim to the path of a host that sorts first.
+    /// Returns the first claim for a host. Any claim shows the TLS setting of the host, because all its routes agree.
     fn first_of_host(&self, host: &'s str) -> Option<&RouteClaim<'s>> {
+        // The empty path sorts before all other paths of the host.
         let (_, claim) = self.by_host_and_path.range((host, "")..).next()?;
         (claim.route.host == host).then_some(claim)
     }

@@ -168,8 +168,8 @@ fn check_demotion(view: &View, node: &Node, managers: &ManagerStatuses) -> Resul
     Ok(())
 }
 
-/// Rejects the demotion of a manager until a majority of the remaining managers have each image
-/// that it holds. An unreachable manager can go at once, because the others cannot copy from it.
+/// Rejects the demotion of manager `id` until each of its images is also on a majority of the remaining managers. An
+/// unreachable manager can be demoted at once: no copy could be fetched from it, so waiting would not help.
 pub fn check_image_copies(
     view: &View,
     id: &NodeId,
@@ -203,8 +203,8 @@ pub fn check_image_copies(
     Ok(())
 }
 
-/// Rejects the removal of a node that may still run a singleton, because the replacement of that
-/// task would then start beside it (DATA-3).
+/// Rejects the removal of a node that may still run a singleton, a task that must never run twice at once. After the
+/// removal, a replacement would start while the old task may still run (DATA-3).
 fn check_no_live_singleton(view: &View, id: &NodeId) -> Result<(), Error> {
     match view.tasks_on_node(id).find(|task| is_live(task) && is_singleton(view, task)) {
         Some(task) => Err(Error::FailedPrecondition(waiting_for(view, task))),

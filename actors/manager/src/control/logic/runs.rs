@@ -1,4 +1,6 @@
-//! The requests of operators for runs.
+//! Starts and stops runs at the request of operators.
+//!
+//! A *run* is one execution of a job. A *one-off job* is a copy of a service, its *source*, that runs a single command.
 
 use std::ops::RangeInclusive;
 
@@ -54,7 +56,8 @@ pub fn start(
     if is_repeated && !injected_bug!(RequestRepeated) {
         return Ok(());
     }
-    // The rights of the caller were checked for this version.
+    // The rights of the caller were checked against the service as of `service_version`, and may not cover a newer
+    // spec.
     if source.meta.version != request.service_version {
         return Err(store::Error::OutOfSequence.into());
     }
@@ -83,8 +86,8 @@ fn check_request_id(id: &str) -> Result<(), Error> {
     Err(Error::invalid("the ID of a request must have 8 to 32 lower-case letters and digits"))
 }
 
-/// Checks a request without a command. It runs a scheduled job itself, not a copy, so it can
-/// override nothing.
+/// Checks that a request without a command names a scheduled job and overrides nothing. Such a request runs the stored
+/// job itself, so there is no copy of the spec that could take overrides.
 fn check_can_run_without_command(source: &Service, request: &StartRunRequest) -> Result<(), Error> {
     let has_overrides =
         !request.image.is_empty() || !request.entrypoint.is_empty() || !request.env.is_empty();
@@ -143,6 +146,7 @@ fn check_one_off_limits(view: &View, source: &Service) -> Result<(), Error> {
         .filter_map(|service| service.runs())
         .filter(|runs| runs.source_id == source.id.as_str())
         .collect();
+    // A one-off job has a single run, so the job is active until it has a result.
     let active = one_offs.iter().filter(|runs| runs.results.is_empty()).count();
 
     if one_offs.len() >= JOBS_MAX || active >= ACTIVE_MAX {
@@ -159,6 +163,7 @@ pub fn stop(tx: &mut Transaction, request: &StopRunRequest, now: Timestamp) -> R
     let mut job = Service::clone(service::get(tx, &request.service_id)?);
     let names_run = !request.request_id.is_empty();
 
+    // A run that is named by its request ID need not have started yet.
     let may_have_run = job.runs().is_some_and(|runs| names_run || runs.active.is_some());
     if !may_have_run {
         return Err(Error::FailedPrecondition(format!("service {} has no active run", job.name())));

@@ -173,12 +173,14 @@ fn with_new_spec(
 
     let mut service = stored.clone();
     service.meta.version = version;
+    // A new update begins, unless the new spec only adjusts an unfinished update, as scaling does.
     if !continues_update(stored, &new) {
         service.update_iteration = next_iteration(&service);
         service.update_status = None;
     }
 
-    // No rollback may lead to the spec of an amended update, or to one that only canaries have had.
+    // The replaced spec normally becomes the target of rollbacks. It does not if it is unproven: the new spec only
+    // amends its unfinished update, or only canaries have run it.
     let has_canaries = matches!(stored.rollout_phase(), RolloutPhase::Trial(_));
     let keeps_previous_spec = amends_update(stored, &new) || has_canaries;
     if !keeps_previous_spec {
@@ -187,7 +189,7 @@ fn with_new_spec(
     } else if stored.spec.mode != new.mode
         && let Some(previous) = &mut service.previous_spec
     {
-        // A rollback of the update does not undo the scaling.
+        // The previous spec gets the new number of replicas too, so that a rollback does not undo the scaling.
         Arc::make_mut(previous).mode = new.mode;
     }
 
@@ -209,6 +211,7 @@ fn with_earlier_spec(
     service.update_iteration = next_iteration(&service);
 
     let has_canaries = matches!(stored.rollout_phase(), RolloutPhase::Trial(_));
+    // `roll_back` swaps the spec with the previous spec, so the stable spec is put in that place first.
     if has_canaries && let Some((stable_version, stable)) = rollback_target(stored) {
         service.previous_spec = Some(stable.into());
         service.previous_spec_version = Some(stable_version);

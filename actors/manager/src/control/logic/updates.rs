@@ -111,7 +111,8 @@ pub fn resume(transaction: &mut Transaction, id: &str, now: Timestamp) -> Result
     Ok(transaction.update(service)?)
 }
 
-/// Accepts the canaries of a service for an operator, so that the update goes on to all tasks.
+/// Answers `swarmctl service promote`: accepts the canaries, which are the tasks that try the new spec, so that the
+/// update goes on to all tasks.
 pub fn promote(
     transaction: &mut Transaction,
     request: &PromoteRequest,

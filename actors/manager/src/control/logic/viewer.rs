@@ -110,7 +110,7 @@ impl Redact for wire::VolumeAccessMode {
     }
 }
 
-/// Removes the cause from the error of a task, because it can quote confidential values.
+/// Removes the cause from the error of a task, because the cause can quote confidential values.
 pub fn redact_error(error: &mut String) {
     error.truncate(protocol::reason::without_cause(error).len());
 }

@@ -1,4 +1,7 @@
 //! Says where tasks do not have the data that their spec suggests, and what to do.
+//!
+//! A *user* of a volume is a slot (such as `db.1`) or a job that mounts the volume. A volume can have a *copy* on
+//! several nodes; new users go to the *main* copy, which the binding `MAIN` names.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,7 +28,7 @@ const WARNINGS_MAX: usize = 10;
 const COMPARED_MAX: usize = 4 * WARNINGS_MAX;
 
 /// Returns the tasks of a service that should run and have local volumes, each with its user.
-fn users<'v>(
+fn tasks_with_users<'v>(
     view: &'v View,
     service: &Service,
 ) -> impl Iterator<Item = (&'v Arc<Task>, VolumeUser)> {
@@ -48,7 +51,7 @@ fn users<'v>(
 
 /// Returns the warning for the first task of a service that has started without its data.
 pub fn first_left_behind(view: &View, service: &Service) -> Option<String> {
-    users(view, service).find_map(|(_, user)| {
+    tasks_with_users(view, service).find_map(|(_, user)| {
         user.volumes.iter().find_map(|volume| left_behind(view, &user, &volume.name))
     })
 }
@@ -57,15 +60,15 @@ pub fn first_left_behind(view: &View, service: &Service) -> Option<String> {
 pub fn of_service(view: &View, service: &Service) -> Vec<String> {
     let mut seen = BTreeSet::new();
 
-    users(view, service)
+    tasks_with_users(view, service)
         .flat_map(|(task, user)| of_task(view, task, &user))
         .filter(|warning| seen.insert(warning.clone()))
         .take(WARNINGS_MAX)
         .collect()
 }
 
-/// Returns the warnings about each volume of a task: its data was not found for certain, is on
-/// another node, or is on a node that cannot run the task.
+/// Returns the warnings about each volume of a task: it is unclear which copy has the data, the data is on another
+/// node, or the node with the data cannot run the task.
 fn of_task(view: &View, task: &Task, user: &VolumeUser) -> Vec<String> {
     let mut warnings = Vec::new();
     for volume in &user.volumes {
@@ -152,7 +155,8 @@ pub fn of_drain(view: &View, task: &Task) -> Option<String> {
     Some(consequence_of_leaving(view, &user, &volume.name, task.node_id.as_str()))
 }
 
-/// Says what happens if a user must leave the node with its data: it starts empty, or it waits.
+/// Says what happens if a user must leave the node that has its data: the task starts elsewhere with an empty volume,
+/// or waits if it requires the data.
 fn consequence_of_leaving(view: &View, user: &VolumeUser, volume: &str, node_id: &str) -> String {
     let name = &user.name;
     let node = view.node_name(node_id);
@@ -169,8 +173,8 @@ fn consequence_of_leaving(view: &View, user: &VolumeUser, volume: &str, node_id:
     )
 }
 
-/// Suggests `sticky: require` for a single replica that nothing keeps with its data, unless the
-/// operator has chosen a value.
+/// Suggests `sticky: require` for a service whose only replica could move away from its data. There is no hint if the
+/// operator has set `sticky` to any value.
 pub fn hint(view: &View, service: &Arc<Service>) -> Option<String> {
     let user = VolumeUser::in_slot(view, service, 1)?;
     let spec = service.task_spec()?;
@@ -202,8 +206,8 @@ fn is_pinned(view: &View, spec: &TaskSpec, constraints: &[String]) -> bool {
     names_node || allowed_nodes.count() == 1
 }
 
-/// Returns the volumes that the first nodes of a service should have according to its spec. The
-/// caller compares them with those that exist, through [`other_options`].
+/// Returns the volumes, with their driver options, that the spec of a service defines on the nodes of its tasks. The
+/// list is limited, because the caller asks a node for each volume, and passes the answer to [`other_options`].
 pub fn defined_volumes(view: &View, service: &Service) -> Vec<LocalVolume> {
     let Some(container) = service.spec.container() else { return Vec::new() };
 
@@ -224,8 +228,9 @@ pub fn defined_volumes(view: &View, service: &Service) -> Vec<LocalVolume> {
     defined
 }
 
-/// Returns the driver that a service defines for a mount: the default one if the last update has
-/// removed the driver. A volume without a driver in both specs is defined outside the service.
+/// Returns the volume driver that a service defines for a mount. If only the previous spec names a driver, the update
+/// has asked for the default driver. Returns `None` if neither spec names a driver: the volume is then defined outside
+/// the service, and there is nothing to compare.
 fn defined_driver(service: &Service, mount: &Mount) -> Option<Driver> {
     let driver_of = |mount: &Mount| mount.volume_options.as_ref()?.driver_config.clone();
     if let Some(driver) = driver_of(mount) {

@@ -1,4 +1,7 @@
 //! Which services can have a schedule, canaries and autoscaling, and what a write does with them.
+//!
+//! *Canaries* are tasks that try a new spec beside the old tasks; the service is *on trial* meanwhile. A service
+//! *sleeps* while it is autoscaled to zero replicas.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -49,6 +52,7 @@ fn check_room_for_canary(spec: &ServiceSpec, task: &TaskSpec) -> Result<(), Erro
         .ports()
         .iter()
         .any(|port| port.publish_mode() == PublishMode::Host && port.published_port != 0);
+    // A local volume ties the canary to the node of the old task, so that node must have room for both tasks.
     let fills_node = is_one_per_node || has_fixed_host_port;
     let fills_node_of_volume = fills_node && task.binding_mounts().next().is_some();
 
@@ -95,7 +99,8 @@ fn check_canary_data(view: &View, service: &Service, task: &TaskSpec) -> Result<
         return Ok(());
     }
 
-    // A setting of the cluster can require the volumes, too. The user of a slot accounts for it.
+    // The cluster setting `require_volumes` can act like `sticky: require`. `is_required` includes that setting, and
+    // slot 1 stands for all slots.
     let first_slot = || VolumeUser::in_slot(view, &Arc::new(service.clone()), 1);
     let requires_data =
         task.sticky() == Sticky::Require || first_slot().is_some_and(|user| user.is_required);
@@ -135,6 +140,7 @@ fn check_autoscaling(spec: &ServiceSpec) -> Result<(), Error> {
     let Some(rules) = spec.autoscale_rules() else { return Ok(()) };
 
     let has_target = rules.cpu.is_some() || rules.memory.is_some() || rules.requests.is_some();
+    // The range 0-1 needs no target, because the arrival of requests alone decides whether a task runs.
     let only_sleeps_and_wakes = rules.min == 0 && rules.max == 1;
     if !has_target && !only_sleeps_and_wakes {
         return Err(Error::invalid(
@@ -200,7 +206,8 @@ pub(super) fn check_new_schedule(
     Ok(())
 }
 
-/// Refuses to start canaries if that would take traffic from the tasks that have it.
+/// Refuses an update that starts canaries, in two cases: the last blue/green update still keeps its old tasks, or the
+/// new spec changes the ports or drops network names through which clients reach the old tasks.
 pub(super) fn check_trial(old: &Service, new: &Service) -> Result<(), Error> {
     let starts_trial = matches!(new.rollout_phase(), RolloutPhase::Trial(_))
         && old.update_iteration != new.update_iteration;
@@ -289,7 +296,8 @@ pub(super) fn notes(service: &Service) -> Vec<String> {
     notes
 }
 
-/// Refuses to update a one-off job, or to make another job from it: it exists for a single run.
+/// Fails for a one-off job. Such a job exists for a single run, so it can be neither updated nor copied for another
+/// run.
 pub(super) fn check_not_one_off(service: &Service) -> Result<(), Error> {
     if service.runs().is_some_and(|runs| runs.is_one_off()) {
         return Err(Error::FailedPrecondition(format!(

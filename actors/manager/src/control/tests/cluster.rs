@@ -297,6 +297,7 @@ fn encryption_ends_only_on_request() {
 #[test]
 fn encryption_is_refused_while_a_node_that_cannot_encrypt_has_containers_in_networks() {
     let node_without_key = wire::Node { id: "n".into(), ..Default::default() };
+    // A network without a driver counts as an overlay network, and is not encrypted.
     let network = Some(wire::Network::default());
     let running = wire::TaskStatus { state: wire::TaskState::Running.into(), ..Default::default() };
     let task = wire::Task {

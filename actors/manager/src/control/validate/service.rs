@@ -27,13 +27,15 @@ pub struct ValidService {
 }
 
 impl ValidService {
-    /// Accepts a spec from a revision of a stack, because it was checked before it was stored.
+    /// Wraps a spec from a revision of a stack without checks, because the spec was checked when the revision was
+    /// stored.
     pub(crate) fn checked_before(spec: ServiceSpec) -> Self {
         Self { spec: Arc::new(spec), is_restored: false }
     }
 
-    /// Completes the spec with the settings in its labels, and with those of the stored service
-    /// `id` that a client of this level cannot know. The settings are then checked again.
+    /// Completes the spec, and checks its settings again. Settings that are given as labels become fields. `level` says
+    /// which settings the client knows; newer settings are copied from the stored service `id`, so that an older client
+    /// does not reset them.
     pub fn with_settings(mut self, view: &View, id: &str, level: u32) -> Result<Self, Error> {
         let stored = view.service(&id.into()).map(|service| &*service.spec);
         settings::resolve(stored, Arc::make_mut(&mut self.spec), level).map_err(Error::invalid)?;

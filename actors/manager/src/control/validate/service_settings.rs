@@ -32,8 +32,8 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<(), Error> {
     check_routes(spec)
 }
 
-/// Checks that each TLS secret of the routes holds a certificate. A secret that the stored service
-/// names already passes, so that a bad version of it does not block other changes.
+/// Checks that each TLS secret of the routes holds a certificate. Secrets that the stored service already uses are
+/// exempt, so that a bad new version of such a secret does not block other changes to the service.
 pub(super) fn check_certificates(view: &View, spec: &ServiceSpec) -> Result<(), Error> {
     let stored = view.service_named(spec.name());
     let stored_routes = stored.map(|service| service.spec.http.as_slice()).unwrap_or_default();
@@ -82,7 +82,8 @@ fn has_start_first_order(spec: &ServiceSpec) -> bool {
     configs.any(|config| config.order() == UpdateOrder::StartFirst)
 }
 
-/// Refuses an image that has the prefix of the cluster's own images, but not their form.
+/// Refuses an image name that begins with `swarm.invalid/`, as the cluster's own images do, but does not continue with
+/// a valid `NAME[:TAG][@DIGEST]`.
 fn check_cluster_image(image: &str) -> Result<(), Error> {
     if image.starts_with(cluster_image::PREFIX) && cluster_image::reference(image).is_none() {
         return Err(Error::invalid(
