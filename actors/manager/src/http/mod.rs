@@ -1,5 +1,7 @@
 //! The certificates of HTTP routes: the leader's loop that orders and renews them, and what
 //! operators see of routes.
+//!
+//! A *step* is one action for the certificate of a host, such as an order. A *plan* selects the steps that are due.
 
 mod logic;
 pub mod overview;
@@ -81,8 +83,8 @@ impl CertificateKeeper {
         }
     }
 
-    /// Runs a step in the background. A plan follows it, because other steps may wait for its
-    /// place.
+    /// Runs a step in the background, and plans again when the step ends: the number of running steps is limited, so
+    /// other steps may be waiting.
     fn start_step(&mut self, host: String, step: CertificateStep, ctx: &mut Context<Self>) {
         self.running.insert(host.clone(), step);
 

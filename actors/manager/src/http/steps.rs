@@ -1,5 +1,7 @@
-//! Carries out the steps for certificates. Each commits what a new leader needs before it calls the
-//! authority.
+//! Signs, orders and removes the certificates of hosts; each such action is a *step*. Before a step calls the ACME
+//! authority, it commits what a new leader would need to continue.
+//!
+//! The *local authority* is the cluster's own signer for hosts, which browsers do not trust.
 
 use std::{rc::Rc, sync::Arc, time::Duration};
 
@@ -57,8 +59,8 @@ impl StepRunner {
         self.clock.now().seconds
     }
 
-    /// Runs a step. If its result is not stored, the step stays due, so a pause prevents a busy
-    /// loop.
+    /// Runs a step, and pauses if the step fails. A failed step has stored no result and is still due, so without the
+    /// pause it would repeat in a busy loop.
     pub(super) async fn run(self: Rc<Self>, host: String, step: CertificateStep) {
         let result = match step {
             CertificateStep::SignLocally => self.sign_locally(&host).await,
@@ -202,7 +204,7 @@ impl StepRunner {
         Ok(())
     }
 
-    /// Takes the stored order of a host, or else a new one, to its certificate.
+    /// Completes the open order of a host, or a new order if there is none, and returns the certificate.
     async fn obtain_certificate(
         &self,
         account: &mut KeyedAccount,
@@ -215,7 +217,8 @@ impl StepRunner {
             None => self.create_order(account, host, &stored).await?,
         };
 
-        // The authority may call any proxy, but one silent node must not block the order.
+        // The authority may validate the host through any proxy, so all proxies should have the challenge first. The
+        // timeout keeps one silent node from blocking the order. An empty challenge means that no proof is needed.
         if !order.challenge.is_empty() {
             timeout(CHALLENGE_TIMEOUT, self.await_proxies(&order.challenge)).await.ok();
         }
@@ -223,7 +226,8 @@ impl StepRunner {
         self.authorities.complete(&account.acme, host, &order).await
     }
 
-    /// Creates an order and stores it. The order is counted first, because the answer may be lost.
+    /// Creates an order and stores it. The order is counted against the rate limit before the call, because the
+    /// authority counts it even if the answer is lost.
     async fn create_order(
         &self,
         account: &KeyedAccount,
@@ -232,7 +236,8 @@ impl StepRunner {
     ) -> Result<AcmeOrder, AcmeError> {
         self.change(&account.key, record_order).await?;
 
-        // HTTP-01 and TLS-ALPN-01 take turns, so that one reachable port is enough.
+        // Attempts alternate between the challenges HTTP-01 (port 80) and TLS-ALPN-01 (port 443), so that one reachable
+        // port is enough.
         let is_alpn = stored.attempts.is_multiple_of(2);
         let is_renewal = stored.issuer == account.acme.directory;
         let replaces = is_renewal.then_some(stored.pem.as_str());

@@ -115,6 +115,7 @@ fn wildcards_and_localhost_are_never_ordered() {
     }
 }
 
+/// An ACME certificate stays until it expires, and a local certificate until an hour after its back-off has ended.
 #[test]
 fn certificate_without_a_route_stays_while_it_could_save_an_order() {
     for (case, stored, expected) in [
@@ -147,6 +148,8 @@ fn host_with_a_running_step_gets_no_second_one() {
     assert_eq!(inputs.started_hosts(), ["idle"]);
 }
 
+/// Host `a` has no certificate and needs `SignLocally`. Hosts `b` and `c` each need an `Order`, which calls the
+/// authority.
 #[test]
 fn calls_and_local_steps_have_separate_limits() {
     let mut inputs = PlanInputs::new()
@@ -169,6 +172,7 @@ fn calls_and_local_steps_have_separate_limits() {
 fn account_at_its_rate_limit_only_resumes_orders() {
     let open = HostCertificate { order: Some(AcmeOrder::default()), ..local() };
     let mut inputs = PlanInputs::new().with_route("new", local()).with_route("open", open);
+    // 300 orders within three hours are the limit of Let's Encrypt, and more than `ORDERS_MAX` in `account.rs`.
     let account = HttpIssuer { orders: vec![NOW - HOUR; 300], ..Default::default() };
     inputs.store.put_state(&account_key(&acme_settings()), &account).unwrap();
 
@@ -197,6 +201,7 @@ fn stuck_order_gets_its_attempts_whatever_came_before() {
         let mut stored =
             HostCertificate { attempts, order: Some(AcmeOrder::default()), ..Default::default() };
 
+        // An order is dropped after eight failures: `RESUMPTIONS_MAX` in `records.rs`.
         for _ in 0..8 {
             assert!(stored.order.is_some(), "after {attempts} earlier attempts");
             records::begin_attempt(&mut stored, String::new(), NOW);
@@ -209,6 +214,7 @@ fn stuck_order_gets_its_attempts_whatever_came_before() {
 
 #[test]
 fn next_order_is_never_due_at_once() {
+    // Renewal is due after two thirds of the lifetime. A certificate that arrives expired causes a pause of a day.
     for (expires_in, next_order_in) in [(90 * DAY, 60 * DAY), (3 * HOUR, 2 * HOUR), (-HOUR, DAY)] {
         let mut stored = HostCertificate::default();
         let issued =

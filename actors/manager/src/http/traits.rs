@@ -5,7 +5,7 @@ use std::{ops::RangeInclusive, sync::Arc};
 use futures_util::future::LocalBoxFuture;
 use protocol::swarm::{AcmeOrder, HttpIssuer};
 
-/// A chain with its private key, and the time for which it is valid.
+/// The certificate chain and the private key of a host, and the time for which the certificate is valid.
 #[derive(Clone)]
 pub struct IssuedCertificate {
     pub pem: String,
@@ -58,7 +58,7 @@ pub trait HostAuthorities: Send + Sync {
     /// Creates the local authority.
     fn create_root(&self, now: i64) -> Result<HttpIssuer, AcmeError>;
 
-    /// Has the local authority sign a new key.
+    /// Creates a key for `host`, and a certificate for that key which the local authority `root` signs.
     fn sign(&self, root: &HttpIssuer, host: &str, now: i64)
     -> Result<IssuedCertificate, AcmeError>;
 
@@ -75,7 +75,7 @@ pub trait HostAuthorities: Send + Sync {
         replaces: Option<&'a str>,
     ) -> AcmeFuture<'a, AcmeOrder>;
 
-    /// Takes an order from any state to its certificate.
+    /// Continues an order from the state that it has reached, and returns the issued certificate.
     fn complete<'a>(
         &'a self,
         account: &'a AcmeAccount,

@@ -1,4 +1,6 @@
 //! The cluster's account with an ACME authority, and when it may order a certificate.
+//!
+//! A `directory` is the URL that identifies an ACME authority.
 
 use actors_runtime::environment::stable_hash;
 use actors_state::store::View;
@@ -33,20 +35,22 @@ impl CurrentAccount {
             return stored.next_attempt_at;
         }
 
+        // A certificate from another authority is replaced at once, and the back-off of another account does not apply.
         let needed_at = if stored.issuer == directory { stored.renew_at } else { AT_ONCE };
         let backoff_end = if made_last_attempt { stored.next_attempt_at } else { AT_ONCE };
         needed_at.max(backoff_end).max(self.next_order_at)
     }
 }
 
-/// Returns the key under which the account is stored. Corrected settings have another key, so their
-/// first attempt does not wait for the back-off of the wrong ones.
+/// Returns the store key of the account: a hash of the ACME settings. An operator who corrects the settings thus gets a
+/// new account, which does not inherit the back-off that the wrong settings have caused.
 pub(in crate::http) fn account_key(settings: &HttpSettings) -> String {
     let hash = stable_hash((&settings.acme, &settings.acme_email, &settings.acme_ca));
     format!("{hash:016x}")
 }
 
-/// Returns the time from which the window holds fewer than `ORDERS_MAX` orders of the account.
+/// Returns when the rate limit allows the next order: once the oldest of the last `ORDERS_MAX` orders is
+/// `ORDERS_WINDOW` old.
 fn next_order_at(account: &HttpIssuer) -> i64 {
     let mut newest_first = account.orders.iter().rev();
     match newest_first.nth(ORDERS_MAX - 1) {

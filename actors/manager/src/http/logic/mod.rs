@@ -1,5 +1,7 @@
 //! What the certificate of a host needs next, and when. Times are Unix seconds. All of them are
 //! stored, so a new leader keeps them.
+//!
+//! The *local authority* is the cluster's own signer for hosts, which browsers do not trust.
 
 pub(super) mod account;
 pub(super) mod plan;
@@ -51,8 +53,8 @@ pub(super) fn has_proxy(node: &Node) -> bool {
     features::contains(description.features(), FEATURE)
 }
 
-/// Returns the nodes whose proxies should listen. A node need not be ready, because after an
-/// election its state is unknown until it calls.
+/// Returns the nodes whose HTTP proxies should listen. Every state but DOWN counts, because after an election a healthy
+/// node is UNKNOWN until it calls the new leader.
 pub fn listening_nodes(view: &View, settings: &HttpSettings) -> Vec<NodeId> {
     view.nodes()
         .filter(|node| node.status.state() != State::Down)

@@ -1,4 +1,7 @@
 //! Which steps the certificate loop starts now, and when it plans again.
+//!
+//! The *local authority* is the cluster's own signer for hosts, which browsers do not trust. A `directory` is the URL
+//! that identifies an ACME authority.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -106,7 +109,7 @@ fn schedule_renewal(
     directory: Option<&str>,
     account: &CurrentAccount,
 ) -> Vec<ScheduledStep> {
-    // The local authority stands in, but replaces no trusted certificate that is still valid.
+    // A local certificate is only a substitute, so it replaces an ACME certificate only when that has expired.
     let sign_at = if is_from_acme(stored) { stored.expires_at } else { stored.renew_at };
     let mut steps = vec![ScheduledStep { step: CertificateStep::SignLocally, due_at: sign_at }];
 
@@ -120,16 +123,17 @@ fn schedule_renewal(
     steps
 }
 
-/// Keeps the record of a host without a route until its ACME certificate or its back-off is over.
-/// The route may return, and a new order would count against the limits of the authority.
+/// Schedules the removal of the stored certificate of a host without a route: when its ACME certificate expires, or
+/// else an hour after its back-off ends. If the route returns before then, the stored certificate or back-off saves an
+/// order, which would count against the rate limits of the authority.
 fn schedule_removal(stored: &HostCertificate) -> ScheduledStep {
     let due_at =
         if is_from_acme(stored) { stored.expires_at } else { stored.next_attempt_at + HOUR };
     ScheduledStep { step: CertificateStep::Remove, due_at }
 }
 
-/// Returns the most urgent steps that fit beside the running ones. Calls have a limit of their own,
-/// so that a slow authority does not delay local certificates.
+/// Returns the most urgent steps that fit beside the running steps, at most one for each host. Steps that call the ACME
+/// authority have a separate limit, so that a slow authority does not delay local certificates.
 fn select_starts<'v>(mut due: Vec<DueStep<'v>>, running: &RunningSteps) -> Vec<DueStep<'v>> {
     let running_calls = running.values().filter(|step| step.calls_authority()).count();
     let mut free_calls = CALLS_MAX.saturating_sub(running_calls);

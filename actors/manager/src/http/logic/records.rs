@@ -1,4 +1,7 @@
 //! How attempts and their results change the stored certificate of a host.
+//!
+//! An *attempt* is one try to get a certificate from an ACME authority. It creates an order, or resumes the open order
+//! of an earlier attempt. The *local authority* is the cluster's own signer for hosts, which browsers do not trust.
 
 use std::ops::RangeInclusive;
 
@@ -23,14 +26,14 @@ pub(in crate::http) enum SignedBy {
     Acme { directory: String },
 }
 
-/// Returns the end of the back-off after the attempts so far. Let's Encrypt allows five failed
-/// validations of a name in an hour.
+/// Returns the end of the back-off after the attempts so far. The delays keep a host below the five failed validations
+/// an hour that Let's Encrypt allows.
 fn retry_at(stored: &HostCertificate, now: i64) -> i64 {
     let delay = match stored.attempts {
         0 | 1 => MINUTE,
         2 => 5 * MINUTE,
         3 => 15 * MINUTE,
-        // These attempts last for a day.
+        // 24 hourly attempts cover the first day.
         4..28 => HOUR,
         // Attempts become more frequent again as a trusted certificate nears its expiry.
         _ if is_from_acme(stored) => ((stored.expires_at - now) / 4).clamp(HOUR, DAY),
@@ -39,9 +42,10 @@ fn retry_at(stored: &HostCertificate, now: i64) -> i64 {
     now + delay
 }
 
-/// Counts an attempt before it begins, so that it also counts if the leader is lost. The next
-/// leader then resumes an open order at once, but waits for the back-off before it creates one.
+/// Counts an attempt in advance, so that the attempt also counts if the leader is lost during it. The next leader then
+/// resumes an open order at once, but waits for the back-off before it creates a new order.
 pub(in crate::http) fn begin_attempt(stored: &mut HostCertificate, account_key: String, now: i64) {
+    // The ACME settings have changed, so the failures and the order of the old account no longer apply.
     if stored.account_key != account_key {
         stored.account_key = account_key;
         stored.attempts = 0;
@@ -49,6 +53,7 @@ pub(in crate::http) fn begin_attempt(stored: &mut HostCertificate, account_key: 
     }
 
     let has_order = stored.order.is_some();
+    // A recorded failure sets a back-off. An open order without a back-off is from an attempt that is already counted.
     let continues_interrupted_attempt = has_order && stored.next_attempt_at == AT_ONCE;
     if !continues_interrupted_attempt {
         stored.attempts = stored.attempts.saturating_add(1);
@@ -63,7 +68,7 @@ pub(in crate::http) fn record_open_order(stored: &mut HostCertificate, order: Ac
     stored.next_attempt_at = AT_ONCE;
 }
 
-/// Schedules the attempt after a failed one, and decides whether it resumes the same order.
+/// Records a failed attempt, and schedules the next attempt. Drops the open order unless it is worth resuming.
 pub(in crate::http) fn record_failure(stored: &mut HostCertificate, error: &AcmeError, now: i64) {
     stored.last_error = error.text.chars().take(ERROR_CHARS_MAX).collect();
 
@@ -87,7 +92,7 @@ pub(in crate::http) fn record_issued(
     signed_by: SignedBy,
     now: i64,
 ) {
-    // Authorities date certificates back, and that time does not count.
+    // Authorities backdate the start of the validity. Only the time from now on counts as lifetime.
     let valid_from = now.max(*issued.validity.start());
     let expires_at = *issued.validity.end();
     let lifetime = expires_at - valid_from;
@@ -95,7 +100,8 @@ pub(in crate::http) fn record_issued(
     match signed_by {
         SignedBy::Local => stored.issuer.clear(),
         SignedBy::Acme { directory } => {
-            // Neither a window in the past nor a wrong clock may cause one order after another.
+            // The next order waits for a pause. Otherwise orders would repeat without end if the authority suggests a
+            // renewal time in the past, or if a wrong clock makes each new certificate look expired.
             let pause = if lifetime > 0 { (lifetime / 3).clamp(1, HOUR) } else { DAY };
             *stored = HostCertificate {
                 issuer: directory,
@@ -112,7 +118,8 @@ pub(in crate::http) fn record_issued(
     stored.renew_at = expires_at - lifetime / 3;
 }
 
-/// Moves the renewal into the window that the authority suggests, and schedules the next question.
+/// Stores the authority's answer on when to renew (RFC 9773): moves the renewal into the suggested window, and sets the
+/// time to ask again.
 pub(in crate::http) fn record_window(
     stored: &mut HostCertificate,
     answer: Result<Option<RenewalWindow>, AcmeError>,
@@ -127,13 +134,14 @@ pub(in crate::http) fn record_window(
             }
             stored.ask_at = now + retry_after.clamp(MINUTE, DAY);
         }
+        // The authority does not offer renewal windows.
         Ok(None) => stored.ask_at = NEVER_ASK,
         Err(error) => stored.ask_at = now + error.retry_after.clamp(6 * HOUR, DAY),
     }
 }
 
-/// Picks a time by the hash of the certificate, so that a repeated answer does not move the
-/// renewal.
+/// Picks a time within a renewal window. The hash of the certificate takes the place of a random number, so that the
+/// same window always gives the same time.
 fn time_in_window(window: &RangeInclusive<i64>, pem: &str) -> i64 {
     let non_negative_hash = (stable_hash(pem) >> 1) as i64;
     let length = window.end() - window.start() + 1;

@@ -1,4 +1,7 @@
 //! What operators see of the certificate of a route, and their request to renew it.
+//!
+//! The *local authority* is the cluster's own signer for hosts, which browsers do not trust. A `directory` is the URL
+//! that identifies an ACME authority.
 
 use actors_sessions::ingress::logic::http::settings;
 use actors_state::{api::Error, store::Transaction};
@@ -11,7 +14,8 @@ use crate::http::logic::{AT_ONCE, DAY, account::CurrentAccount, automatic_hosts,
 const EXPIRY_NOTICE: i64 = 14 * DAY;
 
 impl OverviewSources<'_> {
-    /// Describes a certificate from a secret. Only proxies parse it, so the facts come from them.
+    /// Adds the expiry and the problems of a certificate from a secret to `status`. Managers do not parse such a
+    /// certificate, so both come from the reports of the proxies.
     pub(super) fn add_secret_certificate(
         &self,
         status: &mut HttpRouteStatus,
@@ -72,7 +76,8 @@ fn order_problem(stored: &HostCertificate, directory: &str) -> Option<String> {
     }
 }
 
-/// Says what follows for a host that no ACME authority signs for. Under `localhost` that is normal.
+/// Returns the problem to show for a host for which no ACME certificate is ordered. Names under `localhost` have no
+/// problem, because a local certificate is expected there.
 fn problem_without_acme(stored: &HostCertificate, host: &str) -> Option<&'static str> {
     let top_level_domain = host.rsplit('.').next();
     if top_level_domain == Some("localhost") {

@@ -50,6 +50,7 @@ pub fn overview(
         }
         overview.traffic.push(sources.recent_traffic(service));
 
+        // Only the overview of a single service has measurements.
         if service.id.as_str() == service_id {
             overview.measurements = sources.measurements(service);
         }
@@ -96,6 +97,7 @@ impl OverviewSources<'_> {
             ..Default::default()
         };
 
+        // A service that is autoscaled to zero has no task on purpose.
         if serving_tasks == 0 && !service.spec.is_asleep() {
             status.problems.push(NO_TASK.to_owned());
         } else if let Some(problem) = self.connection_problem(route) {
@@ -170,7 +172,7 @@ impl OverviewSources<'_> {
             }
         }
 
-        // The summary takes a line too, so it never replaces a single warning.
+        // Warnings beyond the limit are replaced by a line with their count, unless that line would replace only one.
         if warnings.len() > NODES_MAX + 1 {
             let others = warnings.split_off(NODES_MAX).len();
             warnings.push(format!("{others} more nodes have problems with HTTP"));
