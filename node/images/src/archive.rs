@@ -1,4 +1,5 @@
-//! An image as the archive of `docker load`, for engines that have another loopback.
+//! Streams an image as an archive for `docker load`. This serves engines that cannot reach the registry on this node's
+//! loopback, such as an engine in a virtual machine.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +13,8 @@ use crate::sources::ImageSources;
 /// A tar archive consists of blocks of this size, and ends with two empty ones.
 const BLOCK_BYTES: u64 = 512;
 
-/// Streams the image that a task calls `name` as an archive, which gives it `tag` in the engine. Each blob is
-/// fetched from the managers when the archive reaches it.
+/// Streams an image as a tar archive. `name` is the image as the task names it, by which managers authorize the
+/// download. The engine stores the image under `tag`. Each blob is fetched only when the stream reaches its file.
 pub fn docker_archive(
     sources: &ImageSources,
     name: &str,
@@ -43,6 +44,7 @@ fn manifest(image: &StoredImage, tag: &str) -> String {
     format!(r#"[{{"Config":{config:?},"RepoTags":[{tag:?}],"Layers":{layers:?}}}]"#)
 }
 
+/// Returns the name of a blob in the archive: `sha256-HEX`.
 fn file_name(blob: &Blob) -> String {
     blob.digest.replace(':', "-")
 }

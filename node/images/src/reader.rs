@@ -50,6 +50,8 @@ struct BlobReader {
 }
 
 impl BlobReader {
+    /// Reads the part at the current offset, and advances the offset. The blob is verified before its last part is
+    /// returned.
     fn next_part(&mut self) -> Result<BlobPart, Status> {
         let path = self.store.paths(&self.digest)?.complete;
         let offset = self.offset;
@@ -76,6 +78,7 @@ impl BlobReader {
         })
     }
 
+    /// Converts the failure to open a blob into a status. A missing file is NotFound, not a fault of the disk.
     fn open_error(&self, error: io::Error) -> Status {
         if error.kind() != io::ErrorKind::NotFound {
             return disk_error(error);
@@ -87,7 +90,8 @@ impl BlobReader {
         ))
     }
 
-    /// Deletes a damaged blob, so that the image keeper fetches a good copy.
+    /// Compares the data that was read with the digest. A damaged blob is deleted, so that this manager later fetches a
+    /// good copy. A read that began at an offset has no hash, and is not checked.
     fn verify_or_delete(&mut self, path: &Path) -> Result<(), Status> {
         let Some(hash) = self.hash.take() else { return Ok(()) };
         let digest = &self.digest;

@@ -1,4 +1,5 @@
-//! A registry on loopback for one pull of one image. Containers on the host's network reach it, so it has a password.
+//! A registry on loopback, from which the engine pulls one image once. The registry needs a password, because
+//! containers on the host's network can reach loopback too.
 
 use std::{
     cell::Cell,
@@ -68,8 +69,8 @@ impl<'i> LoopbackRegistry<'i> {
         Ok(Self { listener, address, password, is_reached: false.into(), sources, name, image })
     }
 
-    /// Serves until a blob cannot be fetched from any manager, and returns why. The caller then ends the pull,
-    /// which an engine would retry for minutes.
+    /// Serves until a blob cannot be fetched from any manager, and returns that error. The caller then cancels the
+    /// pull, because the engine would otherwise retry for minutes.
     pub async fn serve(&self) -> Status {
         let (failures, mut failed) = mpsc::channel(1);
         let mut connections = FuturesUnordered::new();
@@ -128,7 +129,8 @@ impl<'i> LoopbackRegistry<'i> {
         without_body(head(if is_probe { StatusCode::OK } else { StatusCode::NOT_FOUND }))
     }
 
-    /// Compares in constant time, so that a client cannot find the password by timing its attempts.
+    /// Whether a request has the password, as both user and password of Basic authentication. The comparison takes
+    /// constant time, so that a client cannot find the password by timing its attempts.
     fn has_password(&self, request: &Request<Incoming>) -> bool {
         let Some(given) = request.headers().get(header::AUTHORIZATION) else { return false };
 
@@ -161,6 +163,8 @@ fn head(status: StatusCode) -> Builder {
     Response::builder().status(status).header("docker-distribution-api-version", "registry/2.0")
 }
 
+/// Completes a response with a streamed body of `bytes` bytes. This cannot fail: the only header text that varies is
+/// the digest of the image.
 fn with_body(
     head: Builder,
     bytes: u64,

@@ -72,7 +72,8 @@ struct Candidate {
 }
 
 impl ImageSources {
-    /// `managers` returns the current managers. It is called for every request.
+    /// Creates the sources from a function that lists the managers. The function is called for every request, because
+    /// the managers can change.
     pub fn new(managers: impl Fn() -> Vec<ManagerDial> + Send + Sync + 'static) -> Self {
         Self { managers: Arc::new(managers), preferred: Arc::default() }
     }
@@ -115,6 +116,7 @@ impl ImageSources {
         self.stream(FetchBlobRequest { image: image.to_owned(), digest: digest.to_owned(), offset })
     }
 
+    /// Streams the requested blob up to its last part, and changes to the next manager whenever a manager fails.
     fn stream(&self, request: FetchBlobRequest) -> PartStream {
         let fetch = BlobFetch {
             request,
@@ -138,7 +140,7 @@ impl ImageSources {
     pub async fn copy(&self, digest: &str, store: &BlobStore) -> Result<(), Status> {
         let Some(writer) = await_writer(store, digest).await? else { return Ok(()) };
 
-        // Only a worker has to name the image.
+        // The request names no image: that name only authorizes workers, and a manager may read every blob.
         let request = FetchBlobRequest {
             digest: digest.to_owned(),
             offset: writer.offset,
@@ -148,7 +150,8 @@ impl ImageSources {
     }
 }
 
-/// Waits until no other transfer writes a blob. Returns `None` if the blob is then complete.
+/// Returns the writer for a blob, after waiting until no other transfer writes the blob. Returns `None` if the blob is
+/// complete, so that nothing is left to write.
 async fn await_writer(store: &BlobStore, digest: &str) -> Result<Option<BlobWriter>, Status> {
     loop {
         let store = store.clone();
@@ -159,6 +162,7 @@ async fn await_writer(store: &BlobStore, digest: &str) -> Result<Option<BlobWrit
         });
 
         match attempt.await {
+            // Aborted means that another transfer is writing the blob, or has just completed it.
             Err(status) if status.code() == Code::Aborted => sleep(POLL_INTERVAL).await,
             outcome => return outcome,
         }
@@ -199,9 +203,10 @@ impl BlobFetch {
                     self.is_finished = part.is_last;
                     return Ok(part);
                 }
-                // The manager has ended its stream before the last part.
+                // The manager has ended its stream before the last part, so the loop asks the next manager.
                 Ok(None) => {}
-                // No other manager can help: the damage may be in the parts that were passed on.
+                // The manager has found its copy damaged. Another manager cannot continue, because the damage may be in
+                // the parts that the caller already has.
                 Err(status) if status.code() == Code::DataLoss && self.request.offset > 0 => {
                     return Err(status);
                 }

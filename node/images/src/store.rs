@@ -51,7 +51,8 @@ struct BlobFile {
 }
 
 impl BlobFile {
-    /// Returns `None` for a file that is no blob, or has just been deleted.
+    /// Describes a file named `HEX` or `HEX.part`. Returns `None` for a name that is no digest, or a file that has just
+    /// been deleted.
     fn of(entry: &DirEntry) -> Option<Self> {
         let path = entry.path();
         let digest = format!("sha256:{}", path.file_stem()?.to_str()?);
@@ -89,11 +90,12 @@ impl BlobStore {
     /// Opens the store, and counts the space that it uses. The folder need not exist: the first blob creates it.
     pub fn open(folder: PathBuf, quota_bytes: u64) -> Self {
         let store = Self { folder, quota_bytes, used_bytes: Arc::default() };
+        // This deletes nothing, and counts the used space.
         store.retain(|_, _| true);
         store
     }
 
-    /// Creates the folder if it is absent. The sync of its parent lets it survive a power cut.
+    /// Creates the folder if it is absent, and syncs the parent folder so that the new folder survives a power cut.
     pub(crate) fn create_folder(&self) -> io::Result<()> {
         if self.folder.exists() {
             return Ok(());
@@ -103,7 +105,8 @@ impl BlobStore {
         sync_folder(&self.folder.join(".."))
     }
 
-    /// Fails for an invalid digest, so that a client cannot name a file outside the folder.
+    /// Returns the paths of the blob `sha256:HEX` in the folder: `HEX` and `HEX.part`. Fails for an invalid digest, so
+    /// that a client cannot name a file outside the folder.
     pub(crate) fn paths(&self, digest: &str) -> Result<BlobPaths, Status> {
         let Some(hex) = cluster_image::hex(digest) else {
             return Err(Status::invalid_argument("invalid digest"));
@@ -126,7 +129,8 @@ impl BlobStore {
         Some(path.metadata().ok()?.len())
     }
 
-    /// Records in the time of its file that a push needs a blob. Returns its size, if it is complete.
+    /// Sets the modification time of a blob to `now`, so that a blob which a push needs is not deleted as abandoned.
+    /// Returns the size of the blob, or `None` if it is missing or incomplete.
     pub fn lease(&self, digest: &str, now: SystemTime) -> Option<u64> {
         let path = self.paths(digest).ok()?.complete;
         File::open(path).ok()?.set_modified(now).ok()?;
@@ -178,7 +182,8 @@ impl BlobStore {
         )))
     }
 
-    /// Keeps a reserve free for the raft log. A file system that reports no size is not checked.
+    /// Fails if writing `bytes` would cut into the space that is reserved for the raft log. A file system that reports
+    /// no size is not checked.
     fn check_disk(&self, bytes: u64) -> Result<(), Status> {
         // The folder itself may not exist yet.
         let disk = self.folder.ancestors().find_map(available_and_size);
@@ -203,7 +208,8 @@ impl BlobStore {
         Ok(())
     }
 
-    /// Stops counting deleted bytes. A recount by `retain` may have dropped them already.
+    /// Subtracts deleted bytes from the used space. The count stops at zero, because a recount by `retain` may have
+    /// left out these bytes already.
     pub(crate) fn release(&self, bytes: u64) {
         self.used_bytes.update(Relaxed, Relaxed, |used| used.saturating_sub(bytes));
     }

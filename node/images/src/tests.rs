@@ -1,4 +1,6 @@
 //! Tests on temporary folders and loopback.
+//!
+//! All tests transfer the blob with the content `abcd`, so `abcx` is damaged data.
 
 use futures_util::TryStreamExt;
 use protocol::swarm::{BlobPart, StoredImage};
@@ -45,7 +47,7 @@ impl Fixture {
         fixture
     }
 
-    /// Writes a part with a new writer, as a transfer does that follows an interrupted one.
+    /// Writes one part with a new writer, so that each call acts as a separate transfer.
     fn transfer(&self, part: BlobPart) -> Result<(), Code> {
         let written = self.store.writer(&digest()).and_then(|mut writer| writer.write(&part));
         written.map_err(|status| status.code())
@@ -86,6 +88,8 @@ fn blob_has_one_writer_at_a_time() {
 fn quota_limits_the_number_of_small_blobs() {
     let fixture = Fixture::with(last_part(0, "abcd"));
 
+    // Each file counts as at least 64 KiB (`FILE_BYTES`), so the fixture's quota of 100 KiB has no room for a second
+    // file.
     let refusal = fixture.store.writer(&digest_of(b"")).err().unwrap();
 
     assert_eq!(refusal.code(), Code::ResourceExhausted);
@@ -129,6 +133,7 @@ async fn registry_gives_nothing_without_its_password() {
     let image = StoredImage { digest: "d".into(), ..Default::default() };
     let registry = LoopbackRegistry::bind(&sources, "a", &image).await.unwrap();
 
+    // `YTph` is `a:a` in Base64.
     let with_wrong_password =
         b"GET /v2/a/manifests/d HTTP/1.0\r\nAuthorization: Basic YTph\r\n\r\n";
     let mut stream = TcpStream::connect(registry.address).await.unwrap();

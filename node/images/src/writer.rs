@@ -137,13 +137,14 @@ impl BlobWriter {
 
         let message = format!("the data does not have the digest {}", self.digest);
         if self.is_resumed {
-            // The fault may be in what an earlier transfer has left, so the sender should begin again.
+            // The damage may be in the data of an earlier transfer. Aborted tells the sender to begin again.
             return Err(Status::aborted(message));
         }
         Err(Status::data_loss(message))
     }
 
-    /// Appends parts up to the last one. Fails if they end or pause too long before it.
+    /// Writes parts until the blob is complete. Fails if the stream ends before the last part, or pauses for
+    /// `PART_TIMEOUT`.
     pub async fn receive(
         mut self,
         mut parts: impl Stream<Item = Result<BlobPart, Status>> + Unpin,

@@ -1,4 +1,7 @@
 //! Finds and stores images and their tags.
+//!
+//! Each *version* of an image is stored under the key `NAME@DIGEST`. A *blob* is a layer or the configuration of an
+//! image. A *holder* is a manager that has all blobs of an image.
 
 use actors_state::{
     api::Caller,
@@ -32,7 +35,8 @@ pub fn find(view: &View, image: &str) -> Result<StoredImage, Error> {
     })
 }
 
-/// As in Docker, a digest overrides the tag, and the default tag is `latest`.
+/// Returns the stored version that an image reference names. As in Docker, a digest overrides the tag, and the default
+/// tag is `latest`.
 fn look_up(view: &View, image: &str) -> Option<StoredImage> {
     let wanted = reference(image)?;
     if let Some(digest) = wanted.digest {
@@ -67,7 +71,7 @@ fn has_blob(view: &View, image: &str, digest: &str) -> bool {
     stored.blobs.iter().any(|blob| blob.digest == digest)
 }
 
-/// Whether a caller who may push images has an admin's rights over them. Only an operator can have fewer.
+/// Whether a caller who may push images counts as an admin. Only operators have roles, so any other such caller does.
 pub fn is_admin(caller: &Caller) -> bool {
     let Caller::Operator { role, .. } = caller else { return true };
     *role >= OperatorRole::Admin
@@ -99,6 +103,7 @@ pub fn check_push(view: &View, pushed: &StoredImage) -> Result<(), Error> {
     Ok(())
 }
 
+/// Checks the name and the tag of a pushed image. One push sets at most one tag.
 fn check_name(pushed: &StoredImage) -> Result<(), Error> {
     let has_valid_tag = match pushed.tags.as_slice() {
         [] => true,
@@ -115,7 +120,8 @@ fn check_name(pushed: &StoredImage) -> Result<(), Error> {
     ))
 }
 
-/// Bounds what the log has to store. Digests must be valid, because they become the names of files.
+/// Checks the layers and the platform of a pushed image. The limits keep its entry in the raft log small. Digests must
+/// be valid, because they become the names of files.
 fn check_content(pushed: &StoredImage) -> Result<(), Error> {
     // The first blob is the configuration.
     let layers = pushed.blobs.len().saturating_sub(1);
@@ -132,7 +138,8 @@ fn check_content(pushed: &StoredImage) -> Result<(), Error> {
     )))
 }
 
-/// Refuses a deployer's push that would give an admin's tag another content, which the admin's services would run.
+/// Refuses a deployer's push that would move a tag which an admin has set. Otherwise the admin's services with that tag
+/// would run the deployer's image.
 fn check_admin_tags_stay(versions: &[StoredImage], pushed: &StoredImage) -> Result<(), Error> {
     let other_versions = versions.iter().filter(|version| !has_same_blobs(version, pushed));
     let mut admin_tags = other_versions.flat_map(|version| &version.admin_tags);
@@ -145,13 +152,14 @@ fn check_admin_tags_stay(versions: &[StoredImage], pushed: &StoredImage) -> Resu
     )))
 }
 
-/// Compares images by their blobs, because a push has no digest of its own until all sizes are known.
+/// Whether two images consist of the same blobs. Their image digests cannot be compared instead, because a pushed image
+/// gets its digest only after the upload, when the sizes of all blobs are known.
 fn has_same_blobs(one: &StoredImage, other: &StoredImage) -> bool {
     let digests = one.blobs.iter().map(|blob| &blob.digest);
     digests.eq(other.blobs.iter().map(|blob| &blob.digest))
 }
 
-/// Stores a pushed image, and takes its tag from the version that had it.
+/// Stores a pushed image. If another version has the pushed tag, that version loses the tag.
 pub fn commit(tx: &mut Transaction, mut pushed: StoredImage) -> Result<(), Error> {
     check_push(tx, &pushed)?;
 

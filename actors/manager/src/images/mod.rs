@@ -1,6 +1,6 @@
-//! The images of the cluster (`docs/internals/design/images.md`). The image keeper runs on every manager,
-//! and makes its blobs those that the store names. On the leader, it also records which managers hold each image,
-//! and collects unused images.
+//! The images of the cluster (`docs/internals/design/images.md`). The image keeper runs on every manager. In each
+//! *pass*, it fetches and deletes blobs (layers and configurations) until the disk matches the images in the store. On
+//! the leader, it also records which managers hold each image, and removes unused images.
 
 pub mod catalog;
 pub mod logic;
@@ -96,6 +96,7 @@ impl ImageKeeper {
         ctx.spawn(pass.map(|(runner, outcome), keeper, ctx| keeper.end_pass(runner, outcome, ctx)));
     }
 
+    /// Takes the runner back and schedules the next pass, which comes soon if images or members have changed meanwhile.
     fn end_pass(&mut self, runner: PassRunner, outcome: PassOutcome, ctx: &mut Context<Self>) {
         self.runner = Some(runner);
 
@@ -107,7 +108,8 @@ impl ImageKeeper {
 impl Actor for ImageKeeper {
     type Context = Context<Self>;
 
-    /// Follows the raft group: a new leader must count the copies, and a new member lacks them.
+    /// Subscribes to changes of the raft group, each of which needs a pass: a new leader must find out which managers
+    /// hold each image, and a new member has no images yet.
     fn started(&mut self, ctx: &mut Self::Context) {
         let changes = stream::unfold(self.replication.group.subscribe(), async |mut group| {
             group.changed().await.ok()?;
@@ -125,6 +127,7 @@ impl Handler<StoreEvent> for ImageKeeper {
             self.record_change(ctx);
         }
 
+        // The store sends its next event only after this reply, so the delay combines a burst of writes into one event.
         Box::pin(wrap_future(sleep(REPLY_DELAY)))
     }
 }

@@ -1,4 +1,7 @@
 //! The steps of one pass of the image keeper.
+//!
+//! A *pass* makes the blobs on this manager's disk match the images in the store. A *blob* is a layer or the
+//! configuration of an image.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -50,7 +53,8 @@ impl PassRunner {
     pub(super) async fn run(&mut self) -> PassOutcome {
         let has_images = self.replication.store.view().states::<StoredImage>("").next().is_some();
         if !has_images && self.replication.blobs.is_empty() {
-            // Otherwise the next pass would delete a new upload of a layer that a removed image had.
+            // The images of the last pass are forgotten. Otherwise the next pass would see them as just removed, and
+            // delete any of their layers that a new push has uploaded meanwhile.
             self.images.clear();
             return PassOutcome::Complete;
         }
@@ -85,7 +89,8 @@ impl PassRunner {
         (status.leader.is_some() && has_cluster).then_some(status)
     }
 
-    /// Blobs without an image stay for a whole lease after a start, since the store may still be catching up.
+    /// Returns which blobs this pass may delete. For the time `LEASE` after a start, blobs of unknown images are
+    /// spared: the store may still be catching up, so they only seem abandoned.
     fn sweep_scope(&self) -> SweepScope {
         if self.started_at.elapsed() > LEASE {
             SweepScope::RemovedAndAbandoned
@@ -138,6 +143,7 @@ impl PassRunner {
     async fn missing_on(&self, member: u64, blobs: &[Blob]) -> Result<BTreeSet<String>, BlobError> {
         let mut digests = BTreeSet::new();
         for chunk in blobs.chunks(BLOBS_PER_CALL_MAX) {
+            // The member only reports what it lacks: it fetches nothing, and waits for no log entry.
             let request =
                 HoldBlobsRequest { blobs: chunk.to_vec(), fetch: false, applied_index: None };
             let missing = self.replication.hold_on(member, request).await?;

@@ -1,4 +1,7 @@
 //! The operations on the copies of blobs that pushes and the image keeper share.
+//!
+//! A *blob* is a layer or the configuration of an image. A push *leases* a blob by renewing its time of last use, so
+//! that the blob is not deleted as abandoned.
 
 use std::{
     sync::Arc,
@@ -64,7 +67,8 @@ impl ImageReplication {
         self.clock.now().try_into().unwrap_or(SystemTime::UNIX_EPOCH)
     }
 
-    /// Stores an image whose blobs were uploaded to the leader. On success, a majority of the voters has them.
+    /// Stores an image whose blobs were uploaded to the leader. On success, a majority of the voters has the blobs.
+    /// They are checked again after the write, because only a stored image protects them from deletion.
     pub async fn commit_push(&self, mut image: StoredImage) -> Result<StoredImage, PushError> {
         let deadline = Instant::now() + COPY_TIMEOUT;
         let request =
@@ -82,8 +86,9 @@ impl ImageReplication {
         Ok(image)
     }
 
-    /// Checks the copies of an image that has just been stored. Until a manager has applied that write, the removal
-    /// of another image can make it delete a layer that both have.
+    /// Checks that the leader and a majority of the voters still have the blobs of an image that has just been stored.
+    /// A manager that does not know the new image yet may delete a layer which the image shares with a removed image.
+    /// Each voter therefore answers only after it has applied the write.
     async fn confirm_copies(&self, image: &StoredImage) -> Result<(), PushError> {
         let missing = self.blobs.lease(image.blobs.clone(), self.now()).await?;
         if !missing.is_empty() {
@@ -130,7 +135,8 @@ impl ImageReplication {
     /// Answers the leader with the blobs that this manager lacks, after fetching them if the request says so.
     pub async fn hold(&self, request: HoldBlobsRequest) -> Result<Vec<Blob>, BlobError> {
         if let Some(index) = request.applied_index {
-            // The leader ends its call if this takes too long.
+            // Waits until entry `index` is applied; `changed` returns at any entry after its argument. The wait needs
+            // no timeout, because the leader's call has one.
             let previous_index = index.saturating_sub(1);
             self.store.watch_cache().changed(previous_index).await;
         }
@@ -159,15 +165,15 @@ impl ImageReplication {
         }
     }
 
-    /// Deletes blobs of this manager that no image needs. Those of the `earlier_images` that the store now lacks
-    /// count as removed.
+    /// Deletes blobs of this manager that no image needs. An image counts as removed if it is in `earlier_images` but
+    /// no longer in the store.
     pub async fn sweep(&self, earlier_images: &[StoredImage], scope: SweepScope) {
         let began = self.now();
         let sweep = Sweep::new(&self.store.view(), earlier_images, scope, began);
         self.blobs.sweep(sweep).await;
     }
 
-    /// Returns `None` while raft does not run.
+    /// Asks the raft actor for its status. Returns `None` while raft does not run.
     pub(super) async fn raft_status(&self) -> Option<raft::Status> {
         self.raft.send(GetStatus).await.ok().flatten()
     }

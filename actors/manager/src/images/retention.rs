@@ -1,4 +1,6 @@
 //! Which images are in use, and which can go.
+//!
+//! A *user* of an image is a service, a revision of a stack or a task whose spec names the image.
 
 use std::{
     cmp::Reverse,
@@ -24,7 +26,8 @@ const PUSHES_KEPT: usize = 3;
 /// How long an image stays after nothing keeps it any more.
 const UNUSED_SECONDS: i64 = 24 * 60 * 60;
 
-/// Describes one user of each image that has any, by the key of the image. It reads all tasks and revisions.
+/// Maps the key of each image in use to a description of one user, such as `service web`. This is slow, because it
+/// reads all tasks and revisions.
 pub fn users(view: &View) -> BTreeMap<String, String> {
     // The first user of an image is reported, so the most telling kinds come first.
     let mut users = ImageUsers::default();
@@ -49,6 +52,7 @@ struct ImageUsers {
 }
 
 impl ImageUsers {
+    /// Records a user for each cluster image of a container, unless the image has a user already.
     fn add(&mut self, container: Option<&ContainerSpec>, describe_user: impl Fn() -> String) {
         let Some(container) = container else { return };
 
@@ -133,7 +137,8 @@ impl ImageChange {
     }
 }
 
-/// Looks only at current specs, so that it is fast enough for a transaction, unlike [`users`].
+/// Whether the current spec of any service names this version of an image. Unlike [`users`], this reads no tasks or
+/// revisions, so it is fast enough for a transaction.
 fn is_used_by_a_service(view: &View, image: &StoredImage) -> bool {
     let containers = view.services().filter_map(|service| service.spec.container());
 
@@ -144,7 +149,8 @@ fn is_used_by_a_service(view: &View, image: &StoredImage) -> bool {
         .any(|used| used.digest == image.digest)
 }
 
-/// Marks the images that nothing keeps, and removes those that have been marked for a day.
+/// Returns the writes of a garbage collection. An image is kept if it has an admin's tag, is a recent push, or has a
+/// user. Any other image is marked as unused, and removed a day later.
 pub fn collect(view: &View, now: Timestamp) -> Vec<ImageChange> {
     let users = users(view);
     let mut images = Vec::from_iter(view.all_states::<StoredImage>());
@@ -193,7 +199,8 @@ fn recent_pushes(
     recent
 }
 
-/// Returns an unused image with the time since which it is unused, or `None` if that is a day ago.
+/// Returns an unused image with `unused_since` set. Returns `None`, which removes the image, once it has been unused
+/// for a day.
 fn mark_or_expire(image: &StoredImage, now: Timestamp) -> Option<StoredImage> {
     let unused_since = image.unused_since.unwrap_or(now);
     if now.seconds - unused_since.seconds >= UNUSED_SECONDS {
@@ -227,7 +234,8 @@ pub fn remove(view: &View, image: &str, is_admin: bool) -> Result<Vec<ImageChang
     }
 }
 
-/// In a removal, a name without tag and digest means all its versions, and not `latest`.
+/// Returns the versions that `swarmctl image rm` means by `image`. A name without tag and digest means all versions,
+/// not only `latest`. For an unknown name, `find` supplies the error.
 fn versions_to_remove(view: &View, image: &str) -> Result<Vec<StoredImage>, Error> {
     if let Some(ImageReference { name, tag: None, digest: None, .. }) = reference(image) {
         let versions = Vec::from_iter(named(view, name));
@@ -239,7 +247,8 @@ fn versions_to_remove(view: &View, image: &str) -> Result<Vec<StoredImage>, Erro
     Ok(vec![find(view, image)?])
 }
 
-/// As in Docker, a version that the user names by one of several tags loses only that tag.
+/// Returns the change that removes a version. As in Docker, if `named_as` names one of several tags of the version,
+/// only that tag is removed.
 fn untag_or_remove(before: StoredImage, named_as: &str) -> ImageChange {
     if let Some(ImageReference { tag: Some(tag), digest: None, .. }) = reference(named_as)
         && before.tags.len() > 1

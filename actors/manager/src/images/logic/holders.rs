@@ -1,4 +1,6 @@
 //! Which managers hold an image, and how many must.
+//!
+//! A *blob* is a layer or the configuration of an image. A *holder* is a manager that has all blobs of an image.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,7 +54,8 @@ impl BlobSurvey {
         self.members.iter().copied().filter(|member| self.is_holder(*member, image)).collect()
     }
 
-    /// A member that has not answered stays as it is recorded, because its disk outlasts an outage.
+    /// Whether a member has all blobs of an image. For a member that has not answered, the recorded holders decide,
+    /// because an outage does not erase its disk.
     fn is_holder(&self, member: u64, image: &StoredImage) -> bool {
         match self.missing.get(&member) {
             Some(missing) => image.blobs.iter().all(|blob| !missing.contains(&blob.digest)),

@@ -1,4 +1,6 @@
 //! When the image keeper needs its next pass.
+//!
+//! In a *pass*, a manager fetches and deletes blobs until its disk matches the images in the store.
 
 use std::time::Duration;
 
@@ -31,8 +33,8 @@ impl Default for PassPacing {
 }
 
 impl PassPacing {
-    /// Returns the delay before the next pass. Retries slow down by only a quarter each, because a demotion
-    /// may be waiting for the leader to notice a new copy.
+    /// Returns the delay before the next pass. The retry delay grows by only a quarter each time: the demotion of a
+    /// manager is refused until a pass of the leader has recorded enough copies, so long delays would hold it up.
     pub(crate) fn delay_after(&mut self, outcome: PassOutcome) -> Duration {
         let delay = match outcome {
             PassOutcome::Complete => PASS_INTERVAL,

@@ -1,4 +1,7 @@
 //! Which blobs a manager deletes.
+//!
+//! A *blob* is a layer or the configuration of an image. A push *leases* a blob by renewing its time of last use, so
+//! that the blob is not deleted as abandoned.
 
 use std::{
     collections::BTreeSet,
@@ -32,7 +35,9 @@ pub struct Sweep {
 }
 
 impl Sweep {
-    /// Those of the `earlier_images` that `view` lacks count as removed. The view must not be older than `began`.
+    /// Creates the rule for a sweep that starts at `began`. An image counts as removed if it is in `earlier_images` but
+    /// not in `view`. The view must be taken after `began`, or it could lack an image whose blobs were leased just
+    /// before.
     pub(crate) fn new(
         view: &View,
         earlier_images: &[StoredImage],
@@ -49,15 +54,17 @@ impl Sweep {
             return true;
         }
 
-        // A push that is newer than the view relies on the blob.
+        // A push has used the blob since the sweep began, so the view may not have its image yet.
         if last_used >= self.began {
             return true;
         }
 
+        // Only removed images had the blob.
         if self.formerly_needed.contains(digest) {
             return false;
         }
 
+        // No known image has had the blob, so it belongs to a push that is in progress or has failed.
         match self.scope {
             SweepScope::Removed => true,
             SweepScope::RemovedAndAbandoned => last_used + LEASE >= self.began,

@@ -1,4 +1,7 @@
 //! How long images stay.
+//!
+//! The tests push versions of the image `a:latest`, numbered from 0. A collection marks the unused versions, and
+//! removes those that were marked at least a day earlier.
 
 use actors_state::store::Transaction;
 use prost_types::Timestamp;
@@ -49,6 +52,7 @@ fn images_of_a_service_and_of_its_previous_spec_stay() {
 
     collect_at(&mut tx, DAY);
 
+    // The service keeps versions 0 and 1. Versions 3 to 5 are the last three pushes.
     assert_eq!(collect_at(&mut tx, 2 * DAY), [0, 1, 3, 4, 5]);
 }
 
@@ -75,7 +79,8 @@ fn all_versions_with_the_tag_of_an_admin_stay() {
 #[test]
 fn planned_removal_fails_if_a_service_has_begun_to_use_the_image() {
     let mut tx = with_images(1);
-    let planned = remove(&tx, &image(0).pinned(), true).unwrap();
+    let is_admin = true;
+    let planned = remove(&tx, &image(0).pinned(), is_admin).unwrap();
 
     create_service(&mut tx);
 
@@ -87,7 +92,8 @@ fn removal_of_one_of_two_tags_keeps_the_image() {
     let mut tx = with_images(1);
     commit(&mut tx, StoredImage { tags: vec!["second".into()], ..image(0) }).unwrap();
 
-    let planned = remove(&tx, "swarm.invalid/a:second", true).unwrap();
+    let is_admin = true;
+    let planned = remove(&tx, "swarm.invalid/a:second", is_admin).unwrap();
 
     assert_eq!(planned[0].after.as_ref().unwrap().tags, ["latest"]);
 }

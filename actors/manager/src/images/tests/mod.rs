@@ -20,6 +20,7 @@ fn image(version: u8) -> StoredImage {
     StoredImage {
         name: "a".into(),
         tags: vec!["latest".into()],
+        // A valid image needs two blobs: its configuration and a layer.
         blobs: vec![Blob { digest: digest.clone(), bytes: 1 }; 2],
         pushed_at: Some(Timestamp { seconds: version.into(), nanos: 0 }),
         holders: vec![1],

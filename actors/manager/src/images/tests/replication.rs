@@ -1,4 +1,7 @@
 //! Which blobs are deleted, which holders are recorded, and when the next pass runs.
+//!
+//! A *blob* is a layer or the configuration of an image. A *holder* is a manager that has all blobs of an image. A
+//! *sweep* deletes unneeded blobs; a blob of an unfinished push is safe for the time `LEASE`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -69,7 +72,8 @@ const LACKING: u64 = 2;
 const SILENT: u64 = 3;
 const FORMER: u64 = 4;
 
-/// Returns the holders that the leader writes in place of the recorded ones, if it writes.
+/// Returns the holders that the leader writes in place of `recorded`, or `None` if it changes nothing. `COMPLETE` has
+/// all blobs, `LACKING` misses a blob, `SILENT` does not answer, and `FORMER` is no longer a member.
 fn corrected_holders(recorded: &[u64]) -> Option<Vec<u64>> {
     let image = StoredImage { holders: recorded.to_vec(), ..image(0) };
     let one_blob = BTreeSet::from([image.blobs[0].digest.clone()]);

@@ -18,7 +18,8 @@ use crate::{
 const AS_ADMIN: bool = true;
 const AS_DEPLOYER: bool = false;
 
-/// Versions 0 and 1 are a deployer's. Version 2 has the tag, and stays an admin's although a deployer repeats its push.
+/// Returns a store with three versions of the image `a`. A deployer has pushed versions 0 and 1. An admin has pushed
+/// version 2 as `latest`, and that version stays an admin's although a deployer has pushed it again.
 fn with_admin_image() -> Transaction {
     let mut tx = with_images(2);
     commit(&mut tx, admin_image(2)).unwrap();
@@ -45,6 +46,7 @@ fn deployer_cannot_remove_the_image_of_an_admin() {
 fn removal_of_a_name_takes_the_versions_that_the_caller_may_remove() {
     let tx = with_admin_image();
 
+    // The store has two versions from a deployer, and one from an admin.
     assert_eq!(remove(&tx, "swarm.invalid/a", AS_DEPLOYER).unwrap().len(), 2);
     assert_eq!(remove(&tx, "swarm.invalid/a", AS_ADMIN).unwrap().len(), 3);
 }
@@ -81,6 +83,7 @@ fn last_holder_of_an_image_cannot_be_demoted() {
         let node = wire::Node { id: id.into(), spec: Some(spec), ..Default::default() };
         tx.create(Node::from(node)).unwrap();
     }
+    // `with_images` records raft ID 1 as the only holder. `leader: true` only makes both managers count as reachable.
     let status = |raft_id| wire::ManagerStatus { raft_id, leader: true, ..Default::default() };
     let managers = [("holder".into(), status(1)), ("other".into(), status(2))].into();
 

@@ -1,4 +1,6 @@
 //! The adapters of image replication: blobs as files, and other managers over gRPC.
+//!
+//! A *blob* is a layer or the configuration of an image.
 
 use std::{
     sync::Arc,
@@ -35,6 +37,7 @@ pub fn dial_for_images(address: String, tls: Arc<ClientConfig>) -> ManagerDial {
         let calls = tower::service_fn(move |request| {
             channel.clone().oneshot(request).map(|answer| match answer {
                 Ok(response) => Ok(response),
+                // `ManagerCalls` has no error type, so the failure becomes a gRPC response.
                 Err(error) => Ok(Status::unavailable(error_chain(&error)).into_http()),
             })
         });
@@ -80,7 +83,8 @@ impl ImageCopies {
     }
 }
 
-/// Searches on the blocking pool. A search that panics changes nothing.
+/// Runs the search for unused images on the blocking pool. If the search panics, the result is an empty list of
+/// changes.
 fn run_search(search: UnusedImageSearch) -> BoxFuture<'static, Vec<ImageChange>> {
     blocking(|| Ok(search())).map(Result::unwrap_or_default).boxed()
 }
@@ -115,6 +119,8 @@ impl LocalBlobs for BlobFiles {
         }))
     }
 
+    /// Records `now` as the last use of each present blob, so that it is not deleted as abandoned. Returns the missing
+    /// blobs.
     fn lease(&self, blobs: Vec<Blob>, now: SystemTime) -> BlobFuture<'_, Vec<Blob>> {
         let store = self.store.clone();
         blob_future(blocking(move || {
@@ -129,7 +135,8 @@ impl LocalBlobs for BlobFiles {
         }))
     }
 
-    /// Checks the space first, so that a blob that cannot fit is not transferred again and again.
+    /// Copies a blob from another manager. The space is checked first, so that a blob that cannot fit is not
+    /// transferred again with every retry.
     fn fetch(&self, blob: Blob) -> BlobFuture<'_, ()> {
         let store = self.store.clone();
         let digest = blob.digest.clone();
@@ -161,6 +168,7 @@ struct OtherManagers {
 }
 
 impl OtherManagers {
+    /// Returns a future for each other manager, which connects only when it is awaited.
     fn dial_all(&self) -> Vec<ManagerDial> {
         let addresses = self.directory.other_addresses().into_iter();
         addresses.map(|address| dial_for_images(address, self.tls.clone())).collect()
@@ -168,6 +176,8 @@ impl OtherManagers {
 }
 
 impl ImagePeers for OtherManagers {
+    /// Calls `HoldBlobs` on another manager, and returns the blobs that are missing there. The caller puts the name of
+    /// the manager before the text of an error.
     fn hold(&self, raft_id: u64, request: HoldBlobsRequest) -> BlobFuture<'_, Vec<Blob>> {
         blob_future(async move {
             let Some(address) = self.directory.address(raft_id) else {

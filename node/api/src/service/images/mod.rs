@@ -1,4 +1,7 @@
 //! `swarm.v1.ClusterImages`: pushes to the leader, and reads from any manager.
+//!
+//! A *blob* is a layer or the configuration of an image. A push consists of `begin_push`, an `upload_blob` for each
+//! missing blob, and `commit_push`. An operator's expensive calls wait for a *turn*, which limits how many run at once.
 
 mod copies;
 mod transfer_limit;
@@ -72,7 +75,8 @@ impl ImageCalls {
         Ok(image)
     }
 
-    /// Finds the blobs of a push that the leader has, and leases them so that they do not count as abandoned.
+    /// Finds out which blobs of a push the leader has, and which are missing. Each present blob is leased: its time of
+    /// last use is renewed, so that it is not deleted as abandoned.
     async fn lease_blobs(&self, mut image: StoredImage) -> Result<PushProgress, Status> {
         let store = self.copies.blobs.clone();
         let now = self.copies.replication.now();
@@ -92,7 +96,8 @@ impl ImageCalls {
     }
 }
 
-/// Decompresses a part of an upload. Data beyond the limit of a part is dropped, and the upload then fails.
+/// Decompresses a part of an upload. Output beyond `PART_BYTES_MAX` is dropped to bound the memory; the upload then
+/// fails at the check of the next offset or of the digest.
 fn inflated(part: BlobPart) -> Result<BlobPart, Status> {
     if !part.is_deflated {
         return Ok(part);
@@ -122,6 +127,7 @@ fn blob_error(error: BlobError) -> Status {
 impl ClusterImages for ImageCalls {
     type FetchBlobStream = ResponseStream<BlobPart>;
 
+    /// Returns the named image, or all images if the name is empty, with the use of the quota.
     async fn list_images(&self, request: Request<ImageRequest>) -> ImageResult<ImageList> {
         let turn = self.turns.take(Some(&caller(&request)?)).await?;
         let view = self.control.read().await?;
@@ -158,6 +164,7 @@ impl ClusterImages for ImageCalls {
                 needed_bytes = needed_bytes.saturating_add(bytes.saturating_sub(received_bytes));
                 store.check_room(needed_bytes)?;
 
+                // In this answer, `bytes` is not the size of the blob, but the offset at which the client continues.
                 uploads.push(Blob { digest, bytes: received_bytes });
             }
             Ok(Response::new(BlobList { blobs: uploads }))
@@ -165,6 +172,7 @@ impl ClusterImages for ImageCalls {
         .await
     }
 
+    /// Receives one blob in parts, and writes it to the disk of this manager.
     async fn upload_blob(&self, request: Request<Streaming<BlobPart>>) -> ImageResult<BlobList> {
         let _transfer = self.transfers.begin(&caller(&request)?).await?;
         let mut incoming = request.into_inner();
@@ -175,7 +183,8 @@ impl ClusterImages for ImageCalls {
         let store = self.copies.blobs.clone();
         let writer = blocking(move || store.writer(&digest)).await?;
 
-        // Empty parts are no progress: they must not keep the writer's timeout from ending the upload.
+        // Empty parts are dropped, except for the last. Each part restarts the writer's timeout, so a client could
+        // otherwise keep an upload open without sending data.
         let parts = stream::iter([Ok(first)])
             .chain(incoming)
             .map(|part| inflated(part?))
@@ -185,6 +194,7 @@ impl ClusterImages for ImageCalls {
         Ok(Response::new(BlobList::default()))
     }
 
+    /// Ends a push whose blobs are all uploaded: copies them to a majority of the managers, and stores the image.
     async fn commit_push(&self, request: Request<StoredImage>) -> ImageResult<StoredImage> {
         let _transfer = self.transfers.begin(&caller(&request)?).await?;
         let image = self.check_push(request).await?;
@@ -199,6 +209,7 @@ impl ClusterImages for ImageCalls {
         Ok(Response::new(stored))
     }
 
+    /// Removes the named versions of an image, or only a tag. Returns the versions that are gone.
     async fn remove_image(&self, request: Request<ImageRequest>) -> ImageResult<ImageList> {
         let caller = caller(&request)?;
         let _turn = self.turns.take(Some(&caller)).await?;
@@ -216,11 +227,12 @@ impl ClusterImages for ImageCalls {
             self.control.write(move |tx| change.apply(tx)).await?;
         }
 
-        // The next push can use the space at once, without waiting for the keeper.
+        // The blobs are deleted now instead of in the background, so that the next push can use their space at once.
         self.copies.replication.sweep(&removed, SweepScope::Removed).await;
         Ok(Response::new(ImageList { images: removed, ..Default::default() }))
     }
 
+    /// Describes an image from this manager's own store, if the caller may read the image.
     async fn get_image(&self, request: Request<ImageRequest>) -> ImageResult<StoredImage> {
         // A store that is still being loaded must not answer that the image does not exist.
         let view = self.copies.replication.store.view();
@@ -233,6 +245,7 @@ impl ClusterImages for ImageCalls {
         checked(catalog::find(&view, image)).map(Response::new)
     }
 
+    /// Streams a blob from this manager's disk, if the caller may read the blob.
     async fn fetch_blob(
         &self,
         request: Request<FetchBlobRequest>,
@@ -250,6 +263,7 @@ impl ClusterImages for ImageCalls {
         Ok(until_shutdown(parts, self.end.clone()))
     }
 
+    /// Tells the leader which of the blobs this manager lacks, after fetching them if the request says so.
     async fn hold_blobs(&self, request: Request<HoldBlobsRequest>) -> ImageResult<BlobList> {
         let missing =
             self.copies.replication.hold(request.into_inner()).await.map_err(blob_error)?;

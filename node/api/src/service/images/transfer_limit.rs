@@ -23,6 +23,7 @@ impl TransferLimit {
     /// Counts a transfer until the permit is dropped. Refuses at once if the caller has too many.
     pub(super) async fn begin(&self, caller: &Caller) -> Result<OwnedSemaphorePermit, Status> {
         let mut by_caller = self.by_caller.lock().await;
+        // Only permits keep a semaphore alive, so this forgets the callers that have no transfer.
         by_caller.retain(|_, semaphore| semaphore.strong_count() > 0);
 
         let entry = by_caller.entry(format!("{caller:?}")).or_default();
