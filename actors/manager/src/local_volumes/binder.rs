@@ -1,5 +1,8 @@
 //! The control loop that binds data which exists already, and ends the holds of abandoned
 //! transfers.
+//!
+//! In a *search*, the leader asks all nodes whether they have a volume; the *record* of the volume stores their
+//! answers. A *hold* keeps the tasks of a volume from starting during a transfer, which is a move or an export.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -67,16 +70,18 @@ impl VolumeBinder {
         }
     }
 
-    /// Examines a key again soon, because it waits for something that the store does not show.
+    /// Examines a key again within `RETRY_INTERVAL`. This is for keys that wait for a search or for the end of a
+    /// transfer, which no change of the store may announce.
     fn retry(&mut self, key: BinderKey) {
         self.retries.insert(key);
         self.retry_at.get_or_insert_with(|| Instant::now() + RETRY_INTERVAL);
     }
 
-    /// Adds the unknown volumes of a slot to the next search, and retries the slot while it has
-    /// any.
+    /// Adds the volumes of a slot whose location is unknown to the next search. The slot is examined again until it has
+    /// no such volume.
     fn request_search(&mut self, view: &View, service: &ServiceId, slot: u64) {
         for UnknownVolume { name, task_index } in search::unknown_volumes(view, service, slot) {
+            // A task waits for a record that is newer than itself, so the log index of the newest task is remembered.
             let newest_task_index = self.wanted.entry(name).or_default();
             *newest_task_index = task_index.max(*newest_task_index);
 
@@ -124,6 +129,7 @@ impl Reconciler for VolumeBinder {
         queue.enqueue(keys::affected(view, changes));
     }
 
+    /// Queues all holds, and a scan of all services, which finds the slots.
     fn on_resync(&mut self, view: &View, queue: &mut WorkQueue<BinderKey>) {
         queue.enqueue(keys::all_holds(view));
         queue.enqueue_all();
@@ -133,13 +139,15 @@ impl Reconciler for VolumeBinder {
         service_keys(view, after, count, |id| keys::slots_of_service(view, id))
     }
 
-    /// Keeps a key for the transaction if it needs a write, and notes what it still waits for.
+    /// Passes a key on to the next transaction if the key needs a write. Also requests the search that a slot needs,
+    /// and schedules the next check of a hold whose transfer is still active.
     fn plan(
         &mut self,
         view: &View,
         key: BinderKey,
         reads_left: &mut usize,
     ) -> ReconcilePlan<BinderKey> {
+        // `reads_left` is the budget of store reads for this pass of the control loop.
         *reads_left = reads_left.saturating_sub(READS_PER_KEY);
 
         let needs_write = match &key {
@@ -155,10 +163,12 @@ impl Reconciler for VolumeBinder {
                 }
                 is_abandoned
             }
+            // The transaction itself finds out whether there are bindings to delete.
             BinderKey::Unused { .. } => true,
         };
 
         let keys = if needs_write { vec![key] } else { Vec::new() };
+        // `remaining: None`: the key is fully planned, and need not return in the next pass.
         ReconcilePlan { keys, remaining: None }
     }
 

@@ -1,4 +1,7 @@
 //! The calls of operators about local volumes that transfer no data.
+//!
+//! A *copy* is the data of a volume on one node. A *user* of a volume is a slot (such as `db.1`) or a job that mounts
+//! the volume.
 
 use std::time::Duration;
 
@@ -45,8 +48,8 @@ pub struct VolumeCalls {
 }
 
 impl VolumeCalls {
-    /// Runs a transaction. A failure of the store becomes a refusal, because clients would repeat
-    /// the whole call after the error of a manager that does not lead.
+    /// Runs a transaction, and reports a failure of the store as a refusal. If the client saw the store's own error,
+    /// such as a lost leadership, it would repeat the whole call, of which some steps may be done already.
     pub(super) async fn write(
         &self,
         change: impl FnOnce(&mut Transaction) -> Result<(), Error> + Send + 'static,
@@ -60,7 +63,7 @@ impl VolumeCalls {
         }
     }
 
-    /// Returns the copies that a node has of these volumes. Fails if it lacks one.
+    /// Returns a node's copies of these volumes. Fails if the node lacks any of the volumes.
     pub(super) async fn copies(
         &self,
         node: &str,
@@ -117,10 +120,12 @@ impl VolumeCalls {
 
         self.remove_old_containers(&name, &node).await?;
 
-        // Bindings name no executor, so they stay while the node has another copy.
+        // Each executor of a node can have a copy, but a binding names only the node. So the bindings stay if the
+        // request removes just one of two copies.
         let names_executor = !request.executor.is_empty();
         let keeps_other_copy = names_executor && self.has_several_copies(&name, &node).await;
 
+        // Tells the node whether tasks have used the copy, which makes it the cluster's even if no task has created it.
         request.is_adopted = listing::is_adopted(&view, &name, &node);
         let removed = self.broker.remove_volume(&view, request).await;
         if removed.is_ok() && !keeps_other_copy {
@@ -150,8 +155,8 @@ impl VolumeCalls {
         Ok(())
     }
 
-    /// Waits until a node lists none of these tasks for a volume. It gives up silently, because the
-    /// removal of the volume then reports what is in its way.
+    /// Waits until a node no longer lists any of these tasks as using a volume. A timeout or an error ends the wait
+    /// silently, because the removal of the volume, which follows, reports any container that is left.
     async fn wait_for_removal_of(&self, tasks: &[TaskId], volume: &str, node: &str) {
         let names = [volume.to_owned()];
         let began = Instant::now();

@@ -1,4 +1,6 @@
 //! Binds slots whose tasks got their node without a binding, as under a leader of an older release.
+//!
+//! The *record* of a volume stores what the nodes answered when the leader searched them for the volume.
 
 use actors_loops::orchestrator::task::{creation_order, is_wanted};
 use actors_placement::{
@@ -33,7 +35,8 @@ pub(crate) fn of_slot(view: &View, service: &ServiceId, slot: u64) -> Vec<Bindin
     }
 }
 
-/// Returns the changes for the bindings of a live task that are missing, or name another node.
+/// Returns the changes that bind the volumes of a live task to its node. Bindings that name this node already are left
+/// alone.
 fn follow_live_task(view: &View, task: &Task) -> Vec<BindingChange> {
     let mut changes = bindings::changes(view, task);
     changes.retain(|change| {
@@ -43,8 +46,8 @@ fn follow_live_task(view: &View, task: &Task) -> Vec<BindingChange> {
     changes
 }
 
-/// Returns the bindings to the node of an ended task, for volumes of which nothing else is known.
-/// A volume with a record may lack its binding on purpose, as after a release.
+/// Returns the changes that bind the volumes of an ended task to its node, but only for volumes with neither a binding
+/// nor a record. A volume with a record may be unbound on purpose, as after `swarmctl volume release`.
 fn follow_ended_task(view: &View, task: &Task) -> Vec<BindingChange> {
     let mut changes = bindings::changes(view, task);
     changes.retain(|change| {

@@ -1,4 +1,8 @@
 //! The volumes on one node that are mounted together, and therefore change their node together.
+//!
+//! A *user* of a volume is a slot (such as `db.1`) or a job that mounts the volume. A volume can have a *copy* on
+//! several nodes; new users go to the *main* copy, which the binding `MAIN` names. A *hold* keeps the tasks of a volume
+//! from starting during a transfer, which is a move or an export.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -65,8 +69,8 @@ impl VolumeGroup {
         }
     }
 
-    /// Returns the group of a volume, all other volumes that its users mount on the node, and their
-    /// users in turn. No task could run if only a part of them changed its node.
+    /// Returns the group of a volume, extended by all other volumes that its users mount on the node, by the users of
+    /// these volumes, and so on. They must move together, because a task needs all its volumes on one node.
     pub(crate) fn around(view: &View, volume: &str, node: &str) -> Result<Self, Error> {
         let mut group = Self::single(view, volume, node);
         while group.volumes.len() <= GROUP_MAX && group.users.len() <= GROUP_MAX {
@@ -104,8 +108,8 @@ impl VolumeGroup {
             .collect()
     }
 
-    /// Whether a task mounts a volume of the group. Templates are not expanded for the task of a
-    /// removed service, so any template of such a task counts.
+    /// Whether a task may mount a volume of the group. If its service is removed, a name such as `data-{{.Task.Slot}}`
+    /// is not expanded, so every name with a template counts as a match to be safe.
     fn may_be_mounted_by(&self, view: &View, task: &Task) -> bool {
         if view.service(&task.service_id).is_none() {
             return task.spec.binding_mounts().any(|mount| {
@@ -134,15 +138,16 @@ impl VolumeGroup {
             }
         }
 
-        // The tasks of all slots must fit beside those that the node has. Jobs need no lasting
-        // room.
+        // The scheduler's filters must accept the tasks of all slots, while all present tasks of the node stay there.
+        // Jobs are left out, because they need no lasting room.
         let slots = self.users.values().filter(|user| !user.is_job());
         let tasks: Vec<_> = slots.filter_map(|user| newest_wanted_task(view, user)).collect();
         let leaves_node = |_: &Task| false;
         Filter::first_on(view, node, &tasks, leaves_node).map(|filter| filter.phrase().to_owned())
     }
 
-    /// Says why a move must not replace the copies on a node: they hold other data of tasks.
+    /// Says why a move to `node` must not overwrite the copies there: a user is bound to such a copy, or has left its
+    /// data in it. Returns `None` if no data is at risk.
     pub(crate) fn rival(&self, view: &View, node: &str) -> Option<String> {
         let volume = self.volumes.iter().find(|volume| has_data_on(view, volume, node))?;
         let name = view.node_name(node);
@@ -165,7 +170,8 @@ impl VolumeGroup {
         None
     }
 
-    /// Fails if the group has other volumes or users by now, because its checks no longer hold.
+    /// Fails if the volumes or users of the group have changed since it was built, because the caller has checked only
+    /// the earlier members.
     pub(crate) fn check_current(&self, view: &View) -> Result<(), Error> {
         let named_volume = &self.volumes[0];
         let current = Self::around(view, named_volume, &self.node)?;
@@ -186,8 +192,8 @@ impl VolumeGroup {
         }
     }
 
-    /// Keeps new tasks with the volumes from getting a node, for the transfer with this ID. Fails
-    /// while a job uses the data, because the transfer would interrupt it.
+    /// Puts a hold for the transfer `id` on all volumes of the group, so that their new tasks get no node. Fails while
+    /// a job uses the data, because the transfer would interrupt the job.
     pub(crate) fn hold(&self, tx: &mut Transaction, id: &str) -> Result<(), Error> {
         self.check_free(tx)?;
         if let Some(task) = self.live_tasks(tx).iter().find(|task| task.job_iteration.is_some()) {
@@ -240,7 +246,9 @@ impl VolumeGroup {
 
         for (key, mut binding) in self.bindings_to_move(tx, volume) {
             binding.node_id = target.to_owned();
+            // With a task ID, the rejection of that task would undo the binding.
             binding.task_id.clear();
+            // The admin's choice gives up the data that was left on other nodes, which ends the warnings about it.
             if cause == RebindCause::Choice {
                 former.append(&mut binding.left_node_ids);
             }
@@ -251,6 +259,7 @@ impl VolumeGroup {
         former.dedup();
         let latest_former = former.split_off(former.len().saturating_sub(FORMER_MAX));
 
+        // A choice also settles which copy is right, so the results of the search for copies are dropped.
         let kept = match cause {
             RebindCause::Move => stored,
             RebindCause::Choice => VolumeRecord::default(),
@@ -258,8 +267,8 @@ impl VolumeGroup {
         Ok(tx.put_state(volume, &VolumeRecord { former_node_ids: latest_former, ..kept })?)
     }
 
-    /// Returns the bindings of a volume to the node of the group, each with its key. A volume
-    /// without a main binding gets one, so that new users follow.
+    /// Returns the bindings of a volume to the node of the group, each with its store key. If the volume has no main
+    /// binding, a blank one is added for the caller to fill in, so that new users go to the same node.
     fn bindings_to_move(&self, view: &View, volume: &str) -> Vec<(String, VolumeBinding)> {
         let mut bindings: Vec<_> = of_volume(view, volume)
             .filter(|(_, binding)| binding.node_id == self.node)

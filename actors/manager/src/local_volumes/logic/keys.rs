@@ -1,4 +1,8 @@
 //! The keys of the binder: which ones a change of the store affects, and what is written for each.
+//!
+//! The *binder* is the control loop that binds existing data, and a *key* is one item of its work queue. A *user* of a
+//! volume is a slot (such as `db.1`) or a job that mounts the volume. A *hold* keeps the tasks of a volume from
+//! starting during a transfer, which is a move or an export.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
 //! Adds the bindings to the volumes that the nodes have listed.
+//!
+//! A *copy* is the data of a volume on one node. The copy is *foreign* if no task has created it. A *user* of a volume
+//! is a slot (such as `db.1`) or a job that mounts the volume.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,8 +20,8 @@ const NAME_OVERHEAD_BYTES: usize = 3;
 /// The names of the users of one volume, by the ID of the node to which they are bound.
 type UsersByNode = BTreeMap<String, Vec<String>>;
 
-/// Returns the names of the volumes that tasks have used, as many as fit into a question. Nodes
-/// list these volumes even if no task has created them.
+/// Returns the names of the volumes that tasks have used, as many as fit into one request to a node. A node lists a
+/// foreign copy only if the request names it.
 pub(crate) fn known_names(view: &View) -> Vec<String> {
     let mut names = Vec::new();
     let mut bytes = 0;
@@ -38,8 +41,8 @@ fn recorded_local_volumes(view: &View) -> impl Iterator<Item = &str> {
     names.filter(|name| !record(view, name).is_remote)
 }
 
-/// Whether tasks have used the copy of a volume on a node. On other nodes, a volume with the same
-/// name can belong to another user of the Docker engine.
+/// Whether tasks have used the copy of a volume on `node`. The name alone does not show that: a volume with the same
+/// name can belong to containers outside the cluster.
 pub(crate) fn is_adopted(view: &View, name: &str, node: &str) -> bool {
     let record = record(view, name);
     if record.is_remote {
@@ -49,9 +52,8 @@ pub(crate) fn is_adopted(view: &View, name: &str, node: &str) -> bool {
     record.former_node_ids.iter().any(|former| former == node) || has_data_on(view, name, node)
 }
 
-/// Turns the copies that nodes have listed into the listing for an operator: it has only the
-/// volumes of the cluster, with their bindings. `only_node` is the node that was asked, unless all
-/// were.
+/// Turns the copies that nodes have listed into the listing for an operator: drops foreign copies that no task has
+/// used, and adds the bindings. `only_node` is the node that was asked, or `None` if all nodes were.
 pub(crate) fn complete(view: &View, only_node: Option<&str>, copies: &mut Vec<LocalVolume>) {
     copies.retain(|copy| !copy.is_foreign || is_adopted(view, &copy.name, &copy.node_id));
 

@@ -1,4 +1,6 @@
 //! The decisions about bindings that the scheduler does not make.
+//!
+//! A *user* of a volume is a slot (such as `db.1`) or a job that mounts the volume.
 
 pub(super) mod adoption;
 pub(super) mod group;

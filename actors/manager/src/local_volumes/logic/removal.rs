@@ -1,4 +1,9 @@
 //! How bindings and holds end.
+//!
+//! A *user* of a volume is a slot (such as `db.1`) or a job that mounts the volume. A volume can have a *copy* on
+//! several nodes; new users go to the *main* copy, which the binding `MAIN` names. The *record* of a volume stores what
+//! the nodes answered when the leader searched them for the volume. A *hold* keeps the tasks of a volume from starting
+//! during a transfer, which is a move or an export.
 
 use actors_loops::orchestrator::{instance::tasks_beside, task::is_wanted};
 use actors_placement::{
@@ -31,8 +36,8 @@ pub(crate) fn end_hold(tx: &mut Transaction, volume: &str, id: &str) -> Result<b
     Ok(true)
 }
 
-/// Deletes the bindings of removed services that say no more than the main binding does. Otherwise
-/// each one-off job would leave a binding behind.
+/// Deletes the redundant bindings of removed services: without its binding, such a user would still go to the same
+/// node, that of the main copy. Otherwise each one-off job would leave a binding behind.
 pub(crate) fn prune(tx: &mut Transaction, volume: &str) -> Result<(), Error> {
     let main = binding(tx, volume, MAIN).unwrap_or_default();
     let redundant = of_volume(tx, volume).filter(|(user, binding)| {
@@ -49,6 +54,7 @@ pub(crate) fn prune(tx: &mut Transaction, volume: &str) -> Result<(), Error> {
 fn is_job_or_first_slot(user: &str) -> bool {
     match user.rsplit_once('.') {
         Some((_service, slot)) => slot == "1",
+        // A name without a slot number is that of a job, except for the name of the main binding.
         None => user != MAIN,
     }
 }
@@ -97,7 +103,7 @@ pub(crate) fn forget_copy(tx: &mut Transaction, volume: &str, node: &str) -> Res
     remove_from_record(tx, volume, node)
 }
 
-/// Deletes the bindings to a node, and removes the node from those that have left data there.
+/// Deletes the bindings of a volume to `node`. The other bindings forget that they have left data on `node`.
 fn remove_from_bindings(tx: &mut Transaction, volume: &str, node: &str) -> Result<(), Error> {
     let bindings: Vec<_> =
         of_volume(tx, volume).map(|(user, binding)| (key(volume, user), binding)).collect();
@@ -117,7 +123,8 @@ fn remove_from_bindings(tx: &mut Transaction, volume: &str, node: &str) -> Resul
 fn remove_from_record(tx: &mut Transaction, volume: &str, node: &str) -> Result<(), Error> {
     let Some(mut record) = tx.state::<VolumeRecord>(volume) else { return Ok(()) };
 
-    // Without a record, the ended tasks on the node would bind the volume to it again.
+    // A volume without a record is bound to the node of its last ended task. So the record stays while the node has
+    // such tasks, or the removed copy would be bound again.
     let has_tasks =
         tx.tasks_on_node(&node.into()).any(|task| user_mounting(tx, task, volume).is_some());
     let has_bindings = of_volume(tx, volume).next().is_some();

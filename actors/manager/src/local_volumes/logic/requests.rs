@@ -1,4 +1,8 @@
 //! What `swarmctl volume use` and `swarmctl volume release` check and write.
+//!
+//! A *user* of a volume is a slot (such as `db.1`) or a job that mounts the volume. A volume can have a *copy* on
+//! several nodes; new users go to the *main* copy, which the binding `MAIN` names. A *group* is the volumes on one node
+//! that are mounted together, with their users.
 
 use std::sync::Arc;
 
@@ -32,7 +36,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), Error> {
     ))
 }
 
-/// Returns the node in a field of a request, or the node of the main copy if that field is empty.
+/// Returns `node`, which comes from a request, or the node of the main copy if the request has left it empty.
 pub(crate) fn node_or_main(view: &View, node: &str, volume: &str) -> Option<String> {
     if !node.is_empty() {
         return Some(node.to_owned());
@@ -103,11 +107,11 @@ impl CopyChoice {
     }
 }
 
-/// Returns the node whose users `volume use` means.
+/// Returns the present node of the users that `volume use` should bind to the chosen node.
 ///
-/// Warnings about data that was left behind suggest the command without `--from`. So it means first
-/// the warned users that accept the chosen node, then those that return to it, and then the users
-/// of the main copy.
+/// `--from` names that node. Warnings about data that was left behind suggest the command without `--from`, so users
+/// with such a warning come next: first a user that is on the chosen node, then a user that has left its data there.
+/// Otherwise the users of the main copy are meant. Without a main copy, the chosen node is returned.
 fn node_of_meant_users(view: &View, request: &BindVolumeRequest) -> String {
     let BindVolumeRequest { node_id: chosen, name, from_node_id } = request;
     if !from_node_id.is_empty() {
@@ -128,10 +132,10 @@ fn node_of_meant_users(view: &View, request: &BindVolumeRequest) -> String {
     }
 }
 
-/// Allows a volume to start empty, and gives up its data on the named node, or its main copy.
+/// Allows a volume to start empty. Gives up the copy on the node in the request, or the main copy if no node is named.
 ///
-/// If a search has left open where the data is, a request without a node only ends that doubt. It
-/// spares a main copy that tasks are using.
+/// A volume is in *doubt* if the answers of the nodes have not shown which copy is right. A request without a node then
+/// only ends the doubt, unless there is a main copy that no task uses.
 pub(crate) fn release(
     tx: &mut Transaction,
     request: &BindVolumeRequest,
@@ -141,7 +145,7 @@ pub(crate) fn release(
     let name = &request.name;
     let stored = record(tx, name);
     let node = node_or_main(tx, &request.node_id, name);
-    // Without a node, the group has no users and no data, but its volume can still be held.
+    // Without a node, the group has no users. It still serves to check that no move or export of the volume is running.
     let group = VolumeGroup::single(tx, name, node.as_deref().unwrap_or_default());
     group.check_free(tx)?;
 

@@ -1,5 +1,8 @@
 //! The search for volumes that exist on nodes before their first task: what the nodes are asked
 //! for, and what is stored about their answers.
+//!
+//! The *record* of a volume stores these answers. A volume can have a *copy* on several nodes; new tasks go to the
+//! *main* copy. A *remote* volume keeps its data off the node, as on NFS, and is never bound.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,9 +49,8 @@ pub(crate) fn unknown_volumes(view: &View, service: &ServiceId, slot: u64) -> Ve
     unknown
 }
 
-/// Returns the volumes of a task that were never searched for. While the task waits for its
-/// volumes, those without a main copy are included, because the next search may settle where they
-/// are.
+/// Returns the volumes of a task that were never searched for. If the task is waiting for its volumes, each volume
+/// without a main copy is returned too, because another search may find out where its data is.
 fn unlocated_volumes(view: &View, task: &Task) -> impl Iterator<Item = String> {
     let is_waiting =
         task.node_id.is_empty() && matches!(claim(view, task), Claim::Search | Claim::Wait(_));
@@ -119,8 +121,8 @@ pub(crate) fn results(
     results
 }
 
-/// Returns what the copies of one volume show: their nodes, a container outside the cluster that
-/// uses one, and whether all keep their data elsewhere, as on NFS.
+/// Returns the record for the copies of one volume: their nodes, any container outside the cluster that uses a copy,
+/// and whether all copies are remote.
 fn record_of_copies(view: &View, copies: &[&LocalVolume]) -> VolumeRecord {
     let node_ids: BTreeSet<_> = copies.iter().map(|copy| copy.node_id.clone()).collect();
     let has_local_copy = copies.iter().any(|copy| is_on_node(&copy.driver, &copy.options));
@@ -137,8 +139,8 @@ fn record_of_copies(view: &View, copies: &[&LocalVolume]) -> VolumeRecord {
     }
 }
 
-/// Returns, by volume, the constraints of all services that mount it, so that its first task can go
-/// to a node that suits the others too. Services that their stacks have yet to create are included.
+/// Returns, for each wanted volume, the constraints of all services that mount the volume. The first task decides where
+/// the data lives, so its node should suit all these services, including services that a stack has yet to create.
 fn constraints_of_users(view: &View, wanted: &WantedVolumes) -> BTreeMap<String, BTreeSet<String>> {
     let existing: Vec<_> = view
         .services()
@@ -183,8 +185,9 @@ fn newest_content(view: &View, name: &str) -> Option<StackContent> {
 }
 
 impl SearchResult {
-    /// Stores the result, and binds the volume if it certainly has a single copy. A binding, a
-    /// release or a hold from the meantime stays.
+    /// Stores the result as the record of the volume. If exactly one copy certainly exists, and is local, it becomes
+    /// the main copy. A binding, a `volume release` or the hold of a transfer that was written during the search is
+    /// kept.
     pub(crate) fn write(&self, tx: &mut Transaction, volume: &str) -> Result<(), Error> {
         let stored = record(tx, volume);
         // A waiting task needs a record that is newer than the task, even with the same content.

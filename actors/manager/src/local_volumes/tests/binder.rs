@@ -1,4 +1,8 @@
 //! What the binder examines, searches for and writes.
+//!
+//! In `cluster()`, the slot `db.1` mounts the volume `DATA`. The binding `MAIN` says where new slots go. The *record*
+//! of a volume stores what the nodes answered when the leader searched them for the volume. A *hold* keeps the tasks of
+//! a volume from starting during a transfer, which is a move or an export.
 
 use std::collections::BTreeMap;
 
@@ -139,6 +143,7 @@ fn only_bindings_of_removed_services_that_repeat_the_main_one_are_pruned() {
         ("removed-job", "a", true),
         ("removed.1", "a", true),
         ("removed.1", "b", false),
+        // A second replica gets separate data, so the main binding would not lead it back to its node.
         ("removed.2", "a", false),
         ("db.1", "a", false),
         (MAIN, "a", false),

@@ -1,4 +1,8 @@
 //! Which volumes change their node together, and what that writes.
+//!
+//! In all fixtures, the slot `db.1` mounts the volume `DATA`. In `cluster_with_data_left_behind()`, that slot is on
+//! node `b`, and has left its data on node `a`. A *user* of a volume is a slot (such as `db.1`) or a job that mounts
+//! the volume.
 
 use super::*;
 use crate::local_volumes::logic::group::{RebindCause, VolumeGroup};
@@ -44,6 +48,7 @@ fn move_must_not_replace_data_that_was_left_behind() {
     let tx = cluster_with_data_left_behind();
     let group = VolumeGroup::single(&tx, DATA, "b");
 
+    // `rival` returns the reason why a move must not overwrite the copy on a node.
     assert!(group.rival(&tx, "a").is_some());
     assert_eq!(group.rival(&tx, "new"), None);
 }

@@ -1,4 +1,6 @@
 //! What `swarmctl volume ls` shows.
+//!
+//! In all fixtures, the slot `db.1` mounts the only volume. A *copy* is the data of that volume on one node.
 
 use super::*;
 use crate::local_volumes::logic::listing;
@@ -38,6 +40,7 @@ fn copy_is_shown_as_held_during_a_transfer() {
 fn foreign_copy_is_shown_only_where_tasks_have_used_it() {
     let tx = cluster_with_data_left_behind();
 
+    // `db.1` has moved from node `a` to node `b`. A foreign copy is one that no task has created.
     for (node, is_shown) in [("a", true), ("b", true), ("other", false)] {
         let foreign = LocalVolume { is_foreign: true, ..copy_on(node) };
         let shown = listing_of(&tx, node, vec![foreign]);

@@ -1,5 +1,8 @@
 //! Tests of the decisions about bindings. The simulation covers the calls to nodes and the
 //! transfers.
+//!
+//! A *user* of a volume is a slot (such as `db.1`) or a job that mounts the volume. A volume can have a *copy* on
+//! several nodes; new users go to the *main* copy, which the binding `MAIN` names.
 
 mod binder;
 mod group;
@@ -86,6 +89,7 @@ fn running_task(view: &View, node: &str) -> Task {
         node_id: node.into(),
         spec: db.spec.task.clone().unwrap().into(),
         desired_state: TaskState::RUNNING,
+        // Any time but 0 shows that the task has run.
         running_since: 1,
         ..Default::default()
     };

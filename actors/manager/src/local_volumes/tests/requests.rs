@@ -1,4 +1,8 @@
 //! What `swarmctl volume use`, `release` and `rm` write.
+//!
+//! In all fixtures, the slot `db.1` mounts the volume `DATA`, the nodes `a` and `b` are ready, and the node `down` is
+//! down. In `cluster_with_data_left_behind()`, the slot is on `b`, and operators are warned that its data is on `a`.
+//! The binding `MAIN` names the *main copy*, to which new slots go.
 
 use protocol::swarm::BindVolumeRequest;
 use rand::{SeedableRng, rngs::StdRng};
@@ -76,6 +80,7 @@ fn copy_that_a_task_is_using_cannot_be_released() {
 
     let refusal = release(&mut tx, Some("a")).unwrap_err().to_string();
 
+    // `running_task` gives its task the ID `task-on-NODE`.
     assert!(refusal.starts_with("task task-on-a is using volume data"), "{refusal}");
 }
 
@@ -88,6 +93,7 @@ fn node_without_data_cannot_be_released() {
 fn release_without_a_node_ends_a_doubt_and_spares_the_copy_in_use() {
     let mut tx = cluster_bound_to("a");
     tx.create(running_task(&tx, "a")).unwrap();
+    // A node that could not be asked may have another copy, so it is in doubt which copy is right.
     let in_doubt = VolumeRecord { unasked_node_ids: vec!["down".into()], ..Default::default() };
     tx.put_state(DATA, &in_doubt).unwrap();
 
