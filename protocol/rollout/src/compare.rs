@@ -19,8 +19,8 @@ pub fn named_image(spec: &ServiceSpec) -> Option<&String> {
     spec.annotations.as_ref()?.labels.get(IMAGE_LABEL)
 }
 
-/// Returns the spec that a running service gets; none if it has these settings already. Parts that
-/// mean the same stay as they are, so that their tasks stay, too.
+/// Returns the spec to write so that a running service has the `wanted` settings, or `None` if it has them already. An
+/// endpoint or a task spec that differs only in form is kept as it runs, so that no task is replaced needlessly.
 pub fn updated(running: &ServiceSpec, mut wanted: ServiceSpec) -> Option<ServiceSpec> {
     inherit(running, &mut wanted);
     let mut before = canonical(running);
@@ -33,7 +33,7 @@ pub fn updated(running: &ServiceSpec, mut wanted: ServiceSpec) -> Option<Service
         wanted.endpoint.clone_from(&running.endpoint);
     }
 
-    // New credentials replace no task that has its image, so tasks are compared without them.
+    // A change of registry credentials alone replaces no running task, so the task specs are compared without them.
     let take_credentials = |spec: &mut ServiceSpec| spec.container_mut()?.pull_options.take();
     take_credentials(&mut before);
     let new_credentials = take_credentials(&mut after);
@@ -46,8 +46,9 @@ pub fn updated(running: &ServiceSpec, mut wanted: ServiceSpec) -> Option<Service
     Some(wanted)
 }
 
-/// Copies what no file says, so that it does not count as a difference: autoscaled replicas, forced
-/// updates, credentials, and the digest of an earlier look-up.
+/// Copies into `wanted` the values of a running service that a compose file does not state, so that they do not count
+/// as differences: autoscaled replicas, the counter of forced updates, registry credentials, and the digest to which
+/// the image was resolved.
 fn inherit(running: &ServiceSpec, wanted: &mut ServiceSpec) {
     if let Some(replicas) = running.replicas() {
         wanted.autoscale_to(replicas);
@@ -69,7 +70,7 @@ fn inherit(running: &ServiceSpec, wanted: &mut ServiceSpec) {
     new_task.force_update = old_task.force_update;
 }
 
-/// Whether the image `running` has a digest, and `wanted` is the same image with or without it.
+/// Whether `running` is the image `wanted` pinned to a digest, as `nginx:1@sha256:HEX` is for `nginx:1` and for itself.
 fn is_pinned_form(running: &str, wanted: &str) -> bool {
     let ImageReference { without_digest, digest, .. } = ImageReference::of(running);
     digest.is_some() && [without_digest, running].contains(&wanted)
@@ -117,6 +118,8 @@ pub fn canonical(spec: &ServiceSpec) -> ServiceSpec {
     spec
 }
 
+/// Gives equivalent container specs one form: sorts their lists, and removes the difference between empty and absent
+/// messages.
 fn make_canonical(container: &mut ContainerSpec) {
     container.env.sort();
     container.ulimits.sort_by(|one, other| one.name.cmp(&other.name));
@@ -124,7 +127,7 @@ fn make_canonical(container: &mut ContainerSpec) {
     container.configs.sort_by_cached_key(|config| format!("{config:?}"));
     container.mounts.sort_by(|one, other| one.target.cmp(&other.target));
     for mount in &mut container.mounts {
-        // Engines do not pass it on.
+        // Docker engines do not pass `consistency` on to managers, so it is reset to its default, 0.
         mount.consistency = 0;
         unset_empty(&mut mount.bind_options);
         unset_empty(&mut mount.tmpfs_options);

@@ -43,7 +43,8 @@ impl StackController {
     }
 }
 
-/// Returns the name of the stack from its key, or from the key of one of its parts.
+/// Returns the name of a stack from a store key: `shop` for the stack `shop`, and for `shop/CONTENT_ID/0`, which is a
+/// part of its stored specs.
 fn stack_name(key: &str) -> String {
     key.split('/').next().unwrap_or_default().to_owned()
 }
@@ -66,15 +67,20 @@ impl Reconciler for StackController {
         state_keys::<Stack, _>(view, after, count, stack_name)
     }
 
-    /// Decides the next write for a stack, and keeps it for [`Self::reconcile`].
+    /// Decides the next write for a stack, and keeps the write for [`Self::reconcile`].
+    ///
+    /// In one *pass*, the control loop plans stacks until its budget `reads_left` is used up, and then runs one
+    /// transaction for the returned `keys`. `remaining` would name a stack that is only partly planned, which never
+    /// happens here.
     fn plan(&mut self, view: &View, name: String, reads_left: &mut usize) -> ReconcilePlan<String> {
         let now = PlanTime { wall: self.clock.now(), instant: Instant::now().into_std() };
         let Some(write) = self.rollouts.decide(view, &name, now) else {
+            // The stack needs no write. It costs one read, and the pass goes on to the next stack.
             *reads_left = reads_left.saturating_sub(1);
             return ReconcilePlan { keys: Vec::new(), remaining: None };
         };
 
-        // One stack can fill a transaction, so the pass ends here.
+        // One stack can fill a transaction, so no other stack may join this pass. Using up the budget ends the pass.
         *reads_left = 0;
         self.writes.insert(name.clone(), write);
         ReconcilePlan { keys: vec![name], remaining: None }
@@ -92,12 +98,12 @@ impl Reconciler for StackController {
         let planned_version = view.state_version::<Stack>(&name);
 
         Box::new(move |tx| {
-            // An outdated decision is dropped: the change that has outdated it queues the stack
-            // again.
+            // The write is dropped if the stack has changed since it was planned. That change queues the stack again.
             let is_current = tx.state_version::<Stack>(&name) == planned_version;
             if is_current && let Some(write) = write {
                 write.apply(tx, &name, now, &mut random)?;
             }
+            // The control loop queues the returned stacks again.
             Ok(names)
         })
     }

@@ -1,5 +1,9 @@
 //! Tests of submissions, rights and stored parts. The scenarios of the simulation cover waits and
 //! failures.
+//!
+//! All tests deploy the stack `a`, whose only service is `a_web`. The *content* of a revision is its specs, which are
+//! stored in *parts* that each fit a transaction. A client gets a *ticket* when it begins a deployment; the ticket
+//! identifies the deployment and records its start.
 
 use actors_runtime::environment::PlanTime;
 use actors_state::{
@@ -266,7 +270,7 @@ fn rollout_ends_when_its_author_is_removed() {
     rig.write(|tx, _| tx.remove(Kind::Resource, &DEPLOYER.into())).unwrap();
     let revisions = rig.settle();
 
-    assert!(revisions[0].message.ends_with("operator ci may no longer deploy"));
+    assert!(revisions[0].message.ends_with(&format!("operator {DEPLOYER} may no longer deploy")));
     assert_eq!(rig.view.count(Kind::Service), 0);
 }
 
@@ -283,6 +287,7 @@ fn first_revision_that_no_leader_has_begun_expires_after_two_minutes() {
 #[test]
 fn parts_of_an_abandoned_upload_are_deleted_after_five_minutes() {
     let mut rig = StackRig::new();
+    // Part 1 of the content with the ID `abandoned`. Part 0 is missing, so the upload has never ended.
     let key = format!("{STACK}/abandoned/1");
     rig.write(|tx, _| tx.put_state(&key, &StackPart::default())).unwrap();
 
@@ -293,6 +298,7 @@ fn parts_of_an_abandoned_upload_are_deleted_after_five_minutes() {
     assert_eq!(rig.view.count(Kind::Resource), 0);
 }
 
+/// Stacks are stored as resources of a reserved kind, which the API for resources must hide.
 #[test]
 fn calls_for_resources_do_not_list_stacks() {
     let rig = StackRig::with_revision(CONTAINER);
@@ -303,6 +309,7 @@ fn calls_for_resources_do_not_list_stacks() {
 #[test]
 fn calls_for_resources_cannot_remove_a_stack() {
     let mut rig = StackRig::with_revision(CONTAINER);
+    // Stacks are stored as resources, and this store has no other resources.
     let id = rig.view.resources().next().unwrap().id.clone();
 
     assert!(rig.write(|tx, _| resource::remove(tx, id.as_str())).is_err());
@@ -311,6 +318,7 @@ fn calls_for_resources_cannot_remove_a_stack() {
 #[test]
 fn calls_for_resources_cannot_create_the_kind_of_stacks_even_in_upper_case() {
     let mut rig = StackRig::with_revision(CONTAINER);
+    // Stacks are stored as resources of a reserved kind, and this store has no other resources.
     let kind = rig.view.resources().next().unwrap().body.kind.to_uppercase();
     let annotations = Some(wire::Annotations { name: "x".into(), ..Default::default() });
     let request = wire::CreateResourceRequest { annotations, kind, payload: None };
@@ -335,6 +343,8 @@ proptest! {
 
         let newest = rig.settle().remove(0);
 
+        // `settle` has returned, whatever the bytes. If they cannot be decoded, the revision has the error of
+        // `content::load`: "the specs of revision 1 are lost".
         let is_unreadable = content::load(&rig.view, STACK, &newest).is_err();
         prop_assert_eq!(newest.message.contains("are lost"), is_unreadable);
     }

@@ -39,8 +39,8 @@ pub struct ServiceSnapshot {
 }
 
 impl ServiceSnapshot {
-    /// Returns the running tasks with local volumes. Such a task may not be replaced when its node
-    /// goes down, and then only seems to run.
+    /// Returns the running tasks with local volumes. If its node goes down, such a task can stay there instead of being
+    /// replaced, and still shows its last state, RUNNING.
     pub fn with_volumes(&self) -> impl Iterator<Item = &Task> {
         let running = self.tasks.iter().filter(|task| is_wanted(task) && is_running(task));
         running.filter(|task| {

@@ -62,7 +62,7 @@ impl ProgressTracker {
             return Step::Failed(why);
         }
 
-        // The next run of a job, or the decision of an operator, can take any time.
+        // The wait ends here, because the next run of a job, or an operator's promotion of canaries, may be days away.
         if seen.service.runs().is_some() || seen.service.awaits_promotion() {
             return Step::Done;
         }

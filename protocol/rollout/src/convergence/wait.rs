@@ -1,4 +1,6 @@
 //! The wait for one service of a stack.
+//!
+//! An *instance* is a slot, or a node of a global service.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -40,6 +42,7 @@ pub struct ServiceWait {
 }
 
 impl ServiceWait {
+    /// Begins a wait until a service reaches `goal`. `version` is the spec version that was just written, if any.
     pub fn new(version: Option<u64>, goal: Stage) -> Self {
         Self {
             tracker: ProgressTracker::since(version),
@@ -59,6 +62,7 @@ impl ServiceWait {
         let step = self.tracker.update(&seen, now);
         self.record(&seen);
         match step {
+            // All tasks have exited with 0 and are not restarted, so there is no stability to wait for.
             _ if has_completed => Step::Done,
             Step::Failed(why) if self.reached >= self.goal => Step::Wait(why),
             Step::Done | Step::Wait(_) | Step::Failed(_) => step,
@@ -68,8 +72,12 @@ impl ServiceWait {
     /// Rewrites the current tasks that have exited with 0 as running ones, so that their end is no
     /// failure. Returns whether every instance has such a task.
     fn count_completed_as_running(&self, seen: &mut ServiceSnapshot) -> bool {
-        let (is_global, version) = (is_global(&seen.service), seen.service.spec_version);
-        let (mut instances, mut completed) = (BTreeSet::new(), 0);
+        let is_global = is_global(&seen.service);
+        let version = seen.service.spec_version;
+        let mut instances = BTreeSet::new();
+        let mut completed = 0;
+
+        // This key puts the newest task first.
         seen.tasks.sort_by_key(created);
         for task in seen.tasks.iter_mut().filter(|task| !evaluate::is_to_go(task)) {
             let is_newest = instances.insert(Instance::of(task, is_global));
@@ -85,6 +93,7 @@ impl ServiceWait {
         completed > 0 && completed == instances.len() && completed as u64 >= seen.desired
     }
 
+    /// Updates the progress to show (`count` and `slowest`) and the stage that the service has reached.
     fn record(&mut self, seen: &ServiceSnapshot) {
         let done = seen.tasks.iter().filter(|task| seen.is_done(task)).count() as u64;
         let all = match mode(&seen.service) {
@@ -94,6 +103,7 @@ impl ServiceWait {
             Some(Mode::Replicated(_) | Mode::Global(_)) | None => seen.desired,
         };
         self.count = format!("{done}/{all}");
+        // `idle` is shown if no slot has an active task: either all tasks are done, or none exists yet.
         let ended = if is_job(&seen.service) { TaskState::Complete } else { TaskState::Running };
         let idle = Slot { state: if done > 0 { ended } else { TaskState::New }, ..no_slot() };
         self.slowest =
@@ -107,6 +117,7 @@ impl ServiceWait {
     }
 }
 
+/// Returns the placeholder for the slowest slot while there is no task to show.
 fn no_slot() -> Slot {
     Slot { number: 0, state: TaskState::New, error: String::new() }
 }
@@ -118,7 +129,8 @@ fn is_one_shot(seen: &ServiceSnapshot) -> bool {
         && restart.is_some_and(|restart| restart.condition() != RestartCondition::Any)
 }
 
-/// Whether the tasks of the current spec have started. One with a health check is `STARTING` until it passes.
+/// Whether all desired tasks of the current spec have started; for a job, one task is enough. A task with a health
+/// check stays `STARTING` until the check passes, so that state counts as started for such a task.
 pub(super) fn has_started(seen: &ServiceSnapshot) -> bool {
     let task = seen.service.spec.as_ref().and_then(|spec| spec.task.as_ref());
     let has_check = task

@@ -1,5 +1,7 @@
 //! Ports and routes that move between the services of a stack. A manager refuses the new owner
 //! until the old one has given them up.
+//!
+//! The old owner is called the *holder*.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,7 +40,8 @@ impl Planner {
         (spec != *running).then_some(spec)
     }
 
-    /// Whether the allocator has yet to take a port from `holder` that the service `name` needs.
+    /// Whether the service `name` must wait, because a port that it needs is still allocated to `holder`, and the
+    /// allocator has yet to process the holder's update.
     pub fn lacks_port(&self, name: &str, holder: &Service) -> bool {
         let Some(wanted) = self.spec(name) else { return false };
         let Some(allocated) = &holder.endpoint else { return false };
@@ -120,8 +123,8 @@ impl<'r> FreedClaims<'r> {
     }
 }
 
-/// Returns the ports in the spec of a service, and those that were last allocated for it. They
-/// differ until the allocator has seen the last update.
+/// Returns the ports in the spec of a service, followed by the ports that were last allocated for the service. The two
+/// lists differ until the allocator has seen the last update.
 fn held_ports(service: &Service) -> impl Iterator<Item = &PortConfig> {
     let specified = service.spec.iter().flat_map(ServiceSpec::ports);
     let allocated_spec = service.endpoint.as_ref().and_then(|endpoint| endpoint.spec.as_ref());

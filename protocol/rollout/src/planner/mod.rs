@@ -1,5 +1,8 @@
-//! Which services a rollout writes, and when. The leader runs this, or the client under an older
-//! leader.
+//! Which services a rollout writes, and when. The leader runs the planner; if the leader is too old for rollouts, the
+//! client does.
+//!
+//! A *step* is what a rollout does to one service. The action `Keep` is for a service that already has its planned
+//! spec, and `Leave` for a running service that has no planned spec and is not removed.
 
 mod handover;
 mod order;
@@ -47,7 +50,8 @@ impl Planner {
         planner
     }
 
-    /// Returns the position of a service among the specs, by which an error names it to the client.
+    /// Returns the position of a service among the specs. Errors use this position to tell the client which service
+    /// they concern.
     pub fn position(&self, name: &str) -> Option<usize> {
         self.by_name.get(name).map(|service| service.position)
     }
@@ -100,7 +104,8 @@ impl Planner {
         if differs { Action::Update } else { Action::Keep }
     }
 
-    /// Records in the step of each spec the strictest condition for which another step waits.
+    /// Sets `awaited` in the step of each planned service that others depend on. If they wait for different conditions,
+    /// such as started and healthy, the strictest counts.
     fn mark_awaited(&self, steps: &mut [RolloutStep]) {
         let mut strictest = BTreeMap::new();
         for (name, condition) in steps.iter().flat_map(|step| self.dependencies(step)) {

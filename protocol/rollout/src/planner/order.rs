@@ -1,4 +1,7 @@
 //! When the steps of a rollout are due, and how long the rollout waits for each.
+//!
+//! A *step* is what a rollout does to one service. A *holder* is a service that still has a port or route which another
+//! service needs.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +63,8 @@ impl Planner {
             due.push(Operation::Apply(position));
         }
 
-        // A release replaces the tasks of the holder once more, so it is the last resort.
+        // If nothing else can be written, as when two services swap ports, a holder gives up its ports ahead of its
+        // update. That is the last resort, because the extra write replaces the holder's tasks once more.
         if due.is_empty()
             && let Some(holder) = first_holder
         {
@@ -118,7 +122,7 @@ pub fn goal(step: &RolloutStep, wait: Wait) -> Stage {
     match (wait, step.action()) {
         (Wait::Nothing, _) | (_, Action::Remove | Action::Leave) => Stage::Written,
         (Wait::Dependencies, _) => stage(step.awaited()),
-        // Tasks that ran before need not prove that they are stable.
+        // An unchanged service need only run, not prove that it is stable, unless a dependent service waits for more.
         (Wait::All, Action::Keep) if !step.is_job => Stage::Running.max(stage(step.awaited())),
         (Wait::All, _) => Stage::Converged,
     }

@@ -1,4 +1,7 @@
 //! Writes the services of a rollout that are due, as many as fit into one transaction.
+//!
+//! A *step* is what a rollout does to one service. An *operation* is one write for a step: its action, or an early
+//! release of ports that another service needs.
 
 use actors_state::store::{CHANGES_PER_TRANSACTION, TRANSACTION_BYTES_MAX, Transaction, View};
 use prost::Message;
@@ -42,8 +45,9 @@ pub(super) enum ServiceWrite {
     Remove,
 }
 
-/// Makes the due operations in their order while they fit, and records the progress in `stack`.
-/// Returns the end of the rollout if another client has interfered, or a write is refused.
+/// Writes the due operations in their order while they fit, and records the progress in `stack`. Returns whether the
+/// caller can still store `stack` in the same transaction. An error ends the rollout: another client has changed a
+/// service, or a write is refused.
 pub(super) fn advance(
     tx: &mut Transaction,
     stack: &mut Stack,
@@ -88,8 +92,8 @@ pub(super) fn advance(
     Ok(if has_room(tx, bytes) { RoomForStack::Enough } else { RoomForStack::TooLittle })
 }
 
-/// Whether a transaction may grow to this size. Its first write always may, so that it makes
-/// progress.
+/// Whether a transaction may grow to this size. An empty transaction always may, or a service above the limit would
+/// never be written.
 fn has_room(tx: &Transaction, total_bytes: usize) -> bool {
     total_bytes <= BYTES_MAX || tx.is_empty()
 }
@@ -122,7 +126,8 @@ pub(super) fn lacks_port(
     holders.any(|holder| planner.lacks_port(&step.name, &service::to_response(holder)))
 }
 
-/// Refuses a network that does not exist. The control API accepts it, and the tasks would wait.
+/// Refuses a spec that names a network which does not exist. The control API would accept that spec, and its tasks
+/// would wait for the network.
 pub(super) fn check_networks(view: &View, spec: &ServiceSpec) -> Result<(), Error> {
     for attachment in spec.task.iter().flat_map(|task| &task.networks) {
         if view.network(&attachment.target.as_str().into()).is_none() {
@@ -189,6 +194,7 @@ impl ServiceWrite {
             Self::Put(valid) => valid,
             Self::Remove => return service::remove(tx, &step.service_id),
         };
+        // A spec that a rollback restores goes to all tasks, without canaries.
         valid.is_restored = revisions::is_rollback(revision);
 
         match observe::service(tx, step).map(|stored| stored.meta.version) {

@@ -24,7 +24,7 @@ pub(super) const UPLOAD_TIMEOUT: Duration = Duration::from_secs(300);
 /// A part with its key.
 pub type KeyedPart = (String, StackPart);
 
-/// Returns the keys of the parts of a revision. Even empty content has one part.
+/// Returns the keys of the parts of a revision, such as `shop/CONTENT_ID/0`. Even empty content has one part.
 pub(super) fn keys(stack: &str, revision: &StackRevision) -> impl Iterator<Item = String> {
     let last = revision.content_bytes / PART_BYTES as u64;
     (0..=last).map(move |number| format!("{stack}/{}/{number}", revision.content_id))

@@ -1,5 +1,7 @@
-//! Decides the next write for a stack from a committed view. It remembers only the waits, which a
-//! new leader begins again.
+//! Decides the next write for a stack from a committed view.
+//!
+//! A *step* is what a rollout does to one service. A *wait* polls the tasks of a written service until they reach a
+//! stage, its *goal*. Waits exist only in memory, so a new leader begins them again.
 
 use std::{
     collections::BTreeMap,
@@ -61,7 +63,8 @@ impl Rollouts {
     pub(crate) fn decide(&mut self, view: &View, name: &str, now: PlanTime) -> Option<StackWrite> {
         let stack = view.state::<Stack>(name).unwrap_or_default();
 
-        // Parts are deleted from the end, because part 0 is what marks the others as deletable.
+        // First delete the stored parts of specs that no revision needs. Part 0 goes last: without it, the other parts
+        // would look like an upload in progress.
         let unused = content::unused(view, name, &stack.revisions, now.wall);
         if let Some(part) = unused.iter().rfind(|part| part.can_be_deleted) {
             return Some(StackWrite::RemovePart(part.key.clone()));
@@ -72,13 +75,15 @@ impl Rollouts {
         }
 
         self.followed.remove(name);
+        // The remaining parts may belong to an upload in progress, and can be deleted once that has timed out.
         if !unused.is_empty() {
             self.timers.insert(name.to_owned(), now.instant + content::UPLOAD_TIMEOUT);
         }
         has_lost_all_services(view, &stack).then_some(StackWrite::Forget)
     }
 
-    /// Returns the next write of a rollout. Begins to follow it if it is new to this leader.
+    /// Returns the next write of a rollout, and sets the timer for its next poll. Loads the revision first if this
+    /// leader does not know it yet.
     fn follow(
         &mut self,
         view: &View,
@@ -108,8 +113,8 @@ fn has_lost_all_services(view: &View, stack: &Stack) -> bool {
     has_lost_any && observe::running(view, &stack.name).is_empty()
 }
 
-/// Whether a revision of a stack without services is too old to begin. Its client has given up by
-/// now, or has written the services itself under an older leader.
+/// Whether a revision is too old to begin, and none of its services existed or was written. Its client has given up by
+/// now, or has written the services itself because the leader ran a release without rollouts.
 fn is_stale(stack: &Stack, revision: &StackRevision, now: PlanTime) -> bool {
     let age = now.wall.seconds.saturating_sub(revision.created_at.unwrap_or_default().seconds);
     age > BEGIN_SECONDS_MAX && stack.steps.iter().all(|step| step.service_id.is_empty())
@@ -140,8 +145,8 @@ impl FollowedRollout {
         })
     }
 
-    /// Whether this is the rollout of `revision`. An automatic rollback repeats an ID, and a stack
-    /// that was deleted repeats its numbers, so both must match.
+    /// Whether this is the rollout of `revision`. Both number and ID must match: an automatic rollback has the ID of
+    /// the failed revision, and the numbers begin at 1 again after a stack is deleted.
     fn is_for(&self, revision: &StackRevision) -> bool {
         self.revision_number == revision.number && self.revision_id == revision.id
     }
@@ -155,7 +160,8 @@ impl FollowedRollout {
         now: Instant,
     ) -> Option<StackWrite> {
         let options = revision.options.unwrap_or_default();
-        // The option only delays writes. Once all are made, every service counts for the outcome.
+        // The option `wait` only says what each write waits for. Once all services are written, the outcome depends on
+        // all.
         let wait = if revision.is_written { Wait::All } else { options.wait() };
 
         let failure = if now >= self.next_poll { self.poll(view, stack, wait, now) } else { None };
@@ -196,7 +202,8 @@ impl FollowedRollout {
         reached >= stage
     }
 
-    /// Returns the failure of a rollout whose time is up, with the status of a step that is open.
+    /// Returns a failure if the rollout has lasted for `seconds`; 0 means no limit. The message quotes the status of
+    /// `open`, a step that has not finished.
     fn timeout(&self, open: &RolloutStep, seconds: u64, now: Instant) -> Option<RolloutEnd> {
         let has_limit = seconds > 0;
         if !has_limit || (now - self.start).as_secs() < seconds {
@@ -228,6 +235,7 @@ impl FollowedRollout {
 
             let Some(service) = observe::service(view, step) else { continue };
             let seen = observe::snapshot(view, service);
+            // A poll reads every task, so large rollouts are polled less often.
             self.next_poll += POLL_INTERVAL_PER_TASK * seen.tasks.len() as u32;
 
             match wait.update(seen, now - self.start) {

@@ -1,4 +1,6 @@
 //! How a rollout ends, and the automatic rollback that can follow a failure.
+//!
+//! A *step* is what a rollout does to one service.
 
 use std::collections::BTreeSet;
 
@@ -24,8 +26,8 @@ pub(crate) enum RolloutEnd {
     Superseded(String),
 }
 
-/// Returns the end of a rollout that would otherwise undo the work of another client, such as
-/// `docker stack rm`.
+/// Returns how a rollout must end if another client, such as `docker stack rm`, has removed or changed one of its
+/// services. Continuing would undo the work of that client.
 pub(super) fn interference(view: &View, stack: &Stack, planner: &Planner) -> Option<RolloutEnd> {
     for step in stack.steps.iter().filter(|step| step.action() != Action::Leave) {
         let name = &step.name;
@@ -71,8 +73,8 @@ pub(super) fn finish(view: &View, stack: &mut Stack, end: RolloutEnd, now: Times
     }
 }
 
-/// Follows the failed revision with one that restores the last good specs, or says why it cannot.
-/// The new revision has the ID and the author of the failed one, and so the same rights.
+/// Adds a revision that restores the last good specs after a failure, or returns why that is not possible. The new
+/// revision has the ID and the author of the failed revision, so it has no more rights than that author.
 fn roll_back(view: &View, stack: &mut Stack, now: Timestamp) -> Result<(), String> {
     for step in &stack.steps {
         if observe::is_removed(view, step) || observe::is_rewritten(view, step) {

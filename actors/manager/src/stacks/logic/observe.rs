@@ -1,4 +1,7 @@
 //! What the store says about the services of a stack.
+//!
+//! A *step* is what a rollout does to one service. It remembers the ID and the spec version with which it has last seen
+//! that service.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -29,7 +32,8 @@ pub(super) fn service<'v>(view: &'v View, step: &RolloutStep) -> Option<&'v Arc<
     view.service(&step.service_id.as_str().into())
 }
 
-/// Returns what a client would get by polling a service, so that the leader can use the same waits.
+/// Returns what a client would get by polling a service, so that the leader can judge convergence with the same code as
+/// clients.
 pub(super) fn snapshot(view: &View, service: &Service) -> ServiceSnapshot {
     let mut seen = ServiceSnapshot {
         service: to_response(service),
@@ -67,7 +71,7 @@ pub(super) fn is_removed(view: &View, step: &RolloutStep) -> bool {
 /// does not count, nor does a rollback, which restores a lower version.
 pub(super) fn is_rewritten(view: &View, step: &RolloutStep) -> bool {
     let Some(service) = view.service_named(&step.name) else { return false };
-    // The store finds names without regard to case.
+    // The store finds names without regard to case, so it may have found an unrelated service, such as `Web` for `web`.
     if service.name() != step.name {
         return false;
     }
@@ -81,7 +85,8 @@ pub(super) fn is_rewritten(view: &View, step: &RolloutStep) -> bool {
     has_newer_spec && !had_same_tasks_at(service, step.spec_version)
 }
 
-/// Whether a service still knows its spec of an earlier version, and that has today's task spec.
+/// Whether the task spec of a service was the same at spec version `version` as it is now. Returns false if the service
+/// no longer remembers that version.
 fn had_same_tasks_at(service: &Service, version: u64) -> bool {
     let history = service.history.iter().map(|entry| (entry.version, &entry.spec));
     let previous = service.previous_spec_version.zip(service.previous_spec.as_ref());

@@ -1,4 +1,7 @@
 //! The answers about a stack.
+//!
+//! The *places* of a stack record where `swarmctl up` has put each mounted path: on a node, or in a volume. A *payload*
+//! is a secret or a config.
 
 use std::collections::BTreeSet;
 
@@ -44,8 +47,8 @@ pub fn ticket(view: &View, now: Timestamp, random: &mut impl RngCore) -> Deploym
     }
 }
 
-/// Returns a stack, either with the places of its mounts or with the specs of a revision. The
-/// caller adds the ticket.
+/// Answers `Stacks/Get`, except for the ticket, which the caller adds. With `with_specs`, the answer has the specs of a
+/// revision and how the running services differ. Otherwise it has the places, and an unknown stack is no error.
 pub fn get(view: &View, request: &GetStackRequest) -> Result<GetStackResponse, Error> {
     let name = &request.name;
     if !request.with_specs {
@@ -92,8 +95,8 @@ fn differences(content: &StackContent, mut unmatched: Running) -> Vec<ServiceDif
     differences
 }
 
-/// Returns the secrets and configs of a stack that nothing refers to. Those that are newer than its
-/// last deployment are left out, because they may belong to the next one.
+/// Returns the secrets and configs of a stack that nothing refers to. Objects written after the last deployment began
+/// are left out, because a client may have created them for its next deployment.
 pub fn unused(view: &View, name: &str) -> Result<ListUnusedResponse, Error> {
     let deployment_index = existing(view, name)?.ticket.unwrap_or_default().index;
     let mut used = payloads_of_revisions(view);
@@ -116,8 +119,8 @@ pub fn unused(view: &View, name: &str) -> Result<ListUnusedResponse, Error> {
     Ok(ListUnusedResponse { secrets: secrets.collect(), configs: configs.collect() })
 }
 
-/// Returns the IDs of the secrets and configs in any revision. All stacks count, because a stack
-/// can use those of another as external ones.
+/// Returns the IDs of the secrets and configs in any revision. All stacks count, because a stack can refer to the
+/// secrets and configs of another stack as `external`.
 fn payloads_of_revisions(view: &View) -> BTreeSet<String> {
     let mut ids = BTreeSet::new();
     for stack in view.all_states::<Stack>() {

@@ -1,4 +1,7 @@
 //! The history of a stack: which revisions it keeps, and to which one a rollback returns.
+//!
+//! Revisions are ordered newest first. A revision is *good* if its services have run with its specs. A *step* is what a
+//! rollout does to one service.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -26,7 +29,8 @@ const STABLE_NANOS: i64 = 5_000_000_000;
 /// How long the tasks of a revision that has failed must have run until it counts as good.
 const RECOVERED_NANOS: i64 = 60_000_000_000;
 
-/// Whether the services have run with the specs of a revision.
+/// Whether the services have run with the specs of a revision: its rollout has completed, or it was adopted, which
+/// means recorded from services that were already running.
 fn is_good(revision: &StackRevision) -> bool {
     matches!(revision.state(), State::Completed | State::Adopted)
 }
@@ -46,16 +50,17 @@ pub(super) fn in_progress(stack: &Stack) -> Option<&StackRevision> {
     stack.revisions.first().filter(|newest| newest.state() == State::RollingOut)
 }
 
-/// Returns the number of the newest revision if it has not completed, but all its services run as
-/// it has written them. The next deployment marks it as completed, so that rollbacks can return to
-/// it.
+/// Returns the number of the newest revision if its rollout has not completed, but all its services now run well. The
+/// next deployment marks that revision as completed, which makes it a target for rollbacks.
 pub(super) fn recovered(view: &View, stack: &Stack, now: Timestamp) -> Option<u64> {
     let newest = stack.revisions.first()?;
     if !newest.is_written || is_good(newest) {
         return None;
     }
 
+    // A revision that has failed must prove itself for longer than a revision in progress.
     let period = if newest.state() == State::RollingOut { STABLE_NANOS } else { RECOVERED_NANOS };
+    // This skips the services that the rollout removes or leaves alone.
     let mut awaited = stack.steps.iter().filter(|step| goal(step, Wait::All) > Stage::Written);
     let all_run_well = awaited.all(|step| is_running_well(view, step, period, now));
     all_run_well.then_some(newest.number)
@@ -142,7 +147,8 @@ pub(super) fn restoration(
     Ok(Restoration { planner: Planner::new(content.services), added_since })
 }
 
-/// Returns the target of `stack rollback`: the last revision with other specs that has not failed.
+/// Returns the target of `stack rollback`: the latest revision that was written without a failure, and whose specs
+/// differ from those of the newest revision.
 pub(super) fn previous(stack: &Stack) -> Option<&StackRevision> {
     let (newest, earlier) = stack.revisions.split_first()?;
     earlier
@@ -173,7 +179,8 @@ pub(super) fn is_repetition(stack: &Stack, new: &StackRevision) -> bool {
         return false;
     }
 
-    // While the outcome is open, other options for a failure could still change it.
+    // The newest rollout may still fail. A new revision with another timeout or rollback option could then end
+    // differently.
     let failure_options = |revision: &StackRevision| {
         revision.options.map(|options| (options.rollback_on_failure, options.timeout_seconds))
     };

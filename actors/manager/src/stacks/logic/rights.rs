@@ -1,4 +1,7 @@
 //! A revision has the rights of its author, and no more than that author has now.
+//!
+//! A *step* is what a rollout does to one service. The *places* of a stack record where `swarmctl up` has put each
+//! mounted path: on a node, or in a volume.
 
 use actors_security::access::logic::deployer::DeployerLimits;
 use actors_state::{api::Caller, store::View};
@@ -79,7 +82,8 @@ impl<'v> AuthorRights<'v> {
             Self::Unlimited => Ok(()),
             Self::Revoked(name) => Err(revoked(name)),
             Self::Deployer { view, limits } => {
-                // A creation has no ID and a removal no spec. The limits accept empty ones.
+                // A service to create has no ID yet, and a service to remove has no planned spec. `check_planned`
+                // accepts empty values for both.
                 let id = view.service_named(&step.name).map(|service| service.id.as_str());
                 let spec = planner.spec(&step.name).cloned();
                 limits.check_planned(id.unwrap_or_default(), spec.unwrap_or_default())
@@ -116,8 +120,8 @@ pub(super) fn check_takeover(
     Ok(())
 }
 
-/// Checks the places that a deployment stores for its mounts. A deployer cannot change those on
-/// nodes, because the next deployment by an admin would mount them.
+/// Checks the size of the places that a deployment stores, and the author's right to change them. A deployer cannot
+/// change places on nodes: an admin's next deployment would bind-mount the paths that the deployer has chosen.
 pub(crate) fn check_places(
     view: &View,
     author: &RevisionAuthor,
@@ -145,7 +149,7 @@ pub(crate) fn check_places(
     Ok(())
 }
 
-/// Returns the places that name a node or a path on it. A volume stands for each of the others.
+/// Returns the places that name a node or a path on a node. An empty place means that a volume is mounted instead.
 fn places_on_nodes(places: &StackPlaces) -> impl Iterator<Item = (&String, &MountPlace)> {
     places.paths.iter().filter(|(_, place)| **place != MountPlace::default())
 }

@@ -44,7 +44,8 @@ impl StackWrite {
             Self::Advance { planner, due } => {
                 match advance(tx, &mut stack, &planner, &due, now, random) {
                     Ok(RoomForStack::Enough) => {}
-                    // The next pass finds the service as it should be, and records the progress.
+                    // A large service has filled the transaction, so the stack with its progress is not stored. The
+                    // next pass finds that service up to date, and records the progress then.
                     Ok(RoomForStack::TooLittle) => return Ok(()),
                     Err(end) => finish(tx, &mut stack, end, now),
                 }

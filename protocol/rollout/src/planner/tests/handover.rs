@@ -1,4 +1,7 @@
 //! Ports and routes that move from the service `old` to the service `new`.
+//!
+//! The *holder* is the service that has the port or route so far. In a *release*, the holder gives it up ahead of its
+//! own update.
 
 use protocol::{
     swarm::{HttpRoute, RolloutStep, rollout_options::Wait},
@@ -131,6 +134,7 @@ fn holder_is_written_before_the_service_that_takes_its_port() {
     let old = spec("old", "v1");
     let new = publishing("new", [ingress(53)]);
 
+    // If `new` comes first in the stack, it is passed over, and becomes due only after `old` is written.
     for (specs, expected) in
         [([old.clone(), new.clone()], vec!["old", "new"]), ([new, old], vec!["old"])]
     {

@@ -71,6 +71,7 @@ fn dependency_without_a_spec_delays_nothing() {
 
     for running_db in [None, Some(spec("db", "v1"))] {
         let steps = planner.steps(&running(running_db), prune_nothing);
+        // A running `db` without a spec gets a step before that of `web`.
         let web = steps.len() - 1;
         assert_eq!(planner.due(&steps, Wait::All, all_at(Stage::Written)), [Apply(web)]);
     }

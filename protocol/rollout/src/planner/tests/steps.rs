@@ -48,6 +48,7 @@ fn services_without_a_spec_come_first_and_specs_keep_their_order() {
 fn step_remembers_the_running_service() {
     let steps = planner([spec("web", "v2")]).steps(&running([spec("web", "v1")]), prune_nothing);
 
+    // `running` gives each service the ID `id-NAME`.
     assert_eq!(steps[0].service_id, "id-web");
     assert_eq!(steps[0].spec_version, RUNNING_VERSION);
 }
@@ -80,6 +81,7 @@ fn dependency_is_awaited_for_the_strictest_condition() {
     }
 }
 
+/// `web` depends on `db`, but already runs its planned image `v1`. `Unconditional` means that no step waits for `db`.
 #[test]
 fn dependency_of_an_unchanged_service_is_not_awaited() {
     let db = &db_and_web(Healthy).steps(&running([spec("web", "v1")]), prune_nothing)[0];

@@ -1,4 +1,6 @@
 //! Prepares the revision for the specs that a client deploys.
+//!
+//! The *content* of a revision is its specs, which are stored in *parts* that each fit a transaction.
 
 use std::collections::BTreeSet;
 
@@ -80,8 +82,9 @@ impl Submission {
         Ok(submission)
     }
 
-    /// Prepares the specs to store: those of the running services if no revision describes them,
-    /// and `content` unless the newest revision has the same.
+    /// Prepares the parts to store for `content`, or reuses the parts of the newest revision if its content is equal.
+    /// If the running services were deployed without a revision, they first get a revision of their own, as a target
+    /// for rollbacks.
     fn prepare_contents(
         &mut self,
         view: &View,
@@ -125,8 +128,8 @@ impl Submission {
         Ok(())
     }
 
-    /// Adds the parts of `content` to those to store. Returns the revision with a reference to
-    /// them.
+    /// Splits `content` into parts, and adds the parts to this submission. Returns `revision` with the ID and the size
+    /// of the content.
     fn add_content(
         &mut self,
         mut revision: StackRevision,
@@ -139,6 +142,7 @@ impl Submission {
         revision.content_bytes = bytes as u64;
 
         let mut parts = content::split(&self.name, &revision, content).into_iter();
+        // Part 0 is stored together with the revision, and the other parts before it.
         self.first_parts.extend(parts.next());
         self.uploads.extend(parts);
         Ok(revision)
@@ -176,8 +180,8 @@ fn check_services(name: &str, services: &[StackService]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Completes each spec with the settings in its labels, and with those of its running service that
-/// a client of this level cannot know.
+/// Completes each spec. Settings that are given as labels become fields. `level` says which settings the client knows;
+/// newer settings are copied from the running service, so that an older client does not reset them.
 fn resolve_settings(
     services: &mut [StackService],
     running: &Running,
@@ -205,8 +209,9 @@ fn existing_payloads(view: &View, ids: Vec<String>) -> Vec<String> {
     BTreeSet::from_iter(ids).into_iter().filter(exists).collect()
 }
 
-/// Whether a client that stores no revisions has deployed another image since the newest revision.
-/// A deployment changes the label that names the image, whereas an update by hand keeps it.
+/// Whether a client that stores no revisions, such as `docker stack deploy`, has deployed another image since the
+/// newest revision. The label `com.docker.stack.image` shows that: deployments set the label, and `service update` does
+/// not.
 fn is_redeployed(view: &View, stack: &Stack, newest: &StackContent) -> bool {
     let rewritten: BTreeSet<_> = stack
         .steps
@@ -231,8 +236,8 @@ fn check_stack_count(view: &View, stack: &Stack) -> Result<(), Error> {
     unsupported_beyond(others + 1, STACKS_MAX, "stacks with revisions")
 }
 
-/// Fails with `Unimplemented` if `count` exceeds a limit. The client then rolls the stack out
-/// itself, as it does under a leader without these calls.
+/// Fails with `Unimplemented` if `count` exceeds a limit. A leader too old for revisions returns the same code, so the
+/// client falls back to rolling the stack out itself.
 pub fn unsupported_beyond(count: usize, limit: usize, what: &str) -> Result<(), Error> {
     if count > limit {
         return Err(Error::Unimplemented(format!("managers store at most {limit} {what}")));

@@ -1,5 +1,7 @@
 //! Tries the writes of a submission on a copy of the store, so that a mistake in one service is
 //! found before any other is changed.
+//!
+//! A *submission* is a revision that is not stored yet. A *step* is what a rollout does to one service.
 
 use std::sync::Arc;
 
@@ -31,8 +33,8 @@ pub struct ServiceRefusal {
 impl Submission {
     /// Tries every write of the rollout on a copy of the view, and returns the first refusal.
     ///
-    /// `needs_objects` says whether networks and TLS secrets must exist already. A client asks for
-    /// a check without them before it creates them.
+    /// `needs_objects` says whether the networks and TLS secrets of the specs must exist already. It is false for the
+    /// check that a client requests before it creates these objects.
     pub fn check(
         &self,
         view: &View,
@@ -70,6 +72,7 @@ impl Submission {
 
         let holder_names = steps.iter().flat_map(|step| &step.takes_ports_from);
         for holder in holder_names.filter_map(|name| view.service_named(name)) {
+            // The endpoint has the allocated ports, which would conflict just like the ports in the spec.
             let mut released = Service { endpoint: None, ..Service::clone(holder) };
             if let Some(spec) = self.planner.without_moved_ports(&holder.spec) {
                 released.spec = Arc::new(spec);

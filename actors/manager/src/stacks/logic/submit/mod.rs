@@ -1,4 +1,9 @@
 //! Checks a deployment or a rollback, and stores its revision.
+//!
+//! A client gets a *ticket* when it begins a deployment; the ticket identifies the deployment and records its start. A
+//! *step* is what a rollout does to one service. The *content* of a revision is its specs, which are stored in *parts*
+//! that each fit a transaction. The *places* of a stack record where `swarmctl up` has put each mounted path: on a
+//! node, or in a volume.
 
 mod deployment;
 mod dry_run;
@@ -55,7 +60,8 @@ pub struct Submission {
 }
 
 impl Submission {
-    /// Begins a submission without specs, if its ticket and its author may supersede the last one.
+    /// Begins a submission without specs. Fails if the ticket is invalid or older than that of the last deployment, or
+    /// if the author may not end the rollout in progress.
     fn new(
         view: &View,
         stack: &Stack,
@@ -130,7 +136,8 @@ impl Submission {
         Ok(tx.put_state(&stack.name, &stack)?)
     }
 
-    /// Replaces the stored places of mounts if the request has any. Empty ones delete the record.
+    /// Replaces the stored places with the places in the request. If the request omits them, the stored places stay; if
+    /// it has an empty set, they are deleted.
     fn store_places(&self, tx: &mut Transaction) -> Result<(), Error> {
         let Some(places) = &self.places else { return Ok(()) };
 
@@ -142,7 +149,8 @@ impl Submission {
         Ok(())
     }
 
-    /// Completes the stored specs, and makes this revision the newest of `stack`, with these steps.
+    /// Stores part 0 of each new content, and makes this revision the newest of `stack`, with these steps. If the
+    /// running services have got a revision of their own (`adopted`), that revision is added first.
     fn add_revisions(
         mut self,
         tx: &mut Transaction,
@@ -185,7 +193,8 @@ fn has_revision_for(stack: &Stack, ticket: &DeploymentTicket) -> bool {
 fn check_not_overtaken(view: &View, stack: &Stack, ticket: &DeploymentTicket) -> Result<(), Error> {
     let Some(last) = &stack.ticket else { return Ok(()) };
 
-    // An index in the future is from before the restore of a backup, and orders nothing.
+    // After the restore of a backup, the stored ticket can have an index beyond the log. It must not block new
+    // deployments.
     let is_comparable = last.index <= view.index();
     let last_began_later = (last.index, last.unix_nanos) > (ticket.index, ticket.unix_nanos);
     if is_comparable && last_began_later && !has_revision_for(stack, ticket) {
@@ -197,7 +206,8 @@ fn check_not_overtaken(view: &View, stack: &Stack, ticket: &DeploymentTicket) ->
     Ok(())
 }
 
-/// Refuses a revision whose parts the control loop has deleted while no revision needed them.
+/// Refuses a revision if one of its parts is missing. The control loop deletes parts that no stored revision needs, and
+/// may have done so since this revision was prepared.
 fn check_parts_exist(view: &View, stack: &str, revision: &StackRevision) -> Result<(), Error> {
     if content::keys(stack, revision).all(|key| view.state_version::<StackPart>(&key).is_some()) {
         return Ok(());
@@ -212,6 +222,7 @@ pub fn check_forget(view: &View, name: &str, author: &RevisionAuthor) -> Result<
     rights::check_takeover(view, author, &stack)?;
 
     let rights = AuthorRights::new(view, author);
+    // A step without a planned spec is checked as a removal.
     let without_specs = Planner::default();
     stack.steps.iter().try_for_each(|step| rights.check(&without_specs, step))
 }

@@ -23,7 +23,8 @@ impl Submission {
     ) -> Result<Self, Error> {
         let stack = read::existing(view, &request.name)?;
         let mut submission = Self::new(view, &stack, request.ticket, author, now)?;
-        // A repeated request stores nothing, so it must not fail for lack of another target.
+        // The client has repeated a request that is stored already. `commit` will ignore it, so no target is looked up,
+        // which could fail by now.
         if has_revision_for(&stack, &submission.ticket) {
             return Ok(submission);
         }
