@@ -14,6 +14,8 @@ use crate::http::listening_nodes;
 pub(super) struct BrokerMeter(pub(super) ExecBrokerHandle);
 
 impl LoadMeter for BrokerMeter {
+    /// Asks `nodes` for the CPU and memory usage of their tasks and, if `with_proxies` is set, all HTTP proxies for
+    /// their traffic.
     fn measure(
         &self,
         view: View,

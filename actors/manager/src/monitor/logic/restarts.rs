@@ -28,13 +28,14 @@ struct ServiceRestarts {
     instances: OrdMap<Instance, u64>,
     /// The time of each instance's last restart with the current spec, in seconds since 1970.
     last_at: OrdMap<Instance, i64>,
-    /// The latest of these times that another restart has followed.
+    /// The time of the second-to-last restart of an instance; of all instances, the latest such time.
     repeated_after: Option<i64>,
 }
 
 impl ServiceRestarts {
     /// Counts a restart of an instance. `at` is its time in seconds since 1970.
     fn count(&mut self, instance: Instance, at: i64) {
+        // If the previous restart of this instance is recent too, the service counts as restarting again and again.
         let previous_at = self.last_at.insert(instance.clone(), at);
         self.repeated_after = self.repeated_after.max(previous_at);
 
@@ -49,7 +50,8 @@ impl RestartCounts {
         self.0.get(&ServiceId::from(id)).map_or(0, |restarts| restarts.total)
     }
 
-    /// Whether the tasks of a service end again and again, even if they run at the moment.
+    /// Whether a slot or node of a service has had two restarts within the last `RECENT_SECONDS`, even if its task runs
+    /// at the moment.
     pub fn keeps_restarting(&self, id: &str, now: Timestamp) -> bool {
         let since = self.0.get(&ServiceId::from(id)).and_then(|restarts| restarts.repeated_after);
         since.is_some_and(|since| now.seconds - since < RECENT_SECONDS)

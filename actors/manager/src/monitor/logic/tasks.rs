@@ -31,6 +31,7 @@ fn select<'v>(
     let candidates: Box<dyn Iterator<Item = _>> = match (node_id, service_id) {
         (Some(node_id), _) => Box::new(view.tasks_on_node(&node_id.into())),
         (None, Some(service_id)) if has_few_tasks(service_id) => Box::new(of_service(service_id)),
+        // For a large service too, reading all tasks in order is faster than looking up each of its tasks.
         (None, _) => Box::new(view.tasks()),
     };
     candidates.filter(move |task| service_id.is_none_or(|id| task.service_id.as_str() == id))
@@ -56,7 +57,7 @@ fn listing_order<'t>(task: &'t Task, request: &ListTaskSummariesRequest) -> impl
         return ListingOrder::Ended { creation: Reverse(creation_order(task)) };
     }
 
-    // The listing of one service saves the time to compare equal names.
+    // In the listing of one service, all tasks have the same service name, so the key omits it to sort faster.
     let has_all_services = request.service_id.is_empty();
     ListingOrder::Active {
         is_running: task.status.state == TaskState::RUNNING,
@@ -118,7 +119,7 @@ pub fn rank(
             Order::Memory => sample.memory_bytes,
             Order::Restarts => restarts.of_task(view, task),
         };
-        // Memory breaks ties, and then the position, because the page needs distinct keys.
+        // Memory breaks ties, and then the position, because `sorted_page` returns equal keys in any order.
         let key = (Reverse(value), Reverse(sample.memory_bytes), position);
         (key, task)
     });
