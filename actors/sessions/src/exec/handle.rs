@@ -37,7 +37,8 @@ impl Default for SharedQuestions {
 }
 
 impl ExecBrokerHandle {
-    /// Begins a transfer of volumes; `None` if too many are open.
+    /// Registers a move or an export of volumes, which counts as active until the returned lease is dropped. Returns
+    /// `None` if too many transfers are open, or if the ID is in use.
     pub fn lease(&self, id: String) -> Option<HoldLease> {
         HoldLease::new(&self.shared.leases, id)
     }

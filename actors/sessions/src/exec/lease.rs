@@ -1,5 +1,6 @@
-//! The open transfers of volumes. A hold in the store lasts only as long as its lease in the
-//! leader's memory.
+//! The open transfers (moves and exports) of volumes. A transfer writes a *hold* into the store, which keeps the tasks
+//! of its volumes from starting, and has a *lease* in the leader's memory. The leader ends a hold that has no lease, so
+//! that an abandoned transfer does not block tasks for ever.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -23,6 +24,7 @@ pub struct HoldLease {
 impl HoldLease {
     /// Takes a lease. Returns `None` if too many are open, or if the ID is in use.
     pub(super) fn new(leases: &Leases, id: String) -> Option<Self> {
+        // The channel serves as a shared map. `send_if_modified` locks the map, and returns the result of the closure.
         let is_added = leases.send_if_modified(|open| {
             if open.len() >= LEASES_MAX {
                 return false;

@@ -122,10 +122,12 @@ impl ExecBrokerHandle {
 
         let question = Input::ListVolumes(ListLocalVolumesRequest {
             names: names.to_vec(),
+            // The node lists no volumes besides the named ones.
             only_names: true,
             ..Default::default()
         });
         let mut volumes = Vec::new();
+        // The answer is filtered and bounded here too, so that a faulty node cannot fill the leader's memory.
         let keep_requested = |part| {
             if let Output::Volume(volume) = part
                 && names.contains(&volume.name)

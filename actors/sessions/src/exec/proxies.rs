@@ -25,13 +25,14 @@ impl ExecBrokerHandle {
             (name(view, &node), status)
         });
 
-        // Half of the permits stay free for other questions.
+        // The leader can have `QUESTIONS_MAX` questions to nodes open at once. Half of them are left to other callers.
         let mut answers: Vec<_> = questions.buffer_unordered(QUESTIONS_MAX / 2).collect().await;
         answers.sort_by(|(name, _), (other_name, _)| name.cmp(other_name));
         answers
     }
 
-    /// Asks one node. If it gives no answer, the status has an error that says so to the operator.
+    /// Asks one node for the status of its HTTP proxy. If the node does not answer by the deadline, returns a status
+    /// with only an error for the operator.
     async fn proxy_status(&self, view: &View, node: &NodeId, deadline: Instant) -> ProxyStatus {
         let mut answer = None;
         let keep_status = |part| {

@@ -36,6 +36,8 @@ struct AskedNode {
 }
 
 impl AskedNode {
+    /// Notes the name of a node for error messages. A Docker engine answers no questions, so its error suggests `docker
+    /// stats` for usage, and otherwise `docker volume`.
     fn new(view: &View, node: &NodeId, question: &Input) -> Self {
         let docker_command =
             if matches!(question, Input::GetUsage(_)) { "stats" } else { "volume" };

@@ -37,6 +37,8 @@ impl RouteBrokerHandle {
         });
         let updates = stream::iter([Arc::unwrap_or_clone(all)]).chain(updates);
 
+        // HTTP updates contain the private keys of hosts. The filter removes the keys unless the node is selected to
+        // serve HTTP.
         let mut key_filter = proxy.map(KeyFilter::new);
         let updates = updates.map(move |mut update| {
             match (&mut key_filter, &mut update.http) {

@@ -76,8 +76,8 @@ impl RouteBroker {
         }
     }
 
-    /// Sends agents the changes up to the pending view. There is none if an urgent update came
-    /// first.
+    /// Sends agents the changes of routes up to the view in `pending`. Does nothing if `pending` is empty, which
+    /// happens when an urgent update was sent before the timer fired.
     fn send_update(&mut self) {
         let Some(view) = self.pending.take() else { return };
         let Some(update) = self.routes.refresh(&view) else { return };
@@ -122,7 +122,8 @@ impl Handler<StoreEvent> for RouteBroker {
 
         let is_scheduled = self.pending.replace(event.view().clone()).is_some();
         if self.routes.http.has_woken_service(event.view()) {
-            // Requests are waiting for this update.
+            // A service that was scaled to zero has a task again. Proxies keep its requests waiting until they get this
+            // update.
             self.send_update();
         } else if !is_scheduled {
             ctx.run_later(UPDATE_DELAY, |broker, _| broker.send_update());

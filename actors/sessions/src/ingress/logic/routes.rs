@@ -128,8 +128,8 @@ fn routes_of(view: &View, service: &Service) -> Option<RouteTable> {
         routes.insert(port.published, Route { is_contested, ..Route::default() });
     }
     if routes.is_empty() {
-        // A process with only HTTP routes gets an empty table, because its relay needs the callers
-        // too.
+        // A process with only HTTP routes gets an empty table instead of `None`. Its relay must know which nodes may
+        // call it, and that list is sent only while some service has a table.
         let has_http_targets = !ports.is_empty();
         return has_http_targets.then_some(routes);
     }

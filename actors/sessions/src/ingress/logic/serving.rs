@@ -17,8 +17,11 @@ pub(super) fn is_serving(view: &View, task: &Task) -> bool {
         && view.node(&task.node_id).is_some_and(|node| node.status.state() != State::Down)
 }
 
-/// Returns the relay that a task reports, if it takes connections. An unspecified IP becomes the
-/// one from which the node calls, and stays for a node that calls from the leader's machine.
+/// Returns the address of the relay that a task has reported, or `None` if the task should get no connections.
+///
+/// An unspecified IP (`0.0.0.0`) is replaced by the IP from which the task's node calls the leader. If the node calls
+/// over loopback, that IP is useless to other machines, so the IP stays unspecified and stands for the leader's
+/// machine.
 pub(super) fn relay_of(view: &View, task: &Task, reported: &str) -> Option<SocketAddr> {
     let mut relay: SocketAddr = reported.parse().ok()?;
     if !is_serving(view, task) {

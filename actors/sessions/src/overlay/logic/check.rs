@@ -148,8 +148,9 @@ impl NetworkCheck {
         }
     }
 
-    /// Returns each failed pair of machines once, with the size up to which packets pass both ways.
-    /// A machine that has not taken part is left out, because all its paths would fail.
+    /// Maps the addresses of each pair of machines with a failed path, the lower address first, to the size up to which
+    /// packets pass both ways. A machine without a measurement is left out: it is reported by itself, and all its paths
+    /// would seem to fail.
     fn failed_paths(&self) -> BTreeMap<(u32, u32), u32> {
         let mut paths = BTreeMap::new();
         for (&host, machine) in &self.machines {

@@ -74,8 +74,8 @@ impl CarriedNetwork {
         self.overlay.settings.as_ref().is_some_and(|settings| settings.encrypted)
     }
 
-    /// Whether a node gets the network. A node without a key gets no encrypted one, because it may
-    /// run an earlier release, which would carry that network in plain text.
+    /// Whether this network is sent to a node. An encrypted network is not sent to a node without a WireGuard key: that
+    /// node may run an earlier release, which would carry the network in plain text.
     pub(super) fn is_for(&self, node: &RoutingNode) -> bool {
         let can_carry = node.key.is_some() || !self.is_encrypted();
         can_carry && self.is_on(node.host)
@@ -315,8 +315,9 @@ impl ClusterNetworks {
             let state = self.state_of(task, node);
             is_draining = state == State::Draining;
 
-            // Nodes see a task that a canary update keeps from traffic as draining, so it keeps its
-            // connections. No drain begins here, so that the task can serve again.
+            // A canary update can withhold traffic from a running task. Nodes are told that the task drains, so it
+            // keeps its connections and gets no new ones. The leader begins no real drain, because the task may have to
+            // serve again.
             let stands_by = state == State::Serving && !gets_traffic(view, task);
             let state_for_nodes = if stands_by { State::Draining } else { state };
             endpoints = entries::endpoints(view, task, node, state_for_nodes);

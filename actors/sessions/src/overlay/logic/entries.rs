@@ -91,8 +91,8 @@ struct KeyClaim {
     key: TunnelKey,
 }
 
-/// Returns one key for each machine, and no key twice. A node that is down loses a conflict,
-/// because another node may have taken over its address or its key.
+/// Returns the WireGuard key of each machine by its address, and no key twice. If two nodes claim the same address or
+/// key, a node that is down loses, because the other node may have replaced it.
 fn public_keys<'n>(nodes: impl Iterator<Item = &'n RoutingNode>) -> BTreeMap<u32, TunnelKey> {
     let mut claims = BTreeSet::new();
     for node in nodes {
@@ -103,6 +103,7 @@ fn public_keys<'n>(nodes: impl Iterator<Item = &'n RoutingNode>) -> BTreeMap<u32
 
     let mut keys = BTreeMap::new();
     let mut used_keys = BTreeSet::new();
+    // The first claim wins, and the claims of nodes that are down sort last.
     for KeyClaim { host, key, .. } in claims {
         if !keys.contains_key(&host) && used_keys.insert(key) {
             keys.insert(host, key);
@@ -111,9 +112,9 @@ fn public_keys<'n>(nodes: impl Iterator<Item = &'n RoutingNode>) -> BTreeMap<u32
     keys
 }
 
-/// Returns the sources that machines accept beside data path addresses. In a private network, a
-/// machine behind NAT sends from its private address, and is called from the public addresses of
-/// the others.
+/// Returns the source addresses from which machines accept tunnel packets, besides the data path addresses. Only NAT
+/// makes them necessary: packets can then come from the private address of a machine behind NAT, or from the public
+/// address from which a node calls its manager.
 fn nat_sources<'n>(nodes: impl Iterator<Item = &'n RoutingNode> + Clone) -> Vec<u32> {
     let has_nat = nodes.clone().any(|node| node.private_address.is_some());
     if !has_nat {

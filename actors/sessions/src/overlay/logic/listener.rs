@@ -47,6 +47,7 @@ impl NetworkListener {
 
         let version = cluster.version;
         let mut update = NetworkUpdate { version, complete, host, ..NetworkUpdate::default() };
+        // Equal versions mean that the settings have changed in this refresh.
         if complete || cluster.settings_version == version {
             update.settings = Some(cluster.settings.clone());
         }

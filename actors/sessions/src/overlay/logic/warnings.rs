@@ -66,7 +66,7 @@ fn is_container_service(service: &Service) -> bool {
 
 /// Whether a service has a port in ingress mode, or is a container with HTTP routes.
 fn is_published(service: &Service) -> bool {
-    // A service that was written a moment ago has only its spec.
+    // The ports are read from the spec, because a service that was just written has no allocated ports yet.
     let mut requested = service.spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     requested.any(|port| port.publish_mode() == PublishMode::Ingress)
         || service.task_spec().is_some_and(|spec| spec.is_proxied_container())
@@ -82,7 +82,8 @@ fn find_reported_problems<'v, 'p>(
     let ports = ingress_ports(service.endpoint.as_deref());
     let is_container = is_container_service(service);
 
-    // Only one node of a machine can open the port of a process.
+    // Nodes are grouped by machine. Only one node of a machine can open the port of a process, so the failure of the
+    // other nodes there is no problem.
     let mut machines = BTreeMap::<_, Vec<_>>::new();
     for node in view.nodes().filter(|node| node.status.state() != State::Down) {
         let path = node.description.as_deref().and_then(DataPath::of);

@@ -1,4 +1,7 @@
 //! Tests of what machines learn about each other: keys for encryption, and sources behind NAT.
+//!
+//! `node(id, machine, mtu, obstacle)` is a node at the address 192.0.2.`machine`. Every `Rig` has the nodes `a` and
+//! `a2` on machine 1, and `b` on machine 2.
 
 use protocol::{
     objects::Cluster,
@@ -68,6 +71,7 @@ fn no_keys_are_sent_while_nothing_is_encrypted() {
 fn encrypted_network_reaches_only_nodes_with_a_key() {
     let rig = encrypted_cluster();
 
+    // Of these three nodes, only `a` has a key. Its task is in the network `ingress`.
     assert_eq!(rig.networks_of("a"), ["ingress"]);
     assert!(rig.networks_of("a2").is_empty());
     assert!(rig.networks_of("b").is_empty());
@@ -79,12 +83,15 @@ fn encrypted_network_has_a_smaller_mtu_and_the_next_port() {
     let ingress = rig.state("a").networks["ingress"].settings.as_ref().unwrap();
 
     assert!(ingress.encrypted);
+    // The smallest link has an MTU of 1500, of which VXLAN takes 50 bytes and WireGuard 60.
     assert_eq!(ingress.mtu, 1390);
+    // Unencrypted networks use the default port 4789.
     assert_eq!(ingress.port, 4790);
 }
 
 #[test]
 fn node_that_is_down_loses_its_key_to_a_successor() {
+    // Machines 4 and 5 report the same key, and the node on machine 4 is down. Machine 1 has a key of its own.
     assert_eq!(machines_with_keys(&encrypted_cluster()), [1, 5]);
 }
 
@@ -97,6 +104,7 @@ fn key_of_a_removed_node_is_withdrawn() {
         tx.remove(Kind::Node, &"former".into()).unwrap();
     });
 
+    // Besides the two removed nodes, only `a` on machine 1 has a key.
     assert_eq!(machines_with_keys(&rig), [1]);
 }
 

@@ -105,6 +105,7 @@ fn node_that_keeps_reopening_its_assignments_is_refused_for_a_while() {
             rig.dispatcher.send(request).await.unwrap().is_ok()
         };
 
+        // `logic/openings.rs` allows 20 openings (`OPENINGS_MAX`) in 10 seconds (`WINDOW`).
         let allowed_per_window = 20;
         for attempt in 1..30 {
             assert_eq!(can_open().await, attempt <= allowed_per_window, "attempt {attempt}");

@@ -10,10 +10,11 @@ use protocol::{
     swarm::{HostCertificate, HttpHost, HttpRoute, HttpUpdate},
 };
 
-/// The limit for a chain with its key, because those of all hosts must fit one message.
+/// The size limit for a certificate chain with its private key. The chains and keys of all hosts must fit one message.
 pub const PEM_BYTES_MAX: usize = 12 << 10;
 
-/// Returns the name that all versions of a secret share.
+/// Returns the name that all versions of a secret share, such as `cert` for `cert.2`. A label holds that name; a secret
+/// without the label goes by its own name.
 pub fn shared_name(secret: &Secret) -> &str {
     let annotations = secret.body.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
     let label = annotations.and_then(|annotations| annotations.labels.get(SHARED_NAME_LABEL));
@@ -43,8 +44,8 @@ pub fn newest_secrets(view: &View) -> BTreeMap<&str, &Secret> {
     newest
 }
 
-/// Returns the data of a secret if it looks like a chain with its key, so that a route cannot send
-/// any other secret to proxies.
+/// Returns the data of a secret if the data looks like a certificate chain with a private key. The check keeps a route
+/// from sending any other secret, such as a password, to the proxies.
 pub fn secret_pem(secret: &Secret) -> Option<String> {
     let text = String::from_utf8_lossy(&secret.body.spec.as_ref()?.data);
     if text.len() > PEM_BYTES_MAX {
@@ -60,7 +61,7 @@ pub(super) fn host_entries<'r>(
     view: &View,
     routes: impl Iterator<Item = &'r HttpRoute>,
 ) -> BTreeMap<String, HttpHost> {
-    // This reads all secrets of the cluster, so it waits until a route names one.
+    // `newest_secrets` reads all secrets of the cluster, so it runs only if a route names a secret.
     let secrets = LazyCell::new(|| newest_secrets(view));
 
     let mut hosts = BTreeMap::new();
@@ -89,8 +90,8 @@ impl KeyFilter {
         Self { node, is_selected: false }
     }
 
-    /// Removes what the node must not get: the list of selected nodes, and also the settings and
-    /// the keys unless it is selected.
+    /// Removes from an update what the node must not get. No node gets the list of selected nodes. A node that
+    /// `--http-nodes` does not select also loses the settings and the hosts, which have the private keys.
     pub(in crate::ingress) fn apply(&mut self, update: &mut HttpUpdate) {
         let selected_nodes = mem::take(&mut update.selected_nodes);
         let table = update.changed.get_or_insert_default();

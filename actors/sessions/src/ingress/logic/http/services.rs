@@ -1,4 +1,7 @@
 //! What proxies learn of a service: its routes, and the tasks that take requests.
+//!
+//! *Canaries* are tasks that try a new spec beside the old tasks; the service is *on trial* meanwhile. A *target* is
+//! the port of a task to which a route leads.
 
 use std::{collections::BTreeMap, iter};
 
@@ -44,7 +47,8 @@ fn canary_share(service: &Service, serving: &BTreeMap<String, HttpTask>) -> f64 
         return 0.0;
     }
 
-    // Canaries with `traffic=0` serve only after the switch to them, and must get requests then.
+    // `traffic=0` (blue/green) counts as unset. Such canaries are in `serving` only once the traffic has been switched
+    // to them, and a share of 0 would then keep all requests from them.
     match service.spec.canary_rules().and_then(|rules| rules.traffic) {
         Some(share) if share > 0.0 => share,
         _ => canaries as f64 / serving.len() as f64,
@@ -75,6 +79,7 @@ fn serving_address(view: &View, task: &Task) -> Option<String> {
         return relay_of(view, task, &ports.http_relay).map(|relay| relay.to_string());
     }
 
+    // A container has no relay. Its agent fills in this field once the container is in the ingress network.
     let has_joined_ingress = !ports.relay.is_empty();
     if !has_joined_ingress || !is_serving(view, task) {
         return None;
@@ -103,8 +108,8 @@ fn earlier_targets(service: &Service, task: &Task) -> BTreeMap<String, u32> {
     }
 }
 
-/// Returns all specs that a service remembers. The stable one comes last, because it can be older
-/// than the history.
+/// Returns all specs that a service remembers. The stable spec, which is that of the last completed update, comes last,
+/// because it can be older than the whole history.
 fn specs_newest_first(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
     let previous = service.previous_spec.as_deref();
     let history = service.history.iter().map(|revision| &*revision.spec);

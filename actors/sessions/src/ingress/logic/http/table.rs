@@ -1,4 +1,5 @@
-//! Follows the store, and derives only those parts of the table again that may have changed.
+//! The table that HTTP proxies get: services with their routes and tasks, hosts with their certificates, and settings.
+//! A change of the store marks parts of the table as outdated, and a refresh derives only these parts again.
 
 use std::{collections::BTreeSet, mem};
 
@@ -78,8 +79,8 @@ impl ClusterTable {
         !self.outdated_services.is_empty() || self.are_hosts_outdated || self.are_settings_outdated
     }
 
-    /// Whether a service that slept has its first task. Proxies hold requests until they learn of
-    /// it.
+    /// Whether a service that was autoscaled to zero has a serving task which the table still lacks. The update is then
+    /// urgent, because proxies keep requests waiting until they learn of that task.
     pub(in crate::ingress) fn has_woken_service(&self, view: &View) -> bool {
         self.outdated_services.iter().any(|id| {
             let Some(entry) = self.table.services.get(id.as_str()) else { return false };
@@ -146,6 +147,7 @@ impl ClusterTable {
                 let selected = view.nodes().filter(|node| settings.selects(node));
                 selected.map(|node| node.id.to_string()).collect()
             }
+            // Without a constraint all nodes listen, and without settings none does. Neither case needs a list.
             _ => Vec::new(),
         };
 
