@@ -1,12 +1,15 @@
 //! Promotes canaries.
+//!
+//! Canaries are the first tasks with a new spec. The rest of the update waits until they are promoted.
 
 use protocol::{swarm::PromoteRequest, wire::Service};
 
 use crate::{Client, Error};
 
 impl Client {
-    /// Continues the update of a service from its canaries. The leader refuses if the spec has changed since
-    /// `service` was read. With `force`, canaries that do not run give way to an ordinary update.
+    /// Promotes the canaries of a service, so that the update replaces the remaining tasks. The leader refuses if
+    /// the spec has changed since `service` was read. With `force`, the update goes on even if the canaries do not
+    /// run.
     pub async fn promote(&mut self, service: &Service, force: bool) -> Result<(), Error> {
         let request = PromoteRequest {
             service_id: service.id.clone(),

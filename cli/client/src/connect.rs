@@ -219,7 +219,8 @@ async fn channel(
         async move { stream.ok_or_else(|| io::Error::other("the manager closed the connection")) }
     });
 
-    // The user agent tells the leader which settings this client knows. The leader keeps the others.
+    // The user agent tells the leader which settings this client knows. When this client updates a spec, the leader
+    // keeps the stored values of newer settings, which the client cannot send.
     let endpoint = Endpoint::from_static("http://swarm-manager")
         .user_agent(protocol::settings::user_agent())?;
     let endpoint = match target {

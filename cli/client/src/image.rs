@@ -46,6 +46,7 @@ impl Client {
         image: &str,
         registry_auth: String,
     ) -> Result<PinnedImage, Error> {
+        // An image that was pushed to the cluster is in no registry, so the leader's list has its digest.
         if image.starts_with(cluster_image::PREFIX) {
             let request = ImageRequest { image: image.to_owned(), with_users: false };
             let found = self.stored_images(request).await?.images.pop().unwrap_or_default();
@@ -69,7 +70,7 @@ fn node_platforms(of_image: impl IntoIterator<Item = Platform>) -> Vec<Platform>
             continue;
         }
 
-        // Nodes report variants such as `armv7l`.
+        // Nodes report a variant such as `armv7l`, which `arm` would not match. An empty architecture matches all.
         if platform.architecture == "arm" {
             platform.architecture.clear();
         }

@@ -38,15 +38,16 @@ impl Client {
         Self::open_remote(path, OperatorContext::read(path)?, resolve).await
     }
 
-    /// Fails if this operator is a viewer. Viewers get specs without their values, so a comparison with those
-    /// specs would be wrong.
+    /// Fails if the operator's role is viewer. Managers hide values, such as those of environment variables, in the
+    /// specs that they send to viewers, so a comparison with a stored spec would show false changes.
     pub async fn check_reads_values(&mut self) -> Result<(), Error> {
+        // Roles apply only to remote operators, not to the control socket.
         if self.is_local() {
             return Ok(());
         }
 
-        // The roles that may read histories are those that see values. The request names no service, so it
-        // only tests the permission.
+        // Only roles that see values may read the history of a service, so an empty request for a history tests the
+        // role. Errors other than a denial say nothing about the role.
         match self.updates.history(HistoryRequest::default()).await {
             Err(status) if status.code() == Code::PermissionDenied => Err(status.into()),
             Ok(_) | Err(_) => Ok(()),
@@ -137,8 +138,8 @@ async fn attempt(
     Ok((client, String::from_utf8_lossy(&root.unwrap_or_default().ca_cert).into_owned()))
 }
 
-/// Connects to the first IP address of a name that answers. The attempts overlap, so that an unreachable
-/// address delays the next one only by its head start.
+/// Resolves `HOST:PORT`, and connects to whichever of its IP addresses answers first. The attempts start
+/// `HEAD_START` apart and overlap, so that an unreachable IP address does not hold up the others.
 async fn connect(address: &str) -> io::Result<TcpStream> {
     let mut attempts = Vec::new();
     for (position, ip) in (0..).zip(lookup_host(address).await?) {

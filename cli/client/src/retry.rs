@@ -56,7 +56,8 @@ impl Client {
     }
 }
 
-/// Returns why an idempotent call is worth repeating, or the error itself if it is final.
+/// Classifies the error of an idempotent call: `Ok` with the reason if the call is worth repeating, `Err` if the
+/// error is final. A write with an unknown outcome is worth repeating, and its connection is still usable.
 fn temporary_failure(error: Error) -> Result<Unreachable, Error> {
     if let Error::Status(status) = &error
         && ErrorCode::of(status) == Some(ErrorCode::OutcomeUnknown)

@@ -30,7 +30,7 @@ impl Client {
     }
 }
 
-/// Returns one line for each problem: first the problems of all routes, then those of one route with its URL.
+/// Returns one line for each problem: first the general warnings, then each route's own problems as `URL: PROBLEM`.
 pub fn problems(overview: &HttpOverview) -> Vec<String> {
     let mut lines = overview.warnings.clone();
     for route in &overview.routes {

@@ -38,11 +38,15 @@ pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
         reasons.extend(faults_of_process(container));
     }
     let reasons = reasons.into_iter().map(|reason| format!("no task will run, {reason}"));
-    reasons.chain(shared_target(spec)).chain(shared_volume(spec)).chain(of_workload(spec)).collect()
+    reasons
+        .chain(shared_target(spec))
+        .chain(shared_volume(spec))
+        .chain(workload_warnings(spec))
+        .collect()
 }
 
 /// Warns of schedules, canaries and autoscaling rules that are valid but rarely do what their user wants.
-fn of_workload(spec: &ServiceSpec) -> impl Iterator<Item = String> {
+fn workload_warnings(spec: &ServiceSpec) -> impl Iterator<Item = String> {
     let mut warnings = Vec::new();
 
     if spec.has_schedule() && can_restart_forever(spec) {
@@ -136,11 +140,13 @@ pub async fn lost_setting<S, F: Future<Output = Option<Vec<Node>>>>(
 
 /// Warns of a manager whose swarmd is older than a setting.
 fn older_manager_warning<S>(setting: &Setting<S>, managers: &[Node]) -> Option<String> {
-    // These settings are older than the reports of features, so a missing feature says nothing.
+    // Nodes report the settings that they know as features. Settings up to this level are older than those reports,
+    // so a manager can know such a setting without reporting it.
     if setting.level <= RELEASED_LEVEL {
         return None;
     }
 
+    // Docker engines are left to `docker_manager_warning`, because no upgrade gives them the setting.
     let lacks_setting = |description: &NodeDescription| {
         !description.is_engine() && !features::contains(description.features(), setting.name)
     };

@@ -119,6 +119,8 @@ impl ServicePoller {
             lost_nodes: BTreeSet::new(),
         };
         if seen.is_settled() {
+            // On a lost node, a leaving task never reports its end, and a task with local volumes only seems to
+            // run.
             let tasks = seen.leaving().chain(seen.with_volumes());
             let node_ids = tasks.map(|task| task.node_id.clone()).collect();
             seen.lost_nodes = lost(client, node_ids).await?;

@@ -1,4 +1,8 @@
-//! Tests of when a wait polls the manager.
+//! Tests of when the wait for a service polls the manager, and of which errors it takes for temporary.
+//!
+//! The expected times are milliseconds. After a poll, the wait pauses for 250 (`REQUEST_INTERVAL`), and then waits
+//! up to 3000 (`CHANGE_TIMEOUT`) for a change, so polls without changes are 3250 apart. Once a task has run for
+//! 5000 it counts as stable, and a last poll confirms that.
 
 use std::time::Duration;
 
@@ -66,11 +70,13 @@ async fn manager_is_polled_as_soon_as_it_reports_a_change() {
         _ => UNCHANGED,
     };
 
+    // Stability is checked every 250 ms after the poll at 4150, so 5150 is the first check after 5000.
     assert_eq!(poll_times(one_change).await, [0, 900, 4150, 5150]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn manager_is_polled_four_times_a_second_without_a_watch() {
+    // A poller without a watch cannot learn of changes, so it signals a change right after every poll.
     let always_changed = |_| PollAnswer { change_after: Duration::ZERO, ..UNCHANGED };
 
     let four_per_second: Vec<u128> = (0..=20).map(|poll| poll * 250).collect();
@@ -127,7 +133,7 @@ fn refusal_by_a_reachable_manager_is_final() {
 async fn manager_that_never_answers_is_unreachable() {
     let never = std::future::pending::<Result<(), Error>>();
     let error = within(POLL_TIMEOUT, never).await.unwrap_err();
-    let why = "no answer within 10 s".to_owned();
+    let why = format!("no answer within {} s", POLL_TIMEOUT.as_secs());
     assert_eq!(unreachable(error).unwrap(), Unreachable { why, is_cut: false });
 }
 

@@ -146,6 +146,7 @@ impl ObjectState {
             ..ClusterEvent::default()
         };
         let state = task::state(task);
+        // A task that was placed away from its volume's data has not failed, but its event must show the loss.
         let detail = match &task.status {
             Some(status) if status.message.starts_with(DATA_LEFT) => status.message.clone(),
             Some(_) | None => task::failure(task),
@@ -171,6 +172,7 @@ impl ObjectState {
             }
         }
 
+        // Only services have decisions, and the last property of a service is the number of its newest decision.
         let last_known_decision = before.last();
         for decision in self.decisions.iter().rev() {
             if last_known_decision.is_none_or(|known| decision.number > *known) {

@@ -121,6 +121,7 @@ fn runs_indefinitely(service: &Service) -> bool {
 
 /// Whether a job has a task to run, or has yet to get one, in its current iteration.
 fn has_open_work(job: &Service, tasks: &[Task]) -> bool {
+    // A scheduled or one-off job records its runs, and `ended_at` is 0 until a run ends.
     if let Some(runs) = job.runs() {
         return runs.all().any(|run| !run.has_ended());
     }
