@@ -64,6 +64,7 @@ pub(super) fn convert(
     let mut keys = Keys::of(node)?;
     let mut build = Build {
         image: image.to_owned(),
+        // If no file names a context, loading has put the folder of the file under `DEFAULT_CONTEXT_KEY`.
         context: keys.take("context").or(keys.take(DEFAULT_CONTEXT_KEY)).text()?,
         platform: service.text_of("platform").to_owned(),
         ..Build::default()
@@ -87,8 +88,8 @@ pub(super) fn convert(
 }
 
 impl Build {
-    /// Adds `--file`. Compose looks for the file in the context, and builders look in their working directory,
-    /// so the path becomes absolute unless the context is a URL.
+    /// Adds `--file` for the key `dockerfile`. That path is relative to the build context, but builders would
+    /// resolve it in their working directory. So the path is made absolute, unless the context is a URL.
     fn add_dockerfile(&mut self, dockerfile: Field<'_>) -> Result<()> {
         let file = dockerfile.text()?;
         if file.is_empty() {
@@ -105,6 +106,7 @@ impl Build {
     fn add_mapping_flags(&mut self, keys: &mut Keys<'_>) -> Result<()> {
         for (key, flag) in MAPPING_FLAGS {
             for (name, value) in keys.take(key).entries()? {
+                // `service:NAME` means the image of another service. Only Compose knows that form; builders do not.
                 if key == "additional_contexts" && value.text()?.starts_with("service:") {
                     return Err(value.error(
                         "name the image of that service with docker-image://, and add it to \

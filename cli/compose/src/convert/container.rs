@@ -33,7 +33,7 @@ pub(super) fn convert(
         options: keys.take("dns_opt").texts()?,
     };
 
-    // `security_opt` can add container options, which the result takes from here.
+    // `privileges` adds container options to this spec, and `..with_options` carries them into the result.
     let mut with_options = ContainerSpec::default();
     Ok(ContainerSpec {
         labels: scope.labels(keys.take("labels"))?,
@@ -194,6 +194,7 @@ fn privileges(
 
         match added {
             Ok(()) => {}
+            // The option is known, because its profile file was read. So the error is in that file.
             Err(invalid) if has_profile => return Err(option.error(invalid)),
             Err(_) if scope.context.is_compose => {
                 container

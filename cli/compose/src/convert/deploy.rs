@@ -166,7 +166,7 @@ pub(super) fn placement(
         }
     }
 
-    // WebAssembly needs a `runtime`, and no node of that platform.
+    // No node reports the platform `wasi`, so it must not restrict placement. WebAssembly needs only a `runtime`.
     let platform = keys.take("platform");
     let is_wasm = scope.context.is_compose && platform.text()?.starts_with("wasi");
     let platform = if is_wasm { Field(None) } else { platform };

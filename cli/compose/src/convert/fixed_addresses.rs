@@ -68,7 +68,8 @@ fn is_outside_network(address: IpAddr, name: &str, networks: &[Declared<NetworkS
     !subnets.any(|subnet| subnet.contains(&address))
 }
 
-/// Narrows the range for automatic addresses to its largest block without a fixed address.
+/// Narrows the range for automatic addresses to its largest block without a fixed address. With the fixed address
+/// 10.9.0.2, the range 10.9.0.0/24 becomes 10.9.0.128/25. A config without a range starts from its subnet.
 fn narrow_range(config: &mut IpamConfig, fixed: &BTreeSet<IpAddr>) {
     let Ok(whole) = config.range.parse().or(config.subnet.parse::<IpNet>()) else { return };
 

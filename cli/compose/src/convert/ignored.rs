@@ -56,10 +56,10 @@ const IGNORED: &[(&[&str], &str)] = &[
 ];
 
 /// The keys that `swarmctl up` applies although no container option stands for them.
-const APPLIED: [&str; 4] = ["container_name", "gpus", "links", "volumes_from"];
+const APPLIED_BY_UP: [&str; 4] = ["container_name", "gpus", "links", "volumes_from"];
 
 /// The keys that `swarmctl up` refuses, because a project would not work without their effect.
-const NEEDED: [&str; 7] = [
+const REFUSED_BY_UP: [&str; 7] = [
     "external_links",
     "models",
     "post_start",
@@ -84,7 +84,7 @@ pub(super) fn warn(keys: &mut Keys<'_>, scope: &mut StackScope<'_, '_>) {
 
             if is_applied_by_up(name) {
                 scope.ignore_in_stack(field, instead);
-            } else if NEEDED.contains(name) {
+            } else if REFUSED_BY_UP.contains(name) {
                 scope.refuse_in_project(field, instead);
             } else {
                 scope.ignore(field, instead);
@@ -95,12 +95,13 @@ pub(super) fn warn(keys: &mut Keys<'_>, scope: &mut StackScope<'_, '_>) {
 
 /// Whether `swarmctl up` applies a key that stacks ignore.
 fn is_applied_by_up(key: &str) -> bool {
-    APPLIED.contains(&key) || OPTIONS.iter().any(|option| option.compose_key == key)
+    APPLIED_BY_UP.contains(&key) || OPTIONS.iter().any(|option| option.compose_key == key)
 }
 
 /// Whether a Compose project gets what a key asks for, although its spec has no field for the key.
 fn is_fulfilled_anyway(key: &str, field: Field<'_>) -> bool {
     match key {
+        // Services on a network reach all ports of each other.
         "expose" => true,
         "pull_policy" => field.text().is_ok_and(|policy| PULL_POLICIES.contains(&&*policy)),
         _ => false,

@@ -78,7 +78,8 @@ fn short_tmpfs(item: &Node, scope: &mut StackScope<'_, '_>) -> Result<Mount> {
     let options = options.split(',').filter(|option| !matches!(*option, "nosuid" | "nodev"));
     let (known, others): (Vec<_>, Vec<_>) = options.partition(is_known);
 
-    // With its mode but without its owner, the tmpfs could be closed to the user of the container.
+    // `uid=` and `gid=` cannot be applied, so the tmpfs belongs to root. A mode that was meant for another owner
+    // could then lock out the user of the container.
     let sets_owner = others.iter().any(|option| option.contains("id="));
     let sets_mode = known.iter().any(|option| option.starts_with("mode"));
     if scope.context.is_compose && sets_owner && sets_mode {

@@ -66,6 +66,7 @@ pub(super) fn attachments(
         let target = scope.resolve("networks", name, node)?.name;
         let mut attachment =
             attachment(key, scope.without_dots(target), node.unless_null(), scope)?;
+        // Every attachment has the service's key as an alias, except on `bridge` and `host`, which allow none.
         let takes_aliases = !attachment.aliases.is_empty();
         if scope.context.is_compose && takes_aliases {
             let aliases = Field(service.get(ALIASES_KEY)).texts()?;
@@ -240,8 +241,9 @@ fn spec(
     })
 }
 
-/// Returns the driver of a network, and reports one that does not connect nodes. The bridge of a Compose
-/// project becomes an overlay, so that its services reach each other on any node.
+/// Returns the name of a network's driver, by default `overlay`. Warns of a driver that does not connect nodes, and
+/// refuses plugins. In a Compose project, `bridge` becomes `overlay`, so that services reach each other on any
+/// node.
 fn driver_name(driver: Field<'_>, scope: &mut StackScope<'_, '_>) -> Result<String> {
     let Some(node) = driver.0 else { return Ok("overlay".to_owned()) };
     let name = node.text()?;
@@ -262,8 +264,9 @@ fn driver_name(driver: Field<'_>, scope: &mut StackScope<'_, '_>) -> Result<Stri
     Ok(name.to_owned())
 }
 
-/// Reads `driver_opts`. A Compose project loses the options of bridges, which overlays do not have. An option
-/// that restricts access is refused, because its loss would expose the services.
+/// Reads `driver_opts`. The bridge networks of a Compose project become overlays, so their bridge options are
+/// dropped with a warning. A bridge option that restricts access is refused, because its loss would expose the
+/// services.
 fn driver_options(
     options: Field<'_>,
     scope: &mut StackScope<'_, '_>,

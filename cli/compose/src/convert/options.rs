@@ -49,10 +49,13 @@ pub(super) fn add_gpus(requests: Field<'_>, container: &mut ContainerSpec) -> Re
     Ok(())
 }
 
-/// Adds one request: a number of GPUs, or devices by their IDs.
+/// Adds the container options for one request: a number of GPUs, or devices by their IDs. Nodes find devices by
+/// their CDI (Container Device Interface) names, so a request that has no such name is refused: one with driver
+/// options, for a TPU, or for an unknown driver.
 fn add_gpu_request(request: &Node, container: &mut ContainerSpec) -> Result<()> {
     let mut add =
         |name, value: &str| container.add_option(name, value).map_err(|why| request.error(why));
+    // The short form, as in `gpus: all`.
     if let Some(count) = request.as_text() {
         return add(GPUS, count);
     }
@@ -77,12 +80,14 @@ fn add_gpu_request(request: &Node, container: &mut ContainerSpec) -> Result<()> 
     }
     match count.as_str() {
         "0" => Ok(()),
+        // Under Compose, a missing count and -1 both mean all GPUs.
         "" | "-1" => add(GPUS, "all"),
         count => add(GPUS, count),
     }
 }
 
-/// Returns the prefix that turns a device ID of a driver into a CDI name; `None` for an unknown driver.
+/// Returns the prefix that turns a driver's device ID into a name of the Container Device Interface (CDI), such as
+/// `nvidia.com/gpu=0`; `None` for an unknown driver. The IDs of the driver `cdi` already are such names.
 fn cdi_prefix(driver: &str) -> Option<&'static str> {
     match driver {
         "" | "nvidia" => Some("nvidia.com/gpu="),

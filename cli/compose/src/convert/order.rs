@@ -57,10 +57,12 @@ fn dependencies<'n>(
                     let instead = format!("the deployment waits for {key}, and fails with it");
                     scope.ignore(required, &instead);
                 }
-                // Under Compose, a container can be reached before it is healthy. A task cannot.
-                let is_checked = scope.context.is_compose && all[key].get("healthcheck").is_some();
+                // Under Compose, a started container can be reached at once, but a task only when it is healthy. So
+                // a project waits for the health of any dependency that has a health check.
+                let needs_health =
+                    scope.context.is_compose && all[key].get("healthcheck").is_some();
                 let condition =
-                    if is_checked { condition.max(Condition::Healthy) } else { condition };
+                    if needs_health { condition.max(Condition::Healthy) } else { condition };
                 own.insert(key, (condition, node));
                 continue;
             }

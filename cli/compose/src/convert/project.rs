@@ -1,4 +1,4 @@
-//! What Compose does for every service without a key that asks for it.
+//! Gives each service of a Compose project the behaviour that Compose provides by default.
 
 use protocol::{
     container_option::Instruction,
@@ -24,11 +24,14 @@ pub(super) fn complete(service: &Node, stack: &str, mut spec: ServiceSpec) -> Re
     labels.insert(COMPOSE_LABEL.to_owned(), true.to_string());
     set_default_restart(&mut spec);
 
+    // Compose hands the volumes that an image declares on to the next container. Tasks do the same, except those of
+    // jobs, and those that overlap and would have the volumes open together.
     let keeps_image_volumes = !has_overlapping_tasks(&spec) && !spec.is_job();
     let is_global = matches!(spec.mode, Some(Mode::Global(_) | Mode::GlobalJob(_)));
     let task = spec.task.get_or_insert_default();
 
-    // Under Compose, all containers of a service always see the same data.
+    // Under Compose, all containers of a service always see the same data. So tasks must run on the node that has
+    // their volumes, unless the service is global and runs on every node.
     let stays_with_volumes = !is_global && has_volumes_without_policy(task);
     if stays_with_volumes {
         task.placement.get_or_insert_default().set_sticky(Sticky::Require);
@@ -40,11 +43,13 @@ pub(super) fn complete(service: &Node, stack: &str, mut spec: ServiceSpec) -> Re
     let container = task.container_mut().expect("every service has a container");
     options::add(service, container)?;
     escape_templates(&mut container.env);
+    // `image: host` runs a plain process, and the rest applies only to containers.
     if is_host(&container.image) {
         return Ok(spec);
     }
 
     let mut add = |instruction| container.add_instruction(instruction).expect("these are valid");
+    // Inside the container, the names of its service resolve to the container itself.
     add(Instruction::OwnNames);
     if keeps_image_volumes {
         add(Instruction::KeepImageVolumes);
@@ -82,7 +87,7 @@ fn has_overlapping_tasks(spec: &ServiceSpec) -> bool {
     spec.uses_canaries() || configs.any(|config| config.order() == UpdateOrder::StartFirst)
 }
 
-/// Whether a task has local volumes, and the files do not say with `sticky` whether it stays with them.
+/// Whether a task has local volumes, but no `sticky` setting that says whether it must run on their node.
 fn has_volumes_without_policy(task: &TaskSpec) -> bool {
     task.binding_mounts().next().is_some() && task.sticky() == Sticky::Default
 }
@@ -97,7 +102,8 @@ fn set_default_restart(spec: &mut ServiceSpec) {
     task.restart.get_or_insert(RestartPolicy { condition: condition.into(), ..Default::default() });
 }
 
-/// Keeps nodes from expanding `{{` in environment variables, because Compose has no templates.
+/// Keeps `{{` literal in environment variables, as it is under Compose. Nodes expand variables as Go templates, so
+/// each `{{` becomes `{{"{{"}}`, a template that prints two braces.
 fn escape_templates(variables: &mut [String]) {
     for variable in variables {
         *variable = variable.replace("{{", r#"{{"{{"}}"#);

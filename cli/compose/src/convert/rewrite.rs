@@ -71,8 +71,8 @@ fn resolve_links(service: &mut Node, aliases: &mut LinkAliases) -> Result<()> {
     Ok(())
 }
 
-/// Returns the names that reach a service beside its key: the name that Compose gives its first container,
-/// and the key without dots.
+/// Returns the DNS names that a service has in addition to its key: the name of its first container under Compose,
+/// such as `shop-web-1`, and for a key such as `api.v2` also `api-v2`.
 fn container_names(stack: &str, key: &str, service: &Node) -> Vec<Node> {
     let container_name = match service.get("container_name") {
         Some(name) => name.clone(),
@@ -86,8 +86,9 @@ fn container_names(stack: &str, key: &str, service: &Node) -> Vec<Node> {
     names
 }
 
-/// Makes sure that a section of `parent` has an entry. A section that is no mapping stays as it is, so that
-/// the conversion reports it.
+/// Adds `key` with an empty mapping to a section of `parent`, such as `volumes`, unless the key has a value. A
+/// missing section is created. A section that is no mapping stays unchanged, and the conversion reports that
+/// mistake later.
 fn declare(parent: &mut Node, section: &str, key: &str) {
     default_to_mapping(parent, section);
     if let Some(section) = parent.get_mut(section) {
@@ -102,8 +103,9 @@ fn default_to_mapping(parent: &mut Node, key: &str) {
     }
 }
 
-/// Names the anonymous volumes of a service, so that their data outlasts a task, and returns the names.
-/// Each replica gets volumes of its own.
+/// Names the anonymous volumes of a service, so that their data outlasts a task, and returns the names. `/var/data`
+/// of the service `db` becomes `db_var-data-CHECKSUM`. With several replicas, a suffix gives each slot its own
+/// volume.
 fn name_anonymous_volumes(key: &str, service: &mut Node) -> Vec<String> {
     let suffix = if has_several_replicas(service) { SLOT_SUFFIX } else { "" };
     let Some(Node { value: Value::List(mounts), .. }) = service.get_mut("volumes") else {
@@ -129,8 +131,9 @@ fn has_several_replicas(service: &Node) -> bool {
     replicas.number::<u64>().is_ok_and(|count| count > 1)
 }
 
-/// Returns the mounts of a service, with those that it gets through `volumes_from`. For each target, its own
-/// mount wins, then that of the last service in the list. `depth` counts the references so far, to end a cycle.
+/// Returns the mounts of a service, including the mounts that it gets through `volumes_from`. If several have one
+/// target, the service's own mount wins, and otherwise the mount from the latest item of `volumes_from`. `depth`
+/// counts the items followed so far, to end a cycle.
 fn own_and_shared_mounts(
     service: &Node,
     services: &Mapping,
@@ -166,11 +169,13 @@ fn shared_mounts(
     let text = item.text()?;
     let (name, mode) = text.split_once(':').unwrap_or((text, "rw"));
     let owner = services.get(name).ok_or_else(unsupported)?;
+    // The depth ends a cycle of services that take each other's volumes.
     if depth >= NESTING_MAX || !matches!(mode, "ro" | "rw") {
         return Err(unsupported());
     }
 
     let mut mounts = own_and_shared_mounts(owner, services, depth + 1, context)?;
+    // The item can then only mean the volumes that the owner's image declares, which are unknown here.
     if mounts.is_empty() {
         return Err(unsupported());
     }

@@ -95,8 +95,9 @@ impl<'s, 'r> StackScope<'s, 'r> {
         self.ignore(field, &format!("{instead}; `swarmctl up` applies it"));
     }
 
-    /// Reports a key whose loss would break or expose a service. A Compose project is refused. A stack only
-    /// gets a warning, because Docker deploys it too.
+    /// Reports an unsupported key, if present, whose loss would break or expose a service. A Compose project is
+    /// refused. A stack only gets a warning, because `docker stack deploy` accepts the key too. `instead` says what
+    /// happens without the key.
     pub(super) fn refuse_in_project(&mut self, field: Field<'_>, instead: &str) {
         let Some(node) = field.0 else { return };
 

@@ -31,8 +31,10 @@ pub(super) fn add(
             add_setting(key, node, spec, scope)?;
         }
     }
-    // This applies the labels. The level of the client matters only beside a stored spec.
-    settings::resolve(None, spec, 0).map_err(|why| service.error(why))?;
+    // This turns labels such as `swarm.strategy` into settings. The other arguments matter only in an update.
+    let stored_spec = None;
+    let client_level = 0;
+    settings::resolve(stored_spec, spec, client_level).map_err(|why| service.error(why))?;
 
     if spec.has_schedule()
         && let Some(mode) = deploy_key("mode")
@@ -56,10 +58,12 @@ fn add_setting(
     else {
         return Err(unknown_key(key, node));
     };
+    // A setting can have several names, and an earlier key has used another of them.
     if setting.get(spec).is_some() {
         return Err(node.error("another key has the same meaning: remove one of them"));
     }
 
+    // The key `http` has routes, unless its value is the word `default`, which `setting.set` handles below.
     if name == protocol::http::FEATURE && node.as_text() != Some(settings::DEFAULT) {
         let routes = node.one_or_more().iter().map(|item| route(item, scope));
         spec.set_http(routes.collect::<Result<_>>()?);
@@ -90,8 +94,8 @@ fn text_pairs(mapping: &Mapping) -> Result<Vec<(String, String)>> {
     mapping.iter().map(|(key, value)| Ok((key.clone(), value.text()?.to_owned()))).collect()
 }
 
-/// Reads an HTTP route. A TLS secret that the files define gets its name in the cluster; any other name
-/// already refers to a secret of the cluster.
+/// Reads an HTTP route. If its TLS secret is defined in the compose files, the secret's key is replaced by its name
+/// in the cluster: `secret:cert` becomes `secret:shop_cert`. Any other name must be an existing secret, and stays.
 fn route(node: &Node, scope: &mut StackScope<'_, '_>) -> Result<HttpRoute> {
     let mut route: HttpRoute = route_text(node)?.parse().map_err(|why| node.error(why))?;
 

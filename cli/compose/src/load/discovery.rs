@@ -30,8 +30,8 @@ const OVERRIDES: [&str; 4] = [
 
 const NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
 
-/// Completes the options with the files that the command line does not name: those of `COMPOSE_ENV_FILES`
-/// and `COMPOSE_FILE`, or else the compose files of the nearest folder that has any.
+/// Returns the options with defaults for the files that the command line does not name. Env files come from
+/// `COMPOSE_ENV_FILES`. Compose files come from `COMPOSE_FILE`, or else from the nearest folder that has any.
 pub(super) fn with_files(options: &Options, context: &mut Context<'_>) -> Result<Options> {
     let mut options = options.clone();
     if options.env_files.is_empty()
@@ -50,7 +50,8 @@ pub(super) fn with_files(options: &Options, context: &mut Context<'_>) -> Result
         None => nearest_files(&options.folder, context)?,
     };
 
-    // As part of the environment, these variables win over the `.env` beside the compose files.
+    // The variables of the env files just read must win over the `.env` beside the compose files, which is read
+    // later. So they join the environment, which wins over every file.
     for (name, value) in variables.files.iter().flat_map(|file| file.iter()) {
         options.environment.entry(name.clone()).or_insert_with(|| value.clone());
     }
@@ -122,8 +123,8 @@ pub(super) fn name(
     Ok(name)
 }
 
-/// Returns the top-level `name` of the last file that has one. It is read ahead of the other keys, because
-/// they can refer to it.
+/// Returns the top-level `name` of the last file that has this key. The name is read in a pass of its own, because
+/// other keys can use it as `$COMPOSE_PROJECT_NAME`.
 fn name_in_files(
     files: &[NamedFile],
     variables: &Variables,

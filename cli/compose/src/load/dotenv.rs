@@ -69,7 +69,8 @@ pub(super) fn read(
     Ok(found)
 }
 
-/// Trims an unquoted value as Compose does: a comment begins at ` #`, but not before the value has begun.
+/// Removes the comment and the outer spaces of an unquoted value as Compose does. A comment begins at a `#` after a
+/// space, except at the start of the value: `A=x #y` gives `x`, but `A= #y` gives `#y`.
 fn without_compose_comment(value: &str) -> &str {
     let before_comment = value.trim_start().split(" #").next().unwrap_or_default();
     before_comment.trim_end()

@@ -55,6 +55,7 @@ pub(super) fn read_files(
             let is_literal = format.read(|format| format.choice(&[("raw", ())]))?.is_some();
             (path.required(item, "path")?, required.read(Node::flag)?.unwrap_or(true), is_literal)
         } else {
+            // A plain path is required. A stack takes its lines literally; Compose reads quotes and variables.
             (item, true, !context.is_compose)
         };
         let path = absolute(folder, path.text()?);
@@ -63,6 +64,7 @@ pub(super) fn read_files(
             let presence = if is_required { Presence::Required } else { Presence::Optional };
             let found = dotenv::read(&path, &item.place, presence, &with_earlier, context)?;
             if context.is_compose {
+                // The first match wins, so this file goes after the `.env` files and before the files read so far.
                 with_earlier.files.insert(variables.files.len(), found.clone().into());
             }
             entries.extend(found.into_iter().map(|(name, value)| (name, item.with_text(value))));

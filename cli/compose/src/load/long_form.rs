@@ -103,6 +103,7 @@ impl LongForm<'_, '_> {
         for (key, node) in entries(build) {
             match &**key {
                 "context" => self.build_context(node)?,
+                // Build arguments have the forms of `environment`, and also inherit missing values.
                 "args" => self.service_key("environment", node)?,
                 "labels" | "secrets" | "extra_hosts" => self.service_key(key, node)?,
                 "ssh" => self.pairs(node)?,
@@ -114,7 +115,8 @@ impl LongForm<'_, '_> {
             }
         }
 
-        // The default has a key of its own, so that it does not override the context of another file.
+        // The default context is the folder of this file. Stored under `context`, the default would override the
+        // context of an earlier file in the merge, so it gets a key of its own.
         if build.get("context").is_none() {
             build.insert(DEFAULT_CONTEXT_KEY, build.with_text(self.joined(build, ".")?));
         }
@@ -264,7 +266,8 @@ fn hosts(node: &mut Node) -> Result<()> {
     Ok(())
 }
 
-/// Adds to the long form of a bind mount what a Compose project needs to know about the `item` as written.
+/// Records in `volume`, the long form of a bind mount in a Compose project, two facts that expanding `item` would
+/// lose: the relative spelling of the source, and whether a missing source is created.
 fn complete_project_bind(item: &Node, volume: &mut Node) {
     let source = volume.text_of("source");
     if !short_syntax::is_absolute(source) {
@@ -288,7 +291,7 @@ fn device_as_text(item: &Node) -> Result<Node> {
     let fields = item.fields(["source", "target", "permissions"])?;
     let mut parts: Vec<_> = fields.into_iter().filter_map(|field| field.0?.as_text()).collect();
 
-    // A CDI name has neither a target nor permissions.
+    // A name of the Container Device Interface, such as `nvidia.com/gpu=0`, has neither a target nor permissions.
     let is_cdi_name = !item.text_of("source").starts_with('/');
     if is_cdi_name {
         parts.truncate(1);

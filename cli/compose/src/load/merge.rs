@@ -21,8 +21,9 @@ pub(super) fn files(base: &mut Node, over: Node, is_compose: bool) {
     });
 }
 
-/// Lets the `env_file` of a later file win over the `environment` of an earlier one. Docker reads the
-/// `env_file` of each file before it merges them.
+/// Removes from the `environment` of the earlier service, `base`, each variable that the `env_file` of the later
+/// service sets. The later value must win, because Docker folds `env_file` into `environment` before it merges
+/// files.
 fn remove_overridden_variables(base: &mut Node, over: &Node) {
     let Some(later) = over.get("env_file").and_then(Node::as_map) else { return };
     let Some(environment) = base.get_mut("environment") else { return };

@@ -91,7 +91,7 @@ pub(super) fn volume(item: &Node, context: &mut Context<'_>) -> Result<Node> {
             _ if is_bind && PROPAGATIONS.contains(&option) => {
                 ("bind", item.with_fields([("propagation", option)]))
             }
-            // Engines label volumes themselves.
+            // These options ask for SELinux labels, which engines give to volumes anyway.
             "z" | "Z" if context.is_compose && !is_bind => continue,
             // These options have an effect only on macOS.
             "cached" | "delegated" | "consistent" if context.is_compose => continue,

@@ -1,4 +1,6 @@
 //! Files as Compose reads them. `cli/compose/tests/applications` compares more with Compose itself.
+//!
+//! The tests run in the folder `/app`, and convert each project to a stack with the name `demo`.
 
 use super::Folder;
 
@@ -12,7 +14,8 @@ fn project(keys: &str) -> Folder {
     Folder { is_compose: true, ..Folder::of(text) }
 }
 
-/// Returns a project in `/app` that is read from `/app/src` without `-f`. Its image shows the project's name.
+/// Returns a project in `/app` that is read from `/app/src` without `-f`. The image of its service is
+/// `$COMPOSE_PROJECT_NAME`, so that a test can read the project's name from the image.
 fn project_above() -> Folder {
     let mut folder =
         project("").with("docker-compose.yml", "services: {a: {image: $COMPOSE_PROJECT_NAME}}");
@@ -21,18 +24,21 @@ fn project_above() -> Folder {
     folder
 }
 
+/// Returns the image of the service `a`. For `project_above`, the image is named after the project.
 fn image(folder: &Folder) -> String {
     folder.spec().container().unwrap().image.clone()
 }
 
 #[test]
 fn project_is_found_above_the_working_directory_and_named_after_its_folder() {
+    // The project is in `/app`, and names its image after itself.
     assert_eq!(image(&project_above()), "app:latest");
 }
 
 #[test]
 fn name_in_the_override_file_is_normalized_and_wins_over_the_folder() {
     let folder = project_above().with("compose.override.yaml", "name: My.Shop");
+    // The project names its image after itself.
     assert_eq!(image(&folder), "myshop:latest");
 }
 
@@ -41,11 +47,13 @@ fn name_in_a_variable_wins_over_the_files() {
     let folder = project_above()
         .with("compose.override.yaml", "name: My.Shop")
         .with(".env", "COMPOSE_PROJECT_NAME=x");
+    // The project names its image after itself.
     assert_eq!(image(&folder), "x:latest");
 }
 
 #[test]
 fn variable_in_the_working_directory_selects_another_file() {
+    // The working directory is `src`. Only `a.yml`, which `project` writes, has the image `a`.
     let folder = project_above().with("src/.env", "COMPOSE_FILE=../a.yml");
     assert_eq!(image(&folder), "a:latest");
 }
@@ -80,6 +88,7 @@ fn key_whose_loss_exposes_or_breaks_a_service_is_refused() {
 
 #[test]
 fn anonymous_volume_gets_a_name_that_others_can_share() {
+    // `project` gives these keys to the service `a`, and gives the service `b` an anonymous volume at `/data`.
     let stack = project("volumes_from: ['b:ro']").stack();
 
     let containers = stack.services.iter().map(|service| service.spec.container().unwrap());
@@ -92,6 +101,7 @@ fn anonymous_volume_gets_a_name_that_others_can_share() {
     assert!(!of_b.readonly);
 }
 
+/// Returns a project whose service `a` has a fixed address, in a network with the subnet 10.9.0.0/24.
 fn project_with_address(address: &str, replicas: u64) -> Folder {
     project(&format!("scale: {replicas}, networks: {{default: {{ipv4_address: {address}}}}}"))
 }
@@ -101,6 +111,7 @@ fn fixed_address_is_outside_the_range_of_all_others() {
     let stack = project_with_address("10.9.0.2", 1).stack();
 
     let ipam = stack.networks[0].value.ipam.as_ref().unwrap();
+    // The project's subnet is 10.9.0.0/24, and the fixed address is in its lower half.
     assert_eq!(ipam.configs[0].range, "10.9.0.128/25");
 }
 
@@ -111,5 +122,6 @@ fn fixed_address_of_two_replicas_is_refused() {
 
 #[test]
 fn fixed_address_outside_the_subnet_is_refused() {
+    // The project's subnet is 10.9.0.0/24.
     assert!(project_with_address("10.8.0.2", 1).error().contains("must be in a `subnet`"));
 }

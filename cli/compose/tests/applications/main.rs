@@ -1,7 +1,10 @@
 //! Compares projects with what `docker-compose config --format json` says about them.
 //!
-//! A case is a folder with Compose's flags in `args`. `own` has a recorded answer. The folder `applications` in
-//! `SWARM_COMPOSE_CASES` has more, if `SWARM_TEST_COMPOSE` names the program.
+//! A case is a folder with Compose's flags in `args`. The case `own` comes with Compose's recorded output.
+//! The cases in `$SWARM_COMPOSE_CASES/applications` run only if `SWARM_TEST_COMPOSE` names the Compose program.
+//!
+//! `ours` is the stack from the original files, `resolved` is the stack from Compose's output read as a compose
+//! file, and `theirs` is the JSON of one service in that output.
 
 mod service;
 
@@ -18,7 +21,7 @@ use serde_json::Value;
 
 /// Parts of the only warnings about ignored keys that a project may cause. Overlays have no IPv6, and tasks
 /// follow their dependencies only when they start.
-const IGNORED: [&str; 5] = [
+const ALLOWED_WARNINGS: [&str; 5] = [
     "ipv6_address",
     "SELinux",
     "no service mounts it",
@@ -102,7 +105,10 @@ fn check_nothing_is_lost(stack: &Stack) {
 
     for warning in stack.warnings.iter().map(ToString::to_string) {
         if warning.contains("ignored") {
-            assert!(IGNORED.iter().any(|expected| warning.contains(expected)), "{warning}");
+            assert!(
+                ALLOWED_WARNINGS.iter().any(|expected| warning.contains(expected)),
+                "{warning}"
+            );
         }
     }
 }
@@ -146,6 +152,7 @@ fn comparable_flags(build: &Build) -> Vec<&String> {
 #[test]
 fn own_project_has_the_settings_that_compose_has_recorded() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/applications/own");
+    // The recording has `${DIR}` in place of the absolute path of the case.
     let recorded = include_str!("own/compose-config.json").replace("${DIR}", folder);
 
     check(folder.as_ref(), &recorded);

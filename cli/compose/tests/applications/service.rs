@@ -1,5 +1,8 @@
 //! Compares the spec of one service with Compose's JSON, for the keys that stacks lack or read differently.
 //! `cli/compose/tests/cases` compares the other keys with Docker's requests.
+//!
+//! `project` is Compose's whole JSON, `theirs` is the part for one service or mount, and `ours` comes from the
+//! spec.
 
 use std::{collections::BTreeSet, path::Path};
 
@@ -71,7 +74,8 @@ fn check_port_addresses(theirs: &Value, container: &ContainerSpec) {
     assert_eq!(ours, expected);
 }
 
-/// Checks that a task has one of Compose's mounts, and stays with its data if that is a volume.
+/// Checks that a task has the mount `theirs` of Compose's output. If the mount is a volume, the task must also be
+/// bound to the node that has the data.
 fn check_mount(theirs: &Value, project: &Value, task: &TaskSpec) {
     let target = text(&theirs["target"]);
     let mounts = &task.container().expect("a container").mounts;
@@ -80,7 +84,8 @@ fn check_mount(theirs: &Value, project: &Value, task: &TaskSpec) {
         .find(|mount| Path::new(&mount.target) == Path::new(&target))
         .expect("the target is mounted");
 
-    // An anonymous volume has no source under Compose.
+    // The source is the full name of a named volume, or the path of a bind mount. An anonymous volume has no source
+    // under Compose, so there is nothing to compare.
     let volume_name = project["volumes"][text(&theirs["source"])]["name"].as_str();
     if let Some(source) = volume_name.or(theirs["source"].as_str()) {
         assert_eq!(Path::new(&ours.source), Path::new(source));
