@@ -123,20 +123,21 @@ fn time_cell(seconds: i64) -> String {
 pub(crate) fn traffic_table(traffic: &[HttpTraffic]) -> Page {
     let mut table = Table::new(&["Service", "Requests", "Errors", "Median", "99%", "Open"]);
     for service in traffic {
-        let [rate, errors, median, slowest] = service.figures();
+        let [rate, errors, median, percentile_99] = service.figures();
         table.row(&[
             &service.service,
             &rate,
             &errors,
             &median,
-            &slowest,
+            &percentile_99,
             &service.active.to_string(),
         ]);
     }
     table.align(Layout::LIST)
 }
 
-/// Reports the problems of the first routes after a deployment, and their URLs if `with_urls` is set.
+/// Prints the problems of up to `REPORTED_MAX` routes after a deployment. With `with_urls`, the URLs of these
+/// routes are printed first.
 pub(crate) fn report(mut overview: HttpOverview, with_urls: bool) {
     if overview.routes.is_empty() {
         return;
@@ -153,7 +154,7 @@ pub(crate) fn report(mut overview: HttpOverview, with_urls: bool) {
         }
     }
 
-    // A route without tasks is no problem yet, because they may still be starting.
+    // Right after a deployment, a route without tasks is no problem: the tasks may still be starting.
     for route in &mut overview.routes {
         route.problems.retain(|problem| !problem.starts_with(protocol::http::NO_TASK));
     }

@@ -57,7 +57,7 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
         request.node_id = client.node(name).await?.id;
     }
 
-    // Requests are counted where they arrive, so they say nothing about the tasks of one node.
+    // `--node` shows no traffic: the node that receives a request counts it, but the task can be on any node.
     let mut traffic = if command.node.is_none() {
         client.http_overview(&request.service_id).await.traffic
     } else {

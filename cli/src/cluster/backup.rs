@@ -74,8 +74,8 @@ pub(super) async fn run(arguments: BackupArguments, connection: &Connection) -> 
     ))
 }
 
-/// Requests the data of the cluster. Without a leader, the connected manager exports its own copy. If that
-/// fails too, the error is about the leader.
+/// Asks the leader to stream the data of the cluster. Without a leader, the connected manager streams its own copy.
+/// If that fallback fails too, the first error is returned, because the missing leader is the cause.
 async fn start_export(
     channel: Channel,
     request: ExportRequest,

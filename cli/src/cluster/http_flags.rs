@@ -19,7 +19,7 @@ pub(super) struct HttpFlags {
     #[arg(long, value_name = "ADDRESS")]
     acme_email: Option<String>,
     /// Root certificate of a private ACME server [default: none]
-    #[arg(long, value_name = "FILE", value_parser = root_file)]
+    #[arg(long, value_name = "FILE", value_parser = read_root_certificate)]
     acme_ca: Option<String>,
     /// Ports for HTTP and HTTPS [default: 80,443]
     #[arg(long, value_name = "PORT,PORT")]
@@ -36,9 +36,9 @@ pub(super) struct HttpFlags {
     http_access_log: Option<String>,
 }
 
-/// Reads the file of `--acme-ca`, because the cluster stores its content. The words that remove the setting
-/// are no paths.
-fn root_file(path: &str) -> std::io::Result<String> {
+/// Returns the content of the file that `--acme-ca` names, because the cluster stores the certificate and not its
+/// path. The words `none` and `default` remove the setting, and are passed on unchanged.
+fn read_root_certificate(path: &str) -> std::io::Result<String> {
     match path {
         "none" | DEFAULT => Ok(path.to_owned()),
         _ => Ok(String::from_utf8_lossy(&read_file(path.as_ref())?).into_owned()),

@@ -47,7 +47,8 @@ pub(super) async fn print_key(
     }
 
     let answer = match cluster_key(client).await {
-        // After a rotation, the key of a manager that is behind would be the old one.
+        // Without a leader, the connected manager's copy of the key is shown. That is not done after a rotation,
+        // because the copy may still be the old key.
         Err(no_leader) if no_leader.code() == Code::Unavailable && !arguments.rotate => {
             local_key(client).await.map_err(|_| no_leader)?
         }
@@ -68,8 +69,8 @@ pub(super) async fn print_key(
     Ok(())
 }
 
-/// Waits until the managers have applied a change of autolock or of its key. A new key is printed first,
-/// because some managers may need it even if others fail.
+/// Waits until the managers have applied a change of autolock or of the unlock key. With `prints_key`, the key is
+/// printed before the wait: even if the wait fails, some managers may already be locked with the new key.
 pub(super) async fn confirm_change(client: &mut Client, prints_key: bool) -> Result<(), Error> {
     let answer =
         cluster_key(client).await.map_err(|status| Error::of_call("unlock keys", status))?;
@@ -79,8 +80,8 @@ pub(super) async fn confirm_change(client: &mut Client, prints_key: bool) -> Res
     await_key_files(client, &answer).await
 }
 
-/// Waits until the managers have rewritten their key files for this unlock key, and reports those that have
-/// not. A manager of an earlier release cannot tell, which is no error.
+/// Waits until the managers have rewritten their key files for this unlock key, and reports the managers that have
+/// not. If the connected manager is too old to know this call, the wait is skipped.
 async fn await_key_files(client: &Client, key: &GetUnlockKeyResponse) -> Result<(), Error> {
     let request = AwaitKeyFilesRequest { cluster_version: key.version.unwrap_or_default().index };
     let mut manager = LocalManagerClient::new(client.channel.clone());
@@ -98,8 +99,8 @@ async fn cluster_key(client: &mut Client) -> Result<GetUnlockKeyResponse, Status
     Ok(client.authority.get_unlock_key(GetUnlockKeyRequest {}).await?.into_inner())
 }
 
-/// Asks the connected manager for its copy of the unlock key, and warns that it may be outdated. A cluster can
-/// lack a leader just because its other managers are locked.
+/// Asks the connected manager for its copy of the unlock key, and warns that the copy may be outdated. The key must
+/// be available without a leader, because an election may first need other managers to be unlocked.
 async fn local_key(client: &Client) -> Result<GetUnlockKeyResponse, Status> {
     let mut manager = LocalManagerClient::new(client.channel.clone());
     let answer = manager.get_local_unlock_key(GetUnlockKeyRequest {}).await?;

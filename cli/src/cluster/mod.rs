@@ -141,15 +141,17 @@ fn check_stored(flag: &str, is_dropped: bool) -> Result<(), Error> {
     Ok(())
 }
 
-/// Compares the spec that the leader has stored with the one that was sent. An older leader silently drops the
-/// settings that it does not know, which matters only for a value other than the default.
+/// Fails if the spec that the leader has stored lacks a wanted setting. An older leader silently drops the settings
+/// that it does not know, which matters only for a value other than the default.
 fn check_all_stored(wanted: &ClusterSpec, stored: &ClusterSpec) -> Result<(), Error> {
+    // These settings are off by default.
     let lost_on = |wanted, stored: Option<bool>| wanted == Some(true) && stored.is_none();
     check_stored("--encrypt-networks", lost_on(wanted.encrypt_networks, stored.encrypt_networks))?;
     check_stored("--publish-ipv6", lost_on(wanted.publish_ipv6, stored.publish_ipv6))?;
     check_stored("--sticky", lost_on(wanted.require_volumes, stored.require_volumes))?;
     check_stored("for HTTP routes", wanted.http.is_some() && stored.http.is_none())?;
 
+    // These settings are on by default.
     let lost_off = |wanted, stored: Option<bool>| wanted == Some(false) && stored.is_none();
     check_stored("--exec", lost_off(wanted.exec, stored.exec))?;
     check_stored("--task-docker-api", lost_off(wanted.task_docker_api, stored.task_docker_api))
@@ -172,7 +174,7 @@ async fn update(client: &mut Client, name: &str, changes: &ClusterChanges) -> Re
     Ok(())
 }
 
-/// Reads a cluster, writes its changed spec, and prints the warnings about the change. Returns its ID.
+/// Reads a cluster, writes its changed spec, and prints the warnings about the change. Returns the cluster's ID.
 async fn write_spec(
     client: &mut Client,
     name: &str,
@@ -190,6 +192,7 @@ async fn write_spec(
         let updated = client.control.update_cluster(request).await?.into_inner().cluster;
         let stored = updated.and_then(|cluster| cluster.spec).unwrap_or_default();
         check_all_stored(&wanted, &stored)?;
+        // A request for a new data key is a number above 0, so 0 means that the leader has dropped the field.
         check_stored("--rotate-data-key", changes.rotate_data_key && stored.data_key_request == 0)?;
 
         if changes.encrypt_networks == Some(true) {

@@ -109,7 +109,7 @@ pub(super) fn page(cluster: &Cluster, partition: Option<GetDoubtResponse>) -> Pa
 
 /// Adds a line for each HTTP setting that is set. A value of several lines, such as a certificate, is not shown.
 fn add_http(page: &mut Page, spec: &ClusterSpec) {
-    // The table has all settings of a cluster, and the others have lines of their own.
+    // `CLUSTER` also lists settings that the page shows elsewhere. A spec with only the HTTP part skips them.
     let http_only = ClusterSpec { http: spec.http.clone(), ..Default::default() };
 
     for setting in protocol::settings::CLUSTER {

@@ -89,7 +89,8 @@ impl ImageArchive {
         Self::new(FileRange::whole(config_file)?, vec![layer])
     }
 
-    /// Assembles an image without a name. Its configuration lists the digests of the layers, so they are not read.
+    /// Assembles an image without a name. The digests of the layers come from the configuration, which saves
+    /// hashing the layers.
     fn new(config: FileRange, layers: Vec<FileRange>) -> io::Result<Self> {
         let json = config.json()?;
         let layer_digests = items(&json["rootfs"]["diff_ids"]);
@@ -134,7 +135,8 @@ fn open_plain(path: &str) -> io::Result<File> {
     Ok(copy)
 }
 
-/// Returns the images that the OCI index of an archive lists, or without one those of Docker's own format.
+/// Returns the images that the OCI index of an archive lists, without attestations, which only describe an image.
+/// An archive without a usable index is read in Docker's own format.
 fn all_images(tar: &TarIndex, preferred: &Platform) -> io::Result<Vec<ImageArchive>> {
     let index = tar.file("index.json").and_then(|file| file.json()).unwrap_or_default();
     let descriptors = items(&index["manifests"]);
@@ -175,7 +177,9 @@ fn annotated_name(annotations: &Value) -> Option<String> {
     candidates.find(|name| name.contains([':', '/']))
 }
 
-/// Returns the image that an OCI descriptor leads to: directly, or as the best choice in a nested index.
+/// Returns the image that an OCI descriptor points to. If the descriptor points to an index with a variant for each
+/// platform, a readable variant is chosen, for `preferred` if possible. `levels_left` limits the nesting of
+/// indexes.
 fn oci_image(
     tar: &TarIndex,
     descriptor: &Value,
@@ -185,7 +189,7 @@ fn oci_image(
     let manifest = tar.file(&blob_path(descriptor))?.json()?;
 
     if levels_left > 0 {
-        // Attestations have the platform `unknown`.
+        // Only an index has `manifests`. Its entries for the platform `unknown` are attestations, not images.
         let variants = items(&manifest["manifests"])
             .iter()
             .filter(|nested| nested["platform"]["os"] != "unknown")
@@ -223,8 +227,8 @@ fn blob_path(descriptor: &Value) -> String {
     format!("blobs/{}", text(&descriptor["digest"]).replace(':', "/"))
 }
 
-/// Returns the image whose configuration and layers are at these paths. The configuration is verified here;
-/// the leader verifies the layers against the digests in it.
+/// Returns the image whose configuration and layers are at these paths. If the configuration's file is named after
+/// a digest, its content must have that digest. The layers are verified later, by the leader.
 fn image_at(
     tar: &TarIndex,
     config_path: &str,

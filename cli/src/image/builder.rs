@@ -72,7 +72,7 @@ impl Builder {
         let mut command = self.build_command();
         command.envs(build.secrets.iter().map(|(name, data)| (name, OsStr::from_bytes(data))));
 
-        // The file is deleted at the end of this function.
+        // The temporary file is deleted on drop, so this variable must outlive the build.
         let inline_dockerfile = build.inline.as_deref().map(temporary_file).transpose()?;
         if let Some(file) = &inline_dockerfile {
             command.arg("--file").arg(file.path());
@@ -82,7 +82,7 @@ impl Builder {
         if is_quiet {
             command.arg("--quiet").stdout(Stdio::null());
         } else {
-            command.stdout(text::raw::for_program());
+            command.stdout(text::raw::stderr_for_child());
         }
         command.args(["--platform", platform, "--tag", &build.image, "--", &build.context]);
         run(command.stderr(Stdio::inherit()))?;
@@ -97,15 +97,18 @@ impl Builder {
         command.arg("build").env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1");
 
         match self {
-            // A builder outside the engine would keep the image only in its cache.
+            // The selected buildx builder may run outside the engine, and then needs `--load` to hand the image
+            // over.
             Self::Docker if env::var_os("BUILDX_BUILDER").is_some() => {
                 command.arg("--load");
             }
+            // An old client uses BuildKit only on request. A choice of the user stays.
             Self::OldDocker if env::var_os("DOCKER_BUILDKIT").is_none() => {
                 command.env("DOCKER_BUILDKIT", "1");
             }
             Self::Docker | Self::OldDocker => {}
             Self::Buildah => {
+                // By default, buildah caches no layers, and writes the OCI format, which has no health checks.
                 command.args(["--layers", "--format=docker"]);
             }
         }
@@ -137,6 +140,7 @@ impl Builder {
         match self {
             Self::Docker | Self::OldDocker => command.args(["save", "--", image]),
             Self::Buildah => {
+                // buildah has no `save`, but can push to an archive. It takes an image ID as bare hex digits.
                 let image = image.trim_start_matches("sha256:");
                 command.args(["push", "--quiet", "--", image, "docker-archive:/dev/stdout"])
             }

@@ -74,8 +74,8 @@ pub(crate) async fn run(command: Command, connection: &Connection) -> Result<(),
     }
 }
 
-/// Removes the images that a name selects, and prints each with its digest. If the leader lists none, the name
-/// itself is printed.
+/// Removes the images that a name selects, and prints each with its digest. If the leader lists no removed image,
+/// as when an image only loses one of several tags, the given name is printed.
 async fn remove(client: &Client, name: &str) -> Result<(), Error> {
     let image = format!("{PREFIX}{}", name.trim_start_matches(PREFIX));
     let request = ImageRequest { image, with_users: false };
@@ -102,11 +102,12 @@ pub(crate) fn stored_name(image: &str) -> StoredName {
         name = name.strip_prefix(prefix).unwrap_or(name);
     }
 
-    // The port of a registry becomes part of a path, which cannot have a colon.
+    // The registry becomes part of a path, which cannot have a colon: `host:5000/web` becomes `host-5000/web`.
     StoredName { name: name.replace(':', "-"), tag: tag.unwrap_or("latest").to_owned() }
 }
 
-/// Stores a local image, or all images of an archive, in the cluster. Prints how services can name each.
+/// Stores a local image, or all images of an archive, in the cluster. Prints the reference by which services can
+/// use each image: `swarm.invalid/NAME:TAG@DIGEST`.
 async fn push(
     client: &mut Client,
     source: String,

@@ -146,20 +146,21 @@ impl ImagePush<'_> {
         loop {
             match client.until_answered(async |client| self.attempt(client).await).await {
                 Err(error) if error.has_code(Code::Aborted) && restarts < RESTARTS_MAX => {
-                    // The first restart is not reported.
+                    // Reports begin with the second restart, so that a brief conflict stays silent.
                     if restarts % RESTARTS_PER_REPORT == 1 {
                         self.pusher.report(format!("Pushing {}: {error}", self.image.name));
                     }
                     restarts += 1;
                     sleep(RESTART_DELAY).await;
                 }
+                // The data of a blob does not match the digest that the archive gives for it.
                 Err(error) if error.has_code(Code::DataLoss) => return Err(damaged(error)),
                 outcome => return outcome,
             }
         }
     }
 
-    /// Sends the blobs that the leader lacks, several at once, and then has it store the image.
+    /// Sends the blobs that the leader lacks, several at once, and then asks the leader to store the image.
     async fn attempt(&self, client: &Client) -> Result<StoredImage, Error> {
         let uploads = self.begin(client).await?;
         let remaining_bytes: u64 = uploads.iter().map(BlobUpload::remaining_bytes_min).sum();
@@ -181,7 +182,8 @@ impl ImagePush<'_> {
         Ok(client.images().commit_push(self.image.clone()).await?.into_inner())
     }
 
-    /// Announces the image. The leader answers which blobs it lacks, and how many bytes of each it already has.
+    /// Announces the image to the leader, and returns an upload for each blob that the leader lacks. Each upload
+    /// resumes after the bytes that the leader already has.
     async fn begin(&self, client: &Client) -> Result<Vec<BlobUpload>, Error> {
         let missing = client.images().begin_push(self.image.clone()).await?.into_inner().blobs;
         // Compression pays only over a network.

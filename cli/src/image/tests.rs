@@ -1,4 +1,6 @@
 //! Tests of archives.
+//!
+//! The digests are made up: `a:one` stands for the file `blobs/a/one`.
 
 use std::io::{Write, read_to_string};
 
@@ -63,11 +65,13 @@ fn first_image(archive: &[u8]) -> Result<ImageArchive, Error> {
 #[test]
 fn compressed_oci_archive_gives_the_variant_whose_data_it_has() {
     let image = first_image(&gzip(&oci_archive())).unwrap();
+    // Of the two `VARIANTS`, the archive has only the one that `MANIFEST` describes.
     assert_eq!(image.blobs.len(), 3, "the configuration and two layers");
 }
 
 #[test]
 fn image_is_named_by_its_annotation_without_the_default_registry() {
+    // `INDEX` annotates the image as `docker.io/library/x:1`.
     let image = first_image(&oci_archive()).unwrap();
     assert_eq!(stored_name(&image.names[0]), StoredName { name: "x".into(), tag: "1".into() });
 }

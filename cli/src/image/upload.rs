@@ -27,7 +27,8 @@ pub(super) struct BlobUpload {
 }
 
 impl BlobUpload {
-    /// Returns how many bytes are left to send. A blob that is compressed in its archive has more.
+    /// Returns a lower bound of the bytes left to send. Only the blob's size in the archive is known, and a
+    /// compressed blob grows when it is decompressed for the upload.
     pub(super) fn remaining_bytes_min(&self) -> u64 {
         self.blob.data.bytes.saturating_sub(self.offset)
     }
@@ -54,8 +55,8 @@ impl BlobUpload {
         Ok(())
     }
 
-    /// Queues the parts of the blob and their sizes. It stops without an error if the call has ended, because
-    /// the call reports why.
+    /// Reads the blob from the offset on, and queues each part for the upload and its plain size for the progress
+    /// report. A closed queue is no error here: the upload has ended, and reports its own error.
     fn read_parts(
         mut self,
         parts: &mpsc::Sender<BlobPart>,
@@ -63,7 +64,8 @@ impl BlobUpload {
     ) -> io::Result<()> {
         let mut data = decompressed(self.blob.data.clone())?;
 
-        // Managers expect a first message soon, and skipping to the offset can take long.
+        // An empty part goes first, because managers expect a message soon, and skipping to the offset can take
+        // long.
         let empty_part = BlobPart { digest: self.blob.digest.clone(), ..Default::default() };
         parts.blocking_send(empty_part).ok();
         io::copy(&mut data.by_ref().take(self.offset), &mut io::sink())?;
@@ -81,7 +83,8 @@ impl BlobUpload {
         }
     }
 
-    /// Reads one part, and advances the offset. The first part that is not full is the last.
+    /// Reads the next part of the blob, and advances the offset by its plain size. A part with less than
+    /// `PART_BYTES_MAX` of plain data ends the blob.
     fn next_part(&mut self, data: impl Read) -> io::Result<BlobPart> {
         let mut limited = data.take(PART_BYTES_MAX as u64);
         let mut bytes = Vec::with_capacity(PART_BYTES_MAX);

@@ -147,7 +147,8 @@ impl Change {
     }
 }
 
-/// Returns a warning if `spec` demotes a manager without a vote, as after a forced recovery.
+/// Returns a warning if `spec` demotes a manager that is no member of the raft group, as after a forced recovery.
+/// The demotion deletes that manager's log, which may have the only copy of some writes.
 pub(super) fn demotion_warning(name: &str, node: &Node, spec: &NodeSpec) -> Option<String> {
     let was_manager =
         node.role() == NodeRole::Manager && node.spec.as_ref()?.desired_role() == NodeRole::Manager;
@@ -199,6 +200,7 @@ mod tests {
 
     #[test]
     fn demotion_of_a_worker_that_awaits_its_promotion_does_not_warn() {
+        // The spec still asks for the role manager, which the node does not have yet.
         let worker = Node { role: NodeRole::Worker.into(), ..manager_without_vote() };
         assert_eq!(demotion_warning("m", &worker, &spec(NodeRole::Worker)), None);
     }

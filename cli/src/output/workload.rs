@@ -4,8 +4,8 @@ use protocol::wire::Service;
 
 use crate::text::Page;
 
-/// Returns a line about what follows after a command has stopped waiting for a service: the promotion of its
-/// canaries, or its next scheduled runs.
+/// Returns a line that tells the user what comes next for a service: its canaries wait for a promotion, or its
+/// schedule has further runs. `None` if neither applies.
 pub(crate) fn outlook(service: &Service) -> Option<String> {
     let spec = service.spec.as_ref()?;
     let name = spec.name();

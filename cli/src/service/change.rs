@@ -80,9 +80,11 @@ impl ApplyOptions {
         self.wait(std::io::stdout().is_terminal() && std::io::stderr().is_terminal())
     }
 
-    /// Returns the timeout of a wait that needs no terminal; `None` only if a flag says not to wait.
+    /// Returns the timeout for a command that waits by default, even without a terminal. `None` if a flag such as
+    /// `--detach` says not to wait.
     pub(crate) fn wait_unless_detached(self) -> Option<Duration> {
-        self.wait(true)
+        let as_on_terminal = true;
+        self.wait(as_on_terminal)
     }
 
     /// Prints the ID of a service.

@@ -31,8 +31,9 @@ pub(crate) fn has_digest(spec: &ServiceSpec) -> bool {
     image(spec.task.as_ref()).contains('@')
 }
 
-/// Pins the image of a spec to its digest: a newly named image of the cluster always, other images with
-/// `--resolve-image`. A digest that the user names stays; the digest that a service already has follows its tag.
+/// Pins the image of a spec to the digest that its tag has now. This needs `--resolve-image`, unless the command
+/// names an image that was pushed to the cluster. A digest on the command line is kept. A digest from an earlier
+/// pinning is looked up again if the image also has a tag.
 pub(super) async fn apply(
     client: &Client,
     changes: &ServiceChanges,

@@ -1,4 +1,6 @@
 //! `service run`, `service stop-run`, and the logs of one run.
+//!
+//! A run is one execution of a job: of a scheduled job, or of a one-off job that the leader derives from a service.
 
 use std::{collections::BTreeSet, ops::RangeInclusive, process, time::Duration};
 
@@ -68,7 +70,8 @@ struct StartedRun {
     request_id: String,
 }
 
-/// Starts a run. Unless it is detached, this process prints its output and exits with its exit code.
+/// Starts a run, prints the output of its tasks, and ends this process with the run's exit code. With `--detach`,
+/// only the ID of the job is printed.
 pub(super) async fn run(client: &mut Client, flags: &RunFlags) -> Result<(), Error> {
     let mut signals = Signals::catch()
         .map_err(|error| Error::Failed(format!("cannot catch signals: {error}")))?;
@@ -210,7 +213,8 @@ fn newly_started(tasks: &[Task], followed: &mut BTreeSet<String>) -> Vec<String>
     new_ids
 }
 
-/// Returns the exit code of a run that has ended, or the cause of a failure without one, such as a missing image.
+/// Returns the exit code of a run that has ended: 0, or the code of its newest failed task. If the run has failed
+/// without an exit code, for example for a missing image, the error gives the cause.
 fn exit_code_of_run(run: &JobRun, tasks: &[Task]) -> Result<i32, Error> {
     if run.outcome() == Outcome::Succeeded {
         return Ok(0);
@@ -222,7 +226,8 @@ fn exit_code_of_run(run: &JobRun, tasks: &[Task]) -> Result<i32, Error> {
         return Ok(code);
     }
 
-    // Only a task has the cause of its error, so the reason of the run is the last resort.
+    // The error of a task is more specific than the reason of the run. Tasks that were shut down do not count,
+    // because they have not caused the failure.
     let mut statuses = tasks.iter().filter_map(|task| task.status.as_ref());
     let with_error =
         statuses.find(|status| status.state() != TaskState::Shutdown && !status.err.is_empty());
@@ -230,13 +235,15 @@ fn exit_code_of_run(run: &JobRun, tasks: &[Task]) -> Result<i32, Error> {
     Err(Error::Failed(cause.clone()))
 }
 
-/// Returns the exit code of a failed task, if this process can pass it on as a failure.
+/// Returns the exit code of a failed task if it is from 1 to 255. This process exits with that code, and any other
+/// number could look like success.
 fn failure_exit_code(task: &Task) -> Option<i32> {
     let RuntimeStatus::Container(container) = task.status.as_ref()?.runtime_status.as_ref()?;
     FAILURE_EXIT_CODES.contains(&container.exit_code).then_some(container.exit_code)
 }
 
-/// Returns the tasks of one run of a job. The number of a run is their job iteration, or 0 until it starts.
+/// Returns the tasks of one run of a job: the tasks whose job iteration is the run's `number`. A run that has not
+/// started has the number 0, and no tasks.
 async fn tasks_of(client: &mut Client, job_id: &str, number: u64) -> Result<Vec<Task>, Error> {
     let filters = Filters { service_ids: vec![job_id.to_owned()], ..Default::default() };
     let mut tasks = client.tasks(filters).await?;

@@ -200,6 +200,7 @@ async fn write(
     change: &SpecChange<'_>,
     manner: ApplyOptions,
 ) -> Result<Option<(String, Option<Version>)>, Error> {
+    // Flags edit the stored spec, so the operator must be allowed to see its values.
     if matches!(change, SpecChange::Flags(changes, _) if !changes.is_empty()) {
         client.check_reads_values().await?;
     }
@@ -249,7 +250,8 @@ async fn write(
     let after = client.control.update_service(request).await?.into_inner().service;
     text::warn(&warnings);
 
-    // The manager takes a return to an earlier spec for an update, and starts canaries. A rollback skips them.
+    // `rollback --to` is sent as an ordinary update, so the manager may have started canaries (a trial). A rollback
+    // must not wait for canaries, so they are promoted at once.
     if let SpecChange::Earlier(_) = change
         && let Some(after) = &after
         && after.trial().is_some()
@@ -323,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn earlier_spec_without_settings_gets_none() {
+    fn restored_spec_without_update_settings_stays_without_them() {
         let present = created("--env A=2").unwrap();
         let of_others = ServiceSpec { update: None, ..created("--env A=1").unwrap() };
         let change = SpecChange::Earlier(Box::new(of_others));

@@ -54,7 +54,8 @@ pub(super) struct DeployOptions {
     pub(super) manner: ApplyOptions,
 }
 
-/// Reads the files of a stack, brings a project's images and mounted files into the cluster, and deploys it.
+/// Reads the compose files and deploys their stack. For a Compose project, its images and mounted files are first
+/// brought into the cluster.
 pub(super) async fn deploy(command: DeployStack, connection: &Connection) -> Result<(), Error> {
     let DeployStack { stack: name, files, options: mut flags } = command;
     let mut stack = files.stack(name)?;
@@ -67,7 +68,8 @@ pub(super) async fn deploy(command: DeployStack, connection: &Connection) -> Res
     client.check_reads_values().await?;
     let running = objects::services(client, &stack.name).await?;
 
-    // An unconfirmed switch between `up` and `stack deploy` first shows what it would change, and then fails.
+    // `up` and `stack deploy` read the same files differently. If the running stack is from the other command and
+    // `--change-reading` is missing, a dry run shows what would change, and the error is returned at the end.
     let reading_check =
         if flags.change_reading { Ok(()) } else { project::check_reading(&stack, &running) };
     if reading_check.is_err() {
@@ -85,8 +87,8 @@ pub(super) async fn deploy(command: DeployStack, connection: &Connection) -> Res
     reading_check
 }
 
-/// Returns what the leader has stored about a stack, with a ticket for a deployment. The answer is empty if
-/// the leader stores no stacks.
+/// Returns what the leader has stored about a stack, and a ticket, which identifies the deployment that begins now.
+/// An older leader or Docker stores no stacks; the answer is then empty and has no ticket.
 async fn stored_stack(client: &mut Client, name: &str) -> Result<GetStackResponse, Error> {
     let request = GetStackRequest { name: name.to_owned(), ..Default::default() };
     match client.stacks.get(request).await {

@@ -1,4 +1,8 @@
 //! One deployment: plans it, writes its networks, secrets and configs, and passes its services to the leader.
+//!
+//! The leader stores the services as a revision of the stack, and rolls them out. It identifies the deployment by a
+//! ticket that it has issued before. Without a ticket, the leader stores no revisions, and this process writes the
+//! services itself. Secrets and configs are together called payloads.
 
 use std::{mem, time::Duration};
 
@@ -53,7 +57,8 @@ struct Submission {
 }
 
 impl Deployment {
-    /// Prepares a deployment. `places` says where a project has its bind mounts, if that has changed.
+    /// Prepares a deployment. `places` records where a Compose project has put the files that it mounts; `None` if
+    /// the leader's record needs no change.
     pub(super) fn new(
         stack: Stack,
         flags: DeployOptions,
@@ -96,6 +101,7 @@ impl Deployment {
         Ok(())
     }
 
+    /// Warns if the files have `depends_on` although `--detach` turns off all waits.
     fn warn_of_unawaited_dependencies(&self) {
         let is_detached = self.view.limit.is_none();
         if is_detached && self.stack.services.iter().any(|service| !service.depends_on.is_empty()) {
@@ -105,7 +111,8 @@ impl Deployment {
         }
     }
 
-    /// Submits the stack and follows its rollout. Warnings follow even after a failure, which they may explain.
+    /// Submits the stack, follows its rollout, and prints the warnings about its services. The warnings are printed
+    /// after a failed rollout too, because they may explain the failure.
     async fn roll_out(&mut self, client: &mut Client) -> Result<(), Error> {
         let Submission { plan, revision } = self.submit_with_retries(client).await?;
 
@@ -119,7 +126,7 @@ impl Deployment {
         let created: Vec<_> = created.map(PlannedService::name).collect();
         let with_urls = outcome.is_ok();
         let warnings = service_warnings::print(client, &self.stack.name, &created, with_urls);
-        // Warnings that come later than this are left to `service explain`.
+        // A slow manager must not hold up the command. `service explain` shows the same warnings later.
         let _ = timeout(POLL_TIMEOUT, warnings).await;
         outcome
     }
@@ -130,7 +137,7 @@ impl Deployment {
         loop {
             match client.until_answered(async |client| self.submit(client).await).await {
                 Err(error) if is_name_taken(&error) && replans < REPLANS_MAX => replans += 1,
-                // The output may already have announced their removal.
+                // `submit` prints "Removing service" before any service is removed, so the error corrects that.
                 Err(error) if self.has_pruned_services() => {
                     return Err(Error::Failed(format!("{error}; pruned services may still run")));
                 }
@@ -139,6 +146,7 @@ impl Deployment {
         }
     }
 
+    /// Whether the plan removes services that are no longer in the files (`--prune`).
     fn has_pruned_services(&self) -> bool {
         self.changes.iter().flatten().any(|change| change.action == ChangeAction::Remove)
     }
@@ -157,7 +165,9 @@ impl Deployment {
         Ok(Submission { plan, revision })
     }
 
-    /// Returns a plan that a manager has checked, so that nothing is written for a stack that it would refuse.
+    /// Plans the deployment and has a manager check the plan, so that nothing is written for an invalid stack. With
+    /// a ticket, the leader checks the whole stack in one call; without a ticket, each service is checked
+    /// separately.
     async fn checked_plan(&mut self, client: &mut Client) -> Result<StackPlan, Error> {
         let planning =
             StackPlan::new(client, self.stack.clone(), self.request.prune, self.image_resolution());
@@ -178,7 +188,8 @@ impl Deployment {
         Ok(plan)
     }
 
-    /// Returns when tags are looked up. By default, a Compose project does not follow a tag that has moved.
+    /// Returns when the tags of images are resolved to digests. Without `--resolve-image`, a stack resolves them in
+    /// every deployment. A Compose project keeps its digests until the files name another image, as Compose does.
     fn image_resolution(&self) -> ImageResolution {
         match self.flags.resolve_image {
             Some(resolution) => resolution,
@@ -219,8 +230,9 @@ impl Deployment {
         messages
     }
 
-    /// Handles a refusal by the leader. If the leader cannot store revisions, the ticket is dropped, and this
-    /// process rolls the stack out. Any other error is returned, with the place of its service in the files.
+    /// Handles a refusal by the leader. If the leader cannot store revisions, the ticket is dropped, so that this
+    /// process rolls the stack out. Any other refusal is returned; if it concerns one service, the error names the
+    /// file and line of that service.
     fn fall_back_or_fail(&mut self, plan: &StackPlan, status: Status) -> Result<(), Error> {
         let refused = refused_service(plan, &status);
         let error = Error::from(status);
@@ -333,8 +345,9 @@ fn rollout_view(stack: &Stack, flags: &DeployOptions) -> RolloutView {
     view
 }
 
-/// Tells the leader how to roll out. The leader gets the timeout only if it must roll back then; any other
-/// rollout continues after this command has stopped waiting.
+/// Returns the options for the leader's rollout. They include the command's timeout only with
+/// `--rollback-on-failure`, where a timeout must start the rollback. Any other rollout continues after the command
+/// has stopped waiting. A limit of `Duration::MAX` stands for no timeout.
 fn rollout_options(view: &RolloutView, flags: &DeployOptions) -> RolloutOptions {
     let mut options = RolloutOptions {
         wait: view.wait.into(),
@@ -352,7 +365,8 @@ fn rollout_options(view: &RolloutView, flags: &DeployOptions) -> RolloutOptions 
     options
 }
 
-/// Returns the service that a refusal is about. The leader sends its position in the metadata.
+/// Returns the service that the leader has refused. The metadata of the status has that service's index in the
+/// plan.
 fn refused_service<'p>(plan: &'p StackPlan, status: &Status) -> Option<&'p PlannedService> {
     let position: usize = status.metadata().get(SERVICE_KEY)?.to_str().ok()?.parse().ok()?;
     plan.services.get(position)
@@ -366,8 +380,8 @@ fn is_name_taken(error: &Error) -> bool {
     error.has_code(Code::AlreadyExists) || is_network_conflict
 }
 
-/// Adds the place in the files to the refusal of an object. Other errors keep their code, which decides
-/// whether the deployment is tried again.
+/// Adds the file and line of an object to the error with which a manager has refused the object. Other errors stay
+/// unchanged: adding a place drops the status code, which decides whether the deployment is tried again.
 fn with_place(place: &Place, error: Error) -> Error {
     let refusals =
         [Code::InvalidArgument, Code::PermissionDenied, Code::FailedPrecondition, Code::OutOfRange];

@@ -1,4 +1,8 @@
 //! Shows a rollout and waits for it.
+//!
+//! A rollout has one step for each service of a stack. Normally the leader stores a revision and executes the
+//! steps, and this process only polls. Under a leader that stores no revisions, this process executes the steps
+//! itself.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -47,7 +51,8 @@ pub(super) struct SubmittedRevision {
 }
 
 impl SubmittedRevision {
-    /// Whether the leader has stored no revision for this request, because it would change nothing.
+    /// Whether the request has changed nothing. The leader then stores no new revision, so the stack has only
+    /// revisions with other IDs.
     fn is_unchanged(&self) -> bool {
         let revisions = &self.stack.revisions;
         !revisions.is_empty() && revisions.iter().all(|revision| revision.id != self.id)
@@ -117,7 +122,8 @@ impl RolloutView {
         text::print_line(line)
     }
 
-    /// Prints the line of a pruned service ahead of its step, so that it precedes the lines of new networks.
+    /// Prints "Removing service NAME" for a pruned service before the rollout begins, so that the line precedes the
+    /// lines about new networks. The rollout does not print the line again.
     pub(super) fn announce_removal(&mut self, name: &str) -> Result<(), Error> {
         self.show(&RolloutStep {
             name: name.to_owned(),
@@ -134,6 +140,7 @@ impl RolloutView {
         }
 
         let goal = goal(step, self.wait);
+        // The step has already written the service, so only a later stage needs a wait.
         if goal > Stage::Written {
             self.waits.add(name, service_id, Some(step.spec_version), goal);
         }
@@ -143,6 +150,7 @@ impl RolloutView {
             Action::Update => format!("Updating service {name} (id: {service_id})"),
             Action::Keep => format!("Keeping service {name}"),
             Action::Remove => format!("Removing service {name}"),
+            // The rollout neither writes this service nor waits for it.
             Action::Leave => return Ok(()),
         })
     }
@@ -177,8 +185,9 @@ impl RolloutView {
         Err(self.final_error(&summary))
     }
 
-    /// Returns how long the command waits in all. An automatic rollback can begin as late as the timeout of
-    /// the rollout, so it gets as much time again.
+    /// Returns how long the command waits in all. An automatic rollback may begin only when the rollout times out,
+    /// so the rollback gets the same time again, and at least `ROLLBACK_WAIT_MIN`. With `--detach` there is no
+    /// timeout.
     fn total_timeout(&self) -> Duration {
         let Some(limit) = self.limit else { return Duration::MAX };
         match self.on_failure {
@@ -208,8 +217,8 @@ impl RolloutView {
         Error::Failed(text)
     }
 
-    /// Follows the leader's rollout if there is one. Otherwise, or if a manager without rollouts becomes the
-    /// leader, this process takes over.
+    /// Follows the leader's rollout of `revision`. Without a revision, this process writes the services of `plan`
+    /// itself. `stack rollback` has no plan, and fails in that case.
     async fn run(
         &mut self,
         client: &mut Client,
@@ -221,6 +230,7 @@ impl RolloutView {
                 return self.await_unchanged(client, plan.ok_or_else(older_leader_error)?).await;
             }
             match self.follow_leader(client, revision).await {
+                // A manager that knows no rollouts has become the leader, so this process takes over below.
                 Err(error) if error.has_code(Code::Unimplemented) => {}
                 outcome => return outcome,
             }
@@ -235,8 +245,8 @@ impl RolloutView {
         self.run_steps(client, &plan.planner).await
     }
 
-    /// Shows the services of a deployment that changes nothing, and waits for them. If they differ from the
-    /// plan by now, another client has written them, and its changes must stay.
+    /// Shows the services of a deployment that changes nothing, and waits for them. Fails if the services differ
+    /// from the plan by now: another client has then changed them, and this deployment must not undo that change.
     async fn await_unchanged(
         &mut self,
         client: &mut Client,
@@ -318,7 +328,8 @@ impl RolloutView {
         Ok(newest)
     }
 
-    /// Announces an automatic rollback. The lines and bars start over, because it writes the same services.
+    /// Announces an automatic rollback to the revision `target`, and keeps the cause for the final error. The
+    /// printed lines and the waits are forgotten, because the rollback writes the same services again.
     fn show_rollback(&mut self, failed: &StackRevision, target: u64) -> Result<(), Error> {
         self.failure = Some(format!("{}; rollback to revision {target}: ", failed.message));
         self.shown.clear();
@@ -327,7 +338,8 @@ impl RolloutView {
         self.report(&format!("Rolling back to revision {target}"))
     }
 
-    /// Whether a revision has reached what this command waits for. Fails if it never will.
+    /// Whether the command can stop waiting for a revision. `Wait::All` needs a complete rollout; otherwise it is
+    /// enough that all services are written. Returns an error if the revision has failed or was superseded.
     fn has_come_far_enough(&self, revision: &StackRevision) -> Result<bool, Error> {
         if revision.is_written && self.wait != Wait::All {
             return Ok(true);
@@ -335,6 +347,7 @@ impl RolloutView {
 
         match revision.state() {
             State::RollingOut => Ok(false),
+            // An adopted revision records services that another client has deployed, and has no rollout.
             State::Completed | State::Adopted => Ok(true),
             State::Failed | State::Superseded => Err(Error::Failed(revision.message.clone())),
         }
@@ -353,7 +366,8 @@ impl RolloutView {
                     return Ok(());
                 }
 
-                // The bars also show the state in which a service has failed.
+                // The bars are drawn before an error is returned, so that they show the state of the failed
+                // service.
                 let polled = self.waits.poll(client).await;
                 self.bars.draw(&self.waits);
                 polled?;

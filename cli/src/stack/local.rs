@@ -1,4 +1,7 @@
-//! The writes of a rollout, for a leader that does not make them.
+//! Writes the services of a stack from this process, when the leader cannot roll out stacks itself.
+//!
+//! Each service has one step. `Operation::Apply` completes the step. `Operation::ReleasePorts` can come first, and
+//! only takes away the published ports that move to another service.
 
 use std::time::Duration;
 
@@ -38,6 +41,7 @@ pub(super) async fn execute(
         step.spec_version = service.spec_version.unwrap_or_default().index;
     }
     step.is_done = completes_step;
+    // Both operations leave the service without the ports that move.
     step.has_released_ports = true;
     Ok(step.clone())
 }
@@ -96,6 +100,7 @@ async fn update_service(
         Operation::Apply(_) => planner.change(&step.name, present),
         Operation::ReleasePorts(_) => present.and_then(|spec| planner.without_moved_ports(spec)),
     };
+    // The service already is as the operation would leave it.
     if changed_spec.is_none() {
         return Ok(Some(running));
     }

@@ -35,8 +35,8 @@ pub(super) enum TaskWait {
     Detached,
 }
 
-/// Removes stacks kind by kind, because they can share objects. An object that cannot be removed does not
-/// stop the removal of the others.
+/// Removes stacks: first the services of all stacks, then their secrets and configs, then their networks, because a
+/// service of one stack can use the objects of another. An object that cannot be removed does not stop the rest.
 pub(super) async fn remove(
     client: &mut Client,
     stacks: &[String],
@@ -73,8 +73,9 @@ pub(super) async fn remove(
     Error::combined(removal.errors)
 }
 
-/// Has the leader forget a stack, so that no rollout creates its services again. A refusal is no error,
-/// because the removal of a service also ends its rollout.
+/// Has the leader delete the revisions of a stack, so that no rollout creates the removed services again. Two
+/// refusals are harmless. A leader that lacks the call has no rollouts. If the operator lacks the permission, the
+/// removal of a service still ends the rollout.
 async fn forget_revisions(client: &mut Client, stack: &str) -> Result<(), Error> {
     let request = ForgetStackRequest { name: stack.to_owned() };
     let Err(status) = client.stacks.forget(request).await else { return Ok(()) };
@@ -93,7 +94,8 @@ struct StackRemoval<'s> {
 }
 
 impl StackRemoval<'_> {
-    /// Removes the services of a stack, and keeps them for the wait for their tasks.
+    /// Removes the services of a stack, and records them so that the caller can wait until their tasks have
+    /// stopped.
     async fn remove_services(&mut self, client: &mut Client, stack: &str) -> Result<(), Error> {
         for service in objects::services(client, stack).await? {
             self.announce(stack, "service", name(&service))?;

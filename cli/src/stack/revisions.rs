@@ -57,7 +57,7 @@ fn cells(revision: &StackRevision) -> [String; COLUMNS.len()] {
     ]
 }
 
-/// Returns the message of a revision. That of a rollback begins with the revision that it restores.
+/// Returns the column `Message` of a revision. For a rollback, the text begins with the restored revision's number.
 fn message(revision: &StackRevision) -> String {
     let StackRevision { restores, message, .. } = revision;
     let is_rollback = *restores > 0;
@@ -176,11 +176,13 @@ pub(super) async fn roll_back(
     number: Option<u64>,
     manner: ApplyOptions,
 ) -> Result<(), Error> {
+    // The leader issues a ticket with every read. The ticket's ID becomes the ID of the new revision.
     let ticket = read_revision(client, name, number).await?.ticket.unwrap_or_default();
     let id = ticket.id.clone();
     let mut view = RolloutView::new(name, manner, OnFailure::Stop);
 
-    // A dry run comes first in any case: it tells which revision the leader selects, and what that changes.
+    // A dry run always comes first, to learn which revision the leader restores and which services change. Revision
+    // 0 leaves the choice to the leader.
     let dry_run = RollbackStackRequest {
         name: name.to_owned(),
         ticket: Some(ticket),
@@ -211,7 +213,8 @@ pub(super) async fn roll_back(
     Ok(())
 }
 
-/// Describes what a step of a rollback does: it undoes the difference between its service and the revision.
+/// Describes what a step of a rollback does to its service: the change from the `running` spec back to the spec
+/// that the restored revision has `deployed`. A step that writes nothing keeps the service.
 fn rollback_change(step: &RolloutStep, differences: &[ServiceDifference]) -> ObjectChange {
     let difference = differences.iter().find(|ServiceDifference { deployed, running }| {
         deployed.iter().chain(running).any(|spec| spec.name() == step.name)

@@ -21,20 +21,22 @@ pub(super) async fn print(client: &mut Client, stack: &str, created: &[&str], wi
     report_warnings(client, &services, created).await;
 }
 
-/// Reports the HTTP routes of some services. One request for the whole cluster replaces one for each service.
+/// Reports the HTTP routes of `services`. The routes of the whole cluster are requested and then filtered, which
+/// saves a request for each service.
 async fn report_routes(client: &Client, services: &[Service], with_urls: bool) {
     let mut specs = services.iter().filter_map(|service| service.spec.as_ref());
     if specs.all(|spec| spec.http.is_empty()) {
         return;
     }
 
-    let mut overview = client.http_overview("").await;
+    let all_services = "";
+    let mut overview = client.http_overview(all_services).await;
     overview.routes.retain(|route| services.iter().any(|service| name(service) == route.service));
     routes::report(overview, with_urls);
 }
 
-/// Reports where the volumes, networks and ports of services do not work, up to `WARNINGS_MAX` lines. Of the
-/// `created` services, only the first with a hint about its volumes shows it.
+/// Reports where the volumes, networks and ports of services do not work, up to `WARNINGS_MAX` lines. Also prints
+/// at most one hint about volumes, for a service that this deployment has `created`.
 async fn report_warnings(client: &mut Client, services: &[Service], created: &[&str]) {
     let mut warning_count = 0;
     let mut has_shown_hint = false;
@@ -64,8 +66,8 @@ fn has_named_volumes(spec: &ServiceSpec) -> bool {
     spec.container().is_some_and(|container| container.mounts.iter().any(Mount::is_named_volume))
 }
 
-/// Whether a service depends on the networks of the cluster: it joins one, or a proxy or an ingress port
-/// leads to it.
+/// Whether a service depends on the networks of the cluster: the service joins a network, is a container behind
+/// HTTP routes, or publishes an ingress port.
 pub(super) fn is_networked(spec: &ServiceSpec) -> bool {
     let is_attached = spec
         .task

@@ -30,7 +30,7 @@ pub(crate) async fn up(flags: UpProject, connection: &Connection) -> Result<(), 
     Box::pin(deploy(DeployStack { stack, files, options: flags.options }, connection)).await
 }
 
-/// Removes the stack of a Compose project. The files are read only to find its name.
+/// Removes the stack of a Compose project. The compose files are read only if no flag gives the project's name.
 pub(crate) async fn down(project: ProjectFiles, connection: &Connection) -> Result<(), Error> {
     let name = match project.split() {
         (_, Some(name)) => name,
@@ -39,7 +39,7 @@ pub(crate) async fn down(project: ProjectFiles, connection: &Connection) -> Resu
 
     let mut client = connection.open().await?;
     let running = objects::services(&mut client, &name).await?;
-    // A folder can have the name of an unrelated stack.
+    // A project is named after its folder by default, so an unrelated stack can have the same name.
     if !running.is_empty() && !running.iter().any(is_compose) {
         return Err(Error::Failed(format!(
             "stack {name} is not from `swarmctl up`: remove it with `swarmctl stack rm {name}`"

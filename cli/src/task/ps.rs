@@ -81,7 +81,8 @@ fn table<'t>(
     service: impl Fn(&'t Task) -> &'t str,
     is_whole: bool,
 ) -> Page {
-    // After a rollback, an older task can be the one that stays. The sort is stable, so the others keep their order.
+    // In each instance, the task that should run comes first: after a rollback, it need not be the newest. The sort
+    // is stable, so the other tasks keep their order.
     let mut tasks: Vec<_> = tasks.iter().collect();
     tasks.sort_by_cached_key(|task| {
         let is_given_up = task.desired_state() > TaskState::Running;
@@ -230,6 +231,7 @@ mod tests {
         let rows = rows(&[newer, staying], &[], false);
 
         let below_header = &rows[1];
+        // A row begins with the task's ID and `SERVICE.SLOT`, and `task` calls the service `web`.
         assert!(below_header.starts_with("a web.1 "));
     }
 
@@ -237,6 +239,7 @@ mod tests {
     fn says_node_is_down(node_state: State, task_state: TaskState) -> bool {
         let status = Some(NodeStatus { state: node_state.into(), ..NodeStatus::default() });
         let mut nodes = NodeNames::default();
+        // `task` puts every task on the node `n1`.
         nodes.add(Node { id: "n1".to_owned(), status, ..Node::default() });
 
         let tasks = [task("a", 1, 1, task_state, 0)];

@@ -19,14 +19,15 @@ pub(crate) fn to_stdout(bytes: &[u8]) -> Result<bool, Error> {
     has_reader(output.write_all(bytes).and_then(|()| output.flush()))
 }
 
-/// Returns standard output for data that is useless in part, such as an archive. Unlike with `to_stdout`, a
-/// closed pipe is an error.
-pub(crate) fn whole() -> impl Write + Send {
+/// Returns standard output for data that must arrive completely, such as an archive. A write to a closed pipe
+/// fails, whereas `to_stdout` tolerates a closed pipe.
+pub(crate) fn strict_stdout() -> impl Write + Send {
     io::stdout()
 }
 
-/// Returns standard error as the output of another program, so that its progress stays out of our results.
-pub(crate) fn for_program() -> std::process::Stdio {
+/// Returns swarmctl's standard error for use as the standard output of a child process, so that the child's
+/// progress does not mix with the results that swarmctl prints.
+pub(crate) fn stderr_for_child() -> std::process::Stdio {
     io::stderr().into()
 }
 

@@ -93,7 +93,7 @@ pub(super) async fn export(client: &mut Client, flags: ExportVolume) -> Result<(
         None if io::stdout().is_terminal() => {
             Err(Error::usage("standard output is a terminal: use --output, or a pipe"))
         }
-        None => download(client, request, text::raw::whole()).await,
+        None => download(client, request, text::raw::strict_stdout()).await,
     }
 }
 
@@ -152,8 +152,8 @@ async fn download(
     Ok(())
 }
 
-/// Writes a part on another thread, and hands the output back. The connection must answer pings while a slow
-/// reader blocks the output.
+/// Writes a part of the archive to `output`, and returns `output` for the next part. The write runs on another
+/// thread: a slow reader can block it, and this thread must keep answering the pings of the connection.
 async fn write_part<W: Write + Send + 'static>(mut output: W, part: ArchivePart) -> io::Result<W> {
     let writing = spawn_blocking(move || {
         output.write_all(&part.data)?;
@@ -174,8 +174,8 @@ pub(super) async fn import(client: &mut Client, flags: ImportVolume) -> Result<(
         part: None,
     };
 
-    // The runtime waits for its own threads when it ends, so a silent pipe would hold up the command after a
-    // refusal. This thread ends with the process.
+    // A plain thread reads the input, because tokio waits for `spawn_blocking` threads at exit. If the leader
+    // refused the import, a read from an idle pipe would then keep the command from ending.
     let (part_sender, mut parts) = mpsc::channel(QUEUED_PARTS_MAX);
     let (outcome_sender, read_outcome) = oneshot::channel();
     thread::spawn(move || outcome_sender.send(read_parts(input, &part_sender)));

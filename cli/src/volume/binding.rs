@@ -22,7 +22,8 @@ pub(super) fn print_change(answer: Result<Response<VolumeChange>, Status>) -> Re
     text::print_line(answer.map_err(call_error)?.into_inner().message)
 }
 
-/// Resolves a flag that names a node. Without the flag the ID is empty, which leaves the choice to the leader.
+/// Returns the ID of the node that a flag names. Without the flag the ID is empty, which leaves the choice to the
+/// leader.
 pub(super) async fn node_id(client: &mut Client, name: Option<String>) -> Result<String, Error> {
     let Some(name) = name else { return Ok(String::new()) };
     let lookup_error = match client.node(&name).await {
@@ -30,7 +31,8 @@ pub(super) async fn node_id(client: &mut Client, name: Option<String>) -> Result
         Err(error) => error,
     };
 
-    // Bindings outlive their node, and then name it by its ID.
+    // A volume can still be bound to a node that was removed. The lookup fails for such a node, so its ID is
+    // accepted if a volume has that ID as its node.
     let volumes = client.local_volumes(None).await?.volumes;
     let is_removed_node = volumes.iter().any(|volume| volume.node_id == name);
     if is_removed_node { Ok(name) } else { Err(lookup_error) }
@@ -50,7 +52,7 @@ pub(super) async fn request(
     })
 }
 
-/// Moves a volume, and reports the progress. The move ends with this process.
+/// Has the leader move a volume, and prints the progress. The move is cancelled if this process ends first.
 pub(super) async fn move_volume(client: &Client, request: BindVolumeRequest) -> Result<(), Error> {
     let mut updates =
         client.volume_data().move_volume(request).await.map_err(call_error)?.into_inner();
@@ -72,8 +74,8 @@ pub(super) async fn move_volume(client: &Client, request: BindVolumeRequest) -> 
     }
 }
 
-/// Waits for the next report of a move. After any end but a refusal, the outcome of the move is unknown, so
-/// the error says where to look it up.
+/// Waits for the next progress report of a move. A refusal by the leader is returned as it is. If the stream ends
+/// in any other way, the volume may or may not have moved, so the error says how to find out.
 async fn next_progress(updates: &mut Streaming<MoveProgress>) -> Result<MoveProgress, Error> {
     let refusals = [Code::FailedPrecondition, Code::InvalidArgument];
     match updates.message().await {
@@ -99,7 +101,8 @@ fn progress_line(progress: &MoveProgress) -> String {
     format!("{}: {sent} of about {total}", progress.message)
 }
 
-/// Moves all volumes that services are bound to off a node, before its drain. The leader selects their targets.
+/// Moves each volume that a service is bound to off a node, before the node is drained. The leader selects the new
+/// nodes. All volumes are tried even if a move fails.
 pub(crate) async fn move_all(client: &mut Client, node_id: &str) -> Result<(), Error> {
     check_leader_knows_bindings(client).await?;
 
@@ -128,7 +131,9 @@ pub(crate) async fn move_all(client: &mut Client, node_id: &str) -> Result<(), E
     Err(Error::Failed(advice.to_owned()))
 }
 
-/// Fails under a leader of an earlier release. It lists no bindings, which must not look like a node without any.
+/// Fails if the leader is too old to know bindings. Such a leader lists all volumes as unbound, so a drain would
+/// move nothing and still succeed. The empty request only tests whether the call exists, so other errors do not
+/// matter.
 async fn check_leader_knows_bindings(client: &Client) -> Result<(), Error> {
     match client.volume_data().list_volume_warnings(ListVolumeWarningsRequest::default()).await {
         Err(status) if status.code() == Code::Unimplemented => Err(call_error(status)),

@@ -33,7 +33,8 @@ fn status(volume: &Volume) -> &'static str {
     }
 }
 
-/// Whether a node has reported a local volume. Otherwise, the leader knows it only from its binding.
+/// Whether a node has listed a local volume; only then is its executor known. Otherwise the leader knows the volume
+/// only because a service is bound to it.
 pub(super) fn is_reported(volume: &LocalVolume) -> bool {
     !volume.executor.is_empty()
 }
@@ -44,7 +45,8 @@ fn local_status(volume: &LocalVolume) -> &'static str {
         return "unknown";
     }
 
-    // The containers of ended tasks stay with a copy that was left behind, and do not count.
+    // A copy is "left behind" when its tasks have gone to another node. Their stopped containers still refer to the
+    // copy, but do not count as a use unless something may have its files open.
     let is_abandoned = volume.binding == "left behind" && !volume.is_open;
     let is_used_by_container = !volume.containers.is_empty() && !is_abandoned;
     if is_used_by_container || !volume.task_ids.is_empty() { "in use" } else { "created" }

@@ -43,8 +43,9 @@ struct ListedFlag {
 
 static FLAGS: LazyLock<Vec<ListedFlag>> = LazyLock::new(list_flags);
 
-/// Returns the flags of `GROUPS`, then those that are generated from the declared settings, then the options
-/// of those settings. Flags are applied in this order, so an option finds its setting in the spec.
+/// Returns all flags in the order in which they are applied: the flags of `GROUPS`, a generated flag for each of
+/// swarmd's own settings, such as `--schedule`, and a flag for each option of a setting, such as
+/// `--schedule-timeout`. Options come last, because they need their setting in the spec.
 fn list_flags() -> Vec<ListedFlag> {
     let mut listed = Vec::new();
     for (heading, flags) in GROUPS {
@@ -143,8 +144,9 @@ impl ServiceChanges {
         text.strip_prefix("config://").map(str::to_owned)
     }
 
-    /// Whether a flag or a label gives a new service a schedule. That decides its mode, which other flags
-    /// depend on, so these two are first tried on an empty spec.
+    /// Whether `--schedule` or the label `swarm.schedule` gives a new service a schedule. A schedule makes the
+    /// service a job, and the mode must be known before the other flags are applied. So `--label` and `--schedule`
+    /// are tried on an empty spec here.
     pub(super) fn is_scheduled(&self) -> bool {
         let mut spec = ServiceSpec::default();
         let is_stored = false;
@@ -153,7 +155,10 @@ impl ServiceChanges {
             let _ = flag.apply(&self.given, &mut spec, &self.files, is_stored);
         }
 
-        let labels_applied = protocol::settings::resolve(None, &mut spec, 0);
+        // This turns labels into settings. The other arguments matter only in an update.
+        let stored_spec = None;
+        let client_level = 0;
+        let labels_applied = protocol::settings::resolve(stored_spec, &mut spec, client_level);
         labels_applied.is_ok() && spec.has_schedule()
     }
 
@@ -189,7 +194,8 @@ impl ServiceChanges {
         self.change(spec, true)
     }
 
-    /// Refuses a flag for one container option beside `--container-options`, which would overwrite its value.
+    /// Refuses a flag for a single container option, such as `--ipc`, together with `--container-options`. The
+    /// latter replaces all options, so the single option would be lost.
     fn check_container_options(&self) -> Result<(), Error> {
         if self.has(SETTING)
             && let Some(flag) = options::FLAGS.iter().find(|flag| flag.is_given(&self.given))

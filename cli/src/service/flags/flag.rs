@@ -251,7 +251,9 @@ impl Flag {
     }
 }
 
-/// Sets one option of a setting. Only a spec that `is_stored` shows whether the service has that setting.
+/// Applies the flag for one option of a setting, such as `--schedule-timeout`, and fails if the service lacks the
+/// setting itself (`--schedule`). Without `is_stored`, the spec is only a placeholder for checking values, so the
+/// setting may be missing.
 fn set_option(
     spec: &mut ServiceSpec,
     group: &OptionGroup,
@@ -265,13 +267,14 @@ fn set_option(
         return Err(refused(&format!("needs --{}", group.name())));
     }
 
-    // If the service has a label for the setting, the label must not contradict the new value.
+    // The whole setting is written again, so that a label such as `swarm.schedule` gets the new value too. The text
+    // `none` removes a setting.
     let setting = declared_setting(group.name());
     let whole = group.text(spec);
     setting.set_with_label(spec, whole.as_deref().unwrap_or("none")).map_err(refused)
 }
 
-/// Returns the declaration of a setting whose name is a constant of this program.
+/// Looks up one of swarmd's own service settings. Panics for an unknown name, so `name` must not be user input.
 pub(super) fn declared_setting(name: &str) -> &'static Setting<ServiceSpec> {
     SERVICE.iter().find(|setting| setting.name == name).expect("the setting is declared")
 }

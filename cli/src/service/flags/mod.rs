@@ -83,7 +83,8 @@ impl CreateService {
         }
         set_image(&mut spec, &self.words, &changes)?;
 
-        // The default policy restarts without end, which would let one run hold up all later ones.
+        // A scheduled job does not get the default restart policy: endless restarts of one run would hold up all
+        // later runs.
         if !is_scheduled {
             restart::restart_policy(&mut spec);
         }

@@ -92,5 +92,6 @@ fn set(spec: &mut ServiceSpec, name: &str, value: &str) -> Result<(), Error> {
     if value == DEFAULT {
         return Ok(());
     }
+    // The reason begins with the name of the option, so `--` turns it into the name of the flag.
     container.add_option(name, value).map_err(|why| Error::usage(format!("--{why}")))
 }

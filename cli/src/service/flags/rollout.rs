@@ -91,8 +91,8 @@ pub(super) fn implicit() -> UpdateConfig {
     }
 }
 
-/// Lets the updates of a new service, and their rollbacks, replace all tasks at once. Managers replace one task at
-/// a time if a spec has no settings.
+/// Gives a new service swarmctl's default for updates and rollbacks: all tasks are replaced at once. The spec must
+/// say so, because managers otherwise replace one task at a time. Jobs cannot have these settings.
 pub(super) fn set_implicit(spec: &mut ServiceSpec) {
     if !spec.is_job() {
         spec.update = Some(implicit());
@@ -100,8 +100,9 @@ pub(super) fn set_implicit(spec: &mut ServiceSpec) {
     }
 }
 
-/// Prepares the settings of updates or rollbacks for a flag that changes them. Missing or implicit settings
-/// become the defaults, but keep the parallelism that was in effect.
+/// Prepares the settings of updates or rollbacks for a flag that changes them. If the user has never chosen any,
+/// they are missing or are swarmctl's `implicit` ones, which ignore failures. They then become the defaults of the
+/// API, but keep the parallelism that was in effect.
 pub(super) fn make_explicit(config: &mut Option<UpdateConfig>) {
     let parallelism = match *config {
         // Without settings, managers replace one task at a time.

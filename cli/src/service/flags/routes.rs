@@ -1,4 +1,4 @@
-//! `--http`, which unlike other declared settings is a list.
+//! `--http`. It is not generated like the flags of swarmd's other settings, because it edits a list.
 
 use protocol::{http::FEATURE, settings::DEFAULT, swarm::HttpRoute, wire::ServiceSpec};
 use swarm_client::Error;
@@ -29,7 +29,8 @@ fn edit_routes(spec: &mut ServiceSpec, edit: &Edit) -> ListKeys {
     let mut routes = spec.http.clone();
     let keys = edit.apply(&mut routes, each(parse_route), HttpRoute::name)?;
 
-    // The routes are set as text, so that a label for them changes too.
+    // The routes are set as text, so that the label `swarm.http` changes too if the service has that label.
+    // `FEATURE` is the name of the setting, and `default` removes the setting.
     let text = routes.iter().map(ToString::to_string).collect::<Vec<_>>().join(";");
     let text = if text.is_empty() { DEFAULT } else { &text };
     declared_setting(FEATURE).set_with_label(spec, text).map_err(Error::usage)?;
