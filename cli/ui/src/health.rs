@@ -36,7 +36,7 @@ impl Health {
         self.0 <= Severity::Warning
     }
 
-    /// Names a service by what matters most: the first case that applies wins.
+    /// Returns the health of a service. The cases are ordered by importance, and the first that applies wins.
     pub(crate) fn of_service(service: &ServiceSummary) -> Self {
         if let Some(runs) = &service.runs {
             return Self::of_runs(runs);
@@ -63,8 +63,8 @@ impl Health {
         }
     }
 
-    /// Names a scheduled or one-off job by its runs, because it has no tasks between them. A
-    /// failure stays visible while the next run is active.
+    /// Returns the health of a scheduled or one-off job. It is judged by its runs, because such a job has no tasks
+    /// between runs. A failed run stays visible while the next run is active.
     fn of_runs(runs: &JobRuns) -> Self {
         let last = runs.results.first();
         let has_next_run = runs.next_due().is_some();
@@ -112,8 +112,8 @@ impl Health {
         }
     }
 
-    /// Names a task by its state, unless it is stopping or replaces a failed task, which matters
-    /// more.
+    /// Returns the health of a task. The label is the task's state, except for a task that is being stopped
+    /// ("stopping") or is starting in place of a failed task ("restarting").
     pub(crate) fn of_task(task: &TaskSummary) -> Self {
         let state = task.state();
         let severity = match state {

@@ -52,6 +52,7 @@ mod tests {
 
     #[test]
     fn control_characters_other_than_line_breaks_are_replaced() {
+        // U+202E reverses the direction of text, and U+FFFD is the replacement character.
         assert_eq!(filtered("\r\u{202e}\n"), "\u{fffd}\u{fffd}\n");
     }
 }

@@ -28,8 +28,7 @@ enum ServiceAction {
     Update(Box<ServiceSpec>, Rollback),
 }
 
-/// Returns the action that the address asks for, and the verb with which the title of its dry run
-/// begins.
+/// Returns the action that the URL asks for, after the words that begin the title of the confirmation page.
 async fn requested(
     visit: &Visit,
     service: &Service,
@@ -64,7 +63,7 @@ async fn requested(
     })
 }
 
-/// Reads the version that the address names from the history of a service.
+/// Returns the spec from the history of a service whose version the URL names with `?to=`.
 async fn earlier_spec(visit: &Visit, service: &Service) -> Result<ServiceSpec, Error> {
     let request = HistoryRequest { service_id: service.id.clone() };
     let history = visit.client()?.updates.history(request).await?.into_inner().specs;
@@ -100,8 +99,8 @@ pub(crate) async fn plan(visit: Visit) -> Result<Content, Error> {
     Ok(confirmation(title, plan, &confirmation_target(&visit, &service), &service_page))
 }
 
-/// Returns the address that applies the action. It has the version of the spec, so that [`apply`]
-/// notices changes since the dry run.
+/// Returns the URL that applies the action, such as `/services/ID/scale?replicas=3&version=7`. The URL has the
+/// present version of the spec, so that [`apply`] notices changes since the dry run.
 fn confirmation_target(visit: &Visit, service: &Service) -> String {
     let version = Some(service.spec_version.unwrap_or_default().index);
     let query = Query { version, ..visit.query.clone() };
@@ -124,6 +123,7 @@ async fn plan_update(
     let request = PlanRequest { spec: Some(spec), service_id: service.id.clone(), service_version };
     let plan = visit.client()?.advisor.plan(request).await?.into_inner();
 
+    // An update restarts an ordinary job, but not a scheduled or one-off job, which has `runs`.
     let runs_job_again = is_job(service) && service.runs().is_none() && !changes.is_empty();
     let replaces_tasks = plan.tasks.iter().any(|task| task.action() == Action::Replace);
     Ok(html! {
@@ -202,8 +202,8 @@ pub(crate) async fn apply(visit: Visit) -> Result<String, Error> {
     Ok(path("services", name(&service)))
 }
 
-/// Promotes the canaries of a restored version at once. A rollback has no canaries, but the manager
-/// cannot tell this one from an update.
+/// Promotes the canaries that restoring an earlier version has started, if any. The manager sees an ordinary
+/// update, but to the user it is a rollback, which must not wait for canaries.
 async fn skip_canaries(client: &mut Client, restored: &Service) -> Result<(), Error> {
     if restored.trial().is_none() {
         return Ok(());

@@ -21,9 +21,9 @@ struct PreparedRollback {
     newest_revision: u64,
 }
 
-/// Reads the stack, and prepares the rollback to the revision that the address names.
+/// Reads the stack, and prepares the rollback to the revision that the URL names with `?to=`.
 async fn prepare(visit: &Visit) -> Result<PreparedRollback, Error> {
-    // Revisions count from 1.
+    // Revisions count from 1. With 0, the leader would choose a revision itself.
     let Some(revision @ 1..) = visit.query.to else { return Err(unknown_action()) };
 
     let get = GetStackRequest { name: visit.name.clone(), with_specs: true, revision };
@@ -58,6 +58,7 @@ pub(crate) async fn plan(visit: Visit) -> Result<Content, Error> {
 
     let title = format!("Restore revision {revision} of {}", visit.name);
     let stack_page = path("stacks", &visit.name);
+    // `version` lets `apply` notice a deployment between this dry run and the confirmation.
     let target = format!("{stack_page}/restore?to={revision}&version={newest_revision}");
     Ok(confirmation(title, plan, &target, &stack_page))
 }

@@ -68,7 +68,8 @@ impl TaskLines {
         Ok(Some(lines))
     }
 
-    /// Returns the name of a task, and remembers it. A deleted task is called by its ID.
+    /// Returns the name of a task, `SERVICE.SLOT` or `SERVICE.NODE`, and caches the name. A deleted task is called
+    /// by its ID.
     async fn task_name(&mut self, id: String) -> Result<String, Error> {
         if let Some(name) = self.names.get(&id) {
             return Ok(name.clone());
@@ -99,8 +100,8 @@ impl TaskLines {
         }
     }
 
-    /// Names a task without a slot after its node. The name is cut and filtered, because a node
-    /// chooses its own hostname.
+    /// Returns `SERVICE.NODE` for a task without a slot, with the node's ID if the node cannot be read. A node
+    /// chooses its own hostname, so the name is shortened and cleared of control characters and join tokens.
     async fn global_task_name(&mut self, task: &Task) -> String {
         let node = in_time(self.client.node(&task.node_id)).await;
         let node_name = node.as_ref().map_or(task.node_id.as_str(), node::name);
@@ -108,7 +109,7 @@ impl TaskLines {
     }
 }
 
-/// Returns the output of a task as text, without colour codes, tokens and the line break.
+/// Returns the output of a task as text, without colour codes, join tokens, unlock keys and the final line break.
 fn cleaned(output: &[u8]) -> String {
     let without_colours = strip_str(&String::from_utf8_lossy(output)).to_string();
     filtered(without_colours.trim_end())

@@ -100,8 +100,8 @@ impl LogTail {
     }
 }
 
-/// Keeps the tail of a filter current. It begins again when the manager or the selected tasks
-/// change, and after an error, which the page shows as a warning.
+/// Keeps publishing the last log lines that match a filter. Reading starts over when the dashboard switches to
+/// another manager, when other tasks are selected, and after an error, which the page shows as a warning.
 pub(super) async fn follow(
     mut clients: watch::Receiver<Client>,
     filter: LogFilter,
@@ -124,8 +124,9 @@ pub(super) async fn follow(
     }
 }
 
-/// Selects the tasks to read: those of the filter, but of a large service only the first, which
-/// bounds the load that a page causes.
+/// Selects the tasks whose logs are read. Normally these are all tasks that the filter asks for. A service with
+/// more than `SERVICE_TASKS_MAX` tasks is limited to its first `TASKS_MAX`, which bounds the load that a page
+/// causes.
 async fn select(mut client: Client, filter: &LogFilter) -> Result<LogSelector, Error> {
     if filter.task_id.is_some() {
         return Ok(filter.selector());

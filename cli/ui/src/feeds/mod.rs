@@ -1,5 +1,7 @@
 //! What the dashboard reads from the cluster in the background. All open pages share it, and none waits for a slow
 //! node or a missing leader.
+//!
+//! A feed is a background task that repeats one request and keeps the last answer.
 
 mod cluster;
 mod events;
@@ -211,8 +213,8 @@ impl Feeds {
     }
 }
 
-/// Asks the leader for all details of a service. The history may fail alone, because not every role
-/// may read it.
+/// Asks the leader for all details of a service. An error in reading the history is kept in the result and does not
+/// fail the rest, because not every role may read histories.
 async fn read_details(mut client: Client, service_id: String) -> Result<ServiceDetails, Error> {
     let service = client.service(&service_id).await?;
     let request = ExplainRequest { service_id: service_id.clone(), task_id: String::new() };

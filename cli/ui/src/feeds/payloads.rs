@@ -1,4 +1,6 @@
 //! The names of secrets and configs, and the services that use them.
+//!
+//! A payload is a secret or a config. Both are held in the type `Secret`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,8 +54,8 @@ pub(super) async fn read(mut client: Client) -> Result<PayloadList, Error> {
     Ok(list)
 }
 
-/// Collects the references of all services once, so that no payload needs a search through all
-/// specs.
+/// Maps each reference to a secret or config to the names of the services that have the reference. Containers refer
+/// to IDs, and routes to the name of a secret. The map saves a search through all specs for each payload.
 fn users_by_reference(services: &[Service]) -> UsersByReference<'_> {
     let mut users = UsersByReference::new();
     for spec in services.iter().filter_map(|service| service.spec.as_ref()) {
@@ -72,6 +74,7 @@ fn users_by_reference(services: &[Service]) -> UsersByReference<'_> {
 /// Describes a payload, with the services that mount it or use it as the certificate of a route.
 fn row(kind: PayloadKind, payload: &Secret, all_users: &UsersByReference<'_>) -> PayloadRow {
     let mut users = all_users.get(payload.id.as_str()).cloned().unwrap_or_default();
+    // A route refers to its certificate by the name that all versions of the secret share, not by ID.
     if kind == PayloadKind::Secret
         && let Some(with_route) = all_users.get(shared_name(payload))
     {

@@ -82,8 +82,8 @@ fn matching_events<'e>(
     rows
 }
 
-/// Lets the first of equal events stand for all, so that a task that keeps failing does not fill
-/// the page.
+/// Merges events that differ only in their time and object ID into the first such row, and counts them there, so
+/// that a task that keeps failing does not fill the page.
 fn merge_repetitions(rows: Vec<EventRow<'_>>) -> Vec<EventRow<'_>> {
     let mut merged = Vec::new();
     let mut positions = BTreeMap::new();
@@ -113,6 +113,7 @@ fn severity(event: &ClusterEvent) -> Severity {
             Severity::Warning
         }
         "running" | "completed" | "complete" | "elected" => Severity::Good,
+        // A task can be `ready` too, but is then still starting.
         "ready" if event.kind == "node" => Severity::Good,
         "removed" | "shutdown" => Severity::Off,
         _ => Severity::Busy,

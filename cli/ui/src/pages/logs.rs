@@ -17,7 +17,7 @@ use crate::{
     widgets::{card, clock, empty, path, search_form, short},
 };
 
-/// Returns the filter that the form asks for. The form sends an empty value for all tasks.
+/// Returns the log filter that the search form asks for. The choice "All tasks" arrives as an empty task ID.
 pub(super) fn filter(visit: &Visit, service_id: &str) -> LogFilter {
     LogFilter {
         service_id: service_id.to_owned(),
@@ -57,8 +57,8 @@ fn download_address(filter: &LogFilter) -> String {
     format!("{}/logs?{query}", path("services", &filter.service_id))
 }
 
-/// Renders the menu of tasks. A selected task that is not among them gets an entry too, so that the
-/// form keeps the selection.
+/// Renders the menu that selects a task. If the selected task is not in `tasks`, it gets an extra entry, so that
+/// the form keeps the selection.
 fn task_selection(selected: Option<&str>, tasks: &[TaskSummary]) -> Markup {
     let is_selected = |task: &TaskSummary| selected == Some(task.id.as_str());
 
@@ -108,6 +108,8 @@ pub(crate) async fn download(visit: &Visit) -> Result<Response, Error> {
 /// Returns a part of the file for each batch of lines, and a last part for the warnings that come
 /// with the end of the logs.
 fn file_parts(source: TaskLines) -> impl Stream<Item = Result<String, Error>> {
+    // The state is the source, or `None` once the logs have ended. Each step returns a part and the next state;
+    // `Ok(None)` ends the stream.
     stream::try_unfold(Some(source), async |open_source| {
         let Some(mut source) = open_source else { return Ok(None) };
         let lines = source.next().await?;

@@ -133,7 +133,7 @@ fn missing_tasks_card(services: &[ServiceSummary]) -> Markup {
 /// node.
 fn missing_tasks(service: &ServiceSummary) -> impl Iterator<Item = MissingTasks<'_>> {
     let absent = service.desired.saturating_sub(service.running + service.waiting);
-    // The absent tasks of a job may have completed.
+    // Absent tasks count as failed only if the service reports an error. Those of a job may have completed instead.
     let have_failed = !service.error.is_empty() && !service.is_job;
 
     let failed = MissingTasks {

@@ -93,8 +93,8 @@ fn unhealthy_service(service: &ServiceSummary) -> Option<Problem> {
     Some(Problem { health, subject, reason: reason.to_owned() })
 }
 
-/// Reports a service that has left its data on another node. Its health does not show that, because
-/// its tasks run.
+/// Reports a service whose tasks have moved away from the node that has the data of their volumes. The tasks run,
+/// so the service looks healthy and `unhealthy_service` misses it.
 fn service_without_data(service: &ServiceSummary) -> Option<Problem> {
     if service.data_left_behind.is_empty() {
         return None;
@@ -137,7 +137,8 @@ fn nearly_full_network(network: &NetworkSummary) -> Option<Problem> {
     })
 }
 
-/// Renders the problems. It says that there are none only while a leader keeps the state current.
+/// Renders the list of problems. An empty list is shown as good news only while the cluster has a leader, because
+/// the state may otherwise be outdated.
 fn problems(cluster: &ClusterState) -> Markup {
     let found = find_problems(cluster);
     let list = html! {

@@ -21,7 +21,8 @@ pub(crate) async fn render(visit: Visit) -> Result<Content, Error> {
     Ok(list_page(&visit, "Secrets and configs", "Name or service", list))
 }
 
-/// Renders the payloads whose name, kind or users match the search, and why others are missing.
+/// Renders the secrets and configs whose name, kind or users match the search. If either kind could not be listed,
+/// the error follows the table.
 fn listing(visit: &Visit, payloads: &PayloadList) -> Markup {
     let matching = payloads.rows.iter().filter(|row| {
         let users = row.users.iter().map(String::as_str);
@@ -35,7 +36,7 @@ fn listing(visit: &Visit, payloads: &PayloadList) -> Markup {
     }
 }
 
-/// Renders a payload as the cells under [`HEADINGS`].
+/// Renders a secret or config as the cells under [`HEADINGS`].
 fn cells(row: &PayloadRow) -> Markup {
     html! {
         th scope="row" { (row.name) }

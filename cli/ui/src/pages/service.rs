@@ -69,8 +69,8 @@ pub(crate) async fn render(visit: Visit) -> Result<Content, Error> {
     Ok(Content { title: service.name.clone(), body })
 }
 
-/// Returns the limits of all running tasks together, at least of one, because the charts show their
-/// sum.
+/// Returns the resource limits of one task times the number of running tasks, because the charts show the summed
+/// usage of all tasks. If no task runs, the limits of one task apply.
 fn total_limits(spec: &ServiceSpec, running: u64) -> Option<UsageLimits> {
     let per_task = spec.task.as_ref()?.resources.as_ref()?.limits.as_ref()?;
     Some(UsageLimits::new(per_task.nano_cpus, per_task.memory_bytes).times(running.max(1)))
@@ -188,14 +188,14 @@ fn explanation(
 /// traffic.
 fn http_card(http: &HttpOverview) -> Markup {
     let Some(traffic) = http.traffic.first() else { return html! {} };
-    let [rate, errors, median, slowest] = traffic.figures();
+    let [rate, errors, median, percentile_99] = traffic.figures();
 
     let body = html! {
         p.facts {
             strong { "requests " (rate) }
             span { "errors " (errors) }
             span { "median " (median) }
-            span { "99% " (slowest) }
+            span { "99% " (percentile_99) }
         }
         @for route in http.routes.iter().take(ITEMS_MAX) { (route_line(route)) }
         (more(http.routes.len(), ITEMS_MAX))
@@ -243,7 +243,9 @@ pub(super) fn why_not_running(cluster: &ClusterState, task: &TaskExplanation) ->
     }
 }
 
-/// Says where a task stands. The bare status messages `prepared` and `created` are put into words.
+/// Returns `STATE: REASON` for a task, or only the reason if it begins with the state. The status messages
+/// `created` and `prepared` only mean that the task has not started, so a sentence replaces them. The start is a
+/// restart if an earlier task has ended.
 fn state_and_reason(task: &TaskExplanation) -> String {
     let state = task.state().as_str_name().to_lowercase();
     match task.reason.as_str() {
@@ -254,7 +256,8 @@ fn state_and_reason(task: &TaskExplanation) -> String {
     }
 }
 
-/// Returns how the predecessor of a task has ended, unless the reason of the task already says so.
+/// Returns how the predecessor of a task has ended. `None` if the last recorded end is the task's own, or if the
+/// task's reason already quotes the error, so that the page shows no error twice.
 fn unmentioned_previous_end(task: &TaskExplanation) -> Option<&TaskEnd> {
     let end = task.last_end.as_ref()?;
     let is_own_end = end.task_id == task.task_id;
@@ -263,6 +266,7 @@ fn unmentioned_previous_end(task: &TaskExplanation) -> Option<&TaskEnd> {
     if is_own_end || is_mentioned { None } else { Some(end) }
 }
 
+/// Renders a link to a node that cannot take a task, and each requirement that the node misses, with a remedy.
 fn lacks(cluster: &ClusterState, node: &NearestMiss) -> Markup {
     html! {
         (node_link(&node.node_id, cluster.node_name(&node.node_id)))

@@ -49,6 +49,7 @@ pub(crate) async fn render(visit: Visit) -> Result<Content, Error> {
     let report = TaskReport { task: &task, status, explanation, usage };
 
     let title = title(&task);
+    // `configuration` renders service specs, so the task's spec is wrapped in an otherwise empty service spec.
     let spec = ServiceSpec { task: task.spec.clone(), ..Default::default() };
     let body = html! {
         h1 { (title) " " (report.health()) }
@@ -91,7 +92,8 @@ fn identity(cluster: &ClusterState, task: &Task) -> Markup {
 }
 
 impl TaskReport<'_> {
-    /// Judges the task through a summary, so that this page agrees with the tables of tasks.
+    /// Returns the health of the task. It builds the `TaskSummary` from which tables of tasks get their health, so
+    /// that this page agrees with those tables.
     fn health(&self) -> Health {
         let last_end = self.explanation.and_then(|explanation| explanation.last_end.as_ref());
         Health::of_task(&TaskSummary {
@@ -127,7 +129,8 @@ impl TaskReport<'_> {
         card("State", body)
     }
 
-    /// Renders the process ID or the exit code, and the container if it has an ID of its own.
+    /// Renders the exit code of a task that has ended, or else its process ID, which is 0 while unknown. The
+    /// container ID follows, unless it only repeats the ID of the task.
     fn process(&self) -> Markup {
         let Some(RuntimeStatus::Container(container)) = &self.status.runtime_status else {
             return html! {};

@@ -41,7 +41,8 @@ fn runs_card(spec: &ServiceSpec, runs: &JobRuns) -> Markup {
     card("Runs", body)
 }
 
-/// Renders one run, or the due times that had none, in the time zone of the schedule.
+/// Renders one run as a table row, with times in the zone of the schedule. A `JobRun` can also stand for one or
+/// more due times that were skipped or missed; such a row has no number and no duration.
 fn run_row(spec: &ServiceSpec, run: &JobRun) -> Markup {
     let has_started = run.has_started();
     let has_ended = has_started && run.ended_at >= run.started_at;

@@ -35,7 +35,7 @@ impl UsageLimits {
         Self { nano_cpus: limit(nano_cpus), memory_bytes: limit(memory_bytes) }
     }
 
-    /// Returns the limits of several tasks together, of which each has these limits.
+    /// Multiplies the limits of one task by a number of tasks.
     pub(crate) fn times(self, tasks: u64) -> Self {
         let total = |limit: u64| limit.saturating_mul(tasks);
         Self { nano_cpus: self.nano_cpus.map(total), memory_bytes: self.memory_bytes.map(total) }
@@ -181,6 +181,7 @@ mod tests {
 
     #[test]
     fn small_usage_without_a_limit_is_drawn_near_zero() {
+        // 4 of `DEFAULT_TOP` (1000) is 0.4% of the 88 units from `ZERO_Y` up to `TOP_Y`, which rounds to 0.4 units.
         assert_drawn_at(4, None, ZERO_Y - 0.4);
     }
 

@@ -79,7 +79,8 @@ fn set_fields(spec: &ServiceSpec) -> Vec<FieldDiff> {
     fields
 }
 
-/// Whether a field says more than its absence would.
+/// Whether a field from the comparison with an empty spec is worth showing. Default variants of enums are not. Nor
+/// are objects: the comparison lists their members separately, so only empty objects arrive here.
 fn is_set(FieldDiff { field, after, .. }: &FieldDiff) -> bool {
     // The global modes are empty objects, which mean something just by being present.
     if field.starts_with("global") {
@@ -90,7 +91,8 @@ fn is_set(FieldDiff { field, after, .. }: &FieldDiff) -> bool {
     !is_default && !after.is_object()
 }
 
-/// Returns the values of a field, under a name without the prefixes that most fields share.
+/// Returns the value of a field, or one value for each item of a list. The name of the setting drops the prefixes
+/// that most fields share: `task.container.env` becomes `env`.
 fn field_values(field: &FieldDiff) -> impl Iterator<Item = SettingValue<'_>> {
     let setting = field.field.trim_start_matches("task.").trim_start_matches("container.");
     let values = match field.after.as_array() {
@@ -111,8 +113,8 @@ fn label_values(
         .map(move |(key, value)| SettingValue { setting, text: format!("{key}={value}") })
 }
 
-/// Renders one row for each setting, with all its values. Their number and length are bounded,
-/// because users choose both.
+/// Renders one row for each setting, with all its values. The number and the length of the values are limited, so
+/// that a huge spec cannot make a huge page.
 fn settings_table(values: &[SettingValue<'_>]) -> Markup {
     let shown = &values[..values.len().min(VALUES_MAX)];
     let rows = html! {
@@ -160,9 +162,10 @@ fn number_text(field: &str, number: i64) -> String {
     }
 }
 
-/// Formats an item of a list, such as a mount, as `key=value` pairs. IDs are left out, because
-/// references also have names.
+/// Formats an item of a list, such as a mount, as `key=value` pairs. Fields such as `secret_id` are left out,
+/// because the item also has the name of the secret or config.
 fn object_text(object: &Value) -> String {
+    // A comparison with null flattens the object into fields such as `file.mode`.
     let parts = diff(&Value::Null, object);
     let shown = parts.iter().filter(|part| is_set(part) && !part.field.ends_with("_id"));
 

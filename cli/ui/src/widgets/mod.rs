@@ -82,8 +82,8 @@ pub(crate) fn more(total: usize, shown: usize) -> Markup {
     html! { @if total > shown { p.muted { "… and " (total - shown) " more" } } }
 }
 
-/// Renders a search field after further `fields`. Its action makes the browser scroll back to the
-/// form, which may be far down the page.
+/// Renders a form with `fields` and then a search field. The form submits to its own anchor, `#search`, so that the
+/// browser scrolls back to the form, which may be far down the page.
 pub(crate) fn search_form(search: Option<&str>, label: &str, fields: impl Render) -> Markup {
     html! {
         form.controls #search role="search" action="#search" {
