@@ -44,7 +44,8 @@ pub(crate) struct MeasuredRequests {
 }
 
 impl Measurements {
-    /// Adds up the requests of a service over all proxies.
+    /// Adds up the requests of a service over all proxies. Also names the first node whose proxy has
+    /// not reported on the service, because the sum is then incomplete.
     pub(crate) fn requests(&self, service: &Service) -> MeasuredRequests {
         let loads =
             self.proxies.iter().filter_map(|(_, proxy)| proxy.loads.get(service.id.as_str()));
@@ -57,7 +58,8 @@ impl Measurements {
     }
 }
 
-/// Whether a proxy has reported on a service. During a trial, it must know the current canaries.
+/// Whether a proxy has reported the load of a service. During a trial, the report must be about the
+/// current update, because a proxy that lags behind still counts the requests to earlier canaries.
 fn has_measured(proxy: &ProxyStatus, service: &Service) -> bool {
     let Some(load) = proxy.loads.get(service.id.as_str()) else { return false };
     let RolloutPhase::Trial(_) = service.rollout_phase() else { return true };

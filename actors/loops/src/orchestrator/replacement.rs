@@ -1,4 +1,6 @@
 //! Replaces a task on behalf of an operator, whatever its restart policy says.
+//!
+//! An instance is the place that a task fills: a slot, or a node for a global service.
 
 use actors_state::store::{Error, Transaction};
 use prost_types::Timestamp;
@@ -30,7 +32,8 @@ pub fn replace(
     let fills_instance =
         |other: &Task| is_wanted(other) && service.role_of(other) == TaskRole::Regular;
     let has_successor = tasks_beside(tx, task).iter().any(|other| fills_instance(other));
-    // Only its restart policy may repeat the command of a run.
+    // A task of a scheduled or one-off job gets no successor here. The successor would repeat the job's
+    // command, which only the job's restart policy may allow.
     let is_of_run = service.runs().is_some();
     if has_successor || is_of_run {
         return Ok(());

@@ -124,8 +124,8 @@ fn shared<T: PartialEq>(existing: Option<&Arc<T>>, new: T) -> Arc<T> {
     existing.filter(|existing| ***existing == new).cloned().unwrap_or_else(|| Arc::new(new))
 }
 
-/// Tells the tasks of a run its due time, and repeats their command only if the user has set a
-/// restart policy.
+/// Adapts the task spec of a scheduled or one-off job to `run`: passes the due time in an environment
+/// variable, and turns restarts off unless the user has set a restart policy.
 fn adapt_to_run(spec: &mut TaskSpec, run: &JobRun) {
     // An empty policy has the condition NONE.
     spec.restart.get_or_insert_default();
@@ -204,7 +204,8 @@ pub fn is_stopping(view: &View, task: &Task) -> bool {
         && node.is_some_and(|node| !is_down(node) || is_singleton(view, task))
 }
 
-/// Whether a task is not replaced although its node is down, because it requires the volumes there.
+/// Whether a task waits for its lost node instead of being replaced, because the task requires the
+/// local volumes on that node. Draining the node ends the wait.
 pub fn awaits_its_node(view: &View, task: &Task) -> bool {
     is_wanted(task)
         && is_live(task)

@@ -1,5 +1,8 @@
 //! The autoscaler: lets the replicas of services follow their load. The route broker wakes the
 //! services that sleep.
+//!
+//! In each round, the autoscaler measures all services that are awake, and plans at most one write (a
+//! step) for each. A service sleeps while it is scaled to zero.
 
 mod logic;
 #[cfg(test)]
@@ -93,12 +96,15 @@ impl Reconciler for Autoscaler {
 
     const NAME: &'static str = "autoscaler";
 
+    /// Takes note of the replicas of changed services. Enqueues nothing, because only a round plans
+    /// writes.
     fn on_changes(&mut self, view: &View, changes: &Changes, _: &mut WorkQueue<ServiceId>) {
         for id in changes.services.keys() {
             self.follow(view, id);
         }
     }
 
+    /// Takes note of the replicas of one page of stored services, so that the next round covers them.
     fn scan(&mut self, view: &View, after: Option<&Id>, count: usize) -> KeyPage<ServiceId> {
         let mut page = service_keys(view, after, count, |id| [id.clone()]);
 
@@ -109,6 +115,8 @@ impl Reconciler for Autoscaler {
         page
     }
 
+    /// Returns the transaction that writes the steps which the last round has planned for these
+    /// services.
     fn reconcile(
         &mut self,
         ids: BTreeSet<ServiceId>,
@@ -130,12 +138,15 @@ impl Reconciler for Autoscaler {
         })
     }
 
+    /// The time of the next round; `None`, for no timer, while no service is autoscaled.
     fn wake_at(&self) -> Option<Instant> {
         (!self.services.is_empty()).then_some(self.next_round)
     }
 
+    /// Marks a round as due, so that `start_calls` begins it, and sets the time of the following round.
     fn on_timer(&mut self, view: &View, _: &mut WorkQueue<ServiceId>) {
-        // The scan after a resync does not visit the services that were removed meanwhile.
+        // Forget removed services. If the loop has missed a removal, its scan of the store does not
+        // reveal the removal either, because a scan visits only existing services.
         self.services.retain(|id, _| view.service(id).is_some());
 
         self.next_round = Instant::now() + ROUND_INTERVAL;
@@ -157,6 +168,8 @@ impl Reconciler for Autoscaler {
         let view = view.clone();
         let round: ExternalCall<Self> = Box::pin(async move {
             let measured = measurement.await;
+            // The control loop runs `finish` when the measurement has arrived, and then writes the
+            // enqueued steps.
             let finish: FinishCall<Self> = Box::new(move |autoscaler, queue| {
                 autoscaler.plan_steps(&view, &services, &measured);
                 queue.enqueue(autoscaler.steps.keys().cloned());

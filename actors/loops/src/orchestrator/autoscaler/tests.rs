@@ -1,4 +1,8 @@
 //! Tests of the replicas that follow from a series of loads.
+//!
+//! `ScaledService::new("1-9", 8)` has 8 replicas and may have from 1 to 9. Each load is one round of
+//! measurements, and `needs(4.0)` is a load for 4 tasks. The cooldown, for which the load must stay
+//! lower before a service shrinks, lasts three rounds.
 
 use std::time::Duration;
 
@@ -42,6 +46,7 @@ fn needs(tasks: f64) -> MeasuredLoad {
     }
 }
 
+/// The same load, with no request for a whole cooldown, which allows scaling to zero.
 fn without_requests(load: MeasuredLoad) -> MeasuredLoad {
     MeasuredLoad { idle: COOLDOWN, ..load }
 }
@@ -73,7 +78,8 @@ struct ScaledService {
 }
 
 impl ScaledService {
-    /// A service as a new leader finds it.
+    /// A service with `replicas` and a `range` such as `1-9`, as a new leader finds it: without earlier
+    /// loads.
     fn new(range: &str, replicas: u64) -> Self {
         let mut history = ScalingHistory::default();
         history.follow(replicas, Duration::ZERO);
@@ -107,6 +113,7 @@ fn step_adds_four_replicas_or_doubles_them_up_to_the_maximum() {
     assert_eq!(reactions, [ScalesTo(5), ScalesTo(10), ScalesTo(20), ScalesTo(30)]);
 }
 
+/// The obstacle begins in the second round: the service needs 99 tasks, but is at its maximum of 30.
 #[test]
 fn obstacle_is_reported_once_in_its_fifth_round() {
     let mut service = ScaledService::new("1-30", 20);
@@ -139,6 +146,8 @@ fn service_shrinks_to_the_highest_need_of_the_cooldown() {
     assert_eq!(reactions, [Stays, Stays, Stays, ScalesTo(4), Stays, ScalesTo(1)]);
 }
 
+/// The partly measured second round counts as needing all 8 replicas. Its cooldown ends in the fifth
+/// round, in which the update prevents shrinking.
 #[test]
 fn missing_measurements_and_updates_delay_shrinking() {
     let mut service = ScaledService::new("1-9", 8);
@@ -217,7 +226,8 @@ fn load_for(targets: &str) -> MeasuredLoad {
         task.status.state = TaskState::RUNNING;
         tx.create(task).unwrap();
 
-        // Only the settled processor time may count, so the sample has an absurd one.
+        // The autoscaler must read `settled_nano_cpus`. The absurd value in the sample would expose a
+        // mix-up.
         let sample = UsageSample { nano_cpus: u64::MAX, memory_bytes: 3 << 20 };
         measured.usage.tasks.insert(id.into(), sample);
         if let Some(processors) = processors {
@@ -230,17 +240,21 @@ fn load_for(targets: &str) -> MeasuredLoad {
 
 #[test]
 fn slot_with_two_tasks_counts_once() {
+    // `TASKS` has three tasks of 3 MiB in two slots. They count as 6 MiB, which is the target for one
+    // task.
     assert_eq!(load_for("memory: 6M").tasks_needed(), 1.0);
 }
 
 #[test]
 fn target_that_needs_the_most_tasks_wins() {
+    // `TASKS` use 2 processors and 6 MiB.
     assert_eq!(load_for("cpu: 0.5, memory: 2M").tasks_needed(), 4.0, "2 processors by 0.5");
     assert_eq!(load_for("cpu: 1, memory: 2M").tasks_needed(), 3.0, "6 MiB by 2");
 }
 
 #[test]
 fn measurement_is_missing_only_if_a_target_needs_it() {
+    // All `TASKS` have a measurement of memory, but one lacks its processor time.
     assert!(load_for("cpu: 0.5, memory: 2M").unmeasured.is_some());
     assert!(load_for("cpu: 1, memory: 2M").unmeasured.is_some());
     assert!(load_for("memory: 6M").unmeasured.is_none());

@@ -104,8 +104,9 @@ pub(crate) fn decide_restart(view: &View, id: &TaskId, now: &Timestamp) -> Resta
     }
 }
 
-/// Whether the service still needs a task in the instance of one that has ended. A canary does not
-/// fill the instance.
+/// Whether an ended `task` leaves a gap in its slot, or on its node for a global service. There is no
+/// gap if another regular task (not a canary) has taken its place, if the node no longer accepts the
+/// global service, or if the service is a job between two runs.
 fn needs_successor(view: &View, service: &Service, task: &Task) -> bool {
     let is_taken = others(view, task).any(|other| {
         is_wanted(other)
@@ -287,6 +288,8 @@ struct LeavingSettings {
 }
 
 impl LeavingSettings {
+    /// Extracts the settings that decide when tasks leave drained or lost nodes, to compare them before
+    /// and after a change of the service.
     fn of(service: &Service) -> Self {
         let spec = service.task_spec();
         let has_local_volumes = spec.is_some_and(|spec| spec.binding_mounts().next().is_some());

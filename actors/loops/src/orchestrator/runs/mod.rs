@@ -1,5 +1,8 @@
 //! Starts and ends the runs of scheduled and one-off jobs. A run is a job iteration, whose tasks
 //! the orchestrators create.
+//!
+//! The agenda holds the time at which each job must be examined again, even if the store does not
+//! change.
 
 mod logic;
 #[cfg(test)]
@@ -55,6 +58,8 @@ impl Reconciler for RunController {
 
     const NAME: &'static str = "runs";
 
+    /// Enqueues the scheduled and one-off jobs that have changed, or whose tasks have changed in a way
+    /// that can end a run.
     fn on_changes(&mut self, view: &View, changes: &Changes, queue: &mut WorkQueue<ServiceId>) {
         let jobs_of_tasks = changes
             .tasks
@@ -70,6 +75,7 @@ impl Reconciler for RunController {
         queue.enqueue(jobs.cloned());
     }
 
+    /// Returns the scheduled and one-off jobs in one page of the stored services.
     fn scan(&mut self, view: &View, after: Option<&Id>, count: usize) -> KeyPage<ServiceId> {
         service_keys(view, after, count, |id| has_runs(view, id).then(|| id.clone()))
     }
@@ -81,6 +87,8 @@ impl Reconciler for RunController {
         id: ServiceId,
         reads_left: &mut usize,
     ) -> ReconcilePlan<ServiceId> {
+        // Charge the job to the budget of store reads, which limits how many jobs one pass of the loop
+        // plans.
         *reads_left = reads_left.saturating_sub(READS_PER_JOB);
         let job = view.service(&id);
         let now = self.clock.now().seconds;
@@ -90,9 +98,12 @@ impl Reconciler for RunController {
 
         let needs_write = job.is_some_and(|job| logic::decide(view, job, now).is_some());
         let keys = if needs_write { vec![id] } else { Vec::new() };
+        // `keys` go into the next transaction. A job is planned in one go, so nothing remains for a
+        // later pass.
         ReconcilePlan { keys, remaining: None }
     }
 
+    /// Returns the transaction that writes the next step of each job, for as many jobs as fit.
     fn reconcile(
         &mut self,
         ids: BTreeSet<ServiceId>,
@@ -104,10 +115,13 @@ impl Reconciler for RunController {
         })
     }
 
+    /// When to compare the agenda with the wall clock next; `None`, for no timer, while the agenda is
+    /// empty.
     fn wake_at(&self) -> Option<Instant> {
         (!self.agenda.is_empty()).then_some(self.next_tick)
     }
 
+    /// Enqueues the jobs whose time on the agenda has come, and sets the timer to the next full second.
     fn on_timer(&mut self, _: &View, queue: &mut WorkQueue<ServiceId>) {
         let now = self.clock.now();
         let past_full_second = Duration::from_nanos(now.nanos.unsigned_abs().into());

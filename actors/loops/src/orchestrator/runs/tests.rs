@@ -1,4 +1,9 @@
 //! Tests of what becomes of due times. The simulation tests runs together with the other loops.
+//!
+//! Times are seconds, and the job is due at 10, 20, 30 and so on. Runs are listed by due time and
+//! state, as in `20 failed` or `20-40 skipped`: unfinished runs first, then the run that ended last. A
+//! job owes a success at `success_due_at`, from when its schedule counts as failing. The deadline is
+//! how late a run may start.
 
 use std::sync::Arc;
 
@@ -75,6 +80,7 @@ impl ScheduledJob {
     /// Gives the active run a task that has ended in `state`, and is not restarted.
     fn end_task(&mut self, state: TaskState) {
         let run_number = job_iteration(self.stored());
+        // An empty restart policy has the condition NONE.
         let never_restarted =
             wire::TaskSpec { restart: Some(Default::default()), ..Default::default() };
         let mut task = Task {
@@ -278,6 +284,8 @@ fn hanging_run_owes_its_success_a_deadline_after_the_next_due_time() {
     job.set_clock(20);
     job.set_clock(30);
 
+    // The run of second 10 never ends. It had until second 20, and the skipped times do not extend
+    // that.
     assert_eq!(job.success_due_at(), 20 + DEADLINE_SECONDS);
 }
 
@@ -301,6 +309,7 @@ fn success_gives_the_next_run_until_the_due_time_after_its_own() {
     job.set_clock(20);
     job.end_task(TaskState::COMPLETE);
 
+    // After the success at second 20, the next run is due at 30 and may take until 40.
     assert_eq!(job.success_due_at(), 40 + DEADLINE_SECONDS);
 }
 
@@ -311,7 +320,8 @@ fn paused_schedule_owes_no_success() {
     job.end_task(TaskState::FAILED);
     job.set_option("paused", "true");
 
-    assert_eq!(job.success_due_at(), 0);
+    let never = 0;
+    assert_eq!(job.success_due_at(), never);
 }
 
 #[test]
@@ -329,5 +339,6 @@ fn run_with_a_timeout_owes_its_success_a_deadline_after_that_timeout() {
     let mut job = ScheduledJob::every_ten_seconds();
     job.set_option("timeout", "1h");
 
+    // The first run is due at second 10, and may take the hour of its timeout.
     assert_eq!(job.success_due_at(), 10 + 3600 + DEADLINE_SECONDS);
 }

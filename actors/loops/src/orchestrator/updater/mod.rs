@@ -243,12 +243,15 @@ impl Reconciler for Updater {
         let nodes_with_usage = BTreeSet::new();
         let with_proxies = true;
         let measurement = meter.measure(view.clone(), nodes_with_usage, with_proxies);
+        // `None` prevents another measurement until this one has arrived.
         self.measure_at = None;
 
         let services = mem::take(&mut self.unmeasured);
         let view = view.clone();
         let call: ExternalCall<Self> = Box::pin(async move {
             let measured = measurement.await;
+            // The control loop runs `finish` when the proxies have answered, and then judges the
+            // enqueued services.
             let finish: FinishCall<Self> = Box::new(move |updater, queue| {
                 updater.measure_at = Some(next_round(asked_at));
                 updater.record_requests(&view, &services, asked_at, &measured);

@@ -1,4 +1,8 @@
 //! How many replicas a service gets for its load. Times count from the start of the loop.
+//!
+//! A round is one measurement of the load, and its need is the number of replicas for that load. The
+//! cooldown is how long the need must stay lower before the service shrinks. A service sleeps when it
+//! is scaled to zero. An obstacle is what keeps the replicas from following the load.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -76,6 +80,8 @@ impl ScalingHistory {
     ) -> Option<ScalingStep> {
         let recommendation = self.record_round(rules, load, now);
 
+        // More replicas would not help while existing tasks are pending. One step at most doubles the
+        // replicas, but a small service may add a fixed number.
         if recommendation.allowed > self.replicas && !load.has_pending {
             let growth_max = self.replicas.max(SMALL_SERVICE_GROWTH_MAX);
             let replicas = recommendation.allowed.min(self.replicas + growth_max);
@@ -99,6 +105,7 @@ impl ScalingHistory {
         let utilization = load.tasks_needed() / self.replicas as f64;
         let is_near_target = (utilization - 1.0).abs() < TOLERANCE;
         let wanted = if is_near_target { self.replicas } else { load.tasks_needed().ceil() as u64 };
+        // A low load leaves at least one replica. Only the absence of requests puts a service to sleep.
         let allowed = wanted.clamp(rules.min.max(1), rules.max);
 
         // A round with missing measurements does not show that fewer tasks are enough.
@@ -109,7 +116,8 @@ impl ScalingHistory {
         Recommendation { wanted, allowed, recent_peak: self.peaks[0].replicas }
     }
 
-    /// Remembers a need. Earlier needs that are not higher expire before it, and are dropped.
+    /// Remembers that `replicas` are needed now. Drops the earlier needs that are not higher: they
+    /// expire before the new need, so they can never be the highest need of a cooldown again.
     fn add_peak(&mut self, replicas: u64, now: Duration) {
         self.peaks.retain(|peak| peak.replicas > replicas);
         self.peaks.push_back(Peak { at: now, replicas });
@@ -128,9 +136,11 @@ impl ScalingHistory {
             return None;
         }
 
-        // A task that has started without a request, as for an update, also gets a whole cooldown.
+        // The idle time counts from the last growth at the earliest. A task that has started without a
+        // request, as for an update, would otherwise be stopped at once.
         let cooldown = rules.cooldown;
         let idle = load.idle.min(now.saturating_sub(self.grown_at));
+        // A need is never below one replica, so a peak of 1 means the lowest load for a whole cooldown.
         let may_sleep = rules.min == 0 && recent_peak == 1;
         if may_sleep && idle >= cooldown {
             let reason = format!("no request for {}s", load.idle.as_secs());
@@ -145,7 +155,8 @@ impl ScalingHistory {
         Some(ScalingStep::Scale { replicas: recent_peak, reason })
     }
 
-    /// Counts the rounds with an obstacle, and reports it only once, so that a steady load causes
+    /// Counts the consecutive rounds with an obstacle, and returns a step that records the obstacle
+    /// when the count reaches `OBSTACLE_ROUNDS`. Later rounds return nothing, so a steady load causes
     /// no further writes.
     fn report_lasting_obstacle(
         &mut self,
@@ -170,12 +181,14 @@ impl ScalingHistory {
     fn obstacle(&self, recommendation: &Recommendation, load: &MeasuredLoad) -> Option<String> {
         let Recommendation { wanted, allowed, recent_peak } = *recommendation;
         if allowed > self.replicas {
+            // Within its range, only pending tasks keep a service from growing.
             Some("tasks are pending".to_owned())
         } else if wanted > self.replicas {
             Some(format!("it needs {wanted}, but is at its maximum"))
         } else if let Some(unmeasured) = &load.unmeasured {
             Some(format!("{unmeasured} has no measurements"))
         } else if recent_peak < self.replicas {
+            // With complete measurements, only an update keeps a service from shrinking.
             Some("an update is in progress".to_owned())
         } else {
             None

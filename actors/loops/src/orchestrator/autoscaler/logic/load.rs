@@ -40,6 +40,7 @@ impl MeasuredLoad {
         let usage = ServiceUsage::of(view, service, rules, &measured.usage);
         let requests = measured.requests(service);
 
+        // A silent proxy counts as a missing measurement only if the replicas depend on requests.
         let unmeasured = if let Some(task) = usage.unmeasured_task {
             Some(format!("a task on node {:.64}", view.node_name(task.node_id.as_str())))
         } else if needs_proxies(rules) {
@@ -72,8 +73,8 @@ impl MeasuredLoad {
     }
 }
 
-/// Whether the replicas depend on requests: for a target, or to find out when the service may
-/// sleep.
+/// Whether the autoscaler must ask the HTTP proxies about a service: the service has a target of
+/// requests, or may be scaled to zero when no requests arrive.
 pub(crate) fn needs_proxies(rules: &Autoscale) -> bool {
     rules.requests.is_some() || rules.min == 0
 }
@@ -172,6 +173,7 @@ impl<'v> ServiceUsage<'v> {
 
     /// Counts a running task for its slot, and notes if a needed measurement is missing.
     fn add_running(&mut self, task: &'v Task, rules: &Autoscale, measured: &NodeUsage) {
+        // The settled processor time leaves out the start of a task, so a new task has no value yet.
         let nano_cpus = measured.settled_nano_cpus.get(task.id.as_str()).copied();
         let memory_bytes = measured.tasks.get(task.id.as_str()).map(|sample| sample.memory_bytes);
 
@@ -181,13 +183,15 @@ impl<'v> ServiceUsage<'v> {
             self.unmeasured_task = Some(task);
         }
 
-        // Only the busier task of a slot counts, so that an update with two of them adds no load.
+        // During an update, a slot can run an old and a new task. Only the higher usage counts, so that
+        // the update does not look like more load.
         let slot = self.running_slots.entry(task.slot).or_default();
         slot.nano_cpus = slot.nano_cpus.max(nano_cpus.unwrap_or_default());
         slot.memory_bytes = slot.memory_bytes.max(memory_bytes.unwrap_or_default());
     }
 
-    /// Adds up one amount over all slots. An empty `sum` of floats would be shown as `-0.00`.
+    /// Adds up one amount, such as the memory, over all running slots. It folds from `0.0`, because
+    /// `sum` returns a negative zero for no slots, which users would see as `-0.00`.
     fn total(&self, amount: fn(&SlotUsage) -> u64) -> f64 {
         self.running_slots.values().fold(0.0, |total, slot| total + amount(slot) as f64)
     }

@@ -25,7 +25,9 @@ pub(super) struct AwakeService {
 }
 
 impl AwakeService {
-    /// Returns `None` for a sleeping service: it has no load, and the route broker wakes it.
+    /// Looks up a service and its rules for autoscaling. Returns `None` if the service is gone, is not
+    /// autoscaled, or sleeps with zero replicas. A sleeping service has no load to measure; the route
+    /// broker wakes it for a request.
     pub(super) fn find(view: &View, id: &ServiceId) -> Option<Self> {
         let service = view.service(id)?;
         if service.spec.is_asleep() {
@@ -69,6 +71,7 @@ pub(super) fn apply(
     capacity: &mut TransactionCapacity,
     now: i64,
 ) -> Result<bool, Error> {
+    // An obsolete step counts as done (`true`), so that it is not tried again.
     let Some(stored) = tx.service(id) else { return Ok(true) };
     if stored.meta.version != planned.measured_version {
         return Ok(true);

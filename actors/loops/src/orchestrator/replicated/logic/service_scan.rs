@@ -142,8 +142,9 @@ impl ServiceScan {
         Some((slot, tasks))
     }
 
-    /// The tasks by which a slot is ranked. A slot with several tasks is removed first, so canaries
-    /// beside a regular task are left out.
+    /// Returns the tasks by which a slot is ranked when the service scales down. Canaries beside a
+    /// regular task are left out: slots with several tasks are removed first, and a canary must not
+    /// cause the removal of its slot.
     fn ranked_tasks<'t>(&self, tasks: &[&'t Arc<Task>]) -> Vec<&'t Arc<Task>> {
         let mut standing = updatable(tasks);
         let Some(DesiredService { service, .. }) = &self.wanted else { return standing };
@@ -250,8 +251,8 @@ impl ServiceScan {
             *position += 1;
             *position
         });
-        // Local volumes belong to slots, and a later deployment fills the lowest slots. A service
-        // with such data therefore keeps these, however they are spread across nodes.
+        // Local volumes belong to slots, and a later deployment fills the lowest slots. A service with
+        // local volumes therefore keeps its lowest slots, however they are spread across nodes.
         let has_data =
             service.task_spec().is_some_and(|spec| spec.binding_mounts().next().is_some());
         let rank = if has_data { *slot } else { position };

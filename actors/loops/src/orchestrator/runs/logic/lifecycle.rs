@@ -1,4 +1,8 @@
 //! The steps of one run: it waits, starts, gets an outcome, and ends as a result.
+//!
+//! A job has at most one waiting and one active run. Its overlap rule says whether a new run is
+//! skipped, queued, or replaces the active run. A job is quiet when none of its tasks runs, will run,
+//! or is stopping.
 
 use std::sync::Arc;
 
@@ -17,7 +21,7 @@ use super::{
 };
 use crate::orchestrator::task::job_iteration;
 
-/// Asks for a run now. The error says why the overlap rule refuses it.
+/// Queues a run that an operator has asked for. The error says why the overlap rule refuses the run.
 pub fn request(job: &mut Service, request_id: &str, now: i64) -> Result<(), String> {
     let run = JobRun { due_at: now, request_id: request_id.to_owned(), ..Default::default() };
     admit(job, run, now)?;
@@ -29,11 +33,12 @@ pub fn request(job: &mut Service, request_id: &str, now: i64) -> Result<(), Stri
     Ok(())
 }
 
-/// Lets a run wait for its start. The error says why the overlap rule refuses that.
+/// Makes `run` the waiting run of the job. The error says why the overlap rule refuses the run.
 pub(super) fn admit(job: &mut Service, run: JobRun, now: i64) -> Result<(), String> {
     let overlap = job.spec.schedule_rules().overlap;
     if overlap == Overlap::Replace {
-        stop(job, |_| true, "a later run has replaced it", now);
+        let every_run = |_: &JobRun| true;
+        stop(job, every_run, "a later run has replaced it", now);
     }
 
     let runs = runs_mut(job);
@@ -65,7 +70,8 @@ pub(super) fn start_waiting(view: &View, job: &mut Service, now: i64) {
         last_execution: Some(Timestamp { seconds: now, nanos: 0 }),
     });
 
-    // All tasks of the run get the stable spec, also if the job is updated meanwhile.
+    // Tasks of a run are created from the stable spec. Pin the current spec as stable, so that an
+    // update of the job does not reach this run.
     job.mark_current_stable();
     record_run(job, &run, now);
 
@@ -118,7 +124,7 @@ pub(super) fn end_active(view: &View, job: &mut Service, now: i64) {
         return;
     }
 
-    // No task needs the spec of the run any more.
+    // The spec with which the run started was kept as the stable spec. No task needs it any more.
     job.mark_current_stable();
     if let Some(run) = runs_mut(job).active.take() {
         finish(job, run, now);
@@ -130,12 +136,13 @@ pub(super) fn skip(job: &mut Service, run: JobRun, reason: String, now: i64) {
     finish(job, JobRun { outcome: Outcome::Skipped.into(), reason, ..run }, now);
 }
 
-/// Turns a run with an outcome into a result of the job.
+/// Ends a run that has an outcome: reports the end as an event, and adds the run to the job's results.
 pub(super) fn finish(job: &mut Service, mut run: JobRun, now: i64) {
     run.ended_at = now;
     record_run(job, &run, now);
     track_success(job, run.outcome(), now);
 
+    // A one-off job never runs again, so it gives up its networks, secrets, configs and volumes.
     if runs_mut(job).is_one_off() {
         release_references(job);
     }
@@ -154,8 +161,9 @@ fn record_run(job: &mut Service, run: &JobRun, now: i64) {
     job.record_decision(now, event, run.summary(&job.spec));
 }
 
-/// Moves the time from which the schedule counts as failing. A success postpones it until the next
-/// run should have ended, and the first failure brings it forward to now.
+/// Updates `success_due_at`, the time from which the schedule counts as failing. A success postpones
+/// that time until the next run should have ended. The first failed or missed run brings it forward to
+/// now.
 fn track_success(job: &mut Service, outcome: Outcome, now: i64) {
     match outcome {
         Outcome::Succeeded => {
@@ -168,6 +176,7 @@ fn track_success(job: &mut Service, outcome: Outcome, now: i64) {
             let runs = runs_mut(job);
             runs.success_due_at = runs.success_due_at.min(now);
         }
+        // These outcomes say nothing about whether the job works.
         Outcome::Open | Outcome::Skipped => {}
     }
 }
@@ -181,7 +190,7 @@ pub(super) fn next_success_due(job: &Service, now: i64) -> Option<i64> {
     let start = times.after(now)?;
     let end = match rules.timeout {
         Some(timeout) => start + timeout.as_secs() as i64,
-        // Without a timeout, a run has until the due time after its own.
+        // Without a timeout, a run may take until the following run is due.
         None => times.after(start)?,
     };
     Some(end + rules.deadline.as_secs() as i64)

@@ -43,7 +43,8 @@ pub(super) fn has_runs(view: &View, id: &ServiceId) -> bool {
     view.service(id).is_some_and(|service| service.runs().is_some())
 }
 
-/// Returns the runs of a job to change them. An ordinary job thereby becomes one with runs.
+/// Returns the record of a job's runs for a change. Creates an empty record if the job has none, after
+/// which the job gets tasks only during a run.
 fn runs_mut(job: &mut Service) -> &mut JobRuns {
     job.workload_mut().runs.get_or_insert_default()
 }
@@ -63,7 +64,8 @@ fn timeout_time(job: &Service) -> Option<i64> {
     Some(run.started_at + timeout.as_secs() as i64 + 1)
 }
 
-/// When a job may need a step without any change in the store.
+/// Returns when the loop must examine a job again even if the store does not change: at the earliest of
+/// its next due time, its timeout, the periodic check of a run, and its removal.
 pub(super) fn next_check_at(job: &Service, now: i64) -> Option<i64> {
     let runs = job.runs()?;
     let has_run = runs.active.is_some() || runs.waiting.is_some();
@@ -73,8 +75,8 @@ pub(super) fn next_check_at(job: &Service, now: i64) -> Option<i64> {
     times.into_iter().flatten().min()
 }
 
-/// Returns the next write for a job. Tasks stop only after the outcome of their run is stored,
-/// because the orchestrators would replace them before that.
+/// Returns the next write for a job. The outcome of a run is stored first, and its tasks are stopped in
+/// a later write, because the orchestrators replace the stopped tasks of a run without an outcome.
 pub(super) fn decide(view: &View, stored: &Service, now: i64) -> Option<RunStep> {
     if removal_time(stored.runs()?).is_some_and(|time| time <= now) {
         return Some(RunStep::Remove);
@@ -110,8 +112,8 @@ fn with_advanced_runs(view: &View, stored: &Service, now: i64) -> Option<Service
     Some(job)
 }
 
-/// Decides on the speculative state, and writes the step. Returns false if the transaction has no
-/// capacity for all of it.
+/// Decides the next step of a job on the state that `tx` sees, and writes the step. Returns true if
+/// nothing is left to write, and false if the transaction has no capacity for the whole step.
 pub(super) fn apply(
     tx: &mut Transaction,
     id: &ServiceId,

@@ -1,4 +1,7 @@
 //! How far the tasks of a run have come.
+//!
+//! An instance is a slot of a replicated job, or a node of a global job. A task is open if it runs,
+//! will run, or may be restarted. The deadline limits how long a task may take to start.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -44,14 +47,15 @@ pub(super) fn open_tasks<'v>(
     })
 }
 
-/// Whether no node that can be reached has a task of the job, or will get one.
+/// Whether all activity of a job has ended: no task is open, and no task is still stopping.
 pub(super) fn is_quiet(view: &View, job: &Service) -> bool {
     open_tasks(view, job).next().is_none()
         && !view.tasks_of_service(&job.id).any(|task| is_stopping(view, task))
 }
 
-/// Whether a task that the constraint enforcer has rejected may still be stopping. Its node reports
-/// no end, so the task counts for its stop grace period.
+/// Whether a task that the constraint enforcer has rejected may still be stopping. The node does not
+/// report when such a task ends, so the task is assumed to run for its stop grace period after the
+/// rejection.
 pub(super) fn has_recent_eviction(view: &View, job: &Service, now: i64) -> bool {
     let now_nanos = i128::from(now) * NANOS_PER_SECOND;
     let is_in_grace_period = |task: &Task| {
@@ -80,8 +84,8 @@ pub(super) fn verdict(view: &View, job: &Service, run: &JobRun, now: i64) -> Opt
     Some(RunVerdict::Failed { reason })
 }
 
-/// Whether a period has surely elapsed. Times are whole seconds, so an equal difference is too
-/// little.
+/// Whether `period` has surely elapsed between `since` and `now`. Both times are rounded down to
+/// seconds, so a difference that equals the period can be almost a second short.
 fn has_elapsed(period: Duration, since: i64, now: i64) -> bool {
     now.saturating_sub(since) > period.as_secs() as i64
 }
@@ -96,6 +100,7 @@ fn stall_reason(
     now: i64,
 ) -> Option<String> {
     let Some(first) = open_tasks(view, job).next() else {
+        // No task is open. That is a stall only if the run has had no task at all by the deadline.
         let has_tasks = view.tasks_of_service(&job.id).any(|task| is_current(job, task));
         if has_tasks || !has_elapsed(deadline, run.started_at, now) {
             return None;
@@ -113,6 +118,7 @@ fn stall_reason(
         return None;
     }
 
+    // All open tasks are stalled, so the first task gives the reason for all.
     if awaits_its_node(view, first) {
         return Some(lost_node_reason(first));
     }
@@ -159,7 +165,8 @@ fn are_all_instances_over(view: &View, job: &Service, instances: &RunTasks<'_>) 
     !instances.is_empty() && nodes.all(|node| is_over(Instance::Node(node.id.clone())))
 }
 
-/// Explains why a task of a run that is over has not completed.
+/// Explains why a task has not completed, once its run is over. A run waits for the tasks on every
+/// reachable node, so a task that has reported no end has lost its node.
 fn failure_reason(task: &Task) -> String {
     let has_reported_end = task.status.state > TaskState::RUNNING;
     if !has_reported_end {
@@ -171,6 +178,8 @@ fn failure_reason(task: &Task) -> String {
     }
 }
 
+/// Words the failure of a run whose task has not started in time. The cause in `obstacle` is cut off,
+/// because it can quote values that viewers must not read.
 fn late_start_reason(deadline: Duration, obstacle: &str) -> String {
     format!("a task did not start within {deadline:?}: {:.300}", without_cause(obstacle))
 }

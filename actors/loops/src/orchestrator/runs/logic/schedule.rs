@@ -1,4 +1,8 @@
 //! Moves a job along its schedule: each due time gets one run, or a recorded reason.
+//!
+//! A due time is a time at which the schedule asks for a run. All due times up to `decided_until` have
+//! been handled. From `success_due_at` on, the schedule counts as failing. A stored time of 0 means
+//! never.
 
 use std::ops::RangeInclusive;
 
@@ -66,10 +70,12 @@ fn record_missed(job: &mut Service, due_times: RangeInclusive<i64>, reason: Stri
     finish(job, missed, now);
 }
 
-/// Begins the schedule again if a wrong clock has advanced it far into the future, because the job
-/// would not run until then. A smaller step is waited out, so that no due time repeats.
+/// Restarts the schedule from now if a wrong clock has moved `decided_until` far into the future,
+/// because the job would not run until then. If the clock was at most a day ahead, the job waits
+/// instead, so that no due time runs twice.
 pub(super) fn recover_from_wrong_clock(job: &mut Service, now: i64) {
     let Some(runs) = job.runs() else { return };
+    // Tests can inject the bug, to check that they notice a repeated due time.
     let tolerance = if injected_bug!(DueTimeRepeated) { 0 } else { AHEAD_SECONDS_MAX };
     if runs.decided_until <= now + tolerance {
         return;
@@ -98,11 +104,12 @@ pub fn follow_schedule(old: Option<&Service>, job: &mut Service, now: i64) {
     if old_timing != job.spec.schedule_timing() {
         follow_new_timing(job, now);
     } else if has_only_past_runs(job) {
-        // The update that removed the schedule kept the runs, so that it started no task. With
-        // this later update, the job becomes an ordinary one.
+        // A job without a record of runs starts its tasks at once. The update that removed the schedule
+        // therefore kept the record. This later update drops it, and the job becomes an ordinary job.
         job.workload_mut().runs = None;
     }
 
+    // Options that move no due time, such as the timeout, also affect when a success is due.
     if let Some(old) = old
         && !old.spec.has_same_schedule(&job.spec)
     {
@@ -110,7 +117,8 @@ pub fn follow_schedule(old: Option<&Service>, job: &mut Service, now: i64) {
     }
 }
 
-/// Follows a schedule that is new, changed, paused, resumed or removed.
+/// Computes the next due time after a schedule was added, changed, paused, resumed or removed. If no
+/// time is due any more, a scheduled run that still waits is skipped.
 fn follow_new_timing(job: &mut Service, now: i64) {
     // Neither a past time nor one that is already decided may become due.
     let start = runs_mut(job).decided_until.max(now);
@@ -127,8 +135,9 @@ fn has_only_past_runs(job: &Service) -> bool {
     !job.spec.has_schedule() && job.runs().is_some_and(|runs| runs.all().all(JobRun::has_ended))
 }
 
-/// When a success is due under changed options. A failing schedule stays failing until a run
-/// succeeds; only a paused or removed schedule owes no success.
+/// Returns the job's `success_due_at` after a change of its schedule; `None` if the schedule is paused
+/// or removed. A time that has already passed is kept, so that editing a failing schedule does not hide
+/// the failure.
 fn success_due_after_change(old: &Service, job: &Service, now: i64) -> Option<i64> {
     let next = next_success_due(job, now)?;
     match old.runs() {

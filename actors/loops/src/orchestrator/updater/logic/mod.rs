@@ -246,8 +246,9 @@ fn without_prefix_length(address: &str) -> &str {
     address.split_once('/').map_or(address, |(ip, _length)| ip)
 }
 
-/// Whether the new task waits for a cluster volume of the old one, and cannot take the place of the
-/// old task on its node.
+/// Whether the new task gets no node until the old task releases a cluster volume. False if the
+/// scheduler's filters accept the new task on the old task's node once the old task is left out: the
+/// new task can then take over there.
 fn holds_needed_volume(view: &View, old: &Task, new: &Task) -> bool {
     let lacks_volume = is_unplaced(new) && new.reason() == Some(StatusReason::NoVolume);
     let mut mounts = new.spec.container().into_iter().flat_map(|container| &container.mounts);

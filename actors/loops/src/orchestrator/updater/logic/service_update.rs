@@ -243,8 +243,9 @@ impl ServiceUpdate {
         UpdateDecision::Wait(times.into_iter().flatten().min())
     }
 
-    /// Lets the judge of the canaries decide first. The rolling update waits until their trial
-    /// ends.
+    /// Decides the next step of an update. A write for the canaries comes first. During their trial,
+    /// the rolling update replaces no task, and the service is examined again at the next round of
+    /// measurements.
     fn decide_rollout(
         &mut self,
         view: &View,

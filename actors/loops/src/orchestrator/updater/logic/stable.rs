@@ -23,15 +23,16 @@ use crate::orchestrator::instance::{tasks_beside, updatable};
 /// How many tasks a change of a service reads to find that none is outdated.
 const TASKS_READ_MAX: usize = 10_000;
 
-/// Whether a new spec leaves the tasks of an update as they are, as scaling does, before that update has
-/// succeeded. A rollback then still returns to the spec from before the update.
+/// Whether `new` only amends an update that has not succeeded yet: `new` changes nothing in the tasks,
+/// as with scaling. A rollback then still returns to the spec from before the update.
 pub fn amends_update(service: &Service, new: &ServiceSpec) -> bool {
     let is_unfinished =
         is_in_progress(service) || is_paused(service) || is_completed_unproven(service);
     is_unfinished && has_same_tasks(&service.spec, new)
 }
 
-/// Whether a new spec amends an update, and also keeps its state and its failures.
+/// Whether an unfinished update keeps its status and its count of failures under the spec `new`. It
+/// does if `new` changes nothing in the tasks, and does not resume a paused update.
 pub fn continues_update(service: &Service, new: &ServiceSpec) -> bool {
     amends_update(service, new) && !ends_pause(service, new)
 }
@@ -69,8 +70,10 @@ pub fn with_proven_spec(view: &View, service: &Service, now: Timestamp) -> Servi
     service
 }
 
-/// The service with the stable spec for the end of its update. With the failure action CONTINUE,
-/// all new tasks may have failed, and the earlier spec then stays stable.
+/// Returns the service with the stable spec that holds once its update completes. The current spec
+/// becomes stable if one of its tasks has worked, or if there are no tasks to judge by. Otherwise the
+/// earlier spec stays stable: with the failure action CONTINUE, an update completes even if all new
+/// tasks fail.
 pub(super) fn with_final_stable_spec(view: &View, service: &Service, now: Timestamp) -> Service {
     let mut service = service.clone();
     let has_tasks = view.tasks_of_service(&service.id).next().is_some();
@@ -108,6 +111,7 @@ pub fn follow_stable_spec(view: &View, old: &Service, new: &mut Service) {
         // The stable spec of a job is the spec of its active run.
         keep_stable_spec(old, new);
     } else if !has_updates(new) {
+        // A service without rolling updates is never rolled back automatically.
         new.forget_stable();
     } else if is_stable_at_once(view, old, new) {
         new.mark_current_stable();
@@ -116,8 +120,8 @@ pub fn follow_stable_spec(view: &View, old: &Service, new: &mut Service) {
     }
 }
 
-/// Whether a new spec needs no update to prove it: it has the tasks of the stable spec, or follows
-/// the stable spec without replacing a task.
+/// Whether the new spec is stable without an update to prove it. That holds if it describes the same
+/// tasks as the stable spec, or if the old spec was stable and no existing task has to be replaced.
 fn is_stable_at_once(view: &View, old: &Service, new: &Service) -> bool {
     let version = stable_version(old);
     if spec_of_version(old, version).is_some_and(|stable| has_same_tasks(stable, &new.spec)) {
@@ -125,13 +129,14 @@ fn is_stable_at_once(view: &View, old: &Service, new: &Service) -> bool {
     }
 
     let was_stable = version == old.spec_version.unwrap_or_default();
-    // A sleeping service has no task to replace, but canaries try its new spec like any other.
+    // A service that is scaled to zero has no task to replace, but its new spec must still pass the
+    // canaries.
     let needs_trial = old.spec.is_asleep() && new.spec.uses_canaries();
     was_stable && !needs_trial && replaces_nothing(view, new)
 }
 
-/// Carries the stable spec over to the changed service. It is copied unless the service has it as
-/// its previous spec, or has no room for it.
+/// Gives `new` the same stable spec as `old`. Only the version is recorded if `new` already holds that
+/// spec as its previous spec, or if a copy would make `new` too large to store.
 fn keep_stable_spec(old: &Service, new: &mut Service) {
     let version = stable_version(old);
     let is_previous = version == new.previous_spec_version.unwrap_or_default();
@@ -175,10 +180,11 @@ pub(super) fn removed_reference(view: &View, spec: &ServiceSpec) -> Option<Strin
         .next()
 }
 
-/// Names another service that uses the host of a route which restoring `spec` would bring back.
-/// Only an operator may decide that two services share a host.
+/// Returns why `service` must not roll back to `spec`, if `spec` would bring back an HTTP route whose
+/// host another service uses. Only an operator may decide that two services share a host.
 pub(super) fn taken_host(view: &View, service: &Service, spec: &ServiceSpec) -> Option<String> {
     for route in &spec.http {
+        // A route that the service has now too causes no new conflict.
         let is_still_claimed = service.spec.http.iter().any(|own| own.has_same_claim(route));
         if is_still_claimed {
             continue;
@@ -194,7 +200,7 @@ pub(super) fn taken_host(view: &View, service: &Service, spec: &ServiceSpec) -> 
     None
 }
 
-/// The version of the stable spec. Other managers record none: during their updates the previous
+/// The version of the stable spec. Docker's managers record none: during their updates the previous
 /// spec counts as stable, and otherwise the current one.
 fn stable_version(service: &Service) -> u64 {
     if let Some(recorded) = service.stable_version()
@@ -261,16 +267,21 @@ mod tests {
 
     #[test]
     fn rollback_may_change_the_port_of_a_route_on_a_shared_host() {
+        // In `may_restore`, the service has the route `a/kept:1`, and shares the host `a` with another
+        // service.
         assert!(may_restore("a/kept:2"));
     }
 
     #[test]
     fn rollback_may_restore_a_route_on_a_free_host() {
+        // In `may_restore`, the other service uses only the host `a`.
         assert!(may_restore("b"));
     }
 
     #[test]
     fn rollback_restores_no_route_on_the_host_of_another_service() {
+        // In `may_restore`, another service uses the host `a`, and the own service has only the path
+        // `/kept` there.
         assert!(!may_restore("a/old"));
     }
 }

@@ -224,7 +224,8 @@ fn attach_network_and_volume(task: &mut Task) {
     task.volumes = [volume].into();
 }
 
-/// Gives the task that only pulls the mount and the status of `blocked`.
+/// Finds the replacement, which so far only pulls its image, and gives it the mount and the status of
+/// `blocked`.
 fn block_replacement(tx: &mut Transaction, blocked: &BlockedTask) {
     let id = tx.tasks().find(|task| only_pulls(task)).unwrap().id.clone();
     change(tx, id.as_str(), |task| {
@@ -234,14 +235,17 @@ fn block_replacement(tx: &mut Transaction, blocked: &BlockedTask) {
         let spec = Arc::make_mut(&mut task.spec);
         let mount = wire::Mount { source: blocked.volume.into(), ..Default::default() };
         spec.container_mut().unwrap().mounts = vec![mount];
-        // Otherwise the task could take the place of the old one on its node.
+        // No node meets this constraint. Without it, the replacement could take over on the old task's
+        // node, and would not count as blocked by the volume.
         spec.placement.get_or_insert_default().constraints = vec!["node.id==none".into()];
     });
 }
 
-/// Whether an update stops an old task with a network and a volume, for a blocked replacement.
+/// Whether an update stops the old task while its replacement is blocked as `new` describes. The old
+/// task is attached to the network `a` and has `HELD_VOLUME`.
 async fn stops_old_task(tree: &Tree, new: BlockedTask) -> bool {
     let service = updated(one_by_one(), &reserving());
+    // Slot 1 has the outdated (`!`) task `t1`, which runs on the node `n1`.
     let cluster = Cluster::start(tree, &service, "1!:running@n1").await;
     cluster.lead(tree, cluster.environment.clone());
     sleep(Duration::from_secs(1)).await;
@@ -259,6 +263,7 @@ async fn stops_old_task(tree: &Tree, new: BlockedTask) -> bool {
 #[test]
 fn old_task_stops_first_if_it_holds_an_address_of_the_full_network() {
     run(async |tree| {
+        // `stops_old_task` attaches the old task to the network `a`.
         let error = "could not find an available IP in network a: 6 of 6";
         let new = BlockedTask { state: TaskState::NEW, error, volume: HELD_VOLUME };
 
@@ -269,6 +274,7 @@ fn old_task_stops_first_if_it_holds_an_address_of_the_full_network() {
 #[test]
 fn old_task_stays_if_another_network_is_full() {
     run(async |tree| {
+        // `stops_old_task` attaches the old task only to the network `a`.
         let error = "could not find an available IP in network b: 6 of 6";
         let new = BlockedTask { state: TaskState::NEW, error, volume: HELD_VOLUME };
 
@@ -279,6 +285,8 @@ fn old_task_stays_if_another_network_is_full() {
 #[test]
 fn old_task_stays_while_its_network_is_being_allocated() {
     run(async |tree| {
+        // The old task is attached to the network `a`, but stopping the task would not speed up the
+        // allocation.
         let error = "network a not allocated yet";
         let new = BlockedTask { state: TaskState::NEW, error, volume: HELD_VOLUME };
 

@@ -1,4 +1,8 @@
 //! Which spec an automatic rollback restores, after changes through the control service.
+//!
+//! The tests number their specs as revisions: a service begins with `ORIGINAL`, and is updated to
+//! `BAD`. `act(5, BAD_FAILS)` plays the nodes for 5 seconds, in which the tasks of `BAD` fail. With
+//! `RUNS`, all tasks run.
 
 use actors_manager::control::{
     logic::service::{UpdateKind, to_response, update},
@@ -33,7 +37,7 @@ fn is_bad(task: &Task) -> bool {
     task.spec.force_update % 2 == BAD
 }
 
-/// These tests number their specs in `force_update`.
+/// Returns the revision of a spec, which these tests store in `force_update`.
 fn revision_of(spec: &ServiceSpec) -> u64 {
     spec.task.as_ref().unwrap().force_update
 }

@@ -1,5 +1,9 @@
 //! Decides whether canaries are promoted or rolled back. The times of a trial are only in memory,
 //! so a new leader watches the canaries for their whole period again.
+//!
+//! Times are uptimes: nanoseconds since the updater started. Canaries are judged once in each round.
+//! The stage `Switched` belongs to blue/green updates: the canaries have all traffic, and the old tasks
+//! stand by.
 
 use std::time::Duration;
 
@@ -30,7 +34,8 @@ const ROUND_NANOS: i64 = 1_000_000_000;
 /// The progress deadline, if the service has none.
 const DEFAULT_DEADLINE: Duration = Duration::from_secs(600);
 
-/// The uptime of the next round. All services share it, so that one measurement serves them all.
+/// Returns the uptime at which the next round begins. Rounds begin at multiples of their length for all
+/// services, so that one measurement serves them all.
 pub(crate) fn next_round(uptime: i64) -> i64 {
     (uptime / ROUND_NANOS + 1) * ROUND_NANOS
 }
@@ -67,8 +72,8 @@ impl CanaryJudge {
         self.last_measurement = Some(TimedRequests { asked_at, requests });
     }
 
-    /// Returns the next write for the canaries of a service, if they need one. Leftovers are
-    /// cleared first, and a failure counts also while the update is paused.
+    /// Returns the next write for the canaries of a service, if any. Tasks that are no longer needed
+    /// are retired first. A paused update makes no progress, but its canaries can still fail.
     pub(crate) fn decide(
         &mut self,
         view: &View,
@@ -79,15 +84,18 @@ impl CanaryJudge {
         let survey = CanarySurvey::of(view, service);
         self.forget_outdated_observations(service);
 
+        // A canary status without a trial is left over from a trial that has ended.
         let RolloutPhase::Trial(stage) = service.rollout_phase() else {
             return Some(CanaryStep::Retire);
         };
+        // `withdrawn` lists the updates, by iteration, whose canaries have failed or were replaced.
         let lists_earlier_canaries =
             status.withdrawn.iter().any(|iteration| *iteration != service.update_iteration);
         if lists_earlier_canaries || !survey.surplus.is_empty() {
             return Some(CanaryStep::Retire);
         }
 
+        // The current update is listed only if no rollback was possible. It then waits for an operator.
         let has_failed_without_rollback = status.withdrawn.contains(&service.update_iteration);
         if has_failed_without_rollback {
             return None;
@@ -104,6 +112,7 @@ impl CanaryJudge {
         let step = if survey.is_ready() {
             self.judge_running(service, &rules, stage, survey.running, now.uptime)
         } else if stage == TrialStage::Switched && survey.running == 0 {
+            // The canaries have all traffic, but none of them runs.
             CanaryStep::SwitchBack
         } else {
             self.judge_starting(service, &survey, now)
@@ -111,7 +120,8 @@ impl CanaryJudge {
         if is_already_stored(&step, service, status) { None } else { Some(step) }
     }
 
-    /// Begins to watch again after a new spec, a change of phase, a pause or a resumption.
+    /// Resets the judge's times and measurement after a new spec, a change of phase, a pause or a
+    /// resumption, so that the canaries are watched for a whole period under the new conditions.
     fn forget_outdated_observations(&mut self, service: &Service) {
         let iteration = service.update_iteration;
         let basis =
@@ -171,6 +181,7 @@ impl CanaryJudge {
         now: i64,
     ) -> CanaryStep {
         self.starting_since = None;
+        // Only slots that need a new task get a canary. Without such a slot, there is nothing to watch.
         if canary_count == 0 {
             return CanaryStep::Promote { reason: "no task is left to replace".to_owned() };
         }
@@ -184,6 +195,7 @@ impl CanaryJudge {
             return keep_watching(stage, period);
         }
 
+        // Canaries that get no HTTP requests are judged by their health alone.
         let gets_traffic = stage == TrialStage::Switched || rules.is_tested_with_traffic();
         if service.spec.http.is_empty() || !gets_traffic {
             return promotion(canary_count, period, None);
@@ -193,6 +205,8 @@ impl CanaryJudge {
         let Some(requests) = self.requests_measured_since(period_end) else {
             return keep_watching(stage, period);
         };
+        // An obstacle, such as a silent proxy, delays the promotion until the progress deadline, then
+        // fails the trial.
         let is_overdue = now - period_end >= nanoseconds(progress_deadline(service));
         match promotion_obstacle(requests) {
             None => promotion(canary_count, period, Some(requests)),
@@ -201,7 +215,7 @@ impl CanaryJudge {
         }
     }
 
-    /// The last measurement, unless the proxies were asked for it before `uptime`.
+    /// Returns the last measurement of requests, if the proxies were asked at `uptime` or later.
     fn requests_measured_since(&self, uptime: i64) -> Option<&MeasuredRequests> {
         let last = self.last_measurement.as_ref()?;
         (last.asked_at >= uptime).then_some(&last.requests)
@@ -217,8 +231,9 @@ fn is_already_stored(step: &CanaryStep, service: &Service, status: &CanaryStatus
     has_message && status.is_ready == *is_ready
 }
 
-/// The uptime from which the progress deadline counts. For a canary that has never run, that is its
-/// creation, so that a change of leader does not extend the deadline.
+/// Returns the uptime from which the progress deadline counts. If the oldest starting canary has never
+/// run, the deadline counts from the canary's creation, so that a change of leader does not extend it.
+/// Otherwise the wait begins now.
 fn start_of_wait(oldest_canary: Option<&Task>, now: ClockReading) -> i64 {
     if let Some(task) = oldest_canary
         && task.running_since == 0
@@ -235,12 +250,14 @@ fn error_suffix(task: &Task) -> String {
     if error.is_empty() { String::new() } else { format!(": {error:.300}") }
 }
 
-/// How long a trial may stand still. It always has a limit, so that automatic canaries end.
+/// How long a trial may make no progress before it fails. A service without a progress deadline gets a
+/// default, so that a stuck trial ends without an operator.
 fn progress_deadline(service: &Service) -> Duration {
     UpdatePolicy::of(service).progress_deadline.unwrap_or(DEFAULT_DEADLINE)
 }
 
-/// How long all canaries must run in a stage; `None` if an operator promotes them.
+/// How long all canaries must run in a stage; `None` if an operator promotes them. After the traffic is
+/// switched, the old tasks stand by for the monitor period of the update.
 fn watch_period(service: &Service, rules: &Canary, stage: TrialStage) -> Option<Duration> {
     if stage == TrialStage::Switched {
         Some(UpdatePolicy::of(service).monitor)

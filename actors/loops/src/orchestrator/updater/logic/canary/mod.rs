@@ -1,4 +1,8 @@
 //! The beginning of an update with canaries, and the changes of their phase.
+//!
+//! The stored phase is `Testing` during a trial, and `None` without one. A blue/green update also
+//! passes through `Switched` (the canaries have all traffic) and `Retiring` (the old tasks stop).
+//! Withdrawn canaries get no traffic, and are stopped.
 
 pub(crate) mod judge;
 mod requests;
@@ -22,7 +26,8 @@ use super::{
 /// The message of the update status until all canaries run.
 const STARTING: &str = "canaries are starting";
 
-/// Changes the stored state of the canaries, and drops it once it has nothing left to say.
+/// Applies `change` to the canary status of a service. Removes the status if it then has neither a
+/// phase nor withdrawn canaries, because the updater treats a service with a status as unfinished.
 fn change_status(service: &mut Service, change: impl FnOnce(&mut CanaryStatus)) {
     let workload = service.workload_mut();
     let status = workload.canary.get_or_insert_default();
@@ -56,6 +61,7 @@ pub fn follow_spec(old: &Service, new: &mut Service, is_restored: bool, now: Tim
     let was_on_trial = matches!(old.rollout_phase(), RolloutPhase::Trial(_));
 
     let continues_update = old.update_iteration == new.update_iteration;
+    // A change such as scaling begins no new update. A trial goes on, unless canaries were turned off.
     if continues_update {
         if was_on_trial && rules.is_none() {
             end_trial(new, "the setting was removed", now);
@@ -65,6 +71,7 @@ pub fn follow_spec(old: &Service, new: &mut Service, is_restored: bool, now: Tim
 
     abandon_canaries(old, new);
 
+    // A spec whose trial was cut short is still untried, even if the new spec has the same tasks.
     let is_untried = was_on_trial || !has_same_tasks(&old.spec, &new.spec);
     let goes_back = is_restored || is_rollback(new);
     // A trial needs a stable spec, which the regular tasks keep meanwhile.
@@ -80,7 +87,8 @@ pub fn follow_spec(old: &Service, new: &mut Service, is_restored: bool, now: Tim
     }
 }
 
-/// Ends the phase of an update that a new one replaces. Canaries that were on trial are withdrawn.
+/// Clears the canary phase that `new` has inherited from `old`, because a new update begins. If `old`
+/// was on trial, its canaries are listed as withdrawn, so that the updater stops them.
 fn abandon_canaries(old: &Service, new: &mut Service) {
     if old.canary_status().is_none() {
         return;

@@ -21,21 +21,25 @@ pub(super) fn has_more_errors(load: &ServiceLoad, margin: f64) -> bool {
     canary_rate > old_rate + margin
 }
 
-/// The lower end of the Wilson score interval. With few requests it lies far below the observed
-/// rate, so that bad luck rolls nothing back.
+/// Returns the lowest true error rate that fits the observed counts: the lower end of the Wilson score
+/// interval, for the confidence that `Z` stands for. With few requests the result lies far below the
+/// observed rate, so that bad luck rolls nothing back.
 fn lowest_plausible_rate(errors: f64, requests: f64) -> f64 {
     let center = errors + Z * Z / 2.0;
     let spread = Z * (errors * (requests - errors) / requests + Z * Z / 4.0).sqrt();
     (center - spread) / (requests + Z * Z)
 }
 
-/// Names what speaks against a promotion, although it proves no failure.
+/// Returns a reason to delay the promotion of canaries that have not provably failed: a proxy has not
+/// reported, or the canaries have got requests and have answered none successfully.
 pub(super) fn promotion_obstacle(requests: &MeasuredRequests) -> Option<String> {
     if let Some(node) = &requests.silent_node {
         return Some(format!("missing measurements from node {node}"));
     }
 
     let load = &requests.sum;
+    // Attempts also count the requests that are still unanswered, or that a starting canary has
+    // refused.
     let were_asked = load.canary_errors > 0 || load.canary_attempts > 0;
     let never_succeeded = load.canary_errors == load.canary_requests;
     // If the old tasks mostly fail too, the new spec is not to blame.
@@ -51,7 +55,7 @@ mod tests {
     use super::*;
 
     const MARGIN: f64 = 0.01;
-    const FLAWLESS: ErrorRate = ErrorRate { errors: 0, requests: 1000 };
+    const FLAWLESS_OLD_TASKS: ErrorRate = ErrorRate { errors: 0, requests: 1000 };
 
     struct ErrorRate {
         errors: u64,
@@ -72,7 +76,7 @@ mod tests {
 
     #[test]
     fn canaries_without_requests_pass() {
-        let requests = measured(ErrorRate { errors: 0, requests: 0 }, FLAWLESS);
+        let requests = measured(ErrorRate { errors: 0, requests: 0 }, FLAWLESS_OLD_TASKS);
 
         assert!(!has_more_errors(&requests.sum, MARGIN));
         assert!(promotion_obstacle(&requests).is_none());
@@ -80,7 +84,8 @@ mod tests {
 
     #[test]
     fn four_errors_without_a_success_only_delay_the_promotion() {
-        let requests = measured(ErrorRate { errors: 4, requests: 4 }, FLAWLESS);
+        // One error fewer than `ERRORS_MIN`, from which canaries can fail.
+        let requests = measured(ErrorRate { errors: 4, requests: 4 }, FLAWLESS_OLD_TASKS);
 
         assert!(!has_more_errors(&requests.sum, MARGIN));
         assert!(promotion_obstacle(&requests).is_some());
@@ -88,7 +93,8 @@ mod tests {
 
     #[test]
     fn five_errors_without_a_success_fail() {
-        let requests = measured(ErrorRate { errors: 5, requests: 5 }, FLAWLESS);
+        // Exactly `ERRORS_MIN` errors, from which canaries can fail.
+        let requests = measured(ErrorRate { errors: 5, requests: 5 }, FLAWLESS_OLD_TASKS);
 
         assert!(has_more_errors(&requests.sum, MARGIN));
         assert!(promotion_obstacle(&requests).is_some());
@@ -96,7 +102,8 @@ mod tests {
 
     #[test]
     fn rate_that_may_exceed_the_margin_by_chance_passes() {
-        let requests = measured(ErrorRate { errors: 18, requests: 1000 }, FLAWLESS);
+        // With 18 errors in 1000, the true rate may be as low as 0.99%, just within the `MARGIN` of 1%.
+        let requests = measured(ErrorRate { errors: 18, requests: 1000 }, FLAWLESS_OLD_TASKS);
 
         assert!(!has_more_errors(&requests.sum, MARGIN));
         assert!(promotion_obstacle(&requests).is_none());
@@ -104,7 +111,8 @@ mod tests {
 
     #[test]
     fn rate_that_surely_exceeds_the_margin_fails() {
-        let requests = measured(ErrorRate { errors: 19, requests: 1000 }, FLAWLESS);
+        // With 19 errors in 1000, the lowest plausible rate is 1.06%, just above the `MARGIN` of 1%.
+        let requests = measured(ErrorRate { errors: 19, requests: 1000 }, FLAWLESS_OLD_TASKS);
 
         assert!(has_more_errors(&requests.sum, MARGIN));
         assert!(promotion_obstacle(&requests).is_none());

@@ -62,7 +62,7 @@ pub(crate) fn apply(
         CanaryStep::SwitchBack => switched_back(service, now),
         CanaryStep::Fail { cause } => failed(tx, service, cause, now),
         CanaryStep::Promote { reason } => {
-            // A canary may have ended since the decision.
+            // A canary may have ended since the decision. The step is then dropped, and counts as done.
             if !CanarySurvey::of(tx, service).is_ready() {
                 return Ok(true);
             }
@@ -74,8 +74,9 @@ pub(crate) fn apply(
     write_service(tx, next, capacity)
 }
 
-/// Stops the surplus tasks. The status keeps traffic away from them, so it is cleared only after
-/// all of them are told to stop. Returns false if the transaction is full before that.
+/// Stops the tasks that a trial has left over, such as withdrawn canaries, then clears them from the
+/// canary status. The status keeps traffic away from these tasks, so it must stay until all are told to
+/// stop. Returns false if the transaction is full first.
 fn retire(
     tx: &mut Transaction,
     service: &Service,
@@ -92,7 +93,8 @@ fn retire(
     let mut next = service.clone();
     change_status(&mut next, |status| {
         if let RolloutPhase::Trial(_) = service.rollout_phase() {
-            // If the current canaries have failed, their entry stays and prevents new ones.
+            // If the current update is listed, its canaries have failed. That entry stays, so that the
+            // update gets no new canaries.
             status.withdrawn.retain(|iteration| *iteration == service.update_iteration);
         } else {
             *status = Default::default();
@@ -150,8 +152,8 @@ fn switched_back(service: &Service, now: Timestamp) -> Service {
 fn failed(view: &View, service: &Service, cause: &str, now: Timestamp) -> Service {
     let mut next = rolled_back(view, service, &format!("update rolled back due to {cause}"), now);
 
-    // If no rollback is possible, the update pauses. It then stays on trial, so that regular tasks
-    // keep the stable spec all the same.
+    // If no rollback is possible, `rolled_back` pauses the update and leaves the failed spec in place.
+    // The service then stays on trial, because only a trial keeps that spec from new regular tasks.
     let phase = if is_paused(&next) { Phase::Testing } else { Phase::None };
     change_status(&mut next, |status| {
         status.set_phase(phase);

@@ -1,4 +1,7 @@
-//! Sorts the tasks of a service with canaries.
+//! Finds out which canaries of a service run, start, have failed or are missing, and which tasks must stop.
+//!
+//! The standing tasks of a slot keep it in use: the tasks that should run, or else the last task if it
+//! has ended and is not restarted.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -63,15 +66,18 @@ impl<'v> SurveyedSlot<'_, 'v> {
         }
 
         match service.role_of(task) {
+            // After the last promotion of a blue/green update, all old tasks stop at once.
             TaskRole::Regular => {
                 service.rollout_phase() == RolloutPhase::Retiring
                     && is_outdated(view, service, task)
             }
-            // Scaling can remove the regular task just after the canary was created.
+            // A canary is surplus without a regular task beside it. Scaling down can remove the regular
+            // task just after the canary was created.
             TaskRole::Canary => {
                 !tasks.iter().any(|other| service.role_of(other) == TaskRole::Regular)
             }
             TaskRole::Withdrawn => true,
+            // `TaskRole` is non-exhaustive. A task with an unknown role is left alone.
             _ => false,
         }
     }
