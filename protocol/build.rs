@@ -126,8 +126,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     add_default_bodies(&out.join("swarm.v1.rs"))
 }
 
-/// Gives the `METHODS_WITH_DEFAULTS` their bodies in the generated file. tonic's own option for default bodies
-/// would remove the associated types of streams, which implementations name.
+/// Gives the `METHODS_WITH_DEFAULTS` a body that answers "unimplemented", by replacing the semicolon of
+/// each declaration in the generated file. tonic's own option for default bodies would remove the
+/// associated types of streams, and so break the implementations that define these types.
 fn add_default_bodies(generated: &Path) -> Result<(), Box<dyn Error>> {
     let mut code = fs::read_to_string(generated)?;
 
@@ -157,7 +158,7 @@ fn configure() -> tonic_prost_build::Builder {
     }
     builder = builder.enum_attribute(".swarm.v1.ExecInput.input", traits);
 
-    // Few services have these, and they would make every one larger.
+    // Few services have these fields. Unboxed, the fields would make every service larger.
     builder
         .boxed(".docker.swarmkit.v1.Service.stable")
         .boxed(".docker.swarmkit.v1.Service.workload")

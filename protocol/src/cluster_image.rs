@@ -70,7 +70,8 @@ pub fn digest(hash: &[u8]) -> String {
 /// digits, with a separator between two words.
 pub fn is_name(name: &str) -> bool {
     let is_in_word = |character: char| character.is_ascii_lowercase() || character.is_ascii_digit();
-    // The empty gap between two characters of a word passes as a run of no hyphens.
+    // Splitting at every letter and digit leaves the gaps between them. A gap is a listed separator or
+    // any number of hyphens, which includes the empty gap inside a word.
     let is_separator = |gap: &str| {
         matches!(gap, "." | "_" | "__" | "/") || gap.chars().all(|character| character == '-')
     };
@@ -92,12 +93,13 @@ pub fn is_tag(tag: &str) -> bool {
 }
 
 impl StoredImage {
-    /// Returns the key of the image in the store.
+    /// Returns the key of the image in the store, such as `web@sha256:…`.
     pub fn key(&self) -> String {
         format!("{}@{}", self.name, self.digest)
     }
 
-    /// How a spec names exactly this image.
+    /// Returns the name by which a spec asks for exactly this image, such as
+    /// `swarm.invalid/web@sha256:…`.
     pub fn pinned(&self) -> String {
         format!("{PREFIX}{}", self.key())
     }
@@ -128,7 +130,8 @@ fn descriptor(media_type: &str, Blob { digest, bytes }: &Blob) -> String {
 mod tests {
     use super::*;
 
-    /// Another text would invalidate the digests of all stored images.
+    /// The digest of an image is the hash of its manifest, so any change of the manifest's text would
+    /// invalidate all stored images. The checksum is that of the text as it was released.
     #[test]
     fn manifest_never_changes() {
         const RELEASED_CHECKSUM: u32 = 2_052_462_558;

@@ -50,7 +50,9 @@ const UNREPORTED: [&str; 28] = [
     "zero",
 ];
 
-/// Whether nodes report this name below `/dev` if they have it.
+/// Whether a node that has the device `/dev/NAME` lists it in its label of devices. Nodes leave out
+/// deeply nested names, and the families that every machine has or that change all the time. The family
+/// of `tty1` is `tty`.
 pub fn is_reported(name: &str) -> bool {
     let top_level = name.split('/').next().unwrap_or(name);
     let family = top_level.trim_end_matches(|character: char| character.is_ascii_digit());
@@ -62,7 +64,8 @@ pub fn is_reported(name: &str) -> bool {
     name.split('/').count() <= DEPTH_MAX && !name.contains(',')
 }
 
-/// Whether a device is named as `VENDOR/CLASS=NAME`.
+/// Whether a device has a name of the Container Device Interface, `VENDOR/CLASS=NAME`, instead of a
+/// path.
 pub fn is_cdi(device: &str) -> bool {
     !device.starts_with('/') && device.split_once('=').is_some_and(|(kind, _)| kind.contains('/'))
 }
@@ -109,7 +112,8 @@ pub fn mapping(device: &str) -> Option<[&str; 3]> {
 }
 
 impl NodeDescription {
-    /// Whether the node may have a device that a container requires.
+    /// Whether the node may have a device that a container requires. A node with too many devices to
+    /// list (`UNLISTED`) is assumed to have every device.
     pub fn has_device(&self, name: &str) -> bool {
         let Some(devices) = self.engine_label(LABEL) else { return false };
         devices == UNLISTED || devices.split(',').any(|device| device == name)

@@ -1,4 +1,6 @@
 //! The version and the features of a node. They are engine labels, which every leader stores.
+//!
+//! A feature is the name of a setting or an ability that older nodes lack.
 
 use std::{cell::LazyCell, collections::BTreeSet};
 
@@ -31,7 +33,8 @@ pub fn contains(list: &str, feature: &str) -> bool {
     list.split(',').any(|listed| listed == feature)
 }
 
-/// The settings that only nodes with their feature know.
+/// Returns the settings of `table` that a node supports only if it reports their name as a feature. The
+/// settings up to `RELEASED_LEVEL` are older than these reports, and need no feature.
 pub fn gated<S>(table: &[Setting<S>]) -> impl Iterator<Item = &Setting<S>> {
     table.iter().filter(|setting| setting.level > RELEASED_LEVEL)
 }
@@ -44,6 +47,8 @@ pub fn of_task(table: &[Setting<ServiceSpec>], task: &TaskSpec) -> Vec<&'static 
         gated(table).filter(|setting| setting.needs_node && setting.get(&spec).is_some());
     let mut features = Vec::from_iter(applied_by_node.map(|setting| setting.name));
 
+    // Routes are not part of a task spec, so the settings above miss them. The task has only their
+    // target ports.
     if !task.http_targets.is_empty() {
         features.push(crate::http::FEATURE);
     }

@@ -47,7 +47,8 @@ pub fn is_on_node(driver: &str, options: &BTreeMap<String, String>) -> bool {
 }
 
 impl Mount {
-    /// Whether the next task of the slot needs the same node to get the same data.
+    /// Whether the mount binds its slot to a node: the next task of the slot finds the same data only
+    /// there. This has nothing to do with bind mounts.
     pub fn binds(&self) -> bool {
         let is_named_volume = self.r#type() == Type::Volume && !self.source.is_empty();
         if !is_named_volume {
@@ -99,7 +100,8 @@ impl TaskSpec {
 pub struct ArchiveChecksum(u32);
 
 impl ArchiveChecksum {
-    /// Returns the next part to send. Empty data ends the archive.
+    /// Adds `data` to the checksum, and wraps it as the next part to send. Empty data makes the last
+    /// part, which carries the checksum of the whole archive.
     pub fn part(&mut self, data: Bytes) -> ArchivePart {
         self.0 = crc32c::crc32c_append(self.0, &data);
 
@@ -137,6 +139,8 @@ mod tests {
         }
     }
 
+    /// Mounts whose data stays on the node's disk for the next task. `my.Node.js` only resembles the
+    /// placeholder `.Node.`, and is no template.
     fn lasting_volumes_on_the_node() -> [Mount; 3] {
         [
             volume("data", "", ""),
@@ -145,6 +149,8 @@ mod tests {
         ]
     }
 
+    /// Mounts that keep no task on its node: an anonymous volume, volumes per task and per node, and
+    /// data with another driver, on a server or in memory.
     fn temporary_or_remote_volumes() -> [Mount; 6] {
         [
             volume("", "", ""),

@@ -56,6 +56,7 @@ fn reason_of_error(error: &str) -> Option<StatusReason<'_>> {
         return Some(StatusReason::NoVolume);
     }
 
+    // For example: `could not find an available IP in network NETWORK_ID: 6 of 6`.
     let (network_id, _details) = error.strip_prefix(NO_ADDRESS)?.split_once(':')?;
     Some(StatusReason::NoAddress(network_id.trim()))
 }
@@ -63,6 +64,8 @@ fn reason_of_error(error: &str) -> Option<StatusReason<'_>> {
 /// Returns the part of a task's error that viewers may read, which ends at the first colon or
 /// quote. The cause after it can quote a health check, a variable or the options of a mount.
 pub fn without_cause(error: &str) -> &str {
+    // The colon of a prefix such as `task: ` does not introduce the cause, so the search begins after
+    // it.
     let prefix = ERROR_PREFIXES.into_iter().find(|prefix| error.starts_with(prefix));
     let summary_start = prefix.map_or(0, str::len);
 

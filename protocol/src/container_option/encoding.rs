@@ -103,8 +103,9 @@ impl TaskSpec {
         self.container().is_some_and(|container| EncodedOptions(&container.options).contains(name))
     }
 
-    /// Replaces all options of the container. The reservation of GPUs changes only together with
-    /// the flag `gpus`, because a user can also reserve them as a generic resource.
+    /// Replaces all options of the container. The reservation of GPUs is rewritten only if the option
+    /// `gpus` changes, so that GPUs which the user has reserved directly, as a generic resource, stay
+    /// reserved.
     pub(crate) fn replace_options(&mut self, options: Vec<String>) -> Result<(), &'static str> {
         let container = self.container_mut().ok_or("needs a container")?;
         let has_other_gpus = container.option(GPUS).ne(EncodedOptions(&options).values(GPUS));

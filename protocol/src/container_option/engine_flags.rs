@@ -79,8 +79,8 @@ impl<'a> EngineFlags<'a> {
             return Some(GpuRequest::AllFree);
         }
 
-        // A client of the API can repeat the flag. Only the first value then counts, and `all`
-        // means one GPU.
+        // A client of the API can repeat the flag. Only the first value then counts. If that value is
+        // `all`, it does not parse as a number, and means one GPU.
         let count = self.0.values(GPUS).next()?;
         Some(GpuRequest::Count(count.parse().unwrap_or(1)))
     }
@@ -92,6 +92,7 @@ impl<'a> EngineFlags<'a> {
 
     /// Whether the container has only a loopback interface.
     pub fn is_network_disabled(self) -> bool {
+        // The only valid value of this option is `none`.
         self.0.contains(NETWORK)
     }
 
@@ -130,7 +131,8 @@ impl<'a> HostConfigField<'a> {
 }
 
 impl<'a> RequestedDevice<'a> {
-    /// Returns the name under which nodes report the device; `None` if they never report it.
+    /// Returns the name under which a node lists the device in its description, such as `dri` for
+    /// `/dev/dri/`. Returns `None` for a device that nodes never list, such as `/dev/null`.
     fn reported_name(self) -> Option<&'a str> {
         match self {
             Self::Cdi(name) => Some(name),

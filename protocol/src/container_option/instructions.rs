@@ -99,7 +99,8 @@ impl<'a> Instructions<'a> {
     /// Returns the first address on which a port of a spec or of a running task listens; `None` if
     /// the port listens on all addresses.
     pub fn address_of(self, port: &PortConfig) -> Option<&'a str> {
-        // A running task reports the published port that the engine has chosen for it.
+        // If the spec leaves the published port to the engine, the address is stored under `ANY_PORT`,
+        // but a running task reports the port that the engine has chosen. So both forms are looked up.
         let before_choice = PortConfig { published_port: ANY_PORT, ..port.clone() };
 
         let mut limits = self.port_addresses();
@@ -107,7 +108,8 @@ impl<'a> Instructions<'a> {
         Some(limit.address)
     }
 
-    /// Returns the stack of a service whose replicas all run at the main copies of their volumes.
+    /// Returns the name of the service's stack if all replicas must share their volumes, and so run on
+    /// the node that has the data; `None` without that instruction.
     pub fn volume_sharing_stack(self) -> Option<&'a str> {
         self.0.values(SHARE_VOLUMES).next()
     }
@@ -175,8 +177,9 @@ impl PortConfig {
     }
 }
 
-/// Returns the name of the volume that stands for a path of a service or a stack. The name ends
-/// with a checksum, because different paths can have the same readable part.
+/// Returns the name of the volume that holds `path` for `owner`, a service or a stack. For `db` and
+/// `/var/lib`, the name is `db_var-lib-` and a checksum. The checksum tells apart paths such as
+/// `/var/lib` and `/var-lib`.
 pub fn volume_name(owner: &str, path: &str) -> String {
     let path = path.trim_matches('/');
     let readable = path.replace(|character: char| !character.is_ascii_alphanumeric(), "-");

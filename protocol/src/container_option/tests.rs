@@ -56,6 +56,7 @@ fn instructions_are_stored_sorted_in_the_released_encoding() {
     assert_eq!(container.options, RELEASED_INSTRUCTIONS);
 }
 
+/// Each assertion reads back one entry of `RELEASED_INSTRUCTIONS`, in the same order.
 #[test]
 fn released_instructions_are_decoded() {
     let container = container_with(&RELEASED_INSTRUCTIONS);
@@ -74,6 +75,7 @@ fn instruction_applies_only_to_the_volume_port_or_secret_that_it_names() {
     let container = container_with(&RELEASED_INSTRUCTIONS);
     let instructions = container.instructions();
 
+    // The instructions name the volume `data`, the port 8080 and the secret `/etc/app`.
     assert_eq!(instructions.fill_of("logs"), None);
     assert_eq!(instructions.address_of(&http_port(8081)), None);
     assert!(!instructions.is_packed("/etc"));
@@ -87,6 +89,7 @@ fn instructions_do_not_reach_the_engine() {
 
 #[test]
 fn port_that_the_engine_has_chosen_keeps_its_address() {
+    // The published port 0 lets the engine choose a port, here 32768.
     let container = container_with(&["port-address=0:80/tcp=127.0.0.1"]);
     assert_eq!(container.port_address(&http_port(32768)), "127.0.0.1");
 }
@@ -124,6 +127,8 @@ fn device_is_a_path_or_a_cdi_name() {
 
 #[test]
 fn only_devices_that_nodes_report_are_required() {
+    // Every machine has `/dev/null`, so nodes do not report it. They report other paths without
+    // `/dev/`.
     let container = container_with(&["device=/dev/dri/", "device=/dev/null", "device=a.com/gpu=0"]);
     assert_eq!(Vec::from_iter(container.required_devices()), ["dri", "a.com/gpu=0"]);
 }
@@ -135,6 +140,7 @@ fn reservation_follows_each_change_of_the_gpu_request() {
 
     for (options, request, reserved) in [
         ("gpus=2", Some(GpuRequest::Count(2)), vec![2]),
+        // `all` reserves one GPU. The scheduler adds the other free GPUs when it has chosen the node.
         ("gpus=all", Some(GpuRequest::AllFree), vec![1]),
         ("pid=host", None, vec![]),
     ] {

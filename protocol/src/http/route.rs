@@ -98,8 +98,8 @@ fn parse_tls(text: &str) -> Result<String, Invalid> {
     }
 }
 
-/// Returns a duration in milliseconds. A finer one is refused, because it could be rounded to 0,
-/// which means no timeout.
+/// Parses a timeout such as `90s` to milliseconds. Fractions of a millisecond are refused, because they
+/// could be rounded to 0, which means no timeout.
 fn parse_timeout_ms(text: &str) -> Result<u32, Invalid> {
     let invalid = "needs a timeout such as 90s, or 0 for none";
     let nanos_per_milli = 1_000_000;
@@ -142,6 +142,8 @@ impl HttpRoute {
         for field in text.split(',') {
             let (key, value) = match field.split_once('=') {
                 Some(pair) => pair,
+                // `strip` is a switch and needs no value. Any other bare key gets an empty value for
+                // `set_field` to judge.
                 None if field == "strip" => (field, "true"),
                 None => (field, ""),
             };
@@ -156,6 +158,7 @@ impl HttpRoute {
         Ok(())
     }
 
+    /// Checks and stores one `KEY=VALUE` field of a record.
     fn set_field(&mut self, key: &str, value: &str) -> Result<(), Invalid> {
         match key {
             "host" => self.host = parse_host(value)?,
@@ -193,7 +196,8 @@ impl HttpRoute {
         self.tls.strip_prefix("secret:")
     }
 
-    /// Whether two routes agree in all that can conflict with the route of another service.
+    /// Whether two routes have the same host, path and TLS setting. Only these fields can conflict with
+    /// a route of another service.
     pub fn has_same_claim(&self, other: &Self) -> bool {
         (&self.host, &self.path, &self.tls) == (&other.host, &other.path, &other.tls)
     }
@@ -251,8 +255,8 @@ impl fmt::Display for HttpRoute {
 }
 
 impl ServiceSpec {
-    /// Replaces the routes of the service. The task spec gets only the set of their targets, so
-    /// that other changes of routes replace no task.
+    /// Replaces the routes of the service. Any change of the task spec replaces the tasks, so the task
+    /// spec gets only the set of target ports: a new host or path then leaves the tasks running.
     pub fn set_http(&mut self, routes: Vec<HttpRoute>) {
         let targets = BTreeSet::from_iter(routes.iter().map(|route| route.target));
         self.task.get_or_insert_default().http_targets = Vec::from_iter(targets);

@@ -47,8 +47,9 @@ pub(crate) fn ports(text: &str) -> Option<[u16; 2]> {
     are_usable.then_some([http, https])
 }
 
-/// Parses the constraint that selects the listening nodes, which get private keys. A node chooses
-/// its own host name and engine labels, so constraints on those are refused.
+/// Parses the constraint that selects the nodes which listen for HTTP, and so get the private keys of
+/// certificates. Only attributes that managers control are allowed: a node chooses its own host name
+/// and engine labels, and could use them to select itself.
 pub(crate) fn constraint(text: &str) -> Option<Constraint> {
     let trusted_keys = ["node.role", "node.id", "node.labels."];
     if !trusted_keys.iter().any(|key| text.starts_with(key)) {
@@ -67,8 +68,9 @@ pub(crate) fn subnets(text: &str) -> Option<Vec<IpNet>> {
 }
 
 impl HttpSettings {
-    /// Returns the URL of the ACME directory that signs for a host; `None` for the local authority.
-    /// Challenges over HTTP or TLS can prove neither a wildcard nor a name under `localhost`.
+    /// Returns the URL of the ACME directory that issues the certificate of `host`; `None` if the
+    /// cluster's local authority issues it. Wildcards and names under `localhost` always get `None`,
+    /// because ACME challenges over HTTP or TLS cannot prove control of them.
     pub fn directory_for(&self, host: &str) -> Option<&str> {
         let is_wildcard = host.starts_with('*');
         let is_local = host.rsplit('.').next() == Some("localhost");

@@ -10,8 +10,9 @@ use crate::swarm::{HttpRoute, HttpTable, HttpTask, HttpUpdate};
 /// this range, whereas that of the ingress network may also be one of the host's.
 pub const PROXY_SUBNET: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(253, 240, 0, 0), 12);
 
-/// Returns the address in [`PROXY_SUBNET`] for a container with this IP in the ingress network. It
-/// has the same low bits, so no address needs to be allocated.
+/// Returns the address in [`PROXY_SUBNET`] at which the proxy reaches the container with the IP
+/// `ingress` in the ingress network. Both addresses have the same low bits, so nothing needs to be
+/// allocated: `10.0.0.5` becomes `253.240.0.5`.
 pub fn proxy_address(ingress: Ipv4Addr) -> Ipv4Addr {
     let low_bits = ingress & PROXY_SUBNET.hostmask();
     PROXY_SUBNET.network() | low_bits
@@ -36,7 +37,9 @@ impl HttpTask {
 }
 
 impl HttpTable {
-    /// Applies an update of the leader, which this node reaches at `leader_ip`.
+    /// Applies an update from the leader: either a complete table, or the changed and removed entries.
+    /// `leader_ip` is where this node reaches the leader; loopback is used if that text is no IP
+    /// address.
     pub fn apply(&mut self, update: HttpUpdate, leader_ip: &str) {
         let mut changed = update.changed.unwrap_or_default();
         changed.fill_in_leader_ip(leader_ip.parse().unwrap_or(Ipv4Addr::LOCALHOST.into()));
@@ -56,7 +59,8 @@ impl HttpTable {
         self.hosts.extend(changed.hosts);
     }
 
-    /// Completes the addresses of the relays on the leader's machine, which it sends without an IP.
+    /// Puts `leader_ip` into the task addresses that have no IP, such as `0.0.0.0:4000`. The leader
+    /// sends such addresses for the relays on its own machine.
     fn fill_in_leader_ip(&mut self, leader_ip: IpAddr) {
         for task in self.services.values_mut().flat_map(|service| service.tasks.values_mut()) {
             if let Ok(relay) = task.address.parse::<SocketAddr>()

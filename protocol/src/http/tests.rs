@@ -38,6 +38,7 @@ fn errors_name_the_wrong_part() {
 
 #[test]
 fn old_task_serves_a_changed_target_but_no_added_one() {
+    // The task serves the ports 1 and 2. When it was created, the route of the host `a` led to port 2.
     let task = HttpTask {
         targets: vec![1, 2],
         earlier_targets: [("a".into(), 2)].into(),
@@ -50,6 +51,8 @@ fn old_task_serves_a_changed_target_but_no_added_one() {
     assert_eq!(port_for("b:3"), None, "this target was added later");
 }
 
+/// The nodes that the constraint selects get private keys. Operators set node labels, but a node
+/// chooses its own host name and engine labels.
 #[test]
 fn node_cannot_select_itself() {
     assert!(settings::constraint("node.labels.edge==true").is_some());
@@ -65,6 +68,8 @@ fn figures_cover_the_time_since_a_reading() {
 
     traffic.subtract(&earlier);
 
+    // 100 requests with 5 errors remain: 98 in the first bucket (up to 1 ms), and 2 in the third (up to
+    // 5 ms). The figures are the rate, the share of errors, the median and the 99th percentile.
     assert_eq!(traffic.figures(), ["2.0/s", "5.0%", "<1ms", "<5ms"]);
 }
 

@@ -12,7 +12,7 @@ impl HttpTraffic {
         self.buckets.iter().copied().fold(0, u64::saturating_add)
     }
 
-    /// Adds the traffic of another route or node, without its codes.
+    /// Adds the traffic of another route or node. The counts by HTTP status (`codes`) are not added.
     pub fn add(&mut self, other: &Self) {
         self.combine(other, u64::saturating_add);
         self.active = self.active.saturating_add(other.active);
@@ -49,8 +49,8 @@ impl HttpTraffic {
         ]
     }
 
-    /// Formats the time within which `percent` of the requests were answered, as the end of a
-    /// bucket.
+    /// Formats the time within which `percent` of the requests were answered, as the upper end of a
+    /// bucket of response times, such as `<25ms`. Returns `-` without requests.
     fn format_percentile(&self, percent: u64) -> String {
         let rank = self.requests().saturating_mul(percent).div_ceil(100);
         if rank == 0 {
@@ -64,6 +64,7 @@ impl HttpTraffic {
                 return format!("<{end_ms}ms");
             }
         }
+        // The percentile lies beyond the last of `BUCKETS_MS`, which is one minute.
         ">1m".to_owned()
     }
 }

@@ -36,8 +36,8 @@ impl Service {
         self.stable = Some(self.current_as_stable());
     }
 
-    /// Forgets the stable spec. If the record must stay for the workload status, it names the
-    /// current spec.
+    /// Forgets the stable spec. If the field also carries a workload status, the field cannot be
+    /// cleared, so the current spec becomes the stable one instead.
     pub fn forget_stable(&mut self) {
         if self.workload().is_some() {
             self.mark_current_stable();
@@ -46,12 +46,15 @@ impl Service {
         }
     }
 
-    /// Returns the record that [`Self::set_stable`] stores. It keeps the workload status.
+    /// Builds a value for `Service.stable` that names `version` as stable, with `spec` as its optional
+    /// copy. The value carries the service's present workload status, so that storing it does not lose
+    /// the status.
     pub fn stable_record(&self, version: u64, spec: Option<ServiceSpec>) -> Arc<StableSpec> {
         Arc::new(StableSpec { spec, version, workload: self.workload().cloned().map(Box::new) })
     }
 
-    /// Returns the record that [`Self::mark_current_stable`] stores.
+    /// Builds a value for `Service.stable` that names the current spec as stable, and so needs no copy
+    /// of it.
     pub fn current_as_stable(&self) -> Arc<StableSpec> {
         self.stable_record(self.spec_version.unwrap_or_default(), None)
     }

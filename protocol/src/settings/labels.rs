@@ -28,7 +28,7 @@ impl Setting<ServiceSpec> {
         self.set(spec, text)
     }
 
-    /// Makes the setting and its label agree in the spec that a client has sent. The one that the
+    /// Makes the setting and its label agree in the spec that a client has sent. Whichever of the two the
     /// client has changed wins.
     ///
     /// Only a changed label can fail. A stored label may be invalid, because older leaders accept
@@ -60,8 +60,9 @@ impl Setting<ServiceSpec> {
             return Ok(());
         }
 
-        // Neither has changed. A label without its setting was stored by an older leader, which
-        // has not checked whether the author may reach the node.
+        // Neither the label nor the setting has changed, so the label is applied, with one exception. A
+        // label without its setting was stored by an older leader, which checked no permissions for it.
+        // If nodes apply the setting, such a label could give its author access to a node.
         let is_unchecked = self.needs_node && old_value.is_none();
         if !is_unchecked {
             self.set(sent, &label.text).ok();

@@ -1,5 +1,8 @@
 //! The fields of specs that SwarmKit does not have. Flags, keys of compose files, labels and pages
 //! follow from their declarations in `table.rs`. See `docs/internals/design/settings.md`.
+//!
+//! Each release that adds settings gives them the next level. The level of a client is the highest it
+//! knows.
 
 mod labels;
 mod table;
@@ -67,7 +70,8 @@ impl<S> Setting<S> {
 
     /// Writes the setting to a spec. [`DEFAULT`] removes it.
     pub fn set(&self, spec: &mut S, text: &str) -> Result<(), &'static str> {
-        // A setter may add empty messages to the spec, and such a change would replace the tasks.
+        // Skip the removal of a setting that is not set. The setter could add an empty message, such as
+        // a placement, to the spec, and that change would replace the tasks.
         if text == DEFAULT && self.get(spec).is_none() {
             return Ok(());
         }
@@ -101,9 +105,10 @@ pub fn user_agent() -> String {
     format!("{LEVEL_PREFIX}{}", own_level())
 }
 
-/// Returns the level of the settings that a client knows. The level is in the user agent, because
-/// Docker's managers replace that when they forward a call and drop the settings. Our managers only
-/// append to it.
+/// Returns the level of the settings that a client knows, from a user agent such as `swarm-settings/2`.
+/// A Docker manager that forwards a call drops the settings, and also replaces the user agent, so the
+/// call rightly counts as knowing no settings. Our managers keep the settings, and only append to the
+/// user agent.
 pub fn level_of(user_agent: &str) -> u32 {
     let mut words = user_agent.split(' ');
     match words.find_map(|word| word.strip_prefix(LEVEL_PREFIX)?.parse().ok()) {
@@ -114,21 +119,23 @@ pub fn level_of(user_agent: &str) -> u32 {
     }
 }
 
-/// Copies the stored settings that a client of this level cannot know into the spec that it has
-/// sent.
+/// Copies the settings above the client's `level` from `stored` into `sent`. The client has omitted
+/// these settings because it cannot know them, and not to remove them.
 pub fn keep<S>(table: &[Setting<S>], stored: &S, sent: &mut S, level: u32) {
     for setting in table.iter().filter(|setting| setting.level > level) {
         if let Some(value) = setting.get(stored)
             && setting.get(sent).is_none()
         {
-            // It fails only if the new spec cannot have the setting.
+            // A stored value is refused only if the new spec cannot have the setting, which is then
+            // dropped.
             setting.set(sent, &value).ok();
         }
     }
 }
 
-/// Completes the spec that a client of this level has sent: keeps what it cannot know, and applies
-/// its labels.
+/// Completes the spec that a client of this level has sent: keeps the stored settings that the client
+/// cannot know, applies the labels `swarm.NAME`, and turns a replicated service with a schedule into a
+/// job.
 pub fn resolve(
     stored: Option<&ServiceSpec>,
     sent: &mut ServiceSpec,

@@ -141,7 +141,8 @@ struct HttpValues {
 }
 
 impl HttpValues {
-    /// Checks a value, and returns the text to store in the field.
+    /// Checks the value of an HTTP setting, and returns the text to store. The default is stored as an
+    /// empty text.
     fn parse(&self, text: &str) -> Result<String, &'static str> {
         if text == DEFAULT || text == self.default {
             return Ok(String::new());
@@ -331,7 +332,8 @@ fn set_deadline(
     }
     let deadline = deadline(text)?;
 
-    // A service without these settings replaces one task at a time, and must go on doing so.
+    // A service without an `UpdateConfig` replaces one task at a time. A new config must say so,
+    // because its default parallelism of 0 means all tasks at once.
     let config = config.get_or_insert(UpdateConfig { parallelism: 1, ..Default::default() });
     config.progress_deadline = deadline;
     Ok(())

@@ -1,4 +1,8 @@
 //! Tests of what becomes of the settings in a write.
+//!
+//! Most tests use the placement strategy, which a spec can have as a field, as the label
+//! `swarm.strategy`, or as both. A client of `SWARMKIT_LEVEL`, such as Docker's, does not know the
+//! field. A client of `RELEASED_LEVEL` does.
 
 use proptest::prelude::*;
 
@@ -156,7 +160,8 @@ fn new_label_that_contradicts_a_new_field_is_refused() {
     );
 }
 
-/// The older leader has not checked whether the author of the label may reach the node.
+/// `pid=host` gives access to the node. The older leader that stored the label has not checked whether
+/// its author may have that access.
 #[test]
 fn options_in_a_label_from_before_an_upgrade_are_not_applied() {
     let mut stored = ServiceSpec::default();
@@ -198,7 +203,8 @@ fn spec_with_sample<S: Default>(setting: &Setting<S>) -> S {
     panic!("{} accepts no sample", setting.name);
 }
 
-/// Checks that no setting loses anything when it is copied, as text, for a client without it.
+/// Checks that `keep` restores each setting of `table` exactly when a client that knows no settings
+/// omits it. `keep` copies values as text, which must lose nothing.
 fn assert_all_are_kept<S: Default + PartialEq + std::fmt::Debug>(table: &[Setting<S>]) {
     for setting in table {
         let stored = spec_with_sample(setting);
@@ -231,12 +237,13 @@ fn every_setting_can_be_removed() {
     assert_default_removes_all(CLUSTER);
 }
 
-/// A manager that forwards a call appends the user agent of tonic.
+/// A manager that forwards a call appends the user agent of tonic. Docker's clients begin with
+/// `grpc-go`, and our clients from before 0.3 begin with `tonic`.
 #[test]
 fn level_is_that_of_the_first_client() {
-    assert_eq!(level_of(""), 0);
-    assert_eq!(level_of("grpc-go/1.6 tonic/0.14"), 0);
-    assert_eq!(level_of("tonic/0.14 tonic/0.14"), 1);
+    assert_eq!(level_of(""), SWARMKIT_LEVEL);
+    assert_eq!(level_of("grpc-go/1.6 tonic/0.14"), SWARMKIT_LEVEL);
+    assert_eq!(level_of("tonic/0.14 tonic/0.14"), RELEASED_LEVEL);
     assert_eq!(level_of("x swarm-settings/7 tonic/0.14"), 7);
 }
 

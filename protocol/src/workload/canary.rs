@@ -148,6 +148,7 @@ impl ServiceLoad {
     /// Adds up what proxies report. Requests and errors count only for `canary_iteration`, because
     /// a proxy may still report those of earlier canaries.
     pub fn sum<'l>(loads: impl IntoIterator<Item = &'l Self>, canary_iteration: u32) -> Self {
+        // The idle time is the minimum over all proxies, so it starts at infinity.
         let mut sum = Self { canary_iteration, idle_seconds: f64::INFINITY, ..Self::default() };
         for load in loads {
             sum.concurrent += load.concurrent.max(0.0);

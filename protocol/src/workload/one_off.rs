@@ -1,4 +1,4 @@
-//! The spec of a one-off job.
+//! The spec of a one-off job, which runs one command with the image, settings and data of a service.
 
 use super::{RolloutPhase, TaskRole};
 use crate::{
@@ -24,6 +24,7 @@ impl StartRunRequest {
     /// which traffic for the service could reach it, not even the labels that other proxies read.
     pub fn job_spec(&self, service: &Service) -> ServiceSpec {
         let source = source_spec(service);
+        // For example `web-run-1a2b3c4d`, in at most 63 characters.
         let name = format!("{:.50}-run-{:.8}", service.name(), self.request_id);
 
         let mut task = source.task.clone().unwrap_or_default();
@@ -40,6 +41,7 @@ impl StartRunRequest {
         }
 
         let mut labels = source.annotations.clone().unwrap_or_default().labels;
+        // Only the label with the tasks' role at the Docker API stays.
         labels.retain(|key, _| key == ROLE_LABEL);
 
         let single_task = ReplicatedJob { max_concurrent: 1, total_completions: 1 };
@@ -47,6 +49,7 @@ impl StartRunRequest {
             annotations: Some(Annotations { name, labels, ..Default::default() }),
             task: Some(task),
             mode: Some(Mode::ReplicatedJob(single_task)),
+            // With DNS round robin and no ports, the job gets no virtual IP.
             endpoint: Some(EndpointSpec { mode: ResolutionMode::Dnsrr.into(), ports: Vec::new() }),
             ..Default::default()
         }
@@ -92,6 +95,7 @@ impl StartRunRequest {
 
         let is_overridden = |old: &str| self.env.iter().any(|new| key(new) == key(old));
         container.env.retain(|variable| !is_overridden(variable));
+        // Nodes expand variables as templates, but the requested values are meant literally.
         container.env.extend(self.env.iter().map(|variable| escape_template(variable)));
     }
 }
@@ -104,14 +108,16 @@ fn source_spec(service: &Service) -> &ServiceSpec {
     }
 }
 
-/// Returns the name of the job without the prefix of its stack. By this alias, the resolver knows
-/// the stack whose services the job finds first.
+/// Returns the job's network alias, which is its name without the stack: `web-run-1a2b` for
+/// `shop_web-run-1a2b`. From this alias, the DNS resolver knows the job's stack, and looks names up
+/// there first. `None` outside a stack.
 fn alias_in_stack<'n>(source: &ServiceSpec, job_name: &'n str) -> Option<&'n str> {
     let stack = source.label(STACK_LABEL)?;
     job_name.strip_prefix(stack)?.strip_prefix('_')
 }
 
-/// Removes the HTTP targets, aliases and fixed addresses by which clients reach the service.
+/// Removes the HTTP targets, aliases and fixed addresses by which clients reach the service. The job
+/// keeps the networks, under `own_alias` only.
 fn isolate_from_traffic(task: &mut TaskSpec, own_alias: Option<&str>) {
     task.http_targets.clear();
     for network in &mut task.networks {
@@ -136,6 +142,7 @@ fn remove_service_settings(container: &mut ContainerSpec) {
 
 /// The values that templates have in the first task of the service.
 fn first_task_context(service: &Service, source: &ServiceSpec) -> Context {
+    // Jobs number their slots from 0, and replicated services from 1.
     let first_slot = if source.is_job() { "0" } else { "1" };
     Context {
         service_id: service.id.to_string(),
@@ -146,19 +153,21 @@ fn first_task_context(service: &Service, source: &ServiceSpec) -> Context {
     }
 }
 
-/// Expands the templates in mounts and variables now. On its node they would get the name of the
-/// job, so that a volume such as `{{.Service.Name}}-data` would be a new, empty one.
+/// Expands the templates in mount sources and variables with the service's values in `context`. The
+/// node would expand them with the name of the job, so that `{{.Service.Name}}-data` would be a new,
+/// empty volume. Texts that need the task or its node are left to the node.
 fn expand_templates(container: &mut ContainerSpec, context: &Context) {
     let mount_sources = container.mounts.iter_mut().map(|mount| &mut mount.source);
     for text in mount_sources.chain(&mut container.env) {
         let needs_task = TASK_PLACEHOLDERS.iter().any(|placeholder| text.contains(placeholder));
         if !needs_task && let Ok(value) = expand(text, context) {
+            // The node expands the text again, which must not change it.
             *text = escape_template(&value);
         }
     }
 }
 
-/// Returns a template that expands to exactly `text`.
+/// Returns a template that expands to exactly `text`: each `{{` becomes an action that prints `{{`.
 fn escape_template(text: &str) -> String {
     text.replace("{{", r#"{{"{{"}}"#)
 }

@@ -72,6 +72,7 @@ impl OptionGroup {
                 entries.push(format!("{}: {value:?}", option.key));
             }
         }
+        // For example `{cron: "@daily", timezone: "Asia/Tokyo"}`.
         Some(format!("{{{}}}", entries.join(", ")))
     }
 
@@ -96,7 +97,8 @@ impl OptionGroup {
         self.set_values(spec, Values::from_iter(pairs))
     }
 
-    /// Stores the values that do not ask for a removal. After an error, the spec is unchanged.
+    /// Checks `values` and replaces the whole setting by them, leaving out the options whose value is
+    /// `none` or `default`. After an error, the spec is unchanged.
     fn set_values(&self, spec: &mut ServiceSpec, mut values: Values) -> Result<(), &'static str> {
         // An unknown key stays whatever its value is, so that the check reports it.
         values.retain(|key, text| !is_removal(text) || self.option(key).is_none());
@@ -133,6 +135,8 @@ impl OptionGroup {
         self.check_values((self.values)(spec))
     }
 
+    /// Checks that all options are known and valid, and include the main option. No options at all are
+    /// valid too: the setting is then not set.
     fn check_values(&self, values: &Values) -> Result<(), &'static str> {
         for (key, text) in values {
             let option = self.option(key).ok_or(self.unknown_key)?;

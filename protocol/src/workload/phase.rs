@@ -73,7 +73,7 @@ impl RolloutPhase {
 }
 
 impl Service {
-    /// Returns how far the current spec may reach the tasks.
+    /// Returns the rollout phase, which says whether all new tasks get the current spec.
     pub fn rollout_phase(&self) -> RolloutPhase {
         self.workload().map_or(RolloutPhase::Ordinary, RolloutPhase::of)
     }
@@ -90,8 +90,9 @@ impl Service {
         if is_of_update && self.is_on_trial() { TaskRole::Canary } else { TaskRole::Regular }
     }
 
-    /// Returns the spec for a new task. Canaries get the current spec. Other tasks get the stable
-    /// one during a trial or a run.
+    /// Returns the spec for a new task. Canaries get the current spec. Other tasks get the stable one
+    /// during a trial or a run. A trial must keep the untried spec from regular tasks, and a run keeps
+    /// the spec with which it started.
     pub fn spec_for(&self, role: TaskRole) -> VersionedSpec<'_> {
         let current = VersionedSpec { spec: &self.spec, version: self.spec_version };
         if role == TaskRole::Canary {
@@ -140,7 +141,7 @@ impl Service {
 }
 
 impl wire::Service {
-    /// Returns how far the current spec may reach the tasks.
+    /// Returns the rollout phase, which says whether all new tasks get the current spec.
     pub fn rollout_phase(&self) -> RolloutPhase {
         self.workload.as_deref().map_or(RolloutPhase::Ordinary, RolloutPhase::of)
     }

@@ -34,6 +34,7 @@ impl wire::Service {
 impl JobRuns {
     /// Whether `service run` has created the job.
     pub fn is_one_off(&self) -> bool {
+        // Only a one-off job records the service from which it was made.
         !self.source_id.is_empty()
     }
 
@@ -74,6 +75,7 @@ impl JobRun {
         match self.outcome() {
             Outcome::Open if self.has_started() => "running",
             Outcome::Open => "waiting",
+            // The outcome is certain, but the run ends only when its tasks have stopped.
             _ if !self.has_ended() => "stopping",
             Outcome::Succeeded => "succeeded",
             Outcome::Failed => "failed",
@@ -92,6 +94,7 @@ impl JobRun {
 
         let origin = if self.is_scheduled() { "due" } else { "requested" };
         summary += &format!("{origin} {}", spec.local_time(self.due_at));
+        // One result can stand for a range of skipped or missed due times.
         if self.due_until > self.due_at {
             summary += &format!(" to {}", spec.local_time(self.due_until));
         }

@@ -128,7 +128,10 @@ impl DueTimes {
         let parser = CronParser::builder()
             .seconds(Seconds::Optional)
             .year(Year::Disallowed)
+            // Accepts steps without a range, such as `0/10`.
             .sloppy_ranges(true)
+            // A time of day without `*` or a step is due once in the hour that the end of summer time
+            // repeats.
             .fixed_time_rule(FixedTimeRule::NoWildcard)
             .build();
 
@@ -148,6 +151,7 @@ impl DueTimes {
     /// Returns the last due time in `first..=end`, where `first` must be a due time. The search is
     /// a bisection, because any number of times may have been missed.
     pub fn last(&self, first: i64, mut end: i64) -> i64 {
+        // `found` is always a due time, and the last due time lies in `found..=end`.
         let mut found = first;
         while found < end {
             let middle = found + (end - found) / 2;

@@ -49,6 +49,7 @@ fn service_keeps_only_its_newest_decisions() {
     let decisions = &service.workload().unwrap().decisions;
 
     assert_eq!(decisions.len(), KEPT_MAX);
+    // Decisions are numbered from 1, and the newest comes first.
     assert_eq!(decisions[0].number, KEPT_MAX as u64 + 1);
 }
 

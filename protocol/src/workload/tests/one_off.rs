@@ -56,12 +56,15 @@ fn plain_job() -> ServiceSpec {
 fn job_requires_the_volume_of_the_first_task_of_its_service() {
     let job = plain_job();
 
+    // The service `a_web` mounts `{{.Service.Name}}-{{.Task.Slot}}`, and its first slot is 1.
     assert_eq!(job.container().unwrap().mounts[0].source, "a_web-1");
     assert_eq!(job.task.unwrap().sticky(), Sticky::Require);
 }
 
 #[test]
 fn job_has_its_own_name_in_the_stack_as_its_alias() {
+    // The job of the service `a_web` is named `a_web-run-` and the request ID, which is empty here. The
+    // alias leaves out the stack `a`.
     assert_eq!(plain_job().task.unwrap().networks[0].aliases, ["web-run-"]);
 }
 
@@ -70,6 +73,8 @@ fn job_has_no_label_name_or_route_that_attracts_traffic() {
     let job = plain_job();
     let all_fields = format!("{job:?}");
 
+    // `web_service` has the label `traefik.enable`, and `web` as its hostname, its alias and the host
+    // of its route.
     assert!(!all_fields.contains("traefik"), "{all_fields}");
     assert!(!all_fields.contains("\"web\""), "{all_fields}");
     assert!(job.task.unwrap().http_targets.is_empty());
@@ -80,11 +85,14 @@ fn requested_variable_replaces_that_of_the_service_and_is_no_template() {
     let request = StartRunRequest { env: vec!["A={{".into()], ..Default::default() };
     let job = request.job_spec(&web_service());
 
+    // `web_service` has `A=1` and `B={{.Node.ID}}`. `B` stays, and the braces of the new `A` are
+    // escaped.
     assert_eq!(job.container().unwrap().env, ["B={{.Node.ID}}", r#"A={{"{{"}}"#]);
 }
 
 #[test]
 fn credentials_do_not_go_to_another_registry() {
+    // `web_service` has credentials, in `pull_options`, for an image of the registry `a.example`.
     let request = StartRunRequest { image: "b.example/x".into(), ..Default::default() };
     let job = request.job_spec(&web_service());
 

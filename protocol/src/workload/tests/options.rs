@@ -46,6 +46,7 @@ fn option_with_the_value_none_is_left_out() {
 
 #[test]
 fn unsupported_or_never_due_cron_expression_is_refused() {
+    // February 30, a step of zero, a name without a time, and a field for the year.
     for cron in ["0 0 30 2 *", "*/0 * * * *", "@reboot", "0 0 0 * * * 2020"] {
         assert_refused(&SCHEDULE, cron, "needs a cron expression");
     }
@@ -70,10 +71,12 @@ fn unknown_key_is_refused_even_with_the_value_none() {
 #[test]
 fn error_names_the_option_whose_value_is_invalid() {
     assert_refused(&SCHEDULE, "{cron: '@daily', timezone: Mars}", "needs a timezone");
+    // A fraction needs its percent sign.
     assert_refused(&CANARY, "{tasks: 1, errors: 0.05}", "needs errors");
     assert_refused(&CANARY, "0", "needs tasks");
     assert_refused(&AUTOSCALE, "3-2", "needs replicas");
     assert_refused(&AUTOSCALE, "{replicas: 0-1, cpu: NaN}", "needs cpu");
+    // Without a unit, these are bytes, and below the minimum of 1M.
     assert_refused(&AUTOSCALE, "{replicas: 0-1, memory: 512}", "needs memory");
 }
 

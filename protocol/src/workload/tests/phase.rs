@@ -1,4 +1,8 @@
 //! The rollout phase, the roles of tasks, and the specs that follow from them.
+//!
+//! `updated_service` is in its update number `ITERATION`, from the stable spec named `previous` to the
+//! spec named `current`. Its stored canary phase is `Testing` or `Switched` during the trial, and
+//! `None` or `Retiring` after the promotion.
 
 use crate::{
     objects::{Service, Task},

@@ -1,4 +1,8 @@
 //! The due times of schedules, above all around the changes of daylight saving time.
+//!
+//! Times are shown for Berlin in 2027. On March 28, its clocks skip from 02:00 CET to 03:00 CEST. On
+//! October 31, they go back from 03:00 CEST to 02:00 CET, and repeat an hour. Both changes happen at
+//! 01:00 UTC.
 
 use std::iter;
 
