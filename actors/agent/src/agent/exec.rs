@@ -76,6 +76,7 @@ async fn serve(
 
     let mut inputs = manager.attach_exec(outputs);
     let Some(Ok(ExecInput { input: Some(first) })) = inputs.next().await else { return };
+    // Any first message other than the start of a command is a question about this node.
     if let Input::Start(start) = first {
         serve_command(start, inputs, &output, tasks).await;
     } else {
@@ -104,7 +105,8 @@ async fn serve_command(
         biased;
         result = &mut running => result,
         () = &mut passing => {
-            // The end of the controls makes the controller kill the command.
+            // The session has ended, and `pass_inputs` has closed the channel of the controls. The
+            // controller then kills the command.
             running.await.ok();
             return;
         }

@@ -13,8 +13,8 @@ use super::{
     usage::SharedUsage,
 };
 
-/// Answers a question, and keeps the session open until the manager has the answer and ends it. An
-/// earlier end cancels the work.
+/// Answers a question, and then waits until the manager ends the session, so that the whole answer
+/// arrives. If the session ends earlier, the work on the answer is cancelled.
 pub(super) async fn serve_question(
     question: Input,
     inputs: ManagerStream<ExecInput>,
@@ -22,6 +22,7 @@ pub(super) async fn serve_question(
     node: &NodeFacilities,
     usage: &SharedUsage,
 ) {
+    // Only the nodes of tests have no storage. They answer no questions.
     let Some(storage) = node.storage.as_deref() else { return };
 
     let (archive_sender, archive) = mpsc::channel(MESSAGES_MAX);
@@ -33,7 +34,8 @@ pub(super) async fn serve_question(
     }
 }
 
-/// Passes on the archive of a volume that this node receives. Returns when the session ends.
+/// Forwards the parts of an incoming volume archive from the session to `archive`. Returns only
+/// when the session ends, so the caller also uses this function to wait for that end.
 async fn pass_archive(mut inputs: ManagerStream<ExecInput>, archive: mpsc::Sender<ArchivePart>) {
     while let Some(Ok(message)) = inputs.next().await {
         if let Some(Input::Archive(part)) = message.input {
@@ -42,8 +44,8 @@ async fn pass_archive(mut inputs: ManagerStream<ExecInput>, archive: mpsc::Sende
     }
 }
 
-/// Sends the parts of an answer, and then a last message that tells the leader whether it is
-/// complete.
+/// Sends the answer to a question in parts. The last message is that of a command: exit code 0 if
+/// the answer is complete, or else the failure.
 async fn answer(
     question: Input,
     archive: mpsc::Receiver<ArchivePart>,

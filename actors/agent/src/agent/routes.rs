@@ -21,8 +21,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long a call that wakes services may take.
 const WAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Asks a manager to wake the sleeping services for which the proxy holds requests. A failed call
-/// needs no retry, because the status of the proxy names them again every second.
+/// Asks a manager to wake the sleeping services (scaled to zero) for which the proxy holds
+/// requests. A failed call needs no retry, because the proxy reports these services again every
+/// second.
 pub(super) async fn report_demand(manager: &dyn Manager, mut status: watch::Receiver<ProxyStatus>) {
     // Requests may have arrived before this session.
     status.mark_changed();
@@ -39,13 +40,14 @@ fn apply_http_update(http: &watch::Sender<Option<HttpTable>>, update: &mut Route
     if let Some(changes) = update.http.take() {
         http.send_modify(|table| table.get_or_insert_default().apply(changes, &update.leader_ip));
     } else if update.complete {
-        // A leader that does not know HTTP routes would never remove the earlier ones.
+        // A complete update without an HTTP part comes from a leader that does not know HTTP
+        // routes. It would never remove the routes of earlier leaders, so they are cleared here.
         http.send_replace(Some(HttpTable::default()));
     }
 }
 
-/// Writes the routes of a manager to `table`, `callers` and `http`. The last ones stay there when
-/// this future is dropped.
+/// Writes the routes that a manager sends to `table`, `callers` and `http`. These channels keep
+/// their last values when this future is dropped.
 pub(super) async fn follow_routes(
     listen: impl Fn() -> ManagerStream<RouteUpdate>,
     table: watch::Sender<RouteTable>,

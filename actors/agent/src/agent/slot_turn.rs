@@ -24,9 +24,10 @@ impl Handler<IsSlotTaken> for Agent {
     }
 }
 
-/// Waits until the slot of a task is free, so that it never starts beside a stopping task (DATA-4).
+/// Waits until the slot of a task is free, so that the task never starts while its predecessor is
+/// still stopping (DATA-4).
 pub(super) async fn await_turn(agent: Address<Agent>, task: TaskId) {
-    // An agent that restarts gives no answer, and the slot may still be taken.
+    // A restarting agent gives no answer. To be safe, the slot then counts as taken.
     let is_slot_taken = async || agent.send(IsSlotTaken(task.clone())).await.unwrap_or(true);
 
     let mut has_logged = false;

@@ -153,7 +153,8 @@ pub trait Manager: Send + Sync + 'static {
         Box::pin(stream::empty())
     }
 
-    /// Asks the leader to scale each of these services to one task if it sleeps.
+    /// Asks the leader to give one task to each of these services that is scaled to zero. The
+    /// default does nothing.
     fn wake(&self, _service_ids: Vec<String>) -> ManagerFuture<()> {
         Box::pin(async { Ok(()) })
     }

@@ -10,7 +10,7 @@ use protocol::{
     },
 };
 
-/// The published port of a target of HTTP routes.
+/// The value of `TaskPort::published` for a port that HTTP routes lead to.
 const NOT_PUBLISHED: u16 = 0;
 
 /// The keys of the targets of HTTP routes begin above all port numbers.
@@ -43,12 +43,14 @@ pub struct TaskPort {
 }
 
 impl TaskPort {
-    /// Describes a port of a process that has no own port for it yet.
+    /// Describes a port of a process. The own port, on which the process should listen, is chosen
+    /// later.
     fn new(process: &wire::ContainerSpec, port: &wire::PortConfig, published: u16) -> Self {
         let variable = variable(port);
         let target = u16::try_from(port.target_port).unwrap_or_default();
 
-        // A spec that names the variable was written for it.
+        // A process whose spec mentions the variable, such as `SWARM_PORT_80`, is taken to listen
+        // on the port in that variable.
         let mut texts = process.command.iter().chain(&process.args).chain(&process.env);
         let is_named = texts.any(|text| has_word(text, &variable));
         let listener = if is_named { TaskListener::OwnPort } else { TaskListener::Unknown };
@@ -61,8 +63,8 @@ impl TaskPort {
         self.published == NOT_PUBLISHED
     }
 
-    /// Returns a number that no other port of the task has, even if a target equals a published
-    /// port.
+    /// Returns a number that identifies this port within its task. HTTP targets are moved above all
+    /// port numbers, so that the target 80 differs from the published port 80.
     pub fn key(&self) -> u32 {
         if self.is_http() {
             HTTP_KEYS_START + u32::from(self.target)
@@ -112,7 +114,7 @@ pub fn task_ports(
     }
 
     for &target in &spec.http_targets {
-        // A target that is also published has the variable of that port.
+        // If a published port has the same target, both use the variable of the published port.
         let mut forwarded = configs.iter().filter(|config| forwarded_port(config).is_some());
         let also_published = forwarded.find(|config| config.target_port == target);
         let only_routed = wire::PortConfig { target_port: target, ..Default::default() };

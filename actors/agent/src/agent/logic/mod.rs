@@ -188,7 +188,7 @@ impl TaskTable {
         }
     }
 
-    /// Records a task that a manager has sent. Its desired state never decreases.
+    /// Records a task that a manager has sent, unless this would lower the task's desired state.
     fn update(&mut self, id: TaskId, mut task: wire::Task) {
         let status = task.status.take().unwrap_or_default();
         let task = without_bookkeeping(task);
@@ -220,8 +220,8 @@ impl TaskTable {
         }
     }
 
-    /// Marks a task for removal from this node. A task that has lost its actor gets another one for
-    /// that.
+    /// Marks a task for removal from this node. The task's actor does the removal, so a task whose
+    /// actor has failed gets a new actor.
     fn unassign(&mut self, id: &TaskId) {
         let Some(held) = self.tasks.get_mut(id).filter(|held| held.assignment.is_assigned) else {
             return;
@@ -278,7 +278,7 @@ impl TaskTable {
 
     /// Removes a task whose removal from this node has finished.
     pub(super) fn remove(&mut self, id: &TaskId) {
-        // The entry in `stopping` is found through the task's record, so it goes first.
+        // `update_stopping` needs the task's record, so it runs before the record is removed.
         self.unfinished.remove(id);
         self.update_stopping(id);
 

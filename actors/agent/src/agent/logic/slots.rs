@@ -5,8 +5,8 @@ use protocol::{id::TaskId, wire::TaskState};
 use super::TaskTable;
 use crate::agent::Assignment;
 
-/// A task that should stop and has not ended. The order of the fields keeps those of a slot
-/// together.
+/// A task that should stop and has not ended. The order of the fields sorts the tasks of a slot
+/// next to each other.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct StoppingTask {
     service_name: String,
@@ -18,6 +18,8 @@ impl TaskTable {
     /// Adds a task to `stopping` once it should stop, and removes it once it has ended.
     pub(super) fn update_stopping(&mut self, id: &TaskId) {
         let Some(Assignment { task, is_assigned, .. }) = self.assignment(id) else { return };
+        // Slots are identified by the name of the service, so a task without that name is in no
+        // slot.
         let Some(service) = &task.service_annotations else { return };
         let should_stop = !is_assigned || task.desired_state() >= TaskState::Shutdown;
         if !should_stop || service.name.is_empty() {
@@ -33,8 +35,8 @@ impl TaskTable {
         }
     }
 
-    /// Whether another task in the slot of this one has started and has yet to stop. The agent
-    /// checks this itself, because managers do not wait for a task on a node that was down.
+    /// Whether another task in the same slot as the task `id` has started and has yet to stop. The
+    /// agent checks this itself, because managers do not wait for a task on a node that was down.
     pub(in crate::agent) fn is_slot_taken(&self, id: &TaskId) -> bool {
         let Some(Assignment { task, .. }) = self.assignment(id) else { return false };
         let Some(service) = &task.service_annotations else { return false };
@@ -53,6 +55,7 @@ impl TaskTable {
         service_name: &str,
         slot: u64,
     ) -> impl Iterator<Item = &StoppingTask> {
+        // The empty ID sorts before all tasks of the slot.
         let start =
             StoppingTask { service_name: service_name.to_owned(), slot, id: TaskId::default() };
         self.stopping

@@ -48,7 +48,8 @@ struct MeasuredTask {
 }
 
 impl MeasuredTask {
-    /// Takes the next reading of the task, `elapsed` after the previous one.
+    /// Turns a reading of the task's counters into a sample. `elapsed` is the time since the
+    /// previous reading.
     fn record(&mut self, reading: UsageReading, elapsed: Duration) {
         let cpus = reading.cpu_time.saturating_sub(self.cpu_time).div_duration_f64(elapsed);
         let nano_cpus = (cpus * 1e9) as u64;
@@ -60,7 +61,8 @@ impl MeasuredTask {
     }
 
     /// Returns the average processor use for the autoscaler, or `None` while the task is starting.
-    /// The oldest samples never count, because in a new task they are those of the start.
+    /// The oldest `STARTUP_SAMPLES`, at the end of `recent`, never count: in a new task they
+    /// measure the start, and not the usual load.
     fn settled_nano_cpus(&self) -> Option<u64> {
         let count = self.recent.len().saturating_sub(STARTUP_SAMPLES);
         let sum = self.recent[..count].iter().copied().fold(0, u64::saturating_add);
@@ -91,6 +93,7 @@ impl UsageHistory {
                     task.record(reading, elapsed);
                     task
                 }
+                // The first reading of a task gives no sample, because a rate needs two readings.
                 None => MeasuredTask {
                     service_id,
                     cpu_time: reading.cpu_time,
@@ -120,7 +123,8 @@ impl UsageHistory {
         parts.chain([sum]).collect()
     }
 
-    /// Returns one message with the latest samples of some tasks, and the averages that they have.
+    /// Returns one message for the leader with these samples by task ID. It adds the average
+    /// processor use of each task that is past its start.
     fn report_part(&self, samples: &[(String, UsageSample)]) -> NodeUsage {
         let mut part = NodeUsage::default();
         for (id, sample) in samples {

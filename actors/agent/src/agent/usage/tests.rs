@@ -47,12 +47,14 @@ fn average_leaves_out_the_start_of_a_task() {
         Some(nano_cpus as f64 / 1e9)
     };
 
-    // The start takes nine seconds of processor time, which never count.
+    // The first reading and the six `STARTUP_SAMPLES` give no average. Their nine seconds of
+    // processor time never count.
     for total_cpu_seconds in [0, 9, 9, 9, 9, 9, 9] {
         assert_eq!(average_after_reading(total_cpu_seconds), None);
     }
 
-    // A burst of six more seconds is spread over up to six samples, and then leaves the average.
+    // The total jumps from 9 to 15 seconds and stays there. These 6 seconds are divided by 1, 2, …
+    // up to the six `AVERAGED_SAMPLES`, and then leave the average.
     for expected_cpus in [6.0, 3.0, 2.0, 1.5, 1.2, 1.0, 0.0] {
         assert_eq!(average_after_reading(15), Some(expected_cpus));
     }

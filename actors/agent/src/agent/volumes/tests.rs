@@ -172,7 +172,7 @@ impl NodeStorage for UnreliableStorage {
         _: mpsc::Receiver<swarm::ArchivePart>,
         _: mpsc::Sender<swarm::ExecOutput>,
     ) -> StorageFuture<()> {
-        unreachable!("it has no local volumes")
+        unreachable!("a removed node transfers no local volumes")
     }
 
     fn list_local(
