@@ -9,8 +9,9 @@ use protocol::{
     wire::{node_status::State, service_spec::Mode},
 };
 
-/// Whether a task is a singleton, which only the report of its node can end. A change of the
-/// setting replaces no task, so the current spec of the service counts.
+/// Whether a task is a singleton, and so counts as live until its node reports its end. The setting
+/// is read from the service if that exists: a change replaces no task, so the task's own spec may
+/// have an old value.
 pub fn is_singleton(view: &View, task: &Task) -> bool {
     let current = view.service(&task.service_id).and_then(|service| service.task_spec());
     current.unwrap_or(&task.spec).is_singleton() && !injected_bug!(LostSingletonReplaced)
@@ -29,7 +30,8 @@ pub fn awaited<'v>(view: &'v View, task: &Task) -> Option<&'v Arc<Task>> {
         return None;
     }
 
-    // After scaling, a single replica can have any slot.
+    // After scaling, the only replica can have any slot number, so it waits for the tasks of all
+    // slots.
     let has_one_replica =
         matches!(service.spec.mode, Some(Mode::Replicated(mode)) if mode.replicas == 1);
     let slots = if has_one_replica { 0..=u64::MAX } else { task.slot..=task.slot };
@@ -46,7 +48,7 @@ fn services_named(view: &View, name: &str) -> impl Iterator<Item = ServiceId> {
     let all_ids =
         iter::successors(view.service_after(None), move |last| view.service_after(Some(last)));
 
-    // Only its tasks still have the name of a removed service.
+    // The name is read from a task, because a removed service is no longer in the store.
     all_ids.filter(move |id| {
         let first_task = view.tasks_of_service(id).next();
         first_task.is_some_and(|task| task.service_annotations.name == name)

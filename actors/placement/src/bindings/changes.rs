@@ -1,4 +1,7 @@
 //! How the bindings change when a task gets a node.
+//!
+//! A *user* of a volume is a slot or a job that mounts it. The *main copy* of a volume is the copy
+//! to which new users go; its binding is stored under the user name `MAIN`.
 
 use actors_state::store::{Error, Transaction, View};
 use protocol::{
@@ -40,12 +43,15 @@ impl BindingChange {
             None => {}
             Some(before) if before.node_id == binding.node_id => {
                 binding.left_node_ids = before.left_node_ids;
-                // Only the rejection of the first task on a node may undo the binding.
+                // If the node rejects the task in `task_id`, the binding is undone. An earlier task
+                // may have written data on this node, so a later task is not recorded.
                 if before.task_id != binding.task_id {
                     binding.task_id.clear();
                 }
             }
             Some(before) => {
+                // The user changes its node. The old node joins the list of nodes with data left
+                // behind, and the new node is taken off that list.
                 if !has_never_left(task, &before) {
                     left = Some(before.node_id);
                 }
@@ -74,8 +80,9 @@ impl BindingChange {
     }
 }
 
-/// Whether a task has kept running on its node while its binding moved away with a replacement.
-/// That replacement was given up, so no data stays behind when the binding returns to the task.
+/// Whether a task has kept running on its node while its binding moved to the node of a replacement
+/// task. The binding returns only if the replacement was given up, so the replacement's node does
+/// not count as having data.
 fn has_never_left(task: &Task, binding: &VolumeBinding) -> bool {
     let has_run = task.running_since != 0;
     has_run && binding.left_node_ids.last().is_some_and(|left| left == task.node_id.as_str())
@@ -91,7 +98,9 @@ pub fn changes(view: &View, task: &Task) -> Vec<BindingChange> {
         let before = previous_binding(view, task, &user, volume);
         let main = binding(view, name, MAIN);
 
-        // The first user decides where the main copy is.
+        // The main binding is set to the task's node if the volume has no main copy yet, if the
+        // main copy is there already, or if the user comes from the main copy and nothing keeps
+        // that copy on its old node.
         let binds_main = main.as_ref().is_none_or(|main| {
             let runs_at_main = main.node_id == task.node_id.as_str();
             let was_at_main = before.as_ref().is_some_and(|before| before.node_id == main.node_id);
@@ -110,8 +119,8 @@ pub fn changes(view: &View, task: &Task) -> Vec<BindingChange> {
     changes
 }
 
-/// Returns where the data of a user has been until now: at its own binding, or else at the main
-/// copy that it follows.
+/// Returns where the data of a user has been until now: the user's own binding, or else the binding
+/// of the main copy, if the user shares that copy.
 fn previous_binding(
     view: &View,
     task: &Task,
@@ -124,19 +133,22 @@ fn previous_binding(
     main.left_node_ids.clear();
 
     match own {
-        // A job has no data of its own, so it leaves none when it joins the other users.
+        // A job only works on the data of other users. Its old node is ignored, so that its move to
+        // the main copy does not count as leaving data behind.
         Some(own) if user.is_job() && own.node_id != main.node_id => Some(main),
         Some(own) => Some(own),
         None => Some(main),
     }
 }
 
-/// Whether the main copy of a volume stays on a node when one of its users leaves that node.
+/// Whether the main copy of a volume stays on a node when the user `leaving` moves to another node.
+/// The copy stays for any other service that must wait for this node or keeps running there.
 fn is_main_kept(view: &View, leaving: &VolumeUser, volume: &str, node_id: &str) -> bool {
     let node_keeps_tasks = view.node(&node_id.into()).is_some_and(|node| {
         node.status.state() != State::Down && node.spec.availability() != Availability::Drain
     });
-    // A job does not take the main copy from a node that works.
+    // A job only works on the data of other users, so it never moves the main copy off a usable
+    // node.
     if node_keeps_tasks && leaving.is_job() {
         return true;
     }
@@ -150,7 +162,8 @@ fn is_main_kept(view: &View, leaving: &VolumeUser, volume: &str, node_id: &str) 
 }
 
 /// Returns the changes that undo the bindings of a task which its node has refused. [`binding`]
-/// hides such bindings only while the task exists, so these must be written before it is deleted.
+/// ignores such bindings only while the task exists, so the changes must be written before the task
+/// is deleted.
 pub fn reversals(view: &View, task: &Task) -> Vec<BindingChange> {
     if !was_refused(task) {
         return Vec::new();
@@ -166,6 +179,7 @@ pub fn reversals(view: &View, task: &Task) -> Vec<BindingChange> {
                 reversals.push(BindingChange {
                     volume: volume.name.clone(),
                     user: user_name.to_owned(),
+                    // The default names no node, which removes the stored binding.
                     binding: effective.unwrap_or_default(),
                     left: None,
                 });

@@ -1,4 +1,9 @@
 //! Which node the volumes of a pending task ask for.
+//!
+//! A *user* of a volume is a slot or a job that mounts it, and a *home* is a node with its data.
+//! The *main copy* is the copy to which new users go: they *follow* it. Before the first use of a
+//! volume, a *search* asks all nodes for existing copies and stores the answers in a
+//! `VolumeRecord`.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 
@@ -43,7 +48,8 @@ pub struct VolumeHome {
     pub node_id: String,
 }
 
-/// Returns where the volumes of a task let it run.
+/// Returns where the volumes of a task let it run. A task that must stay with its data requires the
+/// node with that data. Any other task, and a task without data so far, only gets preferences.
 pub fn claim(view: &View, task: &Task) -> Claim {
     let Some(user) = VolumeUser::of(view, task) else { return Claim::Prefer(Vec::new()) };
 
@@ -79,7 +85,8 @@ struct RankedHomes {
 }
 
 impl RankedHomes {
-    /// Adds the nodes that have one volume. Breaks with the claim if the task has to wait.
+    /// Ranks the nodes with a copy of `volume`, by the user's own binding and the main binding.
+    /// Breaks with the claim if the task has to wait.
     fn add(
         &mut self,
         view: &View,
@@ -120,7 +127,8 @@ impl RankedHomes {
         record: VolumeRecord,
     ) -> ControlFlow<Claim> {
         let name = &volume.name;
-        // A task that does not follow an existing main copy gets separate data.
+        // No old copy is wanted if an admin has released the volume. Nor is one wanted if a main
+        // copy exists: this task does not follow it, and so gets separate data.
         let starts_empty = record.is_released || binding(view, name, MAIN).is_some();
         if starts_empty {
             return Continue(());
@@ -132,11 +140,14 @@ impl RankedHomes {
             return Break(Claim::Search);
         }
 
+        // If the right copy is unclear, a task that requires its data waits for an operator. For
+        // other tasks the copies are only fallbacks.
         let rank = match doubt(view, name, &record) {
             Some(doubt) if user.is_required => return Break(Claim::Wait(doubt)),
             Some(_) => &mut self.fallbacks,
             None => &mut self.shared,
         };
+        // A task is not drawn to a copy that a container outside the cluster is using.
         let is_used_outside = !record.outside_container.is_empty();
         if volume.follows_main && !is_used_outside {
             let home = |node_id| VolumeHome { volume: name.clone(), node_id };
@@ -146,8 +157,8 @@ impl RankedHomes {
     }
 }
 
-/// Requires the node that has all volumes of a task. If they are on different nodes, the task waits
-/// until an operator has moved them together.
+/// Requires the node that has all volumes of a task. If the volumes are on different nodes, the
+/// task waits until an operator has moved them together.
 fn require_one_node(view: &View, first: &VolumeHome, others: &[VolumeHome]) -> Claim {
     let Some(stray) = others.iter().find(|home| home.node_id != first.node_id) else {
         return Claim::Require(first.clone());
@@ -163,14 +174,16 @@ fn require_one_node(view: &View, first: &VolumeHome, others: &[VolumeHome]) -> C
     ))
 }
 
-/// Returns the main copy of any volume of the task's Compose project. New volumes begin beside it,
-/// because a later service may mount several of them.
+/// Returns the node with the main copy of any volume of the task's Compose project. New volumes are
+/// created on the same node, because a later service may mount several volumes of the project.
 fn home_of_project(view: &View, task: &Task) -> Option<VolumeHome> {
     let stack = task.spec.instructions().volume_sharing_stack()?;
+    // Replicas that only have volumes of their own share nothing, and may spread over the nodes.
     if task.spec.binding_mounts().all(|mount| mount.is_per_slot()) {
         return None;
     }
 
+    // The volumes of the project `shop` have names such as `shop_data`.
     let of_project = view.states::<VolumeBinding>(&format!("{stack}_")).take(SHARERS_MAX);
     // The key of a main binding is `VOLUME/`, without a user.
     let mut volumes = of_project.filter_map(|(key, _)| key.strip_suffix('/'));
@@ -246,7 +259,8 @@ fn node_names(view: &View, ids: &[String]) -> String {
     Vec::from_iter(ids.iter().map(|id| view.node_name(id))).join(", ")
 }
 
-/// Returns the commands with which an operator ends the wait for the node of a volume.
+/// Returns the advice for a task that waits for the node with its volume: the commands with which
+/// an operator moves the data or gives it up.
 pub fn ways_out(view: &View, VolumeHome { volume, node_id }: &VolumeHome) -> String {
     let node = view.node_name(node_id);
     format!(

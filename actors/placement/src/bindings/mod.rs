@@ -1,5 +1,9 @@
 //! Bindings keep slots with the data of their local volumes. See
 //! `docs/internals/design/local-volumes.md`.
+//!
+//! A *user* of a volume is a slot or a job that mounts it, and its binding names the node with its
+//! data. Several nodes can have a volume of the same name. The *main copy* is the one to which new
+//! users go, and has a binding of its own.
 
 mod changes;
 mod claim;
@@ -18,26 +22,28 @@ pub use self::{
     user::{UsedVolume, VolumeUser},
 };
 
-/// The user of the binding that says where new users of a volume go.
+/// The user name under which the binding of the main copy is stored.
 pub const MAIN: &str = "";
 
 /// How many other users of a volume a decision considers.
 const SHARERS_MAX: usize = 256;
 
-/// The key of a binding.
+/// Returns the key of a binding in the store: `data/db.1` for a slot, or `data/` for the main copy.
 pub fn key(volume: &str, user: &str) -> String {
     format!("{volume}/{user}")
 }
 
-/// The record of a volume, which is empty until the nodes were asked.
+/// Returns what the nodes have answered when they were asked whether they have a volume. The record
+/// is empty before that search.
 pub fn record(view: &View, volume: &str) -> VolumeRecord {
     view.state(volume).unwrap_or_default()
 }
 
 /// Returns the binding that holds for a user of a volume.
 ///
-/// A node that has refused the user's only task there has no data, and perhaps can never run such a
-/// task. The node before it then counts again; without one, the user has no binding.
+/// If the bound node has refused the only task that the user had there, the node has no data and
+/// perhaps can never run such a task. The user is then bound to its previous node again, or has no
+/// binding if there is no previous node.
 pub fn binding(view: &View, volume: &str, user: &str) -> Option<VolumeBinding> {
     let mut binding: VolumeBinding = view.state(&key(volume, user))?;
 
@@ -49,26 +55,28 @@ pub fn binding(view: &View, volume: &str, user: &str) -> Option<VolumeBinding> {
     Some(binding)
 }
 
-/// Whether the node of a task has rejected it before it ever ran. An eviction has the same state,
-/// but is the decision of a manager.
+/// Whether a task was rejected by its node before it ever ran. An evicted task is also REJECTED,
+/// but by a manager, so it does not count.
 fn was_refused(task: &Task) -> bool {
     task.status.state == TaskState::REJECTED
         && task.running_since == 0
         && task.reason() != Some(StatusReason::Evicted)
 }
 
-/// All bindings of a volume by their users, the main one first.
+/// Returns all bindings of a volume, each with the name of its user. The main binding comes first.
 pub fn of_volume<'v>(
     view: &'v View,
     volume: &'v str,
 ) -> impl Iterator<Item = (&'v str, VolumeBinding)> {
+    // The main key, `VOLUME/`, is the prefix of every `VOLUME/USER`.
     view.states::<VolumeBinding>(&key(volume, MAIN)).filter_map(move |(key, _)| {
         let (_volume, user) = key.split_once('/')?;
         Some((user, binding(view, volume, user)?))
     })
 }
 
-/// The users of a volume on a node whose services still mount it.
+/// Returns the users that are bound to a node for a volume. Bindings outlive specs and services, so
+/// users that no longer mount the volume are left out.
 pub fn users_on<'v>(
     view: &'v View,
     volume: &'v str,
@@ -80,8 +88,8 @@ pub fn users_on<'v>(
         .filter(move |user| user.mounts(volume))
 }
 
-/// Returns the constraints of all known users of the volumes that a user shares. The others can
-/// follow the user only to a node that satisfies them.
+/// Returns the placement constraints of all known users of the volumes that `user` shares. The
+/// other users can join `user` only on a node that satisfies their constraints.
 pub fn shared_constraints(view: &View, user: &VolumeUser) -> Vec<String> {
     let mut constraints = Vec::new();
     for volume in user.volumes.iter().filter(|volume| volume.follows_main) {

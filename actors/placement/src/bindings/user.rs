@@ -1,4 +1,8 @@
 //! Which volumes a slot or a job uses, and how much it needs them.
+//!
+//! Such a slot or job is a *user* of the volumes. Several nodes can have a volume of the same name:
+//! a user either *follows* the *main copy*, which it shares with other users, or gets separate
+//! data.
 
 use std::sync::Arc;
 
@@ -16,7 +20,7 @@ use super::record;
 /// The slot that gets the main copy of a volume which the replicas of a service do not share.
 const FIRST_SLOT: u64 = 1;
 
-/// The slot that is assumed for a job, whose name as a user has no slot number.
+/// The slot that is assumed for a job, because the user name of a job contains no slot number.
 const JOB_SLOT: u64 = 0;
 
 /// A slot of a replicated service, or a whole job, that has local volumes.
@@ -40,9 +44,9 @@ pub struct UsedVolume {
 }
 
 impl VolumeUser {
-    /// The user that a task belongs to, with the volumes of that task.
+    /// Returns the user that a task belongs to, with the volumes in the task's own spec.
     pub fn of(view: &View, task: &Task) -> Option<Self> {
-        // Most tasks have no such mounts, and this saves them the lookup of their service.
+        // Most tasks mount no local volume, so this check comes before the lookup of the service.
         if !has_binding_mounts(&task.spec) {
             return None;
         }
@@ -56,8 +60,9 @@ impl VolumeUser {
         Self::new(view, service, service.task_spec()?, service.spec.annotations.as_ref()?, slot)
     }
 
-    /// Returns the user with this name, if its service exists. The slot need not exist, because one
-    /// that scaling has removed may return.
+    /// Returns the user with a name such as `db.2` (a slot) or `backup` (a job), if its service
+    /// exists. The slot need not exist, because a service that was scaled down may be scaled up
+    /// again.
     pub fn named(view: &View, name: &str) -> Option<Self> {
         let (service_name, slot) = match name.rsplit_once('.') {
             Some((service_name, slot)) => (service_name, slot.parse().ok()?),
@@ -89,7 +94,8 @@ impl VolumeUser {
             return None;
         }
 
-        // A change of `sticky` replaces no task, so the current spec of the service counts.
+        // `sticky` is read from the service and not from `spec`: a change of the setting replaces
+        // no task, so the spec of a task may have an old value.
         let is_required = match service.task_spec()?.sticky() {
             Sticky::Require => true,
             Sticky::Prefer => false,
@@ -123,6 +129,7 @@ impl VolumeUser {
     }
 }
 
+/// Whether a spec mounts a local volume that ties its slot to a node. Bind mounts are not meant.
 fn has_binding_mounts(spec: &TaskSpec) -> bool {
     spec.binding_mounts().next().is_some()
 }
@@ -146,15 +153,20 @@ fn local_volumes(
         task_slot: slot.to_string(),
         ..Context::default()
     };
-    // Further replicas get separate data under the same name, unless they are told to share it.
+    // Each replica but the first gets separate data under the same volume name, unless the spec
+    // tells the replicas to share their volumes.
     let gets_separate_data = has_several_replicas(service)
         && slot != FIRST_SLOT
         && spec.instructions().volume_sharing_stack().is_none();
 
     let mut volumes = Vec::new();
     for mount in spec.binding_mounts() {
+        // An invalid template or name needs no binding, nor does a remote volume, such as one on
+        // NFS.
         let Ok(name) = expand(&mount.source, &context) else { continue };
         if is_name(&name) && !record(view, &name).is_remote {
+            // A volume such as `db-{{.Task.Slot}}` belongs to one slot, whose copy is the main
+            // copy.
             let follows_main = !gets_separate_data || mount.is_per_slot();
             volumes.push(UsedVolume { name, follows_main });
         }
@@ -162,8 +174,9 @@ fn local_volumes(
     volumes
 }
 
-/// Whether the default of the cluster makes tasks wait for their data. The default leaves out
-/// services whose replicas all mount the same names, and so have no volume of their own.
+/// Whether the cluster setting `require_volumes` makes the tasks of a service wait for the node
+/// with their data. The setting does not apply to several replicas that all mount the same volume
+/// names, because no such replica has a volume of its own.
 fn is_required_by_cluster(view: &View, service: &Service, spec: &TaskSpec) -> bool {
     let require_volumes = view.default_cluster().and_then(|cluster| cluster.spec.require_volumes);
     if require_volumes != Some(true) {
@@ -207,6 +220,7 @@ mod tests {
         let user = VolumeUser::named(&store_with_database(), "db.2").unwrap();
 
         let names = Vec::from_iter(user.volumes.iter().map(|volume| &volume.name));
+        // The service mounts `all` and `{{.Service.Name}}-{{.Task.Slot}}`.
         assert_eq!(names, ["all", "db-2"]);
     }
 
@@ -222,6 +236,7 @@ mod tests {
     #[test]
     fn invalid_slot_or_unknown_service_names_no_user() {
         let store = store_with_database();
+        // A valid name is `SERVICE.SLOT`, and `db` is the only service.
         for name in ["", ".", "db.x", "db.-1", "web.1"] {
             assert!(VolumeUser::named(&store, name).is_none(), "{name}");
         }

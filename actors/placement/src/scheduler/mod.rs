@@ -131,8 +131,8 @@ impl Scheduler {
         });
     }
 
-    /// Starts a prepared transaction. One that is too large is split in two, and the tasks of
-    /// refused decisions are evaluated again.
+    /// Starts a prepared transaction. A transaction that is too large is split in two, and the
+    /// tasks of refused decisions are evaluated again.
     fn write(&mut self, ctx: &mut Context<Self>, next: PreparedWrite) {
         let PreparedWrite { decisions, results, basis, followed, bytes } = next;
         let decide = {

@@ -63,8 +63,8 @@ impl AddressPool {
 /// Where automatic subnets come from.
 pub(crate) struct SubnetSources {
     pools: Vec<AddressPool>,
-    /// The addresses that nodes have routes to. A network there would hide them from its
-    /// containers.
+    /// The addresses that nodes have routes to. The containers of a network that overlaps these
+    /// addresses could not reach them.
     routed: RangeSet,
     /// The part of `routed` whose routes each stand for one network, and not for a range of many.
     narrowly_routed: RangeSet,
@@ -87,7 +87,8 @@ impl SubnetSources {
     }
 }
 
-/// Returns the subnets to which nodes report routes. Those that cannot be parsed are skipped.
+/// Returns the subnets to which nodes have routes. Each node lists them in a label, such as
+/// `10.0.0.0/16,192.168.1.0/24`. Invalid entries are skipped.
 fn routes_of_nodes(view: &View) -> impl Iterator<Item = IpNet> {
     let engines = view.nodes().filter_map(|node| node.description.as_ref()?.engine.as_ref());
     let lists = engines.filter_map(|engine| engine.labels.get(SUBNETS_LABEL));
@@ -179,7 +180,9 @@ impl Subnets {
         let others = rest.iter().skip(1).chain(before).chain(rest.first());
         let all = behind.into_iter().chain(others.map(|pool| (*pool, 0)));
 
-        // A route to a whole private range can cover every pool, so each attempt avoids less.
+        // The subnet should avoid all routes of nodes. But a wide route such as 10.0.0.0/8 can
+        // cover every pool, so the second attempt avoids only narrow routes, and the third avoids
+        // none.
         let free_outside = |avoided: &RangeSet| {
             all.clone().find_map(|(pool, from)| self.free(pool, from, avoided))
         };

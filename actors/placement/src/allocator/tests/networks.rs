@@ -256,7 +256,8 @@ fn an_allocated_network_does_not_change() {
     assert_eq!(rig.network("a"), before);
 }
 
-/// Returns the subnet and the gateway that a network gets from a pool while a node reports routes.
+/// Returns `SUBNET GATEWAY` of a network that gets a /24 from `pool`, while a node reports the
+/// comma-separated `routes`.
 fn subnet_beside_routes(pool: &str, routes: &str) -> String {
     let mut node = wire::Node { id: "n".to_owned(), ..Default::default() };
     let engine = node.description.get_or_insert_default().engine.get_or_insert_default();
@@ -268,24 +269,28 @@ fn subnet_beside_routes(pool: &str, routes: &str) -> String {
 
 #[test]
 fn automatic_subnet_avoids_every_valid_route_of_a_node() {
+    // The first two /24 subnets of the pool overlap a route, and `x` is invalid.
     let subnet = subnet_beside_routes("10.0.0.0/8", "10.0.0.7/32,x,10.0.1.0/24");
     assert_eq!(subnet, "10.0.2.0/24 10.0.2.1");
 }
 
 #[test]
 fn automatic_subnet_avoids_a_wide_route_that_leaves_room() {
+    // The route ends at 10.15.255.255. The result is the next /24 of the pool, and its gateway.
     let subnet = subnet_beside_routes("10.0.0.0/8", "10.0.0.0/12");
     assert_eq!(subnet, "10.16.0.0/24 10.16.0.1");
 }
 
 #[test]
 fn automatic_subnet_avoids_only_narrow_routes_if_a_wide_one_covers_the_pool() {
+    // A route is narrow from /16 on (`NARROW_PREFIX`), so only 10.0.0.0/16 is avoided.
     let subnet = subnet_beside_routes("10.0.0.0/8", "10.0.0.0/8,10.0.0.0/16");
     assert_eq!(subnet, "10.1.0.0/24 10.1.0.1");
 }
 
 #[test]
 fn automatic_subnet_ignores_a_narrow_route_that_covers_the_pool() {
+    // The whole /20 pool lies within the /16 route. An overlapping subnet is better than none.
     let subnet = subnet_beside_routes("10.0.0.0/20", "10.0.0.0/16");
     assert_eq!(subnet, "10.0.0.0/24 10.0.0.1");
 }

@@ -1,4 +1,8 @@
 //! Places the tasks with local volumes, and the singletons.
+//!
+//! These *bound* tasks are placed one by one, because their node depends on their slot. `kind` is
+//! the class of all tasks with the same requirements, and `steps` is the work that the current pass
+//! of the scheduler may still do.
 
 use std::{sync::Arc, time::Instant};
 
@@ -66,8 +70,10 @@ impl SchedulerState {
         }
 
         let preferred = match claim(&self.view, task) {
-            // A search is short, and the updater would take any reason for a lack of room.
+            // The nodes are being asked for the volume, which is quick. The task gets no reason,
+            // because the updater reads any reason on a pending task as "no node has room".
             Claim::Search if self.needs_searches => return BoundPlacement::WaitSilently,
+            // This state only computes a plan, for which the nodes are never asked.
             Claim::Search => Vec::new(),
             Claim::Wait(reason) => return BoundPlacement::Wait(reason.into()),
             Claim::Require(home) => return self.place_required(kind, &home),
@@ -80,6 +86,7 @@ impl SchedulerState {
                 Err(failed) if self.fits_soon(task, &node.id, failed, steps) => {
                     return BoundPlacement::Wait(self.describe_unfit(&node, failed).into());
                 }
+                // The node is only preferred, so the task does not wait for it indefinitely.
                 Err(_) => {}
             }
         }
@@ -98,8 +105,9 @@ impl SchedulerState {
         }
     }
 
-    /// Returns the last node of a slot that keeps the volumes of its image. These volumes have no
-    /// bindings, because managers do not know whether the image declares any.
+    /// Returns the node on which the task's slot last ran, if the task reuses the volumes that its
+    /// image declares with `VOLUME`. Such volumes have no bindings, because managers do not know
+    /// whether an image declares any.
     fn node_of_image_volumes(&self, task: &Task) -> Option<DataNode<'_>> {
         if !task.spec.instructions().keeps_image_volumes() {
             return None;
@@ -108,6 +116,7 @@ impl SchedulerState {
         let in_slot = self.view.tasks_in_slot(&task.service_id, task.slot);
         let have_run = in_slot.filter(|earlier| earlier.running_since != 0);
         let last = have_run.max_by_key(|earlier| earlier.created_index)?;
+        // The slot is being moved off that node on purpose.
         if last.must_move {
             return None;
         }
@@ -138,8 +147,8 @@ impl SchedulerState {
         }
     }
 
-    /// Whether a node that has failed a filter is worth a wait: it is only reconnecting, or has
-    /// room once the tasks that are leaving it have ended.
+    /// Whether a task should wait for a node that has failed a filter: the node is only
+    /// reconnecting, or has room once its leaving tasks have ended.
     fn fits_soon(&self, task: &Task, node_id: &NodeId, failed: Filter, steps: &mut usize) -> bool {
         let Some(node) = self.view.node(node_id) else { return false };
         if failed == Filter::Ready {
@@ -154,7 +163,8 @@ impl SchedulerState {
             let is_predecessor = other.service_id == task.service_id && other.slot == task.slot;
             is_predecessor || !is_active(other)
         };
-        // `first_on` does not check cluster volumes, which only a task that has some can free.
+        // `first_on` below does not check cluster volumes. If the task lacks a cluster volume,
+        // waiting helps only if a leaving task holds cluster volumes.
         let may_free_what_lacks =
             |other: &Task| failed != Filter::Volumes || !other.volumes.is_empty();
 
@@ -162,7 +172,8 @@ impl SchedulerState {
             && Filter::first_on(&self.view, node, &[task], is_leaving).is_none()
     }
 
-    /// Says for the status of a task where its data is, and why that node cannot run it.
+    /// Returns the status text that says which node has the data of a task, and why that node
+    /// cannot run the task.
     fn describe_unfit(&self, data: &DataNode<'_>, failed: Filter) -> String {
         let why = match self.view.node(&data.id) {
             None => "was removed",
@@ -177,8 +188,8 @@ impl SchedulerState {
         }
     }
 
-    /// Places a task without its data on the best node. It prefers the nodes to which the other
-    /// users of its volumes can follow.
+    /// Places a task that has no data yet, or cannot run where its data is. Prefers the nodes that
+    /// also satisfy the constraints of the other services which mount the task's volumes.
     fn place_anywhere(
         &mut self,
         task: &Task,
@@ -197,6 +208,7 @@ impl SchedulerState {
             Some(chosen) => BoundPlacement::Assign(chosen),
             None => {
                 let reason = Reason::new(&candidates.failed(), &kind.requirements.image);
+                // A reason that the task's status already gives is not written again.
                 if reason.is_known_from(&task.status.err) {
                     BoundPlacement::WaitSilently
                 } else {
@@ -205,13 +217,15 @@ impl SchedulerState {
             }
         };
 
+        // The queue was only borrowed for its candidates, so it needs no further evaluation.
         let is_due = false;
         self.queue.put_back(kind.clone(), class_queue, is_due);
         placement
     }
 
-    /// Brings the candidates of a class up to date, and returns the number of steps that this took.
-    /// There is no limit, because a task of the bound queue is decided within one pass.
+    /// Brings the candidate nodes of a class up to date, and returns the number of steps that this
+    /// took. The steps are unlimited, because the decision about a bound task cannot continue in a
+    /// later pass.
     fn evaluate_all(
         &self,
         candidates: &mut Candidates,

@@ -17,8 +17,8 @@ pub(super) fn is_placed_alone(task: &Task) -> bool {
         || task.spec.instructions().keeps_image_volumes()
 }
 
-/// The position of a task in the queue. The first slot comes first, so that no other replica takes
-/// its room at the main copy of a volume.
+/// The position of a task in the queue. Slot 1 comes first: it needs the node with the existing
+/// data of a volume, and other replicas must not fill that node before.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct SlotTurn {
     slot: u64,

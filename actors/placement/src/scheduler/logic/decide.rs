@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{pull::predecessor, spec::is_dirty};
 
-/// The steps that reading the bindings of a task counts as.
+/// How many steps of a pass it costs to read the bindings of one task.
 const BOUND_STEPS: usize = 8;
 
 /// What one pass may still do.
@@ -101,7 +101,8 @@ impl SchedulerState {
             }
         }
 
-        // Tasks that need a certain node come first, but leave half of the steps to the classes.
+        // Singletons and tasks with local volumes come first, because they may need a certain node.
+        // They leave half of the steps to the other tasks.
         while !slice.is_over()
             && slice.steps >= steps / 2
             && let Some(task) = self.queue.bound.next()
@@ -109,6 +110,8 @@ impl SchedulerState {
             self.decide_bound(task, &mut slice);
         }
 
+        // The other tasks must not take the room that is kept for successors of tasks with local
+        // volumes.
         self.reserve_vacated();
         while !slice.is_over()
             && let Some((kind, mut line)) = self.queue.next_class()
@@ -149,6 +152,7 @@ impl SchedulerState {
             if self.in_flight.contains_key(&task.id) {
                 continue;
             }
+            // A task without a node is here to take the room of its predecessor.
             let is_substitute = task.node_id.is_empty();
             if is_substitute && !self.may_substitute(&task, &node.id) {
                 continue;
@@ -204,13 +208,14 @@ impl SchedulerState {
         }
     }
 
-    /// Assigns a task of the bound queue, or gives it the reason for its wait.
+    /// Assigns a singleton or a task with local volumes to a node, or records why the task waits.
     fn decide_bound(&mut self, task: Arc<Task>, slice: &mut PassBudget) {
         slice.steps = slice.steps.saturating_sub(BOUND_STEPS);
         let kind = self.queue.kind(&task);
         let placement = self.place_bound(&task, &kind, slice.now, &mut slice.steps);
 
-        // The bindings of a task are unknown without its service, so it must not get a node.
+        // Bindings are found through the service. Without it, the task could start away from its
+        // data, so the task gets no node.
         let is_service_removed =
             !task.service_id.is_empty() && self.view.service(&task.service_id).is_none();
         if is_service_removed {

@@ -106,7 +106,7 @@ pub(crate) fn results(decisions: &[SchedulingDecision], now: Timestamp) -> Vec<A
 }
 
 /// Writes the results of all decisions that are still valid. Returns the positions of the others.
-/// `basis` is the view on which they were made.
+/// `basis` is the view on which the decisions were made.
 pub(crate) fn write(
     tx: &mut Transaction,
     basis: &View,
@@ -120,6 +120,8 @@ pub(crate) fn write(
             continue;
         }
 
+        // A singleton or a task with local volumes is checked again, and its bindings are written
+        // in the same transaction as its assignment.
         let mut new_bindings = Vec::new();
         if result.status.state == TaskState::ASSIGNED && is_placed_alone(&result) {
             if !is_slot_unchanged(tx, basis, &decision.task) {
@@ -154,9 +156,9 @@ pub(crate) fn write(
     Ok(failed)
 }
 
-/// Whether the volumes of a task ask for the same nodes as when it was placed, and no other task of
-/// a singleton has got a node since. Without this check, two first users of a volume could get
-/// different nodes.
+/// Whether a placement that was decided on the view `basis` still holds: the task's volumes ask for
+/// the same nodes, and a singleton has no other task to wait for. Without this check, two tasks
+/// that share a new volume could get different nodes.
 fn is_slot_unchanged(current: &View, basis: &View, task: &Task) -> bool {
     claim(current, task) == claim(basis, task) && singleton::awaited(current, task).is_none()
 }

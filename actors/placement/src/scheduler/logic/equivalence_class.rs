@@ -164,6 +164,8 @@ fn wanted(resource: &wire::GenericResource, spec: &TaskSpec) -> Option<GenericRe
             GenericRequest { kind: wanted.kind.clone(), count: Some(wanted.value), takes_all }
         }
         Resource::NamedResourceSpec(wanted) => {
+            // A spec cannot reserve a resource by name. No node satisfies a request without a
+            // count.
             GenericRequest { kind: wanted.kind.clone(), count: None, takes_all: false }
         }
     })

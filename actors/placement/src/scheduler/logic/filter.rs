@@ -341,11 +341,12 @@ mod tests {
 
     use super::{super::equivalence_class::Requirements, *};
 
-    /// Returns the class of a task with a setting that its node applies and older releases do not
-    /// know.
+    /// Returns the class of a task that uses a made-up setting. The setting is newer than the last
+    /// release and is applied by nodes, so the task needs a node that reports the feature `name`.
     fn class_with_setting(name: &'static str) -> EquivalenceClass {
         let always_set = |_: &wire::ServiceSpec| Some(String::new());
-        let mut setting = Setting::new(name, RELEASED_LEVEL + 1, always_set, |_, _| Ok(()));
+        let unreleased_level = RELEASED_LEVEL + 1;
+        let mut setting = Setting::new(name, unreleased_level, always_set, |_, _| Ok(()));
         setting.needs_node = true;
 
         let features = features::of_task(&[setting], &wire::TaskSpec::default());
@@ -357,12 +358,13 @@ mod tests {
 
     #[test]
     fn task_with_a_later_setting_needs_a_node_with_its_feature() {
+        // `stacks` is one of the features that `set_own_version` reports.
         let class = class_with_setting("stacks");
         let old_node = wire::Node::default();
         let mut current_node = wire::Node::default();
         current_node.description.get_or_insert_default().set_own_version();
 
-        assert_eq!(missing_plugin(&class, &old_node.into()), Some(("Feature", "stacks")));
+        assert_eq!(missing_plugin(&class, &old_node.into()), Some((FEATURE, "stacks")));
         assert_eq!(missing_plugin(&class, &current_node.into()), None);
     }
 }

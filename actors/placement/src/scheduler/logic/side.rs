@@ -46,7 +46,8 @@ pub fn encrypts_networks(view: &View) -> bool {
     view.default_cluster().is_some_and(|cluster| cluster.spec.encrypt_networks == Some(true))
 }
 
-/// The name of the ingress network of a container, if it asks for encryption.
+/// Returns the name of the ingress network, if that network asks for encryption and the task is a
+/// container that gets connections through it.
 pub(crate) fn encrypted_ingress(task: &Task) -> Option<String> {
     let mut networks = task.networks.iter().filter_map(|attachment| attachment.network.as_ref());
     let network = networks.find(|network| network.is_ingress() && network.is_encrypted())?;
@@ -177,7 +178,8 @@ pub(crate) fn can_route(node: &Node) -> bool {
     node.description.as_ref().is_some_and(|description| description.can_route())
 }
 
-/// Returns the name of a network of a class whose own spec asks for encryption.
+/// Returns the name of the first network that the tasks of a class use and that asks for encryption
+/// in its network spec.
 fn encrypted_by_spec(kind: &EquivalenceClass) -> Option<String> {
     match kind.overlays.iter().find(|network| network.is_encrypted) {
         Some(network) => Some(network.name.clone()),
@@ -185,7 +187,8 @@ fn encrypted_by_spec(kind: &EquivalenceClass) -> Option<String> {
     }
 }
 
-/// Returns the name of a network of a class that only the setting of the cluster encrypts.
+/// Returns the name of the first network that the tasks of a class use and that is encrypted only
+/// because the cluster encrypts all networks. Engines would leave such a network unencrypted.
 fn encrypted_only_by_cluster(kind: &EquivalenceClass, view: &View) -> Option<String> {
     if !encrypts_networks(view) {
         return None;
@@ -202,13 +205,17 @@ impl NetworkSide {
     /// Narrows the side of a class to the nodes that can encrypt its networks. Engines encrypt a
     /// network whose spec asks for it, but ignore the setting of the cluster.
     pub(crate) fn with_encryption(self, kind: &EquivalenceClass, view: &View) -> Self {
+        // Nothing is left to narrow if the tasks use no overlay network, or if no node can run
+        // them.
         if kind.side_keys.is_empty() || matches!(self, Self::Split(..)) {
             return self;
         }
 
         match (self, encrypted_only_by_cluster(kind, view)) {
-            // One network keeps the task on engines, and the setting keeps it off them.
+            // One network belongs to engines, but engines would not encrypt `network`: no node
+            // fits.
             (Self::Engines(Some(of_engines)), Some(network)) => Self::Split(of_engines, network),
+            // Only `swarmd` nodes with WireGuard follow the setting of the cluster.
             (_, Some(network)) => Self::Encrypted(network),
             (engines @ Self::Engines(_), None) => engines,
             (side, None) => encrypted_by_spec(kind).map_or(side, Self::Encrypted),

@@ -84,7 +84,9 @@ impl InFlightAssignment {
 }
 
 impl SchedulerState {
-    /// Returns the empty state for the scheduler of a leader, which waits for searches for volumes.
+    /// Returns the empty state for the scheduler of a leader. Unlike a state that only computes a
+    /// plan, it lets a task with a new local volume wait until the nodes were asked for existing
+    /// copies.
     pub fn of_leader() -> Self {
         Self { needs_searches: true, ..Self::default() }
     }
@@ -140,11 +142,15 @@ impl SchedulerState {
     /// or on a changed record of a local volume.
     fn follow_settings_and_records(&mut self, new_view: &View, changes: &Changes) {
         let has_cluster_changed = !changes.clusters.is_empty();
+        // Encryption changes which nodes can run a task. `has_new_room` makes all pending tasks
+        // due.
         if has_cluster_changed && encrypts_networks(new_view) != encrypts_networks(&self.view) {
             self.has_new_room = true;
         }
 
-        // The cluster has the default for `sticky`. A record ends a search or a hold.
+        // The cluster spec says whether tasks wait for their local volumes by default. A changed
+        // record may end a wait: the nodes have reported their copies, or a move or export has
+        // finished.
         let mut resource_ids = changes.resources.keys();
         if has_cluster_changed || resource_ids.any(|id| state_key::<VolumeRecord>(id).is_some()) {
             self.queue.bound.all_due();

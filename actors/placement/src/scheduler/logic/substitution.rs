@@ -22,8 +22,8 @@ impl Filter {
             return false;
         }
 
-        // The cluster volumes of the old task are free once it is gone. Any other counts as taken,
-        // because its users are not looked up.
+        // The cluster volumes of `old` are free once `old` is gone. Any other cluster volume counts
+        // as taken, because this check does not look up which tasks use it.
         let kind = EquivalenceClass::of(task);
         let is_freed = |source: &str| old.volumes.iter().any(|volume| volume.source == source);
         let gets_cluster_volumes =
@@ -32,8 +32,9 @@ impl Filter {
         gets_cluster_volumes && claim(view, task).admits(&node.id)
     }
 
-    /// Returns the first filter that keeps a node from running all of `tasks` together, once those
-    /// of its present tasks have ended that `is_gone` selects. Cluster volumes are not checked.
+    /// Returns the first filter that keeps a node from running all of `tasks` together. The node's
+    /// present tasks count, except those for which `is_gone` is true. Cluster volumes are not
+    /// checked.
     pub fn first_on(
         view: &View,
         node: &Arc<Node>,
@@ -62,11 +63,12 @@ impl Filter {
     }
 }
 
-/// Returns the side of a class for the check of one node. `alone` has only that node, and so does
-/// not know whether the cluster has engines.
+/// Returns the side (engines or `swarmd` nodes) that may run a class, for the check of one node.
+/// The set `alone` contains only that node, so the engines of the cluster are looked up in `view`.
 fn side_on(view: &View, node: &Node, alone: &NodeSet, kind: &EquivalenceClass) -> NetworkSide {
-    // An old task may be older than the first engine of the cluster. If its node can route, it
-    // has kept its networks on that side.
+    // In a cluster with engines, tasks with overlay networks go to the engines. A `swarmd` node
+    // that can route is the exception: its task may be older than the first engine, and has then
+    // kept the networks on the side of `swarmd`.
     let has_engines = !kind.side_keys.is_empty() && view.nodes().any(|other| is_engine(other));
     if has_engines && !can_route(node) {
         NetworkSide::Engines(None)

@@ -10,8 +10,9 @@ use super::{
 use crate::bindings::VolumeUser;
 
 impl SchedulerState {
-    /// Starts to keep the room of the tasks with local volumes that have just ended, and frees the
-    /// room of those that no longer expect a successor.
+    /// Starts to keep the room of tasks with local volumes that have just ended, and frees the room
+    /// of ended tasks that no longer expect a successor. Jobs keep no room, because they are meant
+    /// to end.
     pub(super) fn follow_vacated(&mut self, changes: &Changes) {
         for change in changes.tasks.values() {
             let (Some(before), Some(after)) = (&change.before, &change.after) else { continue };
@@ -41,13 +42,15 @@ impl SchedulerState {
     }
 }
 
-/// Whether the successor of an ended task has yet to reach the scheduler. Once it is pending, it is
-/// placed before the tasks without local volumes.
+/// Whether the successor of an ended task has yet to reach the scheduler. A successor that is
+/// pending needs no kept room, because it is placed before the tasks without local volumes.
 fn expects_successor(view: &View, ended: &Task) -> bool {
     let mut wanted =
         view.tasks_in_slot(&ended.service_id, ended.slot).filter(|task| is_active(task));
     wanted.any(|task| {
+        // The ended task is still meant to run, so the orchestrator has not replaced it yet.
         let awaits_orchestrator = task.id == ended.id;
+        // A successor whose allocation has failed may wait for long, so no room is kept for it.
         let awaits_allocator = task.status.state == TaskState::NEW && task.status.err.is_empty();
         awaits_orchestrator || awaits_allocator
     })

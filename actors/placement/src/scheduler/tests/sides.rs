@@ -1,4 +1,9 @@
 //! Overlay networks belong to Docker engines or to `swarmd` nodes.
+//!
+//! The outcome `t@e` means that the task `t` gets the node `e`. The nodes are `e` from `engine`,
+//! `d` from `swarmd`, and `k` from `swarmd_with_key`, which alone has a WireGuard key. The argument
+//! of `swarmd` is why the node cannot route. Only the network named `encrypted` asks for
+//! encryption.
 
 use protocol::{
     objects::{Cluster, Kind},
