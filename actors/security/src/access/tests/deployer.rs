@@ -1,4 +1,7 @@
 //! What a deployer may and may not ask for.
+//!
+//! In `view()`, a deployer may change the service `web`. Only admins may change the service
+//! `agent`, which mounts a device of its node.
 
 use actors_state::store::{Transaction, View};
 use proptest::prelude::*;
@@ -310,7 +313,7 @@ proptest! {
     }
 }
 
-/// Returns a spec that a deployer may use, but for one label of the service.
+/// Returns a plain spec that a deployer may use, with one service label added.
 fn spec_with_label(key: &str, value: &str) -> ServiceSpec {
     let mut spec = spec(|_, _| {});
     spec.annotations.get_or_insert_default().labels.insert(key.into(), value.into());
@@ -344,6 +347,7 @@ fn view_with_routes_of_admin() -> View {
 #[test]
 fn hosts_of_admins_are_protected_in_the_field_and_in_the_label() {
     let view = view_with_routes_of_admin();
+    // The admin's service has the hosts `a.b` and `*.c`. Only `c.b` overlaps neither.
     for (route, is_free) in [("a.b/y", false), ("*.b", false), ("a.c", false), ("c.b", true)] {
         let in_field = ServiceSpec { http: vec![route.parse().unwrap()], ..spec(|_, _| {}) };
         let in_label = spec_with_label("swarm.http", route);
@@ -364,6 +368,7 @@ fn deployer_cannot_add_a_version_to_the_certificate_of_an_admin() {
         is_allowed("/CreateSecret", &request, &view)
     };
 
+    // The admin's certificate is in the secret `key`, whose versions are named `key.SUFFIX`.
     assert!(!may_create("key.2"));
     assert!(may_create("keys"));
 }
@@ -382,6 +387,7 @@ fn deployer_can_run_its_service_with_another_image() {
 
 #[test]
 fn deployer_cannot_run_its_service_as_a_host_process() {
+    // The image `host` runs the command directly on the node, outside any container.
     let request = StartRunRequest { image: "host".into(), ..run_of("web") };
     assert!(!is_allowed("/StartRun", &request, &view()));
 }

@@ -36,7 +36,8 @@ pub fn check(rpc: &Rpc, message: &[u8], view: &View) -> Result<(), Error> {
             let swarm::PlanRequest { spec, service_id, .. } = decode(message)?;
             DeployerLimits::new(view).check_planned(&service_id, spec.unwrap_or_default())
         }
-        // The services of a revision pass `check_planned` when they are stored and when written.
+        // These calls are checked later: each service of a stack passes `check_planned` when the
+        // revision is stored, and again when the rollout writes the service.
         "/swarm.v1.Stacks/Deploy" | "/swarm.v1.Stacks/Rollback" | "/swarm.v1.Stacks/Forget" => {
             Ok(())
         }
@@ -139,8 +140,8 @@ impl<'v> DeployerLimits<'v> {
         spec::check_routes(spec, self.view, &self.volumes).map_err(refuse)
     }
 
-    /// Returns a service if a deployer could have written both its spec and the spec that an
-    /// automatic rollback restores.
+    /// Returns a service if a deployer may change it: neither the current spec nor the spec that an
+    /// automatic rollback restores may use anything that is reserved for admins.
     fn changeable_service(&self, id: &str) -> Result<&'v Service, Error> {
         let service =
             self.view.service(&id.into()).ok_or_else(|| Error::not_found("service", id))?;
@@ -167,8 +168,9 @@ fn refuse_unless(is_allowed: bool, what: &str) -> Result<(), Error> {
     if is_allowed { Ok(()) } else { Err(denied(what)) }
 }
 
-/// Checks that a deployer may write a secret with this name. Routes use the newest version of a
-/// secret, so creating, relabelling or removing a version can replace a certificate.
+/// Checks that a deployer may write a secret with this name. An HTTP route takes its certificate
+/// from the newest version of a secret, so creating, relabelling or removing a version could
+/// replace the certificate of an admin's service.
 fn check_secret(name: &str, view: &View) -> Result<(), Error> {
     refuse_unless(
         !spec::is_certificate_of_admin(name, view),
@@ -179,6 +181,7 @@ fn check_secret(name: &str, view: &View) -> Result<(), Error> {
 /// Checks that a deployer may change or remove the secret with this ID.
 fn check_stored_secret(id: &str, view: &View) -> Result<(), Error> {
     let name = view.secret(&id.into()).map(|secret| secret.name());
+    // An unknown ID has no name to protect. The call itself reports that the secret is missing.
     check_secret(name.unwrap_or_default(), view)
 }
 
@@ -201,7 +204,8 @@ fn stable_spec(service: &Service) -> Option<&wire::ServiceSpec> {
     let state = service.update_status.as_ref().map(|status| status.state());
     let is_previous = match service.stable_version() {
         Some(version) => version == service.previous_spec_version.unwrap_or_default(),
-        // Other managers record no stable spec. During their updates it is the previous one.
+        // SwarmKit's managers record no stable spec. During their updates, the previous spec is
+        // stable.
         None => matches!(state, Some(UpdateState::Updating | UpdateState::Paused)),
     };
     service.previous_spec.as_deref().filter(|_| is_previous)
@@ -221,13 +225,14 @@ fn check_update(request: wire::UpdateServiceRequest, view: &View) -> Result<(), 
     check_new(&request.spec.unwrap_or_default(), view)
 }
 
-/// Checks that a deployer may start a run: it must be allowed to change the service, and to create
-/// the job that the request makes from the service.
+/// Checks that a deployer may start a run. The deployer must be allowed to change the service, and
+/// to create the job that the request makes from the service.
 fn check_run(request: &swarm::StartRunRequest, view: &View) -> Result<(), Error> {
     let source = service(&request.service_id, view)?;
 
-    // The service could reach a later version after this check, and the transaction would accept
-    // it. The transaction accepts an earlier version only if the request is a repetition.
+    // A request for a future version is refused: the service could reach that version after this
+    // check, and an unchecked spec would run. An earlier version is safe, because the transaction
+    // accepts it only as the repetition of an earlier request.
     if request.service_version > source.meta.version {
         return Err(store::Error::OutOfSequence.into());
     }

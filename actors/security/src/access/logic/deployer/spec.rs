@@ -40,7 +40,8 @@ impl<'a> SharedVolumes<'a> {
         Self { view: Some(view), sources: OnceCell::new() }
     }
 
-    /// Returns the empty set, with which a spec is checked only for its own access to nodes.
+    /// Returns a set without volumes. A check with this set ignores which other services mount the
+    /// volumes of a spec.
     fn none() -> Self {
         Self { view: None, sources: OnceCell::new() }
     }
@@ -53,7 +54,8 @@ impl<'a> SharedVolumes<'a> {
             return true;
         }
 
-        // A source is a name, a group of cluster volumes, or a template, of which the start counts.
+        // A mount source is a name, a group of cluster volumes (`group:g`), or a template. A
+        // template such as `root-{{.Node.ID}}` matches every name that begins with `root-`.
         let sources = self.sources.get_or_init(|| sources_with_node_access(view));
         let volume = view.named(Kind::Volume, name).and_then(|id| view.volume(&id.as_str().into()));
         let group = volume.and_then(|volume| volume.body.spec.as_ref()).map(|spec| &*spec.group);
@@ -67,21 +69,24 @@ impl<'a> SharedVolumes<'a> {
     }
 }
 
-/// Whether a spec needs an admin, whoever else uses its volumes.
+/// Whether a spec itself uses something that gives access to its nodes and is refused to deployers,
+/// such as a bind mount. Sharing a volume with such a spec does not count.
 fn has_node_access(spec: &ServiceSpec, view: &View) -> bool {
     check_service(spec, view, &SharedVolumes::none()).is_err()
 }
 
-/// Returns the service whose image has declared a volume. No spec names such a volume; nodes call
-/// it `SERVICE.SLOT.ID_PATH`.
+/// Returns the service whose image has declared the volume `name` with `VOLUME`. No spec lists such
+/// a volume, so the service ID is read from the name: `db.1.x7k_data` is `/data` in slot 1 of the
+/// service `db`, whose ID is `x7k`.
 fn owner_of_image_volume<'v>(name: &str, view: &'v View) -> Option<&'v Service> {
     let id_and_path = name.split('.').nth(2)?;
     let service_id = id_and_path.split('_').next()?;
     view.service(&service_id.into()).map(AsRef::as_ref)
 }
 
-/// Returns the sources of the volumes in all specs with access to their nodes, including the specs
-/// that a rollback can restore.
+/// Returns the sources of the volumes that services with access to their nodes mount, now or after
+/// a rollback. Bind mounts and anonymous volumes are left out, because they have no volume name
+/// that a deployer could mount.
 fn sources_with_node_access(view: &View) -> Vec<&str> {
     let specs = view.services().flat_map(|service| {
         let stable = service.stable_spec_copy();
@@ -161,7 +166,7 @@ pub(super) fn check_service(
         task,
     } = spec;
 
-    // The leader turns this label into options after the check.
+    // The leader later turns this label into container options, so the label has the same limits.
     let labelled = spec.label(&format!("swarm.{}", container_option::SETTING));
     if let Some(option) = labelled.and_then(admin_option_in) {
         return Err(option.name);
@@ -171,13 +176,14 @@ pub(super) fn check_service(
     task.iter().try_for_each(|task| check_task(task, view, volumes))
 }
 
-/// Checks that a spec adds no route for a host of a service that only admins may change.
+/// Checks that a spec adds no HTTP route for a host name that an admin's service serves. Such a
+/// route could take requests away from that service.
 pub(super) fn check_routes(
     spec: &ServiceSpec,
     view: &View,
     volumes: &SharedVolumes<'_>,
 ) -> Verdict {
-    // The leader turns this label into routes after the check.
+    // The leader later turns this label into routes, so the routes in the label are checked too.
     let label = spec.label("swarm.http");
     let labelled = label.and_then(|text| read_routes(text).ok()).unwrap_or_default();
     if spec.http.len() > ROUTES_MAX || labelled.len() > ROUTES_MAX {
@@ -207,8 +213,8 @@ fn needs_admin(spec: &ServiceSpec, view: &View, volumes: &SharedVolumes<'_>) -> 
     check_service(spec, view, volumes).is_err()
 }
 
-/// Whether the secret `name` can be a version of the certificate of a service that only admins may
-/// change.
+/// Whether a route of a service that only admins may change could take its certificate from the
+/// secret `name`.
 pub(super) fn is_certificate_of_admin(name: &str, view: &View) -> bool {
     let volumes = SharedVolumes::of(view);
     view.services().any(|service| {
@@ -218,8 +224,8 @@ pub(super) fn is_certificate_of_admin(name: &str, view: &View) -> bool {
     })
 }
 
-/// Whether a name is `SHARED_NAME` or `SHARED_NAME.SUFFIX`, as those of the versions of a secret
-/// are.
+/// Whether `name` can name a version of the secret `shared_name`: `key` and `key.2` can be versions
+/// of `key`, but `keys` cannot.
 fn can_be_version_of(name: &str, shared_name: &str) -> bool {
     name.strip_prefix(shared_name).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
