@@ -72,8 +72,9 @@ impl Remotes {
         chosen.or_else(|| others().next_back()).map(|(remote, _)| remote)
     }
 
-    /// Returns all other managers in the order of their next attempts: first the selected one, and
-    /// last those that have failed, so that none is tried twice before each has had its turn.
+    /// Returns the managers other than `own` in the order in which to try them. The manager that
+    /// the random `draw` selects comes first. Managers that have failed come last, even if
+    /// selected, so that no manager is tried twice before each has had its turn.
     pub fn in_order(&self, own: &NodeId, draw: f64) -> Vec<Remote> {
         let others = self.known().filter(|remote| remote.node_id != *own);
         let mut ordered: Vec<Remote> = others.cloned().collect();
@@ -88,7 +89,8 @@ impl Remotes {
         ordered
     }
 
-    /// Adds a manager of which only the address is known.
+    /// Adds a manager by its address alone, with an empty node ID and the initial weight. Does
+    /// nothing if a known manager has that address.
     pub fn add_address(&mut self, addr: &str) {
         if !self.known().any(|remote| remote.addr == addr) {
             self.observe(Remote { node_id: NodeId::default(), addr: addr.to_owned() }, WEIGHT);

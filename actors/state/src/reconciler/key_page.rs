@@ -56,7 +56,9 @@ pub fn service_keys<K: Ord, I: IntoIterator<Item = K>>(
     key_page(services, count, |id| id.as_id(), keys)
 }
 
-/// Returns the keys for the next `count` values of typed state whose kind begins with that of `T`.
+/// Returns the keys of the next `count` values of typed state after an ID. `key` turns a key of the
+/// store into a key of the control loop. Kinds that extend the name of `T`'s kind are included: a
+/// scan for `swarm.state.stack` also finds `swarm.state.stack-part`.
 pub fn state_keys<T: State, K: Ord>(
     view: &View,
     after: Option<&Id>,

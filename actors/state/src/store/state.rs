@@ -1,5 +1,6 @@
-//! Reads and writes typed state. The ID of its resource is `KIND/KEY`, so the table of resources is
-//! also the index by kind and key.
+//! Reads and writes typed state: the messages that this project stores beside SwarmKit's objects.
+//! Each value is a resource with the ID `KIND/KEY`, such as `swarm.state.stack/shop`, so the table
+//! of resources is also the index by kind and key.
 
 use std::{ops::Bound, sync::Arc};
 
@@ -18,7 +19,7 @@ fn resource_id<T: State>(key: &str) -> ResourceId {
 }
 
 /// Returns a unique name for a resource. The store compares names without regard to case, and keys
-/// may differ only in case, so capitals are escaped.
+/// may differ only in case, so capitals are escaped: `Shop` becomes `^Shop`.
 fn resource_name(id: &ResourceId) -> String {
     const ESCAPE: char = '^';
 
@@ -32,8 +33,8 @@ fn resource_name(id: &ResourceId) -> String {
     name
 }
 
-/// Returns the key of a resource whose kind is that of `T` or begins with it. Such kinds belong to
-/// one control loop.
+/// Returns the `KEY` of a resource ID whose kind begins with `T::KIND`. For `swarm.state.stack`
+/// this includes `swarm.state.stack-part`, because one control loop handles such related kinds.
 pub fn state_key<T: State>(id: &ResourceId) -> Option<&str> {
     let (_rest_of_kind, key) = id.as_str().strip_prefix(T::KIND)?.split_once('/')?;
     Some(key)
@@ -109,7 +110,8 @@ impl Transaction {
         }
     }
 
-    /// Declares a kind on its first use, because every resource needs the extension of its kind.
+    /// Creates the extension object that declares a kind of resources, unless it exists. Every
+    /// resource needs the extension of its kind.
     fn ensure_extension(&mut self, kind: &str) -> Result<(), Error> {
         if self.named(Kind::Extension, kind).is_some() {
             return Ok(());

@@ -70,6 +70,7 @@ impl Mount {
             waited += step;
 
             let sync_time = self.if_mounted(|state| Ok(state.behavior.sync_time.clone()))?;
+            // An empty range stands for the fixed duration `start`.
             let longest_sync = sync_time.end.max(sync_time.start);
             duration = duration.min(longest_sync);
         }

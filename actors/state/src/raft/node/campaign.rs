@@ -31,9 +31,10 @@ pub(super) struct CampaignState {
 }
 
 impl CampaignState {
-    /// Returns the factor for the election timeout. It grows with each election without a result,
-    /// because voters sync before they answer and their disks may be slow. A partition does not
-    /// raise it: a term begins only after a majority has granted a pre-vote.
+    /// Returns the factor for the election timeout, which grows with each election without a
+    /// winner: voters sync their disks before they answer, so slow disks need a longer timeout. A
+    /// partition does not raise the factor, because an election counts only after a majority has
+    /// granted a pre-vote.
     pub(super) fn timeout_factor(&self) -> u32 {
         self.elections.clamp(1, TIMEOUT_FACTOR_MAX)
     }
@@ -128,8 +129,9 @@ impl RaftCore {
         can_campaign && waits && self.campaign.last_leader == Some((raft.term, leader))
     }
 
-    /// Records the current leader, for the time after it is cleared, and counts the elections
-    /// without one.
+    /// Remembers the current leader, which is still needed after raft-rs has forgotten it. Also
+    /// counts the terms that have begun since a leader was last known; they lengthen the election
+    /// timeout.
     pub(super) fn record_leader(&mut self) {
         let term = self.node.raft.term;
         let previous_term = self.campaign.term.replace(term);

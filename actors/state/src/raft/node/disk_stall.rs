@@ -31,7 +31,8 @@ pub(super) struct DiskWait {
 }
 
 impl RaftCore {
-    /// Counts a tick against the write in progress, and reacts if the disk has stalled.
+    /// Adds a tick to the duration of the write in progress, and publishes that duration. A leader
+    /// whose disk has stalled may give up its leadership.
     pub(super) fn tick_disk(&mut self, group: &RaftGroup, tick: Duration) {
         if !self.pending_writes.is_empty() {
             self.disk_wait.pending += tick;
@@ -53,9 +54,9 @@ impl RaftCore {
         }
     }
 
-    /// Gives up the leadership if the other members keep committing without this leader's disk:
-    /// first by a transfer, then by stepping down. If they need its disk, or are as slow, another
-    /// leader would not help.
+    /// Gives up the leadership if the other members keep committing entries that this leader has
+    /// not yet written: first by a transfer, then by stepping down. A leader that is not overtaken
+    /// stays: the quorum then needs its disk or is just as slow, so another leader would not help.
     fn give_way_if_overtaken(&mut self, tick: Duration) {
         let raft = &mut self.node.raft;
         let is_overtaken = raft.raft_log.committed > raft.raft_log.persisted;
@@ -65,8 +66,10 @@ impl RaftCore {
 
         self.disk_wait.overtaken += tick;
         if self.disk_wait.overtaken >= DISK_STALL_TIMEOUT + TRANSFER_TIMEOUT {
-            raft.become_follower(raft.term, INVALID_ID);
+            let no_leader = INVALID_ID;
+            raft.become_follower(raft.term, no_leader);
         } else if self.disk_wait.overtaken >= DISK_STALL_TIMEOUT && raft.lead_transferee.is_none() {
+            // The successor must have been heard from within the last election timeout, in ticks.
             let heard_within = raft.election_timeout() as u64;
             if let Some(successor) = self.progress(heard_within).successor() {
                 self.node.transfer_leader(successor);
@@ -79,8 +82,9 @@ impl RaftCore {
         self.disk_wait.pending >= HANG_TIMEOUT && self.node.raft.state != StateRole::Leader
     }
 
-    /// Learns from a heartbeat who leads, so that this member can still forward calls. Other
-    /// messages and all responses are dropped.
+    /// Handles a message while the disk hangs. Only heartbeats reach raft-rs, so that this member
+    /// still knows the leader and can forward calls to it. Responses are dropped, because they
+    /// would pile up behind the hanging write.
     pub(super) fn step_without_response(&mut self, message: Message) {
         if message.get_msg_type() == MessageType::MsgHeartbeat {
             self.node.step(message).ok();

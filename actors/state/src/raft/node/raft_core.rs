@@ -136,6 +136,7 @@ impl RaftCore {
             .and_then(|message| logic::validate(&message, &ours, committed_term).map(|()| message));
 
         match checked {
+            // The disk of this member hangs.
             Ok(message) if self.only_listens() => self.step_without_response(message),
             Ok(message)
                 if !may_campaign && message.get_msg_type() == MessageType::MsgTimeoutNow =>
@@ -164,7 +165,8 @@ impl RaftCore {
             MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
         );
 
-        // A member that asks its leader for a vote does not receive the leader's messages.
+        // A member that asks the leader for a pre-vote evidently misses the leader's heartbeats.
+        // The link works in one direction only, so the member does not count as reachable.
         let is_one_way =
             self.node.raft.state == StateRole::Leader && kind == MessageType::MsgRequestPreVote;
         if !is_one_way {
@@ -182,8 +184,8 @@ impl RaftCore {
         self.tick_sending();
         self.tick_disk(group, tick);
 
-        // The requests and votes of an election leave only when its term is durable, so the wait
-        // for the disk does not count against the election.
+        // Vote requests and votes are sent only after the new term is on disk. The election timeout
+        // pauses meanwhile, or a slow disk would let every election expire.
         let awaits_disk = || self.pending_writes.changes_term_or_vote() || group.is_disk_stalled();
         let is_election_paused = self.leader().is_none() && awaits_disk();
         if !self.may_campaign() || is_election_paused {
