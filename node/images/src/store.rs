@@ -61,6 +61,18 @@ impl BlobFile {
         let metadata = entry.metadata().ok()?;
         Some(Self { path, digest, bytes: metadata.len(), last_used: metadata.modified().ok()? })
     }
+
+    /// Deletes the file, unless a push has written or leased it since it was listed. Returns whether it is deleted.
+    fn delete_if_untouched(&self) -> io::Result<bool> {
+        // Writers and leases take the same lock, so none comes between the check and the deletion.
+        let file = File::open(&self.path)?;
+        if file.try_lock().is_err() || file.metadata()?.modified()? != self.last_used {
+            return Ok(false);
+        }
+
+        fs::remove_file(&self.path)?;
+        Ok(true)
+    }
 }
 
 /// Runs work on files away from the threads that answer calls.
@@ -133,7 +145,11 @@ impl BlobStore {
     /// Returns the size of the blob, or `None` if it is missing or incomplete.
     pub fn lease(&self, digest: &str, now: SystemTime) -> Option<u64> {
         let path = self.paths(digest).ok()?.complete;
-        File::open(path).ok()?.set_modified(now).ok()?;
+        let file = File::open(path).ok()?;
+
+        // If a sweep is deleting the file, this waits for it, and the blob then has no size.
+        file.lock().ok()?;
+        file.set_modified(now).ok()?;
 
         self.size(digest)
     }
@@ -152,7 +168,7 @@ impl BlobStore {
         let mut used_bytes = 0;
         for file in readable_entries.filter_map(|entry| BlobFile::of(&entry)) {
             let is_unwanted = !is_kept(&file.digest, file.last_used);
-            if is_unwanted && fs::remove_file(&file.path).is_ok() {
+            if is_unwanted && file.delete_if_untouched().unwrap_or(false) {
                 continue;
             }
             used_bytes += file.bytes + FILE_BYTES;

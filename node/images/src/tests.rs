@@ -2,6 +2,8 @@
 //!
 //! All tests transfer the blob with the content `abcd`, so `abcx` is damaged data.
 
+use std::time::SystemTime;
+
 use futures_util::TryStreamExt;
 use protocol::swarm::{BlobPart, StoredImage};
 use tokio::{
@@ -93,6 +95,28 @@ fn quota_limits_the_number_of_small_blobs() {
     let refusal = fixture.store.writer(&digest_of(b"")).err().unwrap();
 
     assert_eq!(refusal.code(), Code::ResourceExhausted);
+}
+
+#[test]
+fn sweep_deletes_an_unwanted_blob() {
+    let fixture = Fixture::with(last_part(0, "abcd"));
+
+    fixture.store.retain(|_, _| false);
+
+    assert_eq!(fixture.store.size(&digest()), None);
+    assert_eq!(fixture.store.used_bytes(), 0);
+}
+
+#[test]
+fn blob_stays_if_it_is_leased_after_a_sweep_has_read_its_time() {
+    let fixture = Fixture::with(last_part(0, "abcd"));
+
+    fixture.store.retain(|digest, _| {
+        fixture.store.lease(digest, SystemTime::UNIX_EPOCH).unwrap();
+        false
+    });
+
+    assert_eq!(fixture.store.size(&digest()), Some(4));
 }
 
 #[tokio::test]
