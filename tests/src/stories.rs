@@ -28,6 +28,9 @@ impl Story {
         });
 
         let panic = outcome.err()?;
+        if let Some(literal) = panic.downcast_ref::<&str>() {
+            return Some(literal.to_string());
+        }
         Some(panic.downcast_ref::<String>().cloned().unwrap_or_default())
     }
 
